@@ -351,18 +351,17 @@ fn tests_do_not_sleep() {
 /// A bug to be planted is one condition at one place of the product, and only with its feature.
 #[test]
 fn every_planted_bug_has_one_switch() {
-    let list = root().join("raft/src/planted.rs");
-    let text = read(&list);
-    let table = text.split_once("\nbugs! {\n").and_then(|(_, rest)| rest.split_once("\n}\n"));
-    let table = table.expect("planted.rs lists the bugs in one table").0;
-    let bugs: BTreeSet<&str> = table
+    let (lists, others): (Vec<_>, Vec<_>) =
+        sources().into_iter().partition(|path| path.ends_with("src/planted.rs"));
+    let tables: String = lists.iter().map(|list| read(list)).collect();
+    let bugs: BTreeSet<&str> = tables
         .lines()
         .filter_map(|line| line.strip_prefix("    ")?.split_once(" \"").map(|(bug, _)| bug))
         .filter(|bug| bug.starts_with(char::is_uppercase))
         .collect();
     assert!(bugs.len() >= 34, "only {} bugs are listed", bugs.len());
     let mut switches = Vec::new();
-    for path in sources().into_iter().filter(|path| *path != list) {
+    for path in others {
         let name = short(&path);
         let product = name.split_once("/src/").is_some_and(|(_, rest)| !rest.contains("tests/"));
         let lines = read(&path);

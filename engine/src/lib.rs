@@ -33,6 +33,7 @@ mod core;
 mod execute;
 mod group;
 mod ids;
+pub mod planted;
 mod recovery;
 mod reply;
 mod request;

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use coracle_raft::{Bug, NodeId, Payload, planted};
+use coracle_raft::{NodeId, Payload};
+
+use crate::planted::{Bug, planted};
 
 /// A part of shared bytes: how a stored value leaves the engine without a copy.
 #[derive(Clone, PartialEq, Eq)]

@@ -18,4 +18,5 @@
 pub mod frame;
 pub mod layout;
 pub mod peers;
+pub mod planted;
 pub mod resp;

@@ -20,7 +20,9 @@
 
 use std::collections::BTreeMap;
 
-use coracle_raft::{Bug, NodeId, planted};
+use coracle_raft::NodeId;
+
+use crate::planted::{Bug, planted};
 
 /// Number of starts that a node remembers. A peer that has missed this many can no longer tell
 /// whether the disk is the same one, and refuses the node.
@@ -369,10 +371,10 @@ mod tests {
     #[cfg(feature = "planted")]
     #[test]
     fn a_planted_bug_lets_amnesiacs_in() {
-        coracle_raft::plant(Some(Bug::AmnesiacAdmitted));
+        crate::planted::plant(Some(Bug::AmnesiacAdmitted));
         let result =
             peers_knowing(&incarnations(&[1, 2])).check(NODE, &Incarnations::new(8, vec![], 3));
-        coracle_raft::plant(None);
+        crate::planted::plant(None);
         assert_eq!(result, Ok(Verdict::Unsaved));
     }
 }

@@ -22,6 +22,7 @@ mod log;
 mod membership;
 mod message;
 mod planted;
+mod planting;
 mod progress;
 mod quorum;
 mod raft;
@@ -42,6 +43,8 @@ pub use message::{AppendOutcome, Body, Message};
 #[cfg(feature = "planted")]
 pub use planted::plant;
 pub use planted::{Bug, planted};
+#[cfg(feature = "planted")]
+pub use planting::{plant_named, planted_name};
 pub use progress::{Progress, SendState};
 pub use quorum::{VoteResult, majority_value, quorum_value, vote_result};
 pub use raft::{Raft, Role};

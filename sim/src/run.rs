@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_engine::{CoreAddr, SlotId};
-use coracle_raft::{Bug, GroupId, plant};
+use coracle_raft::{GroupId, plant_named};
 
 use crate::checker;
 use crate::client::{Call, Client, op};
@@ -41,8 +41,8 @@ pub struct Options {
     pub profile: Profile,
     /// Simulated seconds of the first phase.
     pub seconds: u64,
-    /// A bug that is planted for the run.
-    pub bug: Option<Bug>,
+    /// The name of a bug that is planted for the run.
+    pub bug: Option<&'static str>,
 }
 
 /// What came of one seed.
@@ -77,13 +77,13 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let started = Instant::now();
     let plan = Plan::draw(seed, options.profile, options.seconds);
     let mut world = None;
-    plant(options.bug);
+    plant_named(options.bug);
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
         let trace = Trace::new(plan.nodes, file);
         let world = world.insert(World::new(plan.clone(), trace)?);
         phases(world)
     }));
-    plant(None);
+    plant_named(None);
     let failure = match result {
         Ok(Ok(())) => None,
         Ok(Err(failure)) => Some(failure),

@@ -22,6 +22,7 @@ const CRATES: &[&str] = &[
 
 /// The modules of the engine, lowest first: each imports only those before it.
 const ENGINE: &[&str] = &[
+    "planted",
     "sorted",
     "ids",
     "reply",

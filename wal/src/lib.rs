@@ -46,6 +46,7 @@ mod format;
 mod identity;
 mod log;
 mod options;
+pub mod planted;
 mod read;
 mod recovery;
 

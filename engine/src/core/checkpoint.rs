@@ -7,11 +7,12 @@
 
 use std::collections::VecDeque;
 
-use coracle_raft::{BatchSeq, Bug, GroupId, LogIndex, LogPosition, planted};
+use coracle_raft::{BatchSeq, GroupId, LogIndex, LogPosition};
 
 use crate::CheckpointWork;
 use crate::core::context::Context;
 use crate::group::Group;
+use crate::planted::{Bug, planted};
 use crate::snapshot::section::{About, SectionDraft};
 use crate::store::{Item, Part, VIEW_PART_KEYS, ViewId};
 

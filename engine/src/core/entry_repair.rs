@@ -14,12 +14,12 @@
 //! A replica that cannot read what it is asked for says so, and asks nobody on its part.
 
 use coracle_raft::{
-    Bug, Entry, EntryKind, GroupId, LogIndex, LogPosition, NodeId, Payload, Raft, Role, Term,
-    planted,
+    Entry, EntryKind, GroupId, LogIndex, LogPosition, NodeId, Payload, Raft, Role, Term,
 };
 
 use crate::api::peer::{EntriesAnswer, EntriesWanted, PeerMessage};
 use crate::core::context::Context;
+use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;
 use crate::{CoreAddr, Load, RepairNews};
 

@@ -1,9 +1,10 @@
 //! What a core needs of its log, and what can be forgotten: entries that all buckets and followers
 //! have, values that nothing refers to, and state that later records replace.
 
-use coracle_raft::{BatchSeq, Bug, GroupId, LogIndex, planted};
+use coracle_raft::{BatchSeq, GroupId, LogIndex};
 
 use crate::core::context::Context;
+use crate::planted::{Bug, planted};
 use crate::snapshot::state_queue::{BucketSnapshot, Install, Mark};
 use crate::{BucketId, DiskSpace};
 

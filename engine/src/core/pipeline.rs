@@ -9,12 +9,13 @@
 use std::collections::VecDeque;
 
 use ahash::RandomState;
-use coracle_raft::{Bug, Term, planted};
+use coracle_raft::Term;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
 use crate::command::{Access, Command};
 use crate::core::Core;
+use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task};
 use crate::sorted::SortedMap;
 use crate::{BucketId, ClientId, ReadMode, Request, Via};

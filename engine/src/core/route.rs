@@ -1,11 +1,12 @@
 //! Where a command goes: executed here, sent on, redirected, or kept until its group has a leader.
 
-use coracle_raft::{Bug, GroupId, NodeId, ProposeError, planted};
+use coracle_raft::{GroupId, NodeId, ProposeError};
 
 use crate::command::encoding::Op;
 use crate::command::{Access, KEY_BYTES_MAX};
 use crate::core::Core;
 use crate::core::context::Context;
+use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, disk_full, not_served, out_of_memory, overloaded};
 use crate::{CoreAddr, Outcome, ReadMode, Reply, SlotId, Via};
 

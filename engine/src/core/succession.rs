@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use ahash::RandomState;
-use coracle_raft::{Bug, EntryKind, GroupId, LogIndex, NodeId, Raft, Term, planted};
+use coracle_raft::{EntryKind, GroupId, LogIndex, NodeId, Raft, Term};
 
 use crate::api::peer::{Forward, PeerMessage};
 use crate::command::encoding::{TIMED, with_stamp};
@@ -27,6 +27,7 @@ use crate::core::forward::Sent;
 use crate::group::Group;
 use crate::group::leadership::Leadership;
 use crate::group::log_time::STAMP_AHEAD_MS_MAX;
+use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task};
 use crate::{CoreAddr, Effects, NewLeader, Outcome, Reply};
 

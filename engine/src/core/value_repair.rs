@@ -11,7 +11,7 @@
 //! elsewhere, leadership goes to another replica, the value is tried on the own disk once more, and
 //! after a while it all begins again.
 
-use coracle_raft::{Bug, GroupId, LogIndex, LogLocation, Payload, planted};
+use coracle_raft::{GroupId, LogIndex, LogLocation, Payload};
 
 use crate::api::peer::{PeerMessage, ValueAnswer, ValueWanted};
 use crate::core::context::Context;
@@ -20,6 +20,7 @@ use crate::core::unrecoverable::Unrecoverable;
 use crate::core::value_writer::Relocated;
 use crate::group::missing_values::{MISSING_MAX, MissingValue};
 use crate::group::turn::Waiter;
+use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;
 use crate::values::located::{Located, OldValue, Relocation, Wanted};
 use crate::values::record::ValueRecord;

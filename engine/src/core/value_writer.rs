@@ -1,9 +1,10 @@
 //! Values on their way to a new location in the log: those that were computed, and those that stand
 //! in old segments which are to be used again.
 
-use coracle_raft::{Bug, GroupId, LogLocation, planted};
+use coracle_raft::{GroupId, LogLocation};
 
 use crate::core::context::Context;
+use crate::planted::{Bug, planted};
 use crate::store::{Bucket, Value};
 use crate::values::located::{Located, OldValue, Relocation};
 use crate::{DiskSpace, SlotId};

@@ -7,12 +7,11 @@ pub(crate) mod transaction;
 pub(crate) mod values;
 mod write;
 
-use coracle_raft::{Bug, planted};
-
 use crate::Reply;
 use crate::command::encoding::Op;
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
+use crate::planted::{Bug, planted};
 use crate::store::Store;
 use crate::values::located::Wanted;
 

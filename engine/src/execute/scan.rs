@@ -4,12 +4,11 @@
 //! by slot, and within a slot by their positions, which never change (`store/table.rs`). A call
 //! looks at a bounded number of slots, keys and bytes.
 
-use coracle_raft::{Bug, planted};
-
 use crate::command::cursor::Cursor;
 use crate::command::encoding::{Op, View};
 use crate::command::{Command, glob};
 use crate::execute::read::ReadBlocked;
+use crate::planted::{Bug, planted};
 use crate::store::{Item, LogClock, Store};
 use crate::{Reply, SLOT_COUNT, SlotId};
 

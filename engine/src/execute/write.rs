@@ -1,14 +1,13 @@
 //! What writes do to a store and what they answer. A function of the log and of nothing else:
 //! where the bytes of a value are decides when a command is applied, never what it does.
 
-use coracle_raft::{Bug, planted};
-
 use crate::Reply;
 use crate::command::decimal::Decimal;
 use crate::command::encoding::{Op, TIMED, expire, getex, set};
 use crate::command::{NOT_A_FLOAT, NOT_AN_INTEGER, TOO_LONG, VALUE_BYTES_MAX, parse_integer};
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::{Values, not_there};
+use crate::planted::{Bug, planted};
 use crate::store::{Bucket, Item, Key, SMALL_VALUE_BYTES, Value};
 use crate::values::located::Located;
 

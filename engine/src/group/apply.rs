@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use coracle_raft::{Bug, LogIndex, LogLocation, LogPosition, planted};
+use coracle_raft::{LogIndex, LogLocation, LogPosition};
 
 use crate::command::Command;
 use crate::command::encoding::Op;
@@ -16,6 +16,7 @@ use crate::group::log_time::{clock_with, is_stamped};
 use crate::group::missing_values::MissingValue;
 use crate::group::turn::{Tally, Turn, ValueWait, Waiter};
 use crate::group::{Committed, Group, Malformed};
+use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task};
 use crate::store::{LogClock, PREFETCHED_KEYS, Store, prefetch};
 use crate::values::located::{Fetched, Wanted};

@@ -6,7 +6,7 @@
 //! what it holds, no snapshots. If it leads, it hands the leadership to a replica that is not known
 //! to have diverged.
 
-use coracle_raft::{Bug, LogIndex, planted};
+use coracle_raft::LogIndex;
 
 use crate::api::peer::PeerMessage;
 use crate::command::encoding::{Header, Op, TIMED};
@@ -15,6 +15,7 @@ use crate::group::blocked_buckets::BlockedStep;
 use crate::group::clocks::Clocks;
 use crate::group::consistency::DigestReport;
 use crate::group::turn::Turn;
+use crate::planted::{Bug, planted};
 use crate::snapshot::judgement::{Judgement, Standing};
 use crate::snapshot::state_queue::StateQueue;
 use crate::{CoreAddr, Divergence, SlotId, WallMillis};

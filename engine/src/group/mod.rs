@@ -20,8 +20,8 @@ use std::collections::VecDeque;
 
 use ahash::RandomState;
 use coracle_raft::{
-    BatchSeq, Bug, Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition,
-    NodeId, Payload, ProposeError, Raft, Record, Role, SendState, Term, planted,
+    BatchSeq, Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition,
+    NodeId, Payload, ProposeError, Raft, Record, Role, SendState, Term,
 };
 
 use crate::api::peer::PeerMessage;
@@ -37,6 +37,7 @@ use crate::group::read_index::Reads;
 use crate::group::running_time::RunningTime;
 use crate::group::snapshot_transfer::{Incoming, Outgoing};
 use crate::group::turn::{Tally, Turn};
+use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task};
 use crate::snapshot::judgement::{Judgement, Standing};
 use crate::snapshot::state_queue::BucketSnapshots;

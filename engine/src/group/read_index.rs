@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
-use coracle_raft::{Bug, LogIndex, planted};
+use coracle_raft::LogIndex;
 
+use crate::planted::{Bug, planted};
 use crate::request::Task;
 
 /// A read and the entry it must see whatever the read index is.

@@ -4,12 +4,11 @@
 
 use std::collections::VecDeque;
 
-use coracle_raft::{
-    Bug, LogLocation, LogPosition, NodeId, Payload, SnapshotAck, SnapshotPiece, planted,
-};
+use coracle_raft::{LogLocation, LogPosition, NodeId, Payload, SnapshotAck, SnapshotPiece};
 
 use crate::group::Group;
 use crate::group::turn::{Turn, ValueWait, Waiter};
+use crate::planted::{Bug, planted};
 use crate::snapshot::pieces::{
     Items, PIECE_BYTES, Piece, PieceValue, SnapshotBuilder, SnapshotReader, without_long_values,
 };

@@ -7,10 +7,11 @@
 
 use std::collections::VecDeque;
 
-use coracle_raft::{Bug, LogIndex, LogLocation, LogPosition, Payload, Term, planted};
+use coracle_raft::{LogIndex, LogLocation, LogPosition, Payload, Term};
 use hashbrown::HashMap;
 
 use crate::BucketId;
+use crate::planted::{Bug, planted};
 use crate::snapshot::judgement::{Judgement, Standing};
 use crate::store::{
     Bucket, DropQueue, Item, Key, LogClock, Part, SMALL_VALUE_BYTES, Value, ViewId, item_digest,

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 
 use coracle_raft::{
-    BatchSeq, Bug, GroupId, LogIndex, LogLocation, LogPosition, Membership, NodeId, Payload,
-    Record, planted,
+    BatchSeq, GroupId, LogIndex, LogLocation, LogPosition, Membership, NodeId, Payload, Record,
 };
 
 use crate::BucketId;
+use crate::planted::{Bug, planted};
 use crate::snapshot::judgement::{Judgement, Standing};
 use crate::snapshot::pieces::{encode_base, encode_standing};
 use crate::sorted::SortedMap;

@@ -7,8 +7,9 @@ use std::mem;
 use std::ops::Bound;
 
 use ahash::RandomState;
-use coracle_raft::{Bug, LogIndex, LogPosition, planted};
+use coracle_raft::{LogIndex, LogPosition};
 
+use crate::planted::{Bug, planted};
 use crate::store::clock::LogClock;
 use crate::store::deferred_drop::DropQueue;
 use crate::store::digest::item_digest;

@@ -19,7 +19,7 @@ mod totals;
 mod views;
 
 use ahash::RandomState;
-use coracle_raft::{Bug, GroupId, LogIndex, planted};
+use coracle_raft::{GroupId, LogIndex};
 
 pub(crate) use self::bucket::Bucket;
 pub(crate) use self::clock::{LOG_TIME, LogClock};
@@ -30,6 +30,7 @@ pub(crate) use self::prefetch::{PREFETCHED_KEYS, prefetch};
 pub(crate) use self::table::Walk;
 pub(crate) use self::totals::Totals;
 pub(crate) use self::views::{Part, VIEW_PART_KEYS, ViewId};
+use crate::planted::{Bug, planted};
 use crate::{BucketId, ClusterMap, SlotId};
 
 /// The keys of one group.

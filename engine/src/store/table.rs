@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 
 use ahash::RandomState;
-use coracle_raft::{Bug, planted};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 use crate::command::cursor::POSITION_BITS;
+use crate::planted::{Bug, planted};
 use crate::store::digest::stable_hash;
 use crate::store::item::Item;
 

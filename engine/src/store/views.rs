@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
-use coracle_raft::{Bug, LogIndex, planted};
+use coracle_raft::LogIndex;
 
+use crate::planted::{Bug, planted};
 use crate::store::chunked_vec::Chunks;
 use crate::store::item::Item;
 use crate::store::table::{SlotTable, Walk};

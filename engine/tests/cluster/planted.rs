@@ -3,12 +3,13 @@
 use std::panic::{RefUnwindSafe, catch_unwind};
 
 use coracle_engine::command::decode;
+use coracle_engine::planted::Bug;
 use coracle_engine::testing::{addr, map_of, show};
 use coracle_engine::{
     ClientId, Core, CoreConfig, Drain, Effects, Input, PeerMessage, ReadMode, Recovery, Reply,
     Request, Token, Via, WallMillis,
 };
-use coracle_raft::{Body, Bug, GroupId, LogIndex, Message, NodeId, Term, plant};
+use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Term, plant_named};
 
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
@@ -17,22 +18,23 @@ use crate::{
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
-fn failure(bug: Bug, run: impl Fn() + RefUnwindSafe) -> Option<String> {
+fn failure(bug: &'static str, run: impl Fn() + RefUnwindSafe) -> Option<String> {
     let result = catch_unwind(|| {
-        plant(Some(bug));
+        plant_named(Some(bug));
         run();
     });
-    plant(None);
+    plant_named(None);
     let cause = result.err()?;
     let text = cause.downcast_ref::<&str>().map(|text| (*text).to_owned());
     Some(text.or_else(|| cause.downcast_ref::<String>().cloned()).unwrap_or_default())
 }
 
 /// Each bug fails one of its tests, by what that test looks at.
-fn check(cases: &[(Bug, fn(), &str)]) {
-    let missed = cases.iter().filter_map(|&(bug, test, wanted)| match failure(bug, test) {
-        None => Some(format!("{} is not found", bug.name())),
-        Some(found) if !found.contains(wanted) => Some(format!("{}: {found}", bug.name())),
+fn check<B: Copy + Into<&'static str>>(cases: &[(B, fn(), &str)]) {
+    let cases = cases.iter().map(|&(bug, test, wanted)| (bug.into(), test, wanted));
+    let missed = cases.filter_map(|(bug, test, wanted)| match failure(bug, test) {
+        None => Some(format!("{bug} is not found")),
+        Some(found) if !found.contains(wanted) => Some(format!("{bug}: {found}")),
         Some(_) => None,
     });
     assert_eq!(missed.collect::<Vec<_>>(), [] as [String; 0]);
@@ -41,23 +43,28 @@ fn check(cases: &[(Bug, fn(), &str)]) {
 /// Random faults under counters find each of these within a few seeds.
 #[test]
 fn the_nemesis_finds_planted_bugs() {
-    let cases: &[(Bug, &[&str])] = &[
+    check_nemesis(&[
         (
-            Bug::VoteTwiceInTerm,
+            RaftBug::VoteTwiceInTerm,
             &["counted", "twice", "differs", "stale", "given", "never answered", "in order"],
         ),
         (
-            Bug::UpToDateByTerm,
+            RaftBug::UpToDateByTerm,
             &["counted", "twice", "differs", "stale", "given", "never answered", "do not catch up"],
         ),
-        (Bug::ConflictKept, &["counted", "twice", "differs", "stale", "given", "never answered"]),
         (
-            Bug::HeartbeatCommitUncapped,
+            RaftBug::ConflictKept,
+            &["counted", "twice", "differs", "stale", "given", "never answered"],
+        ),
+        (
+            RaftBug::HeartbeatCommitUncapped,
             &["counted", "twice", "differs", "stale", "given", "truncation"],
         ),
-        (Bug::ReadBeforeOwnCommit, &["stale"]),
-        (Bug::ReadWithoutQuorum, &["stale"]),
-        (Bug::FollowerReadsOwnCommit, &["stale"]),
+        (RaftBug::ReadBeforeOwnCommit, &["stale"]),
+        (RaftBug::ReadWithoutQuorum, &["stale"]),
+        (RaftBug::FollowerReadsOwnCommit, &["stale"]),
+    ]);
+    check_nemesis(&[
         (Bug::ReadBeforeApplied, &["stale"]),
         (Bug::ProposalMatchedByIndex, &["counted", "twice", "stale", "given already"]),
         (Bug::DeposedLeaderRetries, &["at most", "-UNCERTAIN"]),
@@ -67,12 +74,17 @@ fn the_nemesis_finds_planted_bugs() {
         (Bug::EntryAppliedTwice, &["at most", "differs", "given already", "stale"]),
         (Bug::ExpiryByWallClock, &["log clocks"]),
         (Bug::CheckpointIndexTooHigh, &["counted", "differs", "stale", "given"]),
-    ];
+    ]);
+}
+
+/// Each bug fails a run of the nemesis, with one of these texts.
+fn check_nemesis<B: Copy + Into<&'static str>>(cases: &[(B, &[&str])]) {
     for &(bug, wanted) in cases {
+        let bug = bug.into();
         let found =
             (1..=100).find_map(|seed| failure(bug, || assert_ne!(nemesis::run(seed), [0; 4])));
-        let found = found.unwrap_or_else(|| panic!("{} is not found", bug.name()));
-        assert!(wanted.iter().any(|text| found.contains(text)), "{}: {found}", bug.name());
+        let found = found.unwrap_or_else(|| panic!("{bug} is not found"));
+        assert!(wanted.iter().any(|text| found.contains(text)), "{bug}: {found}");
     }
 }
 
@@ -82,6 +94,11 @@ fn other_tests_find_planted_bugs() {
     let killed = checkpoint::a_replica_killed_during_a_checkpoint_recovers_the_same_data;
     let fallback = checkpoint::records_that_do_not_add_up_are_noticed;
     let behind = checkpoint::a_replica_too_far_behind_gets_a_snapshot;
+    check(&[
+        (RaftBug::FetchedEntryUnproven, refetch::an_entry_of_another_term_is_not_taken, ""),
+        (RaftBug::LostEndUnproven, refetch::a_lost_end_that_one_replica_may_have_is_kept, ""),
+        (RaftBug::ForgottenAsNew, nemesis::counters_stay_exact_while_a_node_forgets, ""),
+    ]);
     check(&[
         (Bug::EntryAppliedTwice, killed, "data differs"),
         (Bug::CheckpointLacksExpiries, killed, "data differs"),
@@ -105,10 +122,8 @@ fn other_tests_find_planted_bugs() {
         (Bug::SnapshotLacksExpiries, behind, "data differs"),
         (Bug::RepairTakesAnyVersion, repair::a_bucket_goes_on_with_what_is_far_ahead, ""),
         (Bug::LostWithoutProof, repair::a_bucket_waits_while_no_replica_has_the_value, ""),
-        (Bug::FetchedEntryUnproven, refetch::an_entry_of_another_term_is_not_taken, ""),
         (Bug::LostEntrySkipped, refetch::a_follower_with_lost_entries_catches_up, "data differs"),
         (Bug::LostEntrySkipped, refetch::random_losses_cost_nothing, ""),
-        (Bug::LostEndUnproven, refetch::a_lost_end_that_one_replica_may_have_is_kept, ""),
         (Bug::StalledBucketOvertaken, values::a_bucket_that_waits_keeps_its_order, ""),
         (
             Bug::FlushOvertakes,
@@ -136,7 +151,6 @@ fn other_tests_find_planted_bugs() {
             divergence::a_replica_that_has_diverged_is_silent_after_a_restart,
             "round",
         ),
-        (Bug::ForgottenAsNew, nemesis::counters_stay_exact_while_a_node_forgets, ""),
         (Bug::UncertainCalledRetryable, faults::acknowledged_writes_survive_the_leader, "TRYAGAIN"),
         (Bug::PipelinedReadUnordered, pipeline::what_follows_sees_what_is_before_it, ""),
         (

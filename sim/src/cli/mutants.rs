@@ -7,10 +7,23 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use comfy_table::{Table, presets};
-use coracle_raft::Bug;
 use coracle_sim::plan::Profile;
 use coracle_sim::run::{Options, catch_panics, run};
 use indicatif::{ProgressBar, ProgressStyle};
+
+/// A bug of any crate, by its name.
+type Bug = &'static str;
+
+/// The bugs of all crates.
+fn all() -> impl Iterator<Item = Bug> {
+    fn names<B: Copy + Into<Bug>>(bugs: &[B]) -> impl Iterator<Item = Bug> {
+        bugs.iter().map(|&bug| bug.into())
+    }
+    names(coracle_raft::Bug::ALL)
+        .chain(names(coracle_engine::planted::Bug::ALL))
+        .chain(names(coracle_wal::planted::Bug::ALL))
+        .chain(names(coracle_net::planted::Bug::ALL))
+}
 
 /// What became of one bug.
 struct Hunt {
@@ -23,22 +36,22 @@ struct Hunt {
 impl Hunt {
     fn line(&self) -> String {
         match self.found {
-            Some((seed, rule)) => format!("{}: seed {seed}, {rule}", self.bug.name()),
-            None => format!("{}: NOT found", self.bug.name()),
+            Some((seed, rule)) => format!("{}: seed {seed}, {rule}", self.bug),
+            None => format!("{}: NOT found", self.bug),
         }
     }
 }
 
 /// The bug of a name.
 pub(crate) fn named(name: &str) -> Result<Bug> {
-    let bug = Bug::ALL.iter().find(|bug| bug.name() == name);
-    bug.copied().with_context(|| format!("no bug is called {name:?}; `sim mutants` lists them"))
+    let bug = all().find(|&bug| bug == name);
+    bug.with_context(|| format!("no bug is called {name:?}; `sim mutants` lists them"))
 }
 
 /// Plants bugs one after the other and prints which seed finds each; whether all were found.
 pub(crate) fn run_all(seeds: u64, only: &[String], seconds: u64, threads: usize) -> Result<bool> {
     let bugs: VecDeque<Bug> = if only.is_empty() {
-        Bug::ALL.iter().copied().collect()
+        all().collect()
     } else {
         only.iter().map(|name| named(name)).collect::<Result<_>>()?
     };
@@ -69,16 +82,16 @@ pub(crate) fn run_all(seeds: u64, only: &[String], seconds: u64, threads: usize)
             if bar.is_hidden() {
                 eprintln!("{}", hunt.line());
             }
-            bar.set_message(hunt.bug.name());
+            bar.set_message(hunt.bug);
             bar.inc(1);
             hunts.push(hunt);
         }
     });
     bar.finish_and_clear();
-    hunts.sort_by_key(|hunt| Bug::ALL.iter().position(|bug| *bug == hunt.bug));
+    hunts.sort_by_key(|hunt| all().position(|bug| bug == hunt.bug));
     println!("{}", table(&hunts));
     let missed: Vec<&str> =
-        hunts.iter().filter(|h| h.found.is_none()).map(|hunt| hunt.bug.name()).collect();
+        hunts.iter().filter(|h| h.found.is_none()).map(|hunt| hunt.bug).collect();
     println!("{} of {count} planted bugs found within {seeds} seeds", count - missed.len());
     if !missed.is_empty() {
         println!("NOT found: {}", missed.join(", "));
@@ -104,7 +117,21 @@ fn table(hunts: &[Hunt]) -> String {
         let seed = found.map_or("-".to_owned(), |(seed, _)| seed.to_string());
         let rule = found.map_or("NOT FOUND", |(_, rule)| rule);
         let took = format!("{:.1}", took.as_secs_f64());
-        table.add_row([bug.name().to_owned(), seed, rule.to_owned(), took]);
+        table.add_row([(*bug).to_owned(), seed, rule.to_owned(), took]);
     }
     table.trim_fmt()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two bugs with one name would be planted together, and one could hide that the other is
+    /// never found.
+    #[test]
+    fn names_are_unique_across_crates() {
+        for bug in all() {
+            assert_eq!(all().filter(|&other| other == bug).count(), 1, "{bug}");
+        }
+    }
 }

@@ -180,7 +180,7 @@ fn work(
 /// The command that replays a run.
 pub(crate) fn command(job: &Job) -> String {
     let Options { profile, seconds, bug } = job.options;
-    let plant = bug.map(|bug| format!(" --plant {}", bug.name())).unwrap_or_default();
+    let plant = bug.map(|bug| format!(" --plant {bug}")).unwrap_or_default();
     format!(
         "cargo run --release -p sim -- --seed {} --profile {profile} --seconds {seconds}{plant}",
         job.seed

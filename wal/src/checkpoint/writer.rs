@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use coracle_raft::{Bug, GroupId, planted};
+use coracle_raft::GroupId;
 use coracle_ring::AlignedBuf;
 
 use super::error::{CheckpointError, io};
@@ -11,6 +11,7 @@ use super::format::{BLOCK, ENTRY_BYTES, Header, SECTION_ALIGN, SECTIONS_MAX, Sec
 use super::reader::read_frame;
 use super::{file_name, is_unfinished, number_of, unfinished_name};
 use crate::format::{BLOCK_BYTES, aligned};
+use crate::planted::{Bug, planted};
 use crate::{Disk, Identity};
 
 /// Size of the writes. Small, because a synced write of the log waits for all writes that the

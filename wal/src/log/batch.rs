@@ -1,6 +1,6 @@
 //! One batch: filled with records, sealed into one write, then in flight.
 
-use coracle_raft::{BatchSeq, Bug, GroupId, LogIndex, planted};
+use coracle_raft::{BatchSeq, GroupId, LogIndex};
 use coracle_ring::AlignedBuf;
 
 use super::groups::Extent;
@@ -8,6 +8,7 @@ use crate::format::{
     BATCH_HEADER_BYTES, BatchHeader, Lsn, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader,
     SegmentId, aligned, record_seed,
 };
+use crate::planted::{Bug, planted};
 
 /// A write for the driver: `buffer[..len]` at `offset` of the segment's file, as one durable
 /// write (`RWF_DSYNC`). Its result goes to [`Wal::written`](crate::Wal::written), with the buffer.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use coracle_raft::{BatchSeq, Bug, GroupId, planted};
+use coracle_raft::{BatchSeq, GroupId};
 
 use super::batch::DurableEffect;
 use super::groups::Before;
@@ -10,6 +10,7 @@ use super::segment::{Job, Retired, SegmentDone, SegmentTask};
 use super::{Release, Wal};
 use crate::disk::{is_full, is_out_of_descriptors};
 use crate::format::{BLOCK_BYTES, Lsn, SegmentId};
+use crate::planted::{Bug, planted};
 use crate::{Disk, WalError};
 
 impl<D: Disk> Wal<D> {

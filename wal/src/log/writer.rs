@@ -2,7 +2,7 @@
 
 use std::io;
 
-use coracle_raft::{BatchSeq, Bug, GroupId, LogLocation, Payload, Record, planted};
+use coracle_raft::{BatchSeq, GroupId, LogLocation, Payload, Record};
 use coracle_ring::AlignedBuf;
 
 use super::Wal;
@@ -13,6 +13,7 @@ use crate::format::{
     BATCH_HEADER_BYTES, BLOCK_BYTES, RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentHeader,
     SegmentId, aligned, record_bytes,
 };
+use crate::planted::{Bug, planted};
 use crate::{Disk, WalError};
 
 impl<D: Disk> Wal<D> {

@@ -2,12 +2,11 @@
 
 use std::ops::Range;
 
-use coracle_raft::{Bug, planted};
-
 use crate::format::{
     BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, Lsn, RECORD_HEADER_BYTES, RecordHeader,
     SegmentHeader, record_seed,
 };
+use crate::planted::{Bug, planted};
 
 /// One piece of a batch.
 #[derive(Debug)]

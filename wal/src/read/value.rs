@@ -1,12 +1,13 @@
 //! Reading single records by their locations: the log is also the store of the values.
 
-use coracle_raft::{Bug, LogLocation, Record, planted};
+use coracle_raft::{LogLocation, Record};
 
 use super::records::self_located;
 use crate::format::{
     BATCH_HEADER_BYTES, BLOCK_BYTES, RECORD_HEADER_BYTES, SegmentId, aligned, record_bytes,
 };
 use crate::log::Segment;
+use crate::planted::{Bug, planted};
 use crate::{Disk, LoadError, Wal};
 
 /// A read for the driver: `len` bytes at `offset` of the segment's file, both multiples of 4 KiB.

@@ -1,6 +1,6 @@
 //! Third step: delivers the records in log order, and rebuilds what the writer knows of the groups.
 
-use coracle_raft::{BatchSeq, Bug, EntryKind, HardState, LogLocation, Record, planted};
+use coracle_raft::{BatchSeq, EntryKind, HardState, LogLocation, Record};
 
 use super::evidence::{Evidence, GroupEvidence};
 use super::header_cache::CachedRun;
@@ -10,6 +10,7 @@ use super::survey::{Span, Survey};
 use super::visitor::{Brief, Visitor};
 use crate::format::{Lsn, RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentId};
 use crate::log::{Extent, Group, GroupMap};
+use crate::planted::{Bug, planted};
 use crate::read::records::Piece;
 use crate::{Disk, RecoverError};
 

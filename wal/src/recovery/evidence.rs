@@ -8,13 +8,14 @@
 
 use std::collections::BTreeMap;
 
-use coracle_raft::{Bug, EntryKind, GroupId, LogIndex, LogPosition, planted};
+use coracle_raft::{EntryKind, GroupId, LogIndex, LogPosition};
 
 use super::reader::Reader;
 use super::report::{Damage, DamageKind, LostEntry, RecoveryReport};
 use super::restore::{Restorations, Restored};
 use super::survey::{Span, SpanKind, Survey};
 use crate::format::{BATCH_HEADER_BYTES, Lsn, RecordHeader, RecordKind, SegmentId, aligned};
+use crate::planted::{Bug, planted};
 use crate::read::records::Piece;
 use crate::{Disk, RecoverError};
 

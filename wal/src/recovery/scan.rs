@@ -3,8 +3,6 @@
 
 use std::ops::Range;
 
-use coracle_raft::{Bug, planted};
-
 use super::header_cache::HeaderCache;
 use super::reader::Reader;
 use super::report::Torn;
@@ -14,6 +12,7 @@ use crate::format::{
     BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, FORMAT_VERSION, Lsn, RecordHeader, SegmentHeader,
     SegmentHeaderError, SegmentId, aligned, record_seed,
 };
+use crate::planted::{Bug, planted};
 use crate::read::records::{Frame, is_whole};
 use crate::{Disk, Identity, RecoverError};
 

@@ -6,7 +6,7 @@ use std::panic::catch_unwind;
 
 use crate::common;
 use crate::common::{Rig, entry, group, options, purge, value, vote, wide};
-use coracle_raft::{Bug, plant};
+use coracle_wal::planted::{Bug, plant};
 use coracle_wal::{CheckpointWriter, Disk, LoadError, MemDisk, Options, read_checkpoints};
 
 /// Whether a scenario fails with the bug planted. Without it, it must not.

@@ -1,0 +1,120 @@
+//! The bugs that tests can plant in this crate (`sim/FAULTS.md`).
+
+coracle_raft::planted_bugs! {
+    // Reads.
+    ReadBeforeApplied "read-before-applied"
+        "A confirmed read is answered before the entries up to its index are applied (thesis §6.4, \
+         step 4).";
+    ReadContextReused "read-context-reused"
+        "Requests for a read index share one number, so that a late answer to one confirms another \
+         (etcd#20418).";
+    PipelinedReadUnordered "pipelined-read-unordered"
+        "A read overtakes writes that the same connection has sent before it (Redis, \
+         \"Pipelining\").";
+    PipelineScattered "pipeline-scattered"
+        "Commands that follow one which lost its leader find their way alone, and may overtake it \
+         (Redis, \"Pipelining\").";
+    RunScattered "run-scattered"
+        "Commands for the leader on another node are sent without waiting for each other, and find \
+         their way alone when it changes (Redis, \"Pipelining\").";
+
+    // Fates of writes.
+    ReplyBeforeCommit "reply-before-commit"
+        "A write is answered when it is appended, not when it is committed (Raft paper §5.3).";
+    ProposalMatchedByIndex "proposal-matched-by-index"
+        "A write gets its answer from whatever entry is committed at its index, of whichever term \
+         (thesis §6.3).";
+    DeposedLeaderRetries "deposed-leader-retries"
+        "A leader that falls sends its open writes to the next one, though they may be committed \
+         (thesis §6.3).";
+    TimedOutWriteRetried "timed-out-write-retried"
+        "A write that no majority has confirmed in time is tried again, though it may be committed \
+         (TiDB 2.1.7, automatic retry).";
+    LostForwardRetried "lost-forward-retried"
+        "A forwarded write whose link broke is sent again, though it may be executed \
+         (redisraft#13).";
+    UncertainCalledRetryable "uncertain-called-retryable"
+        "A write of unknown fate is answered as certainly not executed (redisraft#23).";
+
+    // The state machine, checkpoints, snapshots.
+    EntryAppliedTwice "entry-applied-twice"
+        "After a restart entries that a checkpoint holds already are applied again (etcd#13766).";
+    ExpiryByWallClock "expiry-by-wall-clock"
+        "Keys expire by each replica's wall clock, not by the time in the log \
+         (docs/decisions.md).";
+    FlushForgetsExpiry "flush-forgets-expiry"
+        "A flush drops the keys, but not when they were to expire (Redis, \"FLUSHALL\").";
+    FlushAppliedTwice "flush-applied-twice"
+        "After a restart a flush is applied again to a bucket whose checkpoint is newer \
+         (etcd#13766).";
+    FlushSparesBucket "flush-spares-bucket"
+        "A flush leaves out the last bucket of its group (Redis, \"FLUSHALL\").";
+    FlushOvertakes "flush-overtakes"
+        "A flush does not wait for commands before it that wait for a value (Raft paper §5.3, \
+         entries are applied in log order).";
+    ScanInTableOrder "scan-in-table-order"
+        "The cursor of a scan counts positions of a hash table, and keys are missed when it grows \
+         (Redis, \"SCAN\", guarantees).";
+    ScanUnconfirmed "scan-unconfirmed"
+        "A scan is answered by a replica that has not made sure that it leads (thesis §6.4, step \
+         3).";
+    CheckpointLacksExpiries "checkpoint-lacks-expiries"
+        "A checkpoint leaves out when keys expire (Raft paper §7: a snapshot is the whole state).";
+    CheckpointIndexTooHigh "checkpoint-index-too-high"
+        "A checkpoint claims entries that were not applied when it was taken, and recovery skips \
+         them (etcd#13766).";
+    SnapshotIndexTooLow "snapshot-index-too-low"
+        "A bucket that is sent late names an older index than it was taken at, and its receiver \
+         applies entries twice (Raft paper §7).";
+    SnapshotKeepsOldKeys "snapshot-keeps-old-keys"
+        "A snapshot is laid over what the follower held, and deleted keys come back (Raft paper \
+         fig. 13, InstallSnapshot 7).";
+    ViewMissesChanges "view-misses-changes"
+        "A checkpoint or snapshot that is taken in parts lacks what was changed before its part \
+         came (Raft paper §7: a snapshot is the state at one index).";
+    CompactedPastCheckpoint "compacted-past-checkpoint"
+        "The log is cut at the newest checkpoint, so that there is no way back from a damaged one \
+         to the one before (Raft paper §7).";
+    StateReleasedTooEarly "state-released-too-early"
+        "Records of a bucket's only checkpoint are released because another bucket has a newer one \
+         (docs/wal-format.md).";
+    DivergenceForgotten "divergence-forgotten"
+        "That a replica has diverged is let go with the log in which it was written down, and the \
+         replica serves again after a restart (docs/decisions.md).";
+    ValuesReleasedEarly "values-released-early"
+        "Old segments are used again as soon as the index needs nothing in them, although the \
+         checkpoints that a restart would begin from still do (docs/decisions.md).";
+    ArrivingValuesReleased "arriving-values-released"
+        "Segments with long values of a bucket that is still arriving are used again: no index \
+         refers to them yet (seed 12013716).";
+    CheckpointFinishedEarly "checkpoint-finished-early"
+        "A checkpoint becomes valid before everything that it refers to is durable in the log \
+         (docs/checkpoint-format.md).";
+    SnapshotLacksExpiries "snapshot-lacks-expiries"
+        "A snapshot for a follower does not carry when keys expire (Raft paper §7).";
+    StalledBucketOvertaken "stalled-bucket-overtaken"
+        "A command is applied although one before it in its bucket waits for a value (Raft paper \
+         §5.3, entries are applied in log order).";
+    MovedOverNewer "moved-over-newer"
+        "A value that is moved out of an old segment replaces one that was written meanwhile \
+         (Bitcask merge races).";
+
+    // The comparison of replicas.
+    UnaskedDeleteSkipped "unasked-delete-skipped"
+        "A replica does not delete what no client of its own asks it to delete (Raft paper §2, \
+         replicated state machines).";
+    DivergedReplicaServes "diverged-replica-serves"
+        "A replica that is known to hold something else than the others goes on serving \
+         (docs/decisions.md).";
+
+    // Damage.
+    RepairTakesAnyVersion "repair-takes-any-version"
+        "A damaged value is replaced by whatever another replica has for its key by then \
+         (Alagappan et al., FAST 2018: an entry is repaired by the same entry).";
+    LostWithoutProof "lost-without-proof"
+        "A command goes on without the value that it changes although no other replica has shown \
+         a later one (Alagappan et al., FAST 2018).";
+    LostEntrySkipped "lost-entry-skipped"
+        "An entry that cannot be read is passed over as if it were empty (Alagappan et al., FAST \
+         2018).";
+}
