@@ -19,6 +19,7 @@ use coracle_raft::{
 
 use crate::api::peer::{EntriesAnswer, EntriesWanted, PeerMessage};
 use crate::core::context::Context;
+use crate::core::replica_query::{Query, ReplicaCursor};
 use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;
 use crate::{CoreAddr, Load, RepairNews};
@@ -29,8 +30,6 @@ const COUNT_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
 /// Requests under way at once; further entries wait in line.
 const ASKED_MAX: usize = 16;
-/// Ticks until the next replica is asked, if there is no answer.
-const ANSWER_TICKS: u64 = 20;
 /// Rounds in vain, for the same entry, after which leadership goes to another replica. After that
 /// the others are likely to lack it too, and it goes round only now and then.
 const SHED_ROUNDS: u32 = 3;
@@ -45,8 +44,8 @@ const LENDING_MAX: usize = 64;
 enum Stage {
     /// The next replica is to be asked once there is room.
     Ready,
-    /// A replica was asked, and should answer until this tick.
-    Asked { id: u64, of: CoreAddr, until: u64 },
+    /// A replica was asked.
+    Asked(Query),
 }
 
 /// Entries that consensus waits for.
@@ -55,8 +54,7 @@ struct Fetch {
     /// Why they cannot be read here.
     why: String,
     stage: Stage,
-    /// Replicas asked.
-    asked: usize,
+    replicas: ReplicaCursor,
     /// One that should have them does not: waiting for the others may be in vain.
     gone: bool,
     /// Those that have applied them, and forgotten them.
@@ -82,7 +80,7 @@ struct Lending {
 /// The entries of one core that are being fetched, and those that are read for other replicas.
 #[derive(Debug)]
 pub(super) struct EntryRepairs {
-    next_id: u64,
+    last_id: u64,
     /// By group and first entry. No more than consensus waits for: one for each
     /// replica of a group.
     open: SortedMap<(GroupId, LogIndex), Fetch>,
@@ -95,7 +93,7 @@ impl EntryRepairs {
     /// `first_id` should differ between starts, so that no late answer is taken for another.
     pub(super) const fn new(first_id: u64) -> Self {
         Self {
-            next_id: first_id,
+            last_id: first_id,
             open: SortedMap::new(),
             found: SortedMap::new(),
             lending: Vec::new(),
@@ -110,7 +108,7 @@ impl EntryRepairs {
     fn answered(&self, from: CoreAddr, answer: u64) -> Option<(GroupId, LogIndex)> {
         let mut open = self.open.iter();
         let found = open.find(|(_, fetch)| match fetch.stage {
-            Stage::Asked { id, of, .. } => (id, of) == (answer, from),
+            Stage::Asked(query) => query.is_answered_by(from, answer),
             Stage::Ready => false,
         });
         found.map(|(key, _)| *key)
@@ -123,7 +121,7 @@ impl EntryRepairs {
 
     /// Whether another request may be made.
     fn have_room(&self) -> bool {
-        let asked = |fetch: &&Fetch| matches!(fetch.stage, Stage::Asked { .. });
+        let asked = |fetch: &&Fetch| matches!(fetch.stage, Stage::Asked(_));
         self.open.values().filter(asked).count() < ASKED_MAX
     }
 
@@ -195,7 +193,7 @@ impl EntryRepairs {
         let fetch = Fetch {
             why,
             stage: Stage::Ready,
-            asked: 0,
+            replicas: ReplicaCursor::default(),
             gone: false,
             ahead: Vec::new(),
             led: (raft.role() == Role::Leader).then(|| raft.term()),
@@ -210,14 +208,14 @@ impl EntryRepairs {
         let now = ctx.ticks;
         let due = self.keys(|stage| match stage {
             Stage::Ready => true,
-            Stage::Asked { until, .. } => *until <= now,
+            Stage::Asked(query) => query.is_overdue(now),
         });
         due.into_iter().for_each(|key| self.ask_for_entries(ctx, key));
     }
 
     /// The link to a replica broke: what it was asked for, others are asked for.
     pub(super) fn peer_lost(&mut self, ctx: &mut Context, addr: CoreAddr) {
-        let of_it = |stage: &Stage| matches!(stage, Stage::Asked { of, .. } if *of == addr);
+        let of_it = |stage: &Stage| matches!(stage, Stage::Asked(query) if query.to == addr);
         let lost = self.keys(of_it);
         lost.into_iter().for_each(|key| self.ask_for_entries(ctx, key));
     }
@@ -225,7 +223,6 @@ impl EntryRepairs {
     /// Asks the next replica, or gives up for now.
     fn ask_for_entries(&mut self, ctx: &mut Context, key: (GroupId, LogIndex)) {
         let (group, first) = key;
-        let peers = ctx.peers_of(group);
         let Some(fetch) = self.open.get_mut(&key) else { return };
         fetch.stage = Stage::Ready;
         let raft = &ctx.groups[group].raft;
@@ -245,18 +242,13 @@ impl EntryRepairs {
             return;
         }
         let Some(fetch) = self.open.get_mut(&key) else { return };
-        while let Some(&of) = peers.get(fetch.asked) {
-            fetch.asked += 1;
-            if ctx.is_linked(of) {
-                self.next_id = self.next_id.wrapping_add(1);
-                let (id, until) = (self.next_id, ctx.ticks + ANSWER_TICKS);
-                fetch.stage = Stage::Asked { id, of, until };
-                let last = last_of(raft, first, raft.last_on_disk_only());
-                let first = LogPosition { term, index: first };
-                let wanted = EntriesWanted { id, group, first, last };
-                ctx.sends.push((of, PeerMessage::EntriesWanted(wanted)));
-                return;
-            }
+        if let Some(query) = fetch.replicas.next_query(ctx, group, &mut self.last_id) {
+            fetch.stage = Stage::Asked(query);
+            let last = last_of(raft, first, raft.last_on_disk_only());
+            let first = LogPosition { term, index: first };
+            let wanted = EntriesWanted { id: query.id, group, first, last };
+            ctx.sends.push((query.to, PeerMessage::EntriesWanted(wanted)));
+            return;
         }
         if let Some(fetch) = self.open.remove(&key) {
             self.nobody_has(ctx, group, first, fetch);

@@ -20,6 +20,7 @@ mod log_release;
 mod peers;
 mod pending_reads;
 mod pipeline;
+mod replica_query;
 mod route;
 mod scan_coverage;
 mod scrub;

@@ -16,6 +16,7 @@ use coracle_raft::{GroupId, LogIndex, LogLocation, Payload};
 use crate::api::peer::{PeerMessage, ValueAnswer, ValueWanted};
 use crate::core::context::Context;
 use crate::core::pending_reads::Open;
+use crate::core::replica_query::{Query, ReplicaCursor};
 use crate::core::unrecoverable::Unrecoverable;
 use crate::core::value_writer::Relocated;
 use crate::group::missing_values::{MISSING_MAX, MissingValue};
@@ -31,8 +32,6 @@ const OPEN_MAX: usize = 1024;
 /// Values that are on their way from other replicas into the log at once, and their bytes.
 const COMING_MAX: usize = 64;
 const COMING_BYTES_MAX: usize = 16 << 20;
-/// Ticks until the next replica is asked, if there is no answer.
-const ANSWER_TICKS: u64 = 20;
 /// Ticks until all are asked again.
 const AGAIN_TICKS: u64 = 20;
 /// Rounds without success after which leadership goes to another replica, in case that one can
@@ -46,8 +45,8 @@ const ROUNDS_GIVEN_UP: u32 = 60;
 enum Stage {
     /// The next replica is to be asked at this tick.
     Ready(u64),
-    /// A replica was asked, and should answer until this tick.
-    Asked { id: u64, of: CoreAddr, until: u64 },
+    /// A replica was asked.
+    Asked(Query),
     /// It is tried on the own disk.
     Reading,
     /// It is on its way into the log.
@@ -60,8 +59,7 @@ struct Repair {
     located: Located,
     waiters: Vec<Waiter>,
     stage: Stage,
-    /// Replicas asked in this round.
-    asked: usize,
+    replicas: ReplicaCursor,
     /// Rounds in which nobody could help.
     rounds: u32,
 }
@@ -69,7 +67,7 @@ struct Repair {
 /// The values of one core that are being repaired.
 #[derive(Debug)]
 pub(crate) struct ValueRepairs {
-    next_id: u64,
+    last_id: u64,
     /// By group and key.
     open: SortedMap<(GroupId, Box<[u8]>), Repair>,
     /// Those for which there is no other replica.
@@ -80,7 +78,7 @@ impl ValueRepairs {
     /// `first_id` should differ between starts, so that no late answer is taken for another.
     pub(super) fn new(first_id: u64) -> Self {
         let unrecoverable = Unrecoverable::default();
-        Self { next_id: first_id, open: SortedMap::new(), unrecoverable }
+        Self { last_id: first_id, open: SortedMap::new(), unrecoverable }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -95,7 +93,7 @@ impl ValueRepairs {
 
     /// Values that replicas were asked for or have sent, and their bytes.
     fn coming(&self) -> (usize, usize) {
-        let coming = |open: &&Repair| matches!(open.stage, Stage::Asked { .. } | Stage::Writing(_));
+        let coming = |open: &&Repair| matches!(open.stage, Stage::Asked(_) | Stage::Writing(_));
         let coming = self.open.values().filter(coming);
         coming.fold((0, 0), |(count, bytes), open| (count + 1, bytes + open.located.len as usize))
     }
@@ -104,7 +102,7 @@ impl ValueRepairs {
     fn answered(&mut self, from: CoreAddr, answer: u64) -> Option<(GroupId, Box<[u8]>)> {
         let mut open = self.open.iter_mut();
         let found = open.find(|(_, open)| match open.stage {
-            Stage::Asked { id, of, .. } => (id, of) == (answer, from),
+            Stage::Asked(query) => query.is_answered_by(from, answer),
             _ => false,
         });
         found.map(|(key, _)| key.clone())
@@ -163,7 +161,8 @@ impl ValueRepairs {
             return ctx.give_up_value(group, waiters, why);
         }
         let (located, stage) = (wanted.located, Stage::Ready(ctx.ticks));
-        self.open.insert(key.clone(), Repair { located, waiters, stage, asked: 0, rounds: 0 });
+        let replicas = ReplicaCursor::default();
+        self.open.insert(key.clone(), Repair { located, waiters, stage, replicas, rounds: 0 });
         self.ask_next(ctx, key);
     }
 
@@ -172,7 +171,7 @@ impl ValueRepairs {
         let now = ctx.ticks;
         let due = self.open.iter().filter(|(_, open)| match open.stage {
             Stage::Ready(at) => at <= now,
-            Stage::Asked { until, .. } => until <= now,
+            Stage::Asked(query) => query.is_overdue(now),
             Stage::Reading | Stage::Writing(_) => false,
         });
         let due: Vec<_> = due.map(|(key, _)| key.clone()).collect();
@@ -184,7 +183,7 @@ impl ValueRepairs {
     /// The link to a replica broke: what it was asked for, others are asked for.
     pub(super) fn peer_lost(&mut self, ctx: &mut Context, addr: CoreAddr) {
         let lost = self.open.iter().filter(|(_, open)| match open.stage {
-            Stage::Asked { of, .. } => of == addr,
+            Stage::Asked(query) => query.to == addr,
             _ => false,
         });
         let lost: Vec<_> = lost.map(|(key, _)| key.clone()).collect();
@@ -195,7 +194,6 @@ impl ValueRepairs {
 
     /// Asks the next replica, or ends the round.
     fn ask_next(&mut self, ctx: &mut Context, key: (GroupId, Box<[u8]>)) {
-        let peers = ctx.peers_of(key.0);
         let (now, coming) = (ctx.ticks, self.coming());
         let Some(repair) = self.open.get_mut(&key) else { return };
         let wanted = Wanted { key: key.1.clone(), located: repair.located };
@@ -211,18 +209,13 @@ impl ValueRepairs {
         if !fits {
             return;
         }
-        while let Some(&of) = peers.get(repair.asked) {
-            repair.asked += 1;
-            if ctx.is_linked(of) {
-                self.next_id = self.next_id.wrapping_add(1);
-                let id = self.next_id;
-                repair.stage = Stage::Asked { id, of, until: now + ANSWER_TICKS };
-                let (group, checksum) = (key.0, crc32c::crc32c(&key.1));
-                let key = Payload::new(key.1.to_vec(), checksum);
-                let wanted = ValueWanted { id, group, version, key };
-                ctx.sends.push((of, PeerMessage::ValueWanted(wanted)));
-                return;
-            }
+        if let Some(query) = repair.replicas.next_query(ctx, key.0, &mut self.last_id) {
+            repair.stage = Stage::Asked(query);
+            let (group, checksum) = (key.0, crc32c::crc32c(&key.1));
+            let key = Payload::new(key.1.to_vec(), checksum);
+            let wanted = ValueWanted { id: query.id, group, version, key };
+            ctx.sends.push((query.to, PeerMessage::ValueWanted(wanted)));
+            return;
         }
         self.round_failed(ctx, &key, wanted);
     }
@@ -231,7 +224,8 @@ impl ValueRepairs {
     fn round_failed(&mut self, ctx: &mut Context, key: &(GroupId, Box<[u8]>), wanted: Wanted) {
         let Some(repair) = self.open.get_mut(key) else { return };
         ctx.counters.repairs_failed += 1;
-        (repair.asked, repair.rounds, repair.stage) = (0, repair.rounds + 1, Stage::Reading);
+        repair.replicas = ReplicaCursor::default();
+        (repair.rounds, repair.stage) = (repair.rounds + 1, Stage::Reading);
         let sheds = repair.rounds <= ROUNDS_SHED_MAX;
         let patient = |waiter: &mut Waiter| !matches!(waiter, Waiter::Bucket(_) | Waiter::Gc);
         let waiters: Vec<_> = repair.waiters.extract_if(.., patient).collect();
@@ -289,7 +283,7 @@ impl ValueRepairs {
         // There is room for another request.
         let now = ctx.ticks;
         let ready = |open: &Repair| {
-            matches!(open.stage, Stage::Ready(at) if at <= now + 1) && open.asked == 0
+            matches!(open.stage, Stage::Ready(at) if at <= now + 1) && open.replicas.is_at_start()
         };
         let next = self.open.iter().find(|(_, open)| ready(open));
         if let Some(next) = next.map(|(key, _)| key.clone()) {
