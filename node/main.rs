@@ -146,7 +146,7 @@ fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<(), Fatal> 
         tracing::warn!(target: "node", "{warning}");
     }
     let data_dir = DataDir::open(&config.data_dir, &config.identity(), &config.replaces_disk)?;
-    preflight::check_places(&config)?;
+    preflight::check_directory_and_ports(&config)?;
     tracing::info!(
         target: "node",
         version = env!("CARGO_PKG_VERSION"),

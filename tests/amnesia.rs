@@ -1,6 +1,6 @@
 //! A node whose disk was wiped or replaced by an old copy may have forgotten votes and acknowledged
 //! writes: the others refuse it, and it says why and ends. On a new disk that it knows to be new it
-//! is built anew.
+//! is rebuilt.
 
 mod common;
 
@@ -112,10 +112,10 @@ fn a_node_with_a_wiped_disk_is_refused() {
     assert_eq!(cluster.nodes[VICTIM].client().run("GET k:0"), bulk("new"));
 }
 
-/// The directory is lost for good: the node is built anew from the others, and then they can do
+/// The directory is lost for good: the node is rebuilt from the others, and then they can do
 /// without any one of them again.
 #[test]
-fn a_node_is_built_anew_on_a_new_disk() {
+fn a_node_is_rebuilt_on_a_new_disk() {
     let mut cluster = Cluster::start(&Options::default());
     wait_until_all_have_met(&cluster);
     write(&cluster, "new");

@@ -729,7 +729,7 @@ fn limits_that_would_end_the_log_are_found_at_the_start() {
 
 /// Places that a node cannot use are explained as well.
 #[test]
-fn unusable_places_are_explained() {
+fn unusable_directories_and_ports_are_explained() {
     let cluster = Cluster::prepare(&Options::single());
     let args = cluster.nodes[0].args();
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");

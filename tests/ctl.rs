@@ -100,7 +100,7 @@ fn entry_of<'a>(lines: &'a [Value], key: &str) -> &'a Value {
     lines.iter().find(writes).unwrap_or_else(|| panic!("no entry of {key}"))
 }
 
-fn place_of(node: &Node, line: &Value) -> (PathBuf, u64) {
+fn file_and_offset(node: &Node, line: &Value) -> (PathBuf, u64) {
     let segment = line["segment"].as_u64().expect("a number");
     let file = node.data_dir.join(format!("core-0/{segment:010}.seg"));
     (file, line["offset"].as_u64().expect("a number"))
@@ -122,14 +122,14 @@ fn a_dump_shows_what_was_written() {
     assert_eq!((told.code, &*told.err), (0, ""));
     let lines = told.lines();
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
-    let mut place = (0, 0);
+    let mut previous = (0, 0);
     for line in &lines {
         let number = |field: &str| line[field].as_u64().unwrap_or_else(|| panic!("{field} {line}"));
         let (group, index) = (number("group"), number("index"));
         assert_eq!(last.insert(group, index).unwrap_or(0) + 1, index, "{line}");
         let here = (number("segment"), number("offset"));
-        assert!(place < here, "{line}");
-        place = here;
+        assert!(previous < here, "{line}");
+        previous = here;
     }
     let commands: Vec<(&str, &str)> = lines
         .iter()
@@ -167,7 +167,7 @@ fn verify_finds_a_changed_byte_where_it_is() {
 
     let lines = ctl(&["wal", "dump", at(&dir), "--json"]).lines();
     let hit = entry_of(&lines, "key-20");
-    let (file, offset) = place_of(node, hit);
+    let (file, offset) = file_and_offset(node, hit);
     flip(&file, offset + RECORD_HEADER_BYTES + 40);
     let told = unchanged(&dir, &["wal", "verify", at(&dir)]);
     assert_eq!(told.code, 3, "{}{}", told.out, told.err);
@@ -202,7 +202,7 @@ fn a_torn_tail_is_no_damage() {
     node.kill();
     let dir = node.data_dir.clone();
     let lines = ctl(&["wal", "dump", at(&dir), "--json"]).lines();
-    let (file, offset) = place_of(node, entry_of(&lines, "key-29"));
+    let (file, offset) = file_and_offset(node, entry_of(&lines, "key-29"));
     // The header of the batch and of the record stay; the value and all behind it never came.
     let len = fs::metadata(&file).expect("it is there").len();
     let zeros = vec![0; usize::try_from(len - offset - 100).expect("short")];
@@ -269,7 +269,7 @@ fn check_finds_lost_values_and_damaged_checkpoints() {
     assert_eq!(core["values_in_log"].as_u64(), Some(2 * 300), "{core}");
 
     let lines = ctl(&["wal", "dump", at(&dir), "--json"]).lines();
-    let (file, offset) = place_of(node, entry_of(&lines, "key-100"));
+    let (file, offset) = file_and_offset(node, entry_of(&lines, "key-100"));
     flip(&file, offset + RECORD_HEADER_BYTES + 60);
     let told = unchanged(&dir, &["check", at(&dir)]);
     assert_eq!(told.code, 3);

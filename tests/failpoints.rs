@@ -38,7 +38,7 @@ enum Reached {
 }
 
 /// Each place, how many times it is passed first, and when it is reached.
-const PLACES: &[(&str, u32, Reached)] = &[
+const FAILPOINTS: &[(&str, u32, Reached)] = &[
     // First: a node that has ended often must wait longer and longer until it leads again.
     ("snap_piece_before_send", 2, Reached::Leading),
     ("send_before_persist", 20, Reached::Busy),
@@ -210,8 +210,8 @@ fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) 
 #[test]
 fn nothing_acknowledged_is_lost_wherever_a_node_ends() {
     let mut cluster = Cluster::start(&options());
-    for &place in PLACES {
-        end_at(&mut cluster, place);
+    for &failpoint in FAILPOINTS {
+        end_at(&mut cluster, failpoint);
     }
     let log = cluster.nodes[VICTIM].log();
     let damage = log.lines().find(|line| line.contains("damaged") && !line.contains("damaged: {}"));

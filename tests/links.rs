@@ -53,9 +53,9 @@ fn spread(cluster: &mut Cluster) -> Vec<SocketAddr> {
     let ports = cluster.nodes[0].ports;
     let host = |id: u32| format!("127.0.1.{id}");
     for node in &mut cluster.nodes {
-        let places = (1..=3)
+        let endpoints = (1..=3)
             .map(|id| format!("{id}={}:{}/{}/{}", host(id), ports.plain, ports.core, ports.peer));
-        node.place_nodes(&places.collect::<Vec<_>>());
+        node.set_node_addresses(&endpoints.collect::<Vec<_>>());
         node.set("--bind", &host(node.id));
     }
     let address = |id| format!("{}:{}", host(id), ports.plain).parse().expect("an address");

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use common::{CORACLE, alone, wait_until, wait_within};
 
-/// Outages, and how soon a node may be back after them. TCP sends anew after 0.2, 0.6, 1.4, 3.0, …
+/// Outages, and how soon a node may be back after them. TCP sends again after 0.2, 0.6, 1.4, 3.0, …
 /// 12.6 and 25.4 s: a link that only waits for that is silent for 3 and for 12 s more.
 const OUTAGES: [(Duration, Duration); 2] = [
     // It is dialled all the time. Much of this is for the machine.

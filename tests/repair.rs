@@ -20,7 +20,7 @@ const VALUE: usize = 8 << 10;
 
 /// Where the values of keys like `cold:7` stand in the oldest segment of a node: each behind its
 /// length. `None` if one stands there twice.
-fn places(node: &Node) -> Option<BTreeMap<String, u64>> {
+fn value_offsets(node: &Node) -> Option<BTreeMap<String, u64>> {
     let bytes = fs::read(&files(node, ".seg")[0]).expect("a segment");
     let len = u32::try_from(VALUE).expect("small").to_le_bytes();
     let starts = (4..bytes.len() - VALUE).filter(|&at| bytes[at - 4..at] == len);
@@ -29,21 +29,22 @@ fn places(node: &Node) -> Option<BTreeMap<String, u64>> {
         let end = bytes[at..].iter().position(|&byte| byte == b'/').expect("key/version");
         String::from_utf8(bytes[at..at + end].to_vec()).expect("text")
     };
-    let mut places = BTreeMap::new();
+    let mut value_offsets = BTreeMap::new();
     for start in starts {
-        if places.insert(key(start), start as u64).is_some() {
+        if value_offsets.insert(key(start), start as u64).is_some() {
             return None;
         }
     }
-    Some(places)
+    Some(value_offsets)
 }
 
 /// Damages the values of some keys in a node's oldest segment.
 fn damage<'a>(node: &Node, keys: impl Iterator<Item = &'a String>) -> u64 {
-    let (file, places) = (&files(node, ".seg")[0], places(node).expect("each value once"));
+    let (file, value_offsets) =
+        (&files(node, ".seg")[0], value_offsets(node).expect("each value once"));
     let mut count = 0;
     for key in keys {
-        flip(file, places[key] + 100);
+        flip(file, value_offsets[key] + 100);
         count += 1;
     }
     count
@@ -57,7 +58,7 @@ fn reader(node: &Node) -> Client {
 }
 
 /// Writes other keys until no recovery reads the oldest segments.
-fn bury(cluster: &Cluster, version: &mut u32) {
+fn age_segments(cluster: &Cluster, version: &mut u32) {
     let keys = Cluster::keys("filler", 64);
     let mut client = cluster.nodes[0].client();
     let newest = |node: &Node| files(node, ".ckp").pop();
@@ -81,9 +82,10 @@ fn prepared(keys: &[String], more_flags: &str) -> Option<Cluster> {
     let cluster = Cluster::start(&Options { flags, ..Options::default() });
     write(&mut cluster.nodes[0].client(), keys, 1, VALUE);
     let mut version = 0;
-    bury(&cluster, &mut version);
-    bury(&cluster, &mut version);
-    let has_all = |node| places(node).is_some_and(|places| places.len() == keys.len());
+    age_segments(&cluster, &mut version);
+    age_segments(&cluster, &mut version);
+    let has_all =
+        |node| value_offsets(node).is_some_and(|value_offsets| value_offsets.len() == keys.len());
     cluster.nodes.iter().all(has_all).then_some(cluster)
 }
 
@@ -204,13 +206,13 @@ fn entries_that_rot_on_all_nodes_are_fetched() {
     let mut cluster = Cluster::start(&Options::default());
     write_singly(&cluster.nodes[0], &keys, LEN);
     cluster.nodes.iter_mut().for_each(Node::kill);
-    for (place, node) in cluster.nodes.iter().enumerate() {
+    for (node_index, node) in cluster.nodes.iter().enumerate() {
         let entries = entries(node);
-        for (n, key) in keys.iter().enumerate().filter(|(n, _)| n % 3 == place) {
+        for (n, key) in keys.iter().enumerate().filter(|(n, _)| n % 3 == node_index) {
             let (file, offset) = &entries[key];
             flip(file, offset + if n % 2 == 0 { HEADER + 700 } else { 20 });
         }
-        if place == 1 {
+        if node_index == 1 {
             let (file, offset) = &entries[&keys[120]];
             let file = OpenOptions::new().write(true).open(file).expect("open");
             file.write_all_at(&[0; 240 << 10], offset & !4095).expect("write");
@@ -273,9 +275,9 @@ fn a_cluster_of_one_node_does_not_start_without_an_entry() {
 }
 
 /// More of a log is gone than the batches behind it repeat: nobody can tell what the replicas in it
-/// have promised. They are built anew from the others, and then any two of the three will do.
+/// have promised. They are rebuilt from the others, and then any two of the three will do.
 #[test]
-fn replicas_in_a_log_with_a_long_hole_are_built_anew() {
+fn replicas_in_a_log_with_a_long_hole_are_rebuilt() {
     let mut cluster = Cluster::start(&Options::default());
     let keys = Cluster::keys("k", 200);
     write(&mut cluster.nodes[0].client(), &keys, 1, 32 << 10);

@@ -38,7 +38,7 @@ fn transfer(client: &mut Client, from: &str, to: &str, sum: i64) -> Option<bool>
         client.call(&["UNWATCH"]).ok()?;
         return Some(false);
     };
-    let old = |place: usize| text(&old[place]).parse::<i64>().expect("a balance");
+    let old = |index: usize| text(&old[index]).parse::<i64>().expect("a balance");
     client.send(&["MULTI"]).ok()?;
     client.send(&["SET", from, &(old(0) - sum).to_string()]).ok()?;
     client.send(&["SET", to, &(old(1) + sum).to_string()]).ok()?;

@@ -229,10 +229,10 @@ fn write_until_newer(cluster: &Cluster, keys: &[String], version: u32, than: &Pa
     rounds
 }
 
-/// Replicas that have lost their checkpoints are built anew from the others, which serve meanwhile,
+/// Replicas that have lost their checkpoints are rebuilt from the others, which serve meanwhile,
 /// also through this node; then they can be one of two.
 #[test]
-fn a_node_without_valid_checkpoints_is_built_anew() {
+fn a_node_without_valid_checkpoints_is_rebuilt() {
     let mut cluster = Cluster::start(&options(3, "--value-cache 1MiB --checkpoint-bytes 1MiB"));
     let keys = Cluster::keys("k", 200);
     let version = write_until_checkpointed(&cluster, &keys, 4096);
@@ -243,9 +243,9 @@ fn a_node_without_valid_checkpoints_is_built_anew() {
     write(&mut cluster.nodes[0].client(), &keys, version + 1, 4096);
     cluster.nodes[2].start();
     cluster.wait_until_ready();
-    let built_anew = "this replica is built anew from the others";
-    let log = cluster.nodes[2].log_with(built_anew);
-    assert_eq!(log.matches(built_anew).count(), 1, "{log}");
+    let rebuilt = "this replica is built anew from the others";
+    let log = cluster.nodes[2].log_with(rebuilt);
+    assert_eq!(log.matches(rebuilt).count(), 1, "{log}");
     for node in &cluster.nodes {
         check(node, &keys, version + 1, 4096);
     }

@@ -41,7 +41,7 @@ struct Source {
     next: LogIndex,
     batch: BatchSeq,
     records: Vec<Record>,
-    places: Vec<LogLocation>,
+    locations: Vec<LogLocation>,
 }
 
 impl Source {
@@ -53,7 +53,7 @@ impl Source {
         let checksum = crc32c::crc32c(&bytes);
         let payload = Payload::new(bytes, checksum);
         let (next, batch) = (LogIndex::new(1), BatchSeq::new(0));
-        Self { payload, next, batch, records: Vec::new(), places: Vec::new() }
+        Self { payload, next, batch, records: Vec::new(), locations: Vec::new() }
     }
 
     /// Appends the next batch of `count` entries to the log.
@@ -74,8 +74,8 @@ impl Source {
             self.next = self.next.next();
         }
         self.batch = self.batch.next();
-        self.places.clear();
-        self.places.extend(self.records.iter().map(|record| wal.append(self.batch, record)));
+        self.locations.clear();
+        self.locations.extend(self.records.iter().map(|record| wal.append(self.batch, record)));
         // Nobody refers to these values: segments go as soon as their entries are purged.
         wal.release_values_before(u64::MAX);
         self.batch
@@ -210,14 +210,14 @@ impl Driver {
 fn disk(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("wal_disk");
     group.sample_size(10).measurement_time(Duration::from_secs(3));
-    let place = std::env::var_os("CORACLE_BENCH_DIR")
+    let parent = std::env::var_os("CORACLE_BENCH_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_TARGET_TMPDIR")), PathBuf::from);
     for count in BATCHES {
         group.throughput(Throughput::Bytes((count * VALUE_BYTES) as u64));
         let mut state = None;
         group.bench_function(BenchmarkId::from_parameter(count), |bencher| {
             let (_, driver, source) = state.get_or_insert_with(|| {
-                let dir = tempfile::tempdir_in(&place).expect("a directory can be made");
+                let dir = tempfile::tempdir_in(&parent).expect("a directory can be made");
                 let disk = RealDisk::open(dir.path(), true).expect("the disk takes direct I/O");
                 (dir, Driver::new(disk), Source::new())
             });

@@ -478,7 +478,7 @@ mod tests {
         assert!(!driver.may_seal(at(1299)), "the end of a write changes nothing");
     }
 
-    /// The core may ask for a value as soon as it knows its place.
+    /// The core may ask for a value as soon as it knows its location.
     #[test]
     fn a_value_that_is_not_durable_yet_is_read_once_it_is() {
         let (mut driver, mut core) = open();

@@ -19,7 +19,7 @@ const LOG_PER_FILE: f64 = 0.5;
 const CHECKPOINTS: u8 = 2;
 /// Bytes of sections written per second while the log is quiet...
 const BYTES_PER_SECOND: f64 = 64e6;
-/// ... and when nobody is served any more: as many as can be.
+/// ... and when no client is served any more: as many as can be.
 const LAST_BYTES_PER_SECOND: f64 = 1e12;
 
 /// How quiet one log is.

@@ -217,7 +217,7 @@ impl Upkeep {
         self.quiet.wants(&self.config, log_bytes, self.newest_bytes)
     }
 
-    /// The node serves nobody any more. Returns whether checkpoints are still written, or to be,
+    /// The node serves no client any more. Returns whether checkpoints are still written, or to be,
     /// that make its next start shorter.
     pub(crate) fn end(&mut self) -> bool {
         self.quiet.end();
@@ -300,7 +300,7 @@ impl Upkeep {
             return 0;
         }
         self.sections_asked = self.sections_owed.min(SECTIONS_BYTES_MAX);
-        // Only while it disturbs nobody is the rest made up for.
+        // The rest is made up for only while that disturbs no client.
         self.sections_owed =
             if self.is_quiet() { self.sections_owed - self.sections_asked } else { 0.0 };
         self.sections_asked as usize

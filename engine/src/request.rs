@@ -5,7 +5,7 @@ use coracle_raft::GroupId;
 use crate::command::{Access, Command};
 use crate::{BucketId, ClientId, CoreAddr, Outcome, ReadMode, Reply, Token, Via, WallMillis};
 
-/// Who waits for the outcome.
+/// Where the outcome goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// A client of this core.

@@ -162,20 +162,20 @@ impl<T: Ord> SortedSet<T> {
 
     /// It is new.
     pub(crate) fn insert(&mut self, item: T) -> bool {
-        let place = self.items.binary_search(&item);
-        if let Err(at) = place {
+        let searched = self.items.binary_search(&item);
+        if let Err(at) = searched {
             self.items.insert(at, item);
         }
-        place.is_err()
+        searched.is_err()
     }
 
     /// It was there.
     pub(crate) fn remove(&mut self, item: &T) -> bool {
-        let place = self.items.binary_search(item);
-        if let Ok(at) = place {
+        let searched = self.items.binary_search(item);
+        if let Ok(at) = searched {
             self.items.remove(at);
         }
-        place.is_ok()
+        searched.is_ok()
     }
 }
 

@@ -323,7 +323,7 @@ impl Fleet {
         self.spread(now_ns);
     }
 
-    /// A new layout: everything that waits is routed anew.
+    /// A new layout: everything that waits is routed again.
     pub(crate) fn relocate(&mut self, ranges: &[Range], encoder: &mut Encoder, now_ns: u64) {
         self.own(ranges);
         self.spread(now_ns);

@@ -812,7 +812,7 @@ proptest! {
 mod sealed {
     use super::*;
 
-    /// Computes the checksum of the headers anew.
+    /// Computes the checksum of the headers again.
     fn seal(frame: &mut [u8]) {
         let header = u32::from_le_bytes(frame[8..12].try_into().expect("four bytes")) as usize;
         let end = (32 + header.next_multiple_of(16)).min(frame.len());

@@ -326,13 +326,13 @@ fn arb_stream() -> impl Strategy<Value = Vec<u8>> {
 
 /// Cuts `input` at the given places, in thousandths of its length.
 fn cut<'a>(input: &'a [u8], cuts: &[usize]) -> Vec<&'a [u8]> {
-    let mut places: Vec<_> = cuts.iter().map(|cut| cut * input.len() / 1000).collect();
-    places.sort_unstable();
+    let mut offsets: Vec<_> = cuts.iter().map(|cut| cut * input.len() / 1000).collect();
+    offsets.sort_unstable();
     let mut pieces = Vec::new();
     let mut from = 0;
-    for place in places {
-        pieces.push(&input[from..place]);
-        from = place;
+    for offset in offsets {
+        pieces.push(&input[from..offset]);
+        from = offset;
     }
     pieces.push(&input[from..]);
     pieces

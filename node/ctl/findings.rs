@@ -103,13 +103,13 @@ impl Findings {
     pub(super) fn text(&self) -> String {
         let mut text = String::new();
         for Finding { severity, kind, file, offset, detail } in &self.kept {
-            let place = match (file, offset) {
+            let origin = match (file, offset) {
                 (Some(file), Some(offset)) => format!(" at {offset} of {file}"),
                 (Some(file), None) => format!(" in {file}"),
                 _ => String::new(),
             };
             let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
-            text += &format!("  {} {kind}{place}{detail}\n", severity.label());
+            text += &format!("  {} {kind}{origin}{detail}\n", severity.label());
         }
         if self.dropped > 0 {
             text += &format!("  … and {} more\n", self.dropped);

@@ -154,13 +154,13 @@ pub fn install_panic_hook() {
         }
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("unnamed").to_owned();
-        let place = info.location().map_or_else(String::new, |at| format!(" at {at}"));
+        let origin = info.location().map_or_else(String::new, |at| format!(" at {at}"));
         let text = info.payload_as_str().unwrap_or("no message");
         let backtrace = std::backtrace::Backtrace::capture();
         let fatal = Fatal::new(
             Exit::Bug,
             format!("bug in coracle {}", env!("CARGO_PKG_VERSION")),
-            format!("thread {name} panicked{place}: {text}"),
+            format!("thread {name} panicked{origin}: {text}"),
             "restart the node (what it acknowledged is on disk) and report these lines",
         );
         let _ = writeln!(std::io::stderr(), "{fatal}");

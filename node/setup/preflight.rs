@@ -42,7 +42,7 @@ pub fn check(config: &mut Config) -> Result<Vec<String>, Fatal> {
 }
 
 /// Checks what the node is about to use: its directory, which must exist, and its ports.
-pub fn check_places(config: &Config) -> Result<(), Fatal> {
+pub fn check_directory_and_ports(config: &Config) -> Result<(), Fatal> {
     if config.wal.direct_io {
         direct_io(&config.data_dir)?;
     }

@@ -189,7 +189,7 @@ impl Raft {
         true
     }
 
-    /// Enters a higher term as a follower of nobody.
+    /// Enters a higher term as a follower without a leader.
     pub(crate) fn enter_term(&mut self, term: Term) {
         assert!(term > self.term, "terms ascend: {} -> {term}", self.term);
         self.term = term;

@@ -177,8 +177,8 @@ impl Log {
 
     /// An entry, if it is in memory.
     pub(crate) fn entry(&self, index: LogIndex) -> Option<&Entry> {
-        let place = index.get().checked_sub(self.cache_first().get())?;
-        self.cache.get(usize::try_from(place).ok()?)
+        let offset = index.get().checked_sub(self.cache_first().get())?;
+        self.cache.get(usize::try_from(offset).ok()?)
     }
 
     /// First entry of each run of equal terms after the base, ascending.
@@ -311,7 +311,7 @@ impl Log {
     }
 
     /// A snapshot covers everything up to `base`. Entries after it stay if the log agrees with
-    /// it there; otherwise the log starts anew. Returns whether they stayed.
+    /// it there; otherwise the log starts again. Returns whether they stayed.
     pub(crate) fn restore(&mut self, base: LogPosition) -> bool {
         let (index, delivered, commit) = (base.index, self.delivered, self.commit);
         let agrees = self.term_of(index) == Some(base.term);

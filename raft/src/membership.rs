@@ -1,4 +1,4 @@
-//! Who belongs to a group: voters, learners, and the joint configuration between two sets of
+//! The members of a group: voters, learners, and the joint configuration between two sets of
 //! voters (thesis §4.3). A membership takes effect when its entry is appended.
 
 use std::fmt;

@@ -65,7 +65,7 @@ impl Progress {
     }
 
     /// A follower that has forgotten everything, and answers from this round on.
-    pub(crate) const fn anew(round: u64, next: LogIndex, now: u64) -> Self {
+    pub(crate) const fn restarted(round: u64, next: LogIndex, now: u64) -> Self {
         let mut progress = Self::new(next, now);
         progress.since = round;
         progress

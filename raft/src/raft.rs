@@ -280,7 +280,7 @@ impl Raft {
         }
     }
 
-    /// Appends a command to the leader's log; tells its place. The command is applied if and only
+    /// Appends a command to the leader's log; returns its position. It is applied if and only
     /// if the entry that is committed at that index has that term.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use crate::planted::{Bug, planted};
 use crate::raft::{Raft, Role};
 use crate::{Body, LogIndex, NodeId, ReadPolicy, ReadState};
 
-/// Who asked.
+/// The origin of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Asker {
     /// `None`: this replica's own driver.

@@ -35,7 +35,7 @@ impl LogLocation {
         self.0
     }
 
-    /// The place that [`LogLocation::get`] gave as a number; `None` for other numbers.
+    /// The location that [`LogLocation::get`] gave as a number; `None` for other numbers.
     pub const fn from_raw(raw: u64) -> Option<Self> {
         if raw.is_multiple_of(8) { Some(Self(raw)) } else { None }
     }

@@ -82,7 +82,7 @@ impl Raft {
         match &self.durable_state {
             DurableState::Intact => {}
             DurableState::Lost(terms) => {
-                // Who did not remember either may do so now.
+                // A replica that did not remember either may do so now.
                 let is_told = |id: &NodeId| matches!(terms.get(id), Some(Some(_)));
                 let mut to_ask = self.membership().members();
                 to_ask.retain(|id| *id != self.config.id && !is_told(id));
@@ -107,7 +107,7 @@ impl Raft {
         }
         if let Some(progress) = self.progress.get_mut(&from) {
             // What it said before stands for nothing that it has now.
-            *progress = Progress::anew(self.round + 1, self.log.last().next(), self.now);
+            *progress = Progress::restarted(self.round + 1, self.log.last().next(), self.now);
             self.send_due = true;
         }
         self.send_after(Needs::HardState, from, Body::RecoveryResponse { knows: true });

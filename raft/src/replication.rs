@@ -13,7 +13,7 @@ use crate::{
 const SNAPSHOT_PATIENCE: u64 = 10;
 
 impl Raft {
-    /// Appends a change of members; tells its place. Voters change through a joint
+    /// Appends a change of members; returns its position. Voters change through a joint
     /// configuration, which the leader leaves by itself (thesis §4.3).
     ///
     /// # Errors

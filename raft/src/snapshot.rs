@@ -1,4 +1,4 @@
-//! Snapshots as messages (Raft paper §7): pieces go out and come in, the log starts anew.
+//! Snapshots as messages (Raft paper §7): pieces go out and come in, the log starts again.
 //!
 //! Not here: what is in a piece, and where it is stored.
 
@@ -113,7 +113,7 @@ impl Raft {
     }
 
     /// The round of a piece, if it was heard in this term. Meanwhile the leader may have led an
-    /// earlier term, and started to count anew; the smaller number is certainly true.
+    /// earlier term, and started to count again; the smaller number is certainly true.
     fn heard_of(&self, round: u64) -> u64 {
         round.min(self.heard_round)
     }

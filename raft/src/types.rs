@@ -88,13 +88,13 @@ impl LogIndex {
     }
 }
 
-/// An entry's place and the term that made it; what the log matching property compares
+/// An entry's index and the term that made it; what the log matching property compares
 /// (Raft paper §5.3). Ordered by term, then index: the "more up to date" order of §5.4.1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
     /// Term of the leader that created the entry.
     pub term: Term,
-    /// Its place in the log.
+    /// Its index in the log.
     pub index: LogIndex,
 }
 
@@ -168,7 +168,7 @@ impl fmt::Debug for Payload {
 pub struct Entry {
     /// Term of the leader that created it.
     pub term: Term,
-    /// Its place in the log.
+    /// Its index in the log.
     pub index: LogIndex,
     /// What it is for.
     pub kind: EntryKind,

@@ -1,4 +1,4 @@
-//! Files: durable writes and reads at given places, with buffers that travel through the ring.
+//! Files: durable writes and reads at given offsets, with buffers that travel through the ring.
 
 use std::fs::File;
 use std::io;

@@ -142,7 +142,7 @@ impl Client {
         self.serial += 1;
         let tag = plan.tag(now);
         if plan.flush > 0.0 && rng.chance(plan.flush) {
-            return vec![whole(&["FLUSHALL"], Expect::Flushed)];
+            return vec![keyspace_call(&["FLUSHALL"], Expect::Flushed)];
         }
         let goes_on = self.scan.is_some() && rng.chance(0.7);
         if plan.whole > 0.0 && (goes_on || rng.chance(plan.whole)) {
@@ -162,9 +162,9 @@ impl Client {
             return scan(&String::from_utf8_lossy(cursor), rng);
         }
         match rng.below(10) {
-            0 => whole(&["DBSIZE"], Expect::Anything),
-            1 => whole(&["RANDOMKEY"], Expect::Anything),
-            2..6 if self.via == Via::Plain => whole(&["KEYS", "*"], Expect::Names),
+            0 => keyspace_call(&["DBSIZE"], Expect::Anything),
+            1 => keyspace_call(&["RANDOMKEY"], Expect::Anything),
+            2..6 if self.via == Via::Plain => keyspace_call(&["KEYS", "*"], Expect::Names),
             _ => scan("0", rng),
         }
     }
@@ -275,7 +275,7 @@ impl Client {
 }
 
 /// A command on the whole keyspace.
-fn whole(words: &[&str], expect: Expect) -> Call {
+fn keyspace_call(words: &[&str], expect: Expect) -> Call {
     let args = words.iter().map(|word| word.as_bytes().to_vec()).collect();
     let writes = matches!(expect, Expect::Flushed);
     Call { key: Arc::from(&b""[..]), args, expect, writes }
@@ -284,7 +284,7 @@ fn whole(words: &[&str], expect: Expect) -> Call {
 /// A step of a scan: of a few keys, of some, or of all at once.
 fn scan(cursor: &str, rng: &mut Rng) -> Call {
     let count = *rng.pick(&["1", "3", "10", "10000"]);
-    whole(&["SCAN", cursor, "COUNT", count], Expect::Step)
+    keyspace_call(&["SCAN", cursor, "COUNT", count], Expect::Step)
 }
 
 /// The command of an operation.
@@ -473,7 +473,7 @@ mod tests {
         let bulk = |text: &str| Reply::Bulk(text.into());
         let step = |list| Reply::Array(vec![bulk("7"), Reply::Array(list)]);
         let (a, b) = (bulk("a"), bulk("b"));
-        let call = whole(&["SCAN", "0"], Expect::Step);
+        let call = keyspace_call(&["SCAN", "0"], Expect::Step);
         let names = BTreeSet::from([b"a".to_vec(), b"b".to_vec()]);
         let stepped = Verdict::Stepped(b"7".to_vec(), names);
         assert_eq!(judge(&call, &step(vec![b, a.clone()])), stepped);

@@ -88,7 +88,7 @@ impl SimDisk {
 
     /// Changes bits of a few bytes somewhere in one of the files, durably. Returns where.
     pub(crate) fn rot(&self, rng: &mut Rng) -> Option<String> {
-        let (name, at, used) = self.any_place(rng)?;
+        let (name, at, used) = self.any_written_offset(rng)?;
         let len = *rng.pick(&[1usize, 1, 8, SECTOR_BYTES, 4096]);
         for offset in at..(at + len).min(used) {
             self.mem.flip(&name, offset, (rng.next() as u8).max(1));
@@ -117,8 +117,8 @@ impl SimDisk {
     }
 
     /// Makes a few sectors somewhere in one of the files unreadable. Returns where.
-    pub(crate) fn spoil(&self, rng: &mut Rng) -> Option<String> {
-        let (name, at, _) = self.any_place(rng)?;
+    pub(crate) fn fail_sectors(&self, rng: &mut Rng) -> Option<String> {
+        let (name, at, _) = self.any_written_offset(rng)?;
         let first = at / SECTOR_BYTES;
         let count = *rng.pick(&[1usize, 1, 8, 64]);
         let bytes = (first * SECTOR_BYTES) as u64..((first + count) * SECTOR_BYTES) as u64;
@@ -138,7 +138,7 @@ impl SimDisk {
 
     /// A file and a place in it where something is written, or damage would be of a kind that
     /// nobody can ever see; and where its content ends.
-    fn any_place(&self, rng: &mut Rng) -> Option<(String, usize, usize)> {
+    fn any_written_offset(&self, rng: &mut Rng) -> Option<(String, usize, usize)> {
         let name = self.any_file(rng)?;
         let bytes = self.mem.contents(&name)?;
         let used = bytes.iter().rposition(|&byte| byte != 0)? + 1;

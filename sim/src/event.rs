@@ -64,7 +64,7 @@ pub(crate) enum Event {
     Fault,
     Undo(Undo),
     DeepCheck,
-    LonelyCheck,
+    CheckQuorum,
 }
 
 /// The end of a fault.

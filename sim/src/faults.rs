@@ -177,7 +177,7 @@ impl World {
                 let host = self.rng.below(self.hosts.len() as u64) as usize;
                 return self.damage_newest_checkpoint(host);
             }
-            Fault::Stray => return self.put_stray(node),
+            Fault::Stray => return self.insert_phantom_key(node),
             Fault::Wipe => return self.wipe(long),
             Fault::OldCopy => return self.old_copy(long),
         }
@@ -355,10 +355,11 @@ impl World {
             Fault::StaleBlock => storage.fail_silently(SilentWriteError::Stale),
             _ => {
                 let (disk, rng) = (&state.disk, &mut self.rng);
-                let place = if fault == Fault::BitRot { disk.rot(rng) } else { disk.spoil(rng) };
-                let Some(place) = place else { return false };
+                let site =
+                    if fault == Fault::BitRot { disk.rot(rng) } else { disk.fail_sectors(rng) };
+                let Some(site) = site else { return false };
                 storage.was_damaged();
-                self.damaged(host, place);
+                self.damaged(host, site);
                 return true;
             }
         }

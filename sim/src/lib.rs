@@ -7,9 +7,9 @@
 
 mod acquaintances;
 mod arrival;
-mod calm;
 pub mod checker;
 mod client;
+mod corrupt_values;
 mod delivery;
 mod disk;
 mod event;
@@ -19,23 +19,23 @@ pub mod history;
 mod host;
 pub mod invariants;
 mod io;
+mod keyspace_ops;
 mod lifecycle;
 mod locks;
 mod lost_entries;
 mod network;
+mod phantom_key;
 pub mod plan;
 mod queue;
+mod quorum_uptime;
 mod quorums;
 pub mod report;
 mod rng;
 pub mod run;
-mod spoil;
 mod storage;
-mod stray;
 pub mod trace;
 mod traffic;
 mod values;
-mod whole;
 mod world;
 
 pub use queue::Micros;

@@ -78,7 +78,7 @@ pub(crate) struct Network {
     pub(crate) links: Vec<Link>,
     plan: NetPlan,
     hosts: usize,
-    /// Directions between nodes, by place, in which nothing passes, and how many faults see to
+    /// Directions between nodes, by index, in which nothing passes, and how many faults see to
     /// that.
     cut: BTreeMap<(usize, usize), u32>,
     /// Nodes whose messages take this much longer.

@@ -371,7 +371,7 @@ impl Plan {
             corrupt: 0.002 + rng.unit() * 0.02,
         };
         let mut whole = Rng::new(seed, "whole");
-        let has_whole = whole.chance(0.3);
+        let has_keyspace_ops = whole.chance(0.3);
         let load = LoadPlan {
             clients: rng.between(4, 12) as u32,
             think: *rng.pick(&[2, 10, 30, 80]) * MS,
@@ -381,8 +381,8 @@ impl Plan {
             value_bytes_max: *rng.pick(&[20, 300, 6000, 40_000]),
             // Many: logs outgrow what is kept in memory, and are read back.
             long_values: *rng.pick(&[0.1, 0.1, 0.8]),
-            whole: if has_whole { *whole.pick(&[0.01, 0.05]) } else { 0.0 },
-            flush: if has_whole { *whole.pick(&[0.001, 0.01]) } else { 0.0 },
+            whole: if has_keyspace_ops { *whole.pick(&[0.01, 0.05]) } else { 0.0 },
+            flush: if has_keyspace_ops { *whole.pick(&[0.001, 0.01]) } else { 0.0 },
         };
         // The largest pieces of snapshots must fit into a segment.
         let segments: &[u64] = match load.value_bytes_max {
@@ -419,11 +419,11 @@ impl Plan {
         let buckets = (rng.between(1, 4) as u16) * groups as u16;
         // Of five nodes some may have no replica: no log to damage.
         let map = testing::map_of(nodes, cores, buckets, groups);
-        let has_log = |place: u32| {
+        let has_log = |node_index: u32| {
             let mut groups = (0..groups).map(GroupId::new);
-            groups.any(|group| map.replicas(group).any(|id| id == NodeId::new(place + 1)))
+            groups.any(|group| map.replicas(group).any(|id| id == NodeId::new(node_index + 1)))
         };
-        let homes: Vec<u32> = (0..nodes).filter(|&place| has_log(place)).collect();
+        let homes: Vec<u32> = (0..nodes).filter(|&node_index| has_log(node_index)).collect();
         Self {
             seed,
             nodes,

@@ -19,9 +19,9 @@ const PATIENCE: Micros = 4 * SECOND;
 
 impl World {
     /// Looks at all leaders, and plans the next look.
-    pub(crate) fn check_lonely_leaders(&mut self) -> Step {
-        self.queue.push(self.now + EVERY, Event::LonelyCheck);
-        let mut lonely = BTreeMap::new();
+    pub(crate) fn check_quorums(&mut self) -> Step {
+        self.queue.push(self.now + EVERY, Event::CheckQuorum);
+        let mut without_quorum = BTreeMap::new();
         for host in 0..self.hosts.len() {
             let node = self.node_of(host);
             // Time stands still for those who are paused.
@@ -34,7 +34,7 @@ impl World {
                 if !leads || self.may_hear_a_quorum(node, group) {
                     continue;
                 }
-                let since = self.lonely.get(&(host, group)).copied().unwrap_or(self.now);
+                let since = self.without_quorum.get(&(host, group)).copied().unwrap_or(self.now);
                 if self.now - since > PATIENCE {
                     let text = format!(
                         "{} has led {group} without a quorum for {} ms",
@@ -43,10 +43,10 @@ impl World {
                     );
                     return Err(self.failure("a leader without a quorum steps down", text));
                 }
-                lonely.insert((host, group), since);
+                without_quorum.insert((host, group), since);
             }
         }
-        self.lonely = lonely;
+        self.without_quorum = without_quorum;
         Ok(())
     }
 
@@ -61,10 +61,10 @@ impl World {
     }
 
     /// Looks whether all groups can work now.
-    pub(crate) fn look_for_calm(&mut self) {
+    pub(crate) fn sample_quorum_uptime(&mut self) {
         let mut groups = (0..self.plan.groups).map(GroupId::new);
-        let calm = groups.all(|group| self.has_working_quorum(group));
-        self.calm.look(calm, self.now);
+        let is_up = groups.all(|group| self.has_working_quorum(group));
+        self.quorum_uptime.sample(is_up, self.now);
     }
 
     /// Whether a majority of a group's replicas run undisturbed and reach each other.
@@ -85,6 +85,6 @@ impl World {
         let state = &self.nodes[node];
         let well = state.up && !state.damaged && state.paused_until <= self.now;
         let well = well && !self.is_recalling(node);
-        well && !self.net.corrupting && !self.spells.keys().any(|&(_, place)| place == node)
+        well && !self.net.corrupting && !self.spells.keys().any(|&(_, victim)| victim == node)
     }
 }

@@ -101,9 +101,9 @@ counters! {
     buckets_spared,
     /// Commands sent on to other cores.
     forwards,
-    /// Writes whose place in the log another leader took.
+    /// Writes whose index in the log another leader took.
     lost_proposals,
-    /// Replicas of which a log had lost something for good: they are built anew.
+    /// Replicas of which a log had lost something for good: they are rebuilt.
     groups_damaged,
     /// Entries that recovery knew to have stood in damaged places.
     entries_lost,
@@ -111,7 +111,7 @@ counters! {
     batches_restored,
     /// Entries that came from other replicas because the own disk does not give them.
     entries_fetched,
-    /// Nodes that were given new disks and built anew.
+    /// Nodes that were given new disks and rebuilt.
     disks_replaced,
     /// Nodes that ended for good because the others refused their disk.
     refusals,

@@ -19,12 +19,12 @@ use crate::checker;
 use crate::client::{Call, Client, op};
 use crate::history::{Bytes, Op, OpKind};
 use crate::lifecycle::Crash;
+use crate::phantom_key;
 use crate::plan::{ELECTION_TIMEOUT_MAX, Fault, MS, Plan, Profile, SECOND};
 use crate::queue::Micros;
 use crate::report::{Activity, Counters, Failure};
-use crate::stray;
 use crate::trace::Trace;
-use crate::{whole, world::World};
+use crate::{keyspace_ops, world::World};
 
 /// What the check of a history may cost: bursts on few keys are dear.
 const CHECK: checker::Limits = checker::Limits { states_per_step: 5_000_000, states: 200_000_000 };
@@ -152,10 +152,11 @@ fn phases(world: &mut World) -> Step {
     settle(world)?;
     expect_refusals(world)?;
     read_everything(world)?;
-    miss_the_stray(world)?;
+    read_phantom_key(world)?;
     world.deep_check()?;
-    let (wholes, clients) = (std::mem::take(&mut world.wholes), world.clients.len() as u64);
-    whole::spread(wholes, &mut world.history, clients)
+    let (keyspace_ops, clients) =
+        (std::mem::take(&mut world.keyspace_ops), world.clients.len() as u64);
+    keyspace_ops::spread(keyspace_ops, &mut world.history, clients)
         .map_err(|text| world.failure("answers", text))?;
     check_history(world)
 }
@@ -196,8 +197,8 @@ fn end_phase(world: &mut World, before: &Counters) -> Result<Counters, Failure> 
 const fn least_of_first(world: &World) -> u64 {
     // Clients may still wait for answers of processes that are gone.
     let settling = ELECTION_TIMEOUT_MAX + world.plan.load.timeout;
-    let calm = world.calm.longest().saturating_sub(settling);
-    calm * world.plan.load.clients as u64 / (4 * SECOND)
+    let quorum_uptime = world.quorum_uptime.longest().saturating_sub(settling);
+    quorum_uptime * world.plan.load.clients as u64 / (4 * SECOND)
 }
 
 /// Chooses a quorum without damage and ends all faults inside it.
@@ -392,11 +393,13 @@ fn expect_refusals(world: &mut World) -> Step {
     let end = world.now + CONVERGENCE_MAX;
     loop {
         let mut nodes = world.nodes.iter();
-        let Some(place) = nodes.position(|node| node.amnesiac && node.refused.is_none()) else {
+        let Some(node_index) = nodes.position(|node| node.amnesiac && node.refused.is_none())
+        else {
             return Ok(());
         };
         if world.now > end {
-            let text = format!("node {} may have forgotten promises, and is let in", place + 1);
+            let text =
+                format!("node {} may have forgotten promises, and is let in", node_index + 1);
             return Err(world.failure("amnesia", text));
         }
         world.run_until(world.now + 50 * MS)?;
@@ -426,7 +429,7 @@ fn read_everything(world: &mut World) -> Step {
 }
 
 /// A replica that is known to hold something else than the others does not show it.
-fn miss_the_stray(world: &mut World) -> Step {
+fn read_phantom_key(world: &mut World) -> Step {
     let Some(node) = world.lone_holder()? else { return Ok(()) };
     // Nor after a restart.
     if world.rng.chance(0.5) && world.may_crash(node) {
@@ -437,7 +440,7 @@ fn miss_the_stray(world: &mut World) -> Step {
     world.clients[prober].stays_with_replica = true;
     world.open_hosts = world.hosts_of(node).collect();
     // Nobody has ever written it, as the history knows.
-    read_all(world, prober, &[Bytes::from(stray::KEY)])
+    read_all(world, prober, &[Bytes::from(phantom_key::KEY)])
 }
 
 /// Reads keys until all are answered.

@@ -501,7 +501,7 @@ mod tests {
                 let job = begin_write(&mut storage, number);
                 end_write(&mut storage, job, &mut rng).expect("written");
             }
-            disk.spoil(&mut rng).expect("something is written");
+            disk.fail_sectors(&mut rng).expect("something is written");
             storage.0.crash(true, &mut rng);
             let first = reopen(&disk);
             assert_eq!(reopen(&disk).1, first.1, "seed {seed}: it does not heal by itself");

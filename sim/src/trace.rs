@@ -95,8 +95,8 @@ impl Trace {
     pub fn push(&mut self, event: Event) {
         self.events += 1;
         self.mix(event.at_us);
-        let place = u64::from(event.node.unwrap_or(0)) << 32 | u64::from(event.core) << 16;
-        self.mix(place | u64::from(event.group.map_or(0xFFFF, |group| group)));
+        let source = u64::from(event.node.unwrap_or(0)) << 32 | u64::from(event.core) << 16;
+        self.mix(source | u64::from(event.group.map_or(0xFFFF, |group| group)));
         self.mix(event.term ^ event.index.rotate_left(32));
         for byte in event.event.bytes().chain(event.detail.bytes()) {
             self.mix(u64::from(byte));

@@ -9,10 +9,10 @@ use crate::arrival::{Arrival, Commands};
 use crate::client::{self, Call, Expect, Open, Scan, Verdict};
 use crate::event::Event;
 use crate::history::{Outcome, Reply as Answer};
+use crate::keyspace_ops::{Did, KeyspaceOp};
 use crate::plan::MS;
 use crate::queue::Micros;
 use crate::report::Failure;
-use crate::whole::{Did, Whole};
 use crate::world::World;
 
 /// When a probe is given up: it asks the next host then, so that a host that cannot serve does
@@ -202,7 +202,7 @@ impl World {
     /// A client has seen names of keys.
     fn saw(&mut self, client: u64, call_ns: u64, did: Did) {
         let return_ns = Some(self.moment());
-        self.wholes.push(Whole { client, call_ns, return_ns, did });
+        self.keyspace_ops.push(KeyspaceOp { client, call_ns, return_ns, did });
     }
 
     /// A client has done a step of a scan, or a part of one on a core's port.
@@ -231,7 +231,7 @@ impl World {
         if matches!(open.call.expect, Expect::Flushed) {
             let return_ns = (outcome != Outcome::Unknown).then_some(now);
             let (call_ns, did) = (open.call_ns, Did::Clear);
-            self.wholes.push(Whole { client: id, call_ns, return_ns, did });
+            self.keyspace_ops.push(KeyspaceOp { client: id, call_ns, return_ns, did });
             return;
         }
         self.history.extend(client::history(id, open, outcome, now));

@@ -8,20 +8,20 @@ use coracle_engine::{
 use coracle_raft::{GroupId, NodeId};
 
 use crate::arrival::{Arrival, IoStep};
-use crate::calm::Calm;
 use crate::client::Client;
 use crate::event::{Event, Step};
 use crate::history::Op;
 use crate::host::{self, Host, Node, Seen};
 use crate::invariants::{DIGESTS, Invariants};
+use crate::keyspace_ops::KeyspaceOp;
 use crate::locks::{self, Locks};
 use crate::network::Network;
 use crate::plan::{Fault, Plan, SECOND};
 use crate::queue::{Micros, Queue};
+use crate::quorum_uptime::QuorumUptime;
 use crate::report::{Activity, Counters, Failure};
 use crate::rng::Rng;
 use crate::trace::{Trace, role_event};
-use crate::whole::Whole;
 
 /// Arrivals of one turn, as in the node.
 const TURN_ARRIVALS_MAX: usize = 16;
@@ -41,9 +41,9 @@ pub(crate) struct World {
     pub(crate) clients: Vec<Client>,
     pub(crate) history: Vec<Op>,
     /// Commands on all keys, that are not in the history yet.
-    pub(crate) wholes: Vec<Whole>,
+    pub(crate) keyspace_ops: Vec<KeyspaceOp>,
     /// The group in which one replica was given a key that the others do not have.
-    pub(crate) stray: Option<GroupId>,
+    pub(crate) phantom_key: Option<GroupId>,
     pub(crate) invariants: Invariants,
     pub(crate) trace: Trace,
     pub(crate) counters: Counters,
@@ -52,8 +52,8 @@ pub(crate) struct World {
     pub(crate) open_hosts: Vec<usize>,
     pub(crate) clients_run: bool,
     /// Since when each leader, by its host, has certainly been without a quorum.
-    pub(crate) lonely: BTreeMap<(usize, GroupId), Micros>,
-    pub(crate) calm: Calm,
+    pub(crate) without_quorum: BTreeMap<(usize, GroupId), Micros>,
+    pub(crate) quorum_uptime: QuorumUptime,
     pub(crate) locks: Locks,
     /// When the faults that last for a while end, by kind and node.
     pub(crate) spells: BTreeMap<(Fault, usize), Micros>,
@@ -106,15 +106,15 @@ impl World {
             net,
             clients,
             history: Vec::new(),
-            wholes: Vec::new(),
-            stray: None,
+            keyspace_ops: Vec::new(),
+            phantom_key: None,
             trace,
             counters: Counters::default(),
             rng,
             clients_run: true,
             faulty: true,
-            lonely: BTreeMap::new(),
-            calm: Calm::default(),
+            without_quorum: BTreeMap::new(),
+            quorum_uptime: QuorumUptime::default(),
             locks: Locks::default(),
             spells: BTreeMap::new(),
             phases: Vec::new(),
@@ -135,7 +135,7 @@ impl World {
             world.queue.push(first, Event::Fault);
         }
         world.queue.push(SECOND, Event::DeepCheck);
-        world.queue.push(0, Event::LonelyCheck);
+        world.queue.push(0, Event::CheckQuorum);
         Ok(world)
     }
 
@@ -185,9 +185,9 @@ impl World {
             Event::Start { .. } => {}
             Event::Fault => self.fault()?,
             Event::Undo(undo) => self.undo(undo)?,
-            Event::LonelyCheck => {
-                self.look_for_calm();
-                self.check_lonely_leaders()?;
+            Event::CheckQuorum => {
+                self.sample_quorum_uptime();
+                self.check_quorums()?;
             }
             Event::DeepCheck => {
                 self.deep_check()?;
@@ -256,9 +256,9 @@ impl World {
 
     fn turn(&mut self, host: usize) -> Step {
         self.hosts[host].turn_planned = false;
-        let place = self.node_of(host);
-        let executor = usize::from(self.hosts[host].addr.core.0) % self.nodes[place].busy.len();
-        let free = self.nodes[place].busy[executor].max(self.nodes[place].paused_until);
+        let node = self.node_of(host);
+        let executor = usize::from(self.hosts[host].addr.core.0) % self.nodes[node].busy.len();
+        let free = self.nodes[node].busy[executor].max(self.nodes[node].paused_until);
         if free > self.now {
             self.wake(host);
             return Ok(());
@@ -273,12 +273,12 @@ impl World {
                 self.died(host, why);
                 return Ok(());
             }
-            if step.is_some_and(|step| self.dies_at(place, step)) {
+            if step.is_some_and(|step| self.dies_at(node, step)) {
                 return Ok(());
             }
         }
         self.act(host)?;
-        self.nodes[place].busy[executor] = self.now + cost * self.nodes[place].slowness;
+        self.nodes[node].busy[executor] = self.now + cost * self.nodes[node].slowness;
         let Host { inbox, core, storage, .. } = &self.hosts[host];
         let (Some(core), Some(storage)) = (core, storage) else { return Ok(()) };
         let seal_at = storage.may_seal_at().filter(|_| core.has_pending(Drain::All));
@@ -377,7 +377,7 @@ impl World {
         storage.execute(&mut effects);
         self.observe(host)?;
         let addr = self.hosts[host].addr;
-        effects.divergences.retain(|found| self.stray != Some(found.group));
+        effects.divergences.retain(|found| self.phantom_key != Some(found.group));
         if let Some(found) = effects.divergences.first() {
             let violation = DIGESTS.broken(addr, found.group, format!("{found:?}"));
             return Err(self.violation(&violation));
@@ -440,8 +440,8 @@ impl World {
     /// The costly checks.
     pub(crate) fn deep_check(&mut self) -> Step {
         let (nodes, per_node) = (&self.nodes, usize::from(self.plan.cores));
-        let whole = |place: usize| !nodes[place / per_node].amnesiac;
-        let hosts = self.hosts.iter().enumerate().filter(|(place, _)| whole(*place));
+        let whole = |host: usize| !nodes[host / per_node].amnesiac;
+        let hosts = self.hosts.iter().enumerate().filter(|(host, _)| whole(*host));
         let mut cores = hosts.filter_map(|(_, host)| Some((host.addr, host.core.as_ref()?)));
         let checked = self.invariants.observe_deep(&mut cores);
         checked.map_err(|violation| self.violation(&violation))

@@ -234,9 +234,9 @@ impl Node {
     }
 
     /// From its next start on it has this list of nodes, each as `--node` takes it.
-    pub fn place_nodes(&mut self, nodes: &[String]) {
-        let places = self.args.iter_mut().filter(|arg| arg.contains("=127.0.0.1:"));
-        places.zip(nodes).for_each(|(arg, node)| arg.clone_from(node));
+    pub fn set_node_addresses(&mut self, nodes: &[String]) {
+        let node_args = self.args.iter_mut().filter(|arg| arg.contains("=127.0.0.1:"));
+        node_args.zip(nodes).for_each(|(arg, node)| arg.clone_from(node));
     }
 
     /// From its next start on it looks for a node of the cluster at another host.

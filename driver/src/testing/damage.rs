@@ -18,7 +18,7 @@ const MASK: u8 = 0xFF;
 /// Bytes are searched for in parts of this length.
 const SEARCH_BYTES: usize = 512;
 
-/// The place of a damaged byte: a segment, and an offset in it.
+/// A damaged byte: a segment, and an offset in it.
 pub(super) type Flip = (u64, usize);
 
 fn flip(disk: &MemDisk, (segment, offset): Flip) {
@@ -115,7 +115,7 @@ impl Machine {
             let log_start = self.log_start();
             // Recovery reads entries from there on, see [`mend`].
             let read = self.bad_values.split_off(&(log_start, 0));
-            read.into_iter().for_each(|place| flip(&self.disk, place));
+            read.into_iter().for_each(|bad_byte| flip(&self.disk, bad_byte));
             self.bad_values.clear();
         }
         if self.bad_entries.is_empty() {
@@ -124,14 +124,14 @@ impl Machine {
         // Damage at the end, where nothing says yet that the records were durable, would be taken
         // for an unfinished write: with all behind it, it would be forgotten.
         let bad = std::mem::take(&mut self.bad_entries);
-        bad.iter().for_each(|&place| flip(&self.disk, place));
+        bad.iter().for_each(|&bad_byte| flip(&self.disk, bad_byte));
         let mut starts = Starts::default();
         let report = inspect_into(&self.disk, Some(self.identity), &mut starts);
         let report = report.expect("the disk can be read");
         let unproven = report.end.get().saturating_sub(report.watermark.get());
         let from = starts.0.range(..=unproven).next_back().map(|(_, &from)| from);
-        let stays = |place: &Flip| from.is_none_or(|from| *place < from);
-        bad.into_iter().filter(stays).for_each(|place| flip(&self.disk, place));
+        let stays = |bad_byte: &Flip| from.is_none_or(|from| *bad_byte < from);
+        bad.into_iter().filter(stays).for_each(|bad_byte| flip(&self.disk, bad_byte));
     }
 }
 
@@ -232,8 +232,8 @@ impl Cluster {
     /// All values that were damaged since the core has started can be read again.
     pub fn mend_values(&mut self, at: CoreAddr) {
         let machine = self.machine(at);
-        for place in std::mem::take(&mut machine.bad_values) {
-            flip(&machine.disk, place);
+        for bad_byte in std::mem::take(&mut machine.bad_values) {
+            flip(&machine.disk, bad_byte);
         }
     }
 

@@ -31,7 +31,7 @@ pub(super) enum Arrival {
     CheckpointDone,
 }
 
-/// One core's place in the cluster: what stays when its process ends.
+/// One core of the cluster: what stays when its process ends.
 pub(super) struct Machine {
     pub(super) disk: MemDisk,
     pub(super) identity: Identity,
@@ -187,8 +187,8 @@ impl Machine {
             Arrival::Written(id) => {
                 // A segment that is used again held other bytes there, which may have been damaged.
                 let written = process.range_of(id);
-                self.bad_values.retain(|place| !written.contains(place));
-                self.bad_entries.retain(|place| !written.contains(place));
+                self.bad_values.retain(|bad_byte| !written.contains(bad_byte));
+                self.bad_entries.retain(|bad_byte| !written.contains(bad_byte));
                 let durable = process.written(id, &self.disk);
                 for record in &durable {
                     if let Record::Reset { group, .. } = record {

@@ -225,7 +225,7 @@ impl Cluster {
     pub fn move_values(&mut self, at: CoreAddr, bytes_budget: usize) {
         if let Some(Process { core, driver, .. }) = &mut self.machine(at).process {
             // The driver's plan leaves alone what recovery reads as well. With it, more values move
-            // while they are written anew.
+            // while they are written again.
             let newest = driver.wal().live_segments().last().map_or(0, SegmentId::number);
             core.gc_step(newest, bytes_budget.max(SCAN_BYTES_MIN));
             self.outbox.push_back(at);

@@ -1,4 +1,4 @@
-//! Whoever wants to know what happens in a cluster.
+//! An observer of what happens in a cluster.
 
 use coracle_raft::Record;
 

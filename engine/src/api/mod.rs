@@ -76,7 +76,7 @@ pub enum Input {
     Layout(Arc<ClusterMap>),
     /// A message of another core.
     Peer {
-        /// Who sent it.
+        /// The client that sent it.
         from: CoreAddr,
         /// The message.
         message: PeerMessage,
@@ -211,9 +211,9 @@ pub enum RepairNews {
         /// Why it cannot be read.
         why: String,
     },
-    /// No other replica has given the value for long, or there is none, and its place was given up
+    /// No other replica has given the value for long, or there is none, and its record was given up
     /// so that the segment can be used again: the key stays, and cannot be read until it is written
-    /// anew, or a replica comes back that has the value.
+    /// again, or a replica comes back that has the value.
     GivenUp {
         /// Whose.
         group: GroupId,
@@ -303,7 +303,7 @@ pub struct Effects {
     /// Values and entries found damaged, and had again: to be told, nothing is to be done.
     pub repairs: Vec<RepairNews>,
     /// State records of a group in batches before this one are superseded by durable later
-    /// ones: their place in the log may be used again. Only batches of this process count;
+    /// ones: their space in the log may be used again. Only batches of this process count;
     /// those of earlier ones come before all of them.
     pub released: Vec<(GroupId, BatchSeq)>,
 }

@@ -79,7 +79,7 @@ pub struct CoreStats {
     pub dropped_disk: u64,
     /// Answers that left the outcome open (counter).
     pub uncertain: u64,
-    /// Writes whose place in the log another leader took; each was tried again (counter).
+    /// Writes whose index in the log another leader took; each was tried again (counter).
     pub lost_proposals: u64,
     /// Messages that made no sense and were dropped (counter).
     pub ignored_messages: u64,
@@ -93,7 +93,7 @@ pub struct CoreStats {
     pub fetches_open: u64,
     /// Values read from the disk (counter).
     pub values_read: u64,
-    /// Those among them that nobody asked for, to find damage in time (counter).
+    /// Those among them that no client asked for, to find damage in time (counter).
     pub values_scrubbed: u64,
     /// Values that could not be read (counter).
     pub failed_reads: u64,

@@ -1,7 +1,7 @@
 //! The one table of commands: dispatch, arity, key positions, flags and documentation come
 //! from here.
 
-/// Who answers a command.
+/// The part of a node that answers a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// The node that received it; it touches no key.
@@ -23,7 +23,7 @@ pub struct Spec {
     pub id: CommandId,
     /// Number of arguments including the name; negative: at least that many.
     pub arity: i32,
-    /// Who answers it.
+    /// The part of a node that answers it.
     pub scope: Scope,
     /// Position of the first key, 0 if there is none.
     pub first_key: i32,

@@ -11,7 +11,7 @@
 //! the entries, and a snapshot takes the place of what the others have forgotten. The end of a
 //! leader's log that none of the others has ever held is dropped: it was never committed.
 //!
-//! A replica that cannot read what it is asked for says so, and asks nobody on its part.
+//! A replica that cannot read what it is asked for says so, and asks no other replica.
 
 use coracle_raft::{
     Entry, EntryKind, GroupId, LogIndex, LogPosition, NodeId, Payload, Raft, Role, Term,
@@ -71,7 +71,6 @@ struct Lending {
     to: CoreAddr,
     /// The asker's number.
     id: u64,
-    /// LogLocation of the group.
     group: GroupId,
     first: LogIndex,
     last: LogIndex,

@@ -48,8 +48,10 @@ impl Core {
                 self.entry_repairs.entries_answer(ctx, from, answer);
             }
             PeerMessage::Space(space) => ctx.space_reported(from, space),
-            PeerMessage::Times(times) => ctx.times_told(from, times.bytes()),
-            PeerMessage::Scans { ticks } => self.keyspace.scans.told(from, ctx.ticks, ticks),
+            PeerMessage::Times(times) => ctx.on_peer_times(from, times.bytes()),
+            PeerMessage::Scans { ticks } => {
+                self.keyspace.scans.on_peer_scans(from, ctx.ticks, ticks);
+            }
         }
     }
 

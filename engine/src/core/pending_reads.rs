@@ -23,7 +23,7 @@ const IN_FLIGHT_MAX: usize = 256;
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) wanted: Wanted,
-    /// LogLocation of the group that it belongs to.
+    /// The group that it belongs to.
     pub(super) group: GroupId,
     pub(super) waiters: Vec<Waiter>,
 }

@@ -96,7 +96,7 @@ impl Scans {
     }
 
     /// Another core has scans under way, maybe for so many ticks more.
-    pub(super) fn told(&mut self, from: CoreAddr, now: u64, ticks: u32) {
+    pub(super) fn on_peer_scans(&mut self, from: CoreAddr, now: u64, ticks: u32) {
         self.goes_on(now);
         self.others.insert(from, now + u64::from(ticks).min(COVERED_TICKS));
     }

@@ -11,7 +11,7 @@
 //! If it seems to be there, only the old leader can tell what it answers, for two clients may have
 //! written the same at the same time. It is waited for as long as it shows signs of life; so it is
 //! if there is no replica here, or its log has forgotten those entries. Then the client is told
-//! that nobody knows.
+//! that the outcome is unknown.
 
 use std::collections::BTreeMap;
 

@@ -119,7 +119,7 @@ impl Context {
     }
 
     /// Another core has told what time it is there.
-    pub(super) fn times_told(&mut self, from: CoreAddr, bytes: &[u8]) {
+    pub(super) fn on_peer_times(&mut self, from: CoreAddr, bytes: &[u8]) {
         let shares = from.core == self.config.addr.core && from.node != self.config.addr.node;
         let Some(times) = Times::parse(bytes).filter(|_| shares) else {
             self.counters.ignored_messages += 1;
@@ -128,7 +128,7 @@ impl Context {
         self.clocks.read(from.node, times.wall);
         for (group, term, log) in times.groups {
             match self.groups.get_mut(group) {
-                Some(group) => group.time_told(term, log, &self.clocks),
+                Some(group) => group.on_peer_time(term, log, &self.clocks),
                 None => self.counters.ignored_messages += 1,
             }
         }

@@ -60,7 +60,7 @@ struct Repair {
     waiters: Vec<Waiter>,
     stage: Stage,
     replicas: ReplicaCursor,
-    /// Rounds in which nobody could help.
+    /// Rounds in which no replica could help.
     rounds: u32,
 }
 
@@ -120,7 +120,7 @@ impl ValueRepairs {
             return ctx.look_again(group, &wanted, waiters);
         }
         if self.open.get(&key).is_some_and(|repair| repair.located != wanted.located) {
-            // It was for a value that is gone. Who waits for that one must not get this one.
+            // It was for a value that is gone. Its waiters must not get this one.
             self.close(ctx, &key, None);
         }
         if let Some(repair) = self.open.get_mut(&key) {
@@ -142,7 +142,7 @@ impl ValueRepairs {
         let location = wanted.located.location;
         let mut is_news = true;
         if alone {
-            // Nobody can help, and nobody else could come to another result without it.
+            // There is no other replica to help, or to come to another result without it.
             ctx.groups[group].skip_write(&wanted);
             ctx.groups.mark(group);
             is_news = self.unrecoverable.note(ctx, location);

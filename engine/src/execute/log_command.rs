@@ -17,7 +17,7 @@ pub(crate) struct LogCommand<'a> {
     pub(crate) index: LogIndex,
     /// What the log clock shows with it.
     pub(crate) clock: LogClock,
-    /// Somebody waits for what it answers.
+    /// A client waits for what it answers.
     pub(crate) asked: bool,
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct PartialReply {
     reply: Reply,
     /// Only this much of the value is wanted.
     part: Option<Range<usize>>,
-    /// The places in a list of what is missing; a single value is at 0.
+    /// The indexes in a list of what is missing; a single value is at 0.
     missing: Vec<(usize, Wanted)>,
 }
 

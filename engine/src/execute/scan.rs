@@ -60,7 +60,7 @@ impl Part {
 }
 
 /// Answers a command on the whole group when it is `now`. `waits` says which buckets, by
-/// their places, are behind; the one of the command's slot is not.
+/// their indexes, are behind; the one of the command's slot is not.
 pub(crate) fn read(
     store: &Store,
     waits: impl Fn(usize) -> bool,

@@ -65,7 +65,7 @@ pub(super) fn execute(
 }
 
 /// One write. Its values stay in memory until they are written out on their own: the index does not
-/// know places within a transaction.
+/// know positions within a transaction.
 fn write_part(bucket: &mut Bucket, values: &mut Values<'_>, command: LogCommand<'_>) -> Reply {
     let bytes = command.view.bytes();
     let payload = Payload::new(bytes, crc32c::crc32c(bytes));
@@ -79,7 +79,7 @@ fn too_long() -> Reply {
 }
 
 /// The old values that the parts need; `None` if they are too long together. That must not depend
-/// on where this replica has them, nor on whether somebody waits for the answer.
+/// on where this replica has them, nor on whether a client waits for the answer.
 fn gather(
     bucket: &Bucket,
     values: &mut Values<'_>,

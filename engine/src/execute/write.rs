@@ -91,7 +91,7 @@ impl<'a> Write<'a, '_> {
         self.bucket.get(key, self.command.clock)
     }
 
-    /// The value that a key has, as an answer; if nobody asked, anything.
+    /// The value that a key has, as an answer; if no client asked, anything.
     fn old(&mut self, key: &[u8]) -> Reply {
         match self.bucket.get(key, self.command.clock) {
             Some(item) if self.command.asked => {

@@ -86,9 +86,9 @@ impl DigestReport {
 /// What comes of what several replicas said of one entry.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Verdict {
-    /// Who holds something else than a majority, in any part.
+    /// Replicas that hold something else than a majority, in any part.
     differing: SortedSet<NodeId>,
-    /// Who holds what a majority holds, in every part.
+    /// Replicas that hold what a majority holds, in every part.
     agreeing: SortedSet<NodeId>,
     /// Parts that are not the same everywhere.
     parts: Vec<usize>,
@@ -138,7 +138,7 @@ pub(crate) struct Checks {
     said: SortedMap<NodeId, VecDeque<DigestReport>>,
     open: VecDeque<Open>,
     standing: Standing,
-    /// Who is known to have diverged.
+    /// Replicas that are known to have diverged.
     diverged: SortedSet<NodeId>,
     /// The newest entry about which something is known.
     judged: LogIndex,
@@ -364,7 +364,7 @@ mod tests {
         }
     }
 
-    /// Whoever has diverged stays out until a majority holds the same as it.
+    /// A replica that has diverged stays out until a majority holds the same as it.
     #[test]
     fn only_agreement_with_a_majority_ends_a_divergence() {
         let mut checks = Checks::default();

@@ -1,8 +1,8 @@
-//! Who leads a group, as one replica sees it.
+//! The leader of a group, as one replica sees it.
 
 use coracle_raft::{NodeId, Term};
 
-/// Who leads, as far as this replica knows.
+/// The leader, as far as this replica knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Leadership {
     pub(crate) term: Term,

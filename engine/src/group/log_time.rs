@@ -82,9 +82,9 @@ impl Group {
     }
 
     /// Another replica has said what log time is at least, by the leader of `term`.
-    pub(crate) fn time_told(&mut self, term: Term, log: u64, clocks: &Clocks) {
+    pub(crate) fn on_peer_time(&mut self, term: Term, log: u64, clocks: &Clocks) {
         if !self.gives_time() {
-            self.time.told(term, log, clocks.boot);
+            self.time.on_peer_time(term, log, clocks.boot);
         }
     }
 

@@ -44,7 +44,7 @@ impl RunningTime {
     }
 
     /// Another replica has said that it is at least `log`, by the leader of `term`.
-    pub(super) fn told(&mut self, term: Term, log: u64, boot: u64) {
+    pub(super) fn on_peer_time(&mut self, term: Term, log: u64, boot: u64) {
         if (term, log) > (self.term, self.at_least(boot)) {
             (self.term, self.log, self.since, self.is_own) = (term, log, boot, false);
         }

@@ -76,7 +76,7 @@ impl Group {
         true
     }
 
-    /// As the leader: which of these buckets a follower need not be sent, by their places, and what
+    /// As the leader: which of these buckets a follower need not be sent, by index, and what
     /// its log will start after. `None` if it must get them all: what came after the oldest of them
     /// must be in the log here.
     pub(crate) fn usable(

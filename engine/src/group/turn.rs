@@ -57,10 +57,10 @@ pub(crate) struct Turn<'a, 'b> {
     pub(crate) tick: u64,
 }
 
-/// Who waits for a value.
+/// What waits for a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiter {
-    /// A client's read, and the place of the value in its answer.
+    /// A client's read, and the index of the value in its answer.
     Task(u64, usize),
     /// Commands of a bucket that change the value.
     Bucket(usize),
@@ -70,7 +70,7 @@ pub(crate) enum Waiter {
     Peer(CoreAddr, u64),
     /// The segment of the value is to be emptied.
     Gc,
-    /// Nobody: it is read to see whether that can be done.
+    /// Nothing: it is read to see whether that can be done.
     Check,
 }
 

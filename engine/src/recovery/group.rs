@@ -19,7 +19,7 @@ use crate::{BucketId, ClusterMap};
 /// What has been read of one group.
 pub(super) struct GroupRecovery {
     pub(super) hard_state: HardState,
-    /// It was built anew since.
+    /// It was rebuilt since.
     pub(super) is_reset: bool,
     pub(super) base: LogPosition,
     pub(super) base_membership: Membership,

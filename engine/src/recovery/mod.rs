@@ -178,9 +178,9 @@ impl Recovery {
     }
 
     /// The next record of the log was a command or an empty entry, and its content is lost: the
-    /// entry that it was, and a place in the part of the log where it stood. The group takes part
+    /// entry that it was, and a location in the part of the log that held it. The group takes part
     /// as if the entry were on disk only; whoever needs it finds that it cannot be loaded, and
-    /// fetches it. No value is looked for at the place.
+    /// fetches it. No value is looked for at that location.
     pub fn lost(&mut self, location: LogLocation, group: GroupId, position: LogPosition) {
         self.newest_segment = self.newest_segment.max(location.segment());
         if !self.hosts(group) {
@@ -244,7 +244,7 @@ impl Recovery {
     }
 
     /// Groups that may have forgotten what they promised, and why: those marked, and those whose
-    /// records do not add up. Complete once all records are in. [`crate::Core`] has them built anew
+    /// records do not add up. Complete once all records are in. [`crate::Core`] has them rebuilt
     /// from other replicas, and uses nothing of what is left of them here.
     pub fn damaged(&self) -> BTreeMap<GroupId, String> {
         let mut damaged = self.damaged.clone();
@@ -346,7 +346,7 @@ mod tests {
         recovered.runs.iter().map(|run| (run.index.get(), run.term.get())).collect()
     }
 
-    /// An entry replaces whatever stood at its place and after it.
+    /// An entry replaces whatever was at its index and after it.
     #[test]
     fn later_entries_replace_earlier_ones() {
         let recovered =

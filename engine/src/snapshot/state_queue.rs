@@ -44,7 +44,7 @@ impl BucketSnapshots {
 
     /// Up to here the bucket can be had even if the newer snapshot is damaged.
     pub(crate) fn fallback(&self) -> LogIndex {
-        // A replica that was built anew may have had more in its earlier life.
+        // A replica that was rebuilt may have had more in its earlier life.
         let oldest = self.older.index.min(self.newer.index);
         if planted(Bug::CompactedPastCheckpoint) { self.newer.index } else { oldest }
     }

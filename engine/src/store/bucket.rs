@@ -230,7 +230,7 @@ impl Bucket {
         self.digest = self.digest.wrapping_sub(before).wrapping_add(item_digest(item, to));
         self.expiry.change(key, from, to);
         if let Some(old) = seen {
-            // Where its value is may change without a new version, and any place will do.
+            // Where its value is may change without a new version, and any location will do.
             let is_other = item.version != old.version || item.value.is_missing();
             if is_other {
                 self.save(slot_index, &old);

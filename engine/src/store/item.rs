@@ -77,7 +77,7 @@ impl Value {
         }
     }
 
-    /// Whether its bytes are known to nobody here.
+    /// Whether its bytes are unknown to this replica.
     pub(crate) const fn is_missing(&self) -> bool {
         matches!(self, Self::Missing(_))
     }

@@ -24,7 +24,7 @@ pub(crate) fn prefetch<'a>(next: impl Iterator<Item = (&'a Store, &'a Command)>)
         for (command, next) in commands.iter_mut().zip(&mut next) {
             *command = Some(next);
         }
-        // One alone has nobody to share its time with.
+        // A single lookup has no others to overlap with.
         if commands[1].is_none() {
             return;
         }

@@ -17,7 +17,7 @@ use crate::planted::{Bug, planted};
 use crate::store::digest::stable_hash;
 use crate::store::item::Item;
 
-/// Keys at which a table is cut in two: what one of 256 places takes.
+/// Keys at which a table is cut in two: what one of 256 entries takes.
 const TABLE_KEYS_MAX: usize = 224;
 /// A table with fewer keys is joined with the one before it.
 const TABLE_KEYS_FEW: usize = TABLE_KEYS_MAX / 8;
@@ -35,7 +35,7 @@ pub(super) type Table = HashTable<Box<Item>>;
 /// whatever changes meanwhile.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Walk {
-    /// The place of a slot.
+    /// The index of a slot.
     slot: usize,
     /// A position in it.
     from: u64,
@@ -113,9 +113,9 @@ impl SlotTable {
             |held| hasher.hash_one(held.key.bytes()),
         );
         match entry {
-            Entry::Occupied(mut place) => Some(std::mem::replace(&mut **place.get_mut(), item)),
-            Entry::Vacant(place) => {
-                let count = place.insert(Box::new(item)).into_table().len();
+            Entry::Occupied(mut entry) => Some(std::mem::replace(&mut **entry.get_mut(), item)),
+            Entry::Vacant(entry) => {
+                let count = entry.insert(Box::new(item)).into_table().len();
                 // Once more at each doubling, should all positions have been the same.
                 if count % TABLE_KEYS_MAX == 0 && (count / TABLE_KEYS_MAX).is_power_of_two() {
                     self.split(start, hasher);

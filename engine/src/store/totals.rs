@@ -2,7 +2,7 @@
 
 use crate::store::item::{Item, Key};
 
-/// What an item costs beside a long key and a value in memory: its allocation and its place in
+/// What an item costs beside a long key and a value in memory: its allocation and its entry in
 /// the table.
 const ITEM_BYTES: usize = 96;
 /// What an expiry costs beside a second copy of the key.

@@ -5,7 +5,7 @@ mod model;
 use crate::testing::{addr, map_of};
 use crate::{Core, CoreConfig, Recovery};
 
-/// A restarted replica numbers its reads anew, far from those of its earlier life: a late answer
+/// A restarted replica numbers its reads again, far from those of its earlier life: a late answer
 /// to one of those must not confirm a read of this life (RB4).
 #[test]
 fn two_lives_of_a_core_number_their_reads_apart() {

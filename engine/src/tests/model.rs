@@ -246,9 +246,9 @@ impl Replica {
                 Ok(reply) => return reply,
                 Err(wanted) => {
                     assert!(fetched.is_empty(), "it asks once for all that it needs");
-                    let places = wanted.iter().map(|wanted| wanted.located.location);
+                    let locations = wanted.iter().map(|wanted| wanted.located.location);
                     fetched =
-                        places.map(|location| (location, self.log[&location].clone())).collect();
+                        locations.map(|location| (location, self.log[&location].clone())).collect();
                 }
             }
         }

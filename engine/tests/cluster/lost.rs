@@ -90,7 +90,7 @@ fn lost_values_in_many_buckets_do_not_stop_a_group() {
     }
 }
 
-/// A key is written anew while its damaged value is asked for or tried on the own disk once more,
+/// A key is written again while its damaged value is asked for or tried on the own disk once more,
 /// whichever it is: nothing goes on waiting for the old value, or its segment would be kept.
 #[test]
 fn a_repair_ends_when_its_key_is_overwritten() {

@@ -299,7 +299,7 @@ fn counters_stay_exact_under_random_faults() {
     assert!(met.iter().all(|&count| count > 0), "uncertain, lost, snapshots, refused: {met:?}");
 }
 
-/// The same while one node loses parts of its log again and again, and is built anew from the
+/// The same while one node loses parts of its log again and again, and is rebuilt from the
 /// others; what it helped to commit before stays.
 #[test]
 pub(super) fn counters_stay_exact_while_a_node_forgets() {

@@ -1,4 +1,4 @@
-//! A part of the log is lost, nobody knows which: the groups concerned are built anew from other
+//! A part of the log is lost, nobody knows which: the groups concerned are rebuilt from other
 //! replicas, and the disk forgets what it had of them only once they are sure to come back.
 
 use coracle_driver::testing::Cluster;
@@ -42,7 +42,7 @@ fn left(cluster: &Cluster, node: u32) -> (usize, Vec<u64>) {
 
 /// It gets everything while the others serve, and votes again; other groups notice nothing.
 #[test]
-fn a_damaged_group_is_built_anew() {
+fn a_damaged_group_is_rebuilt() {
     for seed in 1..=8 {
         let mut cluster = damaged(seed);
         cluster.start(VICTIM);
@@ -120,7 +120,7 @@ fn what_is_left_stays_until_the_others_have_answered() {
     cluster.assert_replicas_agree();
 }
 
-/// While one is being built anew, the one that it gets everything from is damaged too: then that
+/// While one is being rebuilt, the one that it gets everything from is damaged too: then that
 /// one may be all that is left of some writes, and keeps what it has.
 #[test]
 fn two_damaged_replicas_do_not_rely_on_each_other() {

@@ -194,7 +194,7 @@ fn a_lone_replica_goes_on_without_a_damaged_value() {
 }
 
 /// Where there is no other replica, the log lets go of a segment with a damaged value in the end.
-/// The key stays, and says that it cannot be read, also after a restart, until it is written anew.
+/// The key stays, and says that it cannot be read, also after a restart, until it is written again.
 #[test]
 fn a_lone_replica_gives_a_damaged_value_up() {
     let options = ClusterOptions {

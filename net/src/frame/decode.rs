@@ -120,8 +120,8 @@ impl Decoder {
         match &mut self.stage {
             Stage::Fixed { bytes, filled } => {
                 let piece = take(input, FIXED_BYTES - *filled);
-                for (place, byte) in bytes.iter_mut().skip(*filled).zip(piece) {
-                    *place = *byte;
+                for (target, byte) in bytes.iter_mut().skip(*filled).zip(piece) {
+                    *target = *byte;
                 }
                 *filled += piece.len();
                 if *filled < FIXED_BYTES {

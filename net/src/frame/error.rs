@@ -80,7 +80,7 @@ const fn looks_like_resp(offset: usize, got: u8) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("message {index} makes a frame of {bytes} bytes, limit is {limit_bytes}")]
 pub struct TooLong {
-    /// Its place among the messages given; the first one, if there are several.
+    /// Its index among the messages given; the first one, if there are several.
     pub index: usize,
     /// Bytes of the frame it would need.
     pub bytes: usize,

@@ -96,8 +96,8 @@ pub(crate) fn push_headers(kind: Kind, header: &[u8], tail_bytes: usize, out: &m
         .chain(kind.code().to_le_bytes())
         .chain((header.len() as u32).to_le_bytes())
         .chain((tail_bytes as u32).to_le_bytes());
-    for (place, byte) in fixed.iter_mut().zip(fields) {
-        *place = byte;
+    for (target, byte) in fixed.iter_mut().zip(fields) {
+        *target = byte;
     }
     const PADDING: [u8; HEADER_ALIGN] = [0; HEADER_ALIGN];
     let padding = PADDING.get(..padded(header.len()) - header.len()).unwrap_or_default();

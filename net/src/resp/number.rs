@@ -76,8 +76,8 @@ pub(crate) fn push_unsigned(mut value: u64, out: &mut Vec<u8>) {
     const DIGITS_MAX: usize = 20;
     let mut digits = [0u8; DIGITS_MAX];
     let mut used = 0;
-    for place in digits.iter_mut().rev() {
-        *place = b'0' + (value % 10) as u8;
+    for digit in digits.iter_mut().rev() {
+        *digit = b'0' + (value % 10) as u8;
         value /= 10;
         used += 1;
         if value == 0 {

@@ -86,7 +86,7 @@ struct OpenAggregates {
 impl OpenAggregates {
     fn push(&mut self, kind: Aggregate, len: usize) -> Result<bool, ProtocolError> {
         match self.left.get_mut(self.depth) {
-            Some(place) => *place = (len, kind == Aggregate::Attribute),
+            Some(level) => *level = (len, kind == Aggregate::Attribute),
             None => return Err(ProtocolError::TooDeep { limit: REPLY_DEPTH_MAX }),
         }
         self.depth += 1;

@@ -79,7 +79,7 @@ pub struct Flags {
     pub(super) maxdisk: Option<ByteSize>,
     /// This node's disk is lost for good: number of that disk, as the other nodes name it when they
     /// refuse the new one; all of them if they name several. The data directory must be empty or
-    /// made with this; the node is built anew from the others
+    /// made with this; the node is rebuilt from the others
     #[arg(long, env = "CORACLE_REPLACES_DISK", value_name = "DISK", value_delimiter = ',')]
     pub(super) replaces_disk: Option<Vec<Hex>>,
     /// Log level, also per component: info,raft=debug

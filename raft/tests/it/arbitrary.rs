@@ -68,10 +68,10 @@ fn entries(prev: LogPosition) -> impl Strategy<Value = Vec<Entry>> {
     (prop::collection::vec(entry(), 0..6), 0..4_u8).prop_map(move |(mut entries, wild)| {
         if wild > 0 {
             let mut term = prev.term.get();
-            for (entry, place) in entries.iter_mut().zip(1..) {
+            for (entry, offset) in entries.iter_mut().zip(1..) {
                 term = term.max(entry.term.get().min(11));
                 entry.term = Term::new(term);
-                entry.index = LogIndex::new(prev.index.get().wrapping_add(place));
+                entry.index = LogIndex::new(prev.index.get().wrapping_add(offset));
             }
         }
         entries

@@ -68,8 +68,8 @@ fn windows_bound_what_is_under_way() {
         config.inflight_messages_max = 3;
     });
     cluster.elect(1);
-    for place in 0..20 {
-        cluster.propose(1, &format!("p{place}"));
+    for number in 0..20 {
+        cluster.propose(1, &format!("p{number}"));
     }
     cluster.drain(1, Drain::All);
     assert_eq!(cluster.count(1, 2, "Append"), 3);

@@ -79,9 +79,9 @@ fn an_older_leader_is_not_listened_to() {
     cluster.tick(3, HEARTBEAT);
     cluster.settle_alone(3);
     for other in [1, 2] {
-        cluster.take_messages(3, other, "Forgotten").into_iter().for_each(|m| cluster.hand_over(m));
+        cluster.take_messages(3, other, "Recovery").into_iter().for_each(|m| cluster.hand_over(m));
         cluster.settle_alone(other);
-        let answers = cluster.take_messages(other, 3, "Reminder");
+        let answers = cluster.take_messages(other, 3, "RecoveryResponse");
         answers.into_iter().for_each(|message| cluster.hand_over(message));
     }
     cluster.partition(&[2], &[1, 3]);
@@ -110,7 +110,7 @@ fn old_acknowledgements_do_not_count() {
     // The question reaches the leader, and what it sends then is lost.
     cluster.tick(3, HEARTBEAT);
     cluster.settle_alone(3);
-    cluster.take_messages(3, 1, "Forgotten").into_iter().for_each(|m| cluster.hand_over(m));
+    cluster.take_messages(3, 1, "Recovery").into_iter().for_each(|m| cluster.hand_over(m));
     old.into_iter().for_each(|message| cluster.hand_over(message));
     assert_eq!(cluster.raft(1).commit(), at.index.prev(), "{}", cluster.describe());
     cluster.run_until(10 * TIMEOUT, |cluster| cluster.raft(3).commit() >= at.index);

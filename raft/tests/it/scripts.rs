@@ -17,7 +17,7 @@ use coracle_raft::{
     AppendOutcome, Body, Drain, Entry, EntryKind, LogPosition, Message, ReadState, SendState,
 };
 
-fn place(at: LogPosition) -> String {
+fn show_position(at: LogPosition) -> String {
     format!("{}:{}", at.index, at.term)
 }
 
@@ -28,28 +28,28 @@ fn entries_text(entries: &[Entry]) -> String {
             EntryKind::Command => String::from_utf8_lossy(entry.payload.bytes()).into_owned(),
             EntryKind::Membership => "members".to_owned(),
         };
-        format!("{} {content}", place(entry.position()))
+        format!("{} {content}", show_position(entry.position()))
     };
     entries.iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
 fn body_text(body: &Body) -> String {
     match body {
-        Body::PreVote { last } => format!("last {}", place(*last)),
-        Body::Vote { last, transfer: false } => format!("last {}", place(*last)),
-        Body::Vote { last, transfer: true } => format!("last {} transfer", place(*last)),
+        Body::PreVote { last } => format!("last {}", show_position(*last)),
+        Body::Vote { last, transfer: false } => format!("last {}", show_position(*last)),
+        Body::Vote { last, transfer: true } => format!("last {} transfer", show_position(*last)),
         Body::PreVoteResponse { granted } | Body::VoteResponse { granted } => {
             if *granted { "granted" } else { "refused" }.to_owned()
         }
         Body::Append { prev, entries, commit, round } => {
             let entries = entries_text(entries);
-            format!("round {round} commit {commit} prev {} [{entries}]", place(*prev))
+            format!("round {round} commit {commit} prev {} [{entries}]", show_position(*prev))
         }
         Body::AppendResponse { outcome: AppendOutcome::Accepted { matched }, round } => {
             format!("round {round} matched {matched}")
         }
         Body::AppendResponse { outcome: AppendOutcome::Rejected { prev, hint }, round } => {
-            format!("round {round} rejected {prev} hint {}", place(*hint))
+            format!("round {round} rejected {prev} hint {}", show_position(*hint))
         }
         Body::Heartbeat { commit, round } => format!("round {round} commit {commit}"),
         Body::HeartbeatResponse { round } => format!("round {round}"),
@@ -61,10 +61,10 @@ fn body_text(body: &Body) -> String {
         Body::TimeoutNow => String::new(),
         Body::Snapshot { base, piece, done, round, .. } => {
             let done = if *done { " done" } else { "" };
-            format!("round {round} base {} piece {piece}{done}", place(*base))
+            format!("round {round} base {} piece {piece}{done}", show_position(*base))
         }
         Body::SnapshotResponse { base, next_piece, round } => {
-            format!("round {round} base {} next {next_piece}", place(*base))
+            format!("round {round} base {} next {next_piece}", show_position(*base))
         }
         Body::SnapshotWanted { first } => format!("first {first}"),
         Body::Recovery => String::new(),
@@ -106,12 +106,12 @@ impl Script {
             "propose" => {
                 let text = common::payload(words[2]);
                 let done = self.cluster.with_raft(number(1), |raft| raft.propose(text));
-                self.say(done.map_or_else(|error| error.to_string(), place));
+                self.say(done.map_or_else(|error| error.to_string(), show_position));
             }
             "change" => {
                 let to = change(&list(2), &list(3));
                 let done = self.cluster.with_raft(number(1), |raft| raft.propose_membership(to));
-                self.say(done.map_or_else(|error| error.to_string(), place));
+                self.say(done.map_or_else(|error| error.to_string(), show_position));
             }
             "transfer" => {
                 let to = node(number(2));

@@ -75,7 +75,7 @@ fn the_length_may_be_shorter_than_the_buffer() {
 
 /// Several writes in flight; completions come in any order, and all of them.
 #[test]
-fn writes_in_flight_keep_their_keys_and_places() {
+fn writes_in_flight_keep_their_keys_and_offsets() {
     let (dir, file) = fresh_file(true);
     let mut ring = Loop::new();
     let id = ring.ring.add_file(file);

@@ -177,7 +177,7 @@ impl<'a> Search<'a> {
     /// An operation returned: it took effect before now.
     fn give_back(&mut self, op: u32) -> Result<(), Stuck> {
         let slot = self.open.iter().position(|open| *open == Some(op)).expect("it was called");
-        let mut configs = self.place(op, slot)?;
+        let mut configs = self.linearize(op, slot)?;
         for config in &mut configs {
             config.done.remove(slot);
         }
@@ -199,7 +199,7 @@ impl<'a> Search<'a> {
     }
 
     /// The configurations in which the operation in this slot took effect.
-    fn place(&mut self, op: u32, slot: usize) -> Result<Vec<Config>, Stuck> {
+    fn linearize(&mut self, op: u32, slot: usize) -> Result<Vec<Config>, Stuck> {
         let mut found = Frontier::default();
         let mut seen = Frontier::default();
         let mut results = Vec::new();

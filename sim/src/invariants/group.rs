@@ -61,70 +61,70 @@ impl Group {
     }
 
     /// The replica on a node.
-    pub(crate) fn place(&self, node: NodeId) -> Option<usize> {
+    pub(crate) fn replica_index(&self, node: NodeId) -> Option<usize> {
         self.replicas.iter().position(|replica| replica.node == node)
     }
 
     /// How a running replica was found last.
-    pub(crate) fn seen(&self, place: usize) -> Option<&Seen> {
-        self.replicas[place].seen.as_ref()
+    pub(crate) fn seen(&self, replica_index: usize) -> Option<&Seen> {
+        self.replicas[replica_index].seen.as_ref()
     }
 
     /// The positions in a replica's log.
-    pub(crate) fn log(&self, place: usize) -> &Terms {
-        &self.replicas[place].log
+    pub(crate) fn log(&self, replica_index: usize) -> &Terms {
+        &self.replicas[replica_index].log
     }
 
-    pub(crate) fn disk(&mut self, place: usize) -> &mut Disk {
-        &mut self.replicas[place].disk
+    pub(crate) fn disk(&mut self, replica_index: usize) -> &mut Disk {
+        &mut self.replicas[replica_index].disk
     }
 
-    pub(crate) fn stop(&mut self, place: usize) {
-        self.replicas[place].seen = None;
+    pub(crate) fn stop(&mut self, replica_index: usize) {
+        self.replicas[replica_index].seen = None;
     }
 
     /// A replica starts with `log`; `entries` are the last ones of it.
     pub(crate) fn start(
         &mut self,
-        place: usize,
+        replica_index: usize,
         now: &Seen,
         log: Terms,
         entries: &[EntryId],
         memberships: &Memberships,
     ) -> Result<(), Violation> {
-        let Replica { disk, .. } = &mut self.replicas[place];
+        let Replica { disk, .. } = &mut self.replicas[replica_index];
         recovered::check(disk, now, &log)?;
         hard_state::check_recovered(disk.hard_state(), now)?;
         disk.recovered(now, &log);
-        self.replicas[place].log = log;
-        self.look(place, now, entries, memberships)
+        self.replicas[replica_index].log = log;
+        self.look(replica_index, now, entries, memberships)
     }
 
     /// A replica has changed; the last of its entries, `entries`, are new in their place.
     pub(crate) fn look(
         &mut self,
-        place: usize,
+        replica_index: usize,
         now: &Seen,
         entries: &[EntryId],
         memberships: &Memberships,
     ) -> Result<(), Violation> {
         monotone::check(now)?;
-        let before = self.replicas[place].seen.replace(*now);
+        let before = self.replicas[replica_index].seen.replace(*now);
         if let Some(before) = &before {
             monotone::check_since(before, now)?;
             hard_state::check_since(before, now)?;
             leader_append_only::check(before, now, first_new(now, entries))?;
         }
         self.elections.check(now)?;
-        self.follow(place, now, entries)?;
-        self.commit(place, now, before.as_ref())?;
-        self.completeness.check(now, &self.replicas[place].log)?;
+        self.follow(replica_index, now, entries)?;
+        self.commit(replica_index, now, before.as_ref())?;
+        self.completeness.check(now, &self.replicas[replica_index].log)?;
         if let Some(before) = &before {
             let held = |node, position| {
                 let replica = self.replicas.iter().find(|replica| replica.node == node);
                 replica.is_some_and(|replica| replica.disk.held(position))
             };
-            quorum::check(before, now, &self.replicas[place].log, memberships, held)?;
+            quorum::check(before, now, &self.replicas[replica_index].log, memberships, held)?;
         }
         if before.is_none_or(|before| before.base != now.base) {
             self.forget();
@@ -163,18 +163,23 @@ impl Group {
 
     /// A replica sends a message.
     pub(crate) fn sent(&self, at: CoreAddr, message: &Message) -> Result<(), Violation> {
-        let Some(place) = self.place(at.node) else { return Ok(()) };
+        let Some(replica_index) = self.replica_index(at.node) else { return Ok(()) };
         let receiver = self.replicas.iter().find(|replica| {
             let leads = |seen: &Seen| seen.leads() && seen.term == message.term;
             replica.node == message.to && replica.seen.as_ref().is_some_and(leads)
         });
         let receiver = receiver.map(|replica| &replica.log);
-        promises::check((at, self.id), message, &self.replicas[place].disk, receiver)
+        promises::check((at, self.id), message, &self.replicas[replica_index].disk, receiver)
     }
 
     /// Takes over the changes of a log and compares what is new.
-    fn follow(&mut self, place: usize, now: &Seen, entries: &[EntryId]) -> Result<(), Violation> {
-        let Replica { log, disk, .. } = &mut self.replicas[place];
+    fn follow(
+        &mut self,
+        replica_index: usize,
+        now: &Seen,
+        entries: &[EntryId],
+    ) -> Result<(), Violation> {
+        let Replica { log, disk, .. } = &mut self.replicas[replica_index];
         let first = first_new(now, entries);
         log.cut(now.base);
         if first <= log.last() {
@@ -193,12 +198,17 @@ impl Group {
     }
 
     /// Compares what is newly known to be committed, and looks whether leaders have it.
-    fn commit(&mut self, place: usize, now: &Seen, before: Option<&Seen>) -> Result<(), Violation> {
+    fn commit(
+        &mut self,
+        replica_index: usize,
+        now: &Seen,
+        before: Option<&Seen>,
+    ) -> Result<(), Violation> {
         let from = before.map_or(LogIndex::ZERO, |before| before.commit);
         if now.commit <= from {
             return Ok(());
         }
-        let log = &self.replicas[place].log;
+        let log = &self.replicas[replica_index].log;
         for index in from.max(now.base.index.prev()).next().get()..=now.commit.get() {
             let index = LogIndex::new(index);
             if let Some(term) = log.at(index).filter(|_| index > LogIndex::ZERO) {
@@ -255,18 +265,18 @@ mod tests {
         }
 
         fn look(&mut self, now: Seen, entries: &[EntryId]) -> Result<(), Violation> {
-            let place = self.group.place(now.at.node).unwrap();
-            self.group.look(place, &now, entries, &self.memberships)
+            let replica_index = self.group.replica_index(now.at.node).unwrap();
+            self.group.look(replica_index, &now, entries, &self.memberships)
         }
 
         fn durable(&mut self, node: u32, (term, index): (u64, u64)) {
             let position = at(term, index);
             let (kind, payload) = (EntryKind::Command, Payload::empty());
             let entry = Entry { term: position.term, index: position.index, kind, payload };
-            let place = self.group.place(NodeId::new(node)).unwrap();
+            let replica_index = self.group.replica_index(NodeId::new(node)).unwrap();
             let group = GroupId::new(0);
             let hard_state = HardState { term: Term::new(term), vote: Some(NodeId::new(1)) };
-            let disk = self.group.disk(place);
+            let disk = self.group.disk(replica_index);
             disk.write(&Record::HardState { group, hard_state });
             disk.write(&Record::Entry { group, entry });
         }

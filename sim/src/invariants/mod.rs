@@ -70,11 +70,11 @@ impl Invariants {
         for (id, raft) in core.rafts() {
             ownership::check_replica(&self.map, at, id)?;
             raft.check_invariants();
-            let Some((group, place)) = replica(&mut self.groups, id, at) else { continue };
+            let Some((group, replica_index)) = replica(&mut self.groups, id, at) else { continue };
             let log = Terms::new(raft.base(), raft.term_runs(), raft.last_index());
             new_entries(&Terms::default(), raft, &mut self.entries);
             let now = Seen::of(at, id, raft);
-            group.start(place, &now, log, &self.entries, raft.memberships())?;
+            group.start(replica_index, &now, log, &self.entries, raft.memberships())?;
         }
         Ok(())
     }
@@ -82,8 +82,8 @@ impl Invariants {
     /// Core `at` stopped or crashed.
     pub fn stopped(&mut self, at: CoreAddr) {
         for id in self.map.groups_on(at) {
-            if let Some((group, place)) = replica(&mut self.groups, id, at) {
-                group.stop(place);
+            if let Some((group, replica_index)) = replica(&mut self.groups, id, at) {
+                group.stop(replica_index);
             }
         }
     }
@@ -94,16 +94,16 @@ impl Invariants {
         limits.check(at, &core.levels())?;
         unknown_values::check(at, core.overdue_value())?;
         for (id, raft) in core.rafts() {
-            let Some((group, place)) = replica(&mut self.groups, id, at) else { continue };
+            let Some((group, replica_index)) = replica(&mut self.groups, id, at) else { continue };
             let now = Seen::of(at, id, raft);
-            match group.seen(place) {
+            match group.seen(replica_index) {
                 Some(seen) if *seen == now => continue,
                 Some(_) => {}
                 None => return self.started(at, core),
             }
             limits.check_log((at, id), LogBytes::of(raft), || raft.unsettled_bytes())?;
-            new_entries(group.log(place), raft, &mut self.entries);
-            group.look(place, &now, &self.entries, raft.memberships())?;
+            new_entries(group.log(replica_index), raft, &mut self.entries);
+            group.look(replica_index, &now, &self.entries, raft.memberships())?;
         }
         Ok(())
     }
@@ -127,8 +127,8 @@ impl Invariants {
     /// These records are now durable on the disk of `at` (the batch completed), in log order.
     pub fn durable(&mut self, at: CoreAddr, records: &[Record]) {
         for record in records {
-            if let Some((group, place)) = replica(&mut self.groups, record.group(), at) {
-                group.disk(place).write(record);
+            if let Some((group, replica_index)) = replica(&mut self.groups, record.group(), at) {
+                group.disk(replica_index).write(record);
             }
         }
     }
@@ -137,8 +137,8 @@ impl Invariants {
     /// rotten): their replicas know nothing, or are not looked at.
     pub fn forgot(&mut self, at: CoreAddr, groups: &[GroupId]) {
         for &id in groups {
-            if let Some((group, place)) = replica(&mut self.groups, id, at) {
-                group.disk(place).forget();
+            if let Some((group, replica_index)) = replica(&mut self.groups, id, at) {
+                group.disk(replica_index).forget();
             }
         }
     }
@@ -178,6 +178,6 @@ impl Invariants {
 /// The replica of a group on the node of a core.
 fn replica(groups: &mut [Group], id: GroupId, at: CoreAddr) -> Option<(&mut Group, usize)> {
     let group = groups.get_mut(id.get() as usize)?;
-    let place = group.place(at.node)?;
-    Some((group, place))
+    let replica_index = group.replica_index(at.node)?;
+    Some((group, replica_index))
 }

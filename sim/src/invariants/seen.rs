@@ -48,7 +48,7 @@ impl Rule {
     }
 }
 
-/// What an entry is, apart from its place.
+/// What an entry is, apart from its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryId {
     pub(crate) term: Term,

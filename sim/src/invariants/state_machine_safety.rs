@@ -32,14 +32,14 @@ impl StateMachineSafety {
         index: LogIndex,
         id: EntryId,
     ) -> Result<(), Violation> {
-        let Some(place) = self.place(index) else { return Ok(()) };
-        if place > self.entries.len() {
+        let Some(offset) = self.offset(index) else { return Ok(()) };
+        if offset > self.entries.len() {
             // Somebody starts from a snapshot of what was never seen.
             self.entries.clear();
             self.base = index.prev();
         }
-        let place = place.min(self.entries.len());
-        if let Some(known) = self.entries.get_mut(place) {
+        let offset = offset.min(self.entries.len());
+        if let Some(known) = self.entries.get_mut(offset) {
             if !known.agrees_with(id) {
                 let text = format!("entry {index} is committed as {id}, elsewhere as {known}");
                 return Err(seen.broken(&RULE, text));
@@ -61,9 +61,9 @@ impl StateMachineSafety {
         }
     }
 
-    fn place(&self, index: LogIndex) -> Option<usize> {
-        let place = index.get().checked_sub(self.base.next().get())?;
-        usize::try_from(place).ok()
+    fn offset(&self, index: LogIndex) -> Option<usize> {
+        let offset = index.get().checked_sub(self.base.next().get())?;
+        usize::try_from(offset).ok()
     }
 }
 

@@ -149,12 +149,12 @@ impl Section {
 
     /// Start value of a section's checksum, to be continued with the bytes of the section.
     pub(super) fn seed(seed: u32, number: u64, group: GroupId, bucket: u16, len: u64) -> u32 {
-        let mut place = [0; 24];
-        put_u64(&mut place, 0, number);
-        put_u32(&mut place, 8, group.get());
-        put_u32(&mut place, 12, u32::from(bucket));
-        put_u64(&mut place, 16, len);
-        crc32c::crc32c_append(seed, &place)
+        let mut section_id = [0; 24];
+        put_u64(&mut section_id, 0, number);
+        put_u32(&mut section_id, 8, group.get());
+        put_u32(&mut section_id, 12, u32::from(bucket));
+        put_u64(&mut section_id, 16, len);
+        crc32c::crc32c_append(seed, &section_id)
     }
 
     pub(super) fn encode(&self) -> [u8; ENTRY_BYTES] {

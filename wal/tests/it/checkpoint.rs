@@ -294,8 +294,8 @@ fn every_flipped_byte_harms_only_its_section() {
         let refused = check(&found[0], &all, &why);
         assert_eq!(report.damaged_sections.len(), refused.len(), "{why}");
         for damaged in &report.damaged_sections {
-            let place = damaged.offset..damaged.offset + damaged.len;
-            assert!(place.contains(&(at as u64)), "{why}: {damaged}");
+            let range = damaged.offset..damaged.offset + damaged.len;
+            assert!(range.contains(&(at as u64)), "{why}: {damaged}");
             assert_eq!(damaged.damage, SectionDamage::Checksum);
         }
         harmful += refused.len();

@@ -121,7 +121,7 @@ fn values_do_not_hold_the_log_proper() {
 /// A quiet log records its start again: recovery need not read segments that were released since
 /// the newest segment was started.
 #[test]
-fn the_start_of_a_quiet_log_is_said_anew() {
+fn the_start_of_a_quiet_log_is_written_again() {
     let mut store = Store::new();
     for at in 1..=60 {
         store.commit(&[entry(1, 1, at, 3000)]);

@@ -8,7 +8,7 @@ use coracle_raft::{LogLocation, Record};
 use coracle_wal::{LoadError, MemDisk};
 
 #[test]
-fn every_record_is_read_back_by_its_place() {
+fn every_record_is_read_back_by_its_location() {
     let mut store = Store::new();
     let records = [vote(0, 1, 1), entry(0, 1, 1, 100), value(0, b""), value(3, &[7; 9000])];
     store.rig.append(&records);
@@ -34,11 +34,11 @@ fn every_record_is_read_back_by_its_place() {
         .cloned()
         .collect();
     assert_eq!(recovered[0].1, purge(0, 1, 1), "the base comes first");
-    assert_eq!(recovered[1..], alive, "recovery tells the same places");
+    assert_eq!(recovered[1..], alive, "recovery tells the same locations");
 }
 
 #[test]
-fn latched_log_gives_a_place_for_each_record() {
+fn latched_log_gives_a_location_for_each_record() {
     let mut rig = Rig::new();
     rig.append(&[vote(1, 1, 1)]);
     let op = rig.wal.next_write().expect("a write");
@@ -48,7 +48,7 @@ fn latched_log_gives_a_place_for_each_record() {
 }
 
 #[test]
-fn no_wrong_place_passes_for_a_record() {
+fn no_wrong_location_passes_for_a_record() {
     // A value that holds a copy of another record and of its batch: no bytes pass elsewhere.
     let mut store = Store::new();
     store.commit(&[vote(1, 1, 1), value(1, &[9; 300])]);
@@ -161,8 +161,8 @@ fn scan_brings_what_is_wanted() {
                 Record::Value { payload, .. } => (false, payload),
                 other => unreachable!("{other:?}"),
             };
-            let (at_place, group, command, sum) = shown[at];
-            assert_eq!((at_place, group, command), (*location, record.group(), is_command));
+            let (shown_location, group, command, sum) = shown[at];
+            assert_eq!((shown_location, group, command), (*location, record.group(), is_command));
             assert_eq!(sum == payload.checksum(), at != hit, "{location}");
         }
     }
@@ -238,7 +238,7 @@ fn bytes_of_an_earlier_use_are_refused() {
     lose_everything(&rig.disk);
     let mut again = Rig::open(rig.disk.fork(), small()).expect("opens");
     again.commit(&[vote(1, 1, 1), value(1, &[4; 500])]);
-    assert_eq!(again.locations[1], location, "the same place once more");
+    assert_eq!(again.locations[1], location, "the same location once more");
     let read = again.wal.locate_value(location, 500).expect("durable");
     let result = again.wal.decode_value(&read, &stale);
     assert!(matches!(result, Err(LoadError::Damaged { .. })), "{result:?}");

@@ -34,8 +34,8 @@ impl Run {
     }
 
     fn from_json(name: &str, json: &Value, server_cpu_share: f64) -> Result<Self> {
-        let value = |(_, _, place): &(&str, usize, &str)| {
-            json.pointer(place).and_then(Value::as_f64).with_context(|| format!("no {place}"))
+        let value = |(_, _, path): &(&str, usize, &str)| {
+            json.pointer(path).and_then(Value::as_f64).with_context(|| format!("no {path}"))
         };
         let mut values = ROWS.iter().map(value).collect::<Result<Vec<_>>>()?;
         ensure!(values[0] > 0.0, "{name} answered nothing");

@@ -619,7 +619,7 @@ pub fn kind(body: &Body) -> &'static str {
         Body::Snapshot { .. } => "Snapshot",
         Body::SnapshotResponse { .. } => "SnapshotResponse",
         Body::SnapshotWanted { .. } => "SnapshotWanted",
-        Body::Recovery => "Forgotten",
-        Body::RecoveryResponse { .. } => "Reminder",
+        Body::Recovery => "Recovery",
+        Body::RecoveryResponse { .. } => "RecoveryResponse",
     }
 }

@@ -14,7 +14,7 @@ use crate::history::{Bytes, Op, OpKind, Outcome, Reply};
 
 /// One such command that was, or may have been, executed.
 #[derive(Debug)]
-pub(crate) struct Whole {
+pub(crate) struct KeyspaceOp {
     pub(crate) client: u64,
     pub(crate) call_ns: u64,
     /// `None`: its outcome is unknown.
@@ -42,7 +42,7 @@ impl Did {
     }
 }
 
-impl Whole {
+impl KeyspaceOp {
     /// What it did to a key or saw of it, if anything. It overlaps with what its client, one of
     /// `clients`, does otherwise; so that no pipeline goes on from it, it is another one's here.
     fn op(&self, key: &Bytes, clients: u64) -> Option<Op> {
@@ -65,7 +65,7 @@ impl Whole {
 /// Writes what commands on the whole keyspace did into the histories of all keys. An error says
 /// what no history explains.
 pub(crate) fn spread(
-    wholes: Vec<Whole>,
+    keyspace_ops: Vec<KeyspaceOp>,
     history: &mut Vec<Op>,
     clients: u64,
 ) -> Result<(), String> {
@@ -74,8 +74,8 @@ pub(crate) fn spread(
         let call = first.entry(Arc::clone(&op.key)).or_insert(op.call_ns);
         *call = op.call_ns.min(*call);
     }
-    for whole in wholes {
-        if let Some(names) = whole.did.names() {
+    for command in keyspace_ops {
+        if let Some(names) = command.did.names() {
             let is_known = |name: &&Vec<u8>| {
                 // Keys with an expiry are in no history.
                 first.contains_key(&name[..]) || is_expiring(name)
@@ -86,9 +86,9 @@ pub(crate) fn spread(
             }
         }
         // Before its first operation a key is not there whatever happens.
-        let after = |call: u64| whole.return_ns.is_none_or(|returned| call <= returned);
+        let after = |call: u64| command.return_ns.is_none_or(|returned| call <= returned);
         for (key, _) in first.iter().filter(|(_, call)| after(**call)) {
-            history.extend(whole.op(key, clients));
+            history.extend(command.op(key, clients));
         }
     }
     Ok(())
@@ -109,19 +109,20 @@ mod tests {
         names.iter().map(|name| name.as_bytes().to_vec()).collect()
     }
 
-    fn saw(did: Did) -> Whole {
-        Whole { client: 1, call_ns: 5, return_ns: Some(9), did }
+    fn saw(did: Did) -> KeyspaceOp {
+        KeyspaceOp { client: 1, call_ns: 5, return_ns: Some(9), did }
     }
 
     /// What a complete list leaves out was missing at some moment; a step of a scan that leaves
     /// it out has not looked.
     #[test]
     fn only_complete_lists_show_what_is_not_there() {
-        let kind =
-            |whole: &Whole, key: &str| whole.op(&Arc::from(key.as_bytes()), 3).map(|o| o.kind);
+        let kind = |command: &KeyspaceOp, key: &str| {
+            command.op(&Arc::from(key.as_bytes()), 3).map(|o| o.kind)
+        };
         let (list, step) = (saw(Did::List(names(&["a"]))), saw(Did::See(names(&["a"]))));
-        for whole in [&list, &step] {
-            assert!(matches!(kind(whole, "a"), Some(OpKind::SetNx(_))));
+        for command in [&list, &step] {
+            assert!(matches!(kind(command, "a"), Some(OpKind::SetNx(_))));
         }
         assert_eq!(kind(&list, "b"), Some(OpKind::Del));
         assert_eq!(kind(&step, "b"), None);

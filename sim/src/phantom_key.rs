@@ -16,15 +16,15 @@ pub(crate) const KEY: &[u8] = b"xstray";
 const COMPARED_MAX: Micros = 20 * SECOND;
 
 impl World {
-    /// Lets the stray key appear at a node, once per run.
-    pub(crate) fn put_stray(&mut self, node: usize) -> bool {
-        if self.stray.is_some() {
+    /// Lets the phantom key appear at a node, once per run.
+    pub(crate) fn insert_phantom_key(&mut self, node: usize) -> bool {
+        if self.phantom_key.is_some() {
             return false;
         }
         for host in self.hosts_of(node) {
             let group = self.hosts[host].core.as_mut().and_then(|core| core.stray(KEY));
             if let Some(group) = group {
-                self.stray = Some(group);
+                self.phantom_key = Some(group);
                 self.invariants.will_differ(group);
                 return true;
             }
@@ -32,10 +32,10 @@ impl World {
         false
     }
 
-    /// The node that holds the stray key while all other replicas of its group do not, after all
+    /// The node that holds the phantom key while all other replicas of its group do not, after all
     /// of them had time to find that out.
     pub(crate) fn lone_holder(&mut self) -> Result<Option<usize>, Failure> {
-        let Some(group) = self.stray else { return Ok(None) };
+        let Some(group) = self.phantom_key else { return Ok(None) };
         let end = self.now + COMPARED_MAX;
         while self.now < end {
             let Some(holders) = self.holders(group) else { return Ok(None) };
@@ -54,7 +54,7 @@ impl World {
         Err(self.failure("divergence", text))
     }
 
-    /// The nodes that hold the stray key, if all replicas take part.
+    /// The nodes that hold the phantom key, if all replicas take part.
     fn holders(&self, group: GroupId) -> Option<Vec<usize>> {
         let replicas = self.map.replicas(group).map(|id| id.get() as usize - 1);
         let mut holders = Vec::new();
@@ -90,12 +90,12 @@ mod tests {
     }
 
     #[test]
-    fn the_holder_of_a_stray_key_is_found() {
+    fn the_holder_of_a_phantom_key_is_found() {
         let mut world = world();
         world.run_until(3 * SECOND).expect("nothing is wrong");
         assert_eq!(world.lone_holder().expect("no difference"), None);
-        assert!(world.put_stray(1));
-        assert!(!world.put_stray(2), "once");
+        assert!(world.insert_phantom_key(1));
+        assert!(!world.insert_phantom_key(2), "once");
         assert_eq!(world.lone_holder().expect("found"), Some(1));
     }
 
@@ -104,8 +104,8 @@ mod tests {
     fn a_difference_that_nobody_made_is_a_failure() {
         let mut world = world();
         world.run_until(3 * SECOND).expect("nothing is wrong");
-        assert!(world.put_stray(1));
-        world.stray = None;
+        assert!(world.insert_phantom_key(1));
+        world.phantom_key = None;
         let failure = world.run_until(10 * SECOND).expect_err("replicas differ");
         assert_eq!(failure.kind, "equal digests at equal applied index");
     }

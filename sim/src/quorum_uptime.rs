@@ -6,19 +6,19 @@ use crate::queue::Micros;
 
 /// Times at which every group could work.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Calm {
+pub(crate) struct QuorumUptime {
     since: Option<Micros>,
     longest: Micros,
 }
 
-impl Calm {
+impl QuorumUptime {
     /// The longest time at a stretch so far.
     pub(crate) const fn longest(&self) -> Micros {
         self.longest
     }
 
-    pub(crate) fn look(&mut self, calm: bool, now: Micros) {
-        if !calm {
+    pub(crate) fn sample(&mut self, is_up: bool, now: Micros) {
+        if !is_up {
             self.since = None;
             return;
         }
@@ -33,12 +33,12 @@ mod tests {
 
     #[test]
     fn the_longest_stretch_counts_and_not_their_sum() {
-        let mut calm = Calm::default();
-        for (now, is_calm) in
+        let mut uptime = QuorumUptime::default();
+        for (now, is_up) in
             [(1, true), (3, true), (4, false), (5, true), (8, true), (9, false), (10, true)]
         {
-            calm.look(is_calm, now);
+            uptime.sample(is_up, now);
         }
-        assert_eq!(calm.longest(), 3);
+        assert_eq!(uptime.longest(), 3);
     }
 }
