@@ -244,3 +244,29 @@ fn modules_of_the_engine_import_only_lower_ones() {
     let entries = std::fs::read_dir(&folder).expect("the engine has a folder").count();
     assert!(entries <= ENGINE_ENTRIES_MAX, "engine/src has {entries} entries: group them");
 }
+
+/// A field that the whole crate can change is a way around the borders. `Group` shows its id and
+/// the three parts that are state machines of their own.
+#[test]
+fn cores_and_groups_keep_their_fields_to_their_modules() {
+    let cases: [(&str, &str, &[&str]); 3] = [
+        ("core/mod.rs", "Core", &[]),
+        ("core/context.rs", "Context", &[]),
+        ("group/mod.rs", "Group", &["id", "raft", "store", "checks"]),
+    ];
+    for (file, name, allowed) in cases {
+        let source = read(&root().join("engine/src").join(file));
+        let (_, rest) = source.split_once(&format!("struct {name} {{")).expect("it is declared");
+        let visible: Vec<_> = rest
+            .lines()
+            .take_while(|&line| line != "}")
+            .filter_map(|line| line.trim().split_once(':')?.0.split_once(' '))
+            .filter(|&(visibility, _)| match visibility {
+                "pub(super)" => file.ends_with("mod.rs"),
+                other => other.starts_with("pub"),
+            })
+            .map(|(_, field)| field)
+            .collect();
+        assert_eq!(visible, allowed, "make the other fields of {name} private, and add methods");
+    }
+}

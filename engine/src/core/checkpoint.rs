@@ -74,7 +74,7 @@ impl Checkpoints {
     /// See [`crate::Core::checkpoint_step`].
     pub(super) fn step(&mut self, ctx: &mut Context, bytes_budget: usize) -> usize {
         // The files at hand may be all that is left of a group that is not sure to come back.
-        let may_replace = !ctx.groups.iter().any(|group| group.is_void);
+        let may_replace = !ctx.groups.iter().any(|group| group.is_void());
         if ctx.groups.is_empty() || !self.work.is_empty() || !may_replace {
             return 0;
         }
@@ -200,11 +200,7 @@ impl Checkpoints {
         ctx.counters.checkpoints += 1;
         ctx.counters.checkpointed_buckets += cycle.taken.len() as u64;
         for (id, bucket, index) in cycle.taken {
-            let snapshots = &mut ctx.groups[id].snapshots[bucket];
-            // The bucket may have been replaced by a newer one meanwhile.
-            if index >= snapshots.newer.index {
-                snapshots.checkpointed(index);
-            }
+            ctx.groups[id].bucket_checkpointed(bucket, index);
         }
         self.kept.push_back(cycle.values_from);
         while self.kept.len() > 2 {
@@ -244,13 +240,13 @@ fn open_section(
     values_from: u64,
 ) -> Option<OpenSection> {
     let group = &mut ctx.groups[id];
-    if group.missing.are_in(bucket) {
+    if group.missing().are_in(bucket) {
         return None;
     }
     let content = &group.store.buckets()[bucket];
     let (mut at, mut clock) = (content.base, content.base_clock);
     // One in which commands wait for a value is as the entry before the first of them left it.
-    let (index, then) = match group.blocked.waits_at(bucket) {
+    let (index, then) = match group.blocked().waits_at(bucket) {
         Some((waits, clock)) => (waits.prev(), clock),
         None => (group.applied(), group.store.clock()),
     };

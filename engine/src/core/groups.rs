@@ -83,7 +83,7 @@ impl Groups {
 
     /// Puts a group on the list of those with work.
     pub(super) fn mark(&mut self, id: GroupId) {
-        if !std::mem::replace(&mut self[id].dirty, true) {
+        if !self[id].set_dirty(true) {
             self.dirty.push(id);
         }
     }
@@ -105,10 +105,10 @@ impl Groups {
     /// Changes a group where that may change its keys or its open reads.
     pub(super) fn change<R>(&mut self, id: GroupId, change: impl FnOnce(&mut Group) -> R) -> R {
         let group = self.by_id[id.get() as usize].as_deref_mut().expect("the group is here");
-        let (totals, reads) = (group.store.totals(), group.reads.len());
+        let (totals, reads) = (group.store.totals(), group.reads_open());
         let result = change(group);
         self.totals.exchange(totals, group.store.totals());
-        self.reads_open = self.reads_open - reads + group.reads.len();
+        self.reads_open = self.reads_open - reads + group.reads_open();
         result
     }
 

@@ -93,7 +93,8 @@ impl Core {
     pub fn overdue_value(&self) -> Option<(GroupId, &[u8], LogIndex)> {
         self.ctx.groups.iter().find_map(|group| {
             let reached = |at| at <= group.applied();
-            let mut lost = group.missing.iter().filter(|lost| !group.blocked.holds(lost.bucket));
+            let mut lost =
+                group.missing().iter().filter(|lost| !group.blocked().holds(lost.bucket));
             let overdue = lost.find(|lost| reached(lost.known_at))?;
             Some((group.id, &*overdue.key, overdue.known_at))
         })
@@ -195,7 +196,7 @@ impl Core {
     /// that is kept up to date is not that of the keys.
     pub fn content(&self, group: GroupId) -> Option<(LogIndex, Content)> {
         let group = self.ctx.groups.get(group)?;
-        if group.is_ahead() || !group.blocked.is_empty() {
+        if group.is_ahead() || !group.blocked().is_empty() {
             return None;
         }
         let digest = group.store.digest();
@@ -225,12 +226,12 @@ impl Core {
 
     /// Whether a group is sending a snapshot.
     pub fn is_sending_snapshot(&self, group: GroupId) -> bool {
-        !self.ctx.groups[group].outgoing.is_empty()
+        self.ctx.groups[group].sends_snapshots()
     }
 
     /// Older state records of a group are not needed.
     pub fn state_released(&self, group: GroupId) -> BatchSeq {
-        self.ctx.groups[group].state_released
+        self.ctx.groups[group].state_released()
     }
 
     /// Bytes of values in memory that are to be written out.
@@ -276,6 +277,6 @@ impl Core {
 
     /// Values of a group whose bytes are unknown here.
     pub fn values_missing(&self, group: GroupId) -> usize {
-        self.ctx.groups[group].missing.iter().count()
+        self.ctx.groups[group].missing().iter().count()
     }
 }

@@ -4,7 +4,6 @@
 use coracle_raft::{BatchSeq, GroupId, LogIndex};
 
 use crate::core::context::Context;
-use crate::planted::{Bug, planted};
 use crate::snapshot::state_queue::{BucketSnapshot, Install, Mark};
 use crate::{BucketId, DiskSpace};
 
@@ -23,18 +22,7 @@ impl Context {
 
     /// Says which state records of a group are needed no more.
     pub(super) fn release_state(&mut self, id: GroupId) {
-        let group = &self.groups[id];
-        let received = group.state_needed_from().into_iter();
-        let judged = group.judged_in.filter(|_| !planted(Bug::DivergenceForgotten));
-        if judged.is_some() {
-            // Once more at the head of the log, so that the next checkpoint lets go of this one.
-            self.state.push_judgement(group.id, group.checks.judgement());
-        }
-        let open = self.state.oldest_open(group.id, group.arriving_bucket());
-        let needed = received.chain(open).chain(judged).min();
-        let needed = needed.unwrap_or(self.next_batch);
-        if needed > group.state_released {
-            self.groups[id].state_released = needed;
+        if let Some(needed) = self.groups[id].release_state(&mut self.state, self.next_batch) {
             self.released.push((id, needed));
         }
     }
@@ -66,7 +54,7 @@ impl Context {
                 Mark::Install(install) => self.install(install),
                 Mark::Standing { group, is_well, batch } => {
                     if let Some(group) = self.groups.get_mut(group) {
-                        group.judged_in = (!is_well).then_some(batch);
+                        group.judgement_persisted(batch, is_well);
                     }
                 }
             }
@@ -77,8 +65,7 @@ impl Context {
     fn bucket_durable(&mut self, id: GroupId, bucket: u16, index: LogIndex, first: BatchSeq) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let Some(at) = group.store.index_of(BucketId(bucket)) else { return };
-        if index >= group.snapshots[at].newer.index {
-            group.snapshots[at].received(BucketSnapshot { index, received: Some(first) });
+        if group.bucket_received(at, BucketSnapshot { index, received: Some(first) }) {
             self.compact(id);
         }
     }
@@ -87,13 +74,7 @@ impl Context {
     pub(super) fn compact(&mut self, id: GroupId) {
         // A follower that does not keep up can have a snapshot; space cannot wait for it.
         let config = (self.space == DiskSpace::Ample).then_some(&self.config);
-        let group = &mut self.groups[id];
-        let index = group.compaction_point(config);
-        if index > group.raft.base().index {
-            group.raft.compact(index);
-            let base = group.raft.base();
-            group.retention.compacted(base.index);
-            self.state.push_base(group.id, base, group.raft.membership_at(base.index));
+        if self.groups[id].compact(config, &mut self.state) {
             self.groups.mark(id);
         }
     }
@@ -109,7 +90,7 @@ impl Context {
             if is_installed {
                 group.installed(base, clock, out, tally);
             } else {
-                group.purged = group.purged.max(base.index);
+                group.note_purged(base.index);
             }
             u64::from(is_installed)
         });

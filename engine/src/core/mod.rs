@@ -337,11 +337,9 @@ impl Core {
     ) -> bool {
         let records_before = batch.count;
         let group = &mut self.ctx.groups[id];
-        group.dirty = false;
+        group.set_dirty(false);
         // Ahead of its turn, in which consensus forgets entries that are applied.
-        let leadership = group.leadership();
-        if leadership != group.seen {
-            let before = mem::replace(&mut group.seen, leadership);
+        if let Some((before, leadership)) = group.take_leadership_change() {
             self.leadership_changed(id, before, leadership, effects);
         }
         let could_stamp = self.ctx.groups[id].can_stamp();
@@ -520,10 +518,8 @@ impl Core {
                 ctx.reads.want_once(id, wanted, Waiter::Bucket(bucket));
             }
         }
-        if group.leads() {
-            group.led_at = Some(now);
-        }
-        let due = group.is_behind_expiry || now.is_multiple_of(EXPIRY_CHECK_TICKS);
+        group.note_leading(now);
+        let due = group.is_behind_expiry() || now.is_multiple_of(EXPIRY_CHECK_TICKS);
         if due && ctx.space < DiskSpace::Out {
             group.propose_due_expiry(&ctx.clocks);
         }
@@ -534,7 +530,7 @@ impl Core {
         if group.needs_turn(Drain::All)
             // Entries that could not be read back are asked for again.
             || group.raft.commit() > group.applied()
-            || group.leadership() != group.seen
+            || group.has_leadership_changed()
         {
             ctx.groups.mark(id);
         }

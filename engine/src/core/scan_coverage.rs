@@ -112,6 +112,6 @@ impl Scans {
         let is_needed = |led_at: u64| {
             ctx.ticks - led_at <= COVERED_TICKS && (!all_tell || self.since <= led_at + grace)
         };
-        group.leads() || group.led_at.is_some_and(is_needed)
+        group.leads() || group.led_at().is_some_and(is_needed)
     }
 }

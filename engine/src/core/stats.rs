@@ -71,7 +71,7 @@ impl Core {
             bytes: group.store.totals().data as u64,
             log_clock: group.store.clock().log,
             proposals_open: group.pending_proposals() as u64,
-            reads_open: group.reads.len() as u64,
+            reads_open: group.reads_open() as u64,
         })
     }
 }

@@ -24,7 +24,6 @@ use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::context::{Context, LeaderHint};
 use crate::core::forward::Sent;
-use crate::group::Group;
 use crate::group::leadership::Leadership;
 use crate::group::log_time::STAMP_AHEAD_MS_MAX;
 use crate::planted::{Bug, planted};
@@ -197,7 +196,8 @@ impl Core {
     /// An entry of the newest term of a group here is committed. Sends the writes again that
     /// earlier leaders have certainly left out.
     fn settle_forwards(&mut self, id: GroupId) {
-        let Group { raft, hasher, .. } = &self.ctx.groups[id];
+        let group = &self.ctx.groups[id];
+        let (raft, hasher) = (&group.raft, group.hasher());
         let term = raft.term();
         let is_meant = |sent: &Sent| sent.group == id && sent.term < term;
         let sent = self.forwards.iter().filter(|sent| is_meant(sent));

@@ -107,7 +107,7 @@ impl Context {
             return;
         }
         if only.is_none() {
-            self.groups.iter_mut().for_each(|group| group.time.is_told = true);
+            self.groups.iter_mut().for_each(|group| group.note_time_sent());
         }
         let known = |group: &Group| {
             let (term, log) = group.known_time(&self.clocks)?;

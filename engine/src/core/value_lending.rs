@@ -81,7 +81,7 @@ impl Context {
             }
             // A bucket that is blocked has done all before the command that it waits with: it must
             // tell, as the replica that asks may have what this one waits for.
-            let known = match group.blocked.waits_at(index) {
+            let known = match group.blocked().waits_at(index) {
                 Some((waits_at, _)) => waits_at.prev(),
                 None => group.applied().max(bucket.base.index),
             };

@@ -54,8 +54,7 @@ impl Context {
                     self.value_for_reader(reader, at, value);
                 }
                 Waiter::Bucket(bucket) => {
-                    let arrived = (bucket, Some((located.location, payload.clone())));
-                    self.groups[group].unblocked_buckets.push(arrived);
+                    self.groups[group].unblock(bucket, Some((located.location, payload.clone())));
                     self.groups.mark(group);
                 }
                 Waiter::Snapshot(to) => {

@@ -344,14 +344,14 @@ impl ValueRepairs {
         let here = &ctx.groups[group];
         let index = here.store.index_of_slot(SlotId::of_key(&wanted.key));
         let Some(bucket) = index else { return false };
-        let passed = here.blocked.wanted_by(bucket).is_some_and(|(waits, needed_at)| {
+        let passed = here.blocked().wanted_by(bucket).is_some_and(|(waits, needed_at)| {
             waits == wanted && (known_at >= needed_at || planted(Bug::LostWithoutProof))
         });
         // A transaction may lack many values, and settles them all at once.
-        let others = here.missing.iter().filter(|missing| missing.bucket != bucket).count();
+        let others = here.missing().iter().filter(|missing| missing.bucket != bucket).count();
         // With the lines full nothing is applied that could settle the others: then this bucket
         // must go on, which empties its line.
-        if !passed || (others >= MISSING_MAX && !here.blocked.is_full()) {
+        if !passed || (others >= MISSING_MAX && !here.blocked().is_full()) {
             return false;
         }
         let missing = MissingValue { bucket, key: wanted.key.clone(), known_at, value };
@@ -408,8 +408,7 @@ impl ValueRepairs {
                     None => ctx.look_again(group, &wanted, vec![waiter]),
                 },
                 Waiter::Bucket(bucket) => {
-                    let arrived = (bucket, Some((new, payload.clone())));
-                    ctx.groups[group].unblocked_buckets.push(arrived);
+                    ctx.groups[group].unblock(bucket, Some((new, payload.clone())));
                 }
                 Waiter::Snapshot(to) => {
                     let value =

@@ -29,7 +29,7 @@ impl Context {
     /// behind another one was answered since: that could have been behind this one, and older then.
     fn not_overtaken(&mut self, group: GroupId, reader: u64) -> Option<Task> {
         let (task, followed) = self.reads.give_up(reader)?;
-        if self.groups[group].followed == followed {
+        if self.groups[group].followed() == followed {
             return Some(task);
         }
         self.out.reply(task.origin, Outcome::given_up());
@@ -42,14 +42,14 @@ impl Context {
             match waiter {
                 Waiter::Task(reader, _) => {
                     if let Some(task) = self.not_overtaken(group, reader) {
-                        self.groups[group].ready_reads.push(task);
+                        self.groups[group].retry_read(task);
                     }
                 }
                 Waiter::Bucket(bucket) => {
                     let group = &mut self.groups[group];
-                    let waits = group.blocked.wanted_by(bucket);
+                    let waits = group.blocked().wanted_by(bucket);
                     if waits.is_some_and(|(waits, _)| waits == wanted) {
-                        group.unblocked_buckets.push((bucket, None));
+                        group.unblock(bucket, None);
                     }
                 }
                 Waiter::Snapshot(to) => self.groups[group].snapshot_value_failed(to),

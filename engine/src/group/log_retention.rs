@@ -47,10 +47,10 @@ impl LogBytes {
 /// How much log is kept for a follower that is behind.
 pub(crate) struct Limits<'a> {
     /// The last entry that is applied.
-    pub(crate) applied: LogIndex,
+    pub(super) applied: LogIndex,
     /// About how much it would take to send a snapshot instead.
-    pub(crate) snapshot_bytes: u64,
-    pub(crate) config: &'a CoreConfig,
+    pub(super) snapshot_bytes: u64,
+    pub(super) config: &'a CoreConfig,
 }
 
 impl Limits<'_> {

@@ -179,6 +179,11 @@ impl Group {
         self.gives_time() && !self.time.is_told
     }
 
+    /// The other replicas have been sent the log time.
+    pub(crate) const fn note_time_sent(&mut self) {
+        self.time.is_told = true;
+    }
+
     /// What log time is at least, and the term of the leader whose time it is; `None` if no time is
     /// known.
     pub(crate) fn known_time(&self, clocks: &Clocks) -> Option<(Term, u64)> {

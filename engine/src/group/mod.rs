@@ -4,6 +4,7 @@ pub(crate) mod apply;
 pub(crate) mod blocked_buckets;
 mod check;
 pub(crate) mod clocks;
+mod compaction;
 pub(crate) mod consistency;
 pub(crate) mod entry_locations;
 pub(crate) mod leadership;
@@ -14,6 +15,7 @@ pub(crate) mod read_index;
 pub(crate) mod running_time;
 pub(crate) mod snapshot_resume;
 pub(crate) mod snapshot_transfer;
+mod status;
 pub(crate) mod turn;
 
 use std::collections::VecDeque;
@@ -21,7 +23,7 @@ use std::collections::VecDeque;
 use ahash::RandomState;
 use coracle_raft::{
     BatchSeq, Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition,
-    NodeId, Payload, ProposeError, Raft, Record, Role, SendState, Term,
+    NodeId, Payload, ProposeError, Raft, Record, Role, Term,
 };
 
 use crate::api::peer::PeerMessage;
@@ -31,7 +33,7 @@ use crate::group::blocked_buckets::BlockedBuckets;
 use crate::group::consistency::Checks;
 use crate::group::entry_locations::EntryLocations;
 use crate::group::leadership::Leadership;
-use crate::group::log_retention::{Limits, LogRetention};
+use crate::group::log_retention::LogRetention;
 use crate::group::missing_values::MissingValues;
 use crate::group::read_index::Reads;
 use crate::group::running_time::RunningTime;
@@ -44,7 +46,7 @@ use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{DropQueue, LogClock, Store};
 use crate::values::located::Wanted;
-use crate::{CoreAddr, CoreConfig, CoreId, Load, Outcome, Reply};
+use crate::{CoreAddr, CoreId, Load, Outcome, Reply};
 
 /// Committed entries taken from consensus ahead of the state machine.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
@@ -60,13 +62,13 @@ struct Pending {
 
 /// A committed entry and the local client that waits for what applying it answers.
 pub(crate) struct Committed {
-    pub(crate) position: LogPosition,
-    pub(crate) size_bytes: usize,
+    position: LogPosition,
+    size_bytes: usize,
     /// `Ok(None)` for an entry of consensus itself; `Err` if the command is malformed.
-    pub(crate) command: Result<Option<Command>, Malformed>,
-    pub(crate) task: Option<Task>,
+    command: Result<Option<Command>, Malformed>,
+    task: Option<Task>,
     /// It came from another replica, and may not be readable at its location.
-    pub(crate) is_fetched: bool,
+    is_fetched: bool,
 }
 
 /// An entry of the log is no command that this version understands.
@@ -87,72 +89,72 @@ pub(crate) struct GroupState {
 /// One group's replica on this core.
 pub(crate) struct Group {
     pub(crate) id: GroupId,
-    pub(crate) core: CoreId,
+    core: CoreId,
     pub(crate) raft: Raft,
     pub(crate) store: Store,
-    pub(crate) reads: Reads,
+    reads: Reads,
     /// Whether the replicas hold the same.
     pub(crate) checks: Checks,
     /// Ordered by (term, index), which is also the order in which they were proposed.
     pending: VecDeque<Pending>,
-    pub(crate) queue: VecDeque<Committed>,
-    pub(crate) queue_bytes: usize,
-    pub(crate) applied: LogIndex,
-    pub(crate) retention: LogRetention,
+    queue: VecDeque<Committed>,
+    queue_bytes: usize,
+    applied: LogIndex,
+    retention: LogRetention,
     /// Reads that have looked at their keys and were sent behind others of their connection.
-    pub(crate) followed: u64,
+    followed: u64,
     /// The newest clock entry that a read waits for, or has waited for.
-    pub(crate) clock_read: LogIndex,
+    clock_read: LogIndex,
     /// Where the entries that are not applied stand in the core's log.
-    pub(crate) entry_locations: EntryLocations,
+    entry_locations: EntryLocations,
     /// Buckets that wait for a value.
-    pub(crate) blocked: BlockedBuckets,
+    blocked: BlockedBuckets,
     /// Buckets that go on in the next turn, with the value that has come for them.
-    pub(crate) unblocked_buckets: Vec<(usize, Option<(LogLocation, Payload)>)>,
+    unblocked_buckets: Vec<(usize, Option<(LogLocation, Payload)>)>,
     /// Buckets whose first command needs a value that is lost for good.
-    pub(crate) abandoned_buckets: SortedSet<usize>,
+    abandoned_buckets: SortedSet<usize>,
     /// Values whose bytes are unknown here for now.
-    pub(crate) missing: MissingValues,
+    missing: MissingValues,
     /// Reads whose values have come.
-    pub(crate) ready_reads: Vec<Task>,
+    ready_reads: Vec<Task>,
     /// Reads left for the next turn, before all others.
-    pub(crate) deferred_reads: VecDeque<Task>,
+    deferred_reads: VecDeque<Task>,
     /// The durable snapshots of each bucket.
-    pub(crate) snapshots: Vec<BucketSnapshots>,
+    snapshots: Vec<BucketSnapshots>,
     /// The batch with the newest durable record that the replicas differ; `None` if they do not.
-    pub(crate) judged_in: Option<BatchSeq>,
+    judged_in: Option<BatchSeq>,
     /// State records before this batch were released.
-    pub(crate) state_released: BatchSeq,
+    state_released: BatchSeq,
     /// The log on disk starts after this, or will; consensus follows once it is applied.
-    pub(crate) purged: LogIndex,
-    pub(crate) outgoing: SortedMap<NodeId, Outgoing>,
-    pub(crate) incoming: Option<Incoming>,
+    purged: LogIndex,
+    outgoing: SortedMap<NodeId, Outgoing>,
+    incoming: Option<Incoming>,
     /// The leader has been told what is held here, and no snapshot has gone on since.
-    pub(crate) has_told_held: bool,
+    has_told_held: bool,
     /// Followers whose snapshots can go on.
-    pub(crate) resumable_snapshots: Vec<NodeId>,
-    pub(crate) hasher: RandomState,
+    resumable_snapshots: Vec<NodeId>,
+    hasher: RandomState,
     /// It has forgotten what it promised, and consensus has not been told its term yet: what the
     /// log and checkpoints say of it does not count.
-    pub(crate) is_void: bool,
+    is_void: bool,
     /// The newest clock entry proposed here and its stamp.
-    pub(crate) clock_proposed: (LogPosition, u64),
+    clock_proposed: (LogPosition, u64),
     /// Log time as it runs here.
-    pub(crate) time: RunningTime,
+    time: RunningTime,
     /// The term of the newest entry applied that may say what log time it is.
-    pub(crate) stamped_in: Term,
+    stamped_in: Term,
     /// The newest [`Op::Time`] proposed here.
-    pub(crate) time_proposed: LogPosition,
+    time_proposed: LogPosition,
     /// The term in which this replica led at its last turn.
     led: Option<Term>,
     /// The last tick at which it did.
-    pub(crate) led_at: Option<u64>,
+    led_at: Option<u64>,
     /// The newest clock entry left keys that are due.
-    pub(crate) is_behind_expiry: bool,
+    is_behind_expiry: bool,
     /// What the core was told last about the leader.
-    pub(crate) seen: Leadership,
+    seen: Leadership,
     /// Whether it is in the core's list of groups to visit.
-    pub(crate) dirty: bool,
+    dirty: bool,
 }
 
 impl Group {
@@ -218,6 +220,39 @@ impl Group {
         Leadership { term, leader, here: self.leads(), is_settled }
     }
 
+    /// Whether [`Self::take_leadership_change`] has something to report.
+    pub(crate) fn has_leadership_changed(&self) -> bool {
+        self.leadership() != self.seen
+    }
+
+    /// The leadership at the last call and now, if they differ.
+    pub(crate) fn take_leadership_change(&mut self) -> Option<(Leadership, Leadership)> {
+        let now = self.leadership();
+        (now != self.seen).then(|| (std::mem::replace(&mut self.seen, now), now))
+    }
+
+    /// Remembers this tick if the replica leads.
+    pub(crate) fn note_leading(&mut self, now: u64) {
+        if self.leads() {
+            self.led_at = Some(now);
+        }
+    }
+
+    /// Notes whether the group is in the core's list to visit, and returns whether it was.
+    pub(crate) const fn set_dirty(&mut self, dirty: bool) -> bool {
+        std::mem::replace(&mut self.dirty, dirty)
+    }
+
+    /// Lets a bucket go on in the next turn, with the value that has come for it.
+    pub(crate) fn unblock(&mut self, bucket_index: usize, value: Option<(LogLocation, Payload)>) {
+        self.unblocked_buckets.push((bucket_index, value));
+    }
+
+    /// Lets a confirmed read look at its keys again in the next turn.
+    pub(crate) fn retry_read(&mut self, task: Task) {
+        self.ready_reads.push(task);
+    }
+
     /// The nodes with a replica.
     pub(crate) fn members(&self) -> Vec<NodeId> {
         self.raft.membership().members()
@@ -244,61 +279,6 @@ impl Group {
     /// Whether a bucket that came from a snapshot holds more than has been applied.
     pub(crate) fn is_ahead(&self) -> bool {
         self.store.buckets().iter().any(|bucket| bucket.base.index > self.applied)
-    }
-
-    /// The batch from which on state records are needed; `None` if none are.
-    pub(crate) fn state_needed_from(&self) -> Option<BatchSeq> {
-        let received = self.snapshots.iter().filter_map(BucketSnapshots::received_from);
-        let early = planted(Bug::StateReleasedTooEarly);
-        if early { received.max().map(BatchSeq::next) } else { received.min() }
-    }
-
-    /// The oldest segment with an entry that is not applied, or waits in its bucket, or with a
-    /// value of a bucket that is arriving.
-    pub(crate) fn oldest_pending(&self) -> Option<u64> {
-        let entries = self.entry_locations.oldest().into_iter().chain(self.blocked.oldest());
-        let arriving = self.oldest_arriving().filter(|_| !planted(Bug::ArrivingValuesReleased));
-        entries.map(LogLocation::segment).chain(arriving).min()
-    }
-
-    /// The oldest segment that a snapshot on its way out refers to.
-    pub(crate) fn oldest_sent(&self) -> Option<u64> {
-        self.outgoing.values().filter_map(Outgoing::oldest_segment).min()
-    }
-
-    /// Up to here the log is needed by nobody. With `config`, followers count that may lag so far,
-    /// or were left so far behind by a snapshot.
-    pub(crate) fn compaction_point(&self, config: Option<&CoreConfig>) -> LogIndex {
-        let durable = self.snapshots.iter().map(BucketSnapshots::fallback).min();
-        let limits = config.map(|config| self.retention_limits(config));
-        let followers = self.raft.progress().filter_map(|(id, progress)| {
-            let matched = progress.matched;
-            let is_near = self.applied.since(matched) <= self.retention.left_behind(id);
-            let counts = limits
-                .as_ref()
-                .is_some_and(|limits| is_near || self.retention.may_lag(matched, limits));
-            (counts && progress.state == SendState::Replicate).then_some(matched)
-        });
-        let snapshots = self.outgoing.values().map(|outgoing| outgoing.base.index);
-        let needed = followers.chain(snapshots).min().unwrap_or(self.applied);
-        durable.unwrap_or_default().min(needed).min(self.applied)
-    }
-
-    fn retention_limits<'a>(&self, config: &'a CoreConfig) -> Limits<'a> {
-        Limits { applied: self.applied, snapshot_bytes: self.store.live_bytes(), config }
-    }
-
-    /// Forgets followers that have caught up after a snapshot, or do not gain on the log.
-    pub(crate) fn forget_caught_up(&mut self, config: &CoreConfig) {
-        if !self.leads() {
-            return self.retention.forget_followers();
-        }
-        let (limits, raft) = (self.retention_limits(config), &self.raft);
-        let matched = |id| {
-            let progress = raft.progress().find(|(follower, _)| *follower == id);
-            progress.map_or(limits.applied, |(_, progress)| progress.matched)
-        };
-        self.retention.forget_caught_up(matched, &limits);
     }
 
     /// A snapshot has replaced everything up to `base`; its buckets are in the store already.

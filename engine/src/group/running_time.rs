@@ -17,7 +17,7 @@ pub(crate) struct RunningTime {
     /// This replica is that leader.
     pub(super) is_own: bool,
     /// The others have been told.
-    pub(crate) is_told: bool,
+    pub(super) is_told: bool,
     /// The ticks that this replica leads without knowing the time.
     pub(super) waits: u32,
 }

@@ -34,7 +34,7 @@ const OUTGOING_TICKS_MAX: u64 = INCOMING_TICKS_MAX;
 pub(crate) struct Outgoing {
     /// What the follower's log will start after. Buckets may be reader later than this: the
     /// entries up to where a bucket was reader are then skipped for it.
-    pub(crate) base: LogPosition,
+    pub(super) base: LogPosition,
     /// EntryLocations of buckets that the follower holds.
     held: SortedSet<usize>,
     /// Buckets not begun yet start here, but for those.

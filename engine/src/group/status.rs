@@ -1,0 +1,52 @@
+//! What the core may read of a group's state.
+
+use ahash::RandomState;
+
+use crate::group::Group;
+use crate::group::blocked_buckets::BlockedBuckets;
+use crate::group::missing_values::MissingValues;
+
+impl Group {
+    /// Reads that wait for their read index, or for it to be applied.
+    pub(crate) fn reads_open(&self) -> usize {
+        self.reads.len()
+    }
+
+    pub(crate) const fn hasher(&self) -> &RandomState {
+        &self.hasher
+    }
+
+    pub(crate) const fn blocked(&self) -> &BlockedBuckets {
+        &self.blocked
+    }
+
+    pub(crate) const fn missing(&self) -> &MissingValues {
+        &self.missing
+    }
+
+    pub(crate) const fn followed(&self) -> u64 {
+        self.followed
+    }
+
+    pub(crate) const fn is_void(&self) -> bool {
+        self.is_void
+    }
+
+    pub(crate) const fn led_at(&self) -> Option<u64> {
+        self.led_at
+    }
+
+    pub(crate) const fn is_behind_expiry(&self) -> bool {
+        self.is_behind_expiry
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) const fn state_released(&self) -> coracle_raft::BatchSeq {
+        self.state_released
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn sends_snapshots(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+}
