@@ -42,8 +42,6 @@ mod sorted;
 mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-#[cfg(test)]
-mod tests;
 mod values;
 
 pub use api::peer::{

@@ -39,3 +39,6 @@ pub(crate) fn apply(
         Ok(write::execute(bucket, values, command))
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -19,7 +19,7 @@ fn failure(bug: Bug, run: impl Fn() + RefUnwindSafe) -> Option<String> {
     Some(text.or_else(|| cause.downcast_ref::<String>().cloned()).unwrap_or_default())
 }
 
-/// What a random run of `tests/random.rs` finds, if one of the first seeds finds anything.
+/// What a random run of `tests/it/random.rs` finds, if one of the first seeds finds anything.
 fn found_at_random(bug: Bug, new: fn(u64) -> Run) -> Option<String> {
     (0..3000).find_map(|seed| {
         failure(bug, || {
