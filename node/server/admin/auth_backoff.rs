@@ -1,7 +1,7 @@
 //! Slows down guessing of the password: after a few failures from one address, further attempts
 //! from there are refused for a growing, bounded time.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -43,7 +43,7 @@ impl Failures {
 /// Failed attempts of a node, by address.
 #[derive(Debug, Default)]
 pub(crate) struct AuthBackoff {
-    failures: Mutex<BTreeMap<IpAddr, Failures>>,
+    failures: Mutex<HashMap<IpAddr, Failures>>,
 }
 
 impl AuthBackoff {
@@ -75,7 +75,7 @@ impl AuthBackoff {
         self.lock().remove(&network(from));
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, Failures>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, Failures>> {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,6 +1,6 @@
 //! Warnings about wrong wall clocks: expiries that are given as Unix times depend on them.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use coracle_engine::WallClocks;
@@ -14,7 +14,7 @@ const AGAIN: Duration = Duration::from_secs(60);
 /// The last warnings, and when they were logged.
 #[derive(Debug, Default)]
 pub(super) struct ClockWarnings {
-    wrong: BTreeMap<NodeId, Instant>,
+    wrong: HashMap<NodeId, Instant>,
     disagreed: Option<Instant>,
 }
 

@@ -16,7 +16,7 @@ mod out_links;
 mod outbound;
 mod resolver;
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -45,9 +45,9 @@ pub(crate) struct Peers {
     resolver: Resolver,
     outages: Outages,
     /// Nodes that this core has refused because of their disks, and not admitted since.
-    stale_nodes: BTreeSet<NodeId>,
+    stale_nodes: HashSet<NodeId>,
     /// Nodes that refuse this one because of its disk.
-    refusing_nodes: BTreeSet<NodeId>,
+    refusing_nodes: HashSet<NodeId>,
     /// Other reasons for refusals, sent and received, that were logged lately.
     refusals_sent: Notices,
     refusals_received: Notices,
@@ -81,8 +81,8 @@ impl Peers {
             in_links: Vec::new(),
             resolver: Resolver::new(ring.waker()),
             outages: Outages::default(),
-            stale_nodes: BTreeSet::new(),
-            refusing_nodes: BTreeSet::new(),
+            stale_nodes: HashSet::new(),
+            refusing_nodes: HashSet::new(),
             refusals_sent: Notices::default(),
             refusals_received: Notices::default(),
         })

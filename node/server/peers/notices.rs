@@ -1,7 +1,7 @@
 //! Limits how often the log repeats that a node is unreachable or refused: once, and again at
 //! intervals, however often it is tried.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use coracle_raft::NodeId;
@@ -16,7 +16,7 @@ const TEXTS_MAX: usize = 64;
 /// Texts that were logged lately.
 #[derive(Default)]
 pub(super) struct Notices {
-    logged: BTreeMap<String, Instant>,
+    logged: HashMap<String, Instant>,
 }
 
 impl Notices {
@@ -34,7 +34,7 @@ impl Notices {
 /// The nodes that cannot be reached.
 #[derive(Default)]
 pub(super) struct Outages {
-    open: BTreeMap<NodeId, OpenOutage>,
+    open: HashMap<NodeId, OpenOutage>,
 }
 
 struct OpenOutage {

@@ -4,7 +4,7 @@
 //! starts, and a peer may come back at another address. As a lookup may take seconds, each has a
 //! thread of its own.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -19,13 +19,13 @@ pub(super) struct Resolver {
     waker: Waker,
     results: (Sender<Found>, Receiver<Found>),
     /// Links whose last lookup failed.
-    failed: BTreeSet<usize>,
+    failed: HashSet<usize>,
 }
 
 impl Resolver {
     /// Wakes the core whenever a lookup has ended.
     pub(super) fn new(waker: Waker) -> Self {
-        Self { waker, results: channel(), failed: BTreeSet::new() }
+        Self { waker, results: channel(), failed: HashSet::new() }
     }
 
     /// Begins to look up the host of a link.

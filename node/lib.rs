@@ -1,0 +1,157 @@
+//! The `coracle` command: the server and its tools.
+//!
+//! In: flags, environment, a configuration file. Out: a running node, or a client's work.
+//!
+//! Not here: consensus (`raft`), data (`engine`), bytes on disk (`wal`) and on the wire (`net`).
+
+mod cli;
+mod client;
+mod ctl;
+mod demo;
+
+use std::process::ExitCode;
+
+use clap::parser::ValueSource;
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+
+use coracle_setup::config::{self, Config, Flags};
+use coracle_setup::data_dir::DataDir;
+use coracle_setup::fatal::{self, Fatal};
+use coracle_setup::{logging, output, preflight};
+
+/// A sharded, linearizable, durable key-value store that speaks the Redis protocol
+#[derive(Parser)]
+#[command(name = "coracle", version)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "one value, made once")]
+enum Command {
+    /// Run a node
+    Node(Node),
+    /// Send one command, or open a prompt
+    Cli(cli::CliArgs),
+    /// Look at data directories, and compare replicas
+    Ctl(ctl::CtlArgs),
+    /// Start a cluster on this machine to try things out; thrown away at the end
+    Demo(demo::DemoArgs),
+}
+
+#[derive(Args)]
+#[command(args_conflicts_with_subcommands = true)]
+struct Node {
+    #[command(subcommand)]
+    action: Option<NodeAction>,
+    #[command(flatten)]
+    flags: Flags,
+    /// Stop when stdin is closed, as it is when the process at its other end is gone
+    #[arg(long)]
+    exit_with_parent: bool,
+}
+
+#[derive(Subcommand)]
+enum NodeAction {
+    /// Print the effective configuration and where each value came from
+    CheckConfig(CheckConfig),
+}
+
+#[derive(Args)]
+struct CheckConfig {
+    #[command(flatten)]
+    flags: Flags,
+}
+
+/// Does what the command line says.
+pub fn run() -> ExitCode {
+    fatal::install_panic_hook();
+    // The failpoints in the variable FAILPOINTS stay active until the process ends.
+    #[cfg(feature = "failpoints")]
+    std::mem::forget(fail::FailScenario::setup());
+    let matches = Cli::command().get_matches();
+    let cli = match Cli::from_arg_matches(&matches) {
+        Ok(cli) => cli,
+        Err(error) => error.exit(),
+    };
+    // The flags belong to the deepest subcommand.
+    let mut deepest = &matches;
+    while let Some((_, below)) = deepest.subcommand() {
+        deepest = below;
+    }
+    let from_environment = |name: &str| {
+        let known = deepest.try_contains_id(name).unwrap_or(false);
+        known && deepest.value_source(name) == Some(ValueSource::EnvVariable)
+    };
+    let load = |flags| Config::load(flags, &from_environment, &|name| std::env::var_os(name));
+    let misspelt = || {
+        let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+        config::misspelt(names, &variables(&Cli::command()))
+    };
+    let result = match cli.command {
+        Command::Node(Node { action: None, flags, exit_with_parent }) => {
+            if exit_with_parent {
+                stop_with_parent();
+            }
+            load(flags).and_then(|config| run_node(config, misspelt())).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Node(Node { action: Some(NodeAction::CheckConfig(check)), .. }) => {
+            load(check.flags).map(|config| {
+                output::print(config.describe().as_bytes());
+                for warning in misspelt().iter().chain(&config.warnings) {
+                    output::print(format!("# warning: {warning}\n").as_bytes());
+                }
+                ExitCode::SUCCESS
+            })
+        }
+        Command::Cli(args) => cli::run(args),
+        Command::Ctl(args) => ctl::run(args),
+        Command::Demo(args) => demo::run(args),
+    };
+    result.unwrap_or_else(|fatal| fatal.report())
+}
+
+/// Sends this process SIGTERM once stdin ends.
+fn stop_with_parent() {
+    let watch = || {
+        // Nothing is written there; an error counts as the end of the input.
+        let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
+        let _ =
+            rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TERM);
+    };
+    // Without the thread the node only outlives its parent.
+    let _ = std::thread::Builder::new().name("parent".to_owned()).spawn(watch);
+}
+
+/// Every variable that is read, by this command or one below it.
+fn variables(command: &clap::Command) -> Vec<String> {
+    let of_flags = command.get_arguments().filter_map(|flag| flag.get_env());
+    let mut names: Vec<_> = of_flags.map(|name| name.to_string_lossy().into_owned()).collect();
+    names.extend(command.get_subcommands().flat_map(variables));
+    names.push("CORACLE_REQUIREPASS".to_owned());
+    names
+}
+
+/// Runs a node until it is told to stop. `warnings` are logged as soon as logging has started.
+fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<(), Fatal> {
+    let logging = logging::start(&config.log, config.log_format, config.id)?;
+    warnings.append(&mut config.warnings);
+    warnings.extend(preflight::check(&mut config)?);
+    for warning in warnings {
+        tracing::warn!(target: "node", "{warning}");
+    }
+    let data_dir = DataDir::open(&config.data_dir, &config.identity(), &config.replaces_disk)?;
+    preflight::check_directory_and_ports(&config)?;
+    tracing::info!(
+        target: "node",
+        version = env!("CARGO_PKG_VERSION"),
+        node = config.id.get(),
+        cluster = config.cluster,
+        data_dir = %data_dir.path().display(),
+        "starting"
+    );
+    let result = coracle_server::run(config, &data_dir, logging.dropped_lines());
+    tracing::info!(target: "node", "stopped");
+    result
+}
