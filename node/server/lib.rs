@@ -32,3 +32,9 @@ mod start;
 mod storage;
 
 pub use start::{run, unfit};
+
+/// Values come and go at the rate of writes, on cold memory: this allocator keeps its lists out of
+/// the freed blocks (figures in docs/benchmarks.md). It is declared here because the default build
+/// does not optimize the crate of the binary.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
