@@ -12,22 +12,23 @@ use std::path::{Path, PathBuf};
 const LAYERS: &[(&str, &[&str])] = &[
     ("raft", &[]),
     ("ring", &[]),
-    ("engine", &["raft"]),
+    ("control", &[]),
+    ("engine", &["raft", "control"]),
     ("wal", &["raft", "ring"]),
-    ("driver", &["raft", "engine", "wal"]),
+    ("driver", &["raft", "control", "engine", "wal"]),
     ("net", &["raft", "engine"]),
     ("text", &[]),
-    ("node/setup", &["raft", "ring", "engine", "wal", "net", "text"]),
-    ("node/server", &["raft", "ring", "engine", "wal", "driver", "net", "setup"]),
+    ("node/setup", &["raft", "control", "ring", "engine", "wal", "net", "text"]),
+    ("node/server", &["raft", "control", "ring", "engine", "wal", "driver", "net", "setup"]),
     ("loadgen", &["ring", "engine", "net", "text"]),
-    ("sim", &["raft", "engine", "wal", "driver", "net", "text"]),
+    ("sim", &["raft", "control", "engine", "wal", "driver", "net", "text"]),
     ("bench", &["raft", "ring", "engine", "wal", "net"]),
     ("xtask", &[]),
-    (".", &["raft", "engine", "wal", "net", "text", "setup", "server", "loadgen"]),
+    (".", &["raft", "control", "engine", "wal", "net", "text", "setup", "server", "loadgen"]),
 ];
 
 /// Crates that know no clock, thread, file, socket or global randomness.
-const PURE: &[&str] = &["raft", "engine", "driver"];
+const PURE: &[&str] = &["raft", "control", "engine", "driver"];
 
 /// What pure crates must not name. Their `clippy.toml` forbids some of it by type; this also
 /// finds it in macros and behind aliases of a module.
@@ -50,7 +51,8 @@ const IMPURE: &[&str] = &[
 ];
 
 /// Crates that forbid unsafe code as a whole.
-const SAFE: &[&str] = &["raft", "engine", "driver", "net", "text", "loadgen", "bench", "xtask"];
+const SAFE: &[&str] =
+    &["raft", "control", "engine", "driver", "net", "text", "loadgen", "bench", "xtask"];
 
 /// A file holds one idea. Tests may be longer.
 const FILE_LINES_MAX: usize = 600;

@@ -8,6 +8,7 @@ use super::{check, code, files, product_lines, read, root};
 /// Folders of the crates whose modules are looked at.
 const CRATES: &[&str] = &[
     "raft/src",
+    "control/src",
     "engine/src",
     "wal/src",
     "driver/src",

@@ -1,0 +1,257 @@
+//! Which nodes a cluster has, and which of them are to hold each shard.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// Replicas of a shard when there are enough nodes.
+pub(crate) const REPLICAS: usize = 3;
+/// Nodes of a cluster at most.
+pub(crate) const NODES_MAX: usize = 1024;
+
+/// The desired state of a cluster. The default is configuration 0, which is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Configuration {
+    /// One more than the number of the configuration that it was computed from.
+    pub number: u64,
+    /// Cores of each node. Never changes.
+    pub cores: u16,
+    /// Buckets of the key space. Never changes.
+    pub buckets: u16,
+    /// The nodes of the first start. Never changes.
+    pub founders: Founders,
+    /// The nodes, by id.
+    pub nodes: BTreeMap<u32, Node>,
+    /// Ids of nodes that were removed. They are never used again.
+    pub removed: BTreeSet<u32>,
+    /// The nodes of each set in ascending order, by the number of the set.
+    pub sets: BTreeMap<u32, Vec<u32>>,
+    /// The set of each shard. The length never changes.
+    pub shards: Vec<u32>,
+    /// The preferred leader of each shard: a node of its set.
+    pub leaders: Vec<u32>,
+    /// Shards that balancing leaves in their sets.
+    pub pins: BTreeSet<u32>,
+    /// The nodes of the controller in ascending order.
+    pub controllers: Vec<u32>,
+    /// An operator has named sets, so they are no longer computed from the list of nodes.
+    pub has_manual_sets: bool,
+    /// What the cluster changes by itself.
+    pub policy: Policy,
+}
+
+/// The nodes of the first start. They are the members of each group before its first entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Founders {
+    /// Those that held shards, in ascending order.
+    pub data: Vec<u32>,
+    /// Those that ran the controller, in ascending order.
+    pub controllers: Vec<u32>,
+}
+
+/// A node as the others know it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Node {
+    /// Advertised host: an IP address or a name.
+    pub host: String,
+    /// The client port that forwards commands.
+    pub plain_port: u16,
+    /// The client port of core 0.
+    pub core_port: u16,
+    /// The peer port of core 0.
+    pub peer_port: u16,
+    /// What it may be used for.
+    pub role: Role,
+    /// Nodes of one zone may fail together.
+    pub zone: Option<String>,
+    /// Whether it is in use.
+    pub state: NodeState,
+    /// Its newest known start, by which nodes that never met it recognize an outdated disk.
+    pub start: Option<Start>,
+}
+
+/// What a node may be used for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// Shards and the controller.
+    #[default]
+    All,
+    /// Shards only.
+    Kv,
+    /// The controller only.
+    Ctrl,
+}
+
+/// Whether a node is in use. Only active nodes are in sets or run the controller.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeState {
+    /// It forwards commands and waits to be used.
+    #[default]
+    Spare,
+    /// It holds replicas.
+    Active,
+    /// An operator has taken it out of use, and no policy brings it back.
+    Drained,
+    /// It is removed as soon as no group has it as a member. This cannot be undone.
+    Leaving,
+}
+
+/// One start of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// The id of its disk.
+    pub disk: u64,
+    /// Starts on that disk, this one included.
+    pub count: u64,
+    /// The random number of this start.
+    pub nonce: u64,
+}
+
+/// What a cluster changes by itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Policy {
+    /// Nothing.
+    #[default]
+    Manual,
+    /// It adds spares and replaces failed nodes.
+    Auto {
+        /// A node has failed when it has been silent for so long.
+        timeout_seconds: u32,
+    },
+}
+
+/// Why bytes are no configuration, or one cannot follow another.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the configuration is invalid: {0}")]
+pub struct InvalidConfiguration(String);
+
+impl Founders {
+    /// The founders among nodes with these roles, which come in ascending order. The controller
+    /// gets five nodes if there are as many, and otherwise up to three.
+    pub fn of(nodes: &[(u32, Role)]) -> Self {
+        let except = |role| nodes.iter().filter(move |node| node.1 != role).map(|node| node.0);
+        let mut controllers: Vec<u32> = except(Role::Kv).collect();
+        controllers.sort_by_key(|&id| !nodes.contains(&(id, Role::Ctrl)));
+        controllers.truncate(if controllers.len() >= 5 { 5 } else { 3 });
+        controllers.sort_unstable();
+        Self { data: except(Role::Ctrl).collect(), controllers }
+    }
+
+    /// The first members of a shard, beginning with its preferred leader.
+    pub fn of_shard(&self, shard: u32) -> Vec<u32> {
+        let (first, count) = (shard as usize, self.data.len());
+        (first..first + REPLICAS.min(count)).map(|at| self.data[at % count]).collect()
+    }
+}
+
+impl Configuration {
+    /// Configuration 1: everything is where the first start has put it.
+    ///
+    /// # Panics
+    /// If none of `nodes` may hold shards.
+    pub fn first(mut nodes: BTreeMap<u32, Node>, cores: u16, buckets: u16, shards: u32) -> Self {
+        let roles: Vec<_> = nodes.iter().map(|(&id, node)| (id, node.role)).collect();
+        let founders = Founders::of(&roles);
+        nodes.values_mut().for_each(|node| node.state = NodeState::Active);
+        let set_count = if founders.data.len() > REPLICAS { founders.data.len() as u32 } else { 1 };
+        let set = |first| {
+            let mut nodes = founders.of_shard(first);
+            nodes.sort_unstable();
+            (first + 1, nodes)
+        };
+        Self {
+            number: 1,
+            cores,
+            buckets,
+            nodes,
+            sets: (0..set_count).map(set).collect(),
+            shards: (0..shards).map(|shard| shard % set_count + 1).collect(),
+            leaders: (0..shards).map(|shard| founders.of_shard(shard)[0]).collect(),
+            controllers: founders.controllers.clone(),
+            founders,
+            ..Self::default()
+        }
+    }
+
+    /// The nodes that are to hold a shard; none if there is no such shard.
+    pub fn replicas(&self, shard: u32) -> &[u32] {
+        let set = self.shards.get(shard as usize).and_then(|set| self.sets.get(set));
+        set.map_or(&[], Vec::as_slice)
+    }
+
+    /// The nodes that are about to be removed.
+    pub fn leaving(&self) -> impl Iterator<Item = u32> {
+        self.nodes.iter().filter(|(_, node)| node.state == NodeState::Leaving).map(|(&id, _)| id)
+    }
+
+    /// The next configuration, for when no group has a leaving node as a member any more.
+    #[must_use]
+    pub fn without_leaving(&self) -> Self {
+        let mut next = Self { number: self.number + 1, ..self.clone() };
+        next.removed.extend(self.leaving());
+        next.nodes.retain(|_, node| node.state != NodeState::Leaving);
+        next
+    }
+
+    /// As JSON, which is how it is stored and sent.
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("plain fields become JSON")
+    }
+
+    /// Reads and validates what [`Self::encode`] wrote. Any bytes may be given.
+    pub fn decode(bytes: &[u8]) -> Result<Self, InvalidConfiguration> {
+        let read = serde_json::from_slice::<Self>(bytes);
+        let configuration = read.map_err(|error| InvalidConfiguration(error.to_string()))?;
+        configuration.validate()?;
+        Ok(configuration)
+    }
+
+    /// Checks that its parts fit together.
+    pub fn validate(&self) -> Result<(), InvalidConfiguration> {
+        if self.number == 0 {
+            return require(*self == Self::default(), "number 0 must be empty");
+        }
+        let shards = self.shards.len();
+        require((1..=256).contains(&self.cores), "it needs 1 to 256 cores")?;
+        require((1..=16384).contains(&self.buckets), "it needs 1 to 16384 buckets")?;
+        require((1..=self.buckets.into()).contains(&shards), "each shard needs a bucket")?;
+        require(self.nodes.len() <= NODES_MAX, "it has more than 1024 nodes")?;
+        let is_free = |id: &u32| *id != 0 && !self.removed.contains(id);
+        require(self.nodes.keys().all(is_free), "a node has id 0, or that of a removed node")?;
+        let is_list = |ids: &[u32]| ids.first() > Some(&0) && ids.is_sorted_by(|a, b| a < b);
+        let Founders { data, controllers } = &self.founders;
+        require(is_list(data) && is_list(controllers), "founders must be ascending ids")?;
+        let may_hold = |ids: &[u32], unfit: Role| {
+            let is_fit = |node: &Node| node.state == NodeState::Active && node.role != unfit;
+            is_list(ids) && ids.iter().all(|id| self.nodes.get(id).is_some_and(is_fit))
+        };
+        let sets_fit = self.sets.values().all(|set| may_hold(set, Role::Ctrl));
+        require(sets_fit, "a set must be ascending ids of active nodes that may hold shards")?;
+        let controllers_fit = may_hold(&self.controllers, Role::Kv);
+        require(controllers_fit, "controllers must be ascending ids of active nodes in that role")?;
+        let are_led = self.leaders.len() == shards
+            && (0..).zip(&self.leaders).all(|(shard, id)| self.replicas(shard).contains(id));
+        require(are_led, "each shard needs a set, and a leader in it")?;
+        require(self.pins.iter().all(|&pin| (pin as usize) < shards), "a pin names no shard")
+    }
+
+    /// Checks that a client may store it after `before`. Only the cluster itself removes nodes,
+    /// because only it knows when they hold nothing.
+    pub fn may_follow(&self, before: &Self) -> Result<(), InvalidConfiguration> {
+        self.validate()?;
+        require(self.number == before.number + 1, "its number is not the next one")?;
+        let fixed = |it: &Self| (it.cores, it.buckets, it.shards.len(), it.founders.clone());
+        require(fixed(self) == fixed(before), "cores, buckets, shards and founders are fixed")?;
+        let are_kept = before.nodes.keys().all(|id| self.nodes.contains_key(id));
+        require(are_kept && self.removed == before.removed, "nodes go by the state 'leaving'")?;
+        let still_leaves = |id| self.nodes[&id].state == NodeState::Leaving;
+        require(before.leaving().all(still_leaves), "a leaving node cannot come back")
+    }
+}
+
+fn require(holds: bool, rule: &str) -> Result<(), InvalidConfiguration> {
+    if holds { Ok(()) } else { Err(InvalidConfiguration(rule.to_owned())) }
+}
