@@ -1,0 +1,95 @@
+//! Spreads shards over given sets, and leaders and the controller over nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::assignment::assign;
+use crate::{Configuration, NodeState, Role};
+
+impl Configuration {
+    /// Makes the sets differ by at most one shard, as far as pins allow. A new set only receives
+    /// shards, and if a set has gone from a balanced cluster, only its shards move.
+    pub(crate) fn balance_shards(&mut self) {
+        let mut held: BTreeMap<u32, BTreeSet<u32>> =
+            self.sets.keys().map(|&set| (set, BTreeSet::new())).collect();
+        let mut orphans = Vec::new();
+        for (shard, set) in (0..).zip(&self.shards) {
+            if let Some(shards) = held.get_mut(set) {
+                shards.insert(shard);
+            } else {
+                self.pins.remove(&shard);
+                orphans.push(shard);
+            }
+        }
+        let mut orphans = orphans.into_iter();
+        while let Some((_, smallest)) = held.iter().map(|(&set, its)| (its.len(), set)).min() {
+            let Some(shard) = orphans.next().or_else(|| self.surplus(&held, smallest)) else {
+                return;
+            };
+            let from = std::mem::replace(&mut self.shards[shard as usize], smallest);
+            if let Some(shards) = held.get_mut(&from) {
+                shards.remove(&shard);
+            }
+            held.entry(smallest).or_default().insert(shard);
+        }
+    }
+
+    /// The shard that the largest set gives to `receiver`. A neighbour is preferred, because
+    /// contiguous slot ranges keep the tables of clients short.
+    fn surplus(&self, held: &BTreeMap<u32, BTreeSet<u32>>, receiver: u32) -> Option<u32> {
+        let givers = held.values().filter(|shards| !shards.is_subset(&self.pins));
+        let largest = givers.max_by_key(|shards| shards.len())?;
+        if largest.len() <= held[&receiver].len() + 1 {
+            return None;
+        }
+        let is_received = |shard: u32| self.shards.get(shard as usize) == Some(&receiver);
+        let mut free = largest.iter().rev().copied().filter(|shard| !self.pins.contains(shard));
+        let is_adjacent = |&it: &u32| is_received(it + 1) || is_received(it.wrapping_sub(1));
+        free.clone().find(is_adjacent).or_else(|| free.next())
+    }
+
+    /// Spreads the preferred leaders as evenly as the sets allow, with the fewest changes.
+    pub(crate) fn balance_leaders(&mut self) {
+        let nodes = self.active_except(Role::Ctrl);
+        let shards: Vec<_> = self.shards.iter().zip(&self.leaders).collect();
+        let choices = |&(set, leader): &(&u32, &u32)| {
+            let choice = |id| (nodes.partition_point(|it| it < id), i64::from(id != leader));
+            self.sets[set].iter().map(choice).collect()
+        };
+        let chosen = assign(&shards, choices, &vec![0; nodes.len()]);
+        self.leaders = chosen.into_iter().map(|at| nodes[at]).collect();
+    }
+
+    /// Five controllers if there are enough nodes, and otherwise up to three. Nodes made for it
+    /// come first, then those in a zone with fewer of them, then those that run it already.
+    pub(crate) fn choose_controllers(&mut self) {
+        let mut rest = self.active_except(Role::Kv);
+        let count = if rest.len() >= 5 { 5 } else { 3 };
+        let mut chosen = Vec::new();
+        for _ in 0..count {
+            chosen.extend(rest.iter().copied().min_by_key(|id| {
+                let is_shared = self.nodes[id].role != Role::Ctrl;
+                (is_shared, self.in_zone_of(*id, &chosen), !self.controllers.contains(id))
+            }));
+            rest.retain(|id| !chosen.contains(id));
+        }
+        chosen.sort_unstable();
+        self.controllers = chosen;
+    }
+
+    /// The active nodes that have another role than `unfit`, in ascending order.
+    pub(crate) fn active_except(&self, unfit: Role) -> Vec<u32> {
+        let active = self.nodes.iter().filter(|(_, node)| node.state == NodeState::Active);
+        active.filter(|(_, node)| node.role != unfit).map(|(&id, _)| id).collect()
+    }
+
+    /// How many of `others` share the zone of a node. A node without a zone fails alone.
+    pub(crate) fn in_zone_of(&self, id: u32, others: &[u32]) -> usize {
+        let zone = &self.nodes[&id].zone;
+        others.iter().filter(|other| zone.is_some() && self.nodes[other].zone == *zone).count()
+    }
+
+    /// How many shards a node is to hold.
+    pub fn replica_count(&self, id: u32) -> usize {
+        (0..self.shards.len() as u32).filter(|&shard| self.replicas(shard).contains(&id)).count()
+    }
+}

@@ -1,0 +1,287 @@
+//! What an operator or a new node may ask for, and the configuration that results.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::policy::ALIVE_SECONDS;
+use crate::{Configuration, InvalidConfiguration, Node, NodeState, Policy, Role};
+
+/// Nodes of a set at most. More only make each write slower.
+const SET_NODES_MAX: usize = 7;
+
+/// A change of the configuration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Creates sets, given by number, and balances the shards. From then on, sets are manual.
+    Join(BTreeMap<u32, Vec<u32>>),
+    /// Dissolves sets and ends the pins to them. Nodes that are left without a task become spares.
+    Leave(Vec<u32>),
+    /// Moves one shard and pins it.
+    Move {
+        /// The shard.
+        shard: u32,
+        /// The set that is to hold it.
+        set: u32,
+    },
+    /// Lets later changes move a shard again.
+    Unpin(u32),
+    /// Makes a new node a spare.
+    Register {
+        /// Its id, which must never have been used.
+        id: u32,
+        /// Its description. The state is ignored.
+        node: Node,
+        /// Its number of cores.
+        cores: u16,
+    },
+    /// Gives a node other addresses or another zone. Nothing moves.
+    Readdress {
+        /// Its id.
+        id: u32,
+        /// Its description. The state and the role are ignored.
+        node: Node,
+    },
+    /// Gives spare or drained nodes their share. With manual sets, data nodes only become spares.
+    Add(Vec<u32>),
+    /// Moves everything away from nodes.
+    Drain(Vec<u32>),
+    /// Puts one node in the place of another. Nothing else is copied.
+    Replace {
+        /// An active node, which is then removed.
+        old: u32,
+        /// A spare or drained node.
+        new: u32,
+    },
+    /// Drains nodes, after which the cluster removes them for good.
+    Remove(Vec<u32>),
+    /// Sets what the cluster changes by itself.
+    Policy(Policy),
+}
+
+/// Why a change is refused. Asking again helps only after [`Self::NotReady`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ChangeError {
+    /// Configuration 0 cannot be changed.
+    #[error("the cluster has no configuration yet")]
+    NotReady,
+    /// The list of nodes or sets is empty.
+    #[error("no node or set is named")]
+    NothingNamed,
+    /// A list has this number twice.
+    #[error("{0} is named twice")]
+    NamedTwice(u32),
+    /// No node has this id.
+    #[error("there is no node {0}")]
+    UnknownNode(u32),
+    /// No set has this number.
+    #[error("there is no set {0}")]
+    UnknownSet(u32),
+    /// No shard has the first number; the second is that of the last shard.
+    #[error("there is no shard {0}: the shards are 0 to {1}")]
+    UnknownShard(u32, usize),
+    /// This set cannot be created again.
+    #[error("set {0} exists already")]
+    SetExists(u32),
+    /// A new set has number 0, or too many nodes.
+    #[error("a set needs a number above 0, and at most {SET_NODES_MAX} nodes")]
+    BadSet,
+    /// This shard has no pin.
+    #[error("shard {0} is not pinned")]
+    NotPinned(u32),
+    /// Another node has this id.
+    #[error("the cluster has a node {0} already")]
+    NodeExists(u32),
+    /// This node is gone.
+    #[error("node {0} was removed, and an id is never used again")]
+    Removed(u32),
+    /// This node is about to go.
+    #[error("node {0} is being removed, which cannot be undone")]
+    Leaving(u32),
+    /// This node is no spare.
+    #[error("node {0} is in use already")]
+    InUse(u32),
+    /// This node has no place that another could take.
+    #[error("node {0} is not in use, so there is nothing to take over")]
+    NotInUse(u32),
+    /// This node may not hold shards.
+    #[error("node {0} has the role 'ctrl', so it cannot hold shards")]
+    ControllerOnly(u32),
+    /// This node may not run the controller.
+    #[error("node {0} has the role 'kv', so it cannot run the controller")]
+    ShardsOnly(u32),
+    /// A new node has the first number of cores, and the cluster the second.
+    #[error("the node has {0} cores, but every node of this cluster needs {1}")]
+    Cores(u16, u16),
+    /// No node would hold the shards.
+    #[error("this would remove the last replicas of the shards")]
+    LastReplicas,
+    /// No node would run the controller.
+    #[error("this would remove the last replicas of the controller")]
+    LastController,
+    /// With this timeout, a node could count as both alive and failed.
+    #[error("a timeout of {0} s is too short: it must be at least {ALIVE_SECONDS} s")]
+    ShortTimeout(u32),
+    /// The result breaks a rule of all configurations.
+    #[error(transparent)]
+    Invalid(#[from] InvalidConfiguration),
+}
+
+impl Configuration {
+    /// The next configuration after this valid one. Equal inputs give equal results.
+    pub fn changed(&self, change: &Change) -> Result<Self, ChangeError> {
+        require(self.number > 0, ChangeError::NotReady)?;
+        let mut next = Self { number: self.number + 1, ..self.clone() };
+        match change {
+            Change::Join(sets) => next.join(sets)?,
+            Change::Leave(sets) => next.leave(sets)?,
+            &Change::Move { shard, set } => {
+                self.check_shard(shard)?;
+                require(self.sets.contains_key(&set), ChangeError::UnknownSet(set))?;
+                next.shards[shard as usize] = set;
+                next.pins.insert(shard);
+            }
+            &Change::Unpin(shard) => {
+                self.check_shard(shard)?;
+                require(next.pins.remove(&shard), ChangeError::NotPinned(shard))?;
+            }
+            &Change::Register { id, ref node, cores } => {
+                require(!self.removed.contains(&id), ChangeError::Removed(id))?;
+                require(!self.nodes.contains_key(&id), ChangeError::NodeExists(id))?;
+                require(cores == self.cores, ChangeError::Cores(cores, self.cores))?;
+                next.nodes.insert(id, Node { state: NodeState::Spare, ..node.clone() });
+            }
+            Change::Readdress { id, node } => {
+                let known = next.known(*id)?;
+                let start = node.start.or(known.start);
+                *known = Node { role: known.role, state: known.state, start, ..node.clone() };
+            }
+            Change::Add(ids) => next.add(ids)?,
+            Change::Drain(ids) => next.retire(ids, NodeState::Drained)?,
+            &Change::Replace { old, new } => next.replace(old, new)?,
+            Change::Remove(ids) => next.retire(ids, NodeState::Leaving)?,
+            &Change::Policy(Policy::Auto { timeout_seconds: short @ ..ALIVE_SECONDS }) => {
+                return Err(ChangeError::ShortTimeout(short));
+            }
+            Change::Policy(policy) => next.policy = *policy,
+        }
+        if next.active_except(Role::Kv) != self.active_except(Role::Kv) {
+            next.choose_controllers();
+            require(!next.controllers.is_empty(), ChangeError::LastController)?;
+        }
+        if (&next.sets, &next.shards) != (&self.sets, &self.shards) {
+            next.balance_leaders();
+        }
+        next.may_follow(self)?;
+        Ok(next)
+    }
+
+    fn join(&mut self, sets: &BTreeMap<u32, Vec<u32>>) -> Result<(), ChangeError> {
+        require(!sets.is_empty(), ChangeError::NothingNamed)?;
+        for (&set, ids) in sets {
+            require(set > 0 && ids.len() <= SET_NODES_MAX, ChangeError::BadSet)?;
+            require(self.sets.insert(set, sorted(ids)?).is_none(), ChangeError::SetExists(set))?;
+            for &id in ids {
+                let node = self.staying(id)?;
+                require(node.role != Role::Ctrl, ChangeError::ControllerOnly(id))?;
+                node.state = NodeState::Active;
+            }
+        }
+        self.has_manual_sets = true;
+        self.balance_shards();
+        Ok(())
+    }
+
+    fn leave(&mut self, sets: &[u32]) -> Result<(), ChangeError> {
+        for set in sorted(sets)? {
+            self.sets.remove(&set).ok_or(ChangeError::UnknownSet(set))?;
+        }
+        require(!self.sets.is_empty(), ChangeError::LastReplicas)?;
+        self.balance_shards();
+        let mut idle = self.active_except(Role::Ctrl);
+        idle.retain(|id| !self.sets.values().any(|nodes| nodes.contains(id)));
+        idle.sort_by_key(|id| self.controllers.contains(id));
+        for id in idle {
+            // The controller goes with the shards, unless that leaves it fewer than three nodes.
+            if !self.controllers.contains(&id) || self.active_except(Role::Kv).len() > 3 {
+                self.known(id)?.state = NodeState::Spare;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, ids: &[u32]) -> Result<(), ChangeError> {
+        let (before, is_manual) = (self.active_except(Role::Ctrl), self.has_manual_sets);
+        for id in sorted(ids)? {
+            let node = self.staying(id)?;
+            require(node.state != NodeState::Active, ChangeError::InUse(id))?;
+            let waits_for_set = is_manual && node.role != Role::Ctrl;
+            node.state = if waits_for_set { NodeState::Spare } else { NodeState::Active };
+        }
+        if self.active_except(Role::Ctrl) != before {
+            self.fit_sets();
+        }
+        Ok(())
+    }
+
+    fn retire(&mut self, ids: &[u32], state: NodeState) -> Result<(), ChangeError> {
+        for id in sorted(ids)? {
+            self.staying(id)?.state = state;
+        }
+        require(!self.active_except(Role::Ctrl).is_empty(), ChangeError::LastReplicas)?;
+        if self.sets.values().flatten().any(|id| ids.contains(id)) {
+            self.fit_sets();
+        }
+        Ok(())
+    }
+
+    fn replace(&mut self, old: u32, new: u32) -> Result<(), ChangeError> {
+        require(old != new, ChangeError::NamedTwice(old))?;
+        let is_in_set = self.sets.values().any(|nodes| nodes.contains(&old));
+        let node = self.staying(old)?;
+        require(node.state == NodeState::Active, ChangeError::NotInUse(old))?;
+        node.state = NodeState::Leaving;
+        let node = self.staying(new)?;
+        require(node.state != NodeState::Active, ChangeError::InUse(new))?;
+        require(!is_in_set || node.role != Role::Ctrl, ChangeError::ControllerOnly(new))?;
+        require(is_in_set || node.role != Role::Kv, ChangeError::ShardsOnly(new))?;
+        node.state = NodeState::Active;
+        let swap = |ids: &mut [u32]| {
+            ids.iter_mut().filter(|id| **id == old).for_each(|id| *id = new);
+        };
+        swap(&mut self.leaders);
+        for nodes in self.sets.values_mut().chain([&mut self.controllers]) {
+            swap(nodes);
+            nodes.sort_unstable();
+        }
+        Ok(())
+    }
+
+    fn check_shard(&self, shard: u32) -> Result<(), ChangeError> {
+        let count = self.shards.len();
+        require((shard as usize) < count, ChangeError::UnknownShard(shard, count - 1))
+    }
+
+    fn staying(&mut self, id: u32) -> Result<&mut Node, ChangeError> {
+        let node = self.known(id)?;
+        require(node.state != NodeState::Leaving, ChangeError::Leaving(id))?;
+        Ok(node)
+    }
+
+    fn known(&mut self, id: u32) -> Result<&mut Node, ChangeError> {
+        require(!self.removed.contains(&id), ChangeError::Removed(id))?;
+        self.nodes.get_mut(&id).ok_or(ChangeError::UnknownNode(id))
+    }
+}
+
+fn sorted(numbers: &[u32]) -> Result<Vec<u32>, ChangeError> {
+    require(!numbers.is_empty(), ChangeError::NothingNamed)?;
+    let mut seen = BTreeSet::new();
+    for &number in numbers {
+        require(seen.insert(number), ChangeError::NamedTwice(number))?;
+    }
+    Ok(seen.into_iter().collect())
+}
+
+fn require(holds: bool, otherwise: ChangeError) -> Result<(), ChangeError> {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
