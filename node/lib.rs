@@ -8,6 +8,7 @@ mod cli;
 mod client;
 mod ctl;
 mod demo;
+mod run_node;
 
 use std::process::ExitCode;
 
@@ -15,9 +16,9 @@ use clap::parser::ValueSource;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use coracle_setup::config::{self, Config, Flags};
-use coracle_setup::data_dir::DataDir;
-use coracle_setup::fatal::{self, Fatal};
-use coracle_setup::{logging, output, preflight};
+use coracle_setup::{fatal, output};
+
+use self::run_node::run_node;
 
 /// A sharded, linearizable, durable key-value store that speaks the Redis protocol
 #[derive(Parser)]
@@ -131,27 +132,4 @@ fn variables(command: &clap::Command) -> Vec<String> {
     names.extend(command.get_subcommands().flat_map(variables));
     names.push("CORACLE_REQUIREPASS".to_owned());
     names
-}
-
-/// Runs a node until it is told to stop. `warnings` are logged as soon as logging has started.
-fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<(), Fatal> {
-    let logging = logging::start(&config.log, config.log_format, config.id)?;
-    warnings.append(&mut config.warnings);
-    warnings.extend(preflight::check(&mut config)?);
-    for warning in warnings {
-        tracing::warn!(target: "node", "{warning}");
-    }
-    let data_dir = DataDir::open(&config.data_dir, &config.identity(), &config.replaces_disk)?;
-    preflight::check_directory_and_ports(&config)?;
-    tracing::info!(
-        target: "node",
-        version = env!("CARGO_PKG_VERSION"),
-        node = config.id.get(),
-        cluster = config.cluster,
-        data_dir = %data_dir.path().display(),
-        "starting"
-    );
-    let result = coracle_server::run(config, &data_dir, logging.dropped_lines());
-    tracing::info!(target: "node", "stopped");
-    result
 }

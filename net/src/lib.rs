@@ -1,5 +1,5 @@
 //! Bytes on the wire, as pure codecs: the Redis protocol ([`resp`]) and peer frames ([`frame`]);
-//! and which peers must not be listened to ([`peers`], [`layout`]).
+//! and which peers must not be listened to ([`admission`], [`peers`], [`layout`]).
 //!
 //! In: bytes in pieces of any size, values to send. Out: values, bytes to send.
 //! No input panics, and no declared length allocates memory ahead of the bytes it announces.
@@ -15,6 +15,7 @@
     deny(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)
 )]
 
+pub mod admission;
 pub mod frame;
 pub mod layout;
 pub mod peers;

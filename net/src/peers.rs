@@ -13,13 +13,14 @@
 //! that it has forgotten its promises and acts accordingly (`raft/src/recovery.rs`), so it is
 //! admitted.
 //!
-//! Not detected: an old copy if no peer has seen a start since it was made; anything about a node
-//! that this core has never seen before.
+//! Not detected: an old copy if no peer has seen a start since it was made. Nodes that this
+//! core has never seen are checked against the configuration ([`crate::admission`]).
 //!
 //! Not here: files and sockets. The caller makes [`KnownPeers`] durable.
 
 use std::collections::BTreeMap;
 
+pub use coracle_control::Start;
 use coracle_raft::NodeId;
 
 use crate::planted::{Bug, planted};
@@ -30,17 +31,6 @@ pub const STARTS_MAX: usize = 1024;
 
 /// Number of lost disks that one disk can replace.
 pub const REPLACED_MAX: usize = 16;
-
-/// One start of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Start {
-    /// Number of the disk, drawn when it was first used.
-    pub disk: u64,
-    /// How many starts there were on that disk, this one included.
-    pub count: u64,
-    /// Random number of this start.
-    pub nonce: u64,
-}
 
 /// The starts that a node's disk remembers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,9 +94,20 @@ impl Incarnations {
         Start { disk: self.disk, count: self.count, nonce }
     }
 
-    /// Whether the disk remembers this start, or replaces the disk on which it happened.
-    fn accounts_for(&self, start: &Start) -> bool {
-        self.replaces.contains(&start.disk) || self.remembers(start)
+    /// Checks that the disk of `node` remembers the start `known`, or replaces the disk on which it
+    /// happened.
+    ///
+    /// # Errors
+    /// The node must be refused.
+    pub fn check(&self, node: NodeId, known: Start) -> Result<(), StaleDisk> {
+        let is_accounted_for = self.replaces.contains(&known.disk) || self.remembers(&known);
+        if is_accounted_for || planted(Bug::AmnesiacAdmitted) {
+            Ok(())
+        } else if known.disk == self.disk {
+            Err(StaleDisk::OldCopy { node, known, found: self.count })
+        } else {
+            Err(StaleDisk::OtherDisk { node, known, found: self.disk })
+        }
     }
 
     fn remembers(&self, start: &Start) -> bool {
@@ -201,17 +202,8 @@ impl KnownPeers {
                 let is_saved = entry.version <= self.saved;
                 return Ok(if is_saved { Verdict::Known } else { Verdict::Unsaved });
             }
-            Some(entry)
-                if !incarnations.accounts_for(&entry.start) && !planted(Bug::AmnesiacAdmitted) =>
-            {
-                let known = entry.start;
-                return Err(if known.disk == incarnations.disk {
-                    StaleDisk::OldCopy { node, known, found: incarnations.count }
-                } else {
-                    StaleDisk::OtherDisk { node, known, found: incarnations.disk }
-                });
-            }
-            _ => {}
+            Some(entry) => incarnations.check(node, entry.start)?,
+            None => {}
         }
         self.version += 1;
         self.entries.insert(node, Entry { start, version: self.version });

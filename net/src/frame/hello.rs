@@ -6,7 +6,9 @@ use coracle_raft::NodeId;
 use super::encode::to_rkyv;
 use super::fixed::{Kind, push_headers};
 use super::wire::{ArchivedHelloV1, BlobV1, HelloV1, RefusalV1, refusal_kind};
-use super::wire_handshake::{ArchivedGreetingV2, ArchivedLayoutV2, GreetingV2, LayoutV2, NodeV2};
+use super::wire_handshake::{
+    ArchivedGreetingV2, ArchivedLayoutV2, GreetingV2, LayoutV2, NodeV2, REFUSAL_REMOVED,
+};
 use super::{FrameBuf, FrameError, REFUSAL_BYTES_MAX};
 use crate::layout::Layout;
 use crate::peers::{Incarnations, REPLACED_MAX, STARTS_MAX, Start};
@@ -60,6 +62,8 @@ pub enum RefusalKind {
     /// The refused node's disk is not the one it had ([`crate::peers::StaleDisk`]): retrying does
     /// not help.
     StaleDisk,
+    /// The refused node was removed from the cluster, and has to stop for good.
+    Removed,
 }
 
 /// Appends a frame with `hello`.
@@ -140,6 +144,7 @@ pub fn encode_refusal(kind: RefusalKind, text: &str, frame: &mut FrameBuf) {
         kind: match kind {
             RefusalKind::Other => refusal_kind::OTHER,
             RefusalKind::StaleDisk => refusal_kind::STALE_DISK,
+            RefusalKind::Removed => REFUSAL_REMOVED,
         },
         text: BlobV1 { len_bytes: text.len() as u32, checksum: crc32c::crc32c(text.as_bytes()) },
     };
@@ -224,6 +229,7 @@ pub(super) fn read_layout(wire: &ArchivedLayoutV2) -> Result<Layout, FrameError>
 pub(super) const fn read_refusal_kind(kind: u32) -> RefusalKind {
     match kind {
         refusal_kind::STALE_DISK => RefusalKind::StaleDisk,
+        REFUSAL_REMOVED => RefusalKind::Removed,
         _ => RefusalKind::Other,
     }
 }

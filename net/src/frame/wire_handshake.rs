@@ -3,6 +3,9 @@
 
 use rkyv::{Archive, Serialize};
 
+/// The kind of refusal that a removed node gets. Older versions take it for any other refusal.
+pub(crate) const REFUSAL_REMOVED: u32 = 2;
+
 /// Header of a `greeting` frame.
 #[derive(Archive, Serialize, Clone, Debug, Default)]
 #[repr(C)]

@@ -1,0 +1,29 @@
+//! `coracle node`: from the settings to a running node.
+
+use coracle_setup::config::Config;
+use coracle_setup::data_dir::DataDir;
+use coracle_setup::fatal::Fatal;
+use coracle_setup::{logging, preflight};
+
+/// Runs a node until it is told to stop. `warnings` are logged as soon as logging has started.
+pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<(), Fatal> {
+    let logging = logging::start(&config.log, config.log_format, config.id)?;
+    warnings.append(&mut config.warnings);
+    warnings.extend(preflight::check(&mut config)?);
+    for warning in warnings {
+        tracing::warn!(target: "node", "{warning}");
+    }
+    let data_dir = DataDir::open(&config.data_dir, &config.identity(), &config.replaces_disk)?;
+    preflight::check_directory_and_ports(&config)?;
+    tracing::info!(
+        target: "node",
+        version = env!("CARGO_PKG_VERSION"),
+        node = config.id.get(),
+        cluster = config.cluster,
+        data_dir = %data_dir.path().display(),
+        "starting"
+    );
+    let result = coracle_server::run(config, &data_dir, logging.dropped_lines());
+    tracing::info!(target: "node", "stopped");
+    result
+}
