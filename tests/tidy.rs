@@ -16,7 +16,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("engine", &["raft", "control"]),
     ("wal", &["raft", "ring"]),
     ("driver", &["raft", "control", "engine", "wal"]),
-    ("net", &["raft", "engine"]),
+    ("net", &["raft", "control", "engine"]),
     ("text", &[]),
     ("node/setup", &["raft", "control", "ring", "engine", "wal", "net", "text"]),
     ("node/server", &["raft", "control", "ring", "engine", "wal", "driver", "net", "setup"]),

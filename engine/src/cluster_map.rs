@@ -1,8 +1,11 @@
 //! Where everything is: slot → bucket → group → replicas.
 
 use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
 
-use coracle_raft::{GroupId, NodeId};
+use coracle_control::{Configuration, Founders, Node, Role};
+use coracle_raft::{GroupId, Membership, NodeId};
 
 use crate::{BucketId, CoreAddr, CoreId, SlotId};
 
@@ -25,8 +28,9 @@ pub struct NodeInfo {
 ///
 /// Bucket `b` belongs to group `b * group_count / bucket_count`, so a group's slots are contiguous,
 /// and group `g` lives on core `g % core_count` of its nodes. That never changes. Which nodes those
-/// are can: [`ClusterMap::new`] spreads the groups evenly, [`ClusterMap::with_replicas`] takes any
-/// others. The first of them that is to lead is the preferred leader of the group.
+/// are can: [`ClusterMap::new`] spreads the groups evenly over the founders, and [`ClusterMap::of`]
+/// follows a configuration. The first of them that is to lead is the preferred leader of the group.
+/// The controller is the group after the last shard, and counts only where that is said.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMap {
     nodes: Vec<NodeInfo>,
@@ -35,8 +39,14 @@ pub struct ClusterMap {
     core_count: u16,
     bucket_count: u16,
     group_count: u32,
-    /// The nodes of each group.
+    /// The nodes that are to hold each group, the controller included.
     replicas: Vec<Vec<NodeId>>,
+    founders: Founders,
+    /// Roles and zones for the first configuration.
+    roles: Vec<(NodeId, Role, Option<String>)>,
+    configuration: Arc<Configuration>,
+    /// The nodes that the configuration is about to remove.
+    leaving: Vec<NodeId>,
 }
 
 /// Why a layout is impossible.
@@ -62,6 +72,8 @@ pub enum MapError {
     UnknownReplica(NodeId),
     /// No node is to hold a group.
     NoReplicas(GroupId),
+    /// All nodes have this role, so the other task has none.
+    OnlyRole(Role),
 }
 
 impl fmt::Display for MapError {
@@ -77,6 +89,10 @@ impl fmt::Display for MapError {
             Self::UnknownReplica(id) => {
                 write!(f, "node {} is to hold groups, but is not one of the nodes", id.get())
             }
+            Self::OnlyRole(Role::Kv) => {
+                write!(f, "all nodes have the role kv, so none runs the controller")
+            }
+            Self::OnlyRole(_) => write!(f, "all nodes have the role ctrl, so none holds data"),
             Self::NoReplicas(group) => write!(f, "group {} is on no node", group.get()),
         }
     }
@@ -110,12 +126,130 @@ impl ClusterMap {
         if let Some(pair) = nodes.windows(2).find(|pair| pair[0].id == pair[1].id) {
             return Err(MapError::DuplicateNode(pair[0].id));
         }
-        let count = usize::from(Self::REPLICAS).min(nodes.len());
-        let node = |number: usize| nodes[number % nodes.len()].id;
-        let of = |group: usize| (group..group + count).map(node).collect();
-        let replicas = (0..group_count as usize).map(of).collect();
-        let leaders = Vec::new();
-        Ok(Self { nodes, leaders, core_count, bucket_count, group_count, replicas })
+        let unplaced = Self {
+            nodes,
+            leaders: Vec::new(),
+            core_count,
+            bucket_count,
+            group_count,
+            replicas: Vec::new(),
+            founders: Founders::default(),
+            roles: Vec::new(),
+            configuration: Arc::default(),
+            leaving: Vec::new(),
+        };
+        unplaced.with_roles(&[])
+    }
+
+    /// The layout of a configuration, which must be valid and not the empty one.
+    pub fn of(configuration: Arc<Configuration>) -> Self {
+        assert!(configuration.number > 0, "configuration 0 has no layout");
+        let info = |(&id, node): (&u32, &Node)| NodeInfo {
+            id: NodeId::new(id),
+            host: node.host.clone(),
+            plain_port: node.plain_port,
+            core_port: node.core_port,
+            peer_port: node.peer_port,
+        };
+        let shards = (0..).zip(&configuration.leaders).map(|(shard, &leader)| {
+            let mut nodes = node_ids(configuration.replicas(shard));
+            let first = nodes.partition_point(|node| node.get() < leader);
+            nodes.rotate_left(first);
+            nodes
+        });
+        Self {
+            nodes: configuration.nodes.iter().map(info).collect(),
+            leaders: Vec::new(),
+            core_count: configuration.cores,
+            bucket_count: configuration.buckets,
+            group_count: configuration.shards.len() as u32,
+            replicas: shards.chain([node_ids(&configuration.controllers)]).collect(),
+            founders: configuration.founders.clone(),
+            roles: Vec::new(),
+            leaving: configuration.leaving().map(NodeId::new).collect(),
+            configuration,
+        }
+    }
+
+    /// Gives founders their roles and zones; those not named may do everything. Panics unless this
+    /// is the layout of the first start.
+    pub fn with_roles(
+        mut self,
+        roles: &[(NodeId, Role, Option<String>)],
+    ) -> Result<Self, MapError> {
+        assert_eq!(self.number(), 0, "a configuration has its own roles");
+        self.roles = roles.to_vec();
+        let roles: Vec<_> =
+            self.nodes.iter().map(|node| (node.id.get(), self.founder(node).role)).collect();
+        self.founders = Founders::of(&roles);
+        if self.founders.data.is_empty() || self.founders.controllers.is_empty() {
+            return Err(MapError::OnlyRole(roles[0].1));
+        }
+        self.replicas =
+            (0..=self.group_count).map(|id| self.first_members(GroupId::new(id))).collect();
+        Ok(self)
+    }
+
+    /// Reaches these nodes at other addresses than those of the configuration.
+    #[must_use]
+    pub fn with_addresses(mut self, nodes: &[NodeInfo]) -> Self {
+        for node in &mut self.nodes {
+            if let Some(other) = nodes.iter().find(|other| other.id == node.id) {
+                node.clone_from(other);
+            }
+        }
+        self
+    }
+
+    /// The number of its configuration; 0 for the layout of the first start.
+    pub fn number(&self) -> u64 {
+        self.configuration.number
+    }
+
+    /// Its configuration; the empty one for the layout of the first start.
+    pub const fn configuration(&self) -> &Arc<Configuration> {
+        &self.configuration
+    }
+
+    /// The nodes of the first start.
+    pub const fn founders(&self) -> &Founders {
+        &self.founders
+    }
+
+    /// The members of a group before its first entry.
+    pub fn first_members(&self, group: GroupId) -> Vec<NodeId> {
+        match group == self.controller() {
+            true => node_ids(&self.founders.controllers),
+            false => node_ids(&self.founders.of_shard(group.get())),
+        }
+    }
+
+    /// The group that stores the configurations.
+    pub const fn controller(&self) -> GroupId {
+        GroupId::new(self.group_count)
+    }
+
+    pub(crate) fn first_membership(&self, group: GroupId) -> Membership {
+        match self.number() {
+            0 => Membership::of_voters(self.replicas(group)),
+            _ => Membership::of_voters(self.first_members(group)),
+        }
+    }
+
+    pub(crate) fn leaving(&self) -> &[NodeId] {
+        &self.leaving
+    }
+
+    /// The layout of the first start as configuration 1.
+    pub(crate) fn first_configuration(&self) -> Configuration {
+        let nodes = self.nodes.iter().map(|node| (node.id.get(), self.founder(node))).collect();
+        Configuration::first(nodes, self.core_count, self.bucket_count, self.group_count)
+    }
+
+    fn founder(&self, node: &NodeInfo) -> Node {
+        let NodeInfo { id, host, plain_port, core_port, peer_port } = node.clone();
+        let (_, role, zone) = self.roles.iter().find(|it| it.0 == id).cloned().unwrap_or_default();
+        Node { host, plain_port, core_port, peer_port, role, zone, ..Node::default() }
     }
 
     /// Prefers these nodes as leaders; none: all nodes alike. The others lead only what none of
@@ -142,7 +276,7 @@ impl ClusterMap {
         if let Some(group) = replicas.iter().position(Vec::is_empty) {
             return Err(MapError::NoReplicas(GroupId::new(group as u32)));
         }
-        self.replicas = replicas;
+        self.replicas.splice(..replicas.len(), replicas);
         Ok(self)
     }
 
@@ -159,7 +293,7 @@ impl ClusterMap {
 
     /// One node.
     pub fn node(&self, id: NodeId) -> Option<&NodeInfo> {
-        self.nodes.iter().find(|node| node.id == id)
+        self.nodes.binary_search_by_key(&id, |node| node.id).ok().map(|at| &self.nodes[at])
     }
 
     /// Cores per node.
@@ -192,16 +326,33 @@ impl ClusterMap {
         self.group_of(self.bucket_of(slot))
     }
 
+    /// The buckets of a group or of the controller.
+    pub(crate) fn buckets_of(&self, group: GroupId) -> Range<u16> {
+        // The first bucket with `bucket * group_count / bucket_count >= group`.
+        let start =
+            |group: u32| (group * u32::from(self.bucket_count)).div_ceil(self.group_count) as u16;
+        start(group.get())..start(group.get() + 1).min(self.bucket_count + 1)
+    }
+
+    /// The bucket of a key of a group or of the controller.
+    pub(crate) fn bucket_of_key(&self, group: GroupId, key: &[u8]) -> BucketId {
+        self.bucket_of(if group == self.controller() {
+            SlotId::CONTROLLER
+        } else {
+            SlotId::of_key(key)
+        })
+    }
+
     /// The slots of a group. Panics if there is no such group.
-    pub fn slots_of(&self, group: GroupId) -> std::ops::Range<u16> {
+    pub fn slots_of(&self, group: GroupId) -> Range<u16> {
         assert!(group.get() < self.group_count, "group {} of {}", group.get(), self.group_count);
-        // The first bucket with `bucket * group_count / bucket_count >= group`, and its first slot.
-        let start = |group: u64| {
-            let bucket = (group * u64::from(self.bucket_count)).div_ceil(self.group_count.into());
-            let slot = (bucket * u64::from(crate::SLOT_COUNT)).div_ceil(self.bucket_count.into());
+        let start = |bucket: u16| {
+            let slot = (u32::from(bucket) * u32::from(crate::SLOT_COUNT))
+                .div_ceil(self.bucket_count.into());
             u16::try_from(slot).expect("at most 16384")
         };
-        start(group.get().into())..start(u64::from(group.get()) + 1)
+        let buckets = self.buckets_of(group);
+        start(buckets.start)..start(buckets.end)
     }
 
     /// The core that hosts a group, the same number on each of its nodes.
@@ -216,12 +367,17 @@ impl ClusterMap {
         self.replicas(group).find(is_to_lead).or_else(first).expect("a group has replicas")
     }
 
-    /// The nodes that hold a group.
+    /// The nodes that are to hold a group or the controller.
     pub fn replicas(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
         self.replicas[group.get() as usize].iter().copied()
     }
 
-    /// The groups that live on one core.
+    /// Every group that a core of this number can hold, the controller included.
+    pub fn groups_of(&self, core: CoreId) -> impl Iterator<Item = GroupId> {
+        (u32::from(core.0)..=self.group_count).step_by(self.core_count.into()).map(GroupId::new)
+    }
+
+    /// The groups that are to be on one core.
     pub fn groups_on(&self, at: CoreAddr) -> impl Iterator<Item = GroupId> {
         (0..self.group_count)
             .map(GroupId::new)
@@ -234,6 +390,10 @@ impl ClusterMap {
             (0..self.core_count).map(|core| CoreAddr { node: node.id, core: CoreId(core) })
         })
     }
+}
+
+fn node_ids(ids: &[u32]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId::new).collect()
 }
 
 #[cfg(test)]

@@ -150,15 +150,17 @@ impl CoreConfig {
         at_least("leads_interval_ticks", u64::from(self.leads_interval_ticks), 1)
     }
 
-    /// Settings for the consensus of one of its `groups` groups.
-    pub(crate) fn raft(&self, id: GroupId, groups: usize) -> coracle_raft::Config {
+    /// Settings for the consensus of one of its groups.
+    pub(crate) fn raft(&self, id: GroupId) -> coracle_raft::Config {
+        // Any of them may come here later.
+        let groups = self.map.group_count().div_ceil(self.map.core_count().into()) as usize;
         let salt = u64::from(id.get()) << 32 | u64::from(self.addr.node.get());
         let seed = self.seed ^ salt.wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let mut raft = coracle_raft::Config::new(self.addr.node, seed);
         raft.election_timeout_ticks = self.election_timeout_ticks;
         raft.heartbeat_ticks = self.heartbeat_ticks;
-        raft.cache_bytes_max = (self.cache_bytes_max / groups.max(1)).max(256 << 10);
-        raft.recent_bytes_max = (RECENT_BYTES / groups.max(1)).max(16 << 10);
+        raft.cache_bytes_max = (self.cache_bytes_max / groups).max(256 << 10);
+        raft.recent_bytes_max = (RECENT_BYTES / groups).max(16 << 10);
         raft.uncommitted_bytes_max = self.inflight_bytes_max;
         raft.read = self.read;
         raft

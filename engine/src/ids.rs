@@ -13,6 +13,22 @@ const _: () = assert!(SLOT_COUNT.is_power_of_two(), "of_key() masks instead of d
 pub struct SlotId(u16);
 
 impl SlotId {
+    /// Where commands for the controller go. It comes after the last hash slot, so it belongs to the
+    /// bucket after the last one and to the group after the last shard. No key hashes to it.
+    pub(crate) const CONTROLLER: Self = Self(SLOT_COUNT);
+    /// The hash tag of all keys of the controller.
+    pub(crate) const CONTROLLER_TAG: &str = "{config}";
+
+    /// The slot that a command names: a hash slot, or 16384 for the controller.
+    pub const fn of_command(raw: u16) -> Option<Self> {
+        if raw <= SLOT_COUNT { Some(Self(raw)) } else { None }
+    }
+
+    /// The hash slot of the keys of a command for this slot.
+    pub(crate) fn of_keys(self) -> Self {
+        if self == Self::CONTROLLER { Self::of_key(Self::CONTROLLER_TAG.as_bytes()) } else { self }
+    }
+
     /// `None` at 16384 and above.
     pub const fn new(raw: u16) -> Option<Self> {
         if raw < SLOT_COUNT { Some(Self(raw)) } else { None }
@@ -23,7 +39,7 @@ impl SlotId {
         Self(crc16_xmodem(hash_tag(key)) & (SLOT_COUNT - 1))
     }
 
-    /// The number, below 16384.
+    /// The number; that of a hash slot is below 16384.
     pub const fn get(self) -> u16 {
         self.0
     }

@@ -45,7 +45,8 @@ pub mod testing;
 mod values;
 
 pub use api::peer::{
-    EntriesAnswer, EntriesWanted, Forward, PROTOCOL_FIRST, PeerMessage, ValueAnswer, ValueWanted,
+    EntriesAnswer, EntriesWanted, Forward, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage,
+    ValueAnswer, ValueWanted,
 };
 pub use api::stats::{CoreStats, GroupDigest, GroupStatus};
 pub use api::{

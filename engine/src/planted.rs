@@ -117,4 +117,19 @@ coracle_raft::planted_bugs! {
     LostEntrySkipped "lost-entry-skipped"
         "An entry that cannot be read is passed over as if it were empty (Alagappan et al., FAST \
          2018).";
+
+    // Moves.
+    MembershipForgotten "membership-forgotten"
+        "A checkpoint releases the record of the membership at the base of the log (Raft paper §7).";
+    RemovalTermForgotten "removal-term-forgotten"
+        "A removed replica deletes its term with its data, and follows a deposed leader afterwards \
+         (docs/decisions.md).";
+    DeletedByConfiguration "deleted-by-configuration"
+        "A replica deletes its data as soon as a configuration puts its shard elsewhere \
+         (docs/decisions.md).";
+    ReplacementForever "replacement-forever"
+        "A disk that has replaced another counts as lost also for groups that are created later \
+         (docs/decisions.md).";
+    OldConfigurationFollowed "old-configuration-followed"
+        "A leader with an outdated configuration reverses a newer move (docs/decisions.md).";
 }

@@ -18,6 +18,8 @@ pub(crate) enum Origin {
     Batch(u64),
     /// A batch that this core executes, of which this is one command.
     Step { batch: u64, step: usize },
+    /// This core itself, which reads or stores a configuration.
+    Controller,
 }
 
 /// A command of a client, as its pipeline must know it until it is answered.

@@ -574,7 +574,7 @@ fn buffers_are_used_again() {
 
 #[test]
 fn nothing_to_send_is_no_frame() {
-    assert_eq!(encoded(&[]), []);
+    assert_eq!(encoded(&[]), [0_u8; 0]);
 }
 
 #[test]
@@ -730,6 +730,10 @@ fn arb_body() -> impl Strategy<Value = Body> {
         }),
         index().prop_map(|first| Body::SnapshotWanted { first }),
         Just(Body::Recovery),
+        any::<(u64, bool)>()
+            .prop_map(|(context, is_lost)| Body::MembershipQuery { context, is_lost }),
+        any::<(u64, bool)>()
+            .prop_map(|(context, is_member)| Body::MembershipAnswer { context, is_member }),
         any::<bool>().prop_map(|knows| Body::RecoveryResponse { knows }),
     ]
 }
@@ -768,6 +772,7 @@ fn arb_message() -> impl Strategy<Value = PeerMessage> {
         1 => any::<Vec<u8>>().prop_map(|bytes| PeerMessage::Digests(payload(&bytes))),
         1 => any::<Vec<u8>>().prop_map(|bytes| PeerMessage::BucketsHeld(payload(&bytes))),
         1 => any::<Vec<u8>>().prop_map(|bytes| PeerMessage::Times(payload(&bytes))),
+        1 => any::<Vec<u8>>().prop_map(|bytes| PeerMessage::Control(payload(&bytes))),
         1 => (any::<u32>(), any::<u64>(), any::<[u8; 3]>())
             .prop_map(|(group, version, key)| value_wanted(group, version, &key)),
         1 => (any::<u64>(), any::<Option<[u8; 9]>>())
@@ -898,7 +903,7 @@ mod sealed {
         let row = |kind, flag| u32s(&[7, 1, 2, kind, flag, 0]);
         for (kind, flag, want) in [
             (0, 0, "unknown kind of consensus message"),
-            (18, 0, "unknown kind of consensus message"),
+            (20, 0, "unknown kind of consensus message"),
             (9, 1, "a field is set that the kind of message lacks"),
             (2, 0, "a field is set that the kind of message lacks"),
         ] {

@@ -186,6 +186,7 @@ impl Raft {
         self.role = Role::Follower;
         self.heard_at = self.now;
         self.heard_round = self.heard_round.max(round);
+        self.queries.asked = None;
         true
     }
 
@@ -212,6 +213,7 @@ impl Raft {
         self.uncommitted_bytes = 0;
         self.votes.clear();
         self.progress.clear();
+        self.queries.open.clear();
         self.heartbeat_due = false;
         self.send_due = false;
         self.drop_reads();
@@ -240,6 +242,7 @@ impl Raft {
         self.leader = Some(self.config.id);
         self.drop_reads();
         self.lease_void = false;
+        self.queries.asked = None;
         let (commit, last) = (self.log.commit(), self.log.last());
         self.uncommitted_bytes = self.log.bytes_between(commit.next(), last);
         let others = self.membership().members().into_iter().filter(|&n| n != self.config.id);

@@ -20,6 +20,7 @@ mod invariants;
 mod loads;
 mod log;
 mod membership;
+mod membership_query;
 mod message;
 mod planted;
 mod planting;

@@ -159,9 +159,12 @@ impl Raft {
             return false;
         }
         let lacks_it = |node: &NodeId| *node == own || denied.contains(node);
-        let is_unheld = self.memberships.iter().all(|(_, membership)| {
-            membership.voters != [own] && membership.members().iter().all(lacks_it)
-        });
+        // Older memberships can commit nothing behind the newest one that is committed.
+        let committed = self.memberships.partition_point(|(at, _)| *at <= self.log.commit());
+        let is_unheld =
+            self.memberships.range(committed.saturating_sub(1)..).all(|(_, membership)| {
+                membership.voters != [own] && membership.members().iter().all(lacks_it)
+            });
         if !is_unheld && !planted(Bug::LostEndUnproven) {
             return false;
         }

@@ -8,6 +8,8 @@ use crate::{NodeId, Payload};
 
 /// Version byte of the encoding.
 const FORMAT: u8 = 1;
+/// The same, followed by the number of a configuration that is not 0.
+const FORMAT_NUMBERED: u8 = 2;
 /// Members one list may have.
 const LIST_MAX: usize = 1024;
 
@@ -22,6 +24,8 @@ pub struct Membership {
     pub learners: Vec<NodeId>,
     /// Outgoing voters that become learners once the change is complete.
     pub learners_next: Vec<NodeId>,
+    /// The configuration that asked for it, see [`crate::Raft::propose_membership_for`]; 0 if none.
+    pub configuration: u64,
 }
 
 /// The members a group is to have. Voters and learners must not overlap.
@@ -106,6 +110,7 @@ impl Membership {
         let target = Self {
             voters: sorted(&change.voters),
             learners: sorted(&change.learners),
+            configuration: self.configuration,
             ..Self::default()
         };
         target.check()?;
@@ -115,8 +120,13 @@ impl Membership {
         // A voter that becomes a learner still votes in the outgoing half until the end.
         let (learners_next, learners) =
             target.learners.iter().partition(|node| self.voters.contains(node));
-        let joint =
-            Self { voters: target.voters, outgoing: self.voters.clone(), learners, learners_next };
+        let joint = Self {
+            voters: target.voters,
+            outgoing: self.voters.clone(),
+            learners,
+            learners_next,
+            ..target
+        };
         joint.check()?;
         Ok(joint)
     }
@@ -125,12 +135,20 @@ impl Membership {
     pub fn leave(&self) -> Self {
         let mut learners = self.learners.clone();
         learners.extend(&self.learners_next);
-        Self { voters: self.voters.clone(), learners: sorted(&learners), ..Self::default() }
+        Self {
+            voters: self.voters.clone(),
+            learners: sorted(&learners),
+            configuration: self.configuration,
+            ..Self::default()
+        }
     }
 
     /// Bytes for an entry or a snapshot.
     pub fn encode(&self) -> Payload {
-        let mut bytes = vec![FORMAT];
+        let mut bytes = match self.configuration {
+            0 => vec![FORMAT],
+            number => [&[FORMAT_NUMBERED][..], &number.to_le_bytes()].concat(),
+        };
         for list in [&self.voters, &self.outgoing, &self.learners, &self.learners_next] {
             let count = u16::try_from(list.len()).expect("check() bounds the lists");
             bytes.extend_from_slice(&count.to_le_bytes());
@@ -144,10 +162,16 @@ impl Membership {
 
     /// Reads what [`Self::encode`] wrote. Any bytes may be given.
     pub fn decode(bytes: &[u8]) -> Result<Self, InvalidMembership> {
-        let [FORMAT, rest @ ..] = bytes else { return Err(InvalidMembership::Encoding) };
-        let mut rest = rest;
-        let mut membership = Self::default();
-        let Self { voters, outgoing, learners, learners_next } = &mut membership;
+        let (configuration, mut rest) = match bytes {
+            [FORMAT, rest @ ..] => (0, rest),
+            [FORMAT_NUMBERED, rest @ ..] => match rest.split_first_chunk() {
+                Some((&number, rest)) if number != [0; 8] => (u64::from_le_bytes(number), rest),
+                _ => return Err(InvalidMembership::Encoding),
+            },
+            _ => return Err(InvalidMembership::Encoding),
+        };
+        let mut membership = Self { configuration, ..Self::default() };
+        let Self { voters, outgoing, learners, learners_next, .. } = &mut membership;
         for list in [voters, outgoing, learners, learners_next] {
             let (count, after) =
                 rest.split_first_chunk::<2>().ok_or(InvalidMembership::Encoding)?;

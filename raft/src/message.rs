@@ -121,6 +121,20 @@ pub enum Body {
         /// Whether the sender has a memory: if not, its term means nothing.
         knows: bool,
     },
+    /// Am I a member? See [`crate::Raft::ask_membership`]. Its term means nothing.
+    MembershipQuery {
+        /// The asker's random number for the question.
+        context: u64,
+        /// The asker has forgotten everything.
+        is_lost: bool,
+    },
+    /// Answer to `MembershipQuery`, once an entry that was appended after it is committed.
+    MembershipAnswer {
+        /// The asker's number.
+        context: u64,
+        /// Whether the asker is in the committed membership.
+        is_member: bool,
+    },
     /// A follower has lost the content of an entry that it has to apply, and no replica can give
     /// it any more: only a snapshot helps, though its log reaches further.
     SnapshotWanted {

@@ -62,4 +62,14 @@ crate::planted_bugs! {
     ForgottenAsNew "forgotten-as-new"
         "A replica on a new or damaged disk takes part as if the group were new, too (Liskov and \
          Cowling, Viewstamped Replication Revisited, §4.3).";
+
+    // Changes of members.
+    LostAsksFounders "lost-asks-founders"
+        "A replica that has lost its disk goes by the terms of its first members, though the group \
+         has others by now (Viewstamped Replication Revisited, §7).";
+    LostWaitsForAll "lost-waits-for-all"
+        "A replica that has lost its disk waits for each of its first members, also for those that \
+         were removed (docs/decisions.md).";
+    NewReplicaVotes "new-replica-votes"
+        "A new replica of a group votes before it holds what was committed (Raft paper §5.4.1).";
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::log::Log;
+use crate::membership_query::MembershipQueries;
 use crate::planted::{Bug, planted};
 use crate::progress::Progress;
 use crate::read::Reads;
@@ -109,6 +110,7 @@ pub struct Raft {
     /// Since the last snapshot there was an entry to apply that no replica could give.
     pub(crate) lacking: bool,
     pub(crate) durable_state: DurableState,
+    pub(crate) queries: MembershipQueries,
 }
 
 impl Raft {
@@ -185,6 +187,7 @@ impl Raft {
             apply_load_after: 0,
             lacking: false,
             durable_state,
+            queries: MembershipQueries::default(),
             config,
         })
     }
@@ -223,13 +226,19 @@ impl Raft {
     /// Takes a message of another replica. Any message may come; impossible ones are ignored.
     pub fn step(&mut self, message: Message) {
         let addressed = message.to == self.config.id && message.from != self.config.id;
-        if !addressed || message.term.get() > NUMBER_MAX {
+        if !addressed || message.term.get() > NUMBER_MAX || self.removed_in().is_some() {
             return;
         }
         match message.body {
             Body::Recovery => return self.handle_recovery(message.from),
             Body::RecoveryResponse { knows } => {
                 return self.handle_recovery_response(&message, knows);
+            }
+            Body::MembershipQuery { context, is_lost } => {
+                return self.handle_membership_query(message.from, context, is_lost);
+            }
+            Body::MembershipAnswer { context, is_member } => {
+                return self.handle_membership_answer(&message, context, is_member);
             }
             // Any leader could have been replaced with its own vote.
             _ if self.durable_state.is_lost() => return,
@@ -276,7 +285,10 @@ impl Raft {
                 self.handle_snapshot_response(from, base, next_piece, round);
             }
             Body::SnapshotWanted { first } => self.handle_snapshot_wanted(from, first),
-            Body::Recovery | Body::RecoveryResponse { .. } => {}
+            Body::Recovery
+            | Body::RecoveryResponse { .. }
+            | Body::MembershipQuery { .. }
+            | Body::MembershipAnswer { .. } => {}
         }
     }
 
@@ -428,6 +440,11 @@ impl Raft {
     /// The membership in effect: that of the newest entry that sets one, committed or not.
     pub fn membership(&self) -> &Membership {
         &self.memberships.back().expect("the base's membership is never dropped").1
+    }
+
+    /// Whether the membership in effect is committed, and not joint.
+    pub fn is_membership_settled(&self) -> bool {
+        self.membership_index() <= self.log.commit() && !self.membership().is_joint()
     }
 
     /// The membership as of an entry.

@@ -12,6 +12,9 @@
 //! them led is known to somebody in there. What they have been given back meanwhile does not make
 //! them count, or two of three could rely on each other.
 //!
+//! All this needs the members to be those that the replica was set up with. Once they have changed,
+//! nobody answers, and it has to ask the leader: see `membership_query`.
+//!
 //! Questions and answers have no number: an answer is of this life, because a link between replicas
 //! keeps the order and ends with either process.
 
@@ -19,7 +22,10 @@ use std::collections::BTreeMap;
 
 use crate::planted::{Bug, planted};
 use crate::raft::{Needs, Raft};
-use crate::{Body, HardState, LogIndex, Message, NodeId, Progress, Term, VoteResult, vote_result};
+use crate::{
+    Body, Config, HardState, LogIndex, Membership, Message, NodeId, Progress, Recovered, Term,
+    VoteResult, vote_result,
+};
 
 /// Who gets the vote of a replica that must not give any: node 0 does not exist. So the disk knows
 /// that its memory has gaps until they are filled.
@@ -71,6 +77,21 @@ impl DurableState {
 }
 
 impl Raft {
+    /// A new replica of a group that exists. It gives no vote until it holds what was committed,
+    /// because an older membership may list its node as a voter. `membership` is the group's first
+    /// one, and `term` is at least 1 and at least the last [`Raft::removed_in`] of this node.
+    ///
+    /// # Panics
+    /// If a value of `config` is outside its range.
+    pub fn joining(config: Config, membership: Membership, term: Term) -> Self {
+        let vote = Some(NOBODY).filter(|_| !planted(Bug::NewReplicaVotes));
+        let hard_state = HardState { term, vote };
+        let mut raft =
+            Self::new(config, Recovered { hard_state, membership, ..Recovered::default() });
+        raft.touch_hard_state();
+        raft
+    }
+
     /// Whether it remembers all that it has promised. Otherwise it has no vote, and that it does
     /// not hold an entry means nothing.
     pub const fn remembers(&self) -> bool {
@@ -105,12 +126,19 @@ impl Raft {
         if !self.remembers() {
             return self.send(from, Body::RecoveryResponse { knows: false });
         }
-        if let Some(progress) = self.progress.get_mut(&from) {
-            // What it said before stands for nothing that it has now.
+        if self.membership().configuration > 0 && !planted(Bug::LostAsksFounders) {
+            return;
+        }
+        self.forget_progress(from);
+        self.send_after(Needs::HardState, from, Body::RecoveryResponse { knows: true });
+    }
+
+    /// What a follower said before stands for nothing that it has now.
+    pub(crate) fn forget_progress(&mut self, of: NodeId) {
+        if let Some(progress) = self.progress.get_mut(&of) {
             *progress = Progress::restarted(self.round + 1, self.log.last().next(), self.now);
             self.send_due = true;
         }
-        self.send_after(Needs::HardState, from, Body::RecoveryResponse { knows: true });
     }
 
     /// An answer to [`Body::Recovery`].
@@ -128,6 +156,11 @@ impl Raft {
             return;
         }
         let term = terms.values().flatten().max().copied().unwrap_or_default();
+        self.recover_in(term);
+    }
+
+    /// No vote that it has forgotten can count in a term above `term`: it may follow a leader.
+    pub(crate) fn recover_in(&mut self, term: Term) {
         self.durable_state = DurableState::Recovering { asked: None, filled_at: None };
         self.term = term;
         self.vote = Some(NOBODY);

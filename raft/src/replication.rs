@@ -22,6 +22,20 @@ impl Raft {
         &mut self,
         change: MembershipChange,
     ) -> Result<LogPosition, MembershipError> {
+        self.propose_membership_for(change, self.membership().configuration)
+    }
+
+    /// As [`Self::propose_membership`], and records the number of the configuration that asks for
+    /// it. Groups whose replicas may lose their disks must give one above 0: it tells the members
+    /// that such a replica has to use [`Self::ask_membership`].
+    ///
+    /// # Errors
+    /// See [`MembershipError`]; nothing was appended.
+    pub fn propose_membership_for(
+        &mut self,
+        change: MembershipChange,
+        configuration: u64,
+    ) -> Result<LogPosition, MembershipError> {
         self.may_propose().map_err(MembershipError::Propose)?;
         if !self.can_read() {
             return Err(MembershipError::NoOwnCommit);
@@ -31,7 +45,7 @@ impl Raft {
             return Err(MembershipError::InProgress { at });
         }
         let next = self.membership().enter(&change).map_err(MembershipError::Invalid)?;
-        Ok(self.append_own(EntryKind::Membership, next.encode()))
+        Ok(self.append_own(EntryKind::Membership, Membership { configuration, ..next }.encode()))
     }
 
     pub(crate) fn propose_entry(
@@ -94,8 +108,9 @@ impl Raft {
         self.progress.retain(|node, _| members.contains(node));
         let next = self.log.last().next();
         for node in members.into_iter().filter(|&node| node != self.config.id) {
-            let now = self.now;
-            self.progress.entry(node).or_insert_with(|| Progress::new(next, now));
+            // It may have been a member before, and have deleted what it acknowledged then.
+            let (round, now) = (self.round + 1, self.now);
+            self.progress.entry(node).or_insert_with(|| Progress::restarted(round, next, now));
         }
         // New voters have echoed nothing yet.
         self.expect_quorum();
@@ -313,6 +328,7 @@ impl Raft {
         self.log.commit_to(index);
         if self.role == Role::Leader {
             self.admit_reads();
+            self.answer_membership_queries();
         }
     }
 
@@ -403,6 +419,14 @@ impl Raft {
             let (bytes_max, count_max) = (config.append_bytes_max, config.append_entries_max);
             match self.log.entries(first, self.log.last(), bytes_max, count_max) {
                 Some(entries) => self.send_append(to, first, entries),
+                // A snapshot is shorter than all of history, and its sender paces it.
+                None if first.prev() == LogIndex::ZERO
+                    && self.log.applied() >= first
+                    && self.membership().learners.contains(&to) =>
+                {
+                    self.begin_snapshot(to);
+                    return sent;
+                }
                 None => {
                     self.load_for(to, first);
                     return sent;
@@ -472,7 +496,7 @@ impl Raft {
     }
 
     /// Index of the entry that set the membership in effect.
-    pub(crate) fn membership_index(&self) -> LogIndex {
+    pub fn membership_index(&self) -> LogIndex {
         self.memberships.back().expect("the base's membership is never dropped").0
     }
 }

@@ -51,7 +51,9 @@ impl Cluster {
             for &b in all.iter().filter(|&&b| b.node != a.node) {
                 let is_up = self.is_up(a.node.get()) && self.is_up(b.node.get());
                 let link = self.link(a, b);
+                let is_known = self.machines[&a].map.node(b.node).is_some();
                 if !is_up
+                    || !is_known
                     || self.cut.contains(&(a.node, b.node))
                     || self.clocks.told.insert((a, b), link) == Some(link)
                 {

@@ -13,7 +13,7 @@ impl Cluster {
         for core in 0..self.options.cores {
             let at = addr(node, core);
             let seed = self.below(u64::MAX);
-            let mut config = CoreConfig::new(at, self.map.clone());
+            let mut config = CoreConfig::new(at, self.machines[&at].map.clone());
             config.seed = seed;
             // Of some cores old segments are never read as a whole, of others always.
             config.segment_bytes = if seed.is_multiple_of(2) { 0 } else { u64::MAX };

@@ -35,6 +35,11 @@ pub(super) enum Arrival {
 pub(super) struct Machine {
     pub(super) disk: MemDisk,
     pub(super) identity: Identity,
+    /// The layout that its node has saved.
+    pub(super) map: ClusterMap,
+    pub(super) saves_configurations: bool,
+    /// The disk has taken the place of a lost one.
+    pub(super) is_replacement: bool,
     pub(super) process: Option<Process>,
     /// Counts its starts: what was begun in an earlier life is void.
     pub(super) life: u64,
@@ -85,10 +90,13 @@ impl LogWriter for Log<'_> {
 
 impl Machine {
     /// An empty disk.
-    pub(super) fn new(identity: Identity) -> Self {
+    pub(super) fn new(identity: Identity, map: ClusterMap) -> Self {
         Self {
             disk: MemDisk::new(),
             identity,
+            map,
+            saves_configurations: true,
+            is_replacement: false,
             process: None,
             life: 0,
             bad_entries: BTreeSet::new(),
@@ -117,12 +125,14 @@ impl Machine {
             segment_bytes,
             batch_bytes_max: segment_bytes as usize / 4,
             inflight_max: WRITES_IN_FLIGHT,
-            groups_max: map.group_count() as usize,
+            groups_max: map.group_count() as usize + 1,
             salt_seed: seed | 1,
             ..Options::default()
         };
         // Some of what is in memory after a start, and all of what follows.
-        let mut recovery = Recovery::new(map, at).with_tail_of(seed % (400 << 10));
+        let mut recovery = Recovery::new(map, at)
+            .on_replacement(self.is_replacement)
+            .with_tail_of(seed % (400 << 10));
         let read = coracle_wal::read_checkpoints(&self.disk, self.identity, &mut |section| {
             recovery.section(section.checkpoint, section.bytes);
         });

@@ -17,6 +17,7 @@ mod damage;
 mod events;
 mod faults;
 mod machine;
+mod reconfigure;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,7 +30,7 @@ use coracle_engine::{
     WallMillis,
 };
 use coracle_raft::NodeId;
-use coracle_wal::{Identity, SegmentId};
+use coracle_wal::SegmentId;
 
 pub use self::watch::Watch;
 use crate::testing::events::Event;
@@ -125,12 +126,9 @@ impl Cluster {
     /// As [`Cluster::new`], with settings of every core changed by `configure`.
     pub fn with_config(options: ClusterOptions, configure: fn(&mut CoreConfig)) -> Self {
         let map = map_of(options.nodes, options.cores, options.buckets, options.groups);
-        let machine = |at: CoreAddr| {
-            let core = u32::from(at.core.0);
-            (at, Machine::new(Identity { cluster: 1, node: at.node, core }))
-        };
+
         let mut cluster = Self {
-            machines: map.cores().map(machine).collect(),
+            machines: BTreeMap::new(),
             map,
             configure,
             events: BTreeMap::new(),
@@ -152,6 +150,7 @@ impl Cluster {
             options,
         };
         for node in 1..=cluster.options.nodes {
+            cluster.insert_machines(node);
             cluster.start(node);
         }
         cluster
@@ -167,7 +166,7 @@ impl Cluster {
         self.watch = Some(watch);
     }
 
-    /// The layout.
+    /// The newest layout that a node has.
     pub const fn map(&self) -> &ClusterMap {
         &self.map
     }
@@ -208,7 +207,7 @@ impl Cluster {
 
     /// Lets every core write a part of its checkpoint and move values out of old segments.
     pub fn checkpoint(&mut self, bytes_budget: usize) {
-        for at in self.map.cores().collect::<Vec<_>>() {
+        for at in self.machines.keys().copied().collect::<Vec<_>>() {
             self.checkpoint_on(at, bytes_budget);
         }
     }
@@ -348,7 +347,11 @@ impl Cluster {
             assert!(slot.is_none(), "{token:?} is answered twice: {slot:?}, {reply:?}");
             *slot = Some(reply);
         }
+        let learned = effects.configuration.take();
         self.machine(at).process.as_mut().expect("as before").effects = effects;
+        if let Some(configuration) = learned {
+            self.save_configuration(at.node.get(), configuration);
+        }
     }
 
     fn schedule(&mut self, queue: (CoreAddr, CoreAddr), steps: RangeInclusive<u64>, event: Event) {

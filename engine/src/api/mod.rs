@@ -3,6 +3,7 @@
 pub(crate) mod peer;
 pub(crate) mod stats;
 
+use coracle_control::{Configuration, Start};
 use coracle_raft::{BatchSeq, Entry, GroupId, LogIndex, LogLocation, NodeId, Record, Term};
 use std::sync::Arc;
 
@@ -71,8 +72,8 @@ pub enum Input {
     Request(Request),
     /// A connection is gone; replies to its commands need not be made.
     ClientGone(ClientId),
-    /// Another layout of the cluster, with the same buckets, groups and cores: nodes may have other
-    /// addresses, and others may lead.
+    /// Another layout of the cluster, with the same buckets, groups and cores. Its configuration must
+    /// be durable: the next start goes on from it. One with a lower number is ignored.
     Layout(Arc<ClusterMap>),
     /// A message of another core.
     Peer {
@@ -89,6 +90,13 @@ pub enum Input {
         to: CoreAddr,
         /// Newest version that it reads.
         version: u16,
+    },
+    /// A node was admitted with this start, or this node has begun it. New configurations record it.
+    PeerStart {
+        /// The node.
+        node: NodeId,
+        /// Its start.
+        start: Start,
     },
     /// The link to a core broke: what was forwarded there has an unknown outcome.
     PeerLost(CoreAddr),
@@ -306,6 +314,10 @@ pub struct Effects {
     /// ones: their space in the log may be used again. Only batches of this process count;
     /// those of earlier ones come before all of them.
     pub released: Vec<(GroupId, BatchSeq)>,
+    /// A newer configuration. It is to be saved, and then given to every core of the node as
+    /// [`Input::Layout`]; until then it comes again now and then. If it has removed this node, the
+    /// node is to stop instead.
+    pub configuration: Option<Arc<Configuration>>,
 }
 
 impl Effects {
@@ -323,6 +335,7 @@ impl Effects {
             && self.values_from.is_none()
             && self.repairs.is_empty()
             && self.released.is_empty()
+            && self.configuration.is_none()
     }
 }
 

@@ -7,6 +7,8 @@ use crate::{DiskSpace, Outcome, SlotId, WallMillis};
 
 /// The first version of the protocol between nodes; the handshake of these nodes does not tell it.
 pub const PROTOCOL_FIRST: u16 = 1;
+/// The first version with a controller, and with shards that move.
+pub const PROTOCOL_DYNAMIC: u16 = 3;
 
 /// A command passed on to the core that owns its slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,6 +134,8 @@ pub enum PeerMessage {
     /// What time it is at the sender, in this crate's encoding. Sent regularly, from version 2 of
     /// the protocol on.
     Times(Payload),
+    /// About configurations and moves, in this crate's encoding. From [`PROTOCOL_DYNAMIC`] on.
+    Control(Payload),
     /// Clients scan through the port of the sending core, and may go on for so many ticks. Sent
     /// regularly until then. For nodes that read version 2 of the protocol.
     Scans {

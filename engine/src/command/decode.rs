@@ -123,6 +123,8 @@ pub fn decode_spec(spec: &Spec, args: &[&[u8]], at: WallMillis) -> Result<Comman
         | CommandId::Discard
         | CommandId::Unwatch
         | CommandId::Time
+        | CommandId::KvConfig
+        | CommandId::KvStatus
         | CommandId::Wait => unreachable!("{} names no key, see above", spec.name),
     }
 }

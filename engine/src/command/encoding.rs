@@ -370,7 +370,7 @@ impl<'a> View<'a> {
         Some(Self {
             op,
             flags: header[1],
-            slot: SlotId::new(u16::from_le_bytes([header[2], header[3]]))?,
+            slot: SlotId::of_command(u16::from_le_bytes([header[2], header[3]]))?,
             at: WallMillis(word(8)?),
             expires_at: i64::from_le_bytes(header[16..24].try_into().ok()?),
             count,

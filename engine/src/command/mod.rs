@@ -1,6 +1,7 @@
 //! Commands: one static table for dispatch, arity, key positions and documentation; the decoder
 //! from client arguments; the encoding that goes through the log.
 
+mod controller;
 pub(crate) mod cursor;
 pub(crate) mod decimal;
 mod decode;
@@ -13,6 +14,8 @@ mod transaction;
 
 use coracle_raft::Payload;
 
+pub use controller::read_configuration;
+pub(crate) use controller::store_configuration;
 pub use decode::{
     COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, decode, decode_spec, parse_integer,
     unknown_command, wrong_arity,

@@ -210,6 +210,14 @@ commands! {
         flags["loading" "stale" "fast"] acl["@fast"] tips["nondeterministic_output"]
         "server" "2.6.0" ""
         "Returns the server's time.";
+    KvConfig "kv.config" -2 Node keys(0, 0, 0)
+        flags["admin" "noscript"] acl["@admin" "@slow" "@dangerous"] tips[]
+        "cluster" "0.1.0" "subcommand [argument]"
+        "Reads or stores a configuration of the cluster.";
+    KvStatus "kv.status" 1 Node keys(0, 0, 0)
+        flags["admin" "noscript"] acl["@admin" "@slow" "@dangerous"] tips[]
+        "cluster" "0.1.0" ""
+        "Returns the shards that this core holds, and how far their moves are.";
     Wait "wait" 3 Node keys(0, 0, 0)
         flags["blocking"] acl["@slow" "@blocking" "@connection"]
         tips["request_policy:all_shards" "response_policy:agg_min"]

@@ -73,9 +73,7 @@ impl Checkpoints {
 
     /// See [`crate::Core::checkpoint_step`].
     pub(super) fn step(&mut self, ctx: &mut Context, bytes_budget: usize) -> usize {
-        // The files at hand may be all that is left of a group that is not sure to come back.
-        let may_replace = !ctx.groups.iter().any(|group| group.is_void());
-        if ctx.groups.is_empty() || !self.work.is_empty() || !may_replace {
+        if !self.work.is_empty() || ctx.groups.iter().any(Group::needs_old_files) {
             return 0;
         }
         let mut cycle = match self.cycle.take() {
@@ -164,6 +162,17 @@ impl Checkpoints {
         Some(bytes)
     }
 
+    /// A replica is about to be deleted: the file goes on without it.
+    pub(super) fn forget(&mut self, ctx: &mut Context, id: GroupId) {
+        let Some(mut cycle) = self.cycle.take() else { return };
+        cycle.taken.retain(|&(group, ..)| group != id);
+        if cycle.next.is_some_and(|(group, _)| group == id) {
+            self.discard(ctx, &mut cycle);
+            cycle.next = ctx.groups.next_after(id).map(|id| (id, 0));
+        }
+        self.cycle = Some(cycle);
+    }
+
     /// Gives up a section that is not whole.
     fn discard(&mut self, ctx: &mut Context, cycle: &mut Cycle) {
         let Some(OpenSection { view, draft }) = cycle.open.take() else { return };
@@ -207,6 +216,7 @@ impl Checkpoints {
             self.kept.pop_front();
         }
         for id in ctx.groups.ids() {
+            ctx.groups[id].renew_state(&mut ctx.state);
             ctx.release_state(id);
             ctx.compact(id);
         }

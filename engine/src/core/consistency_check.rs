@@ -13,7 +13,7 @@ impl Context {
     /// can be compared with those of other replicas at the same index.
     pub(super) fn digests(&self) -> Vec<GroupDigest> {
         let mut digests = Vec::new();
-        for group in self.groups.iter() {
+        for group in self.groups.shards() {
             let standing = group.checks.standing();
             let reports = group.checks.reports_of(self.config.addr.node);
             digests.extend(reports.map(|report| GroupDigest {

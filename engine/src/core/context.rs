@@ -102,17 +102,30 @@ impl Context {
         CoreAddr { node, core: self.config.addr.core }
     }
 
-    /// Whether a core may have a replica of a group: by the layout, or by what the group itself
-    /// knows. Where the group is not, any node may: its members and the layout may differ for a
-    /// while.
+    /// The cores of the same number on all other nodes.
+    pub(super) fn twins(&self) -> Vec<CoreAddr> {
+        let nodes = self.config.map.nodes().iter().filter(|node| node.id != self.config.addr.node);
+        nodes.map(|node| self.twin_on(node.id)).collect()
+    }
+
+    /// Whether this is the core of its node that would hold the controller.
+    pub(super) fn is_controller_core(&self) -> bool {
+        self.config.map.core_of(self.config.map.controller()) == self.config.addr.core
+    }
+
+    /// Whether the layout wants a replica of a group on this node.
+    pub(super) fn is_desired(&self, group: GroupId) -> bool {
+        self.config.map.replicas(group).any(|node| node == self.config.addr.node)
+    }
+
+    /// Whether a core may have a replica of a group. Once shards can move, any node may: the
+    /// layout and the replica here can both be behind.
     pub(super) fn is_replica(&self, group: GroupId, at: CoreAddr) -> bool {
         let map = &self.config.map;
-        let by_layout = || map.replicas(group).any(|node| node == at.node);
-        let here = self.groups.get(group);
-        group.get() < map.group_count()
+        group <= map.controller()
             && map.core_of(group) == at.core
             && map.node(at.node).is_some()
-            && here.is_none_or(|here| here.has_member(at.node) || by_layout())
+            && (map.number() > 0 || self.groups.get(group).is_none_or(|it| it.has_member(at.node)))
     }
 
     /// The other replicas of a group, the one after this one first.
@@ -130,7 +143,10 @@ impl Context {
         let hint = self.hints.get(group.get() as usize)?;
         match self.groups.get(group).map(|group| &group.raft) {
             // One that has forgotten everything listens to no leader.
-            Some(raft) if raft.remembers() && raft.term() >= hint.term => raft.leader(),
+            Some(raft) if raft.remembers() && raft.term() >= hint.term => {
+                // One that was removed hears none, though there is one.
+                raft.leader().or_else(|| hint.last.filter(|_| !self.is_desired(group)))
+            }
             _ => hint.last,
         }
     }
@@ -149,6 +165,12 @@ impl Context {
         effects.loads.append(&mut self.loads);
         self.reads.issue(effects);
         effects.sends.append(&mut self.sends);
+        let map = &self.config.map;
+
+        // A membership may name nodes that are removed, or not known here yet.
+        effects.sends.retain(|(to, message)| {
+            map.node(to.node).is_some() || matches!(message, PeerMessage::ForwardReply { .. })
+        });
         effects.divergences.append(&mut self.divergences);
         self.counters.divergences += effects.divergences.len() as u64;
     }

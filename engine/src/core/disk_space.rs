@@ -107,7 +107,7 @@ impl Context {
     /// Whether a majority of the group's replicas are at most that full.
     fn majority_has(&self, id: GroupId, worst: DiskSpace) -> bool {
         let (mut replicas, mut with_space) = (0, 0);
-        for node in self.groups[id].members() {
+        for &node in &self.groups[id].raft.membership().voters {
             let addr = self.twin_on(node);
             let space = if addr == self.config.addr { self.space } else { self.space_of(addr) };
             replicas += 1;
@@ -120,6 +120,7 @@ impl Context {
     pub(super) fn has_disk_for(&self, id: GroupId, adds_data: bool) -> bool {
         let (here, majority) = match adds_data {
             true => (DiskSpace::Ample, DiskSpace::Ample),
+            false if id == self.config.map.controller() => (DiskSpace::Scarce, DiskSpace::Scarce),
             false => (DiskSpace::Low, DiskSpace::Scarce),
         };
         self.space <= here && self.majority_has(id, majority)
@@ -157,7 +158,7 @@ impl Context {
             return false;
         }
         let raft = &self.groups[id].raft;
-        let followers = raft.progress().filter(|&(node, progress)| {
+        let followers = self.groups[id].successors().filter(|&(node, progress)| {
             progress.state == SendState::Replicate
                 && raft.commit().since(progress.matched) <= BEHIND_ENTRIES_MAX
                 && self.is_linked(self.twin_on(node))

@@ -103,6 +103,13 @@ impl EntryRepairs {
         self.open.len()
     }
 
+    /// Drops everything of a replica that is deleted.
+    pub(super) fn forget(&mut self, group: GroupId) {
+        self.open.retain(|key, _| key.0 != group);
+        self.found.retain(|key, _| key.0 != group);
+        self.lending.retain(|lending| lending.group != group);
+    }
+
     /// The fetch that a replica answers.
     fn answered(&self, from: CoreAddr, answer: u64) -> Option<(GroupId, LogIndex)> {
         let mut open = self.open.iter();

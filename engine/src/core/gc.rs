@@ -144,6 +144,11 @@ impl Gc {
         true
     }
 
+    /// A search counts buckets over all groups, so it begins again when they change.
+    pub(super) fn groups_changed(&mut self) {
+        self.one_by_one = self.one_by_one.map(|search| Search::new(search.segment));
+    }
+
     /// A part of a segment has been read.
     pub(super) fn scanned(
         &mut self,

@@ -15,34 +15,40 @@ pub(super) struct Groups {
     ids: Vec<GroupId>,
     /// Groups that may have work, each once.
     dirty: Vec<GroupId>,
-    /// Sums over the groups.
+    /// Sums over the shards.
     totals: Totals,
     /// Reads that wait in any group.
     reads_open: usize,
 }
 
 impl Groups {
-    /// `count` is the number of groups in the cluster.
-    pub(super) fn new(count: u32, groups: impl Iterator<Item = Group>) -> Self {
-        let mut by_id: Vec<_> = (0..count).map(|_| None).collect();
-        let (mut ids, mut totals) = (Vec::new(), Totals::default());
-        for group in groups {
-            totals.exchange(Totals::default(), group.store.totals());
-            let id = group.id;
-            ids.push(id);
-            by_id[id.get() as usize] = Some(Box::new(group));
-        }
-        let mut groups = Self { by_id, ids, dirty: Vec::new(), totals, reads_open: 0 };
-        groups.mark_all();
-        groups
+    /// `count` is the number of groups in the cluster, the controller included.
+    pub(super) fn new(count: u32) -> Self {
+        let by_id = (0..count).map(|_| None).collect();
+        Self { by_id, ids: Vec::new(), dirty: Vec::new(), totals: Totals::default(), reads_open: 0 }
     }
 
-    pub(super) const fn len(&self) -> usize {
-        self.ids.len()
+    pub(super) fn insert(&mut self, group: Group) {
+        let id = group.id;
+        assert!(!self.contains(id), "{id} has a replica here already");
+        self.recount(id, Totals::default(), group.store.totals());
+        self.ids.insert(self.ids.partition_point(|&other| other < id), id);
+        self.by_id[id.get() as usize] = Some(Box::new(group));
+        self.mark(id);
     }
 
-    pub(super) const fn is_empty(&self) -> bool {
-        self.ids.is_empty()
+    pub(super) fn remove(&mut self, id: GroupId) -> Group {
+        let group = *self.by_id[id.get() as usize].take().expect("the group is here");
+        self.ids.retain(|&other| other != id);
+        self.dirty.retain(|&other| other != id);
+        self.recount(id, group.store.totals(), Totals::default());
+        self.reads_open -= group.reads_open();
+        group
+    }
+
+    /// All but the controller.
+    pub(super) fn shards(&self) -> impl Iterator<Item = &Group> {
+        self.iter().filter(|group| self.is_shard(group.id))
     }
 
     /// Their numbers, in ascending order.
@@ -88,10 +94,6 @@ impl Groups {
         }
     }
 
-    fn mark_all(&mut self) {
-        self.ids().into_iter().for_each(|id| self.mark(id));
-    }
-
     /// Takes the list of groups with work; `list` is used for the next one.
     pub(super) fn take_dirty(&mut self, list: &mut Vec<GroupId>) {
         std::mem::swap(&mut self.dirty, list);
@@ -107,12 +109,24 @@ impl Groups {
         let group = self.by_id[id.get() as usize].as_deref_mut().expect("the group is here");
         let (totals, reads) = (group.store.totals(), group.reads_open());
         let result = change(group);
-        self.totals.exchange(totals, group.store.totals());
+        let after = group.store.totals();
         self.reads_open = self.reads_open - reads + group.reads_open();
+        self.recount(id, totals, after);
         result
     }
 
-    /// Sums over all groups.
+    fn recount(&mut self, id: GroupId, before: Totals, after: Totals) {
+        if self.is_shard(id) {
+            self.totals.exchange(before, after);
+        }
+    }
+
+    /// The controller is the last group of the cluster.
+    const fn is_shard(&self, id: GroupId) -> bool {
+        id.get() as usize + 1 < self.by_id.len()
+    }
+
+    /// Sums over all shards.
     pub(super) const fn totals(&self) -> Totals {
         self.totals
     }

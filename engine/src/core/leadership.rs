@@ -89,7 +89,7 @@ impl Leaderships {
     fn resign_group(&mut self, id: GroupId, ctx: &mut Context) -> bool {
         let group = &ctx.groups[id];
         let fit = |node| ctx.is_linked(ctx.twin_on(node)) && !group.checks.has_diverged(node);
-        let followers = group.raft.progress().filter(|&(node, _)| fit(node));
+        let followers = group.successors().filter(|&(node, _)| fit(node));
         let Some((to, progress)) = followers.max_by_key(|(_, progress)| progress.matched) else {
             return false;
         };
@@ -115,7 +115,8 @@ impl Leaderships {
         let is_short = ctx.is_short_of_space(ctx.twin_on(preferred));
         let (now, balance) = (ctx.ticks, self.of(id));
         let group = &mut ctx.groups[id];
-        if !group.leads() || group.checks.has_diverged(preferred) {
+        let is_outdated = group.raft.membership().configuration > ctx.config.map.number();
+        if !group.leads() || group.checks.has_diverged(preferred) || is_outdated {
             return;
         }
         let commit = group.raft.commit();
@@ -147,7 +148,10 @@ impl Leaderships {
 impl Context {
     /// At the start the preferred leader of a group does not wait for the others to time out.
     fn campaign_first(&mut self, id: GroupId) {
-        let early = self.ticks <= u64::from(self.config.election_timeout_ticks);
+        // The controller begins later than the shards.
+        let is_unborn =
+            id == self.config.map.controller() && self.groups[id].raft.term().get() == 0;
+        let early = is_unborn || self.ticks <= u64::from(self.config.election_timeout_ticks);
         let raft = &mut self.groups[id].raft;
         let due = self.ticks % FIRST_CAMPAIGN_TICKS == 1;
         if early && due && raft.leader().is_none() && raft.role() == Role::Follower {
@@ -165,7 +169,7 @@ impl Context {
     /// As [`Context::shed_leadership`], to one of those that are `fit`.
     pub(super) fn shed_leadership_to(&mut self, id: GroupId, fit: impl Fn(NodeId) -> bool) {
         let group = &mut self.groups[id];
-        let followers = group.raft.progress().filter(|&(node, progress)| {
+        let followers = group.successors().filter(|&(node, progress)| {
             progress.state == SendState::Replicate && !group.checks.has_diverged(node) && fit(node)
         });
         let Some((to, _)) = followers.max_by_key(|(_, progress)| progress.matched) else { return };

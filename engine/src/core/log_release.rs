@@ -22,7 +22,7 @@ impl Context {
 
     /// Says which state records of a group are needed no more.
     pub(super) fn release_state(&mut self, id: GroupId) {
-        if let Some(needed) = self.groups[id].release_state(&mut self.state, self.next_batch) {
+        if let Some(needed) = self.groups[id].release_state(&self.state, self.next_batch) {
             self.released.push((id, needed));
         }
     }
@@ -32,6 +32,7 @@ impl Context {
         while let Some(mark) = self.state.durable(batch) {
             match mark {
                 Mark::Begin { .. } => {}
+                Mark::Base { group } => self.release_state(group),
                 Mark::Bucket { group, bucket, index, first_batch } => {
                     self.bucket_durable(group, bucket, index, first_batch);
                 }

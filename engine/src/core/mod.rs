@@ -4,6 +4,7 @@
 //! repairs, checkpoints, …) keep it to themselves, and get the context with each call.
 
 mod checkpoint;
+mod cluster;
 mod consistency_check;
 mod context;
 mod disk_space;
@@ -20,6 +21,7 @@ mod log_release;
 mod peers;
 mod pending_reads;
 mod pipeline;
+mod reconfigure;
 mod replica_query;
 mod route;
 mod scan_coverage;
@@ -27,6 +29,7 @@ mod scrub;
 mod stats;
 mod status;
 mod succession;
+mod tick;
 mod time;
 mod unrecoverable;
 mod value_lending;
@@ -47,6 +50,10 @@ use hashbrown::HashMap;
 use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
 use crate::core::checkpoint::Checkpoints;
+use crate::core::cluster::controller::Controller;
+use crate::core::cluster::intake::Intake;
+use crate::core::cluster::moves::Moves;
+use crate::core::cluster::replicas::Absent;
 use crate::core::context::{Context, LeaderHint, Link};
 use crate::core::entry_repair::EntryRepairs;
 use crate::core::forward::{Forwards, Parked};
@@ -62,19 +69,15 @@ use crate::core::value_lending::ValueLending;
 use crate::core::value_repair::ValueRepairs;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
-use crate::group::turn::{OpenBatch, Tally, Turn, ValueWait, Waiter};
+use crate::group::turn::{OpenBatch, Tally, Turn, ValueWait};
 use crate::recovery::Recovery;
 use crate::request::{Origin, Outbox, Task};
 use crate::snapshot::pace::SnapshotPace;
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::{DropQueue, prefetch};
 use crate::values::cache::Cache;
-use crate::{
-    ClientId, CoreConfig, DiskSpace, Effects, Input, LogWriter, Outcome, Reply, WallMillis,
-};
+use crate::{ClientId, CoreConfig, DiskSpace, Effects, Input, LogWriter, Outcome, Reply};
 
-/// Ticks between two looks for keys that are due.
-const EXPIRY_CHECK_TICKS: u64 = 4;
 /// Groups whose next entries are looked for at once: what that touches must still be near when the
 /// last of them applies its own.
 const GROUPS_AHEAD: usize = 8;
@@ -88,6 +91,10 @@ pub struct Core {
     parked: Parked,
     keyspace: Keyspace,
     leaderships: Leaderships,
+    controller: Controller,
+    moves: Moves,
+    intake: Intake,
+    absent: Absent,
     checkpoints: Checkpoints,
     gc: Gc,
     scrub: Scrub,
@@ -119,15 +126,25 @@ impl Core {
             panic!("{error}");
         }
         let damaged = recovery.damaged();
-        let (addr, seed, count) = (config.addr, config.seed, config.map.group_count());
+        let (addr, seed, count) = (config.addr, config.seed, config.map.group_count() + 1);
         let hasher = RandomState::with_seeds(seed, 0x5EED, seed.rotate_left(32), 7);
-        let ids: Vec<GroupId> = config.map.groups_on(addr).collect();
-        let group = |&id: &GroupId| {
-            let (log, state) = recovery.take(id, damaged.contains_key(&id), &hasher);
-            let raft = Raft::new(config.raft(id, ids.len()), log);
-            Group::new(id, addr.core, raft, state, hasher.clone())
-        };
-        let groups = Groups::new(count, ids.iter().map(group));
+        let (mut groups, mut absent, mut state) =
+            (Groups::new(count), Absent::default(), StateQueue::default());
+        for id in config.map.groups_of(addr.core) {
+            if let Some(absence) = recovery.absence(id) {
+                absent.insert(id, absence);
+                continue;
+            }
+            let (log, found) = recovery.take(id, damaged.contains_key(&id), &hasher);
+            state.keep_base(id, log.base, &log.membership);
+            groups.insert(Group::new(
+                id,
+                addr.core,
+                Raft::new(config.raft(id), log),
+                found,
+                hasher.clone(),
+            ));
+        }
         let mut links = HashMap::with_hasher(hasher.clone());
         let others = config.map.cores().filter(|&other| other != addr);
         links.extend(others.map(|other| (other, Link::default())));
@@ -140,7 +157,7 @@ impl Core {
             next_batch: BatchSeq::new(1),
             persisted_batch: BatchSeq::default(),
             newest_segment: recovery.newest_segment(),
-            state: StateQueue::default(),
+            state,
             cache: Cache::new(config.value_cache_bytes_max, hasher.clone()),
             reads: PendingReads::new(hasher.clone()),
             drops: DropQueue::default(),
@@ -162,6 +179,10 @@ impl Core {
             parked: Parked::default(),
             keyspace: Keyspace::new(seed),
             leaderships: Leaderships::new(count),
+            controller: Controller::default(),
+            moves: Moves::default(),
+            intake: Intake::default(),
+            absent,
             checkpoints: Checkpoints::new(recovery.checkpoints()),
             gc: Gc::default(),
             scrub: Scrub::new(seed, &ctx.groups),
@@ -197,7 +218,9 @@ impl Core {
                     link.version = version;
                 }
                 self.ctx.tell_times(Some(to));
+                self.controller.linked(&mut self.ctx, to);
             }
+            Input::PeerStart { node, start } => self.controller.on_start(node, start),
             Input::PeerLost(addr) => self.peer_lost(addr),
             Input::Persisted(batch) => self.persisted(batch),
             Input::Space(space) => self.ctx.space_changed(space),
@@ -235,6 +258,9 @@ impl Core {
         }
         let newest_segment = self.ctx.newest_segment;
         let mut batch = OpenBatch { log, number: self.ctx.next_batch, count: 0, newest_segment };
+        if mode == Drain::All {
+            self.absent.write(&mut batch);
+        }
         let mut wrote = Vec::new();
         let mut visiting = mem::take(&mut self.scratch.visiting);
         self.ctx.groups.take_dirty(&mut visiting);
@@ -263,6 +289,7 @@ impl Core {
         effects.checkpoint.append(&mut self.checkpoints.work);
         effects.values_from = self.checkpoints.values_from.take().or(effects.values_from);
         effects.scan = self.gc.wanted.take().or(effects.scan);
+        effects.configuration = self.controller.take_due().or(effects.configuration.take());
         self.ctx.hand_out(effects);
     }
 
@@ -273,7 +300,8 @@ impl Core {
             || !self.checkpoints.work.is_empty()
             || self.checkpoints.values_from.is_some()
             || self.gc.wanted.is_some()
-            || (mode == Drain::All && !self.ctx.state.is_empty())
+            || self.controller.is_due()
+            || (mode == Drain::All && (!self.ctx.state.is_empty() || self.absent.has_unwritten()))
             || self.ctx.groups.need_turns(mode)
     }
 
@@ -308,6 +336,10 @@ impl Core {
     ///
     /// To be called at the pace at which the log is to be recycled; never needed for safety.
     pub fn checkpoint_step(&mut self, bytes_budget: usize) -> usize {
+        // A file without a deleted replica must not be finished before the log says that it is gone.
+        if self.absent.has_unwritten() {
+            return 0;
+        }
         self.checkpoints.step(&mut self.ctx, bytes_budget)
     }
 
@@ -426,6 +458,7 @@ impl Core {
                     effects.replies.push((command.token, outcome.into_reply()));
                 }
             }
+            Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
             Origin::Part { id, group } => {
                 let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
                 self.go_on(step);
@@ -469,76 +502,10 @@ impl Core {
         }
     }
 
-    fn tick(&mut self, at: WallMillis) {
-        self.ctx.ticks += 1;
-        self.ctx.clocks.read(self.ctx.config.addr.node, at);
-        self.pace.tick();
-        for id in self.ctx.groups.ids() {
-            self.tick_group(id);
-        }
-        let ctx = &mut self.ctx;
-        if ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks)) {
-            // Also of none: cores that have nothing to say to each other see that they are there.
-            let led = ctx.groups.iter().filter(|group| group.leads());
-            ctx.announce(led.map(|group| (group.id, group.raft.term())).collect());
-        }
-        ctx.tick_times();
-        for task in ctx.reads.overdue(ctx.ticks) {
-            ctx.out.reply(task.origin, Outcome::given_up());
-        }
-        // Ahead of repairs, whose reads it would wait for.
-        self.scrub.tick(ctx);
-        self.value_repairs.tick(ctx);
-        self.entry_repairs.tick(ctx);
-        ctx.tick_space();
-        self.keyspace.scans.tick(ctx);
-        self.checkpoints.release_values(ctx);
-        for group in self.parked.groups() {
-            self.retry_parked(group);
-        }
-        self.expire_forwards();
-    }
-
-    fn tick_group(&mut self, id: GroupId) {
-        let ctx = &mut self.ctx;
-        let (now, config, drops) = (ctx.ticks, &ctx.config, &mut ctx.drops);
-        let (out, tally) = (&mut ctx.out, &mut ctx.tally);
-        let overdue = ctx.groups.change(id, |group| {
-            group.raft.tick();
-            group.expire(now, out, tally);
-            group.tick_snapshots(now, config, drops);
-            group.take_overdue_values(drops)
-        });
-        for wanted in overdue {
-            ctx.reads.want(id, wanted, Waiter::Check);
-        }
-        let group = &mut ctx.groups[id];
-        for (bucket, wanted) in group.blocked_wants() {
-            if !self.value_repairs.waits(id, &wanted.key, Waiter::Bucket(bucket)) {
-                ctx.reads.want_once(id, wanted, Waiter::Bucket(bucket));
-            }
-        }
-        group.note_leading(now);
-        let due = group.is_behind_expiry() || now.is_multiple_of(EXPIRY_CHECK_TICKS);
-        if due && ctx.space < DiskSpace::Out {
-            group.propose_due_expiry(&ctx.clocks);
-        }
-        self.leaderships.tick(id, ctx);
-        ctx.tick_shedding(id);
-        ctx.tick_checks(id);
-        let group = &ctx.groups[id];
-        if group.needs_turn(Drain::All)
-            // Entries that could not be read back are asked for again.
-            || group.raft.commit() > group.applied()
-            || group.has_leadership_changed()
-        {
-            ctx.groups.mark(id);
-        }
-    }
-
     fn persisted(&mut self, batch: BatchSeq) {
         self.ctx.persisted_batch = self.ctx.persisted_batch.max(batch);
         self.checkpoints.settle(&self.ctx);
+        self.absent.persisted(batch);
         while let Some((number, groups)) = self.writing.pop_front_if(|(it, _)| *it <= batch) {
             for id in groups {
                 self.ctx.groups[id].raft.persisted(number);

@@ -12,9 +12,13 @@ impl Core {
     /// Takes a message of another core.
     pub(super) fn peer(&mut self, from: CoreAddr, message: PeerMessage) {
         let ctx = &mut self.ctx;
-        let Some(link) = ctx.links.get_mut(&from) else {
-            ctx.counters.ignored_messages += 1;
-            return;
+        let is_command = matches!(message, PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. });
+        let is_heard = is_command || ctx.config.map.node(from.node).is_some();
+        let Some(link) = ctx.links.get_mut(&from).filter(|_| is_heard) else {
+            return match message {
+                PeerMessage::Control(control) => self.control(from, control.bytes()),
+                _ => ctx.counters.ignored_messages += 1,
+            };
         };
         link.up = true;
         link.heard = ctx.ticks;
@@ -24,11 +28,10 @@ impl Core {
                 let is_meant = message.from == from.node
                     && message.to == ctx.config.addr.node
                     && ctx.is_replica(group, from);
-                if !is_meant || !ctx.groups.contains(group) {
+                if !is_meant {
                     ctx.counters.ignored_messages += 1;
                 } else if ctx.has_space_for(&message) {
-                    ctx.groups[group].raft.step(message);
-                    ctx.groups.mark(group);
+                    self.step(group, message);
                 }
             }
             PeerMessage::Forward(forward) => self.take_forward(from, link, forward, None),
@@ -49,6 +52,7 @@ impl Core {
             }
             PeerMessage::Space(space) => ctx.space_reported(from, space),
             PeerMessage::Times(times) => ctx.on_peer_times(from, times.bytes()),
+            PeerMessage::Control(control) => self.control(from, control.bytes()),
             PeerMessage::Scans { ticks } => {
                 self.keyspace.scans.on_peer_scans(from, ctx.ticks, ticks);
             }
@@ -67,24 +71,34 @@ impl Core {
         self.value_repairs.peer_lost(ctx, addr);
         self.entry_repairs.peer_lost(ctx, addr);
         self.forwards_lost(addr);
+        if self.ctx.config.map.node(addr.node).is_none() {
+            self.ctx.links.remove(&addr);
+        }
     }
 
-    /// Goes on with another layout. Groups stay where they are: their members are their own.
+    /// Goes on with another layout. The leaders of the groups move them there.
     pub(super) fn replace_layout(&mut self, map: Arc<ClusterMap>) {
         let ctx = &mut self.ctx;
         assert!(map.has_counts_of(&ctx.config.map), "buckets, groups and cores stay as many");
+        if map.number() < ctx.config.map.number() {
+            return;
+        }
         let addr = ctx.config.addr;
         let cores: Vec<CoreAddr> = map.cores().filter(|&other| other != addr).collect();
-        let gone: Vec<_> = ctx.links.keys().copied().filter(|it| !cores.contains(it)).collect();
+        let gone: Vec<_> =
+            ctx.config.map.cores().filter(|it| map.node(it.node).is_none()).collect();
         ctx.clocks.count_nodes(&map);
         ctx.config.map = map;
         for addr in gone {
+            let link = self.ctx.links.get(&addr).copied().filter(|link| link.up);
             self.peer_lost(addr);
-            self.ctx.links.remove(&addr);
+            // A removed node still gets answers for its last clients, until its link breaks.
+            self.ctx.links.extend(link.map(|link| (addr, link)));
         }
         for addr in cores {
             self.ctx.links.entry(addr).or_default();
         }
+        self.follow_configuration();
     }
 }
 

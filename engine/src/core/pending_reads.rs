@@ -164,6 +164,17 @@ impl PendingReads {
         self.readers.remove(&reader).map(|reader| (reader.task, reader.followed))
     }
 
+    /// Drops the reads of a replica that is deleted; what the disk still brings is ignored. Returns
+    /// who waited for them.
+    pub(super) fn forget(&mut self, group: GroupId) -> Vec<Waiter> {
+        let gone: Vec<_> = self.open.extract_if(|_, open| open.group == group).collect();
+        let in_line = self.line.len();
+        self.line.retain(|id| self.open.contains_key(id));
+        self.in_flight -= gone.len() - (in_line - self.line.len());
+        self.by_location.retain(|_, id| self.open.contains_key(id));
+        gone.into_iter().flat_map(|(_, open)| open.waiters).collect()
+    }
+
     /// Takes out client reads whose deadline has come.
     pub(super) fn overdue(&mut self, now: u64) -> Vec<Task> {
         let over = self.readers.extract_if(|_, reader| reader.task.deadline <= now);

@@ -101,7 +101,8 @@ impl Core {
             return Some(Reply::error("ERR the command has no key"));
         };
         let is_ours = matches!(task.origin, Origin::Client(_));
-        if (!is_ours && view.slot != SlotId::of_key(first)) || first.len() > KEY_BYTES_MAX {
+        if (!is_ours && view.slot.of_keys() != SlotId::of_key(first)) || first.len() > KEY_BYTES_MAX
+        {
             return Some(Reply::error("ERR malformed command"));
         }
         // Of a batch its leader checks each command.
@@ -119,13 +120,16 @@ impl Core {
         let group = &self.ctx.groups[id];
         task.read_mode == ReadMode::AnyReplica
             && !task.follows
+            && group.votes()
             && group.raft.leader().is_some()
             && group.may_serve()
     }
 
     fn propose(&mut self, id: GroupId, task: Task) {
         let view = task.command.view();
-        let (early, adds_memory) = (view.replies_at_commit(), view.adds_memory());
+        // A cluster that is full must still be able to grow.
+        let adds_memory = view.adds_memory() && view.slot != SlotId::CONTROLLER;
+        let early = view.replies_at_commit();
         let ctx = &mut self.ctx;
         if let Some(reply) = ctx.admit_write(&task, adds_memory) {
             return ctx.refuse(&task, reply);

@@ -12,6 +12,7 @@ use coracle_raft::GroupId;
 use crate::CoreAddr;
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
+use crate::group::Group;
 use crate::sorted::SortedMap;
 
 /// Ticks for which a core goes on with a group that it led, whatever is under way.
@@ -40,6 +41,8 @@ pub(super) struct Scans {
     others: SortedMap<CoreAddr, u64>,
     /// There has always been one since.
     since: u64,
+    /// When this core last led the groups whose replicas it has deleted.
+    led_before: SortedMap<GroupId, u64>,
 }
 
 impl Scans {
@@ -101,9 +104,20 @@ impl Scans {
         self.others.insert(from, now + u64::from(ticks).min(COVERED_TICKS));
     }
 
+    /// The group stays covered as if its replica were still here.
+    pub(super) fn replica_deleted(&mut self, group: &Group) {
+        if let Some(led_at) = group.led_at() {
+            self.led_before.insert(group.id, led_at);
+        }
+    }
+
     /// Whether this core shows a group to a scan through its own port.
     pub(super) fn cover(&self, ctx: &Context, group: GroupId) -> bool {
-        let Some(group) = ctx.groups.get(group) else { return false };
+        let led_at = ctx
+            .groups
+            .get(group)
+            .and_then(Group::led_at)
+            .or_else(|| self.led_before.get(&group).copied());
         // They may hear of a scan so late.
         let grace = 2 * u64::from(ctx.config.leads_interval_ticks);
         let all_tell = ctx.links.iter().all(|(to, link)| {
@@ -112,6 +126,6 @@ impl Scans {
         let is_needed = |led_at: u64| {
             ctx.ticks - led_at <= COVERED_TICKS && (!all_tell || self.since <= led_at + grace)
         };
-        group.leads() || group.led_at().is_some_and(is_needed)
+        ctx.groups.are_led(group) || led_at.is_some_and(is_needed)
     }
 }

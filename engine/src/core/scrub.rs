@@ -3,6 +3,8 @@
 
 use std::collections::VecDeque;
 
+use coracle_raft::GroupId;
+
 use crate::SlotId;
 use crate::core::context::Context;
 use crate::core::groups::Groups;
@@ -21,7 +23,7 @@ pub(super) struct Scrub {
     /// How far it has come there.
     walk: Walk,
     /// Keys of the last table that are still to be looked at.
-    keys: VecDeque<Box<[u8]>>,
+    keys: VecDeque<(GroupId, Box<[u8]>)>,
     /// Keys that are due, in parts of a key: as many as there are ticks in the interval.
     due: u64,
 }
@@ -56,9 +58,10 @@ impl Scrub {
 
     /// Reads the value of the next key, if it stands in the log.
     fn scrub_key(&mut self, ctx: &mut Context) {
-        let Some(key) = self.keys.pop_front().or_else(|| self.next_keys(ctx)) else { return };
+        let Some((group, key)) = self.keys.pop_front().or_else(|| self.next_keys(ctx)) else {
+            return;
+        };
         let slot = SlotId::of_key(&key);
-        let group = ctx.config.map.group_of_slot(slot);
         let Some(here) = ctx.groups.get(group) else { return };
         let item = here.store.bucket(slot).and_then(|bucket| bucket.peek(&key));
         if let Some(located) = item.and_then(|item| item.value.located()) {
@@ -68,14 +71,20 @@ impl Scrub {
     }
 
     /// Goes on to the next table with keys, and returns the first of them; `None` if there is none.
-    fn next_keys(&mut self, ctx: &Context) -> Option<Box<[u8]>> {
-        let buckets: Vec<&Bucket> =
-            ctx.groups.iter().flat_map(|group| group.store.buckets()).collect();
+    fn next_keys(&mut self, ctx: &Context) -> Option<(GroupId, Box<[u8]>)> {
+        let buckets: Vec<(GroupId, &Bucket)> = ctx
+            .groups
+            .iter()
+            .flat_map(|group| group.store.buckets().iter().map(|it| (group.id, it)))
+            .collect();
         let Self { bucket, walk, keys, .. } = self;
+        // Groups may have left since.
+        *bucket = bucket.checked_rem(buckets.len())?;
         // The one that it is in counts twice: it may have begun in the middle.
         for _ in 0..=buckets.len() {
-            while let Some(items) = buckets.get(*bucket)?.next_part(walk) {
-                keys.extend(items.map(|item| Box::from(item.key.bytes())));
+            let (group, content) = buckets[*bucket];
+            while let Some(items) = content.next_part(walk) {
+                keys.extend(items.map(|item| (group, Box::from(item.key.bytes()))));
                 if let Some(key) = keys.pop_front() {
                     return Some(key);
                 }

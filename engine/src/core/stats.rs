@@ -11,9 +11,9 @@ impl Core {
     /// Counters and levels.
     pub fn stats(&self) -> CoreStats {
         let ctx = &self.ctx;
-        let count = |f: &dyn Fn(&Group) -> u64| ctx.groups.iter().map(f).sum();
+        let count = |f: &dyn Fn(&Group) -> u64| ctx.groups.shards().map(f).sum();
         CoreStats {
-            groups: ctx.groups.len() as u64,
+            groups: count(&|_| 1),
             leaders: count(&|group| u64::from(group.leads())),
             leaderless: count(&|group| u64::from(ctx.current_leader(group.id).is_none())),
             placed: count(&|group| {

@@ -51,13 +51,13 @@ impl Core {
 
     /// Keys of the groups led here.
     pub fn keys_led(&self) -> u64 {
-        let led = self.ctx.groups.iter().filter(|group| group.leads());
+        let led = self.ctx.groups.shards().filter(|group| group.leads());
         led.map(|group| group.store.keys()).sum()
     }
 
     /// Keys of all groups with a replica here.
     pub fn keys_hosted(&self) -> u64 {
-        self.ctx.groups.iter().map(|group| group.store.keys()).sum()
+        self.ctx.groups.shards().map(|group| group.store.keys()).sum()
     }
 
     /// Bytes of the indexes of all groups, of the values in them, and of the value cache.
@@ -124,9 +124,9 @@ impl Core {
         &self.ctx.config
     }
 
-    /// Groups with a replica here, in ascending order.
+    /// Shards with a replica here, in ascending order.
     pub fn groups_hosted(&self) -> impl Iterator<Item = GroupId> {
-        self.ctx.groups.ids().into_iter()
+        self.ctx.groups.shards().map(|group| group.id)
     }
 
     /// Digest of everything a group's replica here holds: equal on all replicas that have

@@ -23,7 +23,8 @@ impl ValueLending {
     /// Another replica cannot read its value.
     pub(super) fn wanted(&mut self, ctx: &mut Context, from: CoreAddr, wanted: &ValueWanted) {
         let ValueWanted { id, group, version, key } = wanted;
-        let is_its_key = ctx.config.map.group_of_slot(SlotId::of_key(key.bytes())) == *group;
+        let is_its_key =
+            ctx.config.map.group_of(ctx.config.map.bucket_of_key(*group, key.bytes())) == *group;
         if !is_its_key || !ctx.groups.contains(*group) || !ctx.is_replica(*group, from) {
             ctx.counters.ignored_messages += 1;
             return;
@@ -40,6 +41,11 @@ impl ValueLending {
         }
     }
 
+    /// These get no values any more. Other replicas among them ask elsewhere after a while.
+    pub(super) fn forget(&mut self, waiters: &[Waiter]) {
+        self.open -= waiters.iter().filter(|waiter| matches!(waiter, Waiter::Peer(..))).count();
+    }
+
     /// A value that another replica wants has been read, or cannot be.
     pub(super) fn read(
         &mut self,
@@ -52,7 +58,7 @@ impl ValueLending {
         let Wanted { key, located } = &open.wanted;
         let value = ctx.item_at(open.group, &open.wanted).and_then(|item| {
             let slice = located.slice(key, payload?)?;
-            let bucket = ctx.config.map.bucket_of(SlotId::of_key(key));
+            let bucket = ctx.config.map.bucket_of_key(open.group, key);
             Some((item.version, Some(item.to_record(bucket, slice.bytes()))))
         });
         let (at, value) = value.unwrap_or((LogIndex::ZERO, None));

@@ -85,6 +85,18 @@ impl ValueRepairs {
         self.open.len()
     }
 
+    /// Drops the repairs of a replica that is deleted. Returns who waited for them.
+    pub(super) fn forget(&mut self, group: GroupId) -> Vec<Waiter> {
+        let mut waiters = Vec::new();
+        self.open.retain(|key, repair| {
+            if key.0 == group {
+                waiters.append(&mut repair.waiters);
+            }
+            key.0 != group
+        });
+        waiters
+    }
+
     /// Whether this waits for the repair of a key.
     pub(crate) fn waits(&self, group: GroupId, key: &[u8], waiter: Waiter) -> bool {
         let open = self.open.get(&(group, Box::from(key)));
@@ -308,7 +320,7 @@ impl ValueRepairs {
         let Some(payload) = answer.value else {
             return self.goes_on_without(ctx, &wanted, group, answer.at, None);
         };
-        let bucket = ctx.config.map.bucket_of(SlotId::of_key(&key.1));
+        let bucket = ctx.config.map.bucket_of_key(group, &key.1);
         let moved = ValueRecord::parse(payload.bytes());
         let meant = |moved: &ValueRecord<'_>| moved.key == &*key.1 && moved.bucket == bucket;
         let Some(moved) = moved.filter(meant) else { return false };

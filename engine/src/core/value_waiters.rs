@@ -59,6 +59,17 @@ impl Context {
         }
     }
 
+    /// The replica is about to be deleted: the client reads among `waiters` go to another one.
+    pub(super) fn read_elsewhere(&mut self, group: GroupId, waiters: &[Waiter]) {
+        for &waiter in waiters {
+            if let Waiter::Task(reader, _) = waiter
+                && let Some(task) = self.not_overtaken(group, reader)
+            {
+                self.out.again.push(task);
+            }
+        }
+    }
+
     /// What waits for a value that cannot be had must find another way.
     pub(super) fn give_up_value(&mut self, group: GroupId, waiters: Vec<Waiter>, why: &str) {
         for waiter in waiters {

@@ -107,9 +107,10 @@ impl Group {
         state: &mut StateQueue,
         reports: &mut Vec<Divergence>,
     ) {
-        let (ids, replicas) = ((self.id, self.raft.node()), self.members().len());
+        // Learners may never apply that entry, so they must not be needed for a majority.
+        let (ids, voters) = ((self.id, self.raft.node()), &self.raft.membership_at(index).voters);
         let before = self.checks.standing();
-        if let Some(mut report) = self.checks.compare(ids, replicas, index) {
+        if let Some(mut report) = self.checks.compare(ids, voters, index) {
             let ids = self.store.buckets();
             report.buckets.iter_mut().for_each(|at| *at = ids[usize::from(at.0)].id);
             reports.push(report);

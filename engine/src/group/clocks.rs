@@ -59,6 +59,10 @@ impl Clocks {
         self.boot = self.boot.max(boot);
     }
 
+    pub(crate) const fn boot_ms(&self) -> u64 {
+        self.boot
+    }
+
     /// The wall clock of `node` shows `wall` now, or did a moment ago.
     pub(crate) fn read(&mut self, node: NodeId, wall: WallMillis) {
         let ahead = wall.0.cast_signed().saturating_sub_unsigned(self.boot);

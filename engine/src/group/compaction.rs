@@ -56,18 +56,23 @@ impl Group {
         true
     }
 
+    /// Writes the records that stay valid once more at the head of the log, so that the old ones
+    /// can be released.
+    pub(crate) fn renew_state(&self, state: &mut StateQueue) {
+        if self.judged_in.is_some() && !planted(Bug::DivergenceForgotten) {
+            state.push_judgement(self.id, self.checks.judgement());
+        }
+        state.renew_base(self.id);
+    }
+
     /// The batch before which no state record is needed, if that has advanced.
     pub(crate) fn release_state(
         &mut self,
-        state: &mut StateQueue,
+        state: &StateQueue,
         next_batch: BatchSeq,
     ) -> Option<BatchSeq> {
-        let received = self.state_needed_from().into_iter();
+        let received = self.state_needed_from().into_iter().chain(state.base_needed_from(self.id));
         let judged = self.judged_in.filter(|_| !planted(Bug::DivergenceForgotten));
-        if judged.is_some() {
-            // Once more at the head of the log, so that the next checkpoint lets go of this one.
-            state.push_judgement(self.id, self.checks.judgement());
-        }
         let open = state.oldest_open(self.id, self.arriving_bucket());
         let needed = received.chain(open).chain(judged).min().unwrap_or(next_batch);
         if needed <= self.state_released {

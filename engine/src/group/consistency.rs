@@ -229,20 +229,23 @@ impl Checks {
     pub(crate) fn compare(
         &mut self,
         (group, me): (GroupId, NodeId),
-        replicas: usize,
+        voters: &[NodeId],
         index: LogIndex,
     ) -> Option<Divergence> {
         let find = |(&node, said): (&NodeId, &'_ VecDeque<DigestReport>)| {
             said.iter().find(|said| said.index == index).map(|said| (node, said.clone()))
         };
         let said: Vec<(NodeId, DigestReport)> = self.said.iter().filter_map(find).collect();
-        let said: Vec<(NodeId, &DigestReport)> =
-            said.iter().map(|(node, said)| (*node, said)).collect();
+        let said: Vec<(NodeId, &DigestReport)> = said
+            .iter()
+            .filter(|(node, _)| voters.contains(node))
+            .map(|(node, said)| (*node, said))
+            .collect();
         let mine = said.iter().any(|&(node, _)| node == me);
         if !mine || said.len() < 2 || index < self.judged {
             return None;
         }
-        let verdict = judge(&said, replicas);
+        let verdict = judge(&said, voters.len());
         self.judged = index;
         self.standing = if verdict.differing.contains(&me) {
             Standing::Diverged
@@ -355,7 +358,9 @@ mod tests {
                 assert!(checks.take(node(n), said(9, &[Some(1), value])), "{name}");
             }
             reports += usize::from(
-                checks.compare((GroupId::new(0), node(1)), 3, LogIndex::new(9)).is_some(),
+                checks
+                    .compare((GroupId::new(0), node(1)), &[1, 2, 3].map(node), LogIndex::new(9))
+                    .is_some(),
             );
             assert_eq!(checks.standing(), standing, "{name}");
             assert_eq!(checks.diverged, diverged.iter().map(|&n| node(n)).collect(), "{name}");
@@ -373,7 +378,7 @@ mod tests {
             for &(n, value) in values {
                 checks.take(node(n), said(index, &[Some(value)]));
                 let ids = (GroupId::new(0), node(1));
-                last = checks.compare(ids, 3, LogIndex::new(index)).or(last);
+                last = checks.compare(ids, &[1, 2, 3].map(node), LogIndex::new(index)).or(last);
             }
             (checks.standing(), last)
         };

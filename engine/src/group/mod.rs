@@ -8,6 +8,7 @@ mod compaction;
 pub(crate) mod consistency;
 pub(crate) mod entry_locations;
 pub(crate) mod leadership;
+mod lifecycle;
 pub(crate) mod log_retention;
 pub(crate) mod log_time;
 pub(crate) mod missing_values;
@@ -82,6 +83,8 @@ pub(crate) struct GroupState {
     pub(crate) snapshots: Vec<BucketSnapshots>,
     /// It has forgotten what it promised: whatever the log says of it is void.
     pub(crate) is_void: bool,
+    /// The files may hold data of it that are not in `store`.
+    pub(crate) has_remains: bool,
     /// What it thought of its content.
     pub(crate) judgement: Judgement,
 }
@@ -137,6 +140,7 @@ pub(crate) struct Group {
     /// It has forgotten what it promised, and consensus has not been told its term yet: what the
     /// log and checkpoints say of it does not count.
     is_void: bool,
+    has_remains: bool,
     /// The newest clock entry proposed here and its stamp.
     clock_proposed: (LogPosition, u64),
     /// Log time as it runs here.
@@ -167,10 +171,12 @@ impl Group {
     ) -> Self {
         let applied = raft.applied_index();
         let stamped_in = raft.term_of(applied).unwrap_or_default();
-        let GroupState { store, entry_locations, snapshots, is_void, judgement } = state;
+        let GroupState { store, entry_locations, snapshots, is_void, has_remains, judgement } =
+            state;
         let differs = judgement.standing != Standing::Agreed;
         Self {
             is_void,
+            has_remains,
             judged_in: differs.then(BatchSeq::default),
             checks: Checks::resumed(raft.node(), judgement),
             snapshots,

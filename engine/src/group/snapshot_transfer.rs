@@ -32,15 +32,16 @@ const OUTGOING_TICKS_MAX: u64 = INCOMING_TICKS_MAX;
 
 /// A snapshot on its way to one follower.
 pub(crate) struct Outgoing {
-    /// What the follower's log will start after. Buckets may be reader later than this: the
-    /// entries up to where a bucket was reader are then skipped for it.
+    /// What the follower's log will start after. Buckets may be read later than this: the
+    /// entries up to where a bucket was read are then skipped for it.
     pub(super) base: LogPosition,
-    /// EntryLocations of buckets that the follower holds.
+    /// Indexes of buckets that the follower holds.
     held: SortedSet<usize>,
     /// Buckets not begun yet start here, but for those.
     next_bucket: usize,
     reader: Option<SnapshotReader>,
     next_piece: u64,
+    pub(super) sent_bytes: u64,
     /// Sent and not acknowledged.
     window: VecDeque<(u64, bool, Payload)>,
     complete: bool,
@@ -104,6 +105,7 @@ impl Group {
             held,
             reader: None,
             next_piece: 0,
+            sent_bytes: 0,
             window: VecDeque::new(),
             complete: false,
             reading: 0,
@@ -129,15 +131,10 @@ impl Group {
     }
 
     /// A value for a snapshot has been read.
-    pub(crate) fn snapshot_value(
-        &mut self,
-        to: NodeId,
-        bucket_index: LogLocation,
-        payload: Payload,
-    ) {
+    pub(crate) fn snapshot_value(&mut self, to: NodeId, location: LogLocation, payload: Payload) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         if let Some(reader) = &mut outgoing.reader {
-            reader.fetched(bucket_index, payload);
+            reader.fetched(location, payload);
         }
         self.snapshot_value_done(to);
     }
@@ -253,6 +250,7 @@ impl Group {
             let (piece, done) = (outgoing.next_piece, outgoing.complete);
             outgoing.next_piece += 1;
             turn.pace.sent(payload.len());
+            outgoing.sent_bytes += payload.len() as u64;
             outgoing.window.push_back((piece, done, payload.clone()));
             self.raft.send_snapshot_piece(to, outgoing.base, piece, done, payload);
         }
@@ -365,7 +363,7 @@ impl Group {
     }
 
     /// Gives up what is on its way in. Of a bucket that is not whole many keys may be there.
-    fn drop_incoming(&mut self, drops: &mut DropQueue) {
+    pub(super) fn drop_incoming(&mut self, drops: &mut DropQueue) {
         if let Some(builder) = self.incoming.take().and_then(|incoming| incoming.builder) {
             builder.end(drops);
         }
@@ -399,8 +397,7 @@ impl Group {
         let mut record = piece.payload.clone();
         match Piece::parse(piece.payload.bytes()).ok()? {
             Piece::Begin(begin) => {
-                let ours = begin.bucket.0 < turn.map.bucket_count()
-                    && turn.map.group_of(begin.bucket) == self.id
+                let ours = self.store.index_of(begin.bucket).is_some()
                     && begin.at.index >= incoming.base.index;
                 if !ours || incoming.builder.is_some() {
                     return None;
@@ -441,8 +438,7 @@ impl Group {
         Some(())
     }
 
-    /// Puts items into the arriving bucket. Long values stay in memory until they have a
-    /// bucket_index.
+    /// Puts items into the arriving bucket. Long values stay in memory until they have a location.
     fn take_items(
         &mut self,
         bucket: BucketId,
@@ -481,7 +477,7 @@ fn is_of(builder: &SnapshotBuilder, bucket: BucketId, index: coracle_raft::LogIn
     builder.begin.bucket == bucket && builder.begin.at.index == index
 }
 
-/// The first bucket_index from `from` on of a bucket that the follower does not hold.
+/// The first index from `from` on of a bucket that the follower does not hold.
 fn next_bucket(held: &SortedSet<usize>, from: usize) -> usize {
     (from..).find(|bucket_index| !held.contains(bucket_index)).expect("buckets are few")
 }

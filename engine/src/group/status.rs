@@ -28,8 +28,9 @@ impl Group {
         self.followed
     }
 
-    pub(crate) const fn is_void(&self) -> bool {
-        self.is_void
+    /// Whether the files at hand may be all that is left of a group that is not sure to come back.
+    pub(crate) const fn needs_old_files(&self) -> bool {
+        self.is_void && self.has_remains
     }
 
     pub(crate) const fn led_at(&self) -> Option<u64> {

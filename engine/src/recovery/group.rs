@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use ahash::RandomState;
 use coracle_raft::{
     BatchSeq, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition, Membership,
-    Term,
+    NodeId, Term,
 };
 
 use crate::group::entry_locations::EntryLocations;
@@ -21,6 +21,8 @@ pub(super) struct GroupRecovery {
     pub(super) hard_state: HardState,
     /// It was rebuilt since.
     pub(super) is_reset: bool,
+    /// The log has pieces of its state.
+    pub(super) has_state: bool,
     pub(super) base: LogPosition,
     pub(super) base_membership: Membership,
     /// First entry of each run of equal terms. The first run may start after `base` while
@@ -51,8 +53,9 @@ impl GroupRecovery {
         Self {
             hard_state: HardState::default(),
             is_reset: false,
+            has_state: false,
             base: LogPosition::default(),
-            base_membership: Membership::of_voters(map.replicas(id)),
+            base_membership: map.first_membership(id),
             runs: Vec::new(),
             last: LogIndex::ZERO,
             tail: VecDeque::new(),
@@ -117,7 +120,13 @@ impl GroupRecovery {
 
     /// Why the records do not add up to a group's state, if they do not. The log goes up to the
     /// segment `last`.
-    pub(super) fn contradiction(&self, id: GroupId, map: &ClusterMap, last: u64) -> Option<String> {
+    pub(super) fn contradiction(
+        &self,
+        id: GroupId,
+        map: &ClusterMap,
+        me: NodeId,
+        last: u64,
+    ) -> Option<String> {
         let base = self.base.index;
         // What a checkpoint shows was in the log, and durable, before it was written.
         for Found { bucket, .. } in self.buckets.values() {
@@ -130,7 +139,7 @@ impl GroupRecovery {
             }
             // An interrupted snapshot leaves the same, but nobody sends one to a lone replica.
             let end = self.last.max(base);
-            if index > end && map.replicas(id).count() == 1 {
+            if index > end && self.is_alone(me) {
                 return Some(format!(
                     "a checkpoint holds entry {index}, but the log ends with {end}: files of the \
                      log are missing, or its end"
@@ -152,6 +161,24 @@ impl GroupRecovery {
         let missing = buckets_of(id, map)
             .find(|bucket| self.buckets.get(bucket).is_none_or(|f| f.bucket.base.index < base))?;
         Some(format!("bucket {} has no snapshot at or after {base}", missing.0))
+    }
+
+    /// Whether `me` is a voter and the only member.
+    fn is_alone(&self, me: NodeId) -> bool {
+        let newest =
+            self.memberships.last().and_then(|it| Membership::decode(it.payload.bytes()).ok());
+        let is_filled = self.hard_state.vote != HardState::FORGOTTEN.vote;
+        is_filled && newest.as_ref().unwrap_or(&self.base_membership).members() == [me]
+    }
+
+    /// Whether the log holds nothing of it but a term in which it must not vote. That is what a
+    /// removed replica leaves; checkpoints may still have its buckets.
+    pub(super) fn is_tombstone(&self) -> bool {
+        let HardState { term, vote } = self.hard_state;
+        vote == HardState::FORGOTTEN.vote
+            && term > Term::default()
+            && self.last == LogIndex::ZERO
+            && !self.has_state
     }
 
     /// Up to where the log is certainly committed: buckets are only snapshotted there, and what
@@ -257,9 +284,10 @@ impl GroupRecovery {
         id: GroupId,
         hasher: &RandomState,
     ) -> bool {
+        self.has_state = true;
         match Piece::parse(bytes) {
             Ok(Piece::Begin(begin)) => {
-                let ours = begin.bucket.0 < map.bucket_count() && map.group_of(begin.bucket) == id;
+                let ours = map.buckets_of(id).contains(&begin.bucket.0);
                 if ours {
                     let blank = Bucket::new(begin.bucket, map, hasher.clone());
                     self.builder.insert(begin.bucket, SnapshotBuilder::new(begin, blank));
@@ -306,7 +334,7 @@ impl GroupRecovery {
     }
 }
 
-/// Puts a piece's items into a bucket, with the entry_locations of its long values.
+/// Puts a piece's items into a bucket, with the locations of its long values.
 fn build(
     builder: &mut SnapshotBuilder,
     bucket: BucketId,

@@ -100,7 +100,10 @@ pub fn section(
     let mut items = 0;
     let take = &mut |item: crate::store::Item| {
         let key = item.key.bytes();
-        if SlotId::of_key(key).bucket(buckets) != about.bucket {
+        if ![SlotId::of_key(key), SlotId::CONTROLLER]
+            .iter()
+            .any(|slot| slot.bucket(buckets) == about.bucket)
+        {
             return Err(section::Malformed);
         }
         items += 1;

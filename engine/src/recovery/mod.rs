@@ -6,7 +6,7 @@ pub mod inspect;
 use std::collections::{BTreeMap, VecDeque};
 
 use ahash::RandomState;
-use coracle_raft::{GroupId, HardState, LogLocation, LogPosition, Record, Recovered};
+use coracle_raft::{GroupId, HardState, LogLocation, LogPosition, Record, Recovered, Term};
 
 use crate::group::GroupState;
 use crate::recovery::group::{Found, GroupRecovery};
@@ -22,6 +22,18 @@ use crate::{ClusterMap, CoreAddr};
 const TAIL_BYTES_TOTAL: usize = 32 << 20;
 /// And at least this much for each.
 const TAIL_BYTES_MIN: usize = 256 << 10;
+
+/// Why a core has no replica of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Absence {
+    /// It was removed in this term, or has never had one: then the term is 0.
+    Since(Term),
+    /// It may have had one on a disk that is lost.
+    InDoubt,
+    /// The group is the controller, which this node founds once all nodes support it. A disk that
+    /// is lost may have done so already.
+    Unfounded { is_in_doubt: bool },
+}
 
 /// Collects checkpoints and then the records of one core's log, in their order, for
 /// [`crate::Core::new`].
@@ -93,8 +105,7 @@ impl Recovery {
 
     fn read_section(&mut self, file: u64, bytes: &[u8]) -> Option<()> {
         let About { group: id, bucket, at, clock, values_from } = section::about(bytes).ok()?;
-        if !self.hosts(id) || bucket.0 >= self.map.bucket_count() || self.map.group_of(bucket) != id
-        {
+        if !self.hosts(id) || !self.map.buckets_of(id).contains(&bucket.0) {
             return None;
         }
         let snapshot = BucketSnapshot { index: at.index, received: None };
@@ -117,9 +128,30 @@ impl Recovery {
     }
 
     fn hosts(&self, group: GroupId) -> bool {
-        group.get() < self.map.group_count()
+        group <= self.map.controller()
             && self.map.core_of(group) == self.addr.core
-            && self.map.replicas(group).any(|node| node == self.addr.node)
+            && (self.map.number() > 0 || self.is_desired(group))
+    }
+
+    fn is_desired(&self, group: GroupId) -> bool {
+        self.map.replicas(group).any(|node| node == self.addr.node)
+    }
+
+    /// Why a group gets no replica at the start; `None` if it gets one.
+    pub(crate) fn absence(&self, id: GroupId) -> Option<Absence> {
+        let (is_marked, can_move) = (self.damaged.contains_key(&id), self.map.number() > 0);
+        if let Some(found) = self.groups.get(&id) {
+            let is_removed = can_move && !is_marked && found.is_tombstone();
+            return is_removed.then_some(Absence::Since(found.hard_state.term));
+        }
+        let is_in_doubt = is_marked || self.is_replacement;
+        if self.map.first_membership(id).has(self.addr.node) {
+            (id == self.map.controller() && !can_move).then_some(Absence::Unfounded { is_in_doubt })
+        } else if is_in_doubt {
+            (!can_move).then_some(Absence::InDoubt)
+        } else {
+            Some(Absence::Since(Term::default()))
+        }
     }
 
     /// The number of the newest checkpoint file, and the oldest segments that the kept ones refer
@@ -250,10 +282,11 @@ impl Recovery {
         let mut damaged = self.damaged.clone();
         let last_segment = self.last_segment.max(self.newest_segment);
         for (&id, group) in self.groups.iter() {
-            if let Some(why) = group.contradiction(id, &self.map, last_segment) {
+            if let Some(why) = group.contradiction(id, &self.map, self.addr.node, last_segment) {
                 damaged.entry(id).or_insert(why);
             }
         }
+        damaged.retain(|&id, _| self.hosts(id) && self.absence(id).is_none());
         damaged
     }
 
@@ -270,6 +303,9 @@ impl Recovery {
             hard_state if hard_state == HardState::default() => self.is_replacement,
             hard_state => hard_state == HardState::FORGOTTEN,
         };
+        let has_data =
+            |it: &GroupRecovery| !it.buckets.is_empty() || it.has_state || it.last.get() > 0;
+        let has_remains = self.is_desired(id) || found.as_ref().is_some_and(has_data);
         let found = found.filter(|_| !has_forgotten);
         let group = found.unwrap_or_else(|| GroupRecovery::new(id, &self.map));
         let mut store = Store::new(id, &self.map, hasher);
@@ -301,7 +337,14 @@ impl Recovery {
         let (entry_locations, judgement) = (group.entry_locations, group.judgement);
         (
             recovered,
-            GroupState { store, entry_locations, snapshots, is_void: has_forgotten, judgement },
+            GroupState {
+                store,
+                entry_locations,
+                snapshots,
+                is_void: has_forgotten,
+                has_remains,
+                judgement,
+            },
         )
     }
 }

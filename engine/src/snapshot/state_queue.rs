@@ -71,6 +71,32 @@ pub(crate) enum Mark {
     /// What a replica thinks of its content stands in this batch, which is known once it is on its
     /// way.
     Standing { group: GroupId, is_well: bool, batch: BatchSeq },
+    /// The membership at the base of the log has been written.
+    Base { group: GroupId },
+}
+
+impl Mark {
+    const fn group(&self) -> GroupId {
+        match self {
+            Self::Begin { group, .. }
+            | Self::Bucket { group, .. }
+            | Self::Pieces { group, .. }
+            | Self::Received(Install { group, .. })
+            | Self::Install(Install { group, .. })
+            | Self::Standing { group, .. }
+            | Self::Base { group } => *group,
+        }
+    }
+}
+
+/// The record of the membership at the base of a log, where that is not the group's first one. No
+/// checkpoint holds it, so it must stay in the log.
+#[derive(Debug)]
+struct KeptBase {
+    index: LogIndex,
+    record: Payload,
+    /// The batch of the newest durable copy, or an earlier one.
+    needed_from: BatchSeq,
 }
 
 /// A snapshot that has arrived in full.
@@ -96,6 +122,7 @@ pub(crate) struct StateQueue {
     /// The batch in which the newest snapshot of a bucket begins, while it is not whole.
     first_batches: SortedMap<(GroupId, u16), BatchSeq>,
     writing: VecDeque<(BatchSeq, Mark)>,
+    bases: SortedMap<GroupId, KeptBase>,
 }
 
 impl StateQueue {
@@ -132,6 +159,52 @@ impl StateQueue {
     pub(crate) fn push_base(&mut self, group: GroupId, base: LogPosition, members: &Membership) {
         self.push(group, encode_base(base, &members.encode()));
         self.records.push((Record::Purge { group, base }, None));
+        if self.keep_base(group, base, members) {
+            self.marks.push(Mark::Base { group });
+        }
+    }
+
+    /// Notes a base that the log has or gets. Returns whether its record must be kept.
+    pub(crate) fn keep_base(
+        &mut self,
+        group: GroupId,
+        base: LogPosition,
+        members: &Membership,
+    ) -> bool {
+        let old = self.bases.get(&group);
+        let is_outdated = old.is_some_and(|old| old.index > base.index);
+        if members.configuration == 0 || is_outdated || planted(Bug::MembershipForgotten) {
+            return false;
+        }
+        let needed_from = old.map_or_else(BatchSeq::default, |old| old.needed_from);
+        let record = encode_base(base, &members.encode());
+        self.bases.insert(group, KeptBase { index: base.index, record, needed_from });
+        true
+    }
+
+    /// Writes the kept base of a group once more.
+    pub(crate) fn renew_base(&mut self, group: GroupId) {
+        if let Some(kept) = self.bases.get(&group) {
+            self.push(group, kept.record.clone());
+            self.marks.push(Mark::Base { group });
+        }
+    }
+
+    pub(crate) fn base_needed_from(&self, group: GroupId) -> Option<BatchSeq> {
+        self.bases.get(&group).map(|kept| kept.needed_from)
+    }
+
+    /// Drops everything of a replica that is deleted.
+    pub(crate) fn forget(&mut self, group: GroupId) {
+        for (record, _) in self.records.extract_if(.., |(record, _)| record.group() == group) {
+            if let Record::State { payload, .. } | Record::Value { payload, .. } = record {
+                self.bytes -= payload.len();
+            }
+        }
+        self.marks.retain(|mark| mark.group() != group);
+        self.writing.retain(|(_, mark)| mark.group() != group);
+        self.first_batches.retain(|at, _| at.0 != group);
+        self.bases.remove(&group);
     }
 
     /// Writes what a replica thinks of its own content.
@@ -211,7 +284,13 @@ impl StateQueue {
 
     /// The next mark whose batch is durable.
     pub(crate) fn durable(&mut self, batch: BatchSeq) -> Option<Mark> {
-        self.writing.pop_front_if(|(written, _)| *written <= batch).map(|(_, mark)| mark)
+        let (written, mark) = self.writing.pop_front_if(|(written, _)| *written <= batch)?;
+        if let Mark::Base { group } = mark
+            && let Some(kept) = self.bases.get_mut(&group)
+        {
+            kept.needed_from = written;
+        }
+        Some(mark)
     }
 }
 

@@ -26,6 +26,10 @@ const SWEEP_KEYS_PER_ENTRY: usize = 4;
 
 /// The slots of a bucket.
 fn slots_of(bucket: BucketId, bucket_count: u16) -> std::ops::Range<u16> {
+    if bucket == SlotId::CONTROLLER.bucket(bucket_count) {
+        let slot = SlotId::CONTROLLER.of_keys().get();
+        return slot..slot + 1;
+    }
     let start = |bucket: u32| {
         let slot = (bucket * u32::from(SLOT_COUNT)).div_ceil(u32::from(bucket_count));
         u16::try_from(slot).expect("at most 16384")

@@ -70,6 +70,10 @@ impl Store {
 
     /// Where the bucket of a slot stands among [`Store::buckets`].
     pub(crate) fn index_of_slot(&self, slot: SlotId) -> Option<usize> {
+        if self.first_bucket == self.bucket_count {
+            // The controller has one bucket, wherever its keys hash to.
+            return Some(0);
+        }
         let bucket_index = slot.bucket(self.bucket_count).0.checked_sub(self.first_bucket)?;
         Some(usize::from(bucket_index)).filter(|&bucket_index| bucket_index < self.buckets.len())
     }
@@ -206,7 +210,7 @@ impl Store {
 
 /// The buckets that `map` gives to `group`: a contiguous range.
 pub(crate) fn buckets_of(group: GroupId, map: &ClusterMap) -> impl Iterator<Item = BucketId> {
-    (0..map.bucket_count()).map(BucketId).filter(move |&bucket| map.group_of(bucket) == group)
+    map.buckets_of(group).map(BucketId)
 }
 
 #[cfg(test)]

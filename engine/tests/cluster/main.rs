@@ -15,6 +15,7 @@ mod keyspace;
 mod layout;
 mod limits;
 mod lost;
+mod moves;
 mod nemesis;
 mod pace;
 mod pipeline;

@@ -13,8 +13,8 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
-    Nowhere, checkpoint, divergence, faults, keyspace, nemesis, pipeline, refetch, repair, values,
-    views,
+    Nowhere, checkpoint, divergence, faults, keyspace, moves, nemesis, pipeline, refetch, repair,
+    values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -38,6 +38,42 @@ fn check<B: Copy + Into<&'static str>>(cases: &[(B, fn(), &str)]) {
         Some(_) => None,
     });
     assert_eq!(missed.collect::<Vec<_>>(), [] as [String; 0]);
+}
+
+#[test]
+fn moves_find_planted_bugs() {
+    let comes_back = moves::a_removed_replica_keeps_its_term_and_comes_back_without_a_vote;
+    check(&[
+        (
+            Bug::MembershipForgotten,
+            moves::members_are_remembered_when_their_entries_are_long_gone,
+            "members are forgotten",
+        ),
+        (Bug::RemovalTermForgotten, comes_back, "deposed leader"),
+        (
+            Bug::DeletedByConfiguration,
+            moves::old_members_serve_while_the_new_ones_do_not_answer,
+            "replica is gone",
+        ),
+        (
+            Bug::ReplacementForever,
+            moves::disks_that_were_replaced_long_ago_found_the_controller,
+            "no configuration",
+        ),
+        (
+            Bug::OldConfigurationFollowed,
+            moves::a_leader_with_an_old_configuration_reverses_nothing,
+            "reversed",
+        ),
+    ]);
+    check(&[
+        (RaftBug::NewReplicaVotes, comes_back, "empty log"),
+        (
+            RaftBug::LostWaitsForAll,
+            moves::a_lost_disk_is_rebuilt_after_the_first_members_are_gone,
+            "do not end",
+        ),
+    ]);
 }
 
 /// Random faults under counters find each of these within a few seeds.

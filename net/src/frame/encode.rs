@@ -127,7 +127,10 @@ impl Size {
                 size_of::<ArchivedForwardV1>() + size_of::<ArchivedLedV1>() + blob
             }
             PeerMessage::ForwardReply { .. } => size_of::<u64>() + blob,
-            PeerMessage::Digests(_) | PeerMessage::BucketsHeld(_) | PeerMessage::Times(_) => blob,
+            PeerMessage::Digests(_)
+            | PeerMessage::BucketsHeld(_)
+            | PeerMessage::Times(_)
+            | PeerMessage::Control(_) => blob,
             PeerMessage::Leads(led) => led.len() * size_of::<ArchivedLedV1>(),
             PeerMessage::ValueWanted(_) | PeerMessage::ValueAnswer(_) => {
                 size_of::<ArchivedForwardV1>() + blob

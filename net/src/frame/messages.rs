@@ -114,6 +114,7 @@ impl Tables {
                 PeerMessage::Digests(_) => wire.count_run(run::DIGESTS),
                 PeerMessage::BucketsHeld(_) => wire.count_run(run::SHARDS_HELD),
                 PeerMessage::Times(_) => wire.count_run(run::TIMES),
+                PeerMessage::Control(_) => wire.count_run(run::CONTROL),
                 PeerMessage::Leads(led) => {
                     wire.runs.push(RunV1 { kind: run::LEADS, count: led.len() as u32 });
                     wire.led.extend(led.iter().map(|&(group, term)| LedV1 {
@@ -171,9 +172,10 @@ pub(super) fn payloads_of(message: &PeerMessage) -> impl Iterator<Item = &Payloa
         PeerMessage::Forward(forward) | PeerMessage::ForwardIn { forward, .. } => {
             (&[], [Some(&forward.payload), None])
         }
-        PeerMessage::Digests(blob) | PeerMessage::BucketsHeld(blob) | PeerMessage::Times(blob) => {
-            (&[], [Some(blob), None])
-        }
+        PeerMessage::Digests(blob)
+        | PeerMessage::BucketsHeld(blob)
+        | PeerMessage::Times(blob)
+        | PeerMessage::Control(blob) => (&[], [Some(blob), None]),
         PeerMessage::ValueWanted(wanted) => (&[], [Some(&wanted.key), None]),
         PeerMessage::ValueAnswer(answer) => (&[], [answer.value.as_ref(), None]),
         PeerMessage::EntriesAnswer(answer) => (&answer.entries, [None, None]),
@@ -347,6 +349,18 @@ pub(super) fn raft_row(group: GroupId, message: &Message) -> RaftV1 {
         Body::SnapshotWanted { first } => {
             RaftV1 { kind: raft_kind::SNAPSHOT_WANTED, number: first.get(), ..row }
         }
+        Body::MembershipQuery { context, is_lost } => RaftV1 {
+            kind: raft_kind::MEMBERSHIP_QUERY,
+            number: *context,
+            flag: u32::from(*is_lost),
+            ..row
+        },
+        Body::MembershipAnswer { context, is_member } => RaftV1 {
+            kind: raft_kind::MEMBERSHIP_ANSWER,
+            number: *context,
+            flag: u32::from(*is_member),
+            ..row
+        },
         Body::Recovery => RaftV1 { kind: raft_kind::FORGOTTEN, ..row },
         Body::RecoveryResponse { knows } => {
             RaftV1 { kind: raft_kind::REMINDER, flag: u32::from(*knows), ..row }

@@ -66,7 +66,7 @@ pub const VERSION: u16 = 1;
 
 /// The newest version of the protocol between nodes that this build speaks: which kinds of frames
 /// and messages it knows. The format of frames stays the same.
-pub const PROTOCOL: u16 = 2;
+pub const PROTOCOL: u16 = 3;
 
 /// Longest frame that is sent or accepted, with everything.
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;

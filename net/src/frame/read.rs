@@ -46,6 +46,7 @@ pub(super) fn read_messages(
             run::DIGESTS => reader.repeat(row.count, &mut messages, Reader::digests)?,
             run::SHARDS_HELD => reader.repeat(row.count, &mut messages, Reader::shards_held)?,
             run::TIMES => reader.repeat(row.count, &mut messages, Reader::times)?,
+            run::CONTROL => reader.repeat(row.count, &mut messages, Reader::control)?,
             run::VALUE_WANTED => reader.repeat(row.count, &mut messages, Reader::value_wanted)?,
             run::VALUE_ANSWER => reader.repeat(row.count, &mut messages, Reader::value_answer)?,
             run::ENTRIES_WANTED => {
@@ -143,8 +144,8 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
         if row.flags & !forward_flag::ALL != 0 {
             return Err(FrameError::BadHeader("unknown flag of a forward"));
         }
-        let slot = u16::try_from(row.slot).ok().and_then(SlotId::new);
-        let slot = slot.ok_or(FrameError::BadHeader("slot of a forward above 16383"))?;
+        let slot = u16::try_from(row.slot).ok().and_then(SlotId::of_command);
+        let slot = slot.ok_or(FrameError::BadHeader("slot of a forward above 16384"))?;
         let write = row.flags & forward_flag::WRITE != 0;
         Ok(Forward {
             id: row.id,
@@ -219,6 +220,10 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
         self.payload().map(PeerMessage::BucketsHeld)
     }
 
+    fn control(&mut self) -> Result<PeerMessage, FrameError> {
+        self.payload().map(PeerMessage::Control)
+    }
+
     fn times(&mut self) -> Result<PeerMessage, FrameError> {
         self.payload().map(PeerMessage::Times)
     }
@@ -282,6 +287,12 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
                 Body::SnapshotResponse { base: position, next_piece: row.number, round }
             }
             raft_kind::SNAPSHOT_WANTED => Body::SnapshotWanted { first: index },
+            raft_kind::MEMBERSHIP_QUERY => {
+                Body::MembershipQuery { context: row.number, is_lost: flag }
+            }
+            raft_kind::MEMBERSHIP_ANSWER => {
+                Body::MembershipAnswer { context: row.number, is_member: flag }
+            }
             raft_kind::FORGOTTEN => Body::Recovery,
             raft_kind::REMINDER => Body::RecoveryResponse { knows: flag },
             _ => return Err(FrameError::BadHeader("unknown kind of consensus message")),

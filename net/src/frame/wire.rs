@@ -94,6 +94,8 @@ pub(crate) mod run {
     pub(crate) const FORWARD_IN: u32 = 13;
     /// `count`: ticks. From version 2 on.
     pub(crate) const SCANS: u32 = 14;
+    /// Each is a blob. From version 3 on.
+    pub(crate) const CONTROL: u32 = 15;
 }
 
 /// A message of consensus, or one about entries, see [`run`]. Which of `position`, `number`,
@@ -151,6 +153,10 @@ pub(crate) mod raft_kind {
     pub(crate) const FORGOTTEN: u32 = 16;
     /// `flag`: whether the sender knows its term.
     pub(crate) const REMINDER: u32 = 17;
+    /// `number`: context. `flag`: whether the sender is lost. From version 3 of the protocol on.
+    pub(crate) const MEMBERSHIP_QUERY: u32 = 18;
+    /// `number`: context. `flag`: whether the receiver is a member. From version 3 on.
+    pub(crate) const MEMBERSHIP_ANSWER: u32 = 19;
 }
 
 /// A log entry.

@@ -37,6 +37,7 @@ fn membership() -> impl Strategy<Value = Membership> {
     let list = || prop::collection::vec(1..6_u32, 0..4);
     (list(), list(), list(), list()).prop_map(|(voters, outgoing, learners, learners_next)| {
         Membership {
+            configuration: 0,
             voters: nodes(voters),
             outgoing: nodes(outgoing),
             learners: nodes(learners),

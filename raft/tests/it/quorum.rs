@@ -135,6 +135,7 @@ proptest! {
 #[test]
 fn the_encoding_is_pinned() {
     let membership = Membership {
+        configuration: 0,
         voters: nodes([1, 2, 0x0102_0304]),
         outgoing: nodes([1]),
         learners: nodes([7]),
@@ -185,6 +186,7 @@ fn a_learner_that_votes_is_refused() {
 fn a_demoted_voter_is_a_learner_only_in_the_end() {
     let joint = voters([1, 2, 3]).enter(&change(&[1, 2], &[3, 4])).expect("they do not overlap");
     let want = Membership {
+        configuration: 0,
         voters: nodes([1, 2]),
         outgoing: nodes([1, 2, 3]),
         learners: nodes([4]),

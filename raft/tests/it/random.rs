@@ -77,3 +77,22 @@ fn lost_disks_break_no_promise() {
     }
     assert!(wipes > 0, "runs without lost disks show nothing");
 }
+
+/// The same while members change, and removed replicas delete their logs and are added again.
+#[test]
+fn lost_disks_break_no_promise_while_members_change() {
+    let (mut wipes, mut deleted) = (0, 0);
+    for seed in seeds(0..300) {
+        let _blame = Blame(seed);
+        let mut run = Run::with_wipes_and_moves(seed);
+        for _ in 0..4000 {
+            run.step();
+        }
+        run.recover();
+        let leader = run.cluster.leader().expect("it has recovered");
+        let members = run.cluster.raft(leader).membership().members();
+        run.cluster.run_until(30, |it| members.iter().all(|id| it.raft(id.get()).remembers()));
+        (wipes, deleted) = (wipes + run.wipes, deleted + run.cluster.deleted);
+    }
+    assert!(wipes > 0 && deleted > 0, "runs without lost and deleted logs show nothing");
+}

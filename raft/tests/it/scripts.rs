@@ -35,6 +35,8 @@ fn entries_text(entries: &[Entry]) -> String {
 
 fn body_text(body: &Body) -> String {
     match body {
+        Body::MembershipQuery { is_lost, .. } => format!("lost {is_lost}"),
+        Body::MembershipAnswer { is_member, .. } => format!("member {is_member}"),
         Body::PreVote { last } => format!("last {}", show_position(*last)),
         Body::Vote { last, transfer: false } => format!("last {}", show_position(*last)),
         Body::Vote { last, transfer: true } => format!("last {} transfer", show_position(*last)),

@@ -10,7 +10,7 @@ pub mod truth;
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_raft::{
-    BatchSeq, Body, Config, Drain, Entry, EntryKind, LogIndex, LogPosition, Membership,
+    BatchSeq, Body, Config, Drain, Entry, EntryKind, HardState, LogIndex, LogPosition, Membership,
     MembershipChange, Message, NodeId, Payload, Raft, ReadState, Ready, Role, Term,
 };
 
@@ -102,6 +102,10 @@ pub struct Cluster {
     pub truth: Truth,
     /// How often a leader has dropped the end of its log, because nobody else had it.
     pub dropped_ends: u32,
+    /// How many replicas have deleted their logs, because they were removed.
+    pub deleted: u32,
+    /// The members of the first start, which is all that an empty disk knows.
+    first: Membership,
     contexts: u64,
     /// Reads under way: who asked, and what was committed then.
     open_reads: BTreeMap<u64, (u32, LogIndex)>,
@@ -125,6 +129,8 @@ impl Cluster {
             cut: BTreeSet::new(),
             truth: Truth::default(),
             dropped_ends: 0,
+            deleted: 0,
+            first: membership.clone(),
             contexts: 0,
             open_reads: BTreeMap::new(),
         };
@@ -200,13 +206,26 @@ impl Cluster {
 
     /// A replica comes back with an empty disk.
     pub fn wipe(&mut self, id: u32) {
+        self.empty_disk(id, HardState::default());
+    }
+
+    fn empty_disk(&mut self, id: u32, hard_state: HardState) {
         self.crash(id);
         self.truth.forget_votes(node(id));
+        let new = Disk { hard_state, ..Disk::new(self.first.clone()) };
         let node = self.node(id);
-        let new = Disk::new(node.disk.membership.clone());
         let before = std::mem::replace(&mut node.disk, new);
         node.disk.before = Some(Box::new(before));
         self.start(id);
+    }
+
+    /// A replica without a leader asks everybody whether it is a member.
+    pub fn ask_membership(&mut self, id: u32) {
+        for other in self.ids() {
+            if self.raft(id).leader().is_none() {
+                self.with_raft(id, |raft| raft.ask_membership(node(other)));
+            }
+        }
     }
 
     pub fn restart(&mut self, id: u32) {
@@ -415,6 +434,10 @@ impl Cluster {
         if !self.cut.contains(&(from, to)) && self.nodes.get(&to).is_some_and(|n| n.raft.is_some())
         {
             self.with_raft(to, |raft| raft.step(message));
+            if let Some(term) = self.raft(to).removed_in() {
+                self.empty_disk(to, HardState { term, ..HardState::FORGOTTEN });
+                self.deleted += 1;
+            }
         }
     }
 
@@ -620,6 +643,8 @@ pub fn kind(body: &Body) -> &'static str {
         Body::SnapshotResponse { .. } => "SnapshotResponse",
         Body::SnapshotWanted { .. } => "SnapshotWanted",
         Body::Recovery => "Recovery",
+        Body::MembershipQuery { .. } => "MembershipQuery",
+        Body::MembershipAnswer { .. } => "MembershipAnswer",
         Body::RecoveryResponse { .. } => "RecoveryResponse",
     }
 }

@@ -1,7 +1,7 @@
 //! One random run: a cluster whose seed chooses what the network, the disks and the drivers do,
 //! then an end of all faults, after which it must work again.
 
-use coracle_raft::{Drain, HardState, Role};
+use coracle_raft::{Drain, HardState, LogPosition, NodeId, Role};
 
 use super::{Cluster, TIMEOUT, change, node, payload, voters};
 
@@ -55,6 +55,8 @@ const STEPS: &[(&str, u64)] = &[
     ("silence", 6),
     ("timeout", 6),
     ("wipe", 0),
+    ("move", 0),
+    ("ask", 0),
 ];
 
 /// Steps without which nothing happens.
@@ -66,6 +68,8 @@ pub struct Run {
     dice: Dice,
     weights: Vec<(&'static str, u64)>,
     proposed: u64,
+    /// The first voters, and those of each move with its entry.
+    memberships: Vec<(LogPosition, Vec<NodeId>)>,
     /// How many disks were lost.
     pub wipes: u32,
 }
@@ -100,7 +104,8 @@ impl Run {
                 _ => 1,
             };
         }
-        Self { cluster, dice, weights, proposed: 0, wipes: 0 }
+        let memberships = vec![(LogPosition::default(), voters(1..=count).voters)];
+        Self { cluster, dice, memberships, weights, proposed: 0, wipes: 0 }
     }
 
     /// A run in which restarts are frequent, and what they find on disk can mostly not be read.
@@ -127,7 +132,7 @@ impl Run {
         for (step, weight) in &mut run.weights {
             match *step {
                 "wipe" => *weight = 10,
-                // Who has lost its disk asks those it was set up with.
+                // See `with_wipes_and_moves`.
                 "membership" => *weight = 0,
                 _ => {}
             }
@@ -135,13 +140,67 @@ impl Run {
         run
     }
 
-    /// Another disk may be lost once each replica remembers what it has promised.
-    fn all_remember(&self) -> bool {
-        self.cluster.nodes.values().all(|other| {
-            let disk = &other.disk;
-            let is_new = disk.before.is_some() && disk.hard_state == HardState::default();
-            !is_new && disk.hard_state.vote != Some(node(0))
+    /// A run in which disks are lost while members change, and removed replicas delete their logs.
+    pub fn with_wipes_and_moves(seed: u64) -> Self {
+        let mut run = Self::with_wipes(seed);
+        for (step, weight) in &mut run.weights {
+            match *step {
+                "move" => *weight = 80,
+                "ask" | "rush" => *weight = 20,
+                _ => {}
+            }
+        }
+        run
+    }
+
+    /// Whether a replica remembers what it has promised, by its disk.
+    fn remembers(&self, id: NodeId) -> bool {
+        let disk = &self.cluster.nodes[&id.get()].disk;
+        let is_new = disk.before.is_some() && disk.hard_state == HardState::default();
+        !is_new && disk.hard_state.vote != Some(node(0))
+    }
+
+    /// A disk may be lost if the others are a majority that remembers, in the newest committed
+    /// membership and in all that may follow it.
+    fn may_wipe(&self, id: u32) -> bool {
+        let committed = self.cluster.truth.last_committed();
+        let is_chosen =
+            |at: &LogPosition| self.cluster.truth.committed_term(at.index) == Some(at.term);
+        let newest = self.memberships.iter().rposition(|(at, _)| is_chosen(at)).unwrap_or(0);
+        let open = self.memberships.iter().filter(|(at, _)| at.index > committed);
+        let is_joint = |node: &super::Node| {
+            node.raft.as_ref().is_none_or(|raft| !raft.is_membership_settled())
+        };
+        let before = self.memberships[..newest]
+            .iter()
+            .rfind(|(at, _)| is_chosen(at))
+            .or(self.memberships.first());
+        let before = before.filter(|_| self.cluster.nodes.values().any(is_joint));
+        open.chain([&self.memberships[newest]]).chain(before).all(|(_, voters)| {
+            match voters.contains(&node(id)) {
+                true => voters.len() > 2 && voters.iter().all(|&it| self.remembers(it)),
+                false => self.memberships.len() > 1,
+            }
         })
+    }
+
+    /// Changes members as the engine does: only members that can vote become voters.
+    fn move_members(&mut self, id: u32, ids: &[u32]) {
+        let (mut members, mut learners) = (Vec::new(), Vec::new());
+        for &other in ids {
+            let may_vote =
+                self.cluster.raft(id).membership().has(node(other)) && self.remembers(node(other));
+            match self.dice.below(6) {
+                0 => {}
+                2.. if may_vote => members.push(other),
+                _ => learners.push(other),
+            }
+        }
+        let change = change(&members, &learners);
+        let voters = change.voters.clone();
+        if let Ok(at) = self.cluster.with_raft(id, |raft| raft.propose_membership_for(change, 1)) {
+            self.memberships.push((at, voters));
+        }
     }
 
     pub fn step(&mut self) {
@@ -161,14 +220,9 @@ impl Run {
             "heal" => self.cluster.heal(),
             "deliver" | "reorder" | "duplicate" | "drop" => self.network(step),
             "rush" => self.cluster.run(1),
-            "wipe" => {
-                let membership = &self.cluster.nodes[&id].disk.membership;
-                // The others must be a majority, and this one a part of it.
-                let is_possible = membership.voters.len() > 2 && membership.is_voter(node(id));
-                if is_possible && self.all_remember() {
-                    self.cluster.wipe(id);
-                    self.wipes += 1;
-                }
+            "wipe" if self.may_wipe(id) => {
+                self.cluster.wipe(id);
+                self.wipes += 1;
             }
             "silence" => {
                 let up = ids.into_iter().filter(|&id| self.cluster.up(id)).collect::<Vec<_>>();
@@ -204,6 +258,8 @@ impl Run {
             "crash" => cluster.crash(id),
             "compact" => cluster.compact(id),
             "campaign" => cluster.campaign(id),
+            "ask" => cluster.ask_membership(id),
+            "move" => self.move_members(id, ids),
             "transfer" => {
                 let to = node(self.dice.pick(ids));
                 drop(cluster.with_raft(id, |raft| raft.transfer_leadership(to)));
@@ -275,6 +331,10 @@ impl Run {
             (raft.can_read() && is_settled && stays).then_some(leader)
         };
         cluster.run_until(20 * TIMEOUT, |cluster| able(cluster).is_some());
+        if self.memberships.len() > 1 {
+            cluster.run(3 * TIMEOUT);
+            cluster.ids().into_iter().for_each(|id| cluster.ask_membership(id));
+        }
         cluster.run(3 * TIMEOUT);
         let leader = able(cluster).expect("a leader without faults stays");
         let term = cluster.raft(leader).term();

@@ -1,0 +1,119 @@
+//! An operator who changes a test cluster, and the configurations that its nodes have saved.
+
+use std::sync::Arc;
+
+use coracle_control::{Change, Configuration, Node};
+use coracle_engine::testing::addr;
+use coracle_engine::{ClusterMap, Input, ReadMode, Reply, Via};
+use coracle_raft::{GroupId, NodeId};
+use coracle_wal::Identity;
+
+use crate::testing::Cluster;
+use crate::testing::machine::Machine;
+
+impl Cluster {
+    /// Runs until there is a configuration, and returns the newest one that a node has saved.
+    pub fn configuration(&mut self) -> Arc<Configuration> {
+        assert!(self.run_until(20_000, |it| it.map.number() > 0), "there is no configuration");
+        Arc::clone(self.map.configuration())
+    }
+
+    /// Asks a node to store a configuration, and waits for the answer.
+    pub fn store(&mut self, node: u32, next: Configuration) -> Reply {
+        let at = addr(node, 0);
+        match self.core(at).store_configuration(next, self.wall()) {
+            Ok(command) => {
+                let tokens = self.submit_all(at, Via::Plain, ReadMode::Leader, None, vec![command]);
+                self.wait(tokens[0])
+            }
+            Err(refusal) => refusal,
+        }
+    }
+
+    /// Makes a change through a node, and runs until that node follows it.
+    pub fn change(&mut self, node: u32, change: &Change) {
+        let next = self.configuration().changed(change).expect("the change is possible");
+        let number = next.number;
+        let knows = |it: &Self, number| it.core(addr(node, 0)).config().map.number() >= number;
+        assert!(self.run_until(20_000, |it| knows(it, number - 1)), "{node} stays behind");
+        assert_eq!(self.store(node, next), Reply::OK, "{change:?}");
+        assert!(self.run_until(20_000, |it| knows(it, number)), "{node} does not learn {number}");
+    }
+
+    /// Registers the next node through `via`, and starts it.
+    pub fn add_spare(&mut self, via: u32) {
+        let (id, cores) = (self.options.nodes + 1, self.options.cores);
+        let (plain_port, core_port, peer_port) = (7000, 7100, 7200);
+        let node =
+            Node { host: format!("h{id}"), plain_port, core_port, peer_port, ..Node::default() };
+        self.change(via, &Change::Register { id, node, cores });
+        self.options.nodes = id;
+        self.insert_machines(id);
+        self.start(id);
+    }
+
+    /// Restarts a node on an empty disk that knows itself to be a replacement.
+    pub fn replace_disk(&mut self, node: u32) {
+        self.kill(node);
+        let life = self.machines[&addr(node, 0)].life;
+        self.insert_machines(node);
+        for core in 0..self.options.cores {
+            let machine = self.machine(addr(node, core));
+            (machine.life, machine.is_replacement) = (life, true);
+        }
+        self.start(node);
+    }
+
+    /// Keeps a node from saving configurations, as a full disk would, or lets it again.
+    pub fn block_configurations(&mut self, node: u32, is_blocked: bool) {
+        self.machine(addr(node, 0)).saves_configurations = !is_blocked;
+    }
+
+    /// Whether all running cores hold exactly the replicas that they should, with those members.
+    pub fn is_settled(&self) -> bool {
+        let cores = self.machines.iter().filter_map(|(at, it)| Some((at, it.core()?)));
+        cores.into_iter().all(|(at, core)| {
+            self.map.groups_of(at.core).all(|group: GroupId| {
+                let mut desired: Vec<_> = self.map.replicas(group).collect();
+                desired.sort_unstable();
+                core.raft(group).map_or(!desired.contains(&at.node), |raft| {
+                    let (is_member, members) = (desired.contains(&at.node), raft.membership());
+                    let is_right = members.voters == desired && members.members() == desired;
+                    is_member && is_right && raft.remembers() && raft.is_membership_settled()
+                })
+            })
+        })
+    }
+
+    /// Runs until [`Cluster::is_settled`].
+    pub fn wait_for_moves(&mut self) {
+        let is_settled = self.run_until(20_000, Self::is_settled);
+        let reports = self.machines.values().filter_map(|it| Some(it.core()?.report()));
+        assert!(is_settled, "moves do not end: {:?}", reports.collect::<Vec<_>>());
+    }
+
+    pub(super) fn insert_machines(&mut self, node: u32) {
+        for core in 0..self.options.cores {
+            let identity = Identity { cluster: 1, node: NodeId::new(node), core: core.into() };
+            self.machines.insert(addr(node, core), Machine::new(identity, self.map.clone()));
+        }
+    }
+
+    /// What a node does with a configuration that one of its cores has learned.
+    pub(super) fn save_configuration(&mut self, node: u32, configuration: Arc<Configuration>) {
+        if !self.machines[&addr(node, 0)].saves_configurations {
+            return;
+        }
+        if configuration.removed.contains(&node) {
+            return self.kill(node);
+        }
+        let map = ClusterMap::of(configuration);
+        for core in 0..self.options.cores {
+            self.machine(addr(node, core)).map = map.clone();
+            self.give(addr(node, core), Input::Layout(Arc::new(map.clone())));
+        }
+        if map.number() > self.map.number() {
+            self.map = map;
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! Configurations: the controller stores them, and nodes pass them on.
+//!
+//! One core of each node does this: the one that would hold the controller. It tells the other
+//! nodes which configuration it follows, and sends it to those that are behind. A configuration is
+//! used only once the driver has saved it. The controller's leader also stores those that need no
+//! operator: the first one, the removal of nodes that hold nothing, and what the policy wants.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coracle_control::{Configuration, Start};
+use coracle_raft::{GroupId, NodeId, Term};
+
+use crate::command::{Command, VALUE_BYTES_MAX, read_configuration, store_configuration};
+use crate::core::cluster::message::Control;
+use crate::core::context::Context;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::{ClusterMap, CoreAddr, Outcome, Reply, WallMillis};
+
+/// Ticks between two reports that groups have left the leaving nodes.
+const VACATED_TICKS: u64 = 4;
+
+/// What one core knows about configurations, beside the one that it follows.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Controller {
+    /// A newer one that is not in use yet.
+    learned: Option<Arc<Configuration>>,
+    /// It is to be handed out with the next drain.
+    is_due: bool,
+    /// A command of this core to the controller is not answered yet.
+    is_waiting: bool,
+    /// Whether each node has never seen a term of the controller, as it said last.
+    unborn: SortedMap<NodeId, bool>,
+    /// The newest start of each node that this core has met.
+    starts: SortedMap<NodeId, Start>,
+    /// Groups that do not need the leaving nodes of the present configuration.
+    vacated: SortedSet<GroupId>,
+    /// Leader only: when each node was last known to run, by the boot clock.
+    alive_at: SortedMap<NodeId, u64>,
+}
+
+impl Controller {
+    /// Once per tick. Returns a command for the controller; its outcome goes to [`Self::answered`].
+    pub(in crate::core) fn tick(&mut self, ctx: &mut Context) -> Option<Command> {
+        if !ctx.config.map.leaving().is_empty() && ctx.ticks.is_multiple_of(VACATED_TICKS) {
+            self.tell_vacated(ctx);
+        }
+        if !ctx.is_controller_core() {
+            return None;
+        }
+        let is_interval = ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks));
+        if is_interval {
+            self.tell_status(ctx);
+            // The driver may have failed to save it.
+            self.is_due = self.learned.is_some();
+        }
+        let group = ctx.groups.get(ctx.config.map.controller());
+        if !group.is_some_and(|group| group.leads()) {
+            self.alive_at.clear();
+        }
+        let group = group.filter(|_| !self.is_waiting)?;
+        let (stored, at) = (group.store.keys(), WallMillis(ctx.clocks.own()));
+        let command = if stored > self.newest(ctx) {
+            read_configuration(stored, at)
+        } else if group.raft.can_read() && stored == ctx.config.map.number() {
+            let next = self.next_configuration(ctx, is_interval)?;
+            store_configuration(&self.with_starts(ctx, next), at)
+        } else {
+            return None;
+        };
+        self.is_waiting = true;
+        Some(command)
+    }
+
+    /// What fails is tried again by a later tick.
+    pub(in crate::core) fn answered(&mut self, ctx: &mut Context, outcome: &Outcome) {
+        self.is_waiting = false;
+        match outcome {
+            Outcome::Done(Reply::Bulk(json)) => self.learn(ctx, json),
+            Outcome::Done(Reply::Value(json)) => self.learn(ctx, json.bytes()),
+            _ => {}
+        }
+    }
+
+    /// See [`crate::Core::store_configuration`].
+    pub(in crate::core) fn store(
+        &self,
+        ctx: &Context,
+        next: Configuration,
+        at: WallMillis,
+    ) -> Result<Command, Reply> {
+        let (number, known) = (next.number, ctx.config.map.number());
+        let refusal = if known == 0 {
+            "TRYAGAIN the cluster has no configuration yet: each node must have run once with a \
+             version that can move shards"
+                .to_owned()
+        } else if number <= known {
+            format!("OUTDATED configuration {known} exists already: base the change on that one")
+        } else if number - 1 > known {
+            format!("TRYAGAIN this node knows configuration {known}, and not yet {}", number - 1)
+        } else if let Err(invalid) = next.may_follow(ctx.config.map.configuration()) {
+            format!("ERR {invalid}")
+        } else if next.encode().len() > VALUE_BYTES_MAX / 2 {
+            format!("ERR the configuration has more than {} bytes", VALUE_BYTES_MAX / 2)
+        } else {
+            return Ok(store_configuration(&self.with_starts(ctx, next), at));
+        };
+        Err(Reply::Error(refusal))
+    }
+
+    /// A configuration that the controller has stored.
+    pub(in crate::core) fn learn(&mut self, ctx: &mut Context, json: &[u8]) {
+        let read = Configuration::decode(json).ok().filter(|it| it.number > self.newest(ctx));
+        let Some(next) = read.map(Arc::new) else { return };
+        if !ClusterMap::of(Arc::clone(&next)).has_counts_of(&ctx.config.map) {
+            ctx.counters.ignored_messages += 1;
+            return;
+        }
+        // Their links end as soon as it is in use.
+        for to in ctx.twins().into_iter().filter(|to| next.removed.contains(&to.node.get())) {
+            ctx.send_control(to, &Control::Configuration(json.to_vec()));
+        }
+        (self.learned, self.is_due) = (Some(next), true);
+    }
+
+    /// The configuration that the driver is to save.
+    pub(in crate::core) fn take_due(&mut self) -> Option<Arc<Configuration>> {
+        std::mem::take(&mut self.is_due).then(|| self.learned.clone())?
+    }
+
+    pub(in crate::core) const fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    /// The core follows another configuration from now on.
+    pub(in crate::core) fn layout_replaced(&mut self, ctx: &mut Context) {
+        let map = &ctx.config.map;
+        self.learned.take_if(|learned| learned.number <= map.number());
+        self.vacated = SortedSet::new();
+        self.starts.retain(|node, _| !map.configuration().removed.contains(&node.get()));
+        self.alive_at.retain(|&node, _| map.node(node).is_some());
+        if ctx.is_controller_core() {
+            self.tell_status(ctx);
+        }
+    }
+
+    /// There is a new link to a core. That may be too far behind to know this node, and so to ask.
+    pub(in crate::core) fn linked(&self, ctx: &mut Context, to: CoreAddr) {
+        if ctx.is_controller_core() && to.core == ctx.config.addr.core {
+            let is_first = ctx.config.map.number() == 0;
+            ctx.send_control(to, &if is_first { self.status(ctx) } else { configuration(ctx) });
+        }
+    }
+
+    pub(in crate::core) fn on_status(
+        &mut self,
+        ctx: &mut Context,
+        from: CoreAddr,
+        number: u64,
+        is_unborn: bool,
+    ) {
+        if ctx.config.map.number() == 0 {
+            self.unborn.insert(from.node, is_unborn);
+        }
+        if number < ctx.config.map.number() {
+            ctx.send_control(from, &configuration(ctx));
+        } else if number > self.newest(ctx) {
+            ctx.send_control(from, &self.status(ctx));
+        }
+    }
+
+    pub(in crate::core) fn on_vacated(&mut self, ctx: &Context, number: u64, groups: &[GroupId]) {
+        let map = &ctx.config.map;
+        for &id in groups.iter().filter(|&&id| number == map.number() && id <= map.controller()) {
+            self.vacated.insert(id);
+        }
+    }
+
+    pub(in crate::core) fn on_start(&mut self, node: NodeId, start: Start) {
+        self.starts.insert(node, start);
+    }
+
+    /// Whether the controller has never had a term, by what its other founders have told this
+    /// process. `None` while some have not.
+    pub(in crate::core) fn is_unborn(&self, ctx: &Context) -> Option<bool> {
+        let map = &ctx.config.map;
+        if map.number() > 0 || self.unborn.values().any(|is_unborn| !is_unborn) {
+            return Some(false);
+        }
+        let has_told =
+            |node: &NodeId| *node == ctx.config.addr.node || self.unborn.contains_key(node);
+        map.first_members(map.controller()).iter().all(has_told).then_some(true)
+    }
+
+    fn newest(&self, ctx: &Context) -> u64 {
+        self.learned.as_ref().map_or(ctx.config.map.number(), |learned| learned.number)
+    }
+
+    fn status(&self, ctx: &Context) -> Control {
+        let raft = ctx.groups.get(ctx.config.map.controller()).map(|group| &group.raft);
+        let has_no_term =
+            raft.is_none_or(|raft| raft.remembers() && raft.term() == Term::default());
+        let is_unborn = self.newest(ctx) == 0 && has_no_term;
+        Control::Status { number: ctx.config.map.number(), is_unborn }
+    }
+
+    fn tell_status(&self, ctx: &mut Context) {
+        let status = self.status(ctx);
+        ctx.twins().into_iter().for_each(|to| ctx.send_control(to, &status));
+    }
+
+    fn tell_vacated(&mut self, ctx: &mut Context) {
+        let map = &ctx.config.map;
+        let Some(node) = ctx.current_leader(map.controller()) else { return };
+        let to = CoreAddr { node, core: map.core_of(map.controller()) };
+        let (number, groups) = (map.number(), ctx.vacated());
+        if to == ctx.config.addr {
+            self.on_vacated(ctx, number, &groups);
+        } else if !groups.is_empty() {
+            ctx.send_control(to, &Control::Vacated { number, groups });
+        }
+    }
+
+    /// What the controller's leader stores by itself.
+    fn next_configuration(&mut self, ctx: &Context, is_interval: bool) -> Option<Configuration> {
+        let map = &ctx.config.map;
+        if map.number() == 0 {
+            return Some(map.first_configuration());
+        }
+        if !map.leaving().is_empty() && self.vacated.len() > map.group_count() as usize {
+            return Some(map.configuration().without_leaving());
+        }
+        is_interval.then(|| self.apply_policy(ctx))?
+    }
+
+    /// Silence counts only while this core leads: before that, it may have been the one cut off.
+    fn apply_policy(&mut self, ctx: &Context) -> Option<Configuration> {
+        let (now, patience) =
+            (ctx.clocks.boot_ms(), 2 * u64::from(ctx.config.leads_interval_ticks));
+        let is_heard = |node| {
+            let link = ctx.links.get(&ctx.twin_on(node));
+            link.is_none_or(|link| link.up && ctx.ticks - link.heard <= patience)
+        };
+        for node in ctx.config.map.nodes() {
+            if is_heard(node.id) || !self.alive_at.contains_key(&node.id) {
+                self.alive_at.insert(node.id, now);
+            }
+        }
+        ctx.config.map.configuration().by_policy(&|id| {
+            let node = NodeId::new(id);
+            let silent_ms = self.alive_at.get(&node).map_or(0, |at| now - at);
+            // A node that is not heard now is not alive, however briefly it has been watched.
+            Duration::from_millis(if is_heard(node) { 0 } else { silent_ms.max(NOT_ALIVE_MS) })
+        })
+    }
+
+    /// Records the starts that this core knows better.
+    fn with_starts(&self, ctx: &Context, mut next: Configuration) -> Configuration {
+        for (&id, &met) in self.starts.iter() {
+            let Some(node) = next.nodes.get_mut(&id.get()) else { continue };
+            let runs = id == ctx.config.addr.node || ctx.is_linked(ctx.twin_on(id));
+            let is_newer =
+                |old: Start| if old.disk == met.disk { old.count < met.count } else { runs };
+            if node.start.is_none_or(is_newer) {
+                node.start = Some(met);
+            }
+        }
+        next
+    }
+}
+
+/// From this silence on, the policy does not count a node as alive.
+const NOT_ALIVE_MS: u64 = 3000;
+
+fn configuration(ctx: &Context) -> Control {
+    Control::Configuration(ctx.config.map.configuration().encode())
+}

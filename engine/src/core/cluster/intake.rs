@@ -1,0 +1,67 @@
+//! How many new replicas a core takes at once, and whether it has room for them.
+
+use coracle_control::Obstacle;
+use coracle_raft::{GroupId, NodeId};
+
+use crate::DiskSpace;
+use crate::core::cluster::message::{Control, Fitness, Poll};
+use crate::core::context::Context;
+use crate::sorted::SortedMap;
+
+/// Replicas that one core fills at once.
+const FILLED_AT_ONCE: usize = 4;
+/// Committed entries that a replica may have left to apply when it becomes a voter.
+const UNAPPLIED_MAX: u64 = 4096;
+
+/// Room that is set aside for a replica until it is filled.
+#[derive(Clone, Copy, Debug)]
+struct Reservation {
+    memory_bytes: u64,
+    /// It lapses at this tick, unless the leader asks again.
+    until: u64,
+}
+
+/// The replicas that a core has agreed to take.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Intake {
+    reserved: SortedMap<GroupId, Reservation>,
+}
+
+impl Intake {
+    pub(in crate::core) fn answer(&mut self, ctx: &mut Context, leader: NodeId, poll: Poll) {
+        let Poll { group, membership, memory_bytes } = poll;
+        let can_vote = ctx.groups.get(group).is_some_and(|here| {
+            here.raft.remembers()
+                && here.raft.leader() == Some(leader)
+                && here.raft.commit().since(here.applied()) <= UNAPPLIED_MAX
+        });
+        self.reserved.retain(|&id, reservation| id != group && reservation.until > ctx.ticks);
+        let is_busy = !can_vote && self.reserved.len() >= FILLED_AT_ONCE;
+        let obstacle = if is_busy || !ctx.is_desired(group) {
+            Some(Obstacle::Busy)
+        } else if group == ctx.config.map.controller() {
+            // It is small, and needed most when the cluster is full.
+            None
+        } else if ctx.space != DiskSpace::Ample {
+            Some(Obstacle::Disk)
+        } else {
+            self.lacks_memory(ctx, poll).then_some(Obstacle::Memory)
+        };
+        if obstacle.is_none() && !can_vote {
+            let until = ctx.ticks + u64::from(ctx.config.election_timeout_ticks);
+            self.reserved.insert(group, Reservation { memory_bytes, until });
+        }
+        let fitness = Fitness { group, membership, can_vote, obstacle };
+        ctx.send_control(ctx.twin_on(leader), &Control::Fitness(fitness));
+    }
+
+    fn lacks_memory(&self, ctx: &Context, poll: Poll) -> bool {
+        let still_to_come = |(id, bytes): (GroupId, u64)| {
+            let here = ctx.groups.get(id).map_or(0, |group| group.store.totals().memory);
+            bytes.saturating_sub(here as u64)
+        };
+        let others = self.reserved.iter().map(|(&id, reserved)| (id, reserved.memory_bytes));
+        let coming = others.chain([(poll.group, poll.memory_bytes)]).map(still_to_come);
+        coming.fold(ctx.memory_bytes(), u64::saturating_add) > ctx.config.memory_budget_bytes as u64
+    }
+}

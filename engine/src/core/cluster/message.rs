@@ -1,0 +1,146 @@
+//! The content of [`PeerMessage::Control`]: a byte for the kind, and then either a configuration as
+//! JSON or the fields in their order, each a little-endian u64.
+
+use coracle_control::Obstacle;
+use coracle_raft::{GroupId, LogIndex, NodeId, Payload};
+
+use crate::api::peer::{PROTOCOL_DYNAMIC, PeerMessage};
+use crate::core::context::Context;
+
+/// What stands in the way of a replica, by its number in a message.
+const OBSTACLES: [Option<Obstacle>; 4] =
+    [None, Some(Obstacle::Busy), Some(Obstacle::Memory), Some(Obstacle::Disk)];
+
+/// What cores say to each other about configurations and moves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::core) enum Control {
+    /// The sender follows this configuration. `is_unborn`: it has never seen a term of the
+    /// controller.
+    Status {
+        number: u64,
+        is_unborn: bool,
+    },
+    /// A configuration that the controller has stored.
+    Configuration(Vec<u8>),
+    /// These groups have committed a membership for this configuration, without its leaving nodes.
+    Vacated {
+        number: u64,
+        groups: Vec<GroupId>,
+    },
+    Poll(Poll),
+    Fitness(Fitness),
+}
+
+/// A leader asks a present or future member for its [`Fitness`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::core) struct Poll {
+    pub(in crate::core) group: GroupId,
+    /// The entry of the leader's membership.
+    pub(super) membership: LogIndex,
+    /// What a replica needs.
+    pub(super) memory_bytes: u64,
+}
+
+/// The answer to a [`Poll`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::core) struct Fitness {
+    pub(super) group: GroupId,
+    /// As in the poll.
+    pub(super) membership: LogIndex,
+    /// It follows the asker and would vote, also after a restart.
+    pub(super) can_vote: bool,
+    /// Why it should not become a member.
+    pub(super) obstacle: Option<Obstacle>,
+}
+
+impl Control {
+    fn encode(&self) -> Payload {
+        let id = |group: &GroupId| u64::from(group.get());
+        let (kind, words) = match self {
+            Self::Configuration(_) => (0, Vec::new()),
+            Self::Status { number, is_unborn } => (1, vec![*number, u64::from(*is_unborn)]),
+            Self::Vacated { number, groups } => {
+                (2, [*number].into_iter().chain(groups.iter().map(id)).collect())
+            }
+            Self::Poll(Poll { group, membership, memory_bytes }) => {
+                (3, vec![id(group), membership.get(), *memory_bytes])
+            }
+            Self::Fitness(Fitness { group, membership, can_vote, obstacle }) => {
+                let code = OBSTACLES.iter().position(|known| known == obstacle);
+                let code = code.expect("a node that answers is reachable") as u64;
+                (4, vec![id(group), membership.get(), u64::from(*can_vote), code])
+            }
+        };
+        let mut bytes = vec![kind];
+        bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
+        if let Self::Configuration(json) = self {
+            bytes.extend_from_slice(json);
+        }
+        let checksum = crc32c::crc32c(&bytes);
+        Payload::new(bytes, checksum)
+    }
+
+    /// Any bytes may be given.
+    pub(in crate::core) fn parse(bytes: &[u8]) -> Option<Self> {
+        let (&kind, rest) = bytes.split_first()?;
+        if kind == 0 {
+            return Some(Self::Configuration(rest.to_vec()));
+        }
+        let (words, []) = rest.as_chunks() else { return None };
+        let words: Vec<u64> = words.iter().copied().map(u64::from_le_bytes).collect();
+        let id = |group: &u64| u32::try_from(*group).ok().map(GroupId::new);
+        Some(match (kind, words.as_slice()) {
+            (1, &[number, is_unborn]) => Self::Status { number, is_unborn: is_unborn != 0 },
+            (2, &[number, ref groups @ ..]) => {
+                Self::Vacated { number, groups: groups.iter().map(id).collect::<Option<_>>()? }
+            }
+            (3, &[group, index, memory_bytes]) => Self::Poll(Poll {
+                group: id(&group)?,
+                membership: LogIndex::new(index),
+                memory_bytes,
+            }),
+            (4, &[group, index, can_vote, code]) => Self::Fitness(Fitness {
+                group: id(&group)?,
+                membership: LogIndex::new(index),
+                can_vote: can_vote != 0,
+                obstacle: *OBSTACLES.get(usize::try_from(code).ok()?)?,
+            }),
+            _ => return None,
+        })
+    }
+}
+
+impl Context {
+    /// Whether another node has reported that it supports clusters that change.
+    pub(in crate::core) fn is_dynamic(&self, node: NodeId) -> bool {
+        self.links.get(&self.twin_on(node)).is_some_and(|link| link.version >= PROTOCOL_DYNAMIC)
+    }
+
+    /// Sends a message to another core, if that can read it.
+    pub(in crate::core) fn send_control(&mut self, to: crate::CoreAddr, message: &Control) {
+        if to.node == self.config.addr.node || self.is_dynamic(to.node) {
+            self.sends.push((to, PeerMessage::Control(message.encode())));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_read_back_and_cut_ones_are_refused() {
+        let (group, membership) = (GroupId::new(7), LogIndex::new(9));
+        let fitness = |obstacle| Fitness { group, membership, can_vote: true, obstacle };
+        let messages = [
+            Control::Status { number: 3, is_unborn: true },
+            Control::Vacated { number: 4, groups: vec![group, GroupId::new(0)] },
+            Control::Poll(Poll { group, membership, memory_bytes: u64::MAX }),
+        ];
+        for message in messages.into_iter().chain(OBSTACLES.map(fitness).map(Control::Fitness)) {
+            let payload = message.encode();
+            assert_eq!(Control::parse(&payload.bytes()[..payload.len() - 1]), None);
+            assert_eq!(Control::parse(payload.bytes()), Some(message));
+        }
+    }
+}

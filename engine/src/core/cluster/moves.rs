@@ -1,0 +1,200 @@
+//! A leader brings the members of its group to where the configuration wants them: it polls the
+//! nodes concerned, and takes the next of the [`super::steps`] when they are ready.
+
+use coracle_control::{Obstacle, ShardReport};
+use coracle_raft::{GroupId, LogIndex, MembershipChange, NodeId, Raft, SendState, Term};
+
+use crate::core::cluster::message::{Control, Fitness, Poll};
+use crate::core::cluster::steps::{Step, Survey, next_step};
+use crate::core::context::Context;
+use crate::group::Group;
+use crate::planted::{Bug, planted};
+use crate::sorted::SortedMap;
+
+/// Ticks between the polls of a move that has no learner yet. Most moves wait like that.
+const WAITING_POLL_TICKS: u64 = 4;
+/// Election timeouts until a node that ran out of room during a copy is tried again.
+const UNFIT_TIMEOUTS: u64 = 30;
+/// Election timeouts between attempts to hand over. One that fails holds up writes.
+const TRANSFER_TIMEOUTS: u64 = 3;
+
+/// What a leader has found out for a move. The next leader finds it out again.
+#[derive(Debug, Default)]
+struct Move {
+    term: Term,
+    /// A member has caught up if it reaches this entry before `goal_until` (thesis §4.2.1).
+    goal: LogIndex,
+    goal_until: u64,
+    /// The last answer of each node, and until which tick it counts.
+    answers: SortedMap<NodeId, (Fitness, u64)>,
+    /// Learners that ran out of room, and until which tick they are left alone.
+    unfit: SortedMap<NodeId, (Obstacle, u64)>,
+    transfer_after: u64,
+}
+
+impl Move {
+    fn obstacle(&self, node: NodeId) -> Option<Obstacle> {
+        let told = self.answers.get(&node).map_or(Some(Obstacle::Unreachable), |it| it.0.obstacle);
+        self.unfit.get(&node).map(|&(obstacle, _)| obstacle).or(told)
+    }
+
+    fn survey(&self, raft: &Raft) -> Survey {
+        let index = raft.membership_index();
+        let can_vote = |node| {
+            self.answers.get(&node).is_some_and(|(it, _)| it.can_vote && it.membership == index)
+        };
+        let ready = raft.progress().filter(|&(node, progress)| {
+            let has_caught_up = progress.matched >= self.goal.max(index);
+            progress.state == SendState::Replicate && has_caught_up && can_vote(node)
+        });
+        let willing = self.answers.keys().copied().filter(|&node| self.obstacle(node).is_none());
+        Survey {
+            ready: ready.map(|(node, _)| node).chain([raft.node()]).collect(),
+            willing: willing.collect(),
+            unfit: self.unfit.keys().copied().collect(),
+        }
+    }
+}
+
+/// The moves of the groups that one core leads.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Moves {
+    open: SortedMap<GroupId, Move>,
+}
+
+impl Moves {
+    /// Looks after the members of one group, once per tick.
+    pub(in crate::core) fn tick(&mut self, id: GroupId, ctx: &mut Context) {
+        let group = &ctx.groups[id];
+        if !group.leads() || !ctx.must_change_members(group) {
+            self.open.remove(&id);
+            return;
+        }
+        let (now, timeout) = (ctx.ticks, u64::from(ctx.config.election_timeout_ticks));
+        let (raft, open) = (&group.raft, self.open.get_or_default(id));
+        if open.term != raft.term() {
+            *open = Move { term: raft.term(), ..Move::default() };
+        }
+        open.answers.retain(|_, (_, until)| *until > now);
+        open.unfit.retain(|_, (_, until)| *until > now);
+        let survey = open.survey(raft);
+        if now >= open.goal_until {
+            (open.goal, open.goal_until) = (raft.commit(), now + timeout);
+        }
+        let desired: Vec<_> = ctx.config.map.replicas(id).collect();
+        let membership = raft.membership();
+        let step = next_step(membership, &desired, raft.node(), &survey).or_else(|| {
+            let (voters, learners) = (membership.voters.clone(), membership.learners.clone());
+            ctx.must_confirm(group).then_some(Step::Change(MembershipChange { voters, learners }))
+        });
+        let raft = &mut ctx.groups[id].raft;
+        // What consensus refuses now, because a change is under way, comes again with a later tick.
+        match step.filter(|_| raft.is_membership_settled()) {
+            Some(Step::Change(change)) => {
+                let _ = raft.propose_membership_for(change, ctx.config.map.number());
+            }
+            Some(Step::Transfer(to)) if now >= open.transfer_after => {
+                open.transfer_after = now + TRANSFER_TIMEOUTS * timeout;
+                let _ = raft.transfer_leadership(to);
+            }
+            _ => {}
+        }
+        let is_waiting = raft.membership().learners.is_empty();
+        if !is_waiting
+            || (now + u64::from(id.get())).is_multiple_of(WAITING_POLL_TICKS.min(timeout / 2))
+        {
+            poll(ctx, id, &desired);
+        }
+    }
+
+    pub(in crate::core) fn answered(&mut self, ctx: &Context, from: NodeId, fitness: Fitness) {
+        let id = fitness.group;
+        let Some((open, group)) = self.open.get_mut(&id).zip(ctx.groups.get(id)) else { return };
+        let timeout = u64::from(ctx.config.election_timeout_ticks);
+        open.answers.insert(from, (fitness, ctx.ticks + timeout));
+        if let Some(lack @ (Obstacle::Memory | Obstacle::Disk)) = fitness.obstacle
+            && group.raft.membership().learners.contains(&from)
+        {
+            open.unfit.insert(from, (lack, ctx.ticks + UNFIT_TIMEOUTS * timeout));
+        }
+    }
+
+    /// A group that is led here, for operators.
+    pub(in crate::core) fn report(&self, ctx: &Context, group: &Group) -> ShardReport {
+        let (membership, totals) = (group.raft.membership(), group.store.totals());
+        let members = |is_meant: &dyn Fn(NodeId) -> bool| {
+            group.members().into_iter().filter(|&node| is_meant(node)).map(NodeId::get).collect()
+        };
+        let newcomers =
+            ctx.config.map.replicas(group.id).filter(|&node| !membership.is_voter(node));
+        let open = self
+            .open
+            .get(&group.id)
+            .filter(|open| !open.answers.is_empty() || membership.voters.len() == 1);
+        let copied = membership.learners.iter().map(|&node| (node.get(), group.copied_bytes(node)));
+        ShardReport {
+            shard: group.id.get(),
+            term: group.raft.term().get(),
+            voters: members(&|node| membership.is_voter(node)),
+            learners: members(&|node| !membership.is_voter(node)),
+            is_moving: !ctx.has_desired_members(group) || !group.raft.is_membership_settled(),
+            diverged: members(&|node| group.checks.has_diverged(node)),
+            memory_bytes: totals.memory as u64,
+            data_bytes: totals.data as u64,
+            copied_bytes: copied.collect(),
+            obstacles: newcomers
+                .filter_map(|node| Some((node.get(), open?.obstacle(node)?)))
+                .collect(),
+        }
+    }
+}
+
+fn poll(ctx: &mut Context, id: GroupId, desired: &[NodeId]) {
+    let group = &ctx.groups[id];
+    let memory_bytes = group.store.totals().memory as u64;
+    let poll = Poll { group: id, membership: group.raft.membership_index(), memory_bytes };
+    let mut nodes = group.members();
+    nodes.extend(desired.iter().filter(|&&node| !group.has_member(node)));
+    for node in nodes {
+        if ctx.is_linked(ctx.twin_on(node)) {
+            ctx.send_control(ctx.twin_on(node), &Control::Poll(poll));
+        }
+    }
+}
+
+impl Context {
+    /// Whether the leader of a group has to append a membership for the configuration of this core.
+    pub(in crate::core) fn must_change_members(&self, group: &Group) -> bool {
+        let number = self.config.map.number();
+        // An outdated configuration would reverse a newer move.
+        let is_current = number >= group.raft.membership().configuration
+            || planted(Bug::OldConfigurationFollowed);
+        number > 0 && is_current && (!self.has_desired_members(group) || self.must_confirm(group))
+    }
+
+    pub(in crate::core) fn has_desired_members(&self, group: &Group) -> bool {
+        let (membership, map) = (group.raft.membership(), &self.config.map);
+        membership.learners.is_empty()
+            && !membership.is_joint()
+            && map.replicas(group.id).count() == membership.voters.len()
+            && map.replicas(group.id).all(|node| membership.voters.contains(&node))
+    }
+
+    /// Before a node is removed, every group logs the number of the configuration, also one whose
+    /// members stay. Then no leader with an older one can make that node a member again.
+    fn must_confirm(&self, group: &Group) -> bool {
+        let map = &self.config.map;
+        !map.leaving().is_empty() && group.raft.membership().configuration < map.number()
+    }
+
+    /// The groups led here that will never need the leaving nodes again.
+    pub(in crate::core) fn vacated(&self) -> Vec<GroupId> {
+        let is_vacated = |group: &&Group| {
+            group.leads()
+                && group.raft.is_membership_settled()
+                && !self.must_confirm(group)
+                && !self.config.map.leaving().iter().any(|&node| group.has_member(node))
+        };
+        self.groups.iter().filter(is_vacated).map(|group| group.id).collect()
+    }
+}

@@ -1,0 +1,117 @@
+//! The groups without a replica on a core, and what it takes for each to get one.
+
+use coracle_raft::{BatchSeq, Body, GroupId, HardState, Message, Raft, Record, Recovered, Term};
+
+use crate::core::context::Context;
+use crate::group::turn::OpenBatch;
+use crate::planted::{Bug, planted};
+use crate::recovery::Absence;
+use crate::sorted::SortedMap;
+
+/// What a core knows of the groups that it has no replica of.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Absent {
+    groups: SortedMap<GroupId, Absence>,
+    /// Resets for the next batch.
+    unwritten: Vec<(GroupId, HardState)>,
+    /// Groups whose resets are not durable yet, and the batches that hold them.
+    writing: Vec<(GroupId, BatchSeq)>,
+}
+
+impl Absent {
+    pub(in crate::core) fn insert(&mut self, id: GroupId, absence: Absence) {
+        self.groups.insert(id, absence);
+    }
+
+    /// A replica was deleted. Its log will hold nothing but the term.
+    pub(in crate::core) fn removed(&mut self, id: GroupId, term: Term) {
+        let term = if planted(Bug::RemovalTermForgotten) { Term::new(1) } else { term };
+        self.groups.insert(id, Absence::Since(term));
+        self.unwritten.push((id, HardState { term, ..HardState::FORGOTTEN }));
+    }
+
+    /// The replica that a message creates: only a leader's does, since leaders write to members.
+    pub(in crate::core) fn invited(
+        &mut self,
+        ctx: &Context,
+        id: GroupId,
+        message: &Message,
+    ) -> Option<Raft> {
+        let is_of_leader = matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
+        let &Absence::Since(term) = self.groups.get(&id)? else { return None };
+        // A disk without a configuration must be sure that it never held more than its first groups.
+        let may_join = ctx.config.map.number() > 0 && !self.is_resetting(id);
+        if !is_of_leader || message.term < term.max(Term::new(1)) || !may_join {
+            return None;
+        }
+        self.groups.remove(&id);
+        let term = term.max(Term::new(1));
+        Some(Raft::joining(ctx.config.raft(id), ctx.config.map.first_membership(id), term))
+    }
+
+    /// Once shards can move, a disk that has forgotten may have held any of them. Each gets a
+    /// replica that asks its leader, and most are removed again. After that nothing is in doubt.
+    pub(in crate::core) fn take_doubtful(&mut self, ctx: &Context) -> Vec<(GroupId, Raft)> {
+        let mut lost = Vec::new();
+        self.groups.retain(|&id, absence| {
+            let is_due = *absence == Absence::InDoubt && ctx.config.map.number() > 0;
+            lost.extend(is_due.then(|| (id, first_replica(ctx, id, true))));
+            !is_due
+        });
+        lost
+    }
+
+    /// A founder's replica of the controller, when its time has come. `is_unborn` is what the other
+    /// founders say about it.
+    pub(in crate::core) fn found_controller(
+        &mut self,
+        ctx: &Context,
+        is_unborn: Option<bool>,
+    ) -> Option<Raft> {
+        let (id, me) = (ctx.config.map.controller(), ctx.config.addr.node);
+        let is_supported =
+            is_unborn == Some(false) || ctx.twins().iter().all(|to| ctx.is_dynamic(to.node));
+        let &Absence::Unfounded { is_in_doubt } = self.groups.get(&id)? else { return None };
+        if !is_supported || self.is_resetting(id) {
+            return None;
+        }
+        if is_in_doubt && is_unborn? && !planted(Bug::ReplacementForever) {
+            // The lost disk never knew this group. That is recorded before it takes part, because
+            // afterwards the others no longer say so.
+            self.groups.insert(id, Absence::Unfounded { is_in_doubt: false });
+            self.unwritten.push((id, HardState { term: Term::default(), vote: Some(me) }));
+            return None;
+        }
+        self.groups.remove(&id);
+        Some(first_replica(ctx, id, is_in_doubt))
+    }
+
+    /// Whether this core is still to found the controller.
+    pub(in crate::core) fn is_unfounded(&self, id: GroupId) -> bool {
+        matches!(self.groups.get(&id), Some(Absence::Unfounded { .. }))
+    }
+
+    pub(in crate::core) fn has_unwritten(&self) -> bool {
+        !self.unwritten.is_empty()
+    }
+
+    pub(in crate::core) fn write(&mut self, batch: &mut OpenBatch<'_>) {
+        for (group, hard_state) in self.unwritten.drain(..) {
+            batch.append(&Record::Reset { group, hard_state });
+            self.writing.push((group, batch.number));
+        }
+    }
+
+    pub(in crate::core) fn persisted(&mut self, batch: BatchSeq) {
+        self.writing.retain(|&(_, written)| written > batch);
+    }
+
+    fn is_resetting(&self, id: GroupId) -> bool {
+        self.unwritten.iter().any(|it| it.0 == id) || self.writing.iter().any(|it| it.0 == id)
+    }
+}
+
+fn first_replica(ctx: &Context, id: GroupId, has_forgotten: bool) -> Raft {
+    let membership = ctx.config.map.first_membership(id);
+    Raft::new(ctx.config.raft(id), Recovered { has_forgotten, membership, ..Recovered::default() })
+}

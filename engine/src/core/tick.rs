@@ -1,0 +1,82 @@
+//! What a core does as time passes.
+
+use coracle_raft::{Drain, GroupId};
+
+use crate::core::Core;
+use crate::group::turn::Waiter;
+use crate::{DiskSpace, Outcome, WallMillis};
+
+/// Ticks between two looks for keys that are due.
+const EXPIRY_CHECK_TICKS: u64 = 4;
+
+impl Core {
+    pub(super) fn tick(&mut self, at: WallMillis) {
+        self.ctx.ticks += 1;
+        self.ctx.clocks.read(self.ctx.config.addr.node, at);
+        self.pace.tick();
+        for id in self.ctx.groups.ids() {
+            self.tick_group(id);
+        }
+        let ctx = &mut self.ctx;
+        if ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks)) {
+            // Also of none: cores that have nothing to say to each other see that they are there.
+            let led = ctx.groups.iter().filter(|group| group.leads());
+            ctx.announce(led.map(|group| (group.id, group.raft.term())).collect());
+        }
+        ctx.tick_times();
+        for task in ctx.reads.overdue(ctx.ticks) {
+            ctx.out.reply(task.origin, Outcome::given_up());
+        }
+        // Ahead of repairs, whose reads it would wait for.
+        self.scrub.tick(ctx);
+        self.value_repairs.tick(ctx);
+        self.entry_repairs.tick(ctx);
+        ctx.tick_space();
+        self.keyspace.scans.tick(ctx);
+        self.checkpoints.release_values(ctx);
+        for group in self.parked.groups() {
+            self.retry_parked(group);
+        }
+        self.expire_forwards();
+        self.tick_controller();
+    }
+
+    fn tick_group(&mut self, id: GroupId) {
+        let ctx = &mut self.ctx;
+        let (now, config, drops) = (ctx.ticks, &ctx.config, &mut ctx.drops);
+        let (out, tally) = (&mut ctx.out, &mut ctx.tally);
+        let overdue = ctx.groups.change(id, |group| {
+            group.raft.tick();
+            group.expire(now, out, tally);
+            group.tick_snapshots(now, config, drops);
+            group.take_overdue_values(drops)
+        });
+        for wanted in overdue {
+            ctx.reads.want(id, wanted, Waiter::Check);
+        }
+        let group = &mut ctx.groups[id];
+        for (bucket, wanted) in group.blocked_wants() {
+            if !self.value_repairs.waits(id, &wanted.key, Waiter::Bucket(bucket)) {
+                ctx.reads.want_once(id, wanted, Waiter::Bucket(bucket));
+            }
+        }
+        group.note_leading(now);
+        let due = group.is_behind_expiry() || now.is_multiple_of(EXPIRY_CHECK_TICKS);
+        if due && ctx.space < DiskSpace::Out {
+            group.propose_due_expiry(&ctx.clocks);
+        }
+        self.leaderships.tick(id, ctx);
+        ctx.tick_shedding(id);
+        ctx.tick_checks(id);
+        self.tick_membership(id);
+        let ctx = &mut self.ctx;
+        let group = &ctx.groups[id];
+        if group.needs_turn(Drain::All)
+            // Entries that could not be read back are asked for again.
+            || group.raft.commit() > group.applied()
+            || group.has_leadership_changed()
+        {
+            ctx.groups.mark(id);
+        }
+    }
+}

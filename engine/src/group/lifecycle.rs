@@ -1,0 +1,72 @@
+//! The beginning and the end of a replica while its core runs.
+
+use ahash::RandomState;
+use coracle_raft::{GroupId, NodeId, Progress};
+
+use crate::group::entry_locations::EntryLocations;
+use crate::group::turn::Tally;
+use crate::group::{Group, GroupState};
+use crate::request::Outbox;
+use crate::snapshot::judgement::Judgement;
+use crate::snapshot::state_queue::BucketSnapshots;
+use crate::store::{DropQueue, Store};
+use crate::{ClusterMap, Outcome};
+
+impl GroupState {
+    pub(crate) fn empty(id: GroupId, map: &ClusterMap, hasher: &RandomState) -> Self {
+        let store = Store::new(id, map, hasher);
+        Self {
+            snapshots: vec![BucketSnapshots::default(); store.buckets().len()],
+            store,
+            entry_locations: EntryLocations::default(),
+            is_void: false,
+            has_remains: false,
+            judgement: Judgement::default(),
+        }
+    }
+}
+
+impl Group {
+    /// Whether it is a voter, and stays one.
+    pub(crate) fn votes(&self) -> bool {
+        self.raft.membership().voters.contains(&self.raft.node())
+    }
+
+    /// The followers that could lead next.
+    pub(crate) fn successors(&self) -> impl Iterator<Item = (NodeId, &Progress)> {
+        self.raft.progress().filter(|(node, _)| self.raft.membership().voters.contains(node))
+    }
+
+    /// About how many bytes of keys and values a follower has been sent.
+    pub(crate) fn copied_bytes(&self, to: NodeId) -> u64 {
+        let all = self.store.totals().data as u64;
+        let has_log = self.raft.progress().any(|(node, it)| node == to && it.matched.get() > 0);
+        match self.outgoing.get(&to) {
+            Some(outgoing) => outgoing.sent_bytes.min(all),
+            None if has_log => all,
+            None => 0,
+        }
+    }
+
+    /// Ends a replica that is no member any more. Its reads go elsewhere.
+    pub(crate) fn close(mut self, out: &mut Outbox, tally: &mut Tally, drops: &mut DropQueue) {
+        let (reads, mut writes) = self.blocked.overdue(u64::MAX);
+        for pending in self.pending.drain(..) {
+            tally.inflight_bytes -= pending.task.size_bytes();
+            writes.push(pending.task);
+        }
+        writes.extend(self.queue.drain(..).filter_map(|committed| committed.task));
+        for task in writes {
+            tally.uncertain += 1;
+            out.reply(task.origin, Outcome::unknown("the shard has moved to other nodes"));
+        }
+        out.again.extend(reads);
+        out.again.extend(self.deferred_reads.drain(..));
+        out.again.append(&mut self.ready_reads);
+        out.again.extend(self.reads.overdue(u64::MAX));
+        self.drop_incoming(drops);
+        for bucket_index in 0..self.store.buckets().len() {
+            self.store.change(bucket_index, |bucket| bucket.flush(drops));
+        }
+    }
+}
