@@ -327,6 +327,7 @@ impl Fleet {
     pub(crate) fn relocate(&mut self, ranges: &[Range], encoder: &mut Encoder, now_ns: u64) {
         self.own(ranges);
         self.spread(now_ns);
+        self.even_out();
         let waiting: Vec<Request> =
             self.targets.iter_mut().flat_map(|target| target.pending.drain(..)).collect();
         self.backlog -= waiting.len();
@@ -491,6 +492,22 @@ impl Fleet {
         }
     }
 
+    /// Gives all owners as many connections, within one. With only the one from [`Self::spread`],
+    /// a node that was added would limit the load.
+    fn even_out(&mut self) {
+        let count = |fleet: &Self, target| fleet.future_conns(target).count();
+        while let Some(target) = self.owning().min_by_key(|&target| count(self, target))
+            && let Some(index) = self.spare_conn()
+        {
+            let donor = self.conns[index].target;
+            if self.targets[donor].owned_slots > 0 && count(self, donor) <= count(self, target) + 1
+            {
+                return;
+            }
+            self.conns[index].moving_to = Some(target);
+        }
+    }
+
     fn future_conns(&self, target: usize) -> impl Iterator<Item = usize> {
         (0..self.conns.len()).filter(move |&index| {
             let conn = &self.conns[index];
@@ -552,6 +569,26 @@ impl Target {
             ready: VecDeque::new(),
             turn: 0,
             owned_slots: 0,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_follow_owners_that_come_and_go() {
+        let range = |slot, port| {
+            let slot = SlotId::new(slot).expect("a slot");
+            Range { first: slot, last: slot, owner: SocketAddr::from(([127, 0, 0, 1], port)) }
+        };
+        let options = Options { connections: 12, ..Options::default() };
+        for (owners, want) in [([1, 2, 3], [4, 4, 4]), ([2, 2, 3], [0, 6, 6])] {
+            let mut fleet = Fleet::cluster(&options, &[range(0, 1), range(1, 2)]);
+            let ranges: Vec<_> = (0..).zip(owners).map(|(slot, port)| range(slot, port)).collect();
+            fleet.relocate(&ranges, &mut Encoder::new(&options), 0);
+            assert_eq!([1, 2, 3].map(|target| fleet.future_conns(target).count()), want);
         }
     }
 }
