@@ -3,37 +3,25 @@
 //! Results go to stdout, errors to stderr. A value prints as it is, `OK` as `ok`, a missing key
 //! as an empty line; on a terminal as `(nil)`, and control characters are escaped.
 
+mod prompt;
 mod words;
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
 use coracle_engine::Reply;
 use coracle_engine::command::{SPECS, Scope, lookup};
-use coracle_text::{decoded, lookalike};
-use rustyline::completion::Completer;
-use rustyline::error::ReadlineError;
-use rustyline::highlight::Highlighter;
-use rustyline::hint::Hinter;
-use rustyline::history::FileHistory;
-use rustyline::validate::Validator;
-use rustyline::{
-    Cmd, ConditionalEventHandler, Context, Editor, Event, EventContext, EventHandler, Helper,
-    KeyEvent, Movement, RepeatCount,
-};
 
-use crate::client::{Client, ClientError, refusal_fix};
-use coracle_setup::config::read_password;
+use crate::client::{Client, ClientError, endpoint, password, refusal_fix};
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::output::print;
 
-/// Lines of history that are kept.
-const HISTORY_LINES_MAX: usize = 10_000;
+use prompt::complain;
+pub(crate) use prompt::{Shell, prompt};
 
 /// Flags of `coracle cli`.
 #[derive(Args, Debug)]
@@ -66,18 +54,9 @@ impl CliArgs {
     fn endpoints(&self) -> Vec<String> {
         if self.host.is_some() || self.port.is_some() || self.endpoints.is_empty() {
             let host = self.host.as_deref().unwrap_or("127.0.0.1");
-            let port = self.port.unwrap_or(6379);
-            let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-            return vec![format!("{host}:{port}")];
+            return vec![endpoint(host, self.port.unwrap_or(6379))];
         }
         self.endpoints.clone()
-    }
-
-    fn password(&self) -> Result<Option<Vec<u8>>, Fatal> {
-        match &self.requirepass_file {
-            Some(path) => read_password(path).map(Some),
-            None => Ok(std::env::var_os("CORACLE_REQUIREPASS").map(OsString::into_encoded_bytes)),
-        }
     }
 }
 
@@ -93,7 +72,7 @@ pub(crate) fn run(args: CliArgs) -> Result<ExitCode, Fatal> {
             "`coracle cli --help` lists the flags; a password comes from --requirepass-file",
         ));
     }
-    let mut client = Client::new(args.endpoints(), args.password()?);
+    let mut client = Client::new(args.endpoints(), password(args.requirepass_file.as_deref())?);
     client.connect().map_err(|error| unreachable(&error))?;
     if !args.command.is_empty() {
         let words: Vec<_> = args.command.into_iter().map(OsString::into_vec).collect();
@@ -242,123 +221,23 @@ fn show_item(item: &Reply, depth: usize, text: &mut Vec<u8>) {
     text.push(b'\n');
 }
 
-/// Reads commands until `exit` or the end of stdin: with editing on a terminal, plainly from a
-/// pipe.
-pub(crate) fn prompt(client: &mut Client) -> Result<ExitCode, Fatal> {
-    let all_good = if io::stdin().is_terminal() { interactive(client)? } else { piped(client)? };
-    Ok(if all_good { ExitCode::SUCCESS } else { Exit::Failed.into() })
-}
-
-/// What one line did.
-enum Step {
-    Done,
-    Refused,
-    Exit,
-}
-
-fn line(client: &mut Client, line: &[u8]) -> Step {
-    let words = match words::split(line) {
-        Ok(words) => words,
-        Err(error) => {
-            complain(&error);
-            return Step::Refused;
-        }
-    };
-    let Some(name) = words.first() else { return Step::Done };
-    if let Some(found) = lookalike(&String::from_utf8_lossy(name)) {
-        complain(&format!("the command has {found}; type it anew"));
-        return Step::Refused;
+impl Shell for Client {
+    fn label(&self) -> String {
+        self.endpoint().to_owned()
     }
-    match name.to_ascii_lowercase().as_slice() {
-        b"exit" | b"quit" => Step::Exit,
-        b"help" => {
-            print(help(words.get(1).map(Vec::as_slice)).as_bytes());
-            Step::Done
-        }
-        _ => match execute(client, &words) {
-            Ok(Answer { text: Ok(text) }) => {
-                print(&text);
-                Step::Done
-            }
-            Ok(Answer { text: Err(error) }) => {
-                complain(&error);
-                Step::Refused
-            }
-            Err(error) => {
-                complain(&error.to_string());
-                Step::Refused
-            }
-        },
-    }
-}
 
-fn piped(client: &mut Client) -> Result<bool, Fatal> {
-    let mut all_good = true;
-    for text in decoded(io::stdin().lock()).split(b'\n') {
-        let text = text.map_err(|e| Fatal::failed("cannot read stdin", e.to_string(), ""))?;
-        match line(client, &text) {
-            Step::Done => {}
-            Step::Refused => all_good = false,
-            Step::Exit => break,
-        }
+    fn names(&self) -> Vec<String> {
+        SPECS.iter().map(|spec| spec.name.to_owned()).collect()
     }
-    Ok(all_good)
-}
 
-fn interactive(client: &mut Client) -> Result<bool, Fatal> {
-    let broken =
-        |error: ReadlineError| Fatal::failed("cannot use the terminal", error.to_string(), "");
-    let config = rustyline::Config::builder()
-        .max_history_size(HISTORY_LINES_MAX)
-        .map_err(broken)?
-        .history_ignore_space(true)
-        .build();
-    let mut editor: Editor<Names, FileHistory> = Editor::with_config(config).map_err(broken)?;
-    editor.set_helper(Some(Names));
-    editor.bind_sequence(KeyEvent::ctrl('C'), EventHandler::Conditional(Box::new(ClearLine)));
-    let history = history_path();
-    if let Some(path) = &history {
-        // There is no file before the first use.
-        let _ = editor.load_history(path);
+    fn execute(&mut self, words: &[Vec<u8>]) -> bool {
+        let text = if words[0].eq_ignore_ascii_case(b"help") {
+            Ok(help(words.get(1).map(Vec::as_slice)).into_bytes())
+        } else {
+            execute(self, words).map_err(|error| error.to_string()).and_then(|answer| answer.text)
+        };
+        text.map(|text| print(&text)).map_err(|error| complain(&error)).is_ok()
     }
-    'prompt: loop {
-        let prompt = format!("{}> ", client.endpoint());
-        match editor.readline(&prompt) {
-            // Pasted text may have several lines.
-            Ok(text) => {
-                for text in text.lines() {
-                    if !has_password(text) {
-                        // History is a convenience: its errors change nothing.
-                        let _ = editor.add_history_entry(text);
-                    }
-                    if matches!(line(client, text.as_bytes()), Step::Exit) {
-                        break 'prompt;
-                    }
-                }
-            }
-            Err(ReadlineError::Interrupted | ReadlineError::Eof) => break,
-            Err(error) => return Err(broken(error)),
-        }
-    }
-    if let Some(path) = &history {
-        let _ = editor.save_history(path);
-    }
-    Ok(true)
-}
-
-/// Whether a line may hold a password, which belongs into no file.
-fn has_password(line: &str) -> bool {
-    let mut words = line.split(|c: char| !c.is_ascii_alphanumeric());
-    words.any(|word| word.eq_ignore_ascii_case("auth"))
-}
-
-/// `$XDG_STATE_HOME/coracle/history`; its directory is made, readable by its owner only.
-fn history_path() -> Option<PathBuf> {
-    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let state = set("XDG_STATE_HOME").or_else(|| Some(set("HOME")?.join(".local/state")))?;
-    let dir = state.join("coracle");
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
-    Some(dir.join("history"))
 }
 
 /// All commands with their arguments, or one with what it does.
@@ -373,60 +252,6 @@ fn help(name: Option<&[u8]>) -> String {
         }
     }
 }
-
-fn complain(text: &str) {
-    let _ = writeln!(io::stderr(), "error: {text}");
-}
-
-/// Clears the line; on an empty line the key ends the prompt.
-struct ClearLine;
-
-impl ConditionalEventHandler for ClearLine {
-    fn handle(
-        &self,
-        _event: &Event,
-        _count: RepeatCount,
-        _positive: bool,
-        context: &EventContext<'_>,
-    ) -> Option<Cmd> {
-        (!context.line().is_empty()).then_some(Cmd::Kill(Movement::WholeBuffer))
-    }
-}
-
-/// Completes names of commands.
-struct Names;
-
-impl Completer for Names {
-    type Candidate = String;
-
-    fn complete(
-        &self,
-        line: &str,
-        pos: usize,
-        _context: &Context<'_>,
-    ) -> rustyline::Result<(usize, Vec<String>)> {
-        Ok((0, candidates(&line[..pos])))
-    }
-}
-
-/// Names that begin like `typed`, in the case it is typed in; none once an argument has begun.
-fn candidates(typed: &str) -> Vec<String> {
-    let is_upper = typed.chars().any(|c| c.is_ascii_uppercase());
-    let wanted = typed.to_ascii_lowercase();
-    let names = SPECS.iter().map(|spec| spec.name).chain(["exit", "help"]);
-    names
-        .filter(|name| name.starts_with(&wanted))
-        .map(|name| if is_upper { name.to_ascii_uppercase() } else { name.to_owned() })
-        .collect()
-}
-
-impl Hinter for Names {
-    type Hint = String;
-}
-
-impl Highlighter for Names {}
-impl Validator for Names {}
-impl Helper for Names {}
 
 #[cfg(test)]
 mod tests {
@@ -475,24 +300,6 @@ mod tests {
         }
         let pair = Reply::Array(vec![Reply::Null, bulk("\r")]);
         assert_eq!(render(&[b"MGET"], readable(pair)), Ok(b"(nil)\n\\x0d\n".to_vec()));
-    }
-
-    #[test]
-    fn passwords_are_not_kept() {
-        for line in ["AUTH x", " \"auth\" default x", "hello 3 AUTH default x"] {
-            assert!(has_password(line), "{line}");
-        }
-        assert!(!has_password("set author x"));
-    }
-
-    /// Names complete in the case they are typed in.
-    #[test]
-    fn names_complete() {
-        assert_eq!(candidates("app"), ["append"]);
-        assert_eq!(candidates("APP"), ["APPEND"]);
-        assert_eq!(candidates("ex").last().map(String::as_str), Some("exit"));
-        assert!(candidates("get k").is_empty());
-        assert!(candidates("").len() > SPECS.len());
     }
 
     /// Host and port win over the list; the defaults are those of redis-cli.

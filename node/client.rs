@@ -4,14 +4,18 @@
 //! a time; a command is sent again only if it was certainly not applied, or changes nothing.
 
 use std::collections::HashMap;
+use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
 use coracle_engine::command::lookup;
 use coracle_net::resp::{ReplyReader, encode_request};
+use coracle_setup::config::read_password;
+use coracle_setup::fatal::Fatal;
 
 /// Redirects followed for one command.
 const REDIRECTS_MAX: usize = 5;
@@ -249,6 +253,19 @@ impl Client {
         }
         Ok(self.links.get_mut(endpoint).expect("present or just inserted"))
     }
+}
+
+/// The password in a file, or else in the environment.
+pub(crate) fn password(file: Option<&Path>) -> Result<Option<Vec<u8>>, Fatal> {
+    match file {
+        Some(path) => read_password(path).map(Some),
+        None => Ok(std::env::var_os("CORACLE_REQUIREPASS").map(OsString::into_encoded_bytes)),
+    }
+}
+
+/// `HOST:PORT`, with an IPv6 address in brackets.
+pub(crate) fn endpoint(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// What the user can do about an error with which a node refuses a client.

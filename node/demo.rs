@@ -5,7 +5,9 @@
 
 mod cluster;
 mod files;
+mod node;
 mod ports;
+mod shell;
 
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
@@ -13,17 +15,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use clap::Args;
-use comfy_table::{Table, presets};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::cli;
-use crate::client::Client;
+use crate::{cli, ctl};
 use coracle_setup::config::CpuList;
 use coracle_setup::fatal::{Exit, Fatal};
 
 use cluster::{Cluster, Common, Supplies};
 use files::DemoDir;
+use shell::DemoShell;
 
 /// Approximate memory of a key, without its value.
 const ENTRY_BYTES: usize = 256;
@@ -105,13 +106,18 @@ pub(crate) fn run(args: DemoArgs) -> Result<ExitCode, Fatal> {
     let one_leads = warning.is_some();
     let common = Common { log: args.log.clone(), one_leads, supplies: args.supplies() };
     let stop = Arc::new(AtomicBool::new(false));
-    let cluster = Arc::new(Cluster::start(dir, &cpus, &common)?);
+    let cluster = Arc::new(Cluster::start(dir, plan, common)?);
     let interrupted = watch_signals(&stop, &cluster, args.load.is_some())?;
     let result = cluster.wait_until_ready(&stop).and_then(|()| {
         show(&cluster);
         match args.load {
             Some(rate) => load(rate, &args, &cluster, &stop),
-            None => cli::prompt(&mut Client::new(cluster.plain_endpoints(), None)),
+            None => {
+                if io::stdin().is_terminal() {
+                    say("Try: set a 1, kill 2, status, start 2, add, remove 4, help");
+                }
+                cli::prompt(&mut DemoShell::new(&cluster))
+            }
         }
     });
     cluster.stop();
@@ -128,6 +134,7 @@ pub(crate) fn run(args: DemoArgs) -> Result<ExitCode, Fatal> {
 }
 
 /// The cluster that the user asks for.
+#[derive(Debug)]
 struct Plan {
     fixed: files::Fixed,
     /// CPUs that every node uses, if they were given.
@@ -158,15 +165,15 @@ impl Plan {
 
     /// The CPUs of each node. Kept data may fix other numbers than the flags ask for.
     fn cpus(&self, fixed: files::Fixed) -> Vec<Vec<u16>> {
-        let cores = usize::from(fixed.cores);
-        let of_node = |node: usize| -> Vec<u16> {
-            let (cpus, skipped) = match &self.chosen {
-                Some(chosen) => (chosen, 0),
-                None => (&self.usable, node * cores % self.usable.len()),
-            };
-            cpus.iter().copied().cycle().skip(skipped).take(cores).collect()
+        (1..=fixed.nodes).map(|id| self.cpus_of(id, fixed.cores)).collect()
+    }
+
+    fn cpus_of(&self, id: u32, cores: u16) -> Vec<u16> {
+        let (cpus, skipped) = match &self.chosen {
+            Some(chosen) => (chosen, 0),
+            None => (&self.usable, (id as usize - 1) * usize::from(cores) % self.usable.len()),
         };
-        (0..fixed.nodes as usize).map(of_node).collect()
+        cpus.iter().copied().cycle().skip(skipped).take(cores.into()).collect()
     }
 }
 
@@ -192,6 +199,7 @@ fn warning(cpus: &[Vec<u16>]) -> Option<String> {
 
 /// On the first signal a load ends early and is reported; anything else ends at once, with the
 /// nodes stopped and the data removed. The number of the first signal is kept, 0 before it.
+/// Ctrl-C in a live view only ends that view.
 fn watch_signals(
     stop: &Arc<AtomicBool>,
     cluster: &Arc<Cluster>,
@@ -205,6 +213,9 @@ fn watch_signals(
     let terminal = rustix::termios::tcgetattr(io::stdin()).ok();
     let watch = move || {
         for signal in signals.forever() {
+            if signal == SIGINT && io::stdin().is_terminal() && ctl::stop_watching() {
+                continue;
+            }
             let first = seen.compare_exchange(0, signal, Ordering::SeqCst, Ordering::SeqCst);
             stop.store(true, Ordering::SeqCst);
             if !(first.is_ok() && reports && cluster.is_ready()) {
@@ -235,27 +246,14 @@ fn signal_status(signal: i32) -> ExitCode {
 
 /// Prints the endpoints, and commands to paste.
 fn show(cluster: &Cluster) {
-    let mut table = Table::new();
-    let style =
-        if io::stdout().is_terminal() { presets::UTF8_FULL_CONDENSED } else { presets::NOTHING };
-    table.load_style(style).set_header(["node", "any client", "per core", "pid", "log"]);
-    for node in cluster.nodes() {
-        let cores: Vec<_> = node.core_endpoints().collect();
-        table.add_row([
-            node.id.to_string(),
-            node.plain_endpoint(),
-            cores.join("\n"),
-            node.pid.to_string(),
-            node.log.display().to_string(),
-        ]);
-    }
-    let first = &cluster.nodes()[0];
+    let table = cluster.table();
+    let port = |all: Vec<String>| all[0].rsplit(':').next().unwrap_or_default().to_owned();
     let lines = format!(
         "{table}\n\nEvery group has a leader. From another terminal:\n  \
          redis-cli -p {}\n  redis-cli -c -p {}\n  export CORACLE_ENDPOINTS={}\n  \
          coracle cli\n\n",
-        first.ports.plain,
-        first.ports.core,
+        port(cluster.plain_endpoints()),
+        port(cluster.core_endpoints()),
         cluster.plain_endpoints().join(","),
     );
     // If stdout is closed, the table is not needed.

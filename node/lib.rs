@@ -35,7 +35,7 @@ enum Command {
     Node(Node),
     /// Send one command, or open a prompt
     Cli(cli::CliArgs),
-    /// Look at data directories, and compare replicas
+    /// Show and change a cluster, or examine data directories
     Ctl(ctl::CtlArgs),
     /// Start a cluster on this machine to try things out; thrown away at the end
     Demo(demo::DemoArgs),
@@ -71,7 +71,12 @@ pub fn run() -> ExitCode {
     // The failpoints in the variable FAILPOINTS stay active until the process ends.
     #[cfg(feature = "failpoints")]
     std::mem::forget(fail::FailScenario::setup());
-    let matches = Cli::command().get_matches();
+    let mut words: Vec<_> = std::env::args_os().collect();
+    if words.get(1).is_some_and(|word| word == "ctl") {
+        let rest = words.split_off(2);
+        words.extend(ctl::with_lower_case(rest));
+    }
+    let matches = Cli::command().get_matches_from(words);
     let cli = match Cli::from_arg_matches(&matches) {
         Ok(cli) => cli,
         Err(error) => error.exit(),

@@ -15,9 +15,8 @@ use comfy_table::{Table, presets};
 use coracle_engine::Reply;
 use serde_json::json;
 
-use super::print;
+use super::{Remote, print};
 use crate::client::{Client, ClientError, Timeouts, refusal_fix};
-use coracle_setup::config::read_password;
 use coracle_setup::fatal::{Exit, Fatal};
 
 /// Pause between two questions.
@@ -26,28 +25,13 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Flags of `coracle ctl digest`.
 #[derive(Args, Debug)]
 pub(super) struct DigestArgs {
-    /// A node of the cluster, or several that are tried in order
-    #[arg(
-        long,
-        env = "CORACLE_ENDPOINTS",
-        value_delimiter = ',',
-        value_name = "HOST:PORT",
-        default_value = "127.0.0.1:6379"
-    )]
-    addr: Vec<String>,
-    /// File that holds the password (or set CORACLE_REQUIREPASS)
-    #[arg(long, env = "CORACLE_REQUIREPASS_FILE", value_name = "FILE")]
-    requirepass_file: Option<std::path::PathBuf>,
     /// Seconds to wait for all replicas
     #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = from_one)]
     timeout: u64,
-    /// JSON instead of a table
-    #[arg(long)]
-    json: bool,
 }
 
 /// A whole number of seconds, at least one.
-fn from_one(text: &str) -> Result<u64, &'static str> {
+pub(super) fn from_one(text: &str) -> Result<u64, &'static str> {
     text.parse().ok().filter(|&seconds| seconds > 0).ok_or("it must be a whole number from 1 on")
 }
 
@@ -84,13 +68,9 @@ impl Group {
 }
 
 /// Runs `coracle ctl digest`.
-pub(super) fn run(args: &DigestArgs) -> Result<ExitCode, Fatal> {
-    let password = match &args.requirepass_file {
-        Some(path) => Some(read_password(path)?),
-        None => std::env::var_os("CORACLE_REQUIREPASS").map(std::ffi::OsString::into_encoded_bytes),
-    };
+pub(super) fn run(remote: &Remote, args: &DigestArgs, json: bool) -> Result<ExitCode, Fatal> {
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
-    let mut nodes = nodes(args, password.as_deref())?;
+    let mut nodes = nodes(remote, args)?;
     let mut groups = BTreeMap::new();
     ask(&mut nodes, false, &mut groups)?;
     let before: BTreeMap<u64, u64> = groups
@@ -106,19 +86,20 @@ pub(super) fn run(args: &DigestArgs) -> Result<ExitCode, Fatal> {
         }
         thread::sleep(PAUSE);
     }
-    Ok(show(args, &groups, &after))
+    Ok(show(json, &groups, &after))
 }
 
 /// A client for each endpoint of the cluster.
-fn nodes(args: &DigestArgs, password: Option<&[u8]>) -> Result<Vec<Client>, Fatal> {
+fn nodes(remote: &Remote, args: &DigestArgs) -> Result<Vec<Client>, Fatal> {
+    let password = remote.password()?;
     let client = |endpoints: Vec<String>| {
         // One node that hangs must leave time to ask the others again.
         let reply = Duration::from_secs(args.timeout) / 5;
         let usual = Timeouts::default();
         let timeouts = Timeouts { reply, connect: reply.min(usual.connect), ..usual };
-        Client::new(endpoints, password.map(<[u8]>::to_vec)).with_timeouts(timeouts)
+        Client::new(endpoints, password.clone()).with_timeouts(timeouts)
     };
-    let mut first = client(args.addr.clone());
+    let mut first = client(remote.endpoints());
     let reply = call(&mut first, &[b"CLUSTER", b"NODES"])?;
     let text = match &reply {
         Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -219,7 +200,7 @@ fn read(reply: &Reply, groups: &mut BTreeMap<u64, Group>) -> Result<(), Fatal> {
     Ok(())
 }
 
-fn show(args: &DigestArgs, groups: &BTreeMap<u64, Group>, after: &dyn Fn(&u64) -> u64) -> ExitCode {
+fn show(json: bool, groups: &BTreeMap<u64, Group>, after: &dyn Fn(&u64) -> u64) -> ExitCode {
     let (mut different, mut silent, mut rows) = (0, 0, Vec::new());
     for (id, group) in groups {
         let best = group.best(after(id));
@@ -243,7 +224,7 @@ fn show(args: &DigestArgs, groups: &BTreeMap<u64, Group>, after: &dyn Fn(&u64) -
         (0, _) => Some(Exit::Failed),
         _ => Some(Exit::DataDamaged),
     };
-    let text = if args.json {
+    let text = if json {
         let rows: Vec<_> = rows
             .iter()
             .map(|(group, node, report, verdict)| {

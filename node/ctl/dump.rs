@@ -23,7 +23,7 @@ const VALUE_SHOWN_BYTES_MAX: usize = 64;
 #[derive(Args, Debug)]
 pub(super) struct DumpArgs {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// Only entries of this group
     #[arg(long, value_name = "G")]
     group: Option<u32>,

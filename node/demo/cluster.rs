@@ -1,24 +1,21 @@
 //! The node processes of a demo.
 
-use std::fmt::Write as _;
-use std::fs::{self, OpenOptions};
-use std::io;
-use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal as _};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use comfy_table::{Table, presets};
 use coracle_engine::Reply;
-use rustix::process::{Pid, Signal, kill_process};
-
-use super::files::DemoDir;
-use super::ports::{self, Claim, Ports};
-use crate::client::{Client, Timeouts};
 use coracle_setup::fatal::Fatal;
 use coracle_setup::preflight;
+
+use super::Plan;
+use super::files::DemoDir;
+use super::node::Node;
+use super::ports::Ports;
+use crate::client::{Client, Timeouts};
 
 /// How long nodes may take until every group has a leader.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -30,43 +27,18 @@ const STOP_MAX: Duration = Duration::from_secs(10);
 const LAST_STOP_MAX: Duration = Duration::from_secs(1);
 /// Pause between two checks.
 const POLL: Duration = Duration::from_millis(20);
-/// Lines of a node's log that are shown when it fails.
-const LOG_LINES_SHOWN: usize = 20;
 
-/// One node as the table shows it.
-#[derive(Debug)]
-pub(super) struct Node {
-    /// Its number.
-    pub(super) id: u32,
-    /// Its ports.
-    pub(super) ports: Ports,
-    /// Its process.
-    pub(super) pid: u32,
-    /// The file with its log lines.
-    pub(super) log: PathBuf,
-    cores: u16,
-}
-
-impl Node {
-    /// For clients without support for clusters.
-    pub(super) fn plain_endpoint(&self) -> String {
-        format!("127.0.0.1:{}", self.ports.plain)
-    }
-
-    /// For cluster clients.
-    pub(super) fn core_endpoints(&self) -> impl Iterator<Item = String> {
-        let first = self.ports.core;
-        (0..self.cores).map(move |core| format!("127.0.0.1:{}", first + core))
-    }
-}
+type Nodes = BTreeMap<u32, Node>;
 
 /// A running cluster. Stopped when dropped; the directory goes unless it is kept.
 #[derive(Debug)]
 pub(super) struct Cluster {
-    nodes: Vec<Node>,
-    children: Mutex<Vec<Child>>,
-    /// Released once the nodes listen.
-    claim: Mutex<Option<Claim>>,
+    /// Those of the first start, which stay in each other's files even when they are removed.
+    founders: String,
+    nodes: Mutex<Nodes>,
+    plan: Plan,
+    common: Common,
+    direct_io: bool,
     ready: AtomicBool,
     dir: DemoDir,
 }
@@ -92,86 +64,47 @@ pub(super) struct Common {
 }
 
 impl Cluster {
-    /// Starts all nodes; `cpus` has those of each node's cores.
-    pub(super) fn start(dir: DemoDir, cpus: &[Vec<u16>], common: &Common) -> Result<Self, Fatal> {
-        let fixed = dir.fixed();
-        let claim = Claim::wait()?;
-        let ports = ports::choose(&claim, fixed.nodes, fixed.cores)?;
+    /// Starts all nodes. Those of kept data get the ports that they had, if these are free.
+    pub(super) fn start(dir: DemoDir, plan: Plan, common: Common) -> Result<Self, Fatal> {
+        let (fixed, kept) = (dir.fixed(), dir.ports()?);
         let direct_io = preflight::direct_io(dir.path()).is_ok();
-        let mut cluster = Self {
-            nodes: Vec::new(),
-            children: Mutex::new(Vec::new()),
-            claim: Mutex::new(Some(claim)),
-            ready: AtomicBool::new(false),
-            dir,
-        };
-        for ((id, &own), cpus) in (1..).zip(&ports).zip(cpus) {
-            let text = config(&cluster.dir, id, &ports, cpus, direct_io, common);
-            cluster.spawn(id, own, &text).map_err(|error| {
-                Fatal::failed(format!("cannot start node {id}"), error.to_string(), "")
-            })?;
+        let (founders, nodes, ready) = Default::default();
+        let mut cluster = Self { founders, nodes, plan, common, direct_io, ready, dir };
+        let ids: BTreeSet<u32> = (1..=fixed.nodes).chain(kept.keys().copied()).collect();
+        let mut nodes = Nodes::new();
+        for id in ids {
+            let ports = Ports::choose(fixed.cores, kept.get(&id).copied())?;
+            nodes.insert(id, Node::new(id, ports, cluster.dir.path()));
+        }
+        cluster.founders = nodes.range(..=fixed.nodes).map(|(_, node)| node.table()).collect();
+        nodes.retain(|id, _| kept.is_empty() || kept.contains_key(id));
+        cluster.nodes = Mutex::new(nodes);
+        for id in cluster.ids() {
+            cluster.spawn(id)?;
         }
         Ok(cluster)
     }
 
-    fn spawn(&mut self, id: u32, ports: Ports, config: &str) -> io::Result<()> {
-        let base = self.dir.path().join(format!("node-{id}"));
-        let (file, log) = (base.with_extension("toml"), base.with_extension("log"));
-        fs::write(&file, config)?;
-        let stderr = OpenOptions::new().create(true).append(true).mode(0o600).open(&log)?;
-        let child = Command::new(std::env::current_exe()?)
-            .args(["node", "--exit-with-parent", "--config"])
-            .arg(&file)
-            // The configuration file alone decides, whatever is set for the real nodes here.
-            .env_clear()
-            // Keeps the prepared memory: the allocator would return what is unused for a while.
-            .env("MIMALLOC_PURGE_DELAY", "-1")
-            // Its other end closes when this process ends, however it ends.
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(stderr)
-            // A Ctrl-C on the terminal is for this process; it stops the nodes in order.
-            .process_group(0)
-            .spawn()?;
-        let cores = self.dir.fixed().cores;
-        self.nodes.push(Node { id, ports, pid: child.id(), log, cores });
-        self.lock().push(child);
-        Ok(())
-    }
-
     /// Waits until every node knows a leader for every group.
     pub(super) fn wait_until_ready(&self, stop: &AtomicBool) -> Result<(), Fatal> {
-        let deadline = Instant::now() + READY_MAX;
-        for node in &self.nodes {
-            let second = Duration::from_secs(1);
-            let timeouts = Timeouts { connect: second, reply: second, retry: Duration::ZERO };
-            let mut client = Client::new(vec![node.plain_endpoint()], None).with_timeouts(timeouts);
-            while !every_group(&mut client, "coracle_groups_with_leader:") {
-                if let Some((node, status)) = self.first_ended() {
-                    return Err(failed(node, &format!("it ended: {status}")));
-                }
+        for id in self.ids() {
+            self.wait_for(id, |client| {
                 if stop.load(Ordering::SeqCst) {
                     return Err(Fatal::failed("interrupted", "", ""));
                 }
-                if Instant::now() >= deadline {
-                    let seconds = READY_MAX.as_secs();
-                    return Err(failed(node, &format!("not ready after {seconds} s")));
-                }
-                std::thread::sleep(POLL);
-            }
+                self.lock().values_mut().try_for_each(Node::check)?;
+                Ok(every_group(client, "coracle_groups_with_leader:"))
+            })?;
             // Moving leaderships during the load would slow it down. The demo also works without
             // this.
             let placed_by = Instant::now() + PLACED_MAX;
-            while !every_group(&mut client, "coracle_groups_with_preferred_leader:")
-                && Instant::now() < placed_by
-                && !stop.load(Ordering::SeqCst)
-            {
-                std::thread::sleep(POLL);
-            }
+            self.wait_for(id, |client| {
+                let is_placed = every_group(client, "coracle_groups_with_preferred_leader:");
+                Ok(is_placed || Instant::now() >= placed_by || stop.load(Ordering::SeqCst))
+            })?;
         }
-        self.claim.lock().unwrap_or_else(PoisonError::into_inner).take();
         self.ready.store(true, Ordering::SeqCst);
-        Ok(())
+        self.save()
     }
 
     /// Whether [`Self::wait_until_ready`] has succeeded.
@@ -179,44 +112,83 @@ impl Cluster {
         self.ready.load(Ordering::SeqCst)
     }
 
-    /// The nodes in ascending order of their numbers.
-    pub(super) fn nodes(&self) -> &[Node] {
-        &self.nodes
+    /// Starts a node with an id above `highest`, and waits until it has joined. Its id.
+    pub(super) fn add(&self, highest: u32) -> Result<u32, Fatal> {
+        let id = self.ids().into_iter().fold(highest, u32::max) + 1;
+        let ports = Ports::choose(self.dir.fixed().cores, None)?;
+        self.lock().insert(id, Node::new(id, ports, self.dir.path()));
+        self.save()?;
+        self.restart(id).map(|()| id)
     }
 
-    /// One endpoint per node, for any client.
+    /// Starts a node that is down, and waits until it answers.
+    pub(super) fn restart(&self, id: u32) -> Result<(), Fatal> {
+        self.spawn(id)?;
+        self.wait_for(id, |client| Ok(client.connect().is_ok()))?;
+        find(&mut self.lock(), id).map(drop)
+    }
+
+    /// Ends a node at once.
+    pub(super) fn kill(&self, id: u32) -> Result<(), Fatal> {
+        let mut nodes = self.lock();
+        let node = find(&mut nodes, id)?;
+        node.pid().ok_or_else(|| Fatal::failed(format!("node {id} is down already"), "", ""))?;
+        node.kill();
+        Ok(())
+    }
+
+    /// Lets go of nodes that the cluster has removed.
+    pub(super) fn forget(&self, removed: &BTreeSet<u32>) {
+        if self.ids().iter().all(|id| removed.contains(id)) {
+            return;
+        }
+        let mut gone = self.lock().extract_if(.., |id, _| removed.contains(id)).collect();
+        stop_all(&mut gone, STOP_MAX);
+        // At worst the next demo starts them, and they end by themselves.
+        let _ = self.save();
+    }
+
+    /// The nodes with their endpoints and processes.
+    pub(super) fn table(&self) -> String {
+        let mut table = Table::new();
+        let is_terminal = io::stdout().is_terminal();
+        let style = if is_terminal { presets::UTF8_FULL_CONDENSED } else { presets::NOTHING };
+        table.load_style(style).set_header(["node", "any client", "per core", "pid", "log"]);
+        for node in self.lock().values_mut() {
+            // With whole paths, the rows would be wider than most terminals.
+            let log = if is_terminal { format!("node-{}.log", node.id).into() } else { node.log() };
+            table.add_row([
+                node.id.to_string(),
+                node.plain_endpoint(),
+                node.core_endpoints().join("\n"),
+                node.pid().map_or_else(|| "down".to_owned(), |pid| pid.to_string()),
+                log.display().to_string(),
+            ]);
+        }
+        let place = is_terminal.then(|| format!("\nThe logs are in {}", self.dir.path().display()));
+        format!("{table}{}", place.unwrap_or_default())
+    }
+
+    /// One endpoint per node, for any client. Running nodes come first.
     pub(super) fn plain_endpoints(&self) -> Vec<String> {
-        self.nodes.iter().map(Node::plain_endpoint).collect()
+        let of = |node: &mut Node| (node.pid().is_none(), node.id, node.plain_endpoint());
+        let sorted: BTreeSet<_> = self.lock().values_mut().map(of).collect();
+        sorted.into_iter().map(|(.., endpoint)| endpoint).collect()
     }
 
     /// One endpoint per core, for cluster clients.
     pub(super) fn core_endpoints(&self) -> Vec<String> {
-        self.nodes.iter().flat_map(Node::core_endpoints).collect()
+        self.lock().values().flat_map(Node::core_endpoints).collect()
     }
 
-    /// Stops all nodes: asks them, waits, and kills those that do not react.
+    /// Whether a running node has this plain endpoint.
+    pub(super) fn serves_at(&self, endpoint: &str) -> bool {
+        self.lock().values_mut().any(|it| it.plain_endpoint() == endpoint && it.pid().is_some())
+    }
+
+    /// Stops all nodes.
     pub(super) fn stop(&self) {
-        let mut children = self.lock();
-        for child in children.iter() {
-            let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-            if let Some(pid) = pid {
-                // Not waited for yet, so the number still belongs to this process.
-                let _ = kill_process(pid, Signal::TERM);
-            }
-        }
-        let patience = if self.dir.is_kept() { STOP_MAX } else { LAST_STOP_MAX };
-        let deadline = Instant::now() + patience;
-        for child in children.iter_mut() {
-            while matches!(child.try_wait(), Ok(None)) {
-                if Instant::now() >= deadline {
-                    let _ = child.kill();
-                    let _ = child.wait();
-                    break;
-                }
-                std::thread::sleep(POLL);
-            }
-        }
-        children.clear();
+        stop_all(&mut self.lock(), if self.dir.is_kept() { STOP_MAX } else { LAST_STOP_MAX });
     }
 
     /// Removes the data, unless it is kept. The nodes must have stopped.
@@ -224,14 +196,80 @@ impl Cluster {
         self.dir.remove();
     }
 
-    fn first_ended(&self) -> Option<(&Node, ExitStatus)> {
-        let mut children = self.lock();
-        let ended = children.iter_mut().map(|child| child.try_wait().ok().flatten());
-        self.nodes.iter().zip(ended).find_map(|(node, status)| Some((node, status?)))
+    fn spawn(&self, id: u32) -> Result<(), Fatal> {
+        let others = self.plain_endpoints();
+        let mut nodes = self.lock();
+        let node = find(&mut nodes, id)?;
+        if node.pid().is_some() {
+            return Err(Fatal::failed(format!("node {id} runs already"), "", ""));
+        }
+        node.spawn(&self.config(node, others)).map_err(|error| {
+            Fatal::failed(format!("cannot start node {id}"), error.to_string(), "")
+        })
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Child>> {
-        self.children.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The configuration file of a node.
+    fn config(&self, node: &Node, mut others: Vec<String>) -> String {
+        let (fixed, Self { common, direct_io, .. }, id) = (self.dir.fixed(), self, node.id);
+        others.retain(|other| *other != node.plain_endpoint());
+        let (join, tables) = if id <= fixed.nodes {
+            (String::new(), self.founders.clone())
+        } else {
+            (format!("join = {others:?}\n"), node.table())
+        };
+        let leaders = if common.one_leads { "[1]" } else { "[]" };
+        format!(
+            "id = {id}\ncluster = \"demo\"\ndata_dir = {:?}\ncores = {:?}\ngroups = {}\n\
+             log = {:?}\nprefault = {}\n{join}\n[raft]\nleaders = {leaders}\n\n[wal]\n\
+             direct_io = {direct_io}\nmin_size = {}\n{tables}",
+            node.data_dir.display().to_string(),
+            self.plan.cpus_of(id, fixed.cores),
+            fixed.groups,
+            common.log,
+            common.supplies.memory_bytes,
+            common.supplies.log_bytes,
+        )
+    }
+
+    /// Asks a node until `is_done` says so, or the node turns out to be removed.
+    fn wait_for(
+        &self,
+        id: u32,
+        is_done: impl Fn(&mut Client) -> Result<bool, Fatal>,
+    ) -> Result<(), Fatal> {
+        let deadline = Instant::now() + READY_MAX;
+        let Some(endpoint) = self.lock().get(&id).map(Node::plain_endpoint) else { return Ok(()) };
+        let second = Duration::from_secs(1);
+        let timeouts = Timeouts { connect: second, reply: second, retry: Duration::ZERO };
+        let mut client = Client::new(vec![endpoint], None).with_timeouts(timeouts);
+        while !is_done(&mut client)? {
+            std::thread::sleep(POLL);
+            let mut nodes = self.lock();
+            let Some(node) = nodes.get_mut(&id) else { break };
+            node.check()?;
+            if Instant::now() >= deadline {
+                return Err(node.failure(&format!("not ready after {} s", READY_MAX.as_secs())));
+            }
+        }
+        Ok(())
+    }
+
+    fn save(&self) -> Result<(), Fatal> {
+        self.dir.save_ports(&self.lock().values().map(|it| (it.id, it.ports.plain)).collect())
+    }
+
+    fn ids(&self) -> Vec<u32> {
+        self.lock().keys().copied().collect()
+    }
+
+    /// The nodes, without those that have learned of their removal.
+    fn lock(&self) -> MutexGuard<'_, Nodes> {
+        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        // A client needs an endpoint, even if only nodes from outside the demo are left.
+        if !nodes.values_mut().all(Node::is_removed) {
+            nodes.retain(|_, node| !node.is_removed());
+        }
+        nodes
     }
 }
 
@@ -242,38 +280,21 @@ impl Drop for Cluster {
     }
 }
 
-/// The configuration file of node `id`.
-fn config(
-    dir: &DemoDir,
-    id: u32,
-    ports: &[Ports],
-    cpus: &[u16],
-    direct_io: bool,
-    common: &Common,
-) -> String {
-    let data = dir.path().join(format!("node-{id}"));
-    let leaders = if common.one_leads { "[1]" } else { "[]" };
-    let mut text = format!(
-        "id = {id}\ncluster = \"demo\"\ndata_dir = {:?}\ncores = {cpus:?}\ngroups = {}\n\
-         log = {:?}\nprefault = {}\n\n[raft]\nleaders = {leaders}\n\n[wal]\n\
-         direct_io = {direct_io}\nmin_size = {}\n",
-        data.display().to_string(),
-        dir.fixed().groups,
-        common.log,
-        common.supplies.memory_bytes,
-        common.supplies.log_bytes,
-    );
-    for (id, ports) in (1..).zip(ports) {
-        let id: u32 = id;
-        // Writing to a string cannot fail.
-        let _ = write!(
-            text,
-            "\n[[nodes]]\nid = {id}\nhost = \"127.0.0.1\"\nport = {}\ncore_port = {}\n\
-             peer_port = {}\n",
-            ports.plain, ports.core, ports.peer
-        );
+/// Asks nodes to stop, waits, and kills those that do not react.
+fn stop_all(nodes: &mut Nodes, patience: Duration) {
+    nodes.values_mut().for_each(Node::ask_to_stop);
+    let deadline = Instant::now() + patience;
+    for node in nodes.values_mut() {
+        while node.pid().is_some() && Instant::now() < deadline {
+            std::thread::sleep(POLL);
+        }
+        node.kill();
     }
-    text
+}
+
+fn find(nodes: &mut Nodes, id: u32) -> Result<&mut Node, Fatal> {
+    let unknown = || Fatal::failed(format!("there is no node {id}"), "", "`nodes` lists them");
+    nodes.get_mut(&id).ok_or_else(unknown)
 }
 
 /// Whether a line of `CLUSTER INFO` counts all groups.
@@ -284,12 +305,4 @@ fn every_group(client: &mut Client, counted: &str) -> bool {
         |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<u32>().ok());
     let groups = number("coracle_groups:");
     groups.is_some() && groups == number(counted)
-}
-
-/// Why a node does not serve, with the end of its log.
-fn failed(node: &Node, why: &str) -> Fatal {
-    let text = fs::read_to_string(&node.log).unwrap_or_default();
-    let lines: Vec<_> = text.lines().collect();
-    let tail = lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n  ");
-    Fatal::failed(format!("node {} does not serve", node.id), format!("{why}\n  {tail}"), "")
 }

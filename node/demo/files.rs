@@ -1,5 +1,6 @@
 //! Where a demo keeps its files: a temporary directory that is removed, or a named one that stays.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
@@ -15,13 +16,14 @@ use coracle_setup::fatal::Fatal;
 const PREFIX: &str = "coracle-demo-";
 const LOCK: &str = "lock";
 const LAYOUT: &str = "layout.json";
+const PORTS: &str = "ports.json";
 /// Directories younger than this may belong to a demo that is just starting.
 const SWEEP_AGE: Duration = Duration::from_secs(60);
 
 /// The layout that the data of a cluster fix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Fixed {
-    /// Number of nodes.
+    /// Number of nodes of the first start.
     pub(super) nodes: u32,
     /// Cores per node.
     pub(super) cores: u16,
@@ -91,6 +93,23 @@ impl DemoDir {
     /// The layout that its data fix.
     pub(super) const fn fixed(&self) -> Fixed {
         self.fixed
+    }
+
+    /// The nodes of the last demo on this data, each with its first port.
+    pub(super) fn ports(&self) -> Result<BTreeMap<u32, u16>, Fatal> {
+        let path = self.path.join(PORTS);
+        match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&decode(&bytes))?)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+            read => read.map_err(unusable(&path)),
+        }
+    }
+
+    /// Writes what [`Self::ports`] reads.
+    pub(super) fn save_ports(&self, ports: &BTreeMap<u32, u16>) -> Result<(), Fatal> {
+        let path = self.path.join(PORTS);
+        let new = path.with_extension("new");
+        let text = serde_json::to_string(ports).expect("plain numbers become JSON");
+        fs::write(&new, text).and_then(|()| fs::rename(&new, &path)).map_err(unusable(&path))
     }
 
     /// Whether the next demo may continue with the data.

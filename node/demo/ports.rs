@@ -1,10 +1,9 @@
-//! Free loopback ports for a cluster.
+//! Free loopback ports for the nodes of a demo.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
-use std::time::{Duration, Instant};
 
 use coracle_setup::fatal::Fatal;
 
@@ -13,8 +12,8 @@ use coracle_setup::fatal::Fatal;
 const FIRST: u16 = 18_000;
 const END: u16 = 32_000;
 
-/// The ports of one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The ports of one node. No other demo takes them, even while the node is down.
+#[derive(Debug)]
 pub(super) struct Ports {
     /// Plain client port.
     pub(super) plain: u16,
@@ -22,71 +21,39 @@ pub(super) struct Ports {
     pub(super) core: u16,
     /// Peer port of core 0.
     pub(super) peer: u16,
+    /// A name for each port in the abstract namespace, which is shared by exactly the processes
+    /// that share ports. The kernel takes it back from a process that ends.
+    _claims: Vec<UnixListener>,
 }
 
-/// How long another demo may take to start.
-const CLAIM_MAX: Duration = Duration::from_secs(60);
-/// Pause before the claim is tried again.
-const CLAIM_PAUSE: Duration = Duration::from_millis(20);
-
-/// The right to choose ports, which one demo at a time has from choosing them until its nodes
-/// listen there. The kernel takes it back from a process that ends.
-#[derive(Debug)]
-pub(super) struct Claim {
-    _name: UnixListener,
-}
-
-impl Claim {
-    /// Waits for the claim. A name in the abstract namespace is shared by exactly the processes
-    /// that share ports.
-    pub(super) fn wait() -> Result<Self, Fatal> {
-        let failed = |error: io::Error| {
-            Fatal::failed("cannot reserve ports for the nodes", error.to_string(), "")
-        };
-        let name = SocketAddr::from_abstract_name("coracle-demo-ports").map_err(failed)?;
-        let deadline = Instant::now() + CLAIM_MAX;
-        loop {
-            match UnixListener::bind_addr(&name) {
-                Ok(name) => return Ok(Self { _name: name }),
-                Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-                    return Err(failed(error));
-                }
-                Err(error) if Instant::now() >= deadline => return Err(failed(error)),
-                Err(_) => std::thread::sleep(CLAIM_PAUSE),
-            }
-        }
+impl Ports {
+    /// A block of free ports for a node with `cores` cores, beginning at `wanted` if possible. The
+    /// search starts at a place that differs from process to process.
+    pub(super) fn choose(cores: u16, wanted: Option<u16>) -> Result<Self, Fatal> {
+        let width = 1 + 2 * cores;
+        let blocks = (FIRST..END - width).step_by(width.into());
+        let start = std::process::id() as usize % blocks.len().max(1);
+        let others = blocks.clone().cycle().skip(start).take(blocks.len());
+        let wanted = wanted.filter(|plain| (FIRST..END).contains(plain));
+        let free = wanted.into_iter().chain(others).find_map(|plain| {
+            let claims = (plain..plain + width).map(claim).collect::<Result<_, _>>().ok()?;
+            Some(Self { plain, core: plain + 1, peer: plain + 1 + cores, _claims: claims })
+        });
+        free.ok_or_else(|| {
+            Fatal::failed(
+                "there are not enough free ports for the nodes",
+                format!("each needs {width} ports in a row between {FIRST} and {END}"),
+                "use fewer nodes or cores",
+            )
+        })
     }
 }
 
-/// A block of free ports for each of `nodes` nodes with `cores` cores. The search starts at a
-/// place that differs from process to process. The claim must be held until the ports are in use.
-pub(super) fn choose(_claim: &Claim, nodes: u32, cores: u16) -> Result<Vec<Ports>, Fatal> {
-    let width = 1 + 2 * cores;
-    let blocks = (END - FIRST) / width;
-    let start = std::process::id() % u32::from(blocks);
-    // Blocks stay taken until all are found.
-    let mut taken = Vec::new();
-    let mut chosen = Vec::new();
-    for step in 0..u32::from(blocks) {
-        if chosen.len() == nodes as usize {
-            break;
-        }
-        let block = ((start + step) % u32::from(blocks)) as u16;
-        let plain = FIRST + block * width;
-        let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-        if let Ok(listeners) = (plain..plain + width).map(bind).collect::<Result<Vec<_>, _>>() {
-            taken.extend(listeners);
-            chosen.push(Ports { plain, core: plain + 1, peer: plain + 1 + cores });
-        }
-    }
-    if chosen.len() < nodes as usize {
-        return Err(Fatal::failed(
-            format!("there are not enough free ports for {nodes} nodes"),
-            format!("each needs {width} ports in a row between {FIRST} and {END}"),
-            "use fewer nodes or cores",
-        ));
-    }
-    Ok(chosen)
+fn claim(port: u16) -> io::Result<UnixListener> {
+    let name = SocketAddr::from_abstract_name(format!("coracle-demo-port-{port}"))?;
+    let claim = UnixListener::bind_addr(&name)?;
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+    Ok(claim)
 }
 
 #[cfg(test)]
@@ -96,14 +63,13 @@ mod tests {
     /// Blocks do not overlap and are free; a used port is skipped.
     #[test]
     fn blocks_are_free_and_apart() {
-        let claim = Claim::wait().expect("free soon");
-        let first = choose(&claim, 3, 2).expect("free ports");
-        let _held = TcpListener::bind((Ipv4Addr::LOCALHOST, first[0].core)).expect("was free");
-        let second = choose(&claim, 3, 2).expect("free ports");
-        assert!(!second.contains(&first[0]), "{second:?}");
-        for pair in second.windows(2) {
-            assert!(pair[0].plain.abs_diff(pair[1].plain) >= 5, "{pair:?}");
-            assert_eq!((pair[0].core, pair[0].peer), (pair[0].plain + 1, pair[0].plain + 3));
-        }
+        let first = Ports::choose(2, None).expect("free ports");
+        let plain = first.plain;
+        assert_eq!((first.core, first.peer), (plain + 1, plain + 3));
+        let second = Ports::choose(2, Some(plain + 4)).expect("free ports");
+        assert!(second.plain.abs_diff(plain) >= 5, "{first:?} {second:?}");
+        let _held = TcpListener::bind((Ipv4Addr::LOCALHOST, first.core)).expect("was free");
+        drop(first);
+        assert_ne!(Ports::choose(2, Some(plain)).expect("free ports").plain, plain);
     }
 }

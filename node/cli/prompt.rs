@@ -1,0 +1,216 @@
+//! The prompt of `cli`, `ctl` and the demo: editing, history and completion, or lines from a pipe.
+
+use std::io::{self, BufRead, IsTerminal, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use coracle_setup::fatal::{Exit, Fatal};
+use coracle_text::{decoded, lookalike};
+use rustyline::completion::Completer;
+use rustyline::error::ReadlineError;
+use rustyline::highlight::Highlighter;
+use rustyline::hint::Hinter;
+use rustyline::history::FileHistory;
+use rustyline::validate::Validator;
+use rustyline::{
+    Cmd, ConditionalEventHandler, Context, Editor, Event, EventContext, EventHandler, Helper,
+    KeyEvent, Movement, RepeatCount,
+};
+
+use super::words;
+
+/// Lines of history that are kept.
+const HISTORY_LINES_MAX: usize = 10_000;
+
+/// What gives the lines of a prompt their meaning.
+pub(crate) trait Shell {
+    /// The text before `>`.
+    fn label(&self) -> String;
+    /// The commands to complete, in lower case.
+    fn names(&self) -> Vec<String>;
+    /// Executes a line of at least one word, and prints its result or error. Whether it succeeded.
+    fn execute(&mut self, words: &[Vec<u8>]) -> bool;
+}
+
+/// Reads commands until `exit` or the end of stdin: with editing on a terminal, plainly from a
+/// pipe.
+pub(crate) fn prompt(shell: &mut dyn Shell) -> Result<ExitCode, Fatal> {
+    let all_good = if io::stdin().is_terminal() { interactive(shell)? } else { piped(shell)? };
+    Ok(if all_good { ExitCode::SUCCESS } else { Exit::Failed.into() })
+}
+
+/// What one line did.
+enum Step {
+    Done,
+    Refused,
+    Exit,
+}
+
+fn line(shell: &mut dyn Shell, line: &[u8]) -> Step {
+    let words = match words::split(line) {
+        Ok(words) => words,
+        Err(error) => {
+            complain(&error);
+            return Step::Refused;
+        }
+    };
+    let Some(name) = words.first() else { return Step::Done };
+    if let Some(found) = lookalike(&String::from_utf8_lossy(name)) {
+        complain(&format!("the command has {found}; type it anew"));
+        return Step::Refused;
+    }
+    match name.to_ascii_lowercase().as_slice() {
+        b"exit" | b"quit" => Step::Exit,
+        _ if shell.execute(&words) => Step::Done,
+        _ => Step::Refused,
+    }
+}
+
+fn piped(shell: &mut dyn Shell) -> Result<bool, Fatal> {
+    let mut all_good = true;
+    for text in decoded(io::stdin().lock()).split(b'\n') {
+        let text = text.map_err(|e| Fatal::failed("cannot read stdin", e.to_string(), ""))?;
+        match line(shell, &text) {
+            Step::Done => {}
+            Step::Refused => all_good = false,
+            Step::Exit => break,
+        }
+    }
+    Ok(all_good)
+}
+
+fn interactive(shell: &mut dyn Shell) -> Result<bool, Fatal> {
+    let broken =
+        |error: ReadlineError| Fatal::failed("cannot use the terminal", error.to_string(), "");
+    let config = rustyline::Config::builder()
+        .max_history_size(HISTORY_LINES_MAX)
+        .map_err(broken)?
+        .history_ignore_space(true)
+        .build();
+    let mut editor: Editor<Names, FileHistory> = Editor::with_config(config).map_err(broken)?;
+    editor.set_helper(Some(Names(shell.names())));
+    editor.bind_sequence(KeyEvent::ctrl('C'), EventHandler::Conditional(Box::new(ClearLine)));
+    let history = history_path();
+    if let Some(path) = &history {
+        // There is no file before the first use.
+        let _ = editor.load_history(path);
+    }
+    'prompt: loop {
+        let prompt = format!("{}> ", shell.label());
+        match editor.readline(&prompt) {
+            // Pasted text may have several lines.
+            Ok(text) => {
+                for text in text.lines() {
+                    if !has_password(text) {
+                        // History is a convenience: its errors change nothing.
+                        let _ = editor.add_history_entry(text);
+                    }
+                    if matches!(line(shell, text.as_bytes()), Step::Exit) {
+                        break 'prompt;
+                    }
+                }
+            }
+            Err(ReadlineError::Interrupted | ReadlineError::Eof) => break,
+            Err(error) => return Err(broken(error)),
+        }
+    }
+    if let Some(path) = &history {
+        let _ = editor.save_history(path);
+    }
+    Ok(true)
+}
+
+/// Whether a line may hold a password, which belongs into no file.
+fn has_password(line: &str) -> bool {
+    let mut words = line.split(|c: char| !c.is_ascii_alphanumeric());
+    words.any(|word| word.eq_ignore_ascii_case("auth"))
+}
+
+/// `$XDG_STATE_HOME/coracle/history`; its directory is made, readable by its owner only.
+fn history_path() -> Option<PathBuf> {
+    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let state = set("XDG_STATE_HOME").or_else(|| Some(set("HOME")?.join(".local/state")))?;
+    let dir = state.join("coracle");
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
+    Some(dir.join("history"))
+}
+
+pub(super) fn complain(text: &str) {
+    let _ = writeln!(io::stderr(), "error: {text}");
+}
+
+/// Clears the line; on an empty line the key ends the prompt.
+struct ClearLine;
+
+impl ConditionalEventHandler for ClearLine {
+    fn handle(
+        &self,
+        _event: &Event,
+        _count: RepeatCount,
+        _positive: bool,
+        context: &EventContext<'_>,
+    ) -> Option<Cmd> {
+        (!context.line().is_empty()).then_some(Cmd::Kill(Movement::WholeBuffer))
+    }
+}
+
+/// Completes names of commands.
+struct Names(Vec<String>);
+
+impl Completer for Names {
+    type Candidate = String;
+
+    fn complete(
+        &self,
+        line: &str,
+        pos: usize,
+        _context: &Context<'_>,
+    ) -> rustyline::Result<(usize, Vec<String>)> {
+        Ok((0, candidates(&self.0, &line[..pos])))
+    }
+}
+
+/// Names that begin like `typed`, in the case it is typed in; none once an argument has begun.
+fn candidates(names: &[String], typed: &str) -> Vec<String> {
+    let is_upper = typed.chars().any(|c| c.is_ascii_uppercase());
+    let wanted = typed.to_ascii_lowercase();
+    let names = names.iter().map(String::as_str).chain(["exit", "help"]);
+    names
+        .filter(|name| name.starts_with(&wanted))
+        .map(|name| if is_upper { name.to_ascii_uppercase() } else { name.to_owned() })
+        .collect()
+}
+
+impl Hinter for Names {
+    type Hint = String;
+}
+
+impl Highlighter for Names {}
+impl Validator for Names {}
+impl Helper for Names {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_not_kept() {
+        for line in ["AUTH x", " \"auth\" default x", "hello 3 AUTH default x"] {
+            assert!(has_password(line), "{line}");
+        }
+        assert!(!has_password("set author x"));
+    }
+
+    /// Names complete in the case they are typed in.
+    #[test]
+    fn names_complete() {
+        let names = ["append", "expire", "get"].map(str::to_owned);
+        let candidates = |typed| candidates(&names, typed);
+        assert_eq!(candidates("app"), ["append"]);
+        assert_eq!(candidates("APP"), ["APPEND"]);
+        assert_eq!(candidates("ex").last().map(String::as_str), Some("exit"));
+        assert!(candidates("get k").is_empty());
+        assert!(candidates("").len() > names.len());
+    }
+}

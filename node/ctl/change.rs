@@ -1,0 +1,98 @@
+//! The commands that change a cluster: compute the next configuration, check it, store it.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use coracle_control::{ChangeError, Configuration};
+use coracle_setup::fatal::Fatal;
+use serde_json::json;
+
+use super::args::ChangeCommand;
+use super::plan::Plan;
+use super::remote::{PAUSE, outdated};
+use super::text::ranges;
+use super::{Remote, print, watch};
+
+/// A new node is in the configuration a moment before it opens its ports.
+const STARTING_MAX: Duration = Duration::from_secs(2);
+
+pub(super) fn run(
+    remote: &mut Remote,
+    command: ChangeCommand,
+    json: bool,
+) -> Result<ExitCode, Fatal> {
+    let (change, flags) =
+        command.into_parts().map_err(|error| Fatal::failed(error.to_string(), "", ""))?;
+    let mut before = remote.known()?;
+    remote.update(&mut before)?;
+    let base = before.number;
+    if let Some(expected) = flags.expect.filter(|&expected| expected != base) {
+        return Err(outdated(format!("the newest configuration is {base}, not {expected}")));
+    }
+    let next = before.changed(&change).map_err(|error| refusal(&error, &before))?;
+
+    let start = Instant::now();
+    let mut plan = Plan { change: &change, survey: remote.survey_of(&before)?, next: &next };
+    while plan.check_nodes().is_err() && start.elapsed() < STARTING_MAX {
+        std::thread::sleep(PAUSE);
+        plan.survey = remote.survey_of(&before)?;
+    }
+    plan.check_nodes()?;
+    plan.check_room()?;
+
+    let is_stored = !flags.plan && before != Configuration { number: base, ..next.clone() };
+    let outcome = if is_stored {
+        remote.store(&next)?;
+        format!("configuration {} is stored\n", next.number)
+    } else if flags.plan {
+        format!("nothing was changed; to apply this plan, replace --plan by --expect {base}\n")
+    } else {
+        format!("nothing was changed: configuration {base} says this already\n")
+    };
+    if json {
+        let all = json!({
+            "config": base + u64::from(is_stored),
+            "stored": is_stored,
+            "shards": next.shards,
+            "sets": next.sets,
+            "controllers": next.controllers,
+            "moves": plan.moves(),
+            "notes": plan.notes(),
+        });
+        print(&format!("{all:#}\n"));
+    } else {
+        print(&(plan.text() + &outcome));
+    }
+    if flags.waiting.wait && !flags.plan {
+        let number = watch::wait(remote, flags.waiting.timeout, json)?.config;
+        if !json {
+            let seconds = start.elapsed().as_secs_f64();
+            print(&format!("configuration {number} is in effect after {seconds:.1} s\n"));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn refusal(error: &ChangeError, before: &Configuration) -> Fatal {
+    let has = |what: &str, numbers: Vec<u32>| {
+        format!("the {what} of configuration {} are: {}", before.number, ranges(&numbers))
+    };
+    let sets = has("sets", before.sets.keys().copied().collect());
+    let nodes = has("nodes", before.nodes.keys().copied().collect());
+    let (cause, fix) = match error {
+        ChangeError::UnknownSet(_) => (&*sets, "name one of them"),
+        ChangeError::SetExists(_) => (&*sets, "give the new set another number"),
+        ChangeError::UnknownNode(_) => (&*nodes, "name one of them, or start the node with --join"),
+        ChangeError::Removed(_) | ChangeError::Leaving(_) => {
+            ("", "to use its machine again, start it with a new id and an empty directory")
+        }
+        ChangeError::LastReplicas | ChangeError::LastController => (
+            "no active node could take them",
+            "first use `node add` or `join`, or use `node replace`",
+        ),
+        ChangeError::NotInUse(_) => ("", "use `node remove` for it"),
+        ChangeError::NamedTwice(_) | ChangeError::BadSet | ChangeError::ShortTimeout(_) => ("", ""),
+        _ => ("", "`query` shows the shards, pins, and the state and role of each node"),
+    };
+    Fatal::failed(error.to_string(), cause, fix)
+}

@@ -1,0 +1,182 @@
+//! The moves between two configurations, and whether the cluster can make them now.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coracle_control::{Change, Configuration, NodeState};
+use coracle_setup::fatal::Fatal;
+use serde::Serialize;
+
+use super::query::policy;
+use super::survey::{Survey, members};
+use super::text::{counted, ids, line, named, ranges, size, table, word};
+
+pub(super) struct Plan<'a> {
+    pub(super) change: &'a Change,
+    /// Its configuration is the one before the change.
+    pub(super) survey: Survey,
+    pub(super) next: &'a Configuration,
+}
+
+#[derive(Serialize)]
+pub(super) struct Move<'a> {
+    shard: u32,
+    from_set: u32,
+    to_set: u32,
+    from: &'a [u32],
+    to: &'a [u32],
+    /// Summed over the new replicas.
+    bytes: u64,
+}
+
+impl Plan<'_> {
+    pub(super) fn moves(&self) -> Vec<Move<'_>> {
+        let before = &self.survey.configuration;
+        let all = (0..self.survey.controller()).map(|shard| {
+            let bytes = self.survey.leader(shard).map_or(0, |leader| leader.report.data_bytes);
+            Move {
+                shard,
+                from_set: before.shards[shard as usize],
+                to_set: self.next.shards[shard as usize],
+                from: before.replicas(shard),
+                to: self.next.replicas(shard),
+                bytes: bytes.saturating_mul(self.receivers_of(shard).count() as u64),
+            }
+        });
+        all.filter(|it| (it.from_set, it.from) != (it.to_set, it.to)).collect()
+    }
+
+    /// Refuses a change for which too many nodes are down.
+    pub(super) fn check_nodes(&self) -> Result<(), Fatal> {
+        let (survey, before) = (&self.survey, &self.survey.configuration);
+        let require = |what: String, nodes: &[u32]| {
+            let why = |id| Some(format!("node {id} at {}", survey.answers[id].as_ref().err()?));
+            let cause = nodes.iter().filter_map(why).collect::<Vec<_>>().join("\n       ");
+            let fix = "start what is down, and repeat the command";
+            if survey.has_majority(nodes) { Ok(()) } else { Err(Fatal::failed(what, cause, fix)) }
+        };
+        let lacks = |set| format!("set {set} has no majority of live nodes");
+        let added = match self.change {
+            Change::Add(ids) => ids,
+            Change::Replace { new, .. } => std::slice::from_ref(new),
+            _ => &[],
+        };
+        for &id in added {
+            require(format!("node {id} is down"), &[id])?;
+        }
+        for Move { shard, from_set, to_set, from, to, .. } in self.moves() {
+            // One that has a leader may be on its way to a dead set, and must be able to turn back.
+            if survey.leader(shard).is_none() {
+                require(format!("{}, so its shards cannot move", lacks(from_set)), from)?;
+            }
+            require(lacks(to_set), to)?;
+        }
+        for (&set, nodes) in self.next.sets.iter().filter(|it| !before.sets.contains_key(it.0)) {
+            require(lacks(set), nodes)?;
+        }
+        if self.next.controllers != before.controllers {
+            let what = "the controller would have no majority of live nodes".to_owned();
+            require(what, &self.next.controllers)?;
+        }
+        Ok(())
+    }
+
+    /// Refuses a change that gives a node more than it has room for. Shards that it gives away do
+    /// not count as room, because they may be the last to move.
+    pub(super) fn check_room(&self) -> Result<(), Fatal> {
+        for id in self.receivers() {
+            let Some(core) = self.survey.cores(id).first() else { continue };
+            let (mut memory, mut disk) = (0_u64, 0_u64);
+            for shard in 0..self.survey.controller() {
+                let comes =
+                    self.next.replicas(shard).contains(&id) && !self.survey.holds(id, shard);
+                if let Some(leader) = self.survey.leader(shard).filter(|_| comes) {
+                    memory = memory.saturating_add(leader.report.memory_bytes);
+                    disk = disk.saturating_add(leader.report.data_bytes);
+                }
+            }
+            for (what, setting, needed, free) in [
+                ("memory", "maxmemory", memory, core.resources.memory_free_bytes),
+                ("disk space", "maxdisk", disk, core.resources.disk_free_bytes),
+            ] {
+                if let Some(free) = free.filter(|&free| free < needed) {
+                    return Err(Fatal::failed(
+                        format!("node {id} has too little {what} for its share"),
+                        format!(
+                            "its new shards need {}, and it has {} free",
+                            size(needed),
+                            size(free)
+                        ),
+                        format!("give it more (`{setting}`), or spread the shards over more nodes"),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// What changes besides the moves, and what the operator may not expect.
+    pub(super) fn notes(&self) -> Vec<String> {
+        let (before, next) = (&self.survey.configuration, self.next);
+        let mut notes = Vec::new();
+        let mut compare = |name: &str, old: String, new: String| {
+            notes.extend((old != new).then(|| format!("{name}: {old} -> {new}")));
+        };
+        for (id, node) in &before.nodes {
+            compare(&format!("node {id}"), word(node.state), word(next.nodes[id].state));
+        }
+        compare("controller", ids(&before.controllers), ids(&next.controllers));
+        compare("policy", policy(before.policy), policy(next.policy));
+        for (pins, others, what) in
+            [(&next.pins, &before.pins, "pinned"), (&before.pins, &next.pins, "unpinned")]
+        {
+            notes.extend(pins.difference(others).map(|shard| format!("shard {shard}: {what}")));
+        }
+        if let Change::Add(added) = self.change {
+            for id in added.iter().filter(|id| next.nodes[id].state == NodeState::Spare) {
+                notes.push(format!("node {id} is a spare: sets are manual, so use it in a `join`"));
+            }
+        }
+        for id in self.receivers().into_iter().filter(|&id| !self.survey.is_up(id)) {
+            notes
+                .push(format!("warning: node {id} is down, and moves to it wait until it is back"));
+        }
+        let shrunk = self.moves().into_iter().filter(|it| it.to.len() < it.from.len().min(3));
+        let shrunk: Vec<u32> = shrunk.map(|it| it.shard).collect();
+        if !shrunk.is_empty() {
+            let shards = named("shard", &shrunk);
+            notes.push(format!("warning: with under three replicas, one failure stops {shards}"));
+        }
+        notes
+    }
+
+    pub(super) fn text(&self) -> String {
+        let notes: String = self.notes().iter().map(|note| line(note)).collect();
+        let moves = self.moves();
+        if moves.is_empty() {
+            return notes + "no shard moves\n";
+        }
+        let mut routes = BTreeMap::<_, (u64, Vec<u32>)>::new();
+        for it in &moves {
+            let route = routes.entry([(it.from_set, it.from), (it.to_set, it.to)]).or_default();
+            route.0 += it.bytes;
+            route.1.push(it.shard);
+        }
+        let rows = routes.iter().map(|(ends, (bytes, shards))| {
+            let [from, to] = ends.map(|(set, nodes)| format!("{set} ({})", ids(nodes)));
+            [from, to, size(*bytes), ranges(shards)]
+        });
+        let table = table(["from set", "to set", "to copy", "shards"], rows.collect());
+        let bytes = size(moves.iter().map(|it| it.bytes).sum());
+        format!("{table}{} to move, {bytes} to copy\n{notes}", counted(moves.len(), "shard"))
+    }
+
+    /// The nodes that get a new replica of a shard or of the controller.
+    fn receivers(&self) -> BTreeSet<u32> {
+        (0..=self.survey.controller()).flat_map(|shard| self.receivers_of(shard)).collect()
+    }
+
+    fn receivers_of(&self, shard: u32) -> impl Iterator<Item = u32> {
+        let old = members(&self.survey.configuration, shard);
+        members(self.next, shard).iter().copied().filter(|id| !old.contains(id))
+    }
+}

@@ -1,0 +1,105 @@
+//! `coracle ctl query`: one configuration.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+use coracle_control::{Configuration, Node, Policy};
+use coracle_setup::fatal::Fatal;
+use serde_json::{Value, json};
+
+use super::text::{counted, ids, line, named, ranges, table, word};
+use super::{Remote, print};
+use crate::client::endpoint;
+
+pub(super) fn run(remote: &Remote, number: Option<i64>, json: bool) -> Result<ExitCode, Fatal> {
+    let mut configuration = remote.known()?;
+    match number.and_then(|number| u64::try_from(number).ok()) {
+        Some(0) => configuration = Configuration::default(),
+        Some(number) if number == configuration.number => {}
+        Some(number) => {
+            remote.update(&mut configuration)?;
+            let cause = format!("the newest one is {}", configuration.number);
+            let unknown = Fatal::failed(format!("there is no configuration {number}"), cause, "");
+            configuration = remote.read(number)?.ok_or(unknown)?;
+        }
+        None => {
+            if let Err(error) = remote.update(&mut configuration) {
+                let _ = writeln!(io::stderr(), "warning: {}; this is one node's copy", error.what);
+            }
+        }
+    }
+    print(&if json { format!("{:#}\n", as_json(&configuration)) } else { as_text(&configuration) });
+    Ok(ExitCode::SUCCESS)
+}
+
+fn as_json(configuration: &Configuration) -> Value {
+    let node = |node: &Node| {
+        json!({
+            "address": endpoint(&node.host, node.plain_port),
+            "host": node.host,
+            "port": node.plain_port,
+            "core_port": node.core_port,
+            "peer_port": node.peer_port,
+            "role": node.role,
+            "zone": node.zone,
+            "state": node.state,
+        })
+    };
+    let nodes: BTreeMap<_, _> = configuration.nodes.iter().map(|(id, it)| (id, node(it))).collect();
+    json!({
+        "config": configuration.number,
+        "shards": configuration.shards,
+        "sets": configuration.sets,
+        "nodes": nodes,
+        "leaders": configuration.leaders,
+        "pins": configuration.pins,
+        "controllers": configuration.controllers,
+        "removed": configuration.removed,
+        "manual_sets": configuration.has_manual_sets,
+        "policy": configuration.policy,
+    })
+}
+
+fn as_text(configuration: &Configuration) -> String {
+    let Configuration { number, shards, sets, nodes, controllers, .. } = configuration;
+    if *number == 0 {
+        return "configuration 0: empty\n".to_owned();
+    }
+    let kind = if configuration.has_manual_sets { "manual set" } else { "set" };
+    let mut text = line(&format!(
+        "configuration {number}: {}, {}, policy {}",
+        counted(shards.len(), "shard"),
+        counted(sets.len(), kind),
+        policy(configuration.policy),
+    ));
+    text += &line(&format!("set of each shard: {}", ids(shards).replace(',', " ")));
+    text += &line(&format!("controller: {}", named("node", controllers)));
+    for (label, noun, numbers) in
+        [("pinned", "shard", &configuration.pins), ("removed", "node", &configuration.removed)]
+    {
+        if !numbers.is_empty() {
+            text += &line(&format!("{label}: {}", named(noun, &Vec::from_iter(numbers.clone()))));
+        }
+    }
+    let set_rows = sets.iter().map(|(set, nodes)| {
+        let held: Vec<u32> = (0..).zip(shards).filter(|it| it.1 == set).map(|it| it.0).collect();
+        [set.to_string(), ids(nodes), ranges(&held)]
+    });
+    let node_rows = nodes.iter().map(|(id, node)| {
+        let its: Vec<u32> = sets.keys().copied().filter(|set| sets[set].contains(id)).collect();
+        let zone = node.zone.clone().unwrap_or_else(|| "-".to_owned());
+        let address = endpoint(&node.host, node.plain_port);
+        [id.to_string(), word(node.state), word(node.role), zone, ranges(&its), address]
+    });
+    let sets = table(["set", "nodes", "shards"], set_rows.collect());
+    let nodes = table(["node", "state", "role", "zone", "sets", "address"], node_rows.collect());
+    format!("{text}\n{sets}\n{nodes}")
+}
+
+pub(super) fn policy(policy: Policy) -> String {
+    match policy {
+        Policy::Manual => "manual".to_owned(),
+        Policy::Auto { timeout_seconds } => format!("auto ({timeout_seconds} s)"),
+    }
+}

@@ -1,0 +1,246 @@
+//! Reads and stores the configurations of a running cluster, and collects the reports of its cores.
+//!
+//! Each request has a connection of its own: between two lines of a prompt, nodes come and go.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use coracle_control::{Configuration, CoreReport, Node};
+use coracle_engine::Reply;
+use coracle_setup::fatal::{Exit, Fatal};
+
+use super::survey::{Answer, Survey};
+use crate::client::{Client, ClientError, Timeouts, endpoint, password, refusal_fix};
+
+/// How long a cluster that has just started may take to store configuration 1.
+const FIRST_MAX: Duration = Duration::from_secs(5);
+/// Pause before a question is repeated.
+pub(super) const PAUSE: Duration = Duration::from_millis(200);
+/// A node that takes longer to report counts as down.
+const REPORT_MAX: Duration = Duration::from_secs(2);
+/// How often a request is sent whose answer was lost.
+const SENDS_MAX: usize = 4;
+
+/// A cluster as `ctl` reaches it.
+pub(crate) struct Remote {
+    given: Vec<String>,
+    /// The nodes that answered last time. The given ones may be removed while we watch.
+    learned: Vec<String>,
+    password_file: Option<PathBuf>,
+    uses_password: bool,
+}
+
+impl Remote {
+    pub(super) const fn new(endpoints: Vec<String>, password_file: Option<PathBuf>) -> Self {
+        Self { given: endpoints, learned: Vec::new(), password_file, uses_password: true }
+    }
+
+    /// For a demo, whatever password the environment holds for real nodes.
+    pub(crate) fn without_password(endpoints: Vec<String>) -> Self {
+        Self { uses_password: false, ..Self::new(endpoints, None) }
+    }
+
+    /// A copy in which the values that are given here apply.
+    pub(super) fn with(&self, endpoints: Option<Vec<String>>, file: Option<PathBuf>) -> Self {
+        let endpoints = endpoints.unwrap_or_else(|| self.endpoints());
+        Self::new(endpoints, file.or_else(|| self.password_file.clone()))
+    }
+
+    pub(super) fn endpoints(&self) -> Vec<String> {
+        let others = self.given.iter().filter(|given| !self.learned.contains(given));
+        self.learned.iter().chain(others).cloned().collect()
+    }
+
+    pub(super) fn password(&self) -> Result<Option<Vec<u8>>, Fatal> {
+        if self.uses_password { password(self.password_file.as_deref()) } else { Ok(None) }
+    }
+
+    /// The newest configuration that one node knows. This needs no controller.
+    pub(crate) fn known(&self) -> Result<Configuration, Fatal> {
+        let start = Instant::now();
+        loop {
+            let known = self.get(&[b"KV.CONFIG", b"GET"])?.unwrap_or_default();
+            if known.number > 0 || start.elapsed() >= FIRST_MAX {
+                return Ok(known);
+            }
+            thread::sleep(PAUSE);
+        }
+    }
+
+    /// A configuration from the controller, unless there is none with this number yet.
+    pub(super) fn read(&self, number: u64) -> Result<Option<Configuration>, Fatal> {
+        self.get(&[b"KV.CONFIG", b"GET", number.to_string().as_bytes()])
+    }
+
+    /// Replaces a configuration by the newest one of the controller.
+    pub(super) fn update(&self, known: &mut Configuration) -> Result<(), Fatal> {
+        if known.number == 0 {
+            return Err(not_ready());
+        }
+        while let Some(next) = self.read(known.number + 1)? {
+            *known = next;
+        }
+        Ok(())
+    }
+
+    /// Stores a configuration, unless its number is taken. Sending it again is safe, because each
+    /// number is written once.
+    pub(super) fn store(&self, next: &Configuration) -> Result<(), Fatal> {
+        let (json, number) = (next.encode(), next.number);
+        for sent_before in 0..SENDS_MAX {
+            let refusal = match self.client()?.call(&[b"KV.CONFIG", b"SET", &json]) {
+                Ok(Reply::Status("OK")) => return Ok(()),
+                Err(ClientError::Lost(_)) => None,
+                Ok(Reply::Error(text)) if text.starts_with("UNCERTAIN") => None,
+                Ok(Reply::Error(text)) if text.starts_with("OUTDATED") => Some(taken(number)),
+                Ok(Reply::Null) => Some(taken(number)),
+                other => Some(failure(other)),
+            };
+            // A refusal says nothing about an earlier send.
+            if let Some(refusal) = refusal.filter(|_| sent_before == 0) {
+                return Err(refusal);
+            }
+            if let Ok(Some(stored)) = self.read(number) {
+                let is_ours = without_starts(stored) == without_starts(next.clone());
+                return if is_ours { Ok(()) } else { Err(taken(number)) };
+            }
+        }
+        Err(Fatal::failed(
+            format!("it is not known whether configuration {number} was stored"),
+            "the controller stopped answering after the change was sent",
+            format!("look at `query {number}`, or repeat the command with --expect {}", number - 1),
+        ))
+    }
+
+    /// The state of the cluster, measured against the newest configuration that can be had.
+    pub(super) fn survey(&mut self) -> Result<Survey, Fatal> {
+        let mut configuration = self.known()?;
+        if configuration.number == 0 {
+            return Err(not_ready());
+        }
+        let mut survey = self.survey_of(&configuration)?;
+        // Asking a controller that has no leader would only take time.
+        let is_led = survey.leader(survey.controller()).is_some();
+        let is_confirmed = is_led && self.update(&mut configuration).is_ok();
+        if !is_confirmed {
+            configuration = self.known()?;
+        }
+        if configuration.number > survey.configuration.number {
+            survey = self.survey_of(&configuration)?;
+        }
+        survey.is_confirmed = is_confirmed;
+        Ok(survey)
+    }
+
+    /// Asks all nodes at the same time, so that those that hang cause one delay and not one each.
+    pub(super) fn survey_of(&mut self, configuration: &Configuration) -> Result<Survey, Fatal> {
+        let password = self.password()?;
+        let ask = |id, node| -> Answer {
+            (0..configuration.cores).map(|core| report(id, node, core, password.clone())).collect()
+        };
+        let answers: BTreeMap<u32, Answer> = thread::scope(|scope| {
+            let nodes = configuration.nodes.iter();
+            let asked: Vec<_> =
+                nodes.map(|(&id, node)| (id, scope.spawn(move || ask(id, node)))).collect();
+            asked.into_iter().map(|(id, asked)| (id, asked.join().expect("it only asks"))).collect()
+        });
+        let survey = Survey::new(configuration.clone(), answers);
+        let mut live: Vec<_> =
+            configuration.nodes.iter().filter(|it| survey.is_up(*it.0)).collect();
+        live.sort_by_key(|&(&id, _)| std::cmp::Reverse(survey.followed_by(id)));
+        self.learned = live.iter().map(|(_, node)| endpoint(&node.host, node.plain_port)).collect();
+        Ok(survey)
+    }
+
+    fn get(&self, words: &[&[u8]]) -> Result<Option<Configuration>, Fatal> {
+        let mut client = self.client()?;
+        let mut sends_left = SENDS_MAX;
+        loop {
+            sends_left -= 1;
+            return match client.call(words) {
+                Err(ClientError::Lost(_)) if sends_left > 0 => continue,
+                Ok(Reply::Null) => Ok(None),
+                Ok(Reply::Bulk(json)) => Configuration::decode(&json).map(Some).map_err(|error| {
+                    Fatal::failed("cannot read the answer", error.to_string(), SAME_VERSION)
+                }),
+                other => Err(failure(other)),
+            };
+        }
+    }
+
+    fn client(&self) -> Result<Client, Fatal> {
+        Ok(Client::new(self.endpoints(), self.password()?))
+    }
+}
+
+const SAME_VERSION: &str = "use the same version of coracle for ctl and all nodes";
+
+fn report(
+    id: u32,
+    node: &Node,
+    core: u16,
+    password: Option<Vec<u8>>,
+) -> Result<CoreReport, String> {
+    let at = endpoint(&node.host, node.core_port.saturating_add(core));
+    let timeouts = Timeouts { connect: REPORT_MAX, reply: REPORT_MAX, retry: Duration::ZERO };
+    let mut client = Client::new(vec![at.clone()], password).with_timeouts(timeouts);
+    match client.call(&[b"KV.STATUS"]) {
+        Ok(Reply::Bulk(json)) => match serde_json::from_slice::<CoreReport>(&json) {
+            Ok(report) if report.node == id => Ok(report),
+            Ok(report) => Err(format!("{at}: node {} answers there", report.node)),
+            Err(error) => Err(format!("{at}: {error}")),
+        },
+        other => Err(failure(other).cause),
+    }
+}
+
+/// The node that stores a configuration fills in the newest starts that it knows.
+fn without_starts(mut configuration: Configuration) -> Configuration {
+    configuration.nodes.values_mut().for_each(|node| node.start = None);
+    configuration
+}
+
+fn not_ready() -> Fatal {
+    Fatal::failed(
+        "the cluster has no configuration yet",
+        "the controller starts when all nodes of the first start have this version",
+        "start or upgrade the remaining nodes; `INFO cluster` shows who is missing",
+    )
+}
+
+fn taken(number: u64) -> Fatal {
+    outdated(format!("somebody else has stored configuration {number}"))
+}
+
+pub(super) fn outdated(cause: String) -> Fatal {
+    Fatal::failed(
+        "the configuration has changed in the meantime",
+        cause,
+        "look at `query`, and repeat the command if it is still right",
+    )
+}
+
+fn failure(outcome: Result<Reply, ClientError>) -> Fatal {
+    match outcome {
+        Err(ClientError::Unreachable(text) | ClientError::Lost(text)) => Fatal::new(
+            Exit::Unreachable,
+            "cannot reach any node",
+            text,
+            "name a running node with --endpoints, or set CORACLE_ENDPOINTS",
+        ),
+        Ok(Reply::Error(text))
+            if text.starts_with("TRYAGAIN") || text.starts_with("CLUSTERDOWN") =>
+        {
+            let fix = "it needs a majority of its nodes; `status` shows which are down";
+            Fatal::failed("the controller does not answer", text, fix)
+        }
+        Ok(Reply::Error(text)) | Err(ClientError::Refused(text)) => {
+            let is_old = text.starts_with("ERR unknown command");
+            let fix = if is_old { SAME_VERSION } else { refusal_fix(&text) };
+            Fatal::failed("a node refuses", text, fix)
+        }
+        Ok(other) => Fatal::failed("cannot read the answer", format!("{other:?}"), SAME_VERSION),
+    }
+}

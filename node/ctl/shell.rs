@@ -1,0 +1,69 @@
+//! The commands of `coracle ctl` at a prompt.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
+use std::os::unix::ffi::OsStringExt as _;
+use std::process::ExitCode;
+
+use clap::parser::ValueSource;
+use clap::{CommandFactory as _, FromArgMatches as _};
+use coracle_setup::fatal::Fatal;
+use signal_hook::consts::SIGINT;
+use signal_hook::iterator::Signals;
+
+use super::{CtlArgs, Remote, execute, stop_watching, with_lower_case};
+use crate::cli::{Shell, prompt};
+
+/// What applies to each line that does not say otherwise.
+pub(crate) struct Console {
+    pub(crate) remote: Remote,
+    pub(crate) json: bool,
+}
+
+impl Console {
+    pub(super) fn run(mut self) -> Result<ExitCode, Fatal> {
+        if io::stdin().is_terminal() {
+            let mut signals = Signals::new([SIGINT])
+                .map_err(|error| Fatal::failed("cannot handle signals", error.to_string(), ""))?;
+            std::thread::spawn(move || {
+                if signals.forever().any(|_| !stop_watching()) {
+                    std::process::exit(128 + SIGINT);
+                }
+            });
+        }
+        prompt(&mut self)
+    }
+
+    fn parse_and_execute(&mut self, words: Vec<OsString>) -> Result<ExitCode, clap::Error> {
+        let grammar = CtlArgs::command().no_binary_name(true).subcommand_required(true);
+        let matches = grammar.about(None).try_get_matches_from(with_lower_case(words))?;
+        let args = CtlArgs::from_arg_matches(&matches)?;
+        let json = args.wants_json() || (self.json && args.output.is_none());
+        let is_typed = |flag| matches.value_source(flag) == Some(ValueSource::CommandLine);
+        let file = args.requirepass_file.filter(|_| is_typed("requirepass_file"));
+        let endpoints = is_typed("endpoints").then_some(args.endpoints);
+        let mut own =
+            (endpoints.is_some() || file.is_some()).then(|| self.remote.with(endpoints, file));
+        let command = args.command.expect("the grammar requires one");
+        let result = execute(command, own.as_mut().unwrap_or(&mut self.remote), json);
+        Ok(result.unwrap_or_else(|fatal| fatal.report()))
+    }
+}
+
+impl Shell for Console {
+    fn label(&self) -> String {
+        "ctl".to_owned()
+    }
+
+    fn names(&self) -> Vec<String> {
+        CtlArgs::command().get_subcommands().map(|command| command.get_name().to_owned()).collect()
+    }
+
+    fn execute(&mut self, words: &[Vec<u8>]) -> bool {
+        match self.parse_and_execute(words.iter().cloned().map(OsString::from_vec).collect()) {
+            Ok(status) => status == ExitCode::SUCCESS,
+            // Help comes as an error too, but one for stdout.
+            Err(error) => error.print().is_ok() && !error.use_stderr(),
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! The state of a cluster as text or JSON.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use coracle_control::{NodeState, Resources};
+use serde::Serialize;
+
+use super::rates::{Rates, Speed};
+use super::survey::{Shard, Survey};
+use super::text::{counted, duration, line, named, ranges, size, table, word};
+use crate::client::endpoint;
+
+/// Its fields are those of the JSON output.
+#[derive(Serialize)]
+pub(super) struct Status {
+    pub(super) config: u64,
+    /// The controller has said that there is no newer configuration.
+    confirmed: bool,
+    /// The configuration has taken full effect.
+    pub(super) settled: bool,
+    /// The controller counts too: whoever waits for 0 is about to stop the old nodes.
+    moving: usize,
+    unhealthy: usize,
+    pub(super) remaining_bytes: u64,
+    #[serde(flatten)]
+    speed: Speed,
+    nodes: BTreeMap<u32, NodeStatus>,
+    shards: Vec<ShardStatus>,
+    controller: ShardStatus,
+}
+
+#[derive(Serialize)]
+struct NodeStatus {
+    address: String,
+    up: bool,
+    /// Why it counts as down.
+    error: Option<String>,
+    state: NodeState,
+    config: Option<u64>,
+    replicas: usize,
+    leads: Vec<u32>,
+    #[serde(flatten)]
+    resources: Resources,
+}
+
+#[derive(Serialize)]
+struct ShardStatus {
+    #[serde(flatten)]
+    facts: Shard,
+    #[serde(flatten)]
+    speed: Speed,
+}
+
+impl Status {
+    pub(super) fn of(survey: &Survey, rates: &mut Rates) -> Self {
+        let all: Vec<Shard> = (0..=survey.controller()).map(|shard| survey.shard(shard)).collect();
+        let remaining = all.iter().map(|it| it.total_bytes.saturating_sub(it.copied_bytes));
+        let remaining_bytes = remaining.clone().sum();
+        rates.record(Instant::now(), remaining.collect());
+        let config = survey.configuration.number;
+        let ids = survey.configuration.nodes.keys();
+        let nodes: BTreeMap<_, _> = ids.map(|&id| (id, NodeStatus::of(id, survey, &all))).collect();
+        let moving = all.iter().filter(|shard| shard.phase.is_some()).count();
+        let unhealthy = all.iter().filter(|shard| !shard.problems.is_empty()).count();
+        let settled = moving == 0
+            && survey.is_confirmed
+            && survey.configuration.leaving().next().is_none()
+            && all.iter().all(|shard| shard.leader.is_some());
+        let timed = |facts: Shard| ShardStatus { speed: rates.speed(Some(facts.shard)), facts };
+        let mut shards: Vec<_> = all.into_iter().map(timed).collect();
+        let controller = shards.pop().expect("it comes after the shards");
+        Self {
+            config,
+            confirmed: survey.is_confirmed,
+            settled,
+            moving,
+            unhealthy,
+            remaining_bytes,
+            speed: rates.speed(None),
+            nodes,
+            shards,
+            controller,
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let parts = [self.summary(), self.nodes(), self.problems(), self.moves()];
+        parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Why it is not settled, in one or more lines.
+    pub(super) fn delay(&self) -> String {
+        let leaving = self.nodes.values().filter(|node| node.state == NodeState::Leaving).count();
+        let (shards, nodes) = (counted(self.moving, "shard"), counted(leaving, "node"));
+        format!("{shards} moving, {nodes} leaving\n{}", self.problems()).trim_end().to_owned()
+    }
+
+    fn summary(&self) -> String {
+        let Self { config, moving, unhealthy, .. } = self;
+        let up = self.nodes.values().filter(|node| node.up).count();
+        let (nodes, shards) =
+            (counted(self.nodes.len(), "node"), counted(self.shards.len(), "shard"));
+        let counts =
+            format!("{up} of {nodes} up, {shards}, {moving} moving, {unhealthy} unhealthy");
+        let Shard { leader, voters, .. } = &self.controller.facts;
+        let controller = match leader.filter(|_| self.confirmed) {
+            Some(leader) => format!("{}, led by node {leader}", named("node", voters)),
+            None => "no answer, so there may be a newer configuration".to_owned(),
+        };
+        line(&format!("configuration {config}: {counts}"))
+            + &line(&format!("controller: {controller}"))
+    }
+
+    fn nodes(&self) -> String {
+        let rows = self.nodes.iter().map(|(id, node)| {
+            let health = if node.up { "up" } else { "down" }.to_owned();
+            let replicas = if node.up { node.replicas.to_string() } else { "-".to_owned() };
+            let address = node.address.clone();
+            [id.to_string(), address, health, word(node.state), replicas, ranges(&node.leads)]
+        });
+        table(["node", "address", "health", "state", "replicas", "leads shards"], rows.collect())
+    }
+
+    fn problems(&self) -> String {
+        let mut text = String::new();
+        for (id, node) in &self.nodes {
+            text.extend(node.error.iter().map(|why| line(&format!("node {id} is down: {why}"))));
+        }
+        let mut by_reason = BTreeMap::<&[String], Vec<u32>>::new();
+        for ShardStatus { facts, .. } in &self.shards {
+            by_reason.entry(&facts.problems).or_default().push(facts.shard);
+        }
+        let shards = by_reason.iter().map(|(&reasons, shards)| (named("shard", shards), reasons));
+        let controller = ("controller".to_owned(), &self.controller.facts.problems[..]);
+        for (name, reasons) in shards.chain([controller]).filter(|it| !it.1.is_empty()) {
+            text += &line(&format!("unhealthy {name}: {}", reasons.join(", ")));
+        }
+        text
+    }
+
+    fn moves(&self) -> String {
+        if self.moving == 0 {
+            return String::new();
+        }
+        let mut all: Vec<_> = self.shards.iter().chain([&self.controller]).collect();
+        // A live view is cut off at the bottom of the screen.
+        all.sort_by_key(|shard| shard.facts.phase == Some("queued"));
+        let rows = all.into_iter().filter_map(|ShardStatus { facts, speed }| {
+            let is_controller = facts.shard == self.controller.facts.shard;
+            let name = if is_controller { "ctrl".to_owned() } else { facts.shard.to_string() };
+            let copied = match facts.total_bytes {
+                0 => "-".to_owned(),
+                total => format!("{}/{}", size(facts.copied_bytes), size(total)),
+            };
+            let [rate, left] = speed_words(*speed).unwrap_or_else(|| ["-", "-"].map(str::to_owned));
+            let (state, phase) = (format!("{:?}", facts.state), facts.phase?.to_owned());
+            Some([name, state, phase, copied, rate, left, ranges(&facts.target)])
+        });
+        let speed = speed_words(self.speed).map(|[rate, left]| format!(" at {rate}, {left} left"));
+        format!("{} to copy{}\n", size(self.remaining_bytes), speed.unwrap_or_default())
+            + &table(
+                ["shard", "state", "phase", "copied", "rate", "left", "to nodes"],
+                rows.collect(),
+            )
+    }
+}
+
+impl NodeStatus {
+    fn of(id: u32, survey: &Survey, all: &[Shard]) -> Self {
+        let node = &survey.configuration.nodes[&id];
+        let shards = 0..survey.controller();
+        Self {
+            address: endpoint(&node.host, node.plain_port),
+            up: survey.is_up(id),
+            error: survey.answers[&id].as_ref().err().cloned(),
+            state: node.state,
+            config: survey.followed_by(id),
+            replicas: shards.clone().filter(|&shard| survey.holds(id, shard)).count(),
+            leads: shards.filter(|&shard| all[shard as usize].leader == Some(id)).collect(),
+            resources: survey.cores(id).first().map(|core| core.resources).unwrap_or_default(),
+        }
+    }
+}
+
+fn speed_words(speed: Speed) -> Option<[String; 2]> {
+    Some([format!("{}/s", size(speed.bytes_per_second?)), duration(speed.remaining_seconds?)])
+}

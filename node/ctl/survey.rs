@@ -1,0 +1,192 @@
+//! What the reports of all cores say about each shard, measured against a configuration.
+
+use std::collections::BTreeMap;
+
+use coracle_control::{Configuration, CoreReport, Obstacle, ShardReport};
+use serde::Serialize;
+
+/// The reports of a node's cores, or why there are none.
+pub(super) type Answer = Result<Vec<CoreReport>, String>;
+
+/// The cluster at one moment. The controller counts as the shard after the last one.
+pub(super) struct Survey {
+    pub(super) configuration: Configuration,
+    /// The controller has said that there is no newer configuration.
+    pub(super) is_confirmed: bool,
+    pub(super) answers: BTreeMap<u32, Answer>,
+    leaders: BTreeMap<u32, Leader>,
+}
+
+pub(super) struct Leader {
+    node: u32,
+    configuration: u64,
+    pub(super) report: ShardReport,
+}
+
+/// How far a move has come. Clients are served in every state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(super) enum State {
+    /// Its replicas are those of the configuration.
+    Serving,
+    /// New replicas do not vote yet.
+    Pulling,
+    /// Old replicas still vote.
+    BePulling,
+    /// Removed replicas still exist.
+    GCing,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Shard {
+    pub(super) shard: u32,
+    pub(super) state: State,
+    /// What a move is doing; `None` if there is no move.
+    pub(super) phase: Option<&'static str>,
+    pub(super) leader: Option<u32>,
+    pub(super) voters: Vec<u32>,
+    pub(super) target: Vec<u32>,
+    /// Summed over the new replicas that do not vote yet, as is `total_bytes`.
+    pub(super) copied_bytes: u64,
+    pub(super) total_bytes: u64,
+    /// Why it is unhealthy; empty if it is not.
+    pub(super) problems: Vec<String>,
+}
+
+impl Survey {
+    pub(super) fn new(configuration: Configuration, answers: BTreeMap<u32, Answer>) -> Self {
+        let mut leaders = BTreeMap::<u32, Leader>::new();
+        for &CoreReport { node, configuration, ref led, .. } in answers.values().flatten().flatten()
+        {
+            for report in led.iter().cloned() {
+                if leaders.get(&report.shard).is_none_or(|other| other.report.term < report.term) {
+                    leaders.insert(report.shard, Leader { node, configuration, report });
+                }
+            }
+        }
+        Self { configuration, is_confirmed: false, answers, leaders }
+    }
+
+    pub(super) const fn controller(&self) -> u32 {
+        self.configuration.shards.len() as u32
+    }
+
+    pub(super) fn leader(&self, shard: u32) -> Option<&Leader> {
+        self.leaders.get(&shard)
+    }
+
+    /// The reports of a node; none if it is down.
+    pub(super) fn cores(&self, id: u32) -> &[CoreReport] {
+        self.answers.get(&id).and_then(|answer| answer.as_deref().ok()).unwrap_or_default()
+    }
+
+    pub(super) fn is_up(&self, id: u32) -> bool {
+        !self.cores(id).is_empty()
+    }
+
+    /// The number of the configuration that all cores of a live node have reached.
+    pub(super) fn followed_by(&self, id: u32) -> Option<u64> {
+        self.cores(id).iter().map(|core| core.configuration).min()
+    }
+
+    pub(super) fn has_majority(&self, ids: &[u32]) -> bool {
+        2 * ids.iter().filter(|&&id| self.is_up(id)).count() > ids.len()
+    }
+
+    pub(super) fn holds(&self, id: u32, shard: u32) -> bool {
+        self.cores(id).iter().any(|core| core.replicas.contains(&shard))
+    }
+
+    fn is_filling(&self, id: u32, shard: u32) -> bool {
+        self.cores(id).iter().any(|core| core.filling.contains(&shard))
+    }
+
+    pub(super) fn shard(&self, shard: u32) -> Shard {
+        let target = members(&self.configuration, shard);
+        let leader = self.leader(shard);
+        let (state, phase) = self.progress(shard, target);
+        let report = leader.map(|leader| leader.report.clone()).unwrap_or_default();
+        let new: Vec<_> = target.iter().filter(|id| !report.voters.contains(id)).collect();
+        let copied = report.copied_bytes.iter().filter(|(id, _)| new.contains(&id));
+        Shard {
+            shard,
+            state,
+            phase,
+            leader: leader.map(|leader| leader.node),
+            target: target.to_vec(),
+            copied_bytes: copied.map(|(_, bytes)| bytes).sum(),
+            total_bytes: report.data_bytes.saturating_mul(new.len() as u64),
+            problems: self.problems(shard, target),
+            voters: report.voters,
+        }
+    }
+
+    fn progress(&self, shard: u32, target: &[u32]) -> (State, Option<&'static str>) {
+        let has_old = self.answers.keys().any(|&id| !target.contains(&id) && self.holds(id, shard));
+        let Some(Leader { report, configuration, .. }) = self.leader(shard) else {
+            let lacks = |&id: &u32| {
+                self.is_up(id) && (!self.holds(id, shard) || self.is_filling(id, shard))
+            };
+            return match (target.iter().any(lacks), has_old) {
+                (true, _) => (State::Pulling, Some("blocked")),
+                (false, true) => (State::BePulling, Some("blocked")),
+                (false, false) => (State::Serving, None),
+            };
+        };
+        if target.iter().any(|id| !report.voters.contains(id)) {
+            let phase = if report.obstacles.iter().any(|&(_, why)| why != Obstacle::Busy) {
+                "blocked"
+            } else if report.learners.is_empty() {
+                "queued"
+            } else if report.copied_bytes.iter().any(|&(_, bytes)| bytes < report.data_bytes) {
+                "copying"
+            } else {
+                "catching up"
+            };
+            (State::Pulling, Some(phase))
+        } else if report.is_moving || report.voters.len() > target.len() {
+            (State::BePulling, Some("switching"))
+        } else if has_old {
+            (State::GCing, Some("deleting"))
+        } else {
+            // A leader that is behind may yet act on a configuration between its own and ours.
+            (State::Serving, (*configuration < self.configuration.number).then_some("queued"))
+        }
+    }
+
+    fn problems(&self, shard: u32, target: &[u32]) -> Vec<String> {
+        let down = |ids: &[u32]| -> Vec<String> {
+            ids.iter()
+                .filter(|&&id| !self.is_up(id))
+                .map(|id| format!("node {id} is down"))
+                .collect()
+        };
+        let Some(Leader { report, .. }) = self.leader(shard) else {
+            let why = if self.has_majority(target) { "no leader" } else { "no majority" };
+            return [vec![why.to_owned()], down(target)].concat();
+        };
+        let mut problems = down(&report.voters);
+        let rebuilt = report.voters.iter().filter(|&&id| self.is_filling(id, shard));
+        problems.extend(rebuilt.map(|id| format!("node {id} is rebuilding its replica")));
+        let diverged = report.diverged.iter();
+        problems.extend(diverged.map(|id| format!("node {id} differs from the majority")));
+        for (id, obstacle) in &report.obstacles {
+            let why = match obstacle {
+                Obstacle::Busy => continue,
+                Obstacle::Unreachable => "does not answer",
+                Obstacle::Memory => "has too little memory",
+                Obstacle::Disk => "has too little disk space",
+            };
+            problems.push(format!("the move waits for node {id}, which {why}"));
+        }
+        problems
+    }
+}
+
+/// The nodes that are to hold a shard or the controller.
+pub(super) fn members(configuration: &Configuration, shard: u32) -> &[u32] {
+    if shard as usize == configuration.shards.len() {
+        &configuration.controllers
+    } else {
+        configuration.replicas(shard)
+    }
+}

@@ -1,0 +1,147 @@
+//! States, plans and stores in situations that a real cluster shows only for a moment.
+
+use std::io::Write as _;
+use std::net::TcpListener;
+
+use coracle_control::{Change, Configuration, CoreReport, Node, Obstacle, ShardReport, Start};
+use coracle_engine::Reply;
+use coracle_net::resp::ReplyReader;
+use serde_json::json;
+
+use super::Remote;
+use super::plan::Plan;
+use super::rates::Rates;
+use super::status::Status;
+use super::survey::Survey;
+
+const REPLACE: Change = Change::Replace { old: 3, new: 4 };
+
+/// One shard on nodes 1 to 3, and a spare.
+fn before() -> Configuration {
+    let first = Configuration::first((1..=3).map(|id| (id, Node::default())).collect(), 1, 1, 1);
+    first.changed(&Change::Register { id: 4, node: Node::default(), cores: 1 }).expect("new")
+}
+
+fn next() -> Configuration {
+    before().changed(&REPLACE).expect("a spare")
+}
+
+/// Changes the reports of nodes 1 to 4. A report of node 0 stands for none.
+type Edit = fn(&mut [CoreReport]);
+
+/// Before the edit, node 1 leads, and nodes 1 to 3 hold the shard. The controller is in place.
+fn survey(configuration: Configuration, edit: Edit) -> Survey {
+    let mut cores = [1, 2, 3, 4].map(|node| CoreReport {
+        node,
+        configuration: configuration.number,
+        replicas: if node < 4 { vec![0] } else { Vec::new() },
+        ..CoreReport::default()
+    });
+    let led = |shard, voters| ShardReport { shard, voters, term: 2, ..ShardReport::default() };
+    let shard = ShardReport { memory_bytes: 100, data_bytes: 900, ..led(0, vec![1, 2, 3]) };
+    cores[0].led = vec![shard, led(1, configuration.controllers.clone())];
+    edit(&mut cores);
+    let answers = cores.map(|it| if it.node > 0 { Ok(vec![it]) } else { Err("gone".to_owned()) });
+    Survey::new(configuration, (1..).zip(answers).collect())
+}
+
+fn copied(cores: &mut [CoreReport], bytes: u64) {
+    (cores[0].led[0].learners, cores[0].led[0].copied_bytes) = (vec![4], vec![(4, bytes)]);
+}
+
+#[test]
+fn a_shard_moves_until_its_old_replica_is_gone() {
+    let cases: [(Edit, &str); 7] = [
+        (|_| {}, "0 Pulling queued"),
+        (|it| copied(it, 300), "0 Pulling copying 300 B/900 B"),
+        (|it| copied(it, 900), "0 Pulling catching up"),
+        (|it| it[0].led[0].obstacles = vec![(4, Obstacle::Disk)], "4, which has too little disk"),
+        (|it| drop(it[0].led.remove(0)), "0 Pulling blocked"),
+        (|it| it[0].led[0].voters.push(4), "0 BePulling switching"),
+        (|it| it[0].led[0].voters[2] = 4, "0 GCing deleting"),
+    ];
+    for (edit, want) in cases {
+        let status = Status::of(&survey(next(), edit), &mut Rates::default());
+        let words = status.text().split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains(want), "{want}: {words}");
+        assert_eq!(json!(status)["moving"], 1, "{want}");
+    }
+}
+
+#[test]
+fn a_leader_that_is_behind_counts_as_moving_and_a_deposed_one_does_not() {
+    let phase = |edit| survey(before(), edit).shard(0).phase;
+    assert_eq!(phase(|it| it[0].configuration = 1), Some("queued"));
+    assert_eq!(phase(|it| it[2].led.push(ShardReport::default())), None);
+}
+
+#[test]
+fn unhealthy_shards_have_a_reason() {
+    let cases: [(Edit, &str); 6] = [
+        (|it| it[3].node = 0, ""),
+        (|it| it[1].node = 0, "node 2 is down"),
+        (|it| it[0].node = 0, "no leader, node 1 is down"),
+        (|it| (it[0].node, it[1].node) = (0, 0), "no majority, node 1 is down, node 2 is down"),
+        (|it| it[1].filling.push(0), "node 2 is rebuilding its replica"),
+        (|it| it[0].led[0].diverged.push(3), "node 3 differs from the majority"),
+    ];
+    for (edit, want) in cases {
+        assert_eq!(survey(before(), edit).shard(0).problems.join(", "), want);
+    }
+}
+
+#[test]
+fn a_plan_needs_live_nodes_with_room() {
+    let cases: [(Edit, &str); 6] = [
+        (|it| it[2].node = 0, "accepted"),
+        (|it| it[3].resources.disk_free_bytes = Some(900), "accepted"),
+        (|it| it[3].resources.disk_free_bytes = Some(899), "node 4 has too little disk"),
+        (|it| it[3].resources.memory_free_bytes = Some(99), "node 4 has too little memory"),
+        (|it| it[3].node = 0, "node 4 is down"),
+        (|it| (it[0].node, it[2].node) = (0, 0), "its shards cannot move"),
+    ];
+    for (edit, want) in cases {
+        let plan = Plan { change: &REPLACE, survey: survey(before(), edit), next: &next() };
+        let checked = plan.check_nodes().and_then(|()| plan.check_room());
+        let got = checked.map_or_else(|error| error.what, |()| "accepted".to_owned());
+        assert!(got.contains(want), "{want}: {got}");
+    }
+}
+
+/// A node that gives one reply to each connection after its greeting, and then closes it.
+fn scripted(replies: Vec<String>) -> Remote {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let endpoint = listener.local_addr().expect("address").to_string();
+    std::thread::spawn(move || {
+        for (reply, mut stream) in replies.iter().zip(listener.incoming().flatten()) {
+            let mut requests = ReplyReader::new(1 << 20);
+            for answer in ["+PONG\r\n", reply] {
+                assert!(matches!(requests.read(&mut stream), Ok(Reply::Array(_))));
+                stream.write_all(answer.as_bytes()).expect("write");
+            }
+        }
+    });
+    Remote::without_password(vec![endpoint])
+}
+
+#[test]
+fn an_uncertain_store_is_resolved_by_reading_its_number() {
+    let bulk = |it: Configuration| format!("${}\r\n{}\r\n", it.encode().len(), json!(it));
+    let mut ours = next();
+    ours.nodes.get_mut(&1).expect("known").start = Some(Start { disk: 1, count: 2, nonce: 3 });
+    let (ours, theirs) = (&*bulk(ours), &*bulk(before().without_leaving()));
+    let (uncertain, nil, lost) = ("-UNCERTAIN no leader\r\n", "$-1\r\n", "");
+    for (replies, want) in [
+        (vec![nil], "changed in the meantime"),
+        (vec!["-OUTDATED taken\r\n"], "changed in the meantime"),
+        (vec![uncertain, ours], "success"),
+        (vec![lost, theirs], "changed in the meantime"),
+        (vec![uncertain, nil, "+OK\r\n"], "success"),
+        (vec![uncertain, nil, nil, ours], "success"),
+        ([uncertain, nil].repeat(4), "not known"),
+    ] {
+        let stored = scripted(replies.iter().map(|&it| it.to_owned()).collect()).store(&next());
+        let got = stored.map_or_else(|error| error.what, |()| "success".to_owned());
+        assert!(got.contains(want), "{replies:?}: {got}");
+    }
+}

@@ -1,0 +1,134 @@
+//! `coracle ctl status`: once, again and again, or until the cluster has settled.
+
+use std::io::{self, IsTerminal as _};
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use coracle_setup::fatal::Fatal;
+use serde_json::json;
+
+use super::args::StatusArgs;
+use super::rates::Rates;
+use super::remote::PAUSE;
+use super::status::Status;
+use super::{Remote, print};
+
+/// Time between two frames of `--watch`, and between the two looks that a rate needs.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// A view is open. It is global because signals are.
+static IS_WATCHING: AtomicBool = AtomicBool::new(false);
+
+/// Ends the open view, so that Ctrl-C leads back to a prompt. Whether there was one.
+pub(crate) fn stop_watching() -> bool {
+    IS_WATCHING.swap(false, Ordering::SeqCst)
+}
+
+pub(super) fn run(remote: &mut Remote, args: &StatusArgs, json: bool) -> Result<ExitCode, Fatal> {
+    if args.watch {
+        return watch(remote, json);
+    }
+    let status =
+        if args.waiting.wait { wait(remote, args.waiting.timeout, json)? } else { once(remote)? };
+    print(&if json { format!("{:#}\n", json!(status)) } else { status.text() });
+    Ok(ExitCode::SUCCESS)
+}
+
+fn once(remote: &mut Remote) -> Result<Status, Fatal> {
+    let mut rates = Rates::default();
+    let first = Status::of(&remote.survey()?, &mut rates);
+    if first.remaining_bytes == 0 {
+        return Ok(first);
+    }
+    thread::sleep(INTERVAL);
+    Ok(Status::of(&remote.survey()?, &mut rates))
+}
+
+fn watch(remote: &mut Remote, json: bool) -> Result<ExitCode, Fatal> {
+    let (mut view, mut rates) = (View::open(json), Rates::default());
+    // Only the first failure ends it: an outage is what one watches for.
+    let mut survey = Ok(remote.survey()?);
+    while view.is_open() {
+        let frame = match (survey.map(|survey| Status::of(&survey, &mut rates)), json) {
+            (Ok(status), true) => json!(status).to_string(),
+            (Ok(status), false) => status.text(),
+            (Err(Fatal { what, cause, .. }), true) => {
+                json!({ "error": what, "cause": cause }).to_string()
+            }
+            (Err(error), false) => format!("{error}\n"),
+        };
+        view.draw(&frame);
+        if !view.is_live && !print(&(frame + "\n")) {
+            break;
+        }
+        thread::sleep(INTERVAL);
+        survey = remote.survey();
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Waits until the cluster has settled. A terminal shows the moves meanwhile.
+pub(super) fn wait(remote: &mut Remote, seconds: Option<u64>, json: bool) -> Result<Status, Fatal> {
+    let (mut view, mut rates, start) = (View::open(json), Rates::default(), Instant::now());
+    loop {
+        let status = Status::of(&remote.survey()?, &mut rates);
+        if status.settled {
+            view.draw("");
+            return Ok(status);
+        }
+        view.draw(&status.text());
+        if !view.is_open() || seconds.is_some_and(|most| start.elapsed().as_secs() >= most) {
+            return Err(Fatal::failed(
+                format!("configuration {} has not taken full effect yet", status.config),
+                status.delay(),
+                "the cluster keeps trying; follow it with `status --watch`",
+            ));
+        }
+        thread::sleep(PAUSE);
+    }
+}
+
+/// Lines of a terminal that are drawn again in place.
+struct View {
+    is_live: bool,
+    lines: usize,
+}
+
+impl View {
+    fn open(json: bool) -> Self {
+        IS_WATCHING.store(true, Ordering::SeqCst);
+        let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
+        Self { is_live: !json && !is_dumb && io::stdout().is_terminal(), lines: 0 }
+    }
+
+    fn is_open(&self) -> bool {
+        IS_WATCHING.load(Ordering::SeqCst)
+    }
+
+    /// What does not fit is cut off: the cursor cannot return to a line that has scrolled away.
+    fn draw(&mut self, frame: &str) {
+        if !self.is_live {
+            return;
+        }
+        let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_row > 2);
+        let (rows, columns): (usize, usize) =
+            size.map_or((24, 80), |size| (size.ws_row.into(), size.ws_col.into()));
+        let mut lines: Vec<String> = frame.lines().map(str::to_owned).collect();
+        if lines.len() >= rows {
+            let hidden = lines.drain(rows - 2..).len();
+            lines.push(format!("and {hidden} more lines"));
+        }
+        let mut text = "\x1b[A".repeat(self.lines) + "\r\x1b[J";
+        text.extend(lines.iter().map(|line| format!("{line:.columns$}\n")));
+        self.lines = lines.len();
+        print(&text);
+    }
+}
+
+impl Drop for View {
+    fn drop(&mut self) {
+        stop_watching();
+    }
+}
