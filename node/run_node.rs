@@ -1,8 +1,8 @@
 //! `coracle node`: from the settings to a running node.
 
 use coracle_setup::config::Config;
-use coracle_setup::data_dir::DataDir;
 use coracle_setup::fatal::Fatal;
+use coracle_setup::membership::{Member, enter};
 use coracle_setup::{logging, preflight};
 
 /// Runs a node until it is told to stop. `warnings` are logged as soon as logging has started.
@@ -13,17 +13,18 @@ pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<
     for warning in warnings {
         tracing::warn!(target: "node", "{warning}");
     }
-    let data_dir = DataDir::open(&config.data_dir, &config.identity(), &config.replaces_disk)?;
-    preflight::check_directory_and_ports(&config)?;
+    let Member { data_dir, map, announcer } = enter(&mut config)?;
     tracing::info!(
         target: "node",
         version = env!("CARGO_PKG_VERSION"),
         node = config.id.get(),
         cluster = config.cluster,
         data_dir = %data_dir.path().display(),
+        shards = map.group_count(),
+        configuration = map.number(),
         "starting"
     );
-    let result = coracle_server::run(config, &data_dir, logging.dropped_lines());
+    let result = coracle_server::run(config, &data_dir, map, announcer, logging.dropped_lines());
     tracing::info!(target: "node", "stopped");
     result
 }

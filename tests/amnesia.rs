@@ -5,10 +5,9 @@
 mod common;
 
 use std::fs;
-use std::path::Path;
 
 use common::client::bulk;
-use common::stored::info;
+use common::stored::{copy, info};
 use common::{Cluster, Options, wait_until};
 use coracle_engine::Reply;
 
@@ -45,19 +44,6 @@ fn wait_until_all_have_met(cluster: &Cluster) {
             })
         })
     });
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("create");
-    for entry in fs::read_dir(from).expect("list") {
-        let entry = entry.expect("list");
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
-        if from.is_dir() {
-            copy(&from, &to);
-        } else {
-            fs::copy(&from, &to).expect("copy");
-        }
-    }
 }
 
 /// The victim is refused each time it is started, and the other two go on.

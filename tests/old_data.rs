@@ -12,6 +12,7 @@ use std::process::Command;
 use common::client::{Client, text};
 use common::stored::info;
 use common::{CORACLE, Cluster, Node, Options, wait_until};
+use coracle_control::Change;
 use coracle_engine::Reply;
 
 /// 2100-01-01 00:00:00 UTC, in milliseconds.
@@ -240,7 +241,8 @@ fn releases() -> Vec<PathBuf> {
     releases
 }
 
-/// All nodes were stopped and come back as this version; later they are stopped and started again.
+/// All nodes were stopped and come back as this version; later they are stopped and started again,
+/// and a new node takes the place of one of them.
 #[test]
 #[expect(clippy::print_stdout, reason = "shown if the test fails")]
 fn everything_is_there_after_an_upgrade() {
@@ -268,5 +270,13 @@ fn everything_is_there_after_an_upgrade() {
         }
         cluster.wait_until_ready();
         read_back(&cluster, &keys);
+
+        let new = cluster.add_node();
+        cluster.nodes[new].set("--cluster", "orders");
+        cluster.nodes[new].start();
+        cluster.nodes[new].wait_for_configuration(2);
+        cluster.change(&Change::Replace { old: 1, new: 4 });
+        cluster.settle();
+        read_replicas(&cluster.nodes[new], keys.iter().filter(|key| key.end != End::Over));
     }
 }

@@ -105,7 +105,7 @@ fn nodes_of_version_1_are_talked_to_in_their_words() {
     accepted.set_read_timeout(Some(PATIENCE)).expect("an option");
     let (kind, Incoming::Hello(hello)) = next_frame(&mut accepted) else { panic!("no hello") };
     assert_eq!((kind, hello.from, hello.to), (HELLO, core_of(1), core_of(OLD)));
-    assert_eq!(hello.version, 2, "version 1 looks over it");
+    assert_eq!(hello.version, frame::PROTOCOL, "version 1 looks over it");
     send(&mut accepted, |frame| frame::encode_challenge(&[9; 16], frame));
     let proof = next_frame(&mut accepted);
     assert_eq!(proof, (PROOF, Incoming::Proof(proof_of(&[9; 16]))));

@@ -3,13 +3,17 @@
 //!
 //! Not here: what is done about a difference (`node`).
 
+use coracle_control::{Founders, Role};
 use coracle_engine::{ClusterMap, NodeInfo};
-use coracle_raft::{GroupId, NodeId};
+use coracle_raft::NodeId;
 
 /// Longest part of a host that is shown. No name that can be looked up is longer (RFC 1035, 2.3.4).
 pub const HOST_BYTES_MAX: usize = 255;
 
-/// The layout of a cluster, as one of its nodes was started with it.
+/// Stands between the nodes with shards and those of the controller. No node has this id.
+const SEPARATOR: u32 = 0;
+
+/// The layout of a cluster at its first start. Later configurations do not change it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// Cores of each node.
@@ -20,7 +24,8 @@ pub struct Layout {
     pub groups: u32,
     /// Replicas of each group.
     pub replicas: u32,
-    /// All nodes in ascending order of their numbers. They may have other addresses elsewhere.
+    /// The founders that held shards, in ascending order. If roles were given, node 0 and the
+    /// founders of the controller follow. Addresses may differ elsewhere; removed nodes have none.
     pub nodes: Vec<NodeInfo>,
 }
 
@@ -35,6 +40,12 @@ pub struct Difference {
     pub there: String,
 }
 
+/// Whether roles have made the founders differ from nodes that may all do everything.
+pub fn has_roles(founders: &Founders) -> bool {
+    let plain: Vec<_> = founders.data.iter().map(|&id| (id, Role::All)).collect();
+    *founders != Founders::of(&plain)
+}
+
 impl Layout {
     /// The layout of a node with this map.
     pub fn of(map: &ClusterMap) -> Self {
@@ -43,12 +54,21 @@ impl Layout {
             let host = node.host.get(..end).unwrap_or_default().to_owned();
             NodeInfo { host, ..node.clone() }
         };
+        let founders = map.founders();
+        let mut ids = founders.data.clone();
+        if has_roles(founders) {
+            ids.push(SEPARATOR);
+            ids.extend(&founders.controllers);
+        }
+        let absent =
+            |id| NodeInfo { id, host: String::new(), plain_port: 0, core_port: 0, peer_port: 0 };
+        let node = |id| map.node(id).map_or_else(|| absent(id), cut);
         Self {
             cores: map.core_count().into(),
             shards: map.bucket_count().into(),
             groups: map.group_count(),
-            replicas: map.replicas(GroupId::new(0)).count() as u32,
-            nodes: map.nodes().iter().map(cut).collect(),
+            replicas: founders.of_shard(0).len() as u32,
+            nodes: ids.into_iter().map(NodeId::new).map(node).collect(),
         }
     }
 
@@ -56,7 +76,7 @@ impl Layout {
     pub fn differences(&self, there: &Self) -> Vec<Difference> {
         let numbers = |nodes: &[NodeInfo]| {
             let numbers: Vec<_> = nodes.iter().map(|node| node.id.get().to_string()).collect();
-            numbers.join(", ")
+            numbers.join(", ").replace(&format!(", {SEPARATOR}, "), " with the controller on ")
         };
         let values = |layout: &Self| {
             [
@@ -83,7 +103,7 @@ impl Layout {
     ) -> impl Iterator<Item = (&'a NodeInfo, &'a NodeInfo)> {
         let find = |id: NodeId| there.nodes.iter().find(move |node| node.id == id);
         let pairs = self.nodes.iter().filter_map(move |node| Some((node, find(node.id)?)));
-        pairs.filter(|(here, there)| here != there)
+        pairs.filter(|(here, there)| here != there && !there.host.is_empty())
     }
 }
 

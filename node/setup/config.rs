@@ -7,6 +7,7 @@ mod addresses;
 mod environment;
 mod file;
 mod flags;
+mod listed;
 mod resolve;
 mod size;
 
@@ -14,8 +15,10 @@ use std::ffi::OsString;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use coracle_control::{Configuration, Role};
 use coracle_engine::command::COMMAND_BYTES_MAX;
 use coracle_engine::{ClusterMap, NodeInfo};
 use coracle_net::peers::REPLACED_MAX;
@@ -26,11 +29,14 @@ use coracle_wal::Options;
 use crate::data_dir::{self, Identity};
 use crate::fatal::Fatal;
 use crate::logging::{self, LogFormat};
-use crate::password::Password;
+use crate::password::{Login, Password};
 
 pub use environment::misspelt;
 use file::File;
+pub use file::FollowerReads;
 pub use flags::{CpuList, Flags};
+use listed::Listed;
+pub use listed::has_first_nodes;
 use resolve::resolve;
 pub use size::ByteSize;
 
@@ -43,6 +49,8 @@ pub enum Origin {
     Environment,
     /// The configuration file.
     File,
+    /// The value is not set, and the data directory was made with this one.
+    Directory,
     /// The value is not set anywhere.
     Default,
 }
@@ -53,6 +61,7 @@ impl fmt::Display for Origin {
             Self::Flag => "flag",
             Self::Environment => "environment",
             Self::File => "file",
+            Self::Directory => "data directory",
             Self::Default => "default",
         })
     }
@@ -204,8 +213,21 @@ pub struct Config {
     pub checkpoint: CheckpointConfig,
     /// Timing of elections.
     pub raft: RaftConfig,
-    /// Nodes, shards, groups, cores, and which core holds which group.
+    /// The counts, and the layout of a first start of the listed nodes. Once there is a
+    /// configuration, [`Self::map_of`] says which nodes there are and what they hold.
     pub map: ClusterMap,
+    /// `HOST:PORT` of nodes through which this one finds its cluster. Default: none.
+    pub join: Vec<String>,
+    /// What this node may be used for. Default: everything.
+    pub role: Role,
+    /// The zone of this node. Default: none.
+    pub zone: Option<String>,
+    /// Whether `CLUSTER SLOTS` and `CLUSTER SHARDS` list followers. Default: false.
+    pub advertise_replicas: bool,
+    /// Which connections may read from a follower. Default: those that have sent `READONLY`.
+    pub follower_reads: FollowerReads,
+    pub(crate) listed: Listed,
+    pub(crate) login: Option<Login>,
     /// Each value with its origin, in the order of the reference page.
     pub settings: Vec<Setting>,
     /// What is allowed, but probably not meant.
@@ -240,6 +262,21 @@ impl Config {
     /// The identity of this node's data directory.
     pub fn identity(&self) -> Identity {
         Identity::new(&self.cluster, self.cluster_id(), self.id, &self.map)
+    }
+
+    /// The layout under a configuration. The listed addresses apply until a node is added or
+    /// removed.
+    pub fn map_of(&self, configuration: Arc<Configuration>) -> ClusterMap {
+        self.listed.map_of(configuration, self.id)
+    }
+
+    /// Whether the number of shards is not set, and is the default for new clusters, which earlier
+    /// versions do not share.
+    pub fn has_default_shards(&self) -> bool {
+        /// The default of version 1 of the protocol between nodes.
+        const EARLIER: u32 = 8;
+        let default = listed::shards_default(self.map.core_count(), self.map.bucket_count());
+        self.listed.shards.is_none() && self.map.group_count() == default && default != EARLIER
     }
 
     /// This node's entry in the map.
@@ -317,7 +354,9 @@ impl Config {
 
     fn validate(&self) -> Result<(), Fatal> {
         // A cluster that was started without a name keeps working: its nodes have stored that name.
-        let goes_on = data_dir::is_used(&self.data_dir) || !self.replaces_disk.is_empty();
+        let goes_on = data_dir::is_used(&self.data_dir)
+            || !self.replaces_disk.is_empty()
+            || !self.join.is_empty();
         if self.cluster.trim().is_empty() && !goes_on {
             let cause = "`cluster` is empty, and nodes know by it that they belong together";
             let fix = "give the cluster a name, the same on every node (--cluster)";
@@ -360,7 +399,8 @@ impl Config {
         }
         let lost = self.replaces_disk.len() as u64;
         // A majority must be left to ask.
-        let most = if self.map.nodes().len() < 3 { 0 } else { REPLACED_MAX as u64 };
+        let are_few = self.map.nodes().len() < 3 && !self.listed.is_partial;
+        let most = if are_few { 0 } else { REPLACED_MAX as u64 };
         in_range("the number of disks in replaces_disk (three nodes at least)", lost, 0, most)?;
         let half = if self.maxdisk_bytes > 0 { self.maxdisk_bytes / cores / 2 } else { 1 << 50 };
         let min_size = "wal.min_size (at most half of a core's part of maxdisk)";

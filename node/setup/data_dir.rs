@@ -2,11 +2,13 @@
 //!
 //! `LOCK` is locked by the running process and names it; `identity.json` says which node of
 //! which cluster wrote here and with which fixed counts; `starts.json` and `peers-0.json`, … are
-//! described in `starts`; `core-0`, `core-1`, … hold the logs.
+//! described in `starts`, `cluster.json` in `cluster_file`; `core-0`, `core-1`, … hold the logs.
 
+mod cluster_file;
 mod files;
 mod identity;
 mod offline;
+mod sealed;
 mod starts;
 
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -15,6 +17,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use self::cluster_file::ClusterFile;
 pub use self::identity::{Identity, is_used};
 pub use self::offline::Offline;
 pub use self::starts::{Hex, PeersFile, Starts};
@@ -42,9 +45,11 @@ impl DataDir {
             refuse_foreign(path)?;
         }
         let lock = lock(path)?;
-        match Identity::read(path)? {
+        let found = Identity::read(path)?;
+        let has_joined = found.as_ref().is_some_and(|found| found.has_joined);
+        match found {
             None => wanted.write(path)?,
-            Some(found) if found == *wanted => {}
+            Some(found) if found.check(wanted, path, false).is_ok() => {}
             Some(found) => {
                 let is_unused = found.is_unused(path)?;
                 if !is_unused || !found.has_the_logs_of(wanted) {
@@ -57,7 +62,10 @@ impl DataDir {
         let starts = Starts::open(path, replaces_disk)?;
         for core in 0..wanted.cores {
             let dir = core_dir(path, core);
-            if starts.are_any() && !holds_files(&dir)? {
+            // A joining node counts its start before it has logs. It promises nothing before it has
+            // admitted a peer.
+            let is_joining = has_joined && !exists(&PeersFile::new(path, core).path())?;
+            if starts.are_any() && !is_joining && !holds_files(&dir)? {
                 return Err(Fatal::new(
                     Exit::DataDamaged,
                     format!("{} is gone or empty", dir.display()),
@@ -84,6 +92,11 @@ impl DataDir {
     /// The starts of this node.
     pub const fn starts(&self) -> &Arc<Starts> {
         &self.starts
+    }
+
+    /// The file in which the node keeps its configuration.
+    pub fn cluster_file(&self) -> ClusterFile {
+        ClusterFile::new(&self.path)
     }
 
     /// The file in which a core keeps the last known starts of the other nodes.

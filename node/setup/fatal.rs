@@ -25,6 +25,8 @@ pub enum Exit {
     WrongIdentity,
     /// The data directory was written by a version this one does not know.
     UnknownFormat,
+    /// The node was removed from its cluster, and never starts again.
+    Removed,
     /// A client command could not reach any node.
     Unreachable,
     /// A condition that the program's own logic excludes.
@@ -43,6 +45,7 @@ impl Exit {
             Self::DiskError => 4,
             Self::WrongIdentity => 5,
             Self::UnknownFormat => 6,
+            Self::Removed => 7,
             Self::Bug => 70,
         }
     }
@@ -97,6 +100,16 @@ impl Fatal {
         fix: impl Into<String>,
     ) -> Self {
         Self::new(Exit::Failed, what, cause, fix)
+    }
+
+    /// The node with this id is no part of its cluster any more.
+    pub fn removed(node: u32) -> Self {
+        Self::new(
+            Exit::Removed,
+            format!("node {node} was removed from the cluster"),
+            "other nodes hold its data now, and an id is never used again",
+            "to use this machine again, start it with a new `id`, an empty directory and `join`",
+        )
     }
 
     /// The machine gives no io_uring; the error names the cause and the way out.
@@ -194,6 +207,7 @@ mod tests {
             (Exit::DiskError, 4),
             (Exit::WrongIdentity, 5),
             (Exit::UnknownFormat, 6),
+            (Exit::Removed, 7),
             (Exit::Bug, 70),
         ];
         for (exit, code) in cases {

@@ -1,5 +1,5 @@
-//! What a node needs before it serves: settings, its data directory, logging, checks of the
-//! machine, and the errors that end it.
+//! What a node needs before it serves: settings, its data directory, its place in the cluster,
+//! logging, checks of the machine, and the errors that end it.
 //!
 //! Nothing here runs for each command, so the release profile spends little time on it.
 
@@ -7,6 +7,7 @@ pub mod config;
 pub mod data_dir;
 pub mod fatal;
 pub mod logging;
+pub mod membership;
 pub mod output;
 pub mod password;
 pub mod preflight;

@@ -20,6 +20,11 @@ pub struct Password {
     peer_key: PeerKey,
 }
 
+/// The text of the password, which a starting node needs as a client of other nodes. It is dropped
+/// as soon as the node has its place in the cluster.
+#[derive(Clone)]
+pub(crate) struct Login(pub(crate) Vec<u8>);
+
 /// A secret that only the nodes of a cluster know. Without a password it is not secret.
 #[derive(Clone, Default)]
 pub struct PeerKey([u8; 32]);
@@ -61,6 +66,12 @@ impl Password {
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Password(hidden)")
+    }
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Login(hidden)")
     }
 }
 

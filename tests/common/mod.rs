@@ -10,6 +10,7 @@
 
 pub mod cgroup;
 pub mod client;
+pub mod control;
 pub mod ledger;
 pub mod mount;
 pub mod stored;
@@ -71,6 +72,13 @@ pub struct Ports {
     pub core: u16,
     /// Peer port of core 0.
     pub peer: u16,
+}
+
+impl Ports {
+    /// Node `id` at these ports, as `--node` takes it.
+    pub fn of(self, id: u32) -> String {
+        format!("{id}=127.0.0.1:{}/{}/{}", self.plain, self.core, self.peer)
+    }
 }
 
 /// One node of a cluster, running or not.
@@ -192,6 +200,11 @@ impl Node {
         self.child.as_mut().is_some_and(|child| child.try_wait().expect("wait").is_none())
     }
 
+    /// Host and plain port.
+    pub fn endpoint(&self) -> String {
+        format!("127.0.0.1:{}", self.ports.plain)
+    }
+
     /// A connection to its plain port.
     pub fn client(&self) -> Client {
         Client::connect(self.ports.plain).expect("the node serves")
@@ -252,9 +265,9 @@ pub struct Cluster {
     /// The nodes; node `n` is at `n - 1`.
     pub nodes: Vec<Node>,
     dir: PathBuf,
-    groups: u32,
+    options: Options,
     /// Keeps other clusters off the blocks of ports.
-    _reserved: Vec<TcpListener>,
+    reserved: Vec<TcpListener>,
 }
 
 impl Cluster {
@@ -278,38 +291,54 @@ impl Cluster {
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         fs::create_dir_all(&dir).expect("create the cluster's directory");
         let (reserved, ports) = reserve(options);
-        let mut all = Vec::new();
-        for (id, ports) in (1..=options.nodes).zip(&ports) {
-            all.push("--node".to_owned());
-            all.push(format!("{id}=127.0.0.1:{}/{}/{}", ports.plain, ports.core, ports.peer));
+        let mut cluster = Self { nodes: Vec::new(), dir, options: options.clone(), reserved };
+        let mut layout = format!("--groups {} --shards 64", options.groups);
+        for (id, ports) in (1..).zip(&ports) {
+            layout += &format!(" --node {}", ports.of(id));
         }
+        ports.into_iter().for_each(|ports| cluster.push_node(ports, &layout));
+        cluster
+    }
+
+    /// Prepares a node that joins through the others when it is started. Returns its index.
+    pub fn add_node(&mut self) -> usize {
+        let (index, ports) = (self.nodes.len(), self.free_ports());
+        let others: Vec<_> = self.nodes.iter().map(Node::endpoint).collect();
+        let layout = format!("--join {} --node {}", others.join(","), ports.of(index as u32 + 1));
+        self.push_node(ports, &layout);
+        index
+    }
+
+    /// Ports for one more node.
+    pub fn free_ports(&mut self) -> Ports {
+        let (reserved, ports) = reserve(&Options { nodes: 1, ..self.options.clone() });
+        self.reserved.extend(reserved);
+        ports[0]
+    }
+
+    fn push_node(&mut self, ports: Ports, layout: &str) {
+        let id = self.nodes.len() as u32 + 1;
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let cores: Vec<_> =
-            (0..usize::from(options.cores)).map(|core| (core % cpus).to_string()).collect();
-        let nodes = (1..=options.nodes).zip(ports).map(|(id, ports)| {
-            let data_dir = dir.join(format!("node-{id}"));
-            let mut args: Vec<String> = format!(
-                "node --exit-with-parent --id {id} --cluster test --cores {} --groups {} \
-                 --shards 64 --wal-segment-size 16MiB --data-dir",
-                cores.join(","),
-                options.groups,
-            )
-            .split_whitespace()
-            .map(str::to_owned)
-            .collect();
-            args.push(data_dir.display().to_string());
-            args.extend(all.iter().cloned());
-            args.extend(options.flags.iter().cloned());
-            let log = dir.join(format!("node-{id}.log"));
-            Node { id, ports, data_dir, log, args, child: None }
-        });
-        let nodes = nodes.collect();
-        Self { nodes, dir, groups: options.groups, _reserved: reserved }
+            (0..usize::from(self.options.cores)).map(|core| (core % cpus).to_string()).collect();
+        let data_dir = self.dir.join(format!("node-{id}"));
+        let mut args: Vec<String> = format!(
+            "node --exit-with-parent --id {id} --cluster test --cores {} {layout} \
+             --wal-segment-size 16MiB --data-dir",
+            cores.join(","),
+        )
+        .split_whitespace()
+        .map(str::to_owned)
+        .collect();
+        args.push(data_dir.display().to_string());
+        args.extend(self.options.flags.iter().cloned());
+        let log = self.dir.join(format!("node-{id}.log"));
+        self.nodes.push(Node { id, ports, data_dir, log, args, child: None });
     }
 
     /// Waits until every running node knows a leader for every group that runs.
     pub fn wait_until_ready(&mut self) {
-        let groups = self.groups.to_string();
+        let groups = self.options.groups.to_string();
         for index in 0..self.nodes.len() {
             if !self.nodes[index].is_running() {
                 continue;
@@ -327,7 +356,7 @@ impl Cluster {
     /// Waits until leaderships are where they will stay, as far as all nodes know. Not for ever: on
     /// a busy machine they may always move.
     fn wait_until_balanced(&self) {
-        let groups = self.groups.to_string();
+        let groups = self.options.groups.to_string();
         let settled = |node: &Node| {
             let line = "coracle_groups_with_preferred_leader";
             let led = node.client().info_line(line);

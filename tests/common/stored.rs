@@ -2,7 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use coracle_engine::Reply;
 
@@ -91,4 +91,18 @@ pub fn flip(path: &PathBuf, offset: u64) {
     let mut byte = [0];
     file.read_exact_at(&mut byte, offset).expect("read");
     file.write_all_at(&[byte[0] ^ 0x10], offset).expect("write");
+}
+
+/// Copies a directory with all that is in it.
+pub fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("create");
+    for entry in fs::read_dir(from).expect("list") {
+        let entry = entry.expect("list");
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() {
+            copy(&from, &to);
+        } else {
+            fs::copy(&from, &to).expect("copy");
+        }
+    }
 }

@@ -5,7 +5,11 @@
 //! leader, so that clients keep their map during elections. Endpoints are listed with their core
 //! ports, whichever port the client uses, so all answers agree with each other. Only which
 //! endpoints can be reached depends on the core that answers.
+//!
+//! Clients expect an endpoint to have one role, so followers are listed only with the setting
+//! `advertise_replicas`, and never by `CLUSTER NODES`, which cannot express both.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use coracle_engine::{ClusterMap, CoreAddr, Reply, SLOT_COUNT, SlotId};
@@ -15,11 +19,13 @@ use super::replies::bulk;
 use super::view::View;
 
 /// A run of slots, both ends inclusive, and the core that serves it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Run {
     first: u16,
     last: u16,
     owner: CoreAddr,
+    /// The followers that clients are told of.
+    replicas: Vec<CoreAddr>,
 }
 
 /// First and last slot of a group. Groups own contiguous slots in ascending order.
@@ -40,17 +46,25 @@ fn group_slots(map: &ClusterMap, group: GroupId) -> (u16, u16) {
     (first_at_or_after(group.get()), first_at_or_after(group.get() + 1) - 1)
 }
 
-/// The owners of all slots in ascending order; neighbouring slots of one owner are merged.
+/// The owners of all slots in ascending order; neighbours with the same endpoints are merged.
 fn runs(view: &View<'_>) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for group in (0..view.map.group_count()).map(GroupId::new) {
-        let leader = (view.leader_of)(group);
+        let is_known = |node: &NodeId| view.map.node(*node).is_some();
+        let leader = (view.leader_of)(group).filter(is_known);
         let node = leader.unwrap_or_else(|| view.map.preferred_leader(group));
         let owner = CoreAddr { node, core: view.map.core_of(group) };
         let (first, last) = group_slots(view.map, group);
+        let mut replicas = Vec::new();
+        if view.config.advertise_replicas {
+            let voters = (view.voters)(group).into_iter().filter(is_known);
+            replicas.extend(voters.map(|node| CoreAddr { node, ..owner }));
+            replicas.retain(|&addr| addr != owner && (view.is_reachable)(addr));
+            replicas.sort_unstable();
+        }
         match runs.last_mut() {
-            Some(run) if run.owner == owner => run.last = last,
-            _ => runs.push(Run { first, last, owner }),
+            Some(run) if run.owner == owner && run.replicas == replicas => run.last = last,
+            _ => runs.push(Run { first, last, owner, replicas }),
         }
     }
     runs
@@ -74,48 +88,72 @@ pub(super) fn find_endpoint(view: &View<'_>, id: &[u8]) -> Option<CoreAddr> {
 /// Host and client port of an endpoint.
 fn address(map: &ClusterMap, addr: CoreAddr) -> (&str, u16) {
     let node = map.node(addr.node).expect("owners come from the map");
-    (&node.host, node.core_port + addr.core.0)
+    (&node.host, node.core_port.saturating_add(addr.core.0))
+}
+
+/// The runs in the order in which clients need them. redis-py keeps the role in which it first sees
+/// an endpoint, and would not scan a leader that it has met as a replica. So one slot of each
+/// leader comes first, without replicas.
+fn leaders_first(view: &View<'_>) -> Vec<Run> {
+    let mut runs = runs(view);
+    if !view.config.advertise_replicas {
+        return runs;
+    }
+    let (mut seen, mut heads) = (BTreeSet::new(), Vec::new());
+    for run in runs.iter_mut().filter(|run| seen.insert(run.owner)) {
+        heads.push(Run { last: run.first, replicas: Vec::new(), ..*run });
+        run.first += 1;
+    }
+    heads.extend(runs.into_iter().filter(|run| run.first <= run.last));
+    heads
 }
 
 /// `CLUSTER SLOTS`.
 pub(super) fn slots(view: &View<'_>) -> Reply {
-    let entry = |run: Run| {
-        let (host, port) = address(view.map, run.owner);
-        let node = Reply::Array(vec![
+    let node = |addr: CoreAddr| {
+        let (host, port) = address(view.map, addr);
+        Reply::Array(vec![
             bulk(host),
             Reply::Integer(i64::from(port)),
-            bulk(&endpoint_id(view, run.owner)),
+            bulk(&endpoint_id(view, addr)),
             Reply::Array(Vec::new()),
-        ]);
-        let (first, last) = (i64::from(run.first), i64::from(run.last));
-        Reply::Array(vec![Reply::Integer(first), Reply::Integer(last), node])
+        ])
     };
-    Reply::Array(runs(view).into_iter().map(entry).collect())
+    let entry = |run: Run| {
+        let slots = [run.first, run.last].map(|slot| Reply::Integer(slot.into()));
+        let nodes = [run.owner].into_iter().chain(run.replicas).map(node);
+        Reply::Array(slots.into_iter().chain(nodes).collect())
+    };
+    Reply::Array(leaders_first(view).into_iter().map(entry).collect())
 }
 
-/// `CLUSTER SHARDS`.
+/// `CLUSTER SHARDS`: each endpoint alone, then each combination of a leader and replicas.
 pub(super) fn shards(view: &View<'_>) -> Reply {
-    let runs = runs(view);
-    let shard = |addr: CoreAddr| {
-        let own = runs.iter().filter(|run| run.owner == addr);
-        let slots = own.flat_map(|run| [run.first, run.last]);
+    let alone = view.map.cores().map(|addr| ((Vec::new(), addr), Vec::new()));
+    let mut shards: BTreeMap<_, _> = alone.collect();
+    for run in leaders_first(view) {
+        let slots = [run.first, run.last].map(|slot| Reply::Integer(slot.into()));
+        shards.entry((run.replicas, run.owner)).or_default().extend(slots);
+    }
+    let node = |addr: CoreAddr, role: &str| {
         let (host, port) = address(view.map, addr);
         let health = if (view.is_reachable)(addr) { "online" } else { "fail" };
-        let node = Reply::Map(vec![
+        Reply::Map(vec![
             (bulk("id"), bulk(&endpoint_id(view, addr))),
             (bulk("port"), Reply::Integer(i64::from(port))),
             (bulk("ip"), bulk(host)),
             (bulk("endpoint"), bulk(host)),
-            (bulk("role"), bulk("master")),
+            (bulk("role"), bulk(role)),
             (bulk("replication-offset"), Reply::Integer(0)),
             (bulk("health"), bulk(health)),
-        ]);
-        Reply::Map(vec![
-            (bulk("slots"), Reply::Array(slots.map(|s| Reply::Integer(i64::from(s))).collect())),
-            (bulk("nodes"), Reply::Array(vec![node])),
         ])
     };
-    Reply::Array(view.map.cores().map(shard).collect())
+    let shard = |((replicas, owner), slots): ((Vec<CoreAddr>, CoreAddr), Vec<Reply>)| {
+        let replicas = replicas.into_iter().map(|addr| node(addr, "replica"));
+        let nodes = [node(owner, "master")].into_iter().chain(replicas).collect();
+        Reply::Map(vec![(bulk("slots"), Reply::Array(slots)), (bulk("nodes"), Reply::Array(nodes))])
+    };
+    Reply::Array(shards.into_iter().map(shard).collect())
 }
 
 /// `CLUSTER NODES`: one line per endpoint, exactly one of them `myself`. An endpoint that cannot be
@@ -137,7 +175,7 @@ pub(super) fn nodes(view: &View<'_>) -> Reply {
             text,
             "{} {host}:{port}@{} {flags} - 0 {seen} {} {link}",
             endpoint_id(view, addr),
-            node.peer_port + addr.core.0,
+            node.peer_port.saturating_add(addr.core.0),
             epoch(view.map, addr),
         );
         for run in runs.iter().filter(|run| run.owner == addr) {
@@ -180,9 +218,10 @@ pub(super) fn info(view: &View<'_>) -> Reply {
          cluster_my_epoch:{}\r\ncluster_stats_messages_sent:0\r\n\
          cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n\
          coracle_groups:{groups}\r\ncoracle_groups_with_leader:{led}\r\n\
-         coracle_groups_with_preferred_leader:{placed}\r\n",
+         coracle_groups_with_preferred_leader:{placed}\r\ncoracle_configuration:{}\r\n",
         owners.len(),
         epoch(view.map, view.me),
+        view.map.number(),
     ))
 }
 
@@ -191,12 +230,13 @@ pub(super) fn info(view: &View<'_>) -> Reply {
 /// a replica here, that leader must still be reachable.
 fn led_now(view: &View<'_>) -> (u64, u64) {
     let (mut led, mut placed) = (0, 0);
-    for core in (view.stats)().cores {
+    let stats = (view.stats)();
+    for core in &stats.cores {
         led += core.groups - core.leaderless;
         placed += core.placed;
     }
     for group in (0..view.map.group_count()).map(GroupId::new) {
-        if view.map.replicas(group).all(|node| node != view.me.node) {
+        if !stats.hosted.contains(&group) {
             let core = view.map.core_of(group);
             let is_up = |&node: &NodeId| (view.is_reachable)(CoreAddr { node, core });
             let leader = (view.leader_of)(group).filter(is_up);
@@ -204,7 +244,9 @@ fn led_now(view: &View<'_>) -> (u64, u64) {
             placed += u64::from(leader == Some(view.map.preferred_leader(group)));
         }
     }
-    (led, placed)
+    // The numbers and the groups of another core may be of different ticks.
+    let groups = view.map.group_count().into();
+    (led.min(groups), placed.min(groups))
 }
 
 #[cfg(test)]
@@ -303,6 +345,43 @@ mod tests {
                 assert!(line[1].starts_with(&format!("{}:{port}@", text(node[0].clone()))));
             }
         });
+    }
+
+    /// Each leader is named alone before any endpoint is named as a replica. Node 3 is unreachable.
+    #[test]
+    fn replicas_follow_one_slot_of_each_leader() {
+        let ports = |flags| {
+            let leader_of = |group: GroupId| Some(NodeId::new(group.get() + 1));
+            let Reply::Array(entries) = Fixture::new(flags).with_leaders(&leader_of, slots) else {
+                panic!("an array")
+            };
+            let number = |field: &Reply| match field {
+                Reply::Array(node) => node[1].clone(),
+                slot => slot.clone(),
+            };
+            let row = |entry| match entry {
+                Reply::Array(fields) => fields.iter().map(number).collect::<Vec<_>>(),
+                other => panic!("{other:?}"),
+            };
+            entries.into_iter().map(row).collect::<Vec<_>>()
+        };
+        let row = |numbers: &[i64]| numbers.iter().copied().map(Reply::Integer).collect::<Vec<_>>();
+        assert_eq!(ports("--groups 2"), [row(&[0, 8191, 7102]), row(&[8192, 16383, 7112])]);
+        let want = [
+            row(&[0, 0, 7102]),
+            row(&[8192, 8192, 7112]),
+            row(&[1, 8191, 7102, 7112]),
+            row(&[8193, 16383, 7112, 7102]),
+        ];
+        assert_eq!(ports("--groups 2 --advertise-replicas"), want);
+    }
+
+    /// The last known leader may have been removed since.
+    #[test]
+    fn a_removed_leader_is_not_listed() {
+        let fixture = Fixture::new("--groups 3");
+        let removed = fixture.with_leaders(&|_| Some(NodeId::new(9)), slots);
+        assert_eq!(removed, fixture.with_leaders(&|_| None, slots));
     }
 
     /// An endpoint that cannot be reached is `fail` in `CLUSTER SHARDS` (Redis, "CLUSTER SHARDS").

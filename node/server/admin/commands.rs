@@ -4,7 +4,7 @@
 //! In: a command with its arguments, the connection's [`Session`], a [`View`] of the node. Out:
 //! an [`Outcome`]. Nothing here touches a socket, a file or the store.
 
-use coracle_engine::command::{self, CommandId, Spec};
+use coracle_engine::command::{self, Command, CommandId, Spec};
 use coracle_engine::{ReadMode, Reply, WallMillis};
 use coracle_net::resp::Protocol;
 use coracle_raft::GroupId;
@@ -13,7 +13,7 @@ use super::super::session::{Session, valid_name};
 use super::replies::{bad_client_name, bulk, number, printable};
 use super::surveys::Question;
 use super::view::{REDIS_VERSION, View};
-use super::{client, cluster, config, info};
+use super::{client, cluster, config, control, info};
 
 /// The result of a command, and what happens to the connection after it.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +24,8 @@ pub(crate) enum Outcome {
     ReplyThenClose(Reply),
     /// All cores are asked this question, and the reply is made from their answers.
     Survey(Question),
+    /// The controller executes this command, wherever it is led.
+    Controller(Command),
 }
 
 /// Whether a client may use a command before it has given the password.
@@ -46,6 +48,9 @@ pub(crate) fn execute(
     }
     if spec.id == CommandId::Quit {
         return Outcome::ReplyThenClose(Reply::OK);
+    }
+    if spec.id == CommandId::KvConfig {
+        return control::config(&args[1..], view).map_or_else(Outcome::Reply, Outcome::Controller);
     }
     if spec.id == CommandId::Client
         && let Some(asked) = client::question(&args[1..], session)
@@ -80,6 +85,7 @@ fn answer(spec: &'static Spec, args: &[&[u8]], session: &mut Session, view: &Vie
         CommandId::Info => info::answer(&args[1..], session, view),
         CommandId::Config => config::answer(&args[1..], view),
         CommandId::Cluster => cluster::answer(&args[1..], view),
+        CommandId::KvStatus => control::status(view),
         CommandId::ReadOnly => {
             session.read_mode = ReadMode::AnyReplica;
             Reply::OK
@@ -221,6 +227,7 @@ fn wait(args: &[&[u8]], view: &View<'_>) -> Reply {
     if timeout < 0 {
         return Reply::error("ERR timeout is negative");
     }
-    let replicas = view.map.replicas(GroupId::new(0)).count();
+    let voters = |group| (view.voters)(GroupId::new(group)).len();
+    let replicas = (0..view.map.group_count()).map(voters).min().unwrap_or(0);
     number(replicas as u64 / 2)
 }

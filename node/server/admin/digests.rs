@@ -23,7 +23,7 @@ pub(crate) fn digest_rows(core: &mut Core, now: bool) -> Vec<(u32, Reply)> {
             ])
         });
         let config = core.config();
-        let replicas = config.map.replicas(group).map(|node| number(u64::from(node.get())));
+        let replicas = core.voters(group).into_iter().map(|node| number(u64::from(node.get())));
         let fields = vec![
             number(u64::from(group.get())),
             number(u64::from(config.addr.node.get())),

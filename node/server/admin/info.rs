@@ -221,6 +221,7 @@ fn cpu(w: &mut Writer<'_>) {
 
 fn cluster(w: &mut Writer<'_>) {
     w.line("cluster_enabled", 1);
+    w.line("coracle_configuration", w.view.map.number());
     w.line("coracle_groups", w.view.map.group_count());
     w.sum("coracle_groups_hosted", |core| core.groups);
     w.sum("coracle_groups_led", |core| core.leaders);

@@ -8,6 +8,7 @@ mod cluster;
 mod cluster_view;
 mod commands;
 mod config;
+mod control;
 mod digests;
 mod info;
 mod replies;

@@ -1,6 +1,10 @@
 //! Numbers of a node, as `INFO` shows them.
 
+use std::collections::BTreeSet;
+
+use coracle_control::Resources;
 use coracle_engine::{CoreId, CoreStats, Via};
+use coracle_raft::GroupId;
 
 use super::super::storage::DiskUse;
 
@@ -9,6 +13,8 @@ use super::super::storage::DiskUse;
 pub(crate) struct NodeStats {
     /// What each core counts, by core number.
     pub(crate) cores: Vec<CoreStats>,
+    /// The groups with a replica on this node.
+    pub(crate) hosted: BTreeSet<GroupId>,
     /// What the clients of each core use, by core number.
     pub(crate) client_uses: Vec<ClientUse>,
     /// What the log of each core uses of the disk, by core number.
@@ -84,6 +90,17 @@ impl NodeStats {
     /// The sum of a number over all cores.
     pub(super) fn sum(&self, number: impl Fn(&CoreStats) -> u64) -> u64 {
         self.cores.iter().map(number).sum()
+    }
+
+    /// What more data may take. Nothing is known while a core is still starting.
+    pub(super) fn resources(&self) -> Resources {
+        let is_known = self.disks.iter().all(|disk| disk.log_bytes > 0);
+        let memory = self.sum(|core| core.memory_budget_bytes.saturating_sub(core.memory_bytes));
+        let disk = self.disks.iter().map(|disk| disk.free_bytes).fold(0, u64::saturating_add);
+        Resources {
+            memory_free_bytes: is_known.then_some(memory),
+            disk_free_bytes: is_known.then_some(disk),
+        }
     }
 
     /// Bytes of the logs.

@@ -41,7 +41,8 @@ impl Fixture {
     ) -> T {
         let stats = || {
             self.stats_asked.set(self.stats_asked.get() + 1);
-            NodeStats::sample(self.config.map.core_count())
+            let hosted = self.config.map.groups_on(self.config.core_addr(0)).collect();
+            NodeStats { hosted, ..NodeStats::sample(self.config.map.core_count()) }
         };
         run(&View {
             config: &self.config,
@@ -51,6 +52,9 @@ impl Fixture {
             now: WallMillis(1_700_000_012_345),
             started: WallMillis(1_700_000_000_000),
             leader_of,
+            voters: &|group| self.config.map.replicas(group).collect(),
+            report: &Default::default,
+            store_configuration: &|_| Err(Reply::error("TRYAGAIN")),
             is_reachable: &|addr| addr.node != NodeId::new(3),
             wall_clocks: &|| WallClocks::Agree(vec![(NodeId::new(1), 2), (NodeId::new(2), -3000)]),
             keys_in_slot: &|slot| u64::from(slot.get()),

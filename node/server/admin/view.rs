@@ -1,6 +1,8 @@
 //! The node as the commands that it answers by itself see it.
 
-use coracle_engine::{ClusterMap, CoreAddr, SlotId, WallClocks, WallMillis};
+use coracle_control::{Configuration, CoreReport};
+use coracle_engine::command::Command;
+use coracle_engine::{ClusterMap, CoreAddr, Reply, SlotId, WallClocks, WallMillis};
 use coracle_raft::{GroupId, NodeId};
 
 use super::auth_backoff::AuthBackoff;
@@ -26,6 +28,12 @@ pub(crate) struct View<'a> {
     pub(crate) started: WallMillis,
     /// The last known leader of a group.
     pub(crate) leader_of: &'a dyn Fn(GroupId) -> Option<NodeId>,
+    /// The nodes at which a group can be read now.
+    pub(crate) voters: &'a dyn Fn(GroupId) -> Vec<NodeId>,
+    /// What this core holds and leads.
+    pub(crate) report: &'a dyn Fn() -> CoreReport,
+    /// The command that stores the next configuration, or why there is none.
+    pub(crate) store_configuration: &'a dyn Fn(Configuration) -> Result<Command, Reply>,
     /// Whether a core can be reached, as far as this one knows.
     pub(crate) is_reachable: &'a dyn Fn(CoreAddr) -> bool,
     /// How the wall clocks of the nodes compare.

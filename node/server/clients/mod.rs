@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 
 use coracle_engine::command::{self, Command, Scope, Spec};
-use coracle_engine::{Core, CoreAddr, Input, Reply, Request, Token, Via, WallMillis};
+use coracle_engine::{Core, CoreAddr, Input, ReadMode, Reply, Request, Token, Via, WallMillis};
 use coracle_net::resp::Parsed;
 use coracle_ring::{Chunk, Ring, SocketId};
 use socket2::SockRef;
@@ -480,12 +480,15 @@ fn execute_here(
     let core = &*context.core;
     let view = View {
         config: context.shared.config(),
-        map: context.shared.map(),
+        map: &core.config().map,
         me: context.me,
         auth_backoff: context.shared.auth_backoff(),
         now: context.now,
         started: context.shared.started(),
         leader_of: &|group| core.leader_of(group),
+        voters: &|group| core.voters(group),
+        report: &|| core.report(),
+        store_configuration: &|next| core.store_configuration(next, context.now),
         wall_clocks: &|| core.wall_clocks(),
         is_reachable: &|addr| core.is_reachable(addr) && context.peers.reaches(addr),
         keys_in_slot: &|slot| core.keys_in_slot(slot),
@@ -499,6 +502,13 @@ fn execute_here(
         Outcome::ReplyThenClose(reply) => {
             connection.answer(reply);
             connection.closing = true;
+        }
+        Outcome::Controller(command) => {
+            let (client, token) = (connection.client(), connection.expect(&command, context.core));
+            // The controller has no slot that a client could be redirected to.
+            let (via, read_mode, at) = (Via::Plain, ReadMode::Leader, context.now);
+            let request = Request { client, token, via, read_mode, at, command };
+            context.core.handle(Input::Request(request));
         }
         Outcome::Survey(question) => {
             let token = connection.expect_survey();

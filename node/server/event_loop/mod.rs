@@ -22,7 +22,7 @@ use super::clients::{self, Clients};
 use super::clock::{boot_ms, wall};
 use super::peers::{self, Peers};
 use super::ring_key::{Kind, split};
-use super::shared::{Phase, Shared};
+use super::shared::{News, Phase, Shared};
 use super::storage::Storage;
 use coracle_setup::fatal::{Exit, Fatal};
 
@@ -95,6 +95,11 @@ impl EventLoop {
             self.ring.wait(Some(timeout), &mut events).map_err(Fatal::ring)?;
             let now = wall();
             self.core.handle(Input::Boot(boot_ms()));
+            if self.shared.layouts().number() > self.core.config().map.number() {
+                let map = self.shared.layouts().current();
+                self.core.handle(Input::Layout(Arc::clone(&map)));
+                self.with_peers(|peers, context| peers.follow(map, context))?;
+            }
             for (count, event) in events.drain(..).enumerate() {
                 if count > 0 && count % EVENTS_TURN_MAX == 0 {
                     self.act(now);
@@ -234,6 +239,9 @@ impl EventLoop {
             } else {
                 self.peers.push(to, message);
             }
+        }
+        if let Some(configuration) = effects.configuration.take() {
+            self.shared.layouts().offer(News::Configuration(configuration));
         }
         for NewLeader { group, term, leader } in effects.leaders.drain(..) {
             let (core, group, term) = (self.me.core.0, group.get(), term.get());

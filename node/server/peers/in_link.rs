@@ -3,11 +3,12 @@
 //! Not here: the frames of the handshake (`inbound`), and which disk a node must have
 //! (`net::peers`).
 
-use coracle_engine::{ClusterMap, CoreAddr};
+use coracle_engine::{ClusterMap, CoreAddr, PROTOCOL_DYNAMIC, PeerMessage};
 use coracle_net::frame::{Challenge, Decoder, Hello};
-use coracle_net::layout::{Difference, Layout};
+use coracle_net::layout::{Difference, Layout, has_roles};
 use coracle_raft::NodeId;
 use coracle_ring::SocketId;
+use coracle_setup::config::Config;
 
 /// The receiving side of a connection that another core dialled.
 pub(super) struct InLink {
@@ -19,9 +20,11 @@ pub(super) struct InLink {
     pub(super) stage: Stage,
     /// Ticks left to be admitted.
     pub(super) deadline_ticks: u32,
+    /// Messages of a newcomer, which are processed when it is admitted.
+    pub(super) held: Vec<PeerMessage>,
 }
 
-/// Progress of a handshake. Messages are processed in the last stage only.
+/// Progress of a handshake.
 pub(super) enum Stage {
     /// Nothing is known about the other end.
     Connected,
@@ -30,11 +33,15 @@ pub(super) enum Stage {
     Claimed(Box<Hello>, Challenge),
     /// The peer has proven it, and has to show its layout.
     Proven(Box<Hello>),
+    /// The configuration does not list the peer yet, so only configurations are taken from it.
+    Newcomer(Box<Hello>),
     /// The peer waits until its start has answered at the node's own address and is recorded
     /// durably.
     Waiting(Box<Hello>),
     /// The peer is this core, and its messages are processed.
     Admitted(CoreAddr),
+    /// The peer was removed. Only the last commands of its clients are processed.
+    Departing(CoreAddr),
 }
 
 impl InLink {
@@ -46,7 +53,7 @@ impl InLink {
     /// The core at the other end, if its messages are processed.
     pub(super) const fn from(&self) -> Option<CoreAddr> {
         match self.stage {
-            Stage::Admitted(from) => Some(from),
+            Stage::Admitted(from) | Stage::Departing(from) => Some(from),
             _ => None,
         }
     }
@@ -80,12 +87,30 @@ impl LocalCore<'_> {
         if hello.to != *me {
             return Err(misdirected(*me, hello.to));
         }
-        let known = map.node(hello.from.node).is_some() && hello.from.core.0 < map.core_count();
+        let may_have_joined = hello.version >= PROTOCOL_DYNAMIC;
+        let known = (may_have_joined || map.node(hello.from.node).is_some())
+            && hello.from.core.0 < map.core_count();
         if !known || hello.from.node == me.node {
             return Err(format!("{} is not another core of this cluster", hello.from));
         }
         Ok(())
     }
+}
+
+/// Nodes of version 1 show no layout. Refuses one whose layout is probably not that of this node.
+pub(super) fn check_first_version(
+    peer: NodeId,
+    config: &Config,
+    map: &ClusterMap,
+) -> Result<(), String> {
+    let why = if map.number() > 0 || has_roles(map.founders()) {
+        "knows neither configurations nor roles: upgrade it"
+    } else if config.has_default_shards() {
+        "has another default for `groups`: set `groups` on all nodes"
+    } else {
+        return Ok(());
+    };
+    Err(format!("node {} runs an earlier version, which {why}", peer.get()))
 }
 
 /// The refusal when `found` answers at the address of `wanted`.
@@ -140,7 +165,11 @@ mod tests {
             (&stranger, &different, "of the cluster \"orders\""),
             (&good, &different, "`groups` is 8 on node 1 and 4 on node 2; all nodes"),
             (&hello(addr(2, 0), addr(3, 0)), &same, "this is n1/c0, not n3/c0"),
-            (&hello(addr(4, 0), addr(1, 0)), &same, "n4/c0 is not another core"),
+            (
+                &Hello { version: 2, ..hello(addr(4, 0), addr(1, 0)) },
+                &same,
+                "n4/c0 is not another core",
+            ),
             (&hello(addr(2, 2), addr(1, 0)), &same, "n2/c2 is not another core"),
             (&hello(addr(1, 1), addr(1, 0)), &same, "n1/c1 is not another core"),
         ];

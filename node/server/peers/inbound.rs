@@ -12,7 +12,8 @@
 use std::os::fd::OwnedFd;
 use std::time::Instant;
 
-use coracle_engine::{CoreAddr, Input, NodeInfo};
+use coracle_engine::{CoreAddr, Input, NodeInfo, PeerMessage};
+use coracle_net::admission::{Refused, is_newcomer};
 use coracle_net::frame::{
     self, Challenge, Decoder, FrameBuf, FrameError, Greeting, Hello, Incoming, PROTOCOL,
     RefusalKind,
@@ -25,8 +26,9 @@ use rustix::rand::GetRandomFlags;
 use socket2::SockRef;
 
 use super::super::ring_key::{Kind, key};
-use super::in_link::{InLink, LocalCore, Stage};
+use super::in_link::{InLink, LocalCore, Stage, check_first_version};
 use super::{Context, Peers};
+use coracle_setup::config::has_first_nodes;
 use coracle_setup::fatal::Fatal;
 
 /// Ticks that a peer has from its connection to its admission.
@@ -34,6 +36,8 @@ const HANDSHAKE_TICKS: u32 = 200;
 /// Links that may be open beside two for every core of every other node: reconnects need the
 /// second.
 const SPARE_LINKS: usize = 16;
+/// Messages of a newcomer that wait for its admission; more are lost, as on a broken link.
+const HELD_MAX: usize = 256;
 
 /// The first version of the protocol whose nodes name themselves when they are dialled, and show
 /// their layout.
@@ -66,6 +70,7 @@ impl Peers {
             decoder: Decoder::new(),
             stage: Stage::Connected,
             deadline_ticks: HANDSHAKE_TICKS,
+            held: Vec::new(),
         });
         context.ring.receive(socket);
     }
@@ -130,6 +135,25 @@ impl Peers {
                         context.core.handle(Input::Peer { from, message });
                     }
                 }
+                (Stage::Newcomer(hello), Incoming::Messages(messages)) => {
+                    let from = hello.from;
+                    link.stage = Stage::Newcomer(hello);
+                    for message in messages {
+                        if matches!(message, PeerMessage::Control(_)) {
+                            context.core.handle(Input::Peer { from, message });
+                        } else if link.held.len() < HELD_MAX {
+                            link.held.push(message);
+                        }
+                    }
+                }
+                (Stage::Departing(from), Incoming::Messages(messages)) => {
+                    link.stage = Stage::Departing(from);
+                    for message in messages {
+                        if let PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. } = message {
+                            context.core.handle(Input::Peer { from, message });
+                        }
+                    }
+                }
                 (Stage::Connected, Incoming::Hello(hello)) => self.challenge(index, hello, context),
                 (Stage::Claimed(hello, challenge), Incoming::Proof(proof)) => {
                     if !context.shared.peer_key().accepts(&proof, &challenge) {
@@ -176,7 +200,7 @@ impl Peers {
 
     /// Sends some bytes to a peer that has dialled. So little is sent in this direction that the
     /// buffer of the socket takes them at once.
-    fn answer(&mut self, index: usize, mut frame: FrameBuf, context: &mut Context<'_>) {
+    pub(super) fn answer(&mut self, index: usize, mut frame: FrameBuf, context: &mut Context<'_>) {
         let Some(link) = self.in_links[index].as_ref() else { return };
         let bytes: Vec<u8> = frame.take_parts().flat_map(|part| part.bytes().to_vec()).collect();
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
@@ -201,16 +225,21 @@ impl Peers {
         let shared = context.shared;
         let local = LocalCore {
             me: self.me,
-            map: shared.map(),
+            map: &self.map,
             cluster_id: shared.cluster_id(),
             cluster: &shared.config().cluster,
         };
-        if let Err(text) = local.check(&hello, layout) {
+        let checked = local.check(&hello, layout).and_then(|()| match layout {
+            Some(_) => Ok(()),
+            None => check_first_version(hello.from.node, shared.config(), &self.map),
+        });
+        if let Err(text) = checked {
             self.refuse(index, &text, context);
             return Ok(());
         }
-        if let Some(layout) = layout.filter(|_| self.me.core.0 == 0) {
-            self.compare_addresses(hello.from.node, layout, context);
+        let compares = self.me.core.0 == 0 && has_first_nodes(self.map.configuration());
+        if let Some(layout) = layout.filter(|_| compares) {
+            self.compare_addresses(hello.from.node, layout);
         }
         if let Some(link) = self.in_links[index].as_mut() {
             link.stage = Stage::Waiting(hello);
@@ -219,8 +248,8 @@ impl Peers {
     }
 
     /// Logs nodes for which a peer has another address than this node.
-    fn compare_addresses(&mut self, peer: NodeId, layout: &Layout, context: &Context<'_>) {
-        for (here, there) in Layout::of(context.shared.map()).moved(layout) {
+    fn compare_addresses(&mut self, peer: NodeId, layout: &Layout) {
+        for (here, there) in Layout::of(&self.map).moved(layout) {
             let address = |node: &NodeInfo| {
                 let (plain, core, peer) = (node.plain_port, node.core_port, node.peer_port);
                 format!("{} with ports {plain}, {core}, {peer}", node.host)
@@ -251,13 +280,21 @@ impl Peers {
         let Some(link) = self.in_links[index].as_ref() else { return Ok(()) };
         let Stage::Waiting(hello) = &link.stage else { return Ok(()) };
         let (from, node, socket) = (hello.from, hello.from.node, link.socket);
-        if !self.is_at_own_address(hello) {
+        if is_newcomer(node, self.map.nodes(), self.map.configuration()) {
+            let stage = Stage::Newcomer(hello.clone());
+            if let Some(link) = &mut self.in_links[index] {
+                link.stage = stage;
+            }
+            return Ok(());
+        }
+        // A removed node has no address to answer at.
+        if self.map.node(node).is_some() && !self.is_at_own_address(hello) {
             context.ring.pause_receive(socket);
             self.out_links.dial_soon(from);
             return Ok(());
         }
-        let greets = hello.version >= PROTOCOL_GREETS;
-        match self.known_starts.check(node, &hello.incarnations) {
+        let (greets, start) = (hello.version >= PROTOCOL_GREETS, hello.incarnations.last());
+        match self.known_starts.check(self.map.configuration(), node, &hello.incarnations) {
             Ok(Verdict::Known) => {
                 // The end of an older link must not be taken for the end of this one.
                 for older in 0..self.in_links.len() {
@@ -267,6 +304,10 @@ impl Peers {
                 }
                 let Some(link) = self.in_links[index].as_mut() else { return Ok(()) };
                 link.stage = Stage::Admitted(from);
+                context.core.handle(Input::PeerStart { node, start });
+                for message in std::mem::take(&mut link.held) {
+                    context.core.handle(Input::Peer { from, message });
+                }
                 if self.stale_nodes.remove(&node) {
                     tracing::info!(target: "net", %node, "the node is not refused any more");
                 }
@@ -281,7 +322,11 @@ impl Peers {
                 context.ring.pause_receive(socket);
                 self.known_starts.save()?;
             }
-            Err(stale_disk) => {
+            Err(removed @ Refused::Removed(_)) => {
+                tracing::debug!(target: "net", "peer link refused: {removed}");
+                self.refuse_with(index, removed.kind(), &removed.to_string(), context);
+            }
+            Err(Refused::Disk(stale_disk)) => {
                 let core = self.me.core.0;
                 if self.stale_nodes.insert(node) {
                     tracing::error!(target: "net", core, "peer link refused: {stale_disk}");
@@ -318,6 +363,10 @@ impl Peers {
         let Some(link) = self.in_links[index].as_ref() else { return };
         let (from, is_at_own_address) = match &link.stage {
             Stage::Waiting(hello) => (hello.from, self.is_at_own_address(hello)),
+            Stage::Newcomer(hello) => {
+                let text = format!("{} is not another core of this cluster", hello.from);
+                return self.refuse(index, &text, context);
+            }
             _ => return self.close_inbound(index, context),
         };
         if is_at_own_address {
@@ -381,7 +430,7 @@ impl Peers {
         context.ring.send(link.socket, chunks);
     }
 
-    fn close_inbound(&mut self, index: usize, context: &mut Context<'_>) {
+    pub(super) fn close_inbound(&mut self, index: usize, context: &mut Context<'_>) {
         self.revoke(index, context);
         if let Some(link) = self.in_links[index].take() {
             context.ring.close(link.socket);

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use coracle_net::peers::{Incarnations, KnownPeers, StaleDisk, Start, Verdict};
+use coracle_control::Configuration;
+use coracle_net::admission::{Refused, admit};
+use coracle_net::peers::{Incarnations, KnownPeers, Start, Verdict};
 use coracle_raft::NodeId;
 use coracle_ring::Waker;
 
@@ -43,13 +45,14 @@ impl KnownStarts {
         })
     }
 
-    /// Checks a hello of `node` and records its start, see [`KnownPeers::check`].
+    /// Checks a hello of `node` and records its start, see [`admit`].
     pub(super) fn check(
         &mut self,
+        configuration: &Configuration,
         node: NodeId,
         incarnations: &Incarnations,
-    ) -> Result<Verdict, StaleDisk> {
-        self.peers.check(node, incarnations)
+    ) -> Result<Verdict, Refused> {
+        admit(&mut self.peers, configuration, node, incarnations)
     }
 
     /// The last known start of a node.

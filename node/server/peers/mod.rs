@@ -11,6 +11,7 @@ mod addresses;
 mod in_link;
 mod inbound;
 mod known_starts;
+mod membership;
 mod notices;
 mod out_links;
 mod outbound;
@@ -20,7 +21,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use coracle_engine::{Core, CoreAddr, PeerMessage};
+use coracle_engine::{ClusterMap, Core, CoreAddr, PeerMessage};
+use coracle_net::admission::Refusals;
 use coracle_net::peers::Incarnations;
 use coracle_raft::NodeId;
 use coracle_ring::Ring;
@@ -37,6 +39,9 @@ use coracle_setup::fatal::Fatal;
 /// The links of one core to the cores of the other nodes, in both directions.
 pub(crate) struct Peers {
     me: CoreAddr,
+    map: Arc<ClusterMap>,
+    /// Removed nodes whose links are still open, with the time at which they are closed.
+    departing: Vec<(NodeId, Instant)>,
     /// The starts of this node.
     incarnations: Arc<Incarnations>,
     known_starts: KnownStarts,
@@ -47,7 +52,7 @@ pub(crate) struct Peers {
     /// Nodes that this core has refused because of their disks, and not admitted since.
     stale_nodes: HashSet<NodeId>,
     /// Nodes that refuse this one because of its disk.
-    refusing_nodes: HashSet<NodeId>,
+    refusing_nodes: Refusals,
     /// Other reasons for refusals, sent and received, that were logged lately.
     refusals_sent: Notices,
     refusals_received: Notices,
@@ -69,6 +74,7 @@ impl Peers {
     pub(crate) fn new(
         me: CoreAddr,
         shared: &Shared,
+        map: Arc<ClusterMap>,
         incarnations: Arc<Incarnations>,
         file: PeersFile,
         ring: &Ring,
@@ -77,12 +83,14 @@ impl Peers {
             me,
             incarnations,
             known_starts: KnownStarts::read(file, ring.waker())?,
-            out_links: OutLinks::new(me, shared.map(), shared.cluster_id()),
+            out_links: OutLinks::new(me, &map, &shared.config().map, shared.cluster_id()),
+            map,
+            departing: Vec::new(),
             in_links: Vec::new(),
             resolver: Resolver::new(ring.waker()),
             outages: Outages::default(),
             stale_nodes: HashSet::new(),
-            refusing_nodes: HashSet::new(),
+            refusing_nodes: Refusals::default(),
             refusals_sent: Notices::default(),
             refusals_received: Notices::default(),
         })
@@ -113,16 +121,17 @@ impl Peers {
     pub(crate) fn tick(&mut self, context: &mut Context<'_>) {
         self.tick_outbound(context);
         self.tick_inbound(context);
+        self.tick_departing(context);
         // All cores dial the same nodes, so one of them logs outages.
         if self.me.core.0 == 0 {
-            self.log_outages(context.shared);
+            self.log_outages();
         }
     }
 
     /// Logs which nodes cannot be reached, and why.
-    fn log_outages(&mut self, shared: &Shared) {
+    fn log_outages(&mut self) {
         let now = Instant::now();
-        for node in shared.map().nodes().iter().filter(|node| node.id != self.me.node) {
+        for node in self.map.nodes().iter().filter(|node| node.id != self.me.node) {
             let unreachable = self.out_links.unreachable_at(node.id);
             match self.outages.update(node.id, unreachable.is_none(), now) {
                 Some(Outage::Lasts(duration)) => tracing::warn!(

@@ -43,6 +43,9 @@ enum State {
     Dialling { socket: Option<SocketId>, left_ticks: u32 },
     /// Connected; at most one send is with the kernel.
     Up { socket: SocketId, sending: bool, handshake: Handshake },
+    /// The node was removed, or has another address. The index is not used again, because a lookup
+    /// or a completion for it may still arrive.
+    Retired,
 }
 
 /// Progress of the handshake.
@@ -67,6 +70,9 @@ impl Handshake {
 pub(super) struct OutLink {
     to: CoreAddr,
     addresses: Addresses,
+    /// Where the configuration and the settings disagree, their addresses take turns. So nodes that
+    /// have all moved at once still find each other.
+    alternative: Option<Addresses>,
     state: State,
     /// Reassembles the answers of the other end.
     decoder: Decoder,
@@ -107,29 +113,62 @@ pub(super) struct OutLinks {
 
 impl OutLinks {
     /// One link, not yet dialled, to each core of each other node.
-    pub(super) fn new(me: CoreAddr, map: &ClusterMap, cluster_id: u128) -> Self {
-        let mut links = Vec::new();
-        let mut by_address = BTreeMap::new();
-        for to in map.cores().filter(|core| core.node != me.node) {
-            let node = map.node(to.node).expect("cores() names only nodes of the map");
-            by_address.insert(to, links.len());
-            links.push(OutLink {
-                to,
-                addresses: Addresses::new(node.host.clone(), node.peer_port + to.core.0),
-                state: State::Down { wait_ticks: 0 },
-                decoder: Decoder::new(),
-                greeting: None,
-                backoff_ticks: BACKOFF_TICKS.0,
-                unanswered: None,
-                refusal: None,
-                refused: false,
-                messages: Vec::new(),
-                queued: Vec::new(),
-                queued_bytes: 0,
-                frame: FrameBuf::default(),
-            });
+    pub(super) fn new(
+        me: CoreAddr,
+        map: &ClusterMap,
+        listed: &ClusterMap,
+        cluster_id: u128,
+    ) -> Self {
+        let mut links = Self { me, cluster_id, links: Vec::new(), by_address: BTreeMap::new() };
+        links.connect_all(map, listed);
+        links
+    }
+
+    /// Adds the links that `map` needs. `listed` has the addresses of the settings.
+    pub(super) fn connect_all(&mut self, map: &ClusterMap, listed: &ClusterMap) {
+        let new = |(host, port): (&str, u16)| Addresses::new(host.to_owned(), port);
+        for to in map.cores().filter(|core| core.node != self.me.node) {
+            let stored = address(map, to).expect("cores() names only nodes of the map");
+            let index = *self.by_address.entry(to).or_insert(self.links.len());
+            if index == self.links.len() {
+                self.links.push(OutLink::new(to, new(stored)));
+            }
+            let link = &mut self.links[index];
+            let mut both = [stored].into_iter().chain(address(listed, to));
+            link.alternative = both.find(|&other| other != link.addresses.host()).map(new);
         }
-        Self { me, cluster_id, links, by_address }
+    }
+
+    /// The links to nodes of `map` at addresses that neither it nor the settings name.
+    pub(super) fn misaddressed(&self, map: &ClusterMap, listed: &ClusterMap) -> Vec<usize> {
+        let is_wrong = |&index: &usize| {
+            let (to, used) = (self.links[index].to, self.links[index].addresses.host());
+            address(map, to).is_some_and(|it| it != used) && address(listed, to) != Some(used)
+        };
+        self.by_address.values().copied().filter(is_wrong).collect()
+    }
+
+    /// Ends a link for good. Returns its socket, and what [`Self::lost`] returns.
+    pub(super) fn retire(
+        &mut self,
+        index: usize,
+    ) -> (Option<SocketId>, Vec<(CoreAddr, PeerMessage)>) {
+        self.by_address.retain(|_, other| *other != index);
+        let (link, mut refused) = (&mut self.links[index], Vec::new());
+        refuse(link, &mut refused);
+        let socket = match link.state {
+            State::Up { socket, .. } => Some(socket),
+            State::Dialling { socket, .. } => socket,
+            State::Down { .. } | State::Retired => None,
+        };
+        let nowhere = Addresses::new(String::new(), 0);
+        *link = OutLink { state: State::Retired, ..OutLink::new(link.to, nowhere) };
+        (socket, refused)
+    }
+
+    /// Whether a link has ended for good.
+    pub(super) fn is_retired(&self, index: usize) -> bool {
+        matches!(self.links[index].state, State::Retired)
     }
 
     /// Takes a message for a core of another node; it leaves with the next [`Self::flush`].
@@ -258,7 +297,7 @@ impl OutLinks {
                     *left_ticks = left_ticks.saturating_sub(1);
                     true
                 }
-                State::Up { .. } => false,
+                State::Up { .. } | State::Retired => false,
             };
             // Nodes of version 1 do not confirm that they accept messages, but refuse them at once.
             if link.greeting.is_none() && !link.refused {
@@ -303,6 +342,11 @@ impl OutLinks {
         self.links[index].greeting = Some(greeting);
     }
 
+    /// Whether the other end has named itself, as all but version 1 do.
+    pub(super) fn is_greeted(&self, index: usize) -> bool {
+        self.links[index].greeting.is_some()
+    }
+
     /// The other end has asked for this proof. Messages are sent after it. Returns the newest
     /// version of the protocol that the other end reads.
     pub(super) fn prove(&mut self, index: usize, proof: &Proof, map: &ClusterMap) -> u16 {
@@ -335,7 +379,8 @@ impl OutLinks {
     /// The addresses at which a node cannot be reached, with the reasons. A node that refuses this
     /// one counts as reached; refusals have their own lines in the log.
     pub(super) fn unreachable_at(&self, node: NodeId) -> Option<&Addresses> {
-        let mut links = self.links.iter().filter(|link| link.to.node == node);
+        let of_node = self.by_address.iter().filter(|(to, _)| to.node == node);
+        let mut links = of_node.map(|(_, &index)| &self.links[index]);
         let is_away = |link: &&OutLink| !link.is_admitted() && link.refusal.is_none();
         links.find(is_away).map(|link| &link.addresses)
     }
@@ -401,6 +446,9 @@ impl OutLinks {
             link.state = State::Down { wait_ticks: 0 };
             return refused;
         }
+        if let Some(alternative) = &mut link.alternative {
+            std::mem::swap(&mut link.addresses, alternative);
+        }
         link.state = State::Down { wait_ticks: link.backoff_ticks };
         link.backoff_ticks = (link.backoff_ticks * 2).min(BACKOFF_TICKS.1);
         refused
@@ -408,6 +456,25 @@ impl OutLinks {
 }
 
 impl OutLink {
+    fn new(to: CoreAddr, addresses: Addresses) -> Self {
+        Self {
+            to,
+            addresses,
+            alternative: None,
+            state: State::Down { wait_ticks: 0 },
+            decoder: Decoder::new(),
+            greeting: None,
+            backoff_ticks: BACKOFF_TICKS.0,
+            unanswered: None,
+            refusal: None,
+            refused: false,
+            messages: Vec::new(),
+            queued: Vec::new(),
+            queued_bytes: 0,
+            frame: FrameBuf::default(),
+        }
+    }
+
     fn is_admitted(&self) -> bool {
         matches!(self.state, State::Up { handshake: Handshake::Admitted, .. })
     }
@@ -421,6 +488,12 @@ impl OutLink {
             tracing::info!(target: "net", to = %self.to, "peer link up");
         }
     }
+}
+
+/// Host and peer port of a core, if a layout has its node.
+fn address(map: &ClusterMap, core: CoreAddr) -> Option<(&str, u16)> {
+    let node = map.node(core.node)?;
+    Some((&node.host, node.peer_port.saturating_add(core.core.0)))
 }
 
 /// Drops a link's unsent messages. A forwarded command among them was certainly not executed, so
@@ -464,7 +537,7 @@ mod tests {
         nodes.iter_mut().for_each(|node| node.host = "127.0.0.1".to_owned());
         let map = ClusterMap::new(nodes, 1, 1, 1).expect("the same layout");
         let ring = Ring::new(RingConfig::default()).expect("a ring");
-        (ring, OutLinks::new(addr(1, 0), &map, 7))
+        (ring, OutLinks::new(addr(1, 0), &map, &map, 7))
     }
 
     /// An address that does not respond: queued messages are returned soon, and the attempt ends.

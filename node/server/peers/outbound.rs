@@ -13,7 +13,8 @@ use socket2::SockRef;
 
 use super::super::keepalive::{PEER_IDLE, set_keepalive};
 use super::super::ring_key::{Kind, key};
-use super::in_link::misdirected;
+use super::super::shared::News;
+use super::in_link::{check_first_version, misdirected};
 use super::out_links::LinkAction;
 use super::{Context, Peers};
 use coracle_setup::fatal::{Exit, Fatal};
@@ -46,6 +47,7 @@ impl Peers {
         while let Some(((index, found), has_changed)) = self.resolver.next() {
             let (core, to) = (self.me.core.0, self.out_links.target(index));
             match found {
+                _ if self.out_links.is_retired(index) => {}
                 Ok(found) => {
                     if let Some(address) = self.out_links.found(index, found) {
                         self.dial(index, address, context);
@@ -73,6 +75,8 @@ impl Peers {
     ) {
         let to = self.out_links.target(index);
         match result {
+            // Its socket is closed already.
+            _ if self.out_links.is_retired(index) => {}
             Ok(socket) => {
                 if let Some(socket) = context.ring.socket_fd(socket) {
                     let socket = SockRef::from(&socket);
@@ -150,15 +154,30 @@ impl Peers {
                     self.retry_waiting(|from| from == to, context)?;
                 }
                 Ok(Some(Incoming::Challenge(challenge))) => {
+                    if !self.out_links.is_greeted(index)
+                        && let Err(text) =
+                            check_first_version(to.node, context.shared.config(), &self.map)
+                    {
+                        self.refused(index, &text);
+                        self.disconnect(index, &text, context);
+                        return Ok(());
+                    }
                     let proof = context.shared.peer_key().prove(&challenge);
-                    let version = self.out_links.prove(index, &proof, context.shared.map());
+                    let version = self.out_links.prove(index, &proof, &self.map);
                     context.core.handle(Input::PeerVersion { to, version });
                 }
-                Ok(Some(Incoming::Admission)) => self.out_links.admitted(index),
+                Ok(Some(Incoming::Admission)) => {
+                    self.out_links.admitted(index);
+                    self.refusing_nodes.admitted_by(to.node);
+                    context.shared.admitted();
+                }
+                Ok(Some(Incoming::Refusal(Refusal { kind: RefusalKind::Removed, .. }))) => {
+                    context.shared.layouts().offer(News::Removed);
+                }
                 Ok(Some(Incoming::Refusal(Refusal { kind, text }))) => {
                     self.refused(index, &text);
                     if kind == RefusalKind::StaleDisk {
-                        self.refused_for_disk(to.node, text, context)?;
+                        self.refused_for_disk(to.node, text)?;
                     }
                 }
                 Ok(Some(_)) | Err(_) => {
@@ -183,15 +202,10 @@ impl Peers {
     }
 
     /// A node refuses this one because of its disk. If most nodes do, this one cannot take part.
-    fn refused_for_disk(
-        &mut self,
-        node: NodeId,
-        text: String,
-        context: &Context<'_>,
-    ) -> Result<(), Fatal> {
-        self.refusing_nodes.insert(node);
-        let peers = context.shared.map().nodes().len() - 1;
-        if 2 * self.refusing_nodes.len() <= peers {
+    fn refused_for_disk(&mut self, node: NodeId, text: String) -> Result<(), Fatal> {
+        self.refusing_nodes.refused_by(node);
+        let (nodes, configuration) = (self.map.nodes(), self.map.configuration());
+        if !self.refusing_nodes.are_majority(self.me.node, nodes, configuration) {
             return Ok(());
         }
         Err(Fatal::new(
@@ -207,11 +221,23 @@ impl Peers {
         let Some(socket) = self.out_links.socket(index) else { return };
         context.ring.close(socket);
         let to = self.out_links.target(index);
-        if self.out_links.reaches(to) {
+        if self.out_links.reaches(to) && self.map.node(to.node).is_some() {
             tracing::warn!(target: "net", core = self.me.core.0, %to, "peer link lost");
         }
         self.lose(index, why, context);
         context.core.handle(Input::PeerLost(to));
+    }
+
+    /// Closes a link for good.
+    pub(super) fn retire(&mut self, index: usize, context: &mut Context<'_>) {
+        let (socket, refused) = self.out_links.retire(index);
+        for (from, message) in refused {
+            context.core.handle(Input::Peer { from, message });
+        }
+        if let Some(socket) = socket {
+            context.ring.close(socket);
+            context.core.handle(Input::PeerLost(self.out_links.target(index)));
+        }
     }
 
     /// A link broke or could not be made.

@@ -14,7 +14,7 @@ use coracle_engine::{ReadMode, Via, WallMillis};
 use coracle_net::resp::Protocol;
 use socket2::{SockAddr, SockRef};
 
-use coracle_setup::config::Config;
+use coracle_setup::config::{Config, FollowerReads};
 
 pub(crate) use self::transaction::{Step, Transaction};
 
@@ -87,7 +87,7 @@ impl Session {
             id,
             protocol: Protocol::Resp2,
             authenticated: config.password.is_none(),
-            read_mode: ReadMode::Leader,
+            read_mode: first_read_mode(config),
             via,
             name: String::new(),
             lib_name: String::new(),
@@ -111,7 +111,7 @@ impl Session {
     pub(crate) fn reset(&mut self, config: &Config) {
         self.protocol = Protocol::Resp2;
         self.authenticated = config.password.is_none();
-        self.read_mode = ReadMode::Leader;
+        self.read_mode = first_read_mode(config);
         self.name.clear();
         self.no_evict = false;
         self.no_touch = false;
@@ -186,6 +186,13 @@ pub(crate) fn valid_name(text: &[u8]) -> Option<String> {
         return None;
     }
     String::from_utf8(text.to_vec()).ok()
+}
+
+const fn first_read_mode(config: &Config) -> ReadMode {
+    match config.follower_reads {
+        FollowerReads::Readonly => ReadMode::Leader,
+        FollowerReads::Always => ReadMode::AnyReplica,
+    }
 }
 
 fn show(address: io::Result<SockAddr>) -> String {

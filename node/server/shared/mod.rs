@@ -1,10 +1,12 @@
 //! What the cores of one node share: configuration, the phase of a stop, surveys, and numbers for
 //! `INFO`. Nothing here is on the data path.
 
+mod layouts;
 mod overhead;
 mod stop;
 
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -19,6 +21,7 @@ use coracle_setup::config::Config;
 use coracle_setup::logging::DroppedLines;
 use coracle_setup::password::{Password, PeerKey};
 
+pub(crate) use self::layouts::{Layouts, News};
 pub(crate) use self::stop::{Phase, RESIGN_MAX, Stop};
 
 /// A group may be without a leader for this many of the shortest election timeouts before that is
@@ -29,6 +32,8 @@ const LEADERLESS_TIMEOUTS_MAX: u32 = 10;
 #[derive(Default)]
 struct Published {
     stats: Mutex<(CoreStats, ClientUse, DiskUse)>,
+    /// The groups that `stats` count.
+    hosted: Mutex<Vec<GroupId>>,
     clients: AtomicUsize,
     /// Ticks for which the core has had groups without a leader, up to the number that is too many.
     leaderless_ticks: AtomicU32,
@@ -45,7 +50,8 @@ struct Rate {
 /// Shared by the cores of a node.
 pub(crate) struct Shared {
     config: Config,
-    map: ClusterMap,
+    layouts: Layouts,
+    has_peer: AtomicBool,
     cluster_id: u128,
     cores: Vec<Published>,
     started: WallMillis,
@@ -60,15 +66,16 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(config: Config, cluster_id: u128, log_drops: DroppedLines) -> Self {
-        let map = config.map.clone();
+    pub(crate) fn new(config: Config, map: ClusterMap, log_drops: DroppedLines) -> Self {
+        let cluster_id = config.cluster_id();
         Self {
             cores: (0..map.core_count()).map(|_| Published::default()).collect(),
             config,
             stop: Stop::new(map.core_count()),
             auth_backoff: AuthBackoff::default(),
             surveys: Surveys::new(map.core_count()),
-            map,
+            layouts: Layouts::new(map),
+            has_peer: AtomicBool::new(false),
             cluster_id,
             started: wall(),
             log_drops,
@@ -83,8 +90,18 @@ impl Shared {
         &self.config
     }
 
-    pub(crate) const fn map(&self) -> &ClusterMap {
-        &self.map
+    pub(crate) const fn layouts(&self) -> &Layouts {
+        &self.layouts
+    }
+
+    /// Whether another node has admitted this one since it started.
+    pub(crate) fn has_peer(&self) -> bool {
+        self.has_peer.load(Ordering::Relaxed)
+    }
+
+    /// Another node admits this one.
+    pub(crate) fn admitted(&self) {
+        self.has_peer.store(true, Ordering::Relaxed);
     }
 
     /// This node.
@@ -133,6 +150,7 @@ impl Shared {
         published.clients.store(open, Ordering::Relaxed);
         let stats = core.stats();
         let (before, ..) = std::mem::replace(&mut *lock(&published.stats), (stats, clients, disk));
+        lock(&published.hosted).splice(.., core.groups_hosted());
         if before.recalling > 0 && stats.recalling == 0 {
             tracing::info!(target: "raft", core = id.0, "all replicas are built anew, and vote");
         }
@@ -171,7 +189,7 @@ impl Shared {
     pub(crate) fn data_budget_bytes(&self) -> u64 {
         let (part, cache) =
             (self.config.memory_per_core_bytes(), self.config.value_cache_per_core_bytes());
-        let overhead = lock(&self.overhead).bytes() / u64::from(self.map.core_count());
+        let overhead = lock(&self.overhead).bytes() / u64::from(self.config.map.core_count());
         data_budget_bytes(part, cache, overhead)
     }
 
@@ -205,8 +223,13 @@ impl Shared {
         let published = self.cores.iter().map(|core| *lock(&core.stats));
         let (mut cores, client_uses, disks): (Vec<_>, _, _) = published.collect();
         cores[usize::from(id.0)] = core.stats();
+        let mut hosted: BTreeSet<_> = core.groups_hosted().collect();
+        for (_, other) in (0..).zip(&self.cores).filter(|(number, _)| *number != id.0) {
+            hosted.extend(lock(&other.hosted).iter());
+        }
         NodeStats {
             cores,
+            hosted,
             client_uses,
             disks,
             clients: self.clients() as u64,

@@ -26,7 +26,7 @@ pub(super) fn listen(
 ) -> Result<Vec<ListenerId>, Fatal> {
     let mut listeners = Vec::new();
     let deadline = Instant::now() + PORTS_MAX;
-    let node = shared.map().node(me.node).expect("the node is in its own map");
+    let node = shared.config().me();
     let ports = [
         (Kind::PlainListener, "clients (plain)", node.plain_port, true),
         (Kind::CoreListener, "clients of one core", node.core_port + me.core.0, false),

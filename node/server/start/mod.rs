@@ -1,5 +1,6 @@
 //! Start and stop of a node: recovery, listeners, threads, signals.
 
+mod configurations;
 mod listeners;
 mod recovery;
 
@@ -8,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use coracle_engine::{CoreAddr, CoreId, Input};
+use coracle_engine::{ClusterMap, CoreAddr, CoreId, Input};
 use coracle_net::frame::PROTOCOL;
 use coracle_ring::{Ring, RingConfig};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -25,6 +26,7 @@ use coracle_setup::config::Config;
 use coracle_setup::data_dir::{DataDir, PeersFile, Starts};
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::logging::DroppedLines;
+use coracle_setup::membership::Announcer;
 
 pub use self::recovery::unfit;
 
@@ -35,6 +37,8 @@ const RESIGN_PAUSE: Duration = Duration::from_millis(5);
 enum Ending {
     /// SIGTERM or SIGINT.
     Signal(i32),
+    /// The node was removed, or cannot follow its cluster.
+    Membership(Fatal),
     /// An event loop has ended.
     Core(CoreId, Result<(), Fatal>),
 }
@@ -43,6 +47,7 @@ enum Ending {
 struct CoreStart {
     me: CoreAddr,
     cpu: usize,
+    map: Arc<ClusterMap>,
     shared: Arc<Shared>,
     wal_dir: std::path::PathBuf,
     peers_file: PeersFile,
@@ -51,13 +56,21 @@ struct CoreStart {
     mailboxes: Receiver<Vec<Arc<Mailbox>>>,
 }
 
-/// Runs a node until SIGTERM or SIGINT, or until one of its cores cannot go on.
-pub fn run(config: Config, data_dir: &DataDir, log_drops: DroppedLines) -> Result<(), Fatal> {
+/// Runs a node from the layout `map` until SIGTERM or SIGINT, until it is removed, or until one of
+/// its cores cannot go on.
+pub fn run(
+    config: Config,
+    data_dir: &DataDir,
+    map: ClusterMap,
+    announcer: Announcer,
+    log_drops: DroppedLines,
+) -> Result<(), Fatal> {
     let (ending, endings) = channel();
     watch_signals(ending.clone())?;
-    let cluster_id = config.cluster_id();
-    let shared = Arc::new(Shared::new(config, cluster_id, log_drops));
+    let shared = Arc::new(Shared::new(config, map, log_drops));
     let threads = start_cores(&shared, data_dir, &ending)?;
+    follow_cluster(&shared, data_dir, announcer, &ending)?;
+    let mut result = Ok(());
     let core_ended = |core: CoreId, result: Result<(), Fatal>| {
         if let Err(fatal) = &result {
             tracing::error!(target: "node", core = core.0, "core ended: {fatal}");
@@ -70,13 +83,19 @@ pub fn run(config: Config, data_dir: &DataDir, log_drops: DroppedLines) -> Resul
         Ok(Ending::Signal(signal)) => {
             tracing::info!(target: "node", signal, "stopping: handing over leaderships");
         }
+        Ok(Ending::Membership(fatal)) if fatal.exit == Exit::Removed => {
+            tracing::info!(target: "node", "stopping: this node was removed");
+            result = Err(fatal);
+        }
+        Ok(Ending::Membership(fatal)) => return Err(fatal),
         Ok(Ending::Core(core, result)) => return core_ended(core, result),
         // This cannot happen while the thread that handles signals runs.
         Err(_) => {}
     }
     shared.stop().enter(Phase::Resigning);
     let deadline = Instant::now() + RESIGN_MAX;
-    while !shared.stop().all_resigned() && Instant::now() < deadline {
+    // A removed node leads nothing, and its peers answer it only for a short time.
+    while result.is_ok() && !shared.stop().all_resigned() && Instant::now() < deadline {
         if let Ok(Ending::Core(core, result)) = endings.recv_timeout(RESIGN_PAUSE) {
             return core_ended(core, result);
         }
@@ -95,6 +114,27 @@ pub fn run(config: Config, data_dir: &DataDir, log_drops: DroppedLines) -> Resul
             return Err(fatal);
         }
     }
+    result
+}
+
+/// Starts the threads that save configurations and announce this node.
+fn follow_cluster(
+    shared: &Arc<Shared>,
+    data_dir: &DataDir,
+    announcer: Announcer,
+    ending: &Sender<Ending>,
+) -> Result<(), Fatal> {
+    // The receiver of `ending` may be gone when the process is ending anyway.
+    let (node, file, end) = (Arc::clone(shared), data_dir.cluster_file(), ending.clone());
+    spawn("configuration".to_owned(), move || {
+        let _ = end.send(Ending::Membership(configurations::save(&node, &file)));
+    })?;
+    let (node, starts, end) = (Arc::clone(shared), Arc::clone(data_dir.starts()), ending.clone());
+    spawn("announcer".to_owned(), move || {
+        if let Err(fatal) = configurations::announce(&node, announcer, &starts) {
+            let _ = end.send(Ending::Membership(fatal));
+        }
+    })?;
     Ok(())
 }
 
@@ -122,7 +162,8 @@ fn start_cores(
     data_dir: &DataDir,
     ending: &Sender<Ending>,
 ) -> Result<Vec<JoinHandle<()>>, Fatal> {
-    let count = shared.map().core_count();
+    let map = shared.layouts().current();
+    let count = map.core_count();
     let (mailbox, arriving) = sync_channel(usize::from(count));
     let mut threads = Vec::new();
     let mut waiting = Vec::new();
@@ -132,6 +173,7 @@ fn start_cores(
         let start = CoreStart {
             me: CoreAddr { node: shared.node(), core: CoreId(core) },
             cpu: usize::from(shared.config().cores[usize::from(core)]),
+            map: Arc::clone(&map),
             shared: Arc::clone(shared),
             wal_dir: data_dir.core_dir(core),
             peers_file: data_dir.peers_file(core),
@@ -172,8 +214,17 @@ fn start_cores(
 
 /// Builds everything that a core owns, on the thread of the core.
 fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
-    let CoreStart { me, cpu, shared, wal_dir, peers_file, starts, mailbox: announce, mailboxes } =
-        start;
+    let CoreStart {
+        me,
+        cpu,
+        map,
+        shared,
+        wal_dir,
+        peers_file,
+        starts,
+        mailbox: announce,
+        mailboxes,
+    } = start;
     pin(cpu)?;
     let mut ring = Ring::new(RingConfig::default())
         .map_err(|error| Fatal::failed("cannot set up io_uring", error.to_string(), ""))?;
@@ -184,9 +235,9 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     let mailboxes = Mailboxes::new(me, mailboxes.recv().map_err(|_| gone())?);
 
     let config = shared.config();
-    prefault(config.prefault_bytes / u64::from(shared.map().core_count()));
-    let (mut core, wal, newest) = recover(&shared, me, &wal_dir, &starts)?;
-    for to in shared.map().cores().filter(|to| to.node == me.node && *to != me) {
+    prefault(config.prefault_bytes / u64::from(map.core_count()));
+    let (mut core, wal, newest) = recover(&shared, &map, me, &wal_dir, &starts)?;
+    for to in map.cores().filter(|to| to.node == me.node && *to != me) {
         core.handle(Input::PeerVersion { to, version: PROTOCOL });
     }
     let no_background =
@@ -197,7 +248,9 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     let storage = Storage::new(wal, newest, background, config)?;
     let listeners = listen(&mut ring, &shared, me)?;
     // Nothing has been sent yet, and nothing can go wrong any more.
-    let peers = Peers::new(me, &shared, starts.count()?, peers_file, &ring)?;
+    let incarnations = starts.count()?;
+    core.handle(Input::PeerStart { node: me.node, start: incarnations.last() });
+    let peers = Peers::new(me, &shared, map, incarnations, peers_file, &ring)?;
     tracing::info!(target: "node", core = me.core.0, cpu, "core is up");
     Ok(EventLoop::new(ring, core, storage, peers, mailboxes, listeners, shared))
 }

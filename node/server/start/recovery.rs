@@ -27,6 +27,7 @@ const WRITES_IN_FLIGHT: usize = 4;
 /// replaces a lost one, groups without any data are rebuilt from other replicas.
 pub(super) fn recover(
     shared: &Shared,
+    map: &ClusterMap,
     me: CoreAddr,
     dir: &Path,
     starts: &Starts,
@@ -36,8 +37,7 @@ pub(super) fn recover(
     let identity =
         Identity { cluster: shared.cluster_id(), node: me.node, core: u32::from(me.core.0) };
     let options = Options { inflight_max: WRITES_IN_FLIGHT, ..config.wal.options(identity) };
-    let mut recovery =
-        Recovery::new(shared.map().clone(), me).on_replacement(starts.is_replacement());
+    let mut recovery = Recovery::new(map.clone(), me).on_replacement(starts.is_replacement());
     let began = Instant::now();
     let newest = read_checkpoints(&disk, identity, me, &mut recovery)?;
     let log_began = Instant::now();
@@ -45,9 +45,9 @@ pub(super) fn recover(
     let (wal, report) = coracle_wal::recover_into(disk, options, visitor)?;
     log_recovery(me, &report, seconds(log_began));
     starts.check_log(report.records)?;
-    complete(shared.map(), me, &report, &mut recovery);
-    refuse_damage(shared, me, &recovery, &report)?;
-    let core = Core::new(core_config(shared, me), recovery);
+    complete(map, me, &report, &mut recovery);
+    refuse_damage(map, me, &recovery, &report)?;
+    let core = Core::new(core_config(shared, map, me), recovery);
     tracing::info!(
         target: "wal",
         core = me.core.0,
@@ -85,7 +85,7 @@ pub fn unfit(
 /// Gives the recovery the findings about the log as a whole.
 fn complete(map: &ClusterMap, me: CoreAddr, report: &RecoveryReport, recovery: &mut Recovery) {
     recovery.log_ends_in(report.newest_segment);
-    for group in map.groups_on(me) {
+    for group in map.groups_of(me.core) {
         if report.is_damaged(group) {
             recovery.mark_damaged(group, "its part of the log is damaged");
         }
@@ -144,7 +144,7 @@ impl Visitor for Collect<'_> {
 }
 
 /// The settings of the engine of a core.
-fn core_config(shared: &Shared, me: CoreAddr) -> CoreConfig {
+fn core_config(shared: &Shared, map: &ClusterMap, me: CoreAddr) -> CoreConfig {
     let config = shared.config();
     CoreConfig {
         election_timeout_ticks: config.raft.election_ticks,
@@ -156,7 +156,7 @@ fn core_config(shared: &Shared, me: CoreAddr) -> CoreConfig {
             .unwrap_or(usize::MAX),
         segment_bytes: config.wal.segment_bytes,
         seed: seed(),
-        ..CoreConfig::new(me, shared.map().clone())
+        ..CoreConfig::new(me, map.clone())
     }
 }
 
@@ -173,7 +173,7 @@ fn seconds(began: Instant) -> f64 {
 
 /// Logs which groups are rebuilt. Without other replicas the node cannot start with damage.
 fn refuse_damage(
-    shared: &Shared,
+    map: &ClusterMap,
     me: CoreAddr,
     recovery: &Recovery,
     report: &RecoveryReport,
@@ -181,14 +181,14 @@ fn refuse_damage(
     let mut damaged = recovery.damaged();
     for (group, why) in &damaged {
         // With two replicas, both are needed for a majority.
-        let then = match shared.map().replicas(*group).count() {
+        let then = match map.replicas(*group).count() {
             0..=2 => "this replica takes no part: it needs two others that remember",
             _ => "this replica is built anew from the others",
         };
         tracing::error!(target: "wal", core = me.core.0, %group, why, "{then}");
     }
     damaged.extend(report.lost_entries.keys().map(|&group| (group, String::new())));
-    if damaged.is_empty() || shared.map().nodes().len() > 1 {
+    if damaged.is_empty() || map.nodes().len() > 1 {
         return Ok(());
     }
     Err(Fatal::new(

@@ -4,6 +4,7 @@
 //! machine, and a configuration may be checked on another machine than the one it is for.
 
 use std::net::{IpAddr, Ipv6Addr};
+use std::num::NonZeroU16;
 
 use coracle_text::lookalike;
 
@@ -43,6 +44,22 @@ pub(super) fn host(node: &FileNode) -> Result<String, Fatal> {
     let fix = "set `host` to the address or the name alone, such as 10.0.0.1 or db1.example; the \
                ports stand in `port`, `core_port` and `peer_port`";
     Err(Fatal::usage(what, cause, fix))
+}
+
+/// An entry of `join`, if it has the form `HOST:PORT`.
+pub(super) fn endpoint(text: &str) -> Result<String, Fatal> {
+    let checked = text.trim().rsplit_once(':').and_then(|(name, port)| {
+        let port = port.parse::<NonZeroU16>().ok()?;
+        let name = host(&FileNode { host: name.to_owned(), ..FileNode::default() }).ok()?;
+        Some(format!("{name}:{port}"))
+    });
+    checked.ok_or_else(|| {
+        Fatal::usage(
+            format!("`join` has an entry that is not HOST:PORT: {text:?}"),
+            "each entry names a running node by its `host` and its `port`",
+            "write it like join = [\"10.0.0.1:7001\", \"db2.example:7001\"]",
+        )
+    })
 }
 
 /// Warnings about settings that keep nodes and clients from reaching this node, or each other.
@@ -107,7 +124,7 @@ mod tests {
     use crate::config::test_config;
 
     fn node(host: &str) -> FileNode {
-        FileNode { id: 2, host: host.to_owned(), port: 1, core_port: 2, peer_port: 3 }
+        FileNode { id: 2, host: host.to_owned(), ..FileNode::default() }
     }
 
     /// Clear addresses are accepted, and probable mistakes are reported.

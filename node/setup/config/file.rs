@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use coracle_control::Role;
 use coracle_text::{Unusable, lookalike, read_file};
 use serde::Deserialize;
 
@@ -21,6 +22,13 @@ pub(super) struct File {
     pub(super) cores: Option<Vec<u16>>,
     pub(super) shards: Option<u16>,
     pub(super) groups: Option<u32>,
+    pub(super) shard_count: Option<u32>,
+    pub(super) bucket_count: Option<u16>,
+    pub(super) join: Option<Vec<String>>,
+    pub(super) role: Option<Role>,
+    pub(super) zone: Option<String>,
+    pub(super) advertise_replicas: Option<bool>,
+    pub(super) follower_reads: Option<FollowerReads>,
     pub(super) bind: Option<Vec<std::net::IpAddr>>,
     pub(super) requirepass_file: Option<PathBuf>,
     pub(super) allow_insecure: Option<bool>,
@@ -40,6 +48,16 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) raft: FileRaft,
     pub(super) nodes: Option<Vec<FileNode>>,
+}
+
+/// Which connections may read from a follower. Such reads are linearizable too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum FollowerReads {
+    /// Those that have sent READONLY
+    Readonly,
+    /// All that have not sent READWRITE
+    Always,
 }
 
 /// Table `[wal]`.
@@ -73,7 +91,7 @@ pub(super) struct FileRaft {
 }
 
 /// One `[[nodes]]` table.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct FileNode {
     pub(super) id: u32,
@@ -81,6 +99,8 @@ pub(super) struct FileNode {
     pub(super) port: u16,
     pub(super) core_port: u16,
     pub(super) peer_port: u16,
+    pub(super) role: Option<Role>,
+    pub(super) zone: Option<String>,
 }
 
 /// Reads a file.

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::Args;
+use coracle_control::Role;
 
-use super::file::FileNode;
+use super::file::{FileNode, FollowerReads};
 use super::size::ByteSize;
 use crate::data_dir::Hex;
 use crate::logging::LogFormat;
@@ -30,19 +31,49 @@ pub struct Flags {
     /// CPUs to run on, one engine core each: 0,1 or 0-3
     #[arg(long, env = "CORACLE_CORES", value_name = "LIST")]
     pub(super) cores: Option<CpuList>,
-    /// Number of shards of the cluster; fixed at the first start
+    /// Number of shards, each a Raft group; fixed at the first start of the cluster
+    /// [default: that of the data directory or of the other nodes; 64 for a new cluster]
+    #[arg(long, env = "CORACLE_SHARD_COUNT", value_name = "N")]
+    pub(super) shard_count: Option<u32>,
+    /// Number of buckets, the units of checkpoints; at least as many as shards, and fixed like them
+    /// [default: 1024 for a new cluster]
+    #[arg(long, env = "CORACLE_BUCKET_COUNT", value_name = "N")]
+    pub(super) bucket_count: Option<u16>,
+    /// Older name of --bucket-count
     #[arg(long, env = "CORACLE_SHARDS", value_name = "N")]
     pub(super) shards: Option<u16>,
-    /// Number of Raft groups of the cluster; fixed at the first start
+    /// Older name of --shard-count
     #[arg(long, env = "CORACLE_GROUPS", value_name = "N")]
     pub(super) groups: Option<u32>,
     /// Address to listen on; repeat or separate by commas
     #[arg(long, env = "CORACLE_BIND", value_name = "IP", value_delimiter = ',')]
     pub(super) bind: Option<Vec<IpAddr>>,
     /// A node of the cluster: 1=127.0.0.1:7001/7101/7201 (number, host, plain port, first core
-    /// port, first peer port); repeat for each node
+    /// port, first peer port), optionally followed by /ROLE or /ROLE/ZONE; repeat for each node
     #[arg(long = "node", env = "CORACLE_NODES", value_name = "NODE", value_delimiter = ',')]
     pub(super) nodes: Option<Vec<NodeFlag>>,
+    /// Join a running cluster as a spare: plain ports of some of its nodes. --node then names only
+    /// this node
+    #[arg(long, env = "CORACLE_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
+    pub(super) join: Option<Vec<String>>,
+    /// What this node may be used for: kv (shards), ctrl (the controller) or all [default: all]
+    #[arg(long, env = "CORACLE_ROLE", value_name = "ROLE", value_parser = parse_role)]
+    pub(super) role: Option<Role>,
+    /// Rack or data center of this node; replicas are spread over zones when shards move
+    #[arg(long, env = "CORACLE_ZONE", value_name = "NAME")]
+    pub(super) zone: Option<String>,
+    /// List followers in CLUSTER SLOTS and CLUSTER SHARDS, so that clients can read from them
+    #[arg(
+        long,
+        env = "CORACLE_ADVERTISE_REPLICAS",
+        num_args = 0..=1,
+        default_missing_value = "true",
+        require_equals = true
+    )]
+    pub(super) advertise_replicas: Option<bool>,
+    /// Which connections may read from a follower [default: readonly]
+    #[arg(long, env = "CORACLE_FOLLOWER_READS", value_name = "WHICH")]
+    pub(super) follower_reads: Option<FollowerReads>,
     /// File that holds the client password
     #[arg(long, env = "CORACLE_REQUIREPASS_FILE", value_name = "FILE")]
     pub(super) requirepass_file: Option<PathBuf>,
@@ -172,8 +203,8 @@ impl FromStr for NodeFlag {
     fn from_str(text: &str) -> Result<Self, String> {
         parse_node(text).map(Self).ok_or_else(|| {
             format!(
-                "'{text}' is not a node; write NUMBER=HOST:PORT/CORE_PORT/PEER_PORT, for \
-                 example 1=127.0.0.1:7001/7101/7201"
+                "'{text}' is not a node; write NUMBER=HOST:PORT/CORE_PORT/PEER_PORT\
+                 [/ROLE[/ZONE]], for example 1=127.0.0.1:7001/7101/7201"
             )
         })
     }
@@ -183,15 +214,26 @@ fn parse_node(text: &str) -> Option<FileNode> {
     let (id, rest) = text.trim().split_once('=')?;
     let (host, ports) = rest.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
-    let mut ports = ports.split('/').map(|port| port.parse::<u16>().ok());
+    let mut parts = ports.split('/');
     let node = FileNode {
         id: id.parse().ok()?,
         host: host.to_owned(),
-        port: ports.next()??,
-        core_port: ports.next()??,
-        peer_port: ports.next()??,
+        port: parts.next()?.parse().ok()?,
+        core_port: parts.next()?.parse().ok()?,
+        peer_port: parts.next()?.parse().ok()?,
+        role: parts.next().map(parse_role).transpose().ok()?,
+        zone: parts.next().map(str::to_owned),
     };
-    (ports.next().is_none() && !node.host.is_empty()).then_some(node)
+    (parts.next().is_none() && !node.host.is_empty()).then_some(node)
+}
+
+fn parse_role(text: &str) -> Result<Role, String> {
+    match text.trim() {
+        "all" => Ok(Role::All),
+        "kv" => Ok(Role::Kv),
+        "ctrl" => Ok(Role::Ctrl),
+        _ => Err(format!("'{text}' is not a role; write all, kv or ctrl")),
+    }
 }
 
 #[cfg(test)]

@@ -5,18 +5,20 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coracle_engine::{ClusterMap, NodeInfo};
+use coracle_control::Role;
+use coracle_engine::NodeInfo;
 use coracle_raft::NodeId;
 
-use super::file::{File, FileNode};
+use super::file::{File, FileNode, FollowerReads};
+use super::listed::{BUCKETS_DEFAULT, Listed, shards_default};
 use super::{
     ByteSize, CheckpointConfig, Config, Flags, Origin, RaftConfig, Setting, WalConfig, addresses,
     in_range, read_password,
 };
-use crate::data_dir::Hex;
+use crate::data_dir::{Hex, Identity};
 use crate::fatal::Fatal;
 use crate::logging::LogFormat;
-use crate::password::Password;
+use crate::password::{Login, Password};
 
 /// Joins the sources value by value.
 struct Resolver<'a> {
@@ -58,6 +60,35 @@ impl Resolver<'_> {
         Ok(value)
     }
 
+    /// A count with two names, each with its flag and its value in the file. Returns it if it is
+    /// set, and the value that applies: otherwise that of the data directory, or the default.
+    fn count<T: Copy + PartialEq + std::fmt::Display>(
+        &mut self,
+        [new, old]: [(&'static str, Option<T>, Option<T>); 2],
+        stored: Option<T>,
+        default: T,
+    ) -> Result<(Option<T>, T), Fatal> {
+        let mut given = [new.1.zip(old.1), new.2.zip(old.2)].into_iter().flatten();
+        if let Some((one, other)) = given.find(|(one, other)| one != other) {
+            return Err(Fatal::usage(
+                format!("`{}` is {one}, but `{}` is {other}", new.0, old.0),
+                "they are two names of the same setting",
+                format!("set only `{}`", new.0),
+            ));
+        }
+        let (flag, file) = (new.1.or(old.1), new.2.or(old.2));
+        let flag_name = if new.1.is_some() { new.0 } else { old.0 };
+        for key in [new.0, old.0] {
+            if let (None, Some(value)) = (flag.or(file), stored) {
+                let (value, origin) = (value.to_string(), Origin::Directory);
+                self.settings.push(Setting { key, value, origin });
+            } else {
+                self.pick(key, flag_name, flag, file, Some(default), T::to_string)?;
+            }
+        }
+        Ok((flag.or(file), flag.or(file).or(stored).unwrap_or(default)))
+    }
+
     /// The client password: its file by flag, environment or configuration file, or the text in
     /// `CORACLE_REQUIREPASS`. Never on the command line, where every user of the machine sees it.
     fn password(
@@ -65,7 +96,7 @@ impl Resolver<'_> {
         flag: Option<PathBuf>,
         file: Option<PathBuf>,
         text: Option<OsString>,
-    ) -> Result<Option<Password>, Fatal> {
+    ) -> Result<Option<Login>, Fatal> {
         let chosen = match (flag, text, file) {
             (Some(path), _, _) => {
                 let environment = (self.from_environment)("requirepass_file");
@@ -88,7 +119,7 @@ impl Resolver<'_> {
         chosen
             .map(|(text, _)| {
                 in_range("the length of the password", text.len() as u64, 1, 512)?;
-                Ok(Password::new(&text))
+                Ok(Login(text))
             })
             .transpose()
     }
@@ -110,15 +141,27 @@ pub(super) fn resolve(
     let cpu_flag = flags.cores.map(|list| list.0);
     let cpus =
         r.pick("cores", "cores", cpu_flag, file.cores, Some(vec![0]), |v| format!("{v:?}"))?;
-    let shards =
-        r.pick("shards", "shards", flags.shards, file.shards, Some(1024), u16::to_string)?;
-    let groups = r.pick("groups", "groups", flags.groups, file.groups, Some(8), u32::to_string)?;
+    let cores = u16::try_from(cpus.len()).unwrap_or(u16::MAX);
+    // What is wrong with the directory is reported when it is opened.
+    let stored = Identity::read(&data_dir).ok().flatten();
+    let names = [
+        ("bucket_count", flags.bucket_count, file.bucket_count),
+        ("shards", flags.shards, file.shards),
+    ];
+    let (buckets_set, buckets) =
+        r.count(names, stored.as_ref().map(|it| it.shards), BUCKETS_DEFAULT)?;
+    let names = [
+        ("shard_count", flags.shard_count, file.shard_count),
+        ("groups", flags.groups, file.groups),
+    ];
+    let (shards_set, shards) =
+        r.count(names, stored.as_ref().map(|it| it.groups), shards_default(cores, buckets))?;
     let loopback = Some(vec![IpAddr::V4(Ipv4Addr::LOCALHOST)]);
     let show_bind =
         |v: &Vec<IpAddr>| format!("{:?}", v.iter().map(IpAddr::to_string).collect::<Vec<_>>());
     let bind = r.pick("bind", "bind", flags.bind, file.bind, loopback, show_bind)?;
     let secret = environment("CORACLE_REQUIREPASS");
-    let password = r.password(flags.requirepass_file, file.requirepass_file, secret)?;
+    let login = r.password(flags.requirepass_file, file.requirepass_file, secret)?;
     let allow_insecure = r.pick(
         "allow_insecure",
         "allow_insecure",
@@ -146,14 +189,13 @@ pub(super) fn resolve(
     let prefault = r.pick("prefault", "prefault", flags.prefault, file.prefault, none, size)?;
     let maxdisk = r.pick("maxdisk", "maxdisk", flags.maxdisk, file.maxdisk, none, size)?;
     let log = r.pick("log", "log", flags.log, file.log, Some("info".to_owned()), text)?;
-    let show_format = |v: &LogFormat| format!("\"{}\"", format!("{v:?}").to_lowercase());
     let log_format = r.pick(
         "log_format",
         "log_format",
         flags.log_format,
         file.log_format,
         Some(LogFormat::Text),
-        show_format,
+        word,
     )?;
     let segment_bytes = r
         .pick(
@@ -277,14 +319,55 @@ pub(super) fn resolve(
     let node_flags = flags.nodes.map(|nodes| nodes.into_iter().map(|node| node.0).collect());
     let nodes =
         r.pick("nodes", "nodes", node_flags, file.nodes, None, |nodes| show_nodes(nodes))?;
+    let join = r.pick("join", "join", flags.join, file.join, Some(vec![]), |v| format!("{v:?}"))?;
+    let join = join.iter().map(|text| addresses::endpoint(text)).collect::<Result<Vec<_>, _>>()?;
+    let own = nodes.iter().find(|node| node.id == id).cloned().unwrap_or_default();
+    let role = r.pick("role", "role", flags.role, file.role.or(own.role), Some(Role::All), word)?;
+    let zone = file.zone.or(own.zone);
+    let zone = r.pick("zone", "zone", flags.zone, zone, Some(String::new()), text)?;
+    let is_partial = !join.is_empty() || stored.is_some_and(|stored| stored.has_configuration);
+    if !is_partial && role != own.role.unwrap_or_default() {
+        return Err(Fatal::usage(
+            format!("`role` is {}, but not in this node's entry of the list of nodes", word(&role)),
+            "the nodes of a first start must all know each other's roles",
+            "set `role` in the [[nodes]] tables (--node ID=HOST:PORTS/ROLE) on every node, or set \
+             `join` if the cluster runs already",
+        ));
+    }
+    let role_of = |node: &FileNode| {
+        let zone = node.zone.as_deref().and_then(zone_name);
+        (NodeId::new(node.id), node.role.unwrap_or_default(), zone)
+    };
+    let listed = Listed {
+        roles: nodes.iter().map(role_of).collect(),
+        nodes: nodes.into_iter().map(node_info).collect::<Result<_, _>>()?,
+        leaders: leaders.into_iter().map(NodeId::new).collect(),
+        is_partial,
+        cores,
+        buckets: buckets_set,
+        shards: shards_set,
+    };
+    let (key, flag) = ("advertise_replicas", flags.advertise_replicas);
+    let advertise_replicas =
+        r.pick(key, key, flag, file.advertise_replicas, Some(false), bool::to_string)?;
+    let (key, default) = ("follower_reads", Some(FollowerReads::Readonly));
+    let follower_reads =
+        r.pick(key, key, flags.follower_reads, file.follower_reads, default, word)?;
     let mut config = Config {
         id: NodeId::new(id),
         cluster,
         data_dir,
-        map: layout(nodes, &cpus, shards, groups, leaders)?,
+        map: listed.first_map(buckets, shards)?,
+        listed,
+        join,
+        role,
+        zone: zone_name(&zone),
+        advertise_replicas,
+        follower_reads,
         cores: cpus,
         bind,
-        password,
+        password: login.as_ref().map(|login| Password::new(&login.0)),
+        login,
         allow_insecure,
         maxclients,
         timeout_seconds: timeout,
@@ -306,42 +389,35 @@ pub(super) fn resolve(
     Ok(config)
 }
 
-fn layout(
-    nodes: Vec<FileNode>,
-    cpus: &[u16],
-    shards: u16,
-    groups: u32,
-    leaders: Vec<u32>,
-) -> Result<ClusterMap, Fatal> {
-    if nodes.iter().any(|node| node.id == 0) {
+fn node_info(node: FileNode) -> Result<NodeInfo, Fatal> {
+    if node.id == 0 {
         return Err(Fatal::usage(
             "a node has the number 0",
             "0 means \"no node\"",
             "count nodes from 1",
         ));
     }
-    let info = |node: FileNode| {
-        let host = addresses::host(&node)?;
-        let FileNode { id, port: plain_port, core_port, peer_port, .. } = node;
-        Ok(NodeInfo { id: NodeId::new(id), host, plain_port, core_port, peer_port })
-    };
-    let nodes = nodes.into_iter().map(info).collect::<Result<_, Fatal>>()?;
-    let cores = u16::try_from(cpus.len()).unwrap_or(u16::MAX);
-    let leaders = leaders.into_iter().map(NodeId::new).collect();
-    let map = ClusterMap::new(nodes, cores, shards, groups);
-    map.and_then(|map| map.with_leaders(leaders)).map_err(|error| {
-        Fatal::usage(
-            "this cluster layout is impossible",
-            error.to_string(),
-            "correct cores, shards, groups, leaders or nodes; they must be the same on every node",
-        )
-    })
+    let host = addresses::host(&node)?;
+    let FileNode { id, port: plain_port, core_port, peer_port, .. } = node;
+    Ok(NodeInfo { id: NodeId::new(id), host, plain_port, core_port, peer_port })
+}
+
+fn zone_name(text: &str) -> Option<String> {
+    Some(text.trim().to_owned()).filter(|name| !name.is_empty())
+}
+
+/// One of a few choices, as the file spells it.
+fn word(choice: &impl std::fmt::Debug) -> String {
+    format!("\"{choice:?}\"").to_lowercase()
 }
 
 fn show_nodes(nodes: &[FileNode]) -> String {
     let one = |n: &FileNode| {
         let host = addresses::bare(&n.host);
-        format!("{}={host}:{}/{}/{}", n.id, n.port, n.core_port, n.peer_port)
+        let role = n.role.or(n.zone.as_ref().map(|_| Role::All));
+        let role = role.map(|role| format!("/{role:?}").to_lowercase()).unwrap_or_default();
+        let zone = n.zone.as_ref().map(|zone| format!("/{zone}")).unwrap_or_default();
+        format!("{}={host}:{}/{}/{}{role}{zone}", n.id, n.port, n.core_port, n.peer_port)
     };
     format!("{:?}", nodes.iter().map(one).collect::<Vec<_>>())
 }

@@ -72,6 +72,12 @@ fn validation_names_the_value_and_the_limits() {
         ("[checkpoint]\nperiod = 0", &["it is 0", "1 to 86400"]),
         ("[raft]\nelection_ticks = 10\nheartbeat_ticks = 5", &["it is 5", "1 to 4"]),
         ("[wal]\nscrub_interval = 31536001", &["31536001", "0 to 31536000"]),
+        ("shard_count = 4\ngroups = 5", &["`shard_count` is 4, but `groups` is 5"]),
+        ("join = [\"db1\"]", &["not HOST:PORT", "db1"]),
+        ("join = [\"redis://db1:7001\"]", &["not HOST:PORT"]),
+        ("join = [\"db1:0\"]", &["not HOST:PORT"]),
+        ("role = \"data\"", &["`kv`", "`ctrl`"]),
+        ("role = \"kv\"", &["[[nodes]] tables", "`join`"]),
         ("[raft]\ntick_ms = 1", &["it is 1", "5 to 1000"]),
         ("[raft]\nleaders = [1, 2]", &["node 2 is to lead", "leaders"]),
     ];
@@ -81,6 +87,31 @@ fn validation_names_the_value_and_the_limits() {
             assert!(text.contains(needle), "{extra}: {text}");
         }
     }
+}
+
+#[test]
+fn counts_have_two_names_and_defaults_that_fit() {
+    let cases = [
+        ("", 1024, 64),
+        ("cores = [0, 1, 2]", 1024, 66),
+        ("shards = 16", 16, 16),
+        ("shards = 32\ngroups = 4", 32, 4),
+        ("bucket_count = 32\nshard_count = 4\ngroups = 4", 32, 4),
+    ];
+    for (extra, buckets, shards) in cases {
+        let map = minimal(extra).expect(extra).map;
+        assert_eq!((map.bucket_count(), map.group_count()), (buckets, shards), "{extra}");
+    }
+}
+
+/// Its list names only itself, so other settings may speak of nodes and roles that it lacks.
+#[test]
+fn a_joining_node_needs_no_whole_cluster() {
+    let extra = "join = [\" db1:7001\", \"[::1]:7\"]\nrole = \"kv\"\nzone = \"a\"\n\
+                 replaces_disk = [\"7\"]\n[raft]\nleaders = [2]";
+    let config = minimal(extra).expect("valid");
+    assert_eq!(config.join, ["db1:7001", "::1:7"]);
+    assert_eq!((config.role, config.zone.as_deref()), (Role::Kv, Some("a")));
 }
 
 /// A quarter of the budget by default.
@@ -142,6 +173,7 @@ fn ports_are_checked() {
         port,
         core_port: core,
         peer_port: peer,
+        ..FileNode::default()
     };
     let check = |nodes: Vec<FileNode>| {
         let text = "id = 1\ncluster = \"t\"\ndata_dir = \"/d\"\ncores = [0, 0]\n";

@@ -2,9 +2,12 @@
 
 use std::fs;
 use std::io;
+use std::ops::Not;
 use std::path::Path;
 
+use coracle_control::Founders;
 use coracle_engine::ClusterMap;
+use coracle_net::layout::has_roles;
 use coracle_raft::NodeId;
 use coracle_text::decode;
 use coracle_wal::RealDisk;
@@ -24,7 +27,7 @@ pub fn is_used(dir: &Path) -> bool {
     dir.join(IDENTITY).exists()
 }
 
-/// What is fixed by the first start.
+/// What is fixed by the first start, and the later steps that cannot be undone.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     format: u32,
@@ -32,11 +35,23 @@ pub struct Identity {
     pub(super) cluster: String,
     /// Number of the cluster, in hexadecimal digits.
     pub(super) cluster_id: String,
-    pub(super) node: u32,
+    pub(crate) node: u32,
     pub(super) cores: u16,
-    pub(super) shards: u16,
-    pub(super) groups: u32,
+    pub(crate) shards: u16,
+    pub(crate) groups: u32,
     pub(super) nodes: Vec<u32>,
+    /// What `nodes` were used for, if they had roles.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) founders: Option<Founders>,
+    /// The layout comes from a configuration, so `nodes` and `founders` do not matter.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) has_joined: bool,
+    /// A configuration has been saved.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) has_configuration: bool,
+    /// The node was removed from the cluster.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_removed: bool,
 }
 
 impl Identity {
@@ -51,11 +66,15 @@ impl Identity {
             shards: map.bucket_count(),
             groups: map.group_count(),
             nodes: map.nodes().iter().map(|node| node.id.get()).collect(),
+            founders: has_roles(map.founders()).then(|| map.founders().clone()),
+            has_joined: false,
+            has_configuration: false,
+            is_removed: false,
         }
     }
 
     /// Reads the identity of a directory; `None` if it has none.
-    pub(super) fn read(dir: &Path) -> Result<Option<Self>, Fatal> {
+    pub(crate) fn read(dir: &Path) -> Result<Option<Self>, Fatal> {
         /// The part every version has.
         #[derive(Deserialize)]
         struct Version {
@@ -97,7 +116,10 @@ impl Identity {
     /// Whether nothing has ever happened on this directory: its logs exist and are empty, and no
     /// message of another node was accepted, so the node has neither voted nor stored anything. A
     /// node that was started with a wrong layout is in this state, as the others do not talk to it.
-    pub(super) fn is_unused(&self, dir: &Path) -> Result<bool, Fatal> {
+    pub(crate) fn is_unused(&self, dir: &Path) -> Result<bool, Fatal> {
+        if self.has_configuration {
+            return Ok(false);
+        }
         for core in 0..self.cores {
             let log = core_dir(dir, core);
             if exists(&PeersFile::new(dir, core).path())? || !holds_files(&log)? {
@@ -156,9 +178,21 @@ impl Identity {
                 return differs(what, found.to_string(), now.to_string(), fixed);
             }
         }
+        if self.has_joined || wanted.has_joined {
+            return Ok(());
+        }
         if self.nodes != wanted.nodes {
             let (found, now) = (format!("{:?}", self.nodes), format!("{:?}", wanted.nodes));
             return differs("list of nodes", found, now, fixed);
+        }
+        if self.founders != wanted.founders {
+            let show = |identity: &Self| match &identity.founders {
+                Some(Founders { data, controllers }) => {
+                    format!("kv {data:?}, ctrl {controllers:?}")
+                }
+                None => "none".to_owned(),
+            };
+            return differs("choice of roles", show(self), show(wanted), fixed);
         }
         Ok(())
     }

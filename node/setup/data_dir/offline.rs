@@ -3,11 +3,14 @@
 use std::fs::{File, TryLockError};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use coracle_control::Role;
 use coracle_engine::{ClusterMap, NodeInfo};
 use coracle_raft::NodeId;
 use coracle_wal::Identity as LogIdentity;
 
+use super::cluster_file::{CLUSTER, ClusterFile};
 use super::files::{LOCK, core_dir, disk};
 use super::identity::{IDENTITY, Identity};
 use super::starts::{PeersFile, STARTS, Starts};
@@ -28,7 +31,7 @@ pub struct Offline {
     pub cores: u16,
     /// Shards of the cluster.
     pub shards: u16,
-    /// Which core holds which group. The addresses of the nodes are not known here.
+    /// Which core holds which group. Without a configuration, nodes have no addresses here.
     pub map: ClusterMap,
     /// Keeps a node from starting on it.
     _lock: Option<File>,
@@ -59,9 +62,21 @@ impl Offline {
             core_port: 0,
             peer_port: 0,
         });
+        let role = |&id: &u32| match &identity.founders {
+            Some(founders) if !founders.data.contains(&id) => (NodeId::new(id), Role::Ctrl, None),
+            Some(founders) if !founders.controllers.contains(&id) => {
+                (NodeId::new(id), Role::Kv, None)
+            }
+            _ => (NodeId::new(id), Role::All, None),
+        };
+        let roles: Vec<_> = identity.nodes.iter().map(role).collect();
         let map =
             ClusterMap::new(nodes.collect(), identity.cores, identity.shards, identity.groups)
+                .and_then(|map| map.with_roles(&roles))
                 .map_err(|error| damaged(error.to_string()))?;
+        // Logs can be read without the configuration; `starts_files` reports its damage.
+        let saved = ClusterFile::new(path).read().ok().flatten();
+        let map = saved.map_or(map, |saved| ClusterMap::of(Arc::new(saved)));
         Ok(Self {
             path: path.to_owned(),
             cluster: identity.cluster,
@@ -79,8 +94,8 @@ impl Offline {
         path.join(IDENTITY).exists()
     }
 
-    /// Reads the files about the starts of the node and of its peers: for each file whether it
-    /// exists, or what is wrong with it.
+    /// Reads the files about the starts of the node and of its peers, and its configuration: for
+    /// each file whether it exists, or what is wrong with it.
     pub fn starts_files(&self) -> Vec<(PathBuf, Result<bool, Fatal>)> {
         let starts = Starts::open(&self.path, &[]).map(|starts| starts.are_any());
         let mut files = vec![(self.path.join(STARTS), starts)];
@@ -89,6 +104,9 @@ impl Offline {
             let path = file.path();
             let read = file.read().map(|_| path.exists());
             files.push((path, read));
+        }
+        if let Some(read) = ClusterFile::new(&self.path).read().transpose() {
+            files.push((self.path.join(CLUSTER), read.map(|_| true)));
         }
         files
     }

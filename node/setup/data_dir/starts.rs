@@ -4,20 +4,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
-use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
 
 use coracle_net::peers::{Incarnations, KnownPeers, Start};
 use coracle_raft::NodeId;
-use coracle_text::decode;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::files::{disk, replace, write_beside};
+use super::files::write_beside;
+use super::sealed::{read, text_of, write};
 use crate::fatal::{Exit, Fatal};
 
 /// The file with this node's starts.
@@ -38,7 +35,7 @@ impl Starts {
     /// Reads the starts recorded in the directory. A new directory replaces the lost disks
     /// `replaces`, if there are any.
     pub(super) fn open(dir: &Path, replaces: &[u64]) -> Result<Self, Fatal> {
-        let stored: Option<StoredStarts> = read(dir, STARTS)?;
+        let stored: Option<StoredStarts> = read(dir, STARTS, damaged)?;
         let before = match stored {
             None => None,
             Some(StoredStarts { disk, replaces, starts, nonces }) => {
@@ -93,6 +90,11 @@ impl Starts {
         self.counted.get_or_init(|| self.write()).clone()
     }
 
+    /// What [`Self::count`] has returned, once it has.
+    pub fn counted(&self) -> Option<&Incarnations> {
+        self.counted.get()?.as_deref().ok()
+    }
+
     fn write(&self) -> Result<Arc<Incarnations>, Fatal> {
         let incarnations = match self.before.clone() {
             Some(mut incarnations) => {
@@ -142,7 +144,8 @@ impl PeersFile {
 
     /// Reads the file; nothing is known if there is none.
     pub fn read(&self) -> Result<KnownPeers, Fatal> {
-        let stored: BTreeMap<u32, StoredStart> = read(&self.dir, &self.name)?.unwrap_or_default();
+        let stored: BTreeMap<u32, StoredStart> =
+            read(&self.dir, &self.name, damaged)?.unwrap_or_default();
         Ok(KnownPeers::new(stored.into_iter().map(|(node, start)| {
             let StoredStart { disk: Hex(disk), start: count, nonce: Hex(nonce) } = start;
             (NodeId::new(node), Start { disk, count, nonce })
@@ -219,46 +222,6 @@ fn numbers(stored: Vec<Hex>) -> Vec<u64> {
 /// A random number, from keys that the operating system provides.
 fn random() -> u64 {
     RandomState::new().hash_one(std::process::id())
-}
-
-/// The content of a file, and the CRC32C of that content as JSON without spaces: with one wrong
-/// digit peers would refuse a healthy node.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Sealed<T> {
-    content: T,
-    crc32c: String,
-}
-
-fn seal(content: &impl Serialize) -> String {
-    let bytes = serde_json::to_vec(content).expect("plain fields become JSON");
-    format!("{:08x}", crc32c::crc32c(&bytes))
-}
-
-fn read<T: Serialize + DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>, Fatal> {
-    let path = dir.join(name);
-    let text = match fs::read(&path) {
-        Ok(bytes) => decode(&bytes),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(disk("cannot read", &path)(error)),
-    };
-    let Sealed { content, crc32c } =
-        serde_json::from_slice(&text).map_err(|error| damaged(dir, name, &error.to_string()))?;
-    if seal(&content) != crc32c {
-        return Err(damaged(dir, name, "its checksum is wrong"));
-    }
-    Ok(Some(content))
-}
-
-fn write(dir: &Path, name: &str, content: &impl Serialize) -> Result<(), Fatal> {
-    replace(dir, name, text_of(content).as_bytes())
-}
-
-fn text_of(content: &impl Serialize) -> String {
-    let sealed = Sealed { content, crc32c: seal(content) };
-    let mut text = serde_json::to_string_pretty(&sealed).expect("plain fields become JSON");
-    text.push('\n');
-    text
 }
 
 fn damaged(dir: &Path, name: &str, cause: &str) -> Fatal {

@@ -1,0 +1,47 @@
+//! `KV.CONFIG` and `KV.STATUS`: the desired state of the cluster, and this core's actual one.
+
+use coracle_control::{Configuration, CoreReport};
+use coracle_engine::Reply;
+use coracle_engine::command::{self, Command};
+
+use super::replies::{help, unknown_sub, wrong_sub_arity};
+use super::view::View;
+
+const HELP: &[&str] = &[
+    "KV.CONFIG <subcommand> [<arg>]. Subcommands are:",
+    "GET",
+    "    Return the configuration that this node follows, as JSON.",
+    "GET <number>",
+    "    Return that configuration from the controller, or nil if it does not exist yet.",
+    "SET <json>",
+    "    Store the next configuration. The reply is nil or OUTDATED if another one came first.",
+    "HELP",
+    "    Print this help.",
+];
+
+/// The command for the controller that `KV.CONFIG` stands for, or the reply if it needs none.
+/// `args[0]` is the subcommand.
+pub(super) fn config(args: &[&[u8]], view: &View<'_>) -> Result<Command, Reply> {
+    let name = args[0].to_ascii_lowercase();
+    match (&name[..], &args[1..]) {
+        (b"get", []) => Err(Reply::Bulk(view.map.configuration().encode())),
+        (b"get", [number]) => match command::parse_integer(number).map(u64::try_from) {
+            Some(Ok(0)) => Err(Reply::Bulk(Configuration::default().encode())),
+            Some(Ok(number)) => Ok(command::read_configuration(number, view.now)),
+            _ => Err(Reply::error("ERR value is not an integer or out of range")),
+        },
+        (b"set", [json]) => match Configuration::decode(json) {
+            Ok(next) => (view.store_configuration)(next),
+            Err(error) => Err(Reply::error(format!("ERR {error}").replace(char::is_control, " "))),
+        },
+        (b"help", []) => Err(help(HELP)),
+        (b"get" | b"set" | b"help", _) => Err(wrong_sub_arity("kv.config", &name)),
+        _ => Err(unknown_sub("KV.CONFIG", args[0])),
+    }
+}
+
+/// Answers `KV.STATUS`.
+pub(super) fn status(view: &View<'_>) -> Reply {
+    let report = CoreReport { resources: (view.stats)().resources(), ..(view.report)() };
+    Reply::Bulk(serde_json::to_vec(&report).expect("plain fields become JSON"))
+}

@@ -1,0 +1,67 @@
+//! The threads that save configurations and announce the node. Both wait, which no event loop may.
+
+use std::time::Duration;
+
+use coracle_setup::data_dir::{ClusterFile, Starts};
+use coracle_setup::fatal::Fatal;
+use coracle_setup::membership::{Announcer, Progress};
+
+use super::super::shared::{News, Shared};
+
+/// Pause after a full disk, and before each attempt to announce the node.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Saves each configuration that is offered, then lets the cores follow it. Returns when the node
+/// was removed, or its disk fails.
+pub(super) fn save(shared: &Shared, file: &ClusterFile) -> Fatal {
+    let (layouts, me) = (shared.layouts(), shared.node().get());
+    let mut was_full = false;
+    while let News::Configuration(next) = layouts.take_news() {
+        if next.removed.contains(&me) {
+            break;
+        }
+        if next.number <= layouts.number() || !next.nodes.contains_key(&me) {
+            continue;
+        }
+        match file.write(&next) {
+            Ok(()) => {
+                was_full = false;
+                let (number, nodes) = (next.number, next.nodes.len());
+                layouts.publish(shared.config().map_of(next));
+                tracing::info!(target: "node", number, nodes, "new configuration");
+            }
+            Err(error) if error.is_full_disk => {
+                if !std::mem::replace(&mut was_full, true) {
+                    tracing::warn!(target: "node", %error, "a configuration waits for disk space");
+                }
+                layouts.offer(News::Configuration(next));
+                std::thread::sleep(PAUSE);
+            }
+            Err(error) => return error,
+        }
+    }
+    if let Err(error) = file.mark_removed() {
+        // Its peers tell it again at the next start.
+        tracing::warn!(target: "node", %error, "the removal of this node is not recorded");
+    }
+    Fatal::removed(me)
+}
+
+/// Returns when the cluster knows this node as it is now.
+pub(super) fn announce(
+    shared: &Shared,
+    mut announcer: Announcer,
+    starts: &Starts,
+) -> Result<(), Fatal> {
+    loop {
+        std::thread::sleep(PAUSE);
+        // The cores may still be reading their logs.
+        let Some(incarnations) = starts.counted() else { continue };
+        let map = shared.layouts().current();
+        match announcer.step(shared.config(), &map, incarnations, shared.has_peer())? {
+            Progress::Done => return Ok(()),
+            Progress::Pending => {}
+            Progress::Learned(next) => shared.layouts().offer(News::Configuration(next.into())),
+        }
+    }
+}

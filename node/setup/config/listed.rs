@@ -1,0 +1,79 @@
+//! The cluster as the settings list it, and the layout that results with a configuration.
+
+use std::sync::Arc;
+
+use coracle_control::{Configuration, Role};
+use coracle_engine::{ClusterMap, NodeInfo};
+use coracle_raft::NodeId;
+
+use crate::fatal::Fatal;
+
+/// Buckets of a new cluster.
+pub(super) const BUCKETS_DEFAULT: u16 = 1024;
+/// Shards of a new cluster at least: enough to balance a few dozen nodes.
+const SHARDS_DEFAULT: u32 = 64;
+
+/// What the settings say about the cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Listed {
+    pub(super) nodes: Vec<NodeInfo>,
+    /// Roles and zones of the founders.
+    pub(super) roles: Vec<(NodeId, Role, Option<String>)>,
+    pub(super) leaders: Vec<NodeId>,
+    /// The cluster may have other nodes than these.
+    pub(super) is_partial: bool,
+    pub(super) cores: u16,
+    /// The number of buckets, if it is set.
+    pub(crate) buckets: Option<u16>,
+    /// The number of shards, if it is set.
+    pub(crate) shards: Option<u32>,
+}
+
+/// Shards of a new cluster: as many on each core, as far as there are buckets.
+pub(super) fn shards_default(cores: u16, buckets: u16) -> u32 {
+    SHARDS_DEFAULT.next_multiple_of(cores.max(1).into()).min(buckets.into())
+}
+
+/// Whether no node has been added or removed since the first start.
+pub fn has_first_nodes(configuration: &Configuration) -> bool {
+    let founders = &configuration.founders;
+    let is_founder = |id| founders.data.contains(id) || founders.controllers.contains(id);
+    configuration.removed.is_empty() && configuration.nodes.keys().all(is_founder)
+}
+
+impl Listed {
+    /// The layout of a first start of these nodes.
+    pub(crate) fn first_map(&self, buckets: u16, shards: u32) -> Result<ClusterMap, Fatal> {
+        let map = ClusterMap::new(self.nodes.clone(), self.cores, buckets, shards);
+        let map = map.and_then(|map| {
+            if self.is_partial {
+                // Some of the nodes need not have every role among them.
+                Ok(self.with_leaders(map.clone().with_roles(&self.roles).unwrap_or(map)))
+            } else {
+                map.with_roles(&self.roles)?.with_leaders(self.leaders.clone())
+            }
+        });
+        map.map_err(|error| {
+            Fatal::usage(
+                "this cluster layout is impossible",
+                error.to_string(),
+                "correct cores, shard_count (groups), bucket_count (shards), leaders or nodes; \
+                 they must be the same on every node",
+            )
+        })
+    }
+
+    /// The layout of node `me` under a configuration. Its own address is always the listed one.
+    pub(super) fn map_of(&self, configuration: Arc<Configuration>, me: NodeId) -> ClusterMap {
+        let mut listed = self.nodes.clone();
+        if !has_first_nodes(&configuration) {
+            listed.retain(|node| node.id == me);
+        }
+        self.with_leaders(ClusterMap::of(configuration).with_addresses(&listed))
+    }
+
+    fn with_leaders(&self, map: ClusterMap) -> ClusterMap {
+        let known = self.leaders.iter().copied().filter(|&id| map.node(id).is_some()).collect();
+        map.with_leaders(known).expect("all of them are in the map")
+    }
+}

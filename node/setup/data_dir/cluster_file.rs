@@ -1,0 +1,102 @@
+//! The newest configuration that a node follows, with which it starts without the controller.
+//!
+//! The identity records that there is one: a node that has lost the file must not take the layout
+//! of the first start for the current one.
+
+use std::path::{Path, PathBuf};
+
+use coracle_control::Configuration;
+use serde::{Deserialize, Serialize};
+
+use super::files::write_beside;
+use super::identity::{IDENTITY, Identity};
+use super::sealed;
+use crate::fatal::{Exit, Fatal};
+
+/// The file with the configuration.
+pub(super) const CLUSTER: &str = "cluster.json";
+/// By how much the next configuration may be longer, and still be saved on a full disk.
+const GROWTH_BYTES: usize = 16 << 10;
+
+/// The configuration of a data directory.
+#[derive(Debug)]
+pub struct ClusterFile {
+    dir: PathBuf,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    cluster_id: String,
+    /// Untyped, so that the checksum does not depend on which fields a version knows.
+    configuration: serde_json::Value,
+}
+
+impl ClusterFile {
+    pub(crate) fn new(dir: &Path) -> Self {
+        Self { dir: dir.to_owned() }
+    }
+
+    /// The saved configuration; `None` if there has never been one.
+    pub(crate) fn read(&self) -> Result<Option<Configuration>, Fatal> {
+        let identity = self.identity()?;
+        let unusable = |cause: &str| damaged(&self.dir, CLUSTER, cause);
+        let Some(stored) = sealed::read::<Stored>(&self.dir, CLUSTER, damaged)? else {
+            let is_missed = identity.has_configuration;
+            return if is_missed { Err(unusable("the file is gone")) } else { Ok(None) };
+        };
+        let found = Configuration::decode(stored.configuration.to_string().as_bytes())
+            .map_err(|error| unusable(&error.to_string()))?;
+        let counts = (identity.cores, identity.shards, identity.groups as usize);
+        if stored.cluster_id != identity.cluster_id
+            || (found.cores, found.buckets, found.shards.len()) != counts
+        {
+            return Err(unusable("it belongs to another cluster"));
+        }
+        if !found.nodes.contains_key(&identity.node) && !found.removed.contains(&identity.node) {
+            return Err(unusable("it is from before this node joined"));
+        }
+        Ok(Some(found))
+    }
+
+    /// Saves a configuration durably, and reserves the space for the next one: draining a node must
+    /// work when its disk is full.
+    pub fn write(&self, configuration: &Configuration) -> Result<(), Fatal> {
+        let mut identity = self.identity()?;
+        let stored = Stored {
+            cluster_id: identity.cluster_id.clone(),
+            configuration: serde_json::to_value(configuration).expect("plain fields become JSON"),
+        };
+        sealed::write(&self.dir, CLUSTER, &stored)?;
+        if !std::mem::replace(&mut identity.has_configuration, true) {
+            identity.write(&self.dir)?;
+        }
+        let longer = vec![b' '; sealed::text_of(&stored).len() + GROWTH_BYTES];
+        if let Err(error) = write_beside(&self.dir, CLUSTER, &longer) {
+            tracing::warn!(target: "node", %error, "no space is kept for the next configuration");
+        }
+        Ok(())
+    }
+
+    /// Records durably that the node was removed, so that it never starts again.
+    pub fn mark_removed(&self) -> Result<(), Fatal> {
+        let mut identity = self.identity()?;
+        identity.is_removed = true;
+        identity.write(&self.dir)
+    }
+
+    fn identity(&self) -> Result<Identity, Fatal> {
+        Identity::read(&self.dir)?.ok_or_else(|| {
+            let what = format!("{} is gone", self.dir.join(IDENTITY).display());
+            Fatal::new(Exit::DataDamaged, what, "", "restore the file from a copy")
+        })
+    }
+}
+
+fn damaged(dir: &Path, name: &str, cause: &str) -> Fatal {
+    Fatal::new(
+        Exit::DataDamaged,
+        format!("{} is damaged", dir.join(name).display()),
+        cause,
+        "copy this file from the data directory of a running node of the same cluster",
+    )
+}

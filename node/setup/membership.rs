@@ -1,0 +1,85 @@
+//! How a starting node finds its place in the cluster: from its data directory, or by asking
+//! running nodes as a client.
+//!
+//! In: the settings. Out: the open data directory and the layout to start with. A node that is
+//! refused has changed neither the cluster nor an empty directory.
+//!
+//! Not here: following later configurations (`node/server`).
+
+mod announcer;
+mod contact;
+mod join;
+
+use std::sync::Arc;
+
+use coracle_control::Configuration;
+use coracle_engine::ClusterMap;
+
+pub use self::announcer::{Announcer, Progress};
+use self::contact::Contacts;
+use crate::config::{Config, has_first_nodes};
+use crate::data_dir::{ClusterFile, DataDir, Identity, is_used};
+use crate::fatal::Fatal;
+use crate::preflight;
+
+/// A node that may start its cores.
+#[derive(Debug)]
+pub struct Member {
+    /// Its data directory.
+    pub data_dir: DataDir,
+    /// The layout of its saved configuration, or of the first start.
+    pub map: ClusterMap,
+    /// What remains to be done once it runs.
+    pub announcer: Announcer,
+}
+
+/// Opens the data directory, and joins the cluster if the settings ask for it. An empty node takes
+/// the counts that `config` does not set from the others.
+pub fn enter(config: &mut Config) -> Result<Member, Fatal> {
+    let contacts = Contacts::new(config);
+    let dir = config.data_dir.clone();
+    let found = if is_used(&dir) { Identity::read(&dir)? } else { None };
+    let saved = found.as_ref().map_or(Ok(None), |found| saved(found, config))?;
+    let fetched = match saved {
+        Some(_) => None,
+        None => join::fetch(config, found.as_ref(), &contacts)?,
+    };
+    let mut identity = config.identity();
+    let outgrows_list = |saved: &Configuration| !config.join.is_empty() || !has_first_nodes(saved);
+    identity.has_joined = fetched.is_some() || saved.as_ref().is_some_and(outgrows_list);
+    let data_dir = DataDir::open(&dir, &identity, &config.replaces_disk)?;
+    preflight::check_directory_and_ports(config)?;
+    if let Some(mut fetched) = fetched {
+        if !config.join.is_empty() {
+            fetched = join::register(config, &*data_dir.starts().count()?, &contacts)?;
+        }
+        data_dir.cluster_file().write(&fetched)?;
+    } else if let Some(saved) = &saved {
+        join::check_not_running(config, saved, &contacts)?;
+    }
+    // Read again: only now is it certain that no other process saves a newer one.
+    let map = match data_dir.cluster_file().read()? {
+        Some(configuration) => config.map_of(Arc::new(configuration)),
+        None => config.map.clone(),
+    };
+    if let Some(own) = map.configuration().nodes.get(&config.id.get())
+        && own.role != config.role
+    {
+        tracing::warn!(
+            target: "node", role = ?own.role,
+            "`role` is ignored: a node keeps the role that it has entered the cluster with"
+        );
+    }
+    Ok(Member { data_dir, map, announcer: Announcer::new(contacts) })
+}
+
+/// The saved configuration of a node that was not removed.
+fn saved(found: &Identity, config: &Config) -> Result<Option<Configuration>, Fatal> {
+    if found.is_removed {
+        return Err(Fatal::removed(found.node));
+    }
+    match ClusterFile::new(&config.data_dir).read()? {
+        Some(saved) if saved.removed.contains(&found.node) => Err(Fatal::removed(found.node)),
+        saved => Ok(saved),
+    }
+}

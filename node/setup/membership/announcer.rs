@@ -1,0 +1,120 @@
+//! What a node does as a client after its start: it stores its address, zone and disk if they have
+//! changed, and looks for its cluster at `join` if no stored address answers.
+
+use coracle_control::{Change, Configuration, Node};
+use coracle_engine::ClusterMap;
+use coracle_net::peers::Incarnations;
+
+use super::contact::{Contact, Contacts, Failure, endpoint, others};
+use super::join::describe;
+use crate::config::{Config, has_first_nodes};
+use crate::fatal::{Exit, Fatal};
+
+/// Brings a running node and its cluster together. It blocks, so it needs a thread of its own.
+#[derive(Debug)]
+pub struct Announcer {
+    contacts: Contacts,
+    /// Why the last step has failed.
+    logged: String,
+}
+
+/// The result of a step.
+#[derive(Debug)]
+pub enum Progress {
+    /// Nothing is left to do.
+    Done,
+    /// Another step is needed after a pause.
+    Pending,
+    /// The same, and the node should follow this configuration if it is newer than its own.
+    Learned(Box<Configuration>),
+}
+
+impl Announcer {
+    pub(super) const fn new(contacts: Contacts) -> Self {
+        Self { contacts, logged: String::new() }
+    }
+
+    /// One attempt. `map` is the current layout; `has_peer` says whether another node has admitted
+    /// this one.
+    pub fn step(
+        &mut self,
+        config: &Config,
+        map: &ClusterMap,
+        incarnations: &Incarnations,
+        has_peer: bool,
+    ) -> Result<Progress, Fatal> {
+        let change = |of: &Configuration| correction(config, incarnations, of);
+        let is_outdated = change(map.configuration()).is_some();
+        let mut endpoints = Vec::new();
+        if is_outdated && !has_first_nodes(map.configuration()) {
+            // The others admit this node only once they know its address.
+            endpoints = others(map.nodes(), config);
+        }
+        if !has_peer {
+            endpoints.extend(config.join.iter().cloned());
+        }
+        if is_outdated {
+            endpoints.push(endpoint(config.me()));
+        }
+        if endpoints.is_empty() {
+            let is_settled = map.number() > 0 && (has_peer || map.nodes().len() == 1);
+            return Ok(if is_settled { Progress::Done } else { Progress::Pending });
+        }
+        let ask = |contact: &mut Contact| {
+            let theirs = contact.configuration()?;
+            check_origin(&theirs, map)?;
+            if theirs.number > map.number() {
+                return Ok(theirs);
+            }
+            let Some(change) = change(&theirs) else {
+                return Err(Failure::Passing("it knows no newer configuration".to_owned()));
+            };
+            let stored = contact.change(&theirs, &change)?;
+            tracing::info!(target: "node", "this node's address, zone and disk are announced");
+            Ok(stored)
+        };
+        let cause = match self.contacts.ask_any(&endpoints, ask) {
+            Ok(configuration) => return Ok(Progress::Learned(Box::new(configuration))),
+            // It was first started without `join`, and would serve its own data in silence.
+            Err(Failure::Lasting(fatal)) if is_own_cluster(config, map) => return Err(fatal),
+            Err(Failure::Lasting(fatal)) => format!("{}: {}", fatal.what, fatal.cause),
+            Err(Failure::Passing(cause)) => cause,
+        };
+        if cause != self.logged {
+            tracing::info!(target: "node", "this node keeps trying to announce itself: {cause}");
+            self.logged = cause;
+        }
+        Ok(Progress::Pending)
+    }
+}
+
+/// The change that makes a configuration describe this node, if it needs one. A node with an
+/// outdated disk changes nothing.
+fn correction(config: &Config, starts: &Incarnations, of: &Configuration) -> Option<Change> {
+    let id = config.id.get();
+    let known = of.nodes.get(&id)?;
+    known.start.map_or(Ok(()), |start| starts.check(config.id, start)).ok()?;
+    let start = known.start.map(|it| if it.disk == starts.disk() { it } else { starts.last() });
+    let node = Node { role: known.role, state: known.state, ..describe(config, start) };
+    (node != *known).then_some(Change::Readdress { id, node })
+}
+
+fn is_own_cluster(config: &Config, map: &ClusterMap) -> bool {
+    !config.join.is_empty() && map.nodes().len() == 1 && has_first_nodes(map.configuration())
+}
+
+/// Two clusters may have the same name.
+fn check_origin(theirs: &Configuration, map: &ClusterMap) -> Result<(), Fatal> {
+    let counts = (map.core_count(), map.bucket_count(), map.group_count() as usize);
+    if theirs.founders == *map.founders()
+        && (theirs.cores, theirs.buckets, theirs.shards.len()) == counts
+    {
+        return Ok(());
+    }
+    Err(Fatal::new(
+        Exit::WrongIdentity,
+        "the data directory belongs to another cluster of the same name",
+        "the two were first started with other nodes or counts",
+        "correct `join`, or join with an empty directory",
+    ))
+}

@@ -1,0 +1,219 @@
+//! A node as a blocking client of other nodes: it reads and stores configurations.
+
+use std::io::{self, Write as _};
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::time::{Duration, Instant};
+
+use coracle_control::{Change, Configuration};
+use coracle_engine::{NodeInfo, Reply};
+use coracle_net::resp::{ReplyReader, encode_request};
+
+use crate::config::Config;
+use crate::fatal::{Exit, Fatal};
+use crate::password::Login;
+
+const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// A healthy node gives up a command sooner.
+const REPLY_MAX: Duration = Duration::from_secs(5);
+const REPLY_BYTES_MAX: usize = 16 << 20;
+/// How long a node waits for its cluster, whose nodes may be starting too.
+const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Why a node has not done what it was asked.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// It may work later, or through another node.
+    Passing(String),
+    /// An operator has to act.
+    Lasting(Fatal),
+}
+
+/// What it takes to connect to nodes of this cluster.
+#[derive(Debug)]
+pub(super) struct Contacts {
+    cluster: String,
+    login: Option<Login>,
+}
+
+/// A connection to a node of this cluster.
+pub(super) struct Contact {
+    stream: TcpStream,
+    replies: ReplyReader,
+    /// Its reply to `INFO`.
+    info: String,
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        let is_silent = error.kind() == io::ErrorKind::WouldBlock;
+        Self::Passing(if is_silent { "no answer".to_owned() } else { error.to_string() })
+    }
+}
+
+impl From<Fatal> for Failure {
+    fn from(fatal: Fatal) -> Self {
+        Self::Lasting(fatal)
+    }
+}
+
+/// The plain ports of `nodes`, without that of this node.
+pub(super) fn others(nodes: &[NodeInfo], config: &Config) -> Vec<String> {
+    nodes.iter().filter(|node| node.id != config.id).map(endpoint).collect()
+}
+
+/// The plain port of a node.
+pub(super) fn endpoint(node: &NodeInfo) -> String {
+    format!("{}:{}", node.host, node.plain_port)
+}
+
+impl Contacts {
+    /// Takes the text of the password out of `config`.
+    pub(super) fn new(config: &mut Config) -> Self {
+        Self { cluster: config.cluster.clone(), login: config.login.take() }
+    }
+
+    /// Repeats [`Self::ask_any`] for a while.
+    pub(super) fn insist<T>(
+        &self,
+        endpoints: &[String],
+        ask: impl Fn(&mut Contact) -> Result<T, Failure>,
+    ) -> Result<T, Fatal> {
+        let (began, mut logged) = (Instant::now(), String::new());
+        loop {
+            let cause = match self.ask_any(endpoints, &ask) {
+                Ok(answer) => return Ok(answer),
+                Err(Failure::Lasting(fatal)) => return Err(fatal),
+                Err(Failure::Passing(cause)) => cause,
+            };
+            if began.elapsed() > PATIENCE {
+                return Err(Fatal::failed(
+                    format!("the cluster has not answered within {PATIENCE:?}"),
+                    cause,
+                    "start its nodes, or name plain ports of running nodes in `join` (--join)",
+                ));
+            }
+            if cause != logged {
+                tracing::info!(target: "node", "waiting for the cluster: {cause}");
+                logged = cause;
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    /// Asks one node after the other until one answers.
+    pub(super) fn ask_any<T>(
+        &self,
+        endpoints: &[String],
+        ask: impl Fn(&mut Contact) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let (mut causes, mut lasting) = (Vec::new(), None);
+        for endpoint in endpoints {
+            match self.connect(endpoint).and_then(|mut contact| ask(&mut contact)) {
+                Ok(answer) => return Ok(answer),
+                Err(Failure::Passing(cause)) => causes.push(format!("{endpoint}: {cause}")),
+                Err(failure) => lasting = lasting.or(Some(failure)),
+            }
+        }
+        Err(lasting.unwrap_or_else(|| Failure::Passing(causes.join("; "))))
+    }
+
+    /// Connects to a node, and checks that it has this cluster's name and password.
+    pub(super) fn connect(&self, endpoint: &str) -> Result<Contact, Failure> {
+        let mut stream = Err(io::Error::other("the name has no address"));
+        for address in endpoint.to_socket_addrs()? {
+            stream = stream.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_MAX));
+        }
+        let stream = stream?;
+        stream.set_read_timeout(Some(REPLY_MAX))?;
+        stream.set_write_timeout(Some(REPLY_MAX))?;
+        let replies = ReplyReader::new(REPLY_BYTES_MAX);
+        let mut contact = Contact { stream, replies, info: String::new() };
+        let greeting: &[&[u8]] = match &self.login {
+            Some(login) => &[b"AUTH", &login.0],
+            None => &[b"PING"],
+        };
+        match contact.call(greeting) {
+            Err(Failure::Passing(text))
+                if ["NOAUTH", "WRONGPASS", "ERR AUTH"].iter().any(|it| text.starts_with(it)) =>
+            {
+                let what = format!("the node at {endpoint} has another password than this one");
+                let fix = "give all nodes the same one (requirepass_file)";
+                return Err(Fatal::failed(what, text, fix).into());
+            }
+            other => other?,
+        };
+        if let Reply::Bulk(info) = contact.call(&[b"INFO"])? {
+            contact.info = String::from_utf8_lossy(&info).into_owned();
+        }
+        let cause = match contact.info("coracle_cluster") {
+            Some(name) if name == self.cluster => return Ok(contact),
+            Some(name) => format!("its cluster is {name:?}, this node's is {:?}", self.cluster),
+            None => "it is no node of coracle".to_owned(),
+        };
+        let what = format!("the node at {endpoint} belongs to another cluster");
+        Err(Fatal::new(Exit::WrongIdentity, what, cause, "correct `cluster` or `join`").into())
+    }
+}
+
+impl Contact {
+    /// A number of its `INFO`.
+    pub(super) fn number(&self, name: &str) -> Option<u32> {
+        self.info(name)?.parse().ok()
+    }
+
+    /// The configuration that it follows, if it has one. Works without the controller.
+    pub(super) fn followed(&mut self) -> Result<Option<Configuration>, Failure> {
+        // Earlier versions have neither the line nor the command.
+        if self.info("coracle_configuration").is_none_or(|number| number == "0") {
+            return Ok(None);
+        }
+        self.read(&[b"KV.CONFIG", b"GET"])
+    }
+
+    /// Like [`Self::followed`], where there has to be one.
+    pub(super) fn configuration(&mut self) -> Result<Configuration, Failure> {
+        self.followed()?.ok_or_else(|| {
+            let text = "it has no configuration until all its nodes have run this version";
+            Failure::Passing(text.to_owned())
+        })
+    }
+
+    /// Stores the configuration that follows `newest` by `change`, and returns it.
+    pub(super) fn change(
+        &mut self,
+        newest: &Configuration,
+        change: &Change,
+    ) -> Result<Configuration, Failure> {
+        let next = newest.changed(change).map_err(|error| {
+            Fatal::new(Exit::WrongIdentity, "the cluster refuses this node", error.to_string(), "")
+        })?;
+        let overtaken = || Failure::Passing("the configuration has just changed".to_owned());
+        if self.call(&[b"KV.CONFIG", b"SET", &next.encode()])? != Reply::OK {
+            return Err(overtaken());
+        }
+        // What was stored may name newer starts than what was sent.
+        let number = next.number.to_string();
+        self.read(&[b"KV.CONFIG", b"GET", number.as_bytes()])?.ok_or_else(overtaken)
+    }
+
+    fn info(&self, name: &str) -> Option<&str> {
+        self.info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
+
+    fn read(&mut self, args: &[&[u8]]) -> Result<Option<Configuration>, Failure> {
+        let Reply::Bulk(json) = self.call(args)? else { return Ok(None) };
+        let read = Configuration::decode(&json).map_err(io::Error::other)?;
+        Ok(Some(read).filter(|read| read.number > 0))
+    }
+
+    fn call(&mut self, args: &[&[u8]]) -> Result<Reply, Failure> {
+        let mut request = Vec::new();
+        encode_request(args, &mut request);
+        self.stream.write_all(&request)?;
+        match self.replies.read(&mut self.stream)? {
+            Reply::Error(text) => Err(Failure::Passing(text)),
+            reply => Ok(reply),
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! What a node without a configuration asks of a running cluster, and when it is refused.
+
+use coracle_control::{Change, Configuration, Node, NodeState, Start};
+use coracle_net::peers::Incarnations;
+
+use super::contact::{Contact, Contacts, others};
+use crate::config::{Config, has_first_nodes};
+use crate::data_dir::Identity;
+use crate::fatal::{Exit, Fatal};
+
+/// Asks the other nodes for their counts and their configuration, if this node holds nothing yet
+/// and its settings leave something open. `found` is the identity of its directory.
+pub(super) fn fetch(
+    config: &mut Config,
+    found: Option<&Identity>,
+    contacts: &Contacts,
+) -> Result<Option<Configuration>, Fatal> {
+    let endpoints = [config.join.clone(), others(config.map.nodes(), config)].concat();
+    let has_begun = found.is_some_and(|found| found.has_joined);
+    let joins = has_begun || !config.join.is_empty();
+    let (replaces, lacks_count) =
+        (!config.replaces_disk.is_empty(), config.listed.shards.is_none());
+    let has_questions = joins || ((replaces || lacks_count) && !endpoints.is_empty());
+    let is_unused = || found.map_or(Ok(true), |found| found.is_unused(&config.data_dir));
+    if !has_questions || !(has_begun || is_unused()?) {
+        return Ok(None);
+    }
+    let ask = |contact: &mut Contact| {
+        let followed = if joins { Some(contact.configuration()?) } else { contact.followed()? };
+        Ok((contact.number("coracle_groups"), followed))
+    };
+    let (shards, fetched) = if joins || (replaces && lacks_count) {
+        contacts.insist(&endpoints, ask)?
+    } else {
+        // Nobody answers the first node of a new cluster.
+        contacts.ask_any(&endpoints, ask).unwrap_or_default()
+    };
+    if let Some(fetched) = &fetched {
+        check_counts(config, fetched)?;
+        check_id(config, fetched, found.is_none())?;
+        check_not_running(config, fetched, contacts)?;
+    }
+    let buckets = fetched.as_ref().map_or(config.map.bucket_count(), |fetched| fetched.buckets);
+    let shards = config.listed.shards.or(shards).unwrap_or(config.map.group_count());
+    config.map = config.listed.first_map(buckets, shards)?;
+    Ok(fetched)
+}
+
+/// Makes this node a spare, unless the cluster knows it with this disk already. Returns a
+/// configuration that lists it.
+pub(super) fn register(
+    config: &Config,
+    incarnations: &Incarnations,
+    contacts: &Contacts,
+) -> Result<Configuration, Fatal> {
+    let id = config.id.get();
+    contacts.insist(&config.join, |contact| {
+        let cluster = contact.configuration()?;
+        check_counts(config, &cluster)?;
+        check_id(config, &cluster, false)?;
+        if let Some(known) = cluster.nodes.get(&id) {
+            let is_own = |start| incarnations.check(config.id, start).is_ok();
+            let is_own = known.start.map_or(!incarnations.replaces().is_empty(), is_own);
+            return if is_own { Ok(cluster) } else { Err(id_in_use(id, known).into()) };
+        }
+        let node = describe(config, Some(incarnations.last()));
+        let change = Change::Register { id, node, cores: config.map.core_count() };
+        let stored = contact.change(&cluster, &change)?;
+        tracing::info!(target: "node", configuration = stored.number, "joined as a spare");
+        Ok(stored)
+    })
+}
+
+/// This node as a configuration should list it.
+pub(super) fn describe(config: &Config, start: Option<Start>) -> Node {
+    let me = config.me();
+    Node {
+        host: me.host.clone(),
+        plain_port: me.plain_port,
+        core_port: me.core_port,
+        peer_port: me.peer_port,
+        role: config.role,
+        zone: config.zone.clone(),
+        state: NodeState::Spare,
+        start,
+    }
+}
+
+/// A copy of a node must not announce its address while the original runs at the stored one.
+pub(super) fn check_not_running(
+    config: &Config,
+    configuration: &Configuration,
+    contacts: &Contacts,
+) -> Result<(), Fatal> {
+    let (id, me) = (config.id.get(), config.me());
+    let Some(known) = configuration.nodes.get(&id) else { return Ok(()) };
+    let stored = format!("{}:{}", known.host, known.plain_port);
+    let has_moved = (&known.host, known.plain_port) != (&me.host, me.plain_port);
+    let answers =
+        || contacts.connect(&stored).is_ok_and(|it| it.number("coracle_node") == Some(id));
+    if !has_moved || has_first_nodes(configuration) || !answers() {
+        return Ok(());
+    }
+    Err(Fatal::new(
+        Exit::WrongIdentity,
+        format!("node {id} runs already"),
+        format!("it answers at {stored}"),
+        "stop that one first, or give this one a new `id` and an empty directory",
+    ))
+}
+
+fn check_counts(config: &Config, cluster: &Configuration) -> Result<(), Fatal> {
+    let (cores, listed) = (config.map.core_count(), &config.listed);
+    let buckets = listed.buckets.map(u32::from);
+    let counts = [
+        ("cores", Some(cores.into()), cluster.cores.into(), "list as many CPUs in `cores`"),
+        ("shards", listed.shards, cluster.shards.len() as u32, "unset `shard_count` (`groups`)"),
+        ("buckets", buckets, cluster.buckets.into(), "unset `bucket_count` (`shards`)"),
+    ];
+    for (what, here, there, fix) in counts {
+        if let Some(here) = here.filter(|&here| here != there) {
+            return Err(Fatal::new(
+                Exit::WrongIdentity,
+                format!("this node has another number of {what} than the cluster"),
+                format!("it has {here}, and every node of the cluster needs {there}"),
+                fix,
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn check_id(config: &Config, cluster: &Configuration, is_empty: bool) -> Result<(), Fatal> {
+    let (id, lost) = (config.id.get(), &config.replaces_disk);
+    let unknown = |cause, fix| {
+        Err(Fatal::new(Exit::WrongIdentity, format!("the cluster has no node {id}"), cause, fix))
+    };
+    let replaces =
+        |known: &Node| known.start.map_or(!lost.is_empty(), |it| lost.contains(&it.disk));
+    match cluster.nodes.get(&id) {
+        None if cluster.removed.contains(&id) => Err(Fatal::removed(id)),
+        None if !lost.is_empty() => unknown(
+            "`replaces_disk` is for a node that has lost its disk",
+            "correct `id`, or unset `replaces_disk` for a new node",
+        ),
+        None if config.join.is_empty() => unknown(
+            "the list of nodes counts only at the first start of a cluster",
+            "add this node with `join` (--join HOST:PORT)",
+        ),
+        Some(known) if is_empty && !config.join.is_empty() && !replaces(known) => {
+            Err(id_in_use(id, known))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn id_in_use(id: u32, known: &Node) -> Fatal {
+    let disk = known.start.map_or("DISK".to_owned(), |start| format!("{:016x}", start.disk));
+    Fatal::new(
+        Exit::WrongIdentity,
+        format!("the cluster has a node {id} already"),
+        format!("it was last at {}:{}, with another data directory", known.host, known.plain_port),
+        format!(
+            "give a new node a new `id`; if node {id} has lost its directory for good, start it on \
+             an empty one with --replaces-disk {disk}"
+        ),
+    )
+}

@@ -1,0 +1,155 @@
+//! Who may join, and with which disk a node may come back.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use coracle_control::Change;
+use coracle_engine::Reply;
+
+use crate::common::stored::{copy, info};
+use crate::common::{Cluster, Options, alone, wait_until};
+use crate::load::Load;
+use crate::{DAMAGED, REMOVED, WRONG_IDENTITY, expect_exit, lose_disk};
+
+#[test]
+fn a_refused_node_changes_nothing() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options { cores: 2, ..Options::single() });
+    cluster.join(2);
+    cluster.change(&Change::Remove(vec![3]));
+    let before = cluster.settle();
+    let cases = [
+        ("--cores", "0", WRONG_IDENTITY, "it has 1, and every node of the cluster needs 2"),
+        ("--cluster", "other", WRONG_IDENTITY, "belongs to another cluster"),
+        ("--shard-count", "5", WRONG_IDENTITY, "another number of shards"),
+        ("--bucket-count", "65", WRONG_IDENTITY, "another number of buckets"),
+        ("--replaces-disk", "7", WRONG_IDENTITY, "the cluster has no node"),
+        ("--id", "1", WRONG_IDENTITY, "the cluster has a node 1 already"),
+        ("--id", "2", WRONG_IDENTITY, "the cluster has a node 2 already"),
+        ("--id", "3", REMOVED, "an id is never used again"),
+    ];
+    for (flag, value, status, text) in cases {
+        let index = cluster.add_node();
+        let node = &mut cluster.nodes[index];
+        node.set(flag, value);
+        if flag == "--id" {
+            node.set("--node", &node.ports.of(value.parse().expect("an id")));
+        }
+        expect_exit(node, status, text);
+        assert!(!node.data_dir.exists(), "{flag} {value}");
+    }
+
+    let (twin, original) = (cluster.add_node(), cluster.nodes[1].data_dir.clone());
+    let twin = &mut cluster.nodes[twin];
+    twin.set("--id", "2");
+    twin.set("--node", &twin.ports.of(2));
+    copy(&original, &twin.data_dir);
+    expect_exit(twin, WRONG_IDENTITY, "node 2 runs already");
+
+    // Started without `join` by mistake, it has founded a cluster of its own.
+    let (loner, join) = (cluster.add_node(), cluster.nodes[0].endpoint());
+    let loner = &mut cluster.nodes[loner];
+    loner.unset("--join");
+    loner.start();
+    loner.wait_for_configuration(1);
+    loner.kill();
+    loner.set("--join", &join);
+    expect_exit(loner, WRONG_IDENTITY, "another cluster of the same name");
+
+    let next = cluster.nodes[0].client().run(&format!("KV.CONFIG GET {}", before.number + 1));
+    assert_eq!(next, Reply::Null);
+}
+
+#[test]
+fn joining_needs_the_password() {
+    let _alone = alone();
+    let mut cluster = Cluster::prepare(&Options::single());
+    cluster.nodes[0].start_with(&[("CORACLE_REQUIREPASS", "canary")]);
+    let index = cluster.add_node();
+    let node = &mut cluster.nodes[index];
+    expect_exit(node, 1, "has another password");
+    node.start_with(&[("CORACLE_REQUIREPASS", "canary")]);
+    assert!(!node.log_with("peer link up").contains("canary"));
+}
+
+/// The nodes that have met node 2 are gone. Node 3 knows its newest start from the configuration,
+/// and is the majority although it is no founder.
+#[test]
+fn a_node_that_never_met_an_old_copy_refuses_it() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::single());
+    cluster.join(1);
+    let node = &mut cluster.nodes[1];
+    let (dir, old) = (node.data_dir.clone(), node.data_dir.with_extension("old"));
+    assert!(node.terminate().success());
+    copy(&dir, &old);
+    node.start();
+    node.wait_for_configuration(2);
+    wait_until("node 1 admits it", || node.client().run("SET key value") == Reply::OK);
+    node.kill();
+    cluster.join(1);
+    cluster.change(&Change::Replace { old: 1, new: 3 });
+    assert_eq!(cluster.nodes[0].wait_for_exit().code(), Some(REMOVED));
+
+    let new = dir.with_extension("new");
+    fs::rename(&dir, &new).expect("rename");
+    fs::rename(&old, &dir).expect("rename");
+    expect_exit(&mut cluster.nodes[1], WRONG_IDENTITY, "node 2's disk is an old copy");
+    fs::remove_dir_all(&dir).expect("remove");
+    fs::rename(&new, &dir).expect("rename");
+    let node = &mut cluster.nodes[1];
+    node.start();
+    node.wait_for_configuration(2);
+    wait_until("its own disk is admitted", || node.client().run("EXISTS key") == Reply::Integer(1));
+}
+
+/// `--replaces-disk` stays in the flags. Replicas that the node gets later do not wait for every
+/// other member as lost ones do: node 1 is dead by then.
+#[test]
+fn a_joined_node_replaces_its_disk_once() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::default());
+    let load = Load::start(&cluster.nodes);
+    cluster.join(1);
+    cluster.change(&Change::Add(vec![4]));
+    cluster.settle();
+    let lost = lose_disk(&mut cluster.nodes[3]);
+    expect_exit(&mut cluster.nodes[3], WRONG_IDENTITY, &format!("--replaces-disk {lost}"));
+    cluster.nodes[3].set("--replaces-disk", &lost);
+    cluster.nodes[3].start();
+    cluster.nodes[3].log_with("disk are announced");
+    let start = cluster.settle().nodes[&4].start.expect("announced");
+    assert_ne!(format!("{:016x}", start.disk), lost);
+    assert_eq!(info(&mut cluster.nodes[3].client(), "coracle_groups_hosted"), 3);
+
+    cluster.nodes[0].kill();
+    assert!(cluster.nodes[3].terminate().success());
+    cluster.nodes[3].start();
+    let log = cluster.nodes[3].log().len();
+    cluster.nodes[3].wait_for_configuration(1);
+    cluster.change(&Change::Remove(vec![1]));
+    cluster.settle();
+    assert!(!cluster.nodes[3].log()[log..].contains("replicas need an answer"));
+    cluster.nodes[1].kill();
+    load.check(&cluster.nodes[3]);
+}
+
+#[test]
+fn a_lost_configuration_is_missed_and_can_be_copied() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::single());
+    cluster.join(1);
+    let before = cluster.settle();
+    let [own, other] = [0, 1].map(|index| cluster.nodes[index].data_dir.join("cluster.json"));
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    assert_eq!(own.metadata().expect("saved").permissions().mode() & 0o777, 0o600);
+    let whole = fs::read_to_string(&own).expect("saved");
+    fs::write(&own, whole.replace("127.0.0.1", "127.0.0.2")).expect("write");
+    expect_exit(node, DAMAGED, "its checksum is wrong");
+    fs::remove_file(&own).expect("remove");
+    expect_exit(node, DAMAGED, "the file is gone");
+    fs::copy(other, own).expect("copy");
+    node.start();
+    assert_eq!(cluster.settle(), before);
+}

@@ -1,0 +1,86 @@
+//! Writers that use a new key for each write, so that no later write hides a lost one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use coracle_engine::Reply;
+
+use crate::common::client::{Client, text};
+use crate::common::{Node, stored, wait_until};
+
+/// Long enough for values to stay in the log.
+const VALUE_BYTES: usize = 200;
+/// Between two writes of one writer, to leave the nodes some CPU.
+const PAUSE: Duration = Duration::from_millis(10);
+/// Writes that must succeed at the beginning and at the end.
+const WRITES_MIN: usize = 40;
+
+/// Acknowledged keys, and error replies.
+type Outcome = (Vec<String>, Vec<String>);
+
+/// One writer for each of some nodes. They end when this is dropped.
+pub(crate) struct Load {
+    acknowledged: Arc<AtomicUsize>,
+    threads: Vec<JoinHandle<Outcome>>,
+}
+
+impl Load {
+    /// Writes through the plain port of each node whenever that is open.
+    pub(crate) fn start(nodes: &[Node]) -> Self {
+        let acknowledged = Arc::new(AtomicUsize::new(0));
+        let writer = |node: &Node| {
+            let (port, count) = (node.ports.plain, Arc::downgrade(&acknowledged));
+            std::thread::spawn(move || {
+                let (mut outcome, mut client) = (Outcome::default(), None);
+                for number in (0_u64..).take_while(|_| count.strong_count() > 0) {
+                    std::thread::sleep(PAUSE);
+                    client = client.or_else(|| Client::connect(port).ok());
+                    let Some(connected) = &mut client else { continue };
+                    let key = format!("{port}:{number}");
+                    let value = stored::value(&key, 0, VALUE_BYTES);
+                    match connected.call(&[b"SET", key.as_bytes(), &value]) {
+                        Ok(Reply::Status("OK")) => {
+                            outcome.0.push(key);
+                            if let Some(count) = count.upgrade() {
+                                count.fetch_add(1, Ordering::Relaxed);
+                            }
+                        }
+                        Ok(other) => outcome.1.push(format!("{key}: {}", text(&other))),
+                        Err(_) => client = None,
+                    }
+                }
+                outcome
+            })
+        };
+        let load = Self { threads: nodes.iter().map(writer).collect(), acknowledged };
+        load.wait_for_writes();
+        load
+    }
+
+    /// Waits until some more writes are acknowledged.
+    pub(crate) fn wait_for_writes(&self) {
+        let count = || self.acknowledged.load(Ordering::Relaxed);
+        let enough = count() + WRITES_MIN;
+        wait_until("writes are acknowledged", || count() >= enough);
+    }
+
+    /// Stops, and reads every acknowledged write through `node`. Returns the error replies.
+    pub(crate) fn check(self, node: &Node) -> Vec<String> {
+        self.wait_for_writes();
+        drop(self.acknowledged);
+        let mut errors = Vec::new();
+        for thread in self.threads {
+            let (keys, failed) = thread.join().expect("a writer panicked");
+            stored::check(node, &keys, 0, VALUE_BYTES);
+            errors.extend(failed);
+        }
+        errors
+    }
+
+    /// Like [`Self::check`], where no write may have failed.
+    pub(crate) fn check_flawless(self, node: &Node) {
+        assert_eq!(self.check(node), [""; 0]);
+    }
+}
