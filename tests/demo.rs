@@ -138,15 +138,77 @@ fn a_signal_ends_a_demo_in_order() {
 
 /// The prompt at a terminal of its own.
 fn at_a_terminal(dir: &Path, cluster: &Cluster) -> (File, Child) {
-    let terminal = File::from(openpt(OpenptFlags::RDWR).expect("a terminal"));
+    with_terminal(dir, &["cli", "-p", &cluster.nodes[0].ports.plain.to_string()])
+}
+
+fn with_terminal(dir: &Path, args: &[&str]) -> (File, Child) {
+    let terminal =
+        File::from(openpt(OpenptFlags::RDWR | OpenptFlags::CLOEXEC).expect("a terminal"));
     unlockpt(&terminal).expect("unlock it");
     let name = ptsname(&terminal, Vec::new()).expect("its name").into_string().expect("text");
     let end = File::options().read(true).write(true).open(name).expect("its other end");
     let mut command = coracle(dir);
-    command.args(["cli", "-p", &cluster.nodes[0].ports.plain.to_string()]);
+    command.args(args);
     command.stdin(end.try_clone().expect("clone")).stdout(end.try_clone().expect("clone"));
     let child = command.stderr(end).spawn().expect("start coracle");
     (terminal, child)
+}
+
+/// What a terminal shows up to `text`. What came after it stays in `shown`.
+fn read_until(terminal: &mut File, shown: &mut String, text: &str) -> String {
+    let end = loop {
+        if let Some(at) = shown.find(text) {
+            break at + text.len();
+        }
+        let mut piece = [0; 4096];
+        let count = terminal.read(&mut piece).expect("the prompt goes on");
+        *shown += &String::from_utf8_lossy(&piece[..count]);
+    };
+    shown.drain(..end).collect::<String>()
+}
+
+/// Nodes fail, come and go, and kept data starts with the nodes that were left.
+#[test]
+fn nodes_are_killed_added_and_removed_at_the_prompt() {
+    let dir = scratch();
+    let demo = |input: &str, code| {
+        let mut command = coracle(dir.path());
+        command.args(["demo", "--cores", "0", "--groups", "4", "--keep", "mine"]);
+        let output = with_input(command, input);
+        let (out, err) = shown(&output);
+        assert_eq!(output.status.code(), Some(code), "{out}\n{err}");
+        (out, err)
+    };
+    let input = "set a one\nKILL 1\nnodes\nstatus --wait\nappend a two\nstart 1\nadd\nmove 0 2\n\
+                 remove 1\nquery\nget a\n";
+    let (out, _) = demo(input, 0);
+    for want in [" down ", "node 4 has joined", "pinned: shard 0", "removed: node 1", "\nonetwo\n"]
+    {
+        assert!(out.contains(want), "'{want}' is not in\n{out}");
+    }
+    let (out, err) = demo("start 1\nstart 2\nkill two\nremove 9\nadd spare\nget a\n", 1);
+    assert!(out.ends_with("node 5 has joined as a spare\nonetwo\n"), "{out}\n{err}");
+    assert_eq!(pids(&out).len(), 3, "{out}");
+    for want in ["no node 1", "node 2 runs already", "'kill two' is not understood", "no node 9"] {
+        assert!(err.contains(want), "'{want}' is not in\n{err}");
+    }
+}
+
+/// A move to a node that is down stays on the screen, until Ctrl-C leads back to the prompt.
+#[test]
+fn a_move_is_shown_live() {
+    let dir = scratch();
+    let (mut terminal, mut child) =
+        with_terminal(dir.path(), &["demo", "--cores", "0", "--groups", "2"]);
+    let mut shown = String::new();
+    read_until(&mut terminal, &mut shown, "> ");
+    terminal.write_all(b"add spare\rkill 4\rjoin 2=1,2,4\rexit\r").expect("it takes them");
+    for text in ["Pulling", "\x1b[A\r\x1b[J", "the move waits for node 4"] {
+        read_until(&mut terminal, &mut shown, text);
+    }
+    kill_process(Pid::from_child(&child), Signal::INT).expect("signal a child");
+    read_until(&mut terminal, &mut shown, "the cluster keeps trying");
+    assert_eq!(child.wait().expect("wait for a child").code(), Some(0));
 }
 
 /// Ctrl-C takes back a line, and ends the prompt only if there is none. What a node tells of itself
@@ -157,17 +219,7 @@ fn ctrl_c_takes_back_a_line() {
     let cluster = Cluster::start(&Options::single());
     let (mut terminal, mut child) = at_a_terminal(dir.path(), &cluster);
     let mut shown = String::new();
-    let mut wait_for = |terminal: &mut File, text: &str| {
-        let end = loop {
-            if let Some(at) = shown.find(text) {
-                break at + text.len();
-            }
-            let mut piece = [0; 4096];
-            let count = terminal.read(&mut piece).expect("the prompt goes on");
-            shown += &String::from_utf8_lossy(&piece[..count]);
-        };
-        shown.drain(..end).collect::<String>()
-    };
+    let mut wait_for = |terminal: &mut File, text| read_until(terminal, &mut shown, text);
     // Before the prompt is there, the terminal itself would take the key.
     wait_for(&mut terminal, "> ");
     terminal.write_all(b"set a wrong\x03set a right\r").expect("it takes them");

@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use coracle_setup::fatal::Fatal;
+use coracle_setup::fatal::{Exit, Fatal};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::ports::Ports;
@@ -91,7 +91,7 @@ impl Node {
 
     /// Whether it has ended because the cluster has removed it.
     pub(super) fn is_removed(&mut self) -> bool {
-        self.exit_status().and_then(|status| status.code()) == Some(7)
+        self.exit_status().and_then(|status| status.code()) == Some(Exit::Removed.code().into())
     }
 
     pub(super) fn ask_to_stop(&mut self) {

@@ -1,0 +1,186 @@
+//! `coracle ctl` on a running cluster: what it shows, what it changes, and what it refuses.
+
+mod common;
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, Command, Stdio};
+
+use common::client::{Client, bulk};
+use common::{CORACLE, Cluster, Options, wait_until};
+use coracle_engine::Reply;
+use serde_json::{Value, json};
+
+/// `coracle ctl` with the plain port of one node.
+struct Ctl(u16);
+
+impl Ctl {
+    fn spawn(&self, line: &str) -> Child {
+        let mut command = Command::new(CORACLE);
+        command.env_clear().arg("ctl").args(line.split_whitespace());
+        command.args(["--endpoints", &format!("127.0.0.1:{}", self.0)]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.spawn().expect("start coracle")
+    }
+
+    fn run(&self, line: &str, code: i32) -> String {
+        finish(self.spawn(line), code)
+    }
+
+    fn says(&self, line: &str, code: i32, want: &str) {
+        let text = self.run(line, code);
+        assert!(text.contains(want), "{line}: '{want}' is not in\n{text}");
+        assert!(code == 2 || text.lines().all(|line| line.len() <= 80), "too wide:\n{text}");
+    }
+
+    fn json(&self, line: &str) -> Value {
+        let text = self.run(&format!("{line} -o json"), 0);
+        serde_json::from_str(&text).expect(&text)
+    }
+
+    fn settle(&self, line: &str) -> Value {
+        self.json(&format!("{line} --wait --timeout 90"))
+    }
+}
+
+fn finish(child: Child, code: i32) -> String {
+    let output = child.wait_with_output().expect("it ends");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    text
+}
+
+fn with_spares(options: &Options, spares: usize) -> (Cluster, Ctl) {
+    let mut cluster = Cluster::start(options);
+    for _ in 0..spares {
+        let at = cluster.add_node();
+        cluster.nodes[at].start();
+        wait_until("it has joined", || Client::connect(cluster.nodes[at].ports.plain).is_ok());
+    }
+    let ctl = Ctl(cluster.nodes[0].ports.plain);
+    ctl.settle("status");
+    (cluster, ctl)
+}
+
+#[test]
+fn sets_join_and_leave_as_planned() {
+    let (mut cluster, ctl) = with_spares(&Options { groups: 10, ..Options::default() }, 3);
+    let (keys, value) = (Cluster::keys("k", 50), "v".repeat(500));
+    let mut client = cluster.nodes[0].client();
+    keys.iter().for_each(|key| assert_eq!(client.run(&format!("SET {key} {value}")), Reply::OK));
+    let before = ctl.json("query");
+    assert_eq!(
+        (&before["shards"], &before["sets"]),
+        (&json!(vec![1; 10]), &json!({"1": [1, 2, 3]}))
+    );
+    assert_eq!(before["nodes"]["4"]["port"], cluster.nodes[3].ports.plain);
+    assert_eq!(ctl.json("query 0")["shards"], json!([]));
+
+    ctl.says("join 2=4,5,6 --plan", 0, "5 shards to move");
+    let plan = ctl.json("JOIN 2=4,5,6 --PLAN");
+    assert_eq!(ctl.json("query"), before);
+    let done = ctl.settle(&format!("join 2=4,5,6 --expect {}", plan["config"]));
+    assert_eq!(done["moves"], plan["moves"]);
+    ctl.settle("move 0 2");
+    ctl.says("Query", 0, "2 1 1 1 1 2 2 2 2 2\n");
+    ctl.says("unpin 0", 0, "shard 0: unpinned");
+    assert_eq!(ctl.json(&format!("query {}", before["config"])), before);
+    ctl.says("digest", 0, "10 groups, 0 with different replicas, 0 replicas without");
+
+    ctl.says("leave 1", 0, "node 1: active -> spare");
+    wait_until("nothing moves", || ctl.json("status")["moving"] == 0);
+    cluster.nodes[..3].iter_mut().for_each(|node| assert!(node.terminate().success()));
+    let ctl = Ctl(cluster.nodes[3].ports.plain);
+    assert_eq!(ctl.settle("status")["unhealthy"], 0);
+    ctl.says("digest", 0, "10 groups, 0 with different replicas, 0 replicas without");
+    let mut client = cluster.nodes[3].client();
+    keys.iter().for_each(|key| assert_eq!(client.run(&format!("GET {key}")), bulk(&value)));
+}
+
+#[test]
+fn nodes_come_and_go_and_leave_sound_directories() {
+    let flags = ["--checkpoint-period", "1"].map(str::to_owned).to_vec();
+    let (mut cluster, ctl) = with_spares(&Options { cores: 2, flags, ..Options::default() }, 2);
+    let mut client = cluster.nodes[0].client();
+    for key in Cluster::keys("k", 50) {
+        assert_eq!(client.call(&["SET", &key, &"v".repeat(500)]).expect("reply"), Reply::OK);
+    }
+    ctl.settle("node add 4");
+    assert_eq!(ctl.json("status")["nodes"]["4"]["replicas"], 3);
+    cluster.nodes[1].kill();
+    wait_until("it shows", || ctl.json("status")["unhealthy"] == 4);
+    ctl.says("status", 0, "node 2 is down");
+    ctl.settle("status");
+    ctl.settle("node replace 2 5");
+    ctl.settle("node drain 1");
+    assert_eq!(ctl.json("status")["nodes"]["1"]["replicas"], 0);
+    // Through the very node that goes.
+    ctl.settle("node remove 1");
+    assert_eq!(cluster.nodes[0].wait_for_exit().code(), Some(7));
+    Ctl(cluster.nodes[2].ports.plain).says("query", 0, "removed: nodes 1,2");
+
+    cluster.nodes.iter_mut().for_each(common::Node::kill);
+    for node in &cluster.nodes {
+        for command in [&["check"][..], &["wal", "verify"], &["wal", "dump"]] {
+            let output =
+                Command::new(CORACLE).arg("ctl").args(command).arg(&node.data_dir).output();
+            assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{command:?}: {output:?}");
+        }
+    }
+}
+
+#[test]
+fn bad_input_is_explained_and_changes_nothing() {
+    let (mut cluster, ctl) = with_spares(&Options::default(), 1);
+    cluster.nodes[3].kill();
+    let before = ctl.json("query");
+    for (line, code, want) in [
+        ("query 99", 1, "there is no configuration 99"),
+        ("join 2", 2, "as in 2=4,5,6"),
+        ("join 2=1 2=3", 1, "2 is named twice"),
+        ("join 1=2", 1, "set 1 exists already"),
+        ("join 2=1,2,9", 1, "there is no node 9"),
+        ("join 2=3,4", 1, "set 2 has no majority of live nodes"),
+        ("leave 7", 1, "there is no set 7"),
+        ("leave 1", 1, "last replicas"),
+        ("move 4 1", 1, "there is no shard 4"),
+        ("move 0 1 --expect 1", 1, "changed in the meantime"),
+        ("unpin 0", 1, "not pinned"),
+        ("node add 4", 1, "node 4 is down"),
+        ("node remove 1,2 3", 1, "last replicas"),
+        ("node drain 1 --plan", 0, "one failure stops shards 0-3"),
+        ("policy auto 1", 1, "too short"),
+        ("policy manual", 0, "nothing was changed"),
+    ] {
+        ctl.says(line, code, want);
+    }
+    assert_eq!(ctl.json("query"), before);
+    Ctl(cluster.nodes[3].ports.plain).says("status", 3, "nobody listens there");
+
+    // A move that cannot end says why, and can be taken back.
+    ctl.says("join 2=1,2,4", 0, "warning: node 4 is down");
+    wait_until("it shows", || ctl.run("status", 0).contains("the move waits for node 4"));
+    ctl.says("status --wait --timeout 1", 1, "2 shards moving");
+    ctl.settle("leave 2");
+
+    cluster.nodes[1..].iter_mut().for_each(common::Node::kill);
+    wait_until("it shows", || ctl.run("status", 0).contains("shards 0-3: no majority"));
+    ctl.says("query", 0, "warning: the controller does not answer");
+    assert!(ctl.run("move 0 1", 1).contains("the controller does not answer"));
+}
+
+#[test]
+fn the_prompt_goes_on_after_errors_and_a_watch_ends_with_its_reader() {
+    let (_cluster, ctl) = with_spares(&Options::single(), 0);
+    let mut prompt = ctl.spawn("");
+    let lines = b"HELP\nqeury\nleave 5\n\nPOLICY Auto 9\nquery\nstatus -o json\nEXIT\nmove 0 1\n";
+    prompt.stdin.take().expect("a pipe").write_all(lines).expect("it reads");
+    let text = finish(prompt, 1);
+    for want in ["unpin", "'qeury'", "no set 5", "policy auto (9 s)", "\"moving\""] {
+        assert!(text.contains(want), "'{want}' is not in\n{text}");
+    }
+    let mut watch = ctl.spawn("status --watch -o json");
+    let frames = BufReader::new(watch.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+    let number = |line: String| serde_json::from_str::<Value>(&line).expect(&line)["config"].take();
+    assert_eq!(frames.take(2).map(number).collect::<Vec<_>>(), [2, 2]);
+    finish(watch, 0);
+}
