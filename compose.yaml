@@ -1,0 +1,64 @@
+# Three controllers and three data nodes on one machine (docs/operations.md#containers).
+#
+#   docker compose up --build --wait
+#   redis-cli -p 7001 set greeting hello
+#   docker compose exec kv1 coracle ctl status
+name: coracle
+
+x-node: &node
+  build: .
+  configs: [{source: coracle, target: /etc/coracle.toml}]
+  command: [node, --config, /etc/coracle.toml]
+  # Docker's default profile forbids io_uring.
+  security_opt: ["seccomp=container/seccomp.json", "no-new-privileges=true"]
+  cap_drop: [ALL]
+  read_only: true
+  # Not for ever: a node that was removed or is refused ends at every start.
+  restart: on-failure:3
+  # A node hands over its leaderships and writes checkpoints before it ends.
+  stop_grace_period: 30s
+  healthcheck:
+    test: [CMD, coracle, cli, ping]
+    interval: 5s
+    start_period: 60s
+
+services:
+  ctrl1:
+    <<: *node
+    environment: [CORACLE_ID=1, CORACLE_REQUIREPASS]
+    volumes: ["ctrl1:/data"]
+  ctrl2:
+    <<: *node
+    environment: [CORACLE_ID=2, CORACLE_REQUIREPASS]
+    volumes: ["ctrl2:/data"]
+  ctrl3:
+    <<: *node
+    environment: [CORACLE_ID=3, CORACLE_REQUIREPASS]
+    volumes: ["ctrl3:/data"]
+  kv1:
+    <<: *node
+    environment: [CORACLE_ID=4, CORACLE_REQUIREPASS]
+    volumes: ["kv1:/data"]
+    ports: ["127.0.0.1:7001:6379"]
+  kv2:
+    <<: *node
+    environment: [CORACLE_ID=5, CORACLE_REQUIREPASS]
+    volumes: ["kv2:/data"]
+    ports: ["127.0.0.1:7002:6379"]
+  kv3:
+    <<: *node
+    environment: [CORACLE_ID=6, CORACLE_REQUIREPASS]
+    volumes: ["kv3:/data"]
+    ports: ["127.0.0.1:7003:6379"]
+
+configs:
+  coracle:
+    file: container/coracle.toml
+
+volumes:
+  ctrl1:
+  ctrl2:
+  ctrl3:
+  kv1:
+  kv2:
+  kv3:

@@ -1,0 +1,127 @@
+//! The six services of `compose.yaml` as processes, with their command, variables, configuration
+//! file and seccomp profile. Only addresses and paths differ from the containers.
+
+mod common;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use common::{CORACLE, Cluster, Options, Ports, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+fn source(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
+}
+
+fn read(name: &str) -> String {
+    fs::read_to_string(source(name)).expect(name)
+}
+
+fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
+    text.split_once(start).and_then(|(_, rest)| rest.split_once(end)).expect(start).0
+}
+
+/// The first YAML list of this name.
+fn list<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
+    between(text, &format!("{name}: ["), "]").split(", ").collect()
+}
+
+/// Builds a program that runs its arguments under a seccomp profile.
+fn launcher(profile: &str, dir: &Path) -> PathBuf {
+    let profile: Value = serde_json::from_str(profile).expect("JSON");
+    let mut rules = String::new();
+    for rule in profile["syscalls"].as_array().expect("rules") {
+        assert_eq!(rule["action"], "SCMP_ACT_ALLOW");
+        for name in rule["names"].as_array().expect("names") {
+            let (call, arg) = (format!("SYS_{}", name.as_str().expect("a name")), &rule["args"][0]);
+            let [index, one, two] = ["index", "value", "valueTwo"].map(|field| &arg[field]);
+            let test = match arg["op"].as_str() {
+                Some(op) => format!("{op}({call}, {index}, {one}, {two})"),
+                None => format!("ALWAYS({call})"),
+            };
+            rules += &format!("#ifdef {call}\n{test},\n#endif\n");
+        }
+    }
+    rules += &format!("REFUSE({})\n", profile["defaultErrnoRet"]);
+    fs::write(dir.join("rules.h"), rules).expect("write");
+    let mut cc = Command::new("cc");
+    cc.current_dir(dir).args(["-I.", "-o", "confine"]).arg(source("tests/compose/confine.c"));
+    assert!(cc.status().expect("a C compiler").success());
+    dir.join("confine")
+}
+
+#[test]
+fn six_services_serve_under_the_seccomp_profile() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
+    let compose = read("compose.yaml");
+    let launcher = launcher(&read(between(&compose, "seccomp=", "\"")), dir.path());
+    let lines = between(&compose, "\nservices:\n", "\n\n").lines();
+    let services: Vec<_> = lines.filter_map(|line| line.trim().strip_suffix(':')).collect();
+    assert_eq!(services.len(), 6);
+
+    // Never started: it only reserves ports and directories.
+    let places = Cluster::prepare(&Options { nodes: 6, ..Options::default() });
+    let mut config = read(between(&compose, "    file: ", "\n")).replace("0.0.0.0", "127.0.0.1");
+    for (service, node) in services.iter().zip(&places.nodes) {
+        let address = |host, Ports { plain, core, peer }| {
+            format!("host = \"{host}\"\nport = {plain}\ncore_port = {core}\npeer_port = {peer}\n")
+        };
+        let inside = address(*service, Ports { plain: 6379, core: 7110, peer: 7210 });
+        assert!(config.contains(&inside), "{inside}");
+        // A name, so that the resolver runs under the profile too.
+        config = config.replace(&inside, &address("localhost", node.ports));
+    }
+    let file = dir.path().join("coracle.toml").display().to_string();
+    fs::write(&file, config).expect("write");
+
+    let coracle = |at: usize| {
+        let mut command = Command::new(&launcher);
+        let endpoint = format!("127.0.0.1:{}", places.nodes[at].ports.plain);
+        command.arg(CORACLE).env_clear().env("CORACLE_ENDPOINTS", endpoint);
+        command
+    };
+    let start = |at: usize| -> Child {
+        let (_, service) = compose.split_once(&format!("\n  {}:\n", services[at])).expect("listed");
+        let mounted = between(&compose, "target: ", "}");
+        coracle(at)
+            .args(list(&compose, "command").iter().map(|word| word.replace(mounted, &file)))
+            .envs(list(service, "environment").iter().filter_map(|pair| pair.split_once('=')))
+            .args(["--exit-with-parent", "--log", "error", "--data-dir"])
+            .arg(&places.nodes[at].data_dir)
+            .stdin(Stdio::piped())
+            .spawn()
+            .expect("start a node")
+    };
+    let run = |at, line: &str| {
+        let output = coracle(at).args(line.split(' ')).output().expect("run");
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+
+    for count in ["1\n", "2\n"] {
+        let children: Vec<Child> = (0..6).map(start).collect();
+        let check = list(&compose, "test")[2..].join(" ");
+        wait_until("all are healthy", || (0..6).all(|at| run(at, &check).is_some()));
+        let status = run(3, "ctl status --wait --timeout 60 -o json").expect("it settles");
+        let status: Value = serde_json::from_str(&status).expect("JSON");
+        assert_eq!(status["controller"]["voters"], json!([1, 2, 3]));
+        let shards = status["shards"].as_array().expect("shards");
+        assert!(shards.len() >= 64 && shards.iter().all(|it| it["voters"] == json!([4, 5, 6])));
+        assert_eq!(run(3, "cli incr starts").as_deref(), Some(count));
+        assert_eq!(run(0, "cli get starts").as_deref(), Some(count), "a controller forwards");
+        for child in &children {
+            kill_process(Pid::from_child(child), Signal::TERM).expect("signal a child");
+        }
+        for mut child in children {
+            // Closing it would count as a second signal.
+            let _stdin = child.stdin.take();
+            assert!(child.wait().expect("wait for a child").success());
+        }
+    }
+}
+
+#[test]
+fn the_image_is_built_with_the_supported_compiler() {
+    assert_eq!(between(&read("Dockerfile"), "FROM rust:", "-"), env!("CARGO_PKG_RUST_VERSION"));
+}
