@@ -1,11 +1,16 @@
 //! What reaches a core: it waits for the core's next turn.
 
-use coracle_engine::{CoreAddr, Input, PeerMessage, ReadMode, Via};
+use std::sync::Arc;
+
+use coracle_control::Configuration;
+use coracle_engine::{ClusterMap, CoreAddr, Input, PeerMessage, ReadMode, Via};
+use coracle_net::admission::Refused;
 use coracle_net::peers::Start;
 use coracle_net::resp::Protocol;
 use coracle_raft::NodeId;
 
 use crate::network::Frame;
+use crate::operator::Order;
 use crate::storage::{Job, Storage};
 
 /// Something that waits for a core's next turn.
@@ -18,6 +23,9 @@ pub(crate) enum Arrival {
         client: usize,
         serial: u64,
     },
+    Order(Order),
+    ConfigurationSaved(Arc<Configuration>),
+    Layout(Arc<ClusterMap>),
     Frame(Frame),
     Mail(CoreAddr, PeerMessage),
     /// A connection that this core dialled is up: an [`Input::PeerVersion`].
@@ -46,10 +54,10 @@ pub(crate) enum Arrival {
         version: u64,
         starts: Vec<(NodeId, Start)>,
     },
-    /// A node refuses this one because of its disk.
+    /// A node refuses this one.
     PeerRefused {
         by: usize,
-        text: String,
+        why: Refused,
     },
 }
 

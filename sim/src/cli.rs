@@ -41,6 +41,9 @@ struct RunArgs {
     /// Which faults may happen
     #[arg(long, value_enum, default_value_t = Profile::Mix)]
     profile: Profile,
+    /// Never reconfigure: the cluster keeps its nodes and its layout
+    #[arg(long)]
+    fixed: bool,
     /// Simulated seconds with faults, before a quorum is left in peace
     #[arg(long, default_value_t = 20, value_parser = seconds())]
     seconds: u64,
@@ -76,6 +79,12 @@ enum Sub {
         /// Only this one; may be given more than once
         #[arg(long, value_name = "BUG")]
         bug: Vec<String>,
+        /// Which faults may happen
+        #[arg(long, value_enum, default_value_t = Profile::Mix)]
+        profile: Profile,
+        /// Never reconfigure
+        #[arg(long)]
+        fixed: bool,
         /// Simulated seconds with faults
         #[arg(long, default_value_t = 20, value_parser = seconds())]
         seconds: u64,
@@ -85,7 +94,7 @@ enum Sub {
     },
     /// Run every seed of a file of regressions
     Regressions {
-        /// One seed per line: `profile seconds seed  # cause and fix`
+        /// One seed per line: `profile seconds seed [fixed]  # cause and fix`
         #[arg(default_value = "sim/seeds/regressions.txt")]
         file: PathBuf,
         /// Threads
@@ -115,8 +124,9 @@ pub(crate) fn main() -> ExitCode {
     catch_panics();
     let clean = match args.command {
         Some(Sub::Check { file }) => check(&file),
-        Some(Sub::Mutants { seeds, bug, seconds, jobs }) => {
-            mutants::run_all(seeds, &bug, seconds, usize::from(jobs))
+        Some(Sub::Mutants { seeds, bug, profile, fixed, seconds, jobs }) => {
+            let options = Options { profile, seconds, fixed, bug: None };
+            mutants::run_all(seeds, &bug, &options, usize::from(jobs))
         }
         Some(Sub::Regressions { file, jobs }) => sweep::regressions(&file, usize::from(jobs)),
         None => run(&args.run),
@@ -133,7 +143,7 @@ pub(crate) fn main() -> ExitCode {
 
 fn run(args: &RunArgs) -> Result<bool> {
     let bug = args.plant.as_deref().map(mutants::named).transpose()?;
-    let options = Options { profile: args.profile, seconds: args.seconds, bug };
+    let options = Options { profile: args.profile, seconds: args.seconds, fixed: args.fixed, bug };
     if let Some(seed) = args.seed {
         let files =
             replay::Files { trace: args.trace.as_deref(), history: args.history.as_deref() };

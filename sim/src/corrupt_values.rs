@@ -104,14 +104,11 @@ impl World {
     /// which they never are, has this one for certain.
     fn is_spare(&self, node: usize, value: &Stored) -> bool {
         let (group, core) = (value.group, self.map.core_of(value.group));
-        let victim = self.plan.hits_victim().then_some(self.plan.victim as usize);
-        let replicas = self.map.replicas(group).map(|id| id.get() as usize - 1);
-        let replicas: Vec<usize> = replicas.filter(|&node| Some(node) != victim).collect();
         let hash = value.key.iter().fold(u64::from(group.get()), |hash, &byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01B3)
         });
-        replicas[(hash >> 7) as usize % replicas.len()] == node
-            && replicas.iter().any(|&other| other != node && self.has(other, core, group, value))
+        let has = |other| self.has(other, core, group, value);
+        self.may_lose_copy(node, (group, (hash >> 7) as usize), has)
     }
 
     fn has(&self, node: usize, core: CoreId, group: GroupId, value: &Stored) -> bool {

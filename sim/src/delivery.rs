@@ -91,7 +91,12 @@ impl World {
     pub(crate) fn take_frame(&mut self, host: usize, frame: Frame) -> Step {
         let link = frame.link;
         match self.net.arrive(frame) {
-            Arrived::Messages(from, messages) => {
+            Arrived::Messages(from, mut messages) => {
+                if self.net.links[link].newcomer.is_some() {
+                    let others =
+                        messages.extract_if(.., |it| !matches!(it, PeerMessage::Control(_)));
+                    self.net.links[link].withheld.extend(others);
+                }
                 self.net.works(link);
                 if let Some(core) = &mut self.hosts[host].core {
                     for message in messages {

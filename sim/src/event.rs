@@ -62,6 +62,9 @@ pub(crate) enum Event {
         generation: u64,
     },
     Fault,
+    /// A fault at a node that has just taken a step of a move.
+    AimedFault(usize),
+    Operate,
     Undo(Undo),
     DeepCheck,
     CheckQuorum,

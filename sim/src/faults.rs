@@ -1,14 +1,13 @@
 //! Faults and how they end.
 
-use coracle_net::peers::{Incarnations, Start};
 use coracle_raft::{GroupId, Role};
 
-use crate::disk::{SilentWriteError, SimDisk};
+use crate::disk::SilentWriteError;
 use crate::event::{Event, Step, Undo};
-use crate::host::Copy;
 use crate::lifecycle::Crash;
 use crate::plan::{Fault, MS, SECOND};
 use crate::queue::Micros;
+use crate::roster::id_of;
 use crate::world::World;
 
 /// How soon a fault is tried again while none has been possible yet.
@@ -21,22 +20,30 @@ impl World {
             return Ok(());
         }
         let fault = *self.rng.pick(&self.plan.faults);
-        let node = self.rng.below(self.nodes.len() as u64) as usize;
+        let node = *self.rng.pick(&self.nodes_in_service());
         if self.inject(fault, node) {
             self.counters.count_fault(fault);
         }
         // A phase must not end before any fault was possible.
-        let none_yet = self.counters.faults.is_empty();
+        let none_yet = self.counters.faults.keys().all(|&fault| fault == Fault::Reconfigure);
         let next = if none_yet { FIRST_AGAIN } else { self.rng.wait(self.plan.fault_every) };
         self.queue.push(self.now + next, Event::Fault);
         Ok(())
+    }
+
+    /// One more fault beside the regular ones.
+    pub(crate) fn aimed_fault(&mut self, node: usize) {
+        let fault = *self.operators.rng.pick(&self.plan.faults);
+        if self.faulty && self.inject(fault, node) {
+            self.counters.count_fault(fault);
+        }
     }
 
     /// Does it, if that is possible now.
     fn inject(&mut self, fault: Fault, node: usize) -> bool {
         let nodes = self.nodes.len();
         let other = (node + 1 + self.rng.below(nodes as u64 - 1) as usize) % nodes;
-        let long = self.rng.wait(2 * SECOND);
+        let long = self.rng.wait(2 * SECOND / self.plan.haste);
         let addr = self.hosts[self.hosts_of(node).start].addr;
         self.trace.node(self.now, addr, "Fault", fault.name().to_owned());
         match fault {
@@ -178,6 +185,11 @@ impl World {
                 return self.damage_newest_checkpoint(host);
             }
             Fault::Stray => return self.insert_phantom_key(node),
+            Fault::Wipe | Fault::OldCopy if !self.is_in_service(self.plan.victim as usize) => {
+                return false;
+            }
+            Fault::Destroy => return self.destroy(),
+            Fault::Reconfigure => unreachable!("operators have events of their own"),
             Fault::Wipe => return self.wipe(long),
             Fault::OldCopy => return self.old_copy(long),
         }
@@ -314,14 +326,14 @@ impl World {
 
     /// Asks a leader to hand over to some other replica.
     fn transfer(&mut self) -> bool {
-        let group = GroupId::new(self.rng.below(u64::from(self.plan.groups)) as u32);
+        let groups = self.plan.groups + u32::from(self.plan.changes.is_some());
+        let group = GroupId::new(self.rng.below(groups.into()) as u32);
         let leads = |host: &crate::host::Host| {
             let status = host.core.as_ref().and_then(|core| core.group_status(group));
             status.is_some_and(|status| status.role == Role::Leader)
         };
         let Some(host) = self.hosts.iter().position(leads) else { return false };
-        let replicas: Vec<_> = self.map.replicas(group).collect();
-        let to = *self.rng.pick(&replicas);
+        let to = id_of(*self.rng.pick(&self.members(group)));
         let Some(core) = self.hosts[host].core.as_mut() else { return false };
         let began = core.transfer_leadership(group, to);
         self.wake(host);
@@ -343,7 +355,9 @@ impl World {
     fn damage(&mut self, fault: Fault) -> bool {
         let node = self.plan.victim as usize;
         // A core without groups writes nothing that could go wrong silently.
-        let writes = |&host: &usize| self.map.groups_on(self.hosts[host].addr).next().is_some();
+        let writes = |&host: &usize| {
+            self.hosts[host].core.as_ref().is_some_and(|core| core.rafts().next().is_some())
+        };
         let cores: Vec<usize> = self.hosts_of(node).filter(writes).collect();
         let Some(&host) = cores.get(self.rng.below(cores.len().max(1) as u64) as usize) else {
             return false;
@@ -385,108 +399,8 @@ impl World {
         self.nodes[node].damaged = true;
         self.trace.node(self.now, self.hosts[host].addr, "Damage", what);
         // Damage shows when the log is read.
-        let soon = self.now + self.rng.between(500 * MS, 3 * SECOND);
+        let soon = self.now + self.rng.between(500 * MS, 3 * SECOND) / self.plan.haste;
         self.queue.push(soon, Event::Undo(Undo::ReadAgain(node)));
-    }
-
-    /// Replaces the victim's disks by empty ones, if all others can find that out.
-    fn wipe(&mut self, down: Micros) -> bool {
-        let node = self.plan.victim as usize;
-        let Some(incarnations) = &self.nodes[node].incarnations else { return false };
-        let disk = incarnations.disk();
-        if !self.is_known_to_all(node, |start| start.disk == disk) {
-            return false;
-        }
-        let cores = self.hosts_of(node).map(|_| (SimDisk::new(), Vec::new())).collect();
-        self.replace_disks(node, Copy { incarnations: None, cores }, down)
-    }
-
-    /// Makes a copy of the victim's disks; with one at hand, puts it in their place, if all others
-    /// can find that out.
-    fn old_copy(&mut self, down: Micros) -> bool {
-        let node = self.plan.victim as usize;
-        if let Some(copy) = &self.nodes[node].copy {
-            let count = copy.incarnations.as_ref().map_or(0, Incarnations::count);
-            let copy = copy.clone();
-            let disk = self.nodes[node].incarnations.as_ref().map(Incarnations::disk);
-            return self.is_known_to_all(node, |s| Some(s.disk) == disk && s.count > count)
-                && self.replace_disks(node, copy, down);
-        }
-        if self.nodes[node].damaged || !self.may_crash(node) {
-            return false;
-        }
-        self.crash(node, Crash::Process);
-        let core = |host: usize| {
-            let host = &self.hosts[host];
-            (host.disk.copy(), host.acquaintances.durable.clone())
-        };
-        let cores = self.hosts_of(node).map(core).collect();
-        self.nodes[node].copy =
-            Some(Copy { incarnations: self.nodes[node].incarnations.clone(), cores });
-        self.plan_start(node, down);
-        true
-    }
-
-    /// Whether every core of every other node has durably met a start like this of the node.
-    fn is_known_to_all(&self, node: usize, like: impl Fn(Start) -> bool) -> bool {
-        let own = self.hosts_of(node);
-        let id = self.hosts[own.start].addr.node;
-        let others = (0..self.hosts.len()).filter(|host| !own.contains(host));
-        let mut known = others.map(|host| self.hosts[host].acquaintances.durably_known(id));
-        known.all(|start| start.is_some_and(&like))
-    }
-
-    fn replace_disks(&mut self, node: usize, disks: Copy, down: Micros) -> bool {
-        if self.nodes[node].damaged || !self.may_crash(node) {
-            return false;
-        }
-        self.crash(node, Crash::Power);
-        for (host, (disk, durable)) in self.hosts_of(node).zip(disks.cores) {
-            let state = &mut self.hosts[host];
-            (state.disk, state.acquaintances.durable) = (disk, durable);
-            let addr = state.addr;
-            let groups: Vec<GroupId> = self.map.groups_on(addr).collect();
-            self.invariants.forgot(addr, &groups);
-            self.trace.node(self.now, addr, "DiskReplaced", String::new());
-        }
-        let state = &mut self.nodes[node];
-        state.lost_disk = state.incarnations.as_ref().map(Incarnations::disk);
-        state.incarnations = disks.incarnations;
-        (state.damaged, state.amnesiac) = (true, true);
-        self.plan_start(node, down);
-        true
-    }
-
-    /// The operator of a node that is refused for good gives it new disks, and says what they
-    /// replace. Returns whether there is an operator.
-    pub(crate) fn replace_lost_disks(&mut self, node: usize) -> bool {
-        let state = &mut self.nodes[node];
-        if !state.amnesiac || self.plan.seed.is_multiple_of(4) {
-            return false;
-        }
-        state.replaces = state.lost_disk;
-        (state.incarnations, state.copy, state.refused) = (None, None, None);
-        (state.damaged, state.amnesiac, state.refused_starts) = (false, false, 0);
-        self.counters.disks_replaced += 1;
-        for host in self.hosts_of(node) {
-            let state = &mut self.hosts[host];
-            (state.disk, state.acquaintances.durable) = (SimDisk::new(), Vec::new());
-            let addr = state.addr;
-            self.trace.node(self.now, addr, "DiskReplaced", "the node knows".to_owned());
-        }
-        true
-    }
-
-    /// Whether a node with a new or damaged disk does not take part in full yet.
-    pub(crate) fn is_recalling(&self, node: usize) -> bool {
-        let state = &self.nodes[node];
-        let remembers = |host: usize| {
-            let core = self.hosts[host].core.as_ref();
-            core.is_some_and(|core| core.rafts().all(|(_, raft)| raft.remembers()))
-        };
-        let is_lost = state.amnesiac || state.refused.is_some();
-        let may_have_forgotten = state.replaces.is_some() || state.damaged;
-        may_have_forgotten && !is_lost && !self.hosts_of(node).all(remembers)
     }
 
     /// The end of a fault.

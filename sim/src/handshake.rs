@@ -1,16 +1,20 @@
 //! Hellos: who is met, who is refused, and what is kept of it on disk. The same judgement as in
-//! the node (`coracle_net::peers`), and the same order: a start that is new is written down
+//! the node (`coracle_net::admission`), and the same order: a start that is new is written down
 //! durably before anything else is taken from its link.
 
+use std::sync::Arc;
+
 use coracle_engine::{CoreAddr, Input};
+use coracle_net::admission::{Refusals, Refused, admit, is_newcomer};
 use coracle_net::peers::{Incarnations, Start, Verdict};
 use coracle_raft::NodeId;
 
 use crate::arrival::Arrival;
 use crate::event::{Event, Step};
-use crate::host::VERSION;
+use crate::host::Service;
 use crate::plan::MS;
 use crate::report::Failure;
+use crate::roster::id_of;
 use crate::world::World;
 
 /// How often a supervisor starts a node that is refused because of its disk.
@@ -28,16 +32,22 @@ impl World {
     pub(crate) fn count_start(&mut self, node: usize) {
         let nonce = self.rng.next();
         let state = &mut self.nodes[node];
-        let replaces = state.replaces.into_iter().collect();
+        let replaces = state.replaces.clone();
         match &mut state.incarnations {
             Some(incarnations) => incarnations.start(nonce),
             none => *none = Some(Incarnations::new(self.rng.next(), replaces, nonce)),
         }
+        let start = state.incarnations.as_ref().expect("just made").last();
+        self.hosts_of(node).for_each(|host| self.tell_start(host, id_of(node), start));
     }
 
     /// Dials if the link is down and may be dialled.
     pub(crate) fn dial(&mut self, host: usize, target: usize) {
         let link = self.net.link(host, target);
+        let id = self.hosts[target].addr.node;
+        if !self.net.is_down(link) || self.hosts[host].layout().node(id).is_none() {
+            return;
+        }
         let peer_is_up = self.nodes[self.node_of(target)].up;
         let node = self.node_of(host);
         let Some(incarnations) = &self.nodes[node].incarnations else { return };
@@ -55,49 +65,76 @@ impl World {
         }
     }
 
-    /// All nodes speak the newest version from now on, and know that of each other.
-    pub(crate) fn upgrade(&mut self) {
-        self.nodes.iter_mut().for_each(|node| node.version = VERSION);
-        let count = self.hosts.len();
-        for (sender, host) in (0..count).flat_map(|a| (0..count).map(move |b| (a, b))) {
-            if self.node_of(sender) != self.node_of(host) {
-                self.tell_version(sender, host);
-            }
-        }
-    }
-
-    /// The link from one core to another is up.
-    fn tell_version(&mut self, sender: usize, host: usize) {
-        let (to, version) = (self.hosts[host].addr, self.nodes[self.node_of(host)].version);
-        let (life, soon) = (self.hosts[sender].life, self.now + self.rng.between(50, 5 * MS));
-        let arrival = Arrival::PeerSpeaks(Input::PeerVersion { to, version });
-        self.queue.push(soon, Event::Arrive { host: sender, life, arrival });
-    }
-
     /// Judges the hello that waits on a link.
     pub(crate) fn meet(&mut self, link: usize) -> Step {
         let (from, to) = (self.net.links[link].from, self.net.links[link].to);
         let (sender, host) = (self.host_at(from), self.host_at(to));
         let Some(hello) = &self.net.links[link].hello else { return Ok(()) };
-        match self.hosts[host].acquaintances.book.check(from.node, &hello.incarnations) {
+        let (map, start) = (Arc::clone(self.hosts[host].layout()), hello.incarnations.last());
+        if is_newcomer(from.node, map.nodes(), map.configuration()) {
+            self.net.links[link].newcomer = Some(hello.clone());
+            return self.greet(link, sender, host);
+        }
+        let book = &mut self.hosts[host].acquaintances.book;
+        match admit(book, map.configuration(), from.node, &hello.incarnations) {
+            Ok(_) if self.is_amnesiac(from) => {
+                let text = format!("{from} may have forgotten promises, and {to} lets it in");
+                return Err(self.failure("amnesia", text));
+            }
+            Ok(_) if map.configuration().removed.contains(&from.node.get()) => {
+                return Err(self.failure("removal", format!("{to} lets the removed {from} in")));
+            }
             Ok(Verdict::Known) => {
-                self.tell_version(sender, host);
-                for frame in self.net.greet(link) {
-                    self.take_frame(host, frame)?;
+                self.tell_start(host, from.node, start);
+                let withheld = std::mem::take(&mut self.net.links[link].withheld);
+                if let Some(core) = &mut self.hosts[host].core {
+                    withheld
+                        .into_iter()
+                        .for_each(|message| core.handle(Input::Peer { from, message }));
                 }
+                self.greet(link, sender, host)?;
             }
             Ok(Verdict::Unsaved) => self.save_book(host),
-            Err(amnesia) => {
-                let text = amnesia.to_string();
-                self.trace.node(self.now, to, "Refuse", text.clone());
+            Err(why) => {
                 self.break_link(link);
-                let (life, by) = (self.hosts[sender].life, self.node_of(host));
-                let arrival = Arrival::PeerRefused { by, text };
-                let soon = self.now + self.rng.between(50, 5 * MS);
-                self.queue.push(soon, Event::Arrive { host: sender, life, arrival });
+                self.refuse(sender, host, why);
             }
         }
         Ok(())
+    }
+
+    /// Judges the hellos of the nodes that a new layout has made known to a core, and tells those
+    /// that it has removed.
+    pub(crate) fn review_links(&mut self, host: usize) -> Step {
+        let map = Arc::clone(self.hosts[host].layout());
+        for sender in 0..self.hosts.len() {
+            let (link, id) = (self.net.link(sender, host), self.hosts[sender].addr.node);
+            if !is_newcomer(id, map.nodes(), map.configuration()) && self.net.reopen_hello(link) {
+                self.meet(link)?;
+            } else if map.configuration().removed.contains(&id.get()) && self.net.can_answer(link) {
+                self.refuse(sender, host, Refused::Removed(id));
+            }
+        }
+        Ok(())
+    }
+
+    fn refuse(&mut self, sender: usize, host: usize, why: Refused) {
+        self.trace.node(self.now, self.hosts[host].addr, "Refuse", why.to_string());
+        let (life, by) = (self.hosts[sender].life, self.node_of(host));
+        let arrival = Arrival::PeerRefused { by, why };
+        let soon = self.now + self.rng.between(50, 5 * MS);
+        self.queue.push(soon, Event::Arrive { host: sender, life, arrival });
+    }
+
+    fn tell_start(&mut self, host: usize, node: NodeId, start: Start) {
+        if let Some(core) = &mut self.hosts[host].core {
+            core.handle(Input::PeerStart { node, start });
+        }
+    }
+
+    fn greet(&mut self, link: usize, sender: usize, host: usize) -> Step {
+        self.tell_version(sender, host);
+        self.net.greet(link).into_iter().try_for_each(|frame| self.take_frame(host, frame))
     }
 
     fn save_book(&mut self, host: usize) {
@@ -127,25 +164,41 @@ impl World {
         Ok(())
     }
 
-    /// Another node refuses this one because of its disk. The error ends the process.
+    /// Another node refuses this one. The error ends the process.
     pub(crate) fn peer_refused(
         &mut self,
         host: usize,
         by: usize,
-        text: String,
+        why: Refused,
     ) -> Result<Result<(), String>, Failure> {
         let node = self.node_of(host);
-        let peers = self.nodes.len() - 1;
+        if matches!(why, Refused::Removed(_)) && self.is_removed(node) {
+            self.retire(node, Service::Removed);
+            return Ok(Ok(()));
+        }
+        let (map, text) = (Arc::clone(self.hosts[host].layout()), why.to_string());
         let state = &mut self.nodes[node];
         if !state.amnesiac {
             return Err(self.failure("refusal", format!("a node with its own disk: {text}")));
         }
-        state.refused_by.insert(by);
-        if 2 * state.refused_by.len() <= peers {
+        state.refused_by.insert(id_of(by));
+        let mut refusals = Refusals::default();
+        state.refused_by.iter().for_each(|&id| refusals.refused_by(id));
+        let gives_up = refusals.are_majority(id_of(node), map.nodes(), map.configuration());
+        let count = state.refused_by.iter().filter(|&&id| map.node(id).is_some()).count();
+        if gives_up != (2 * count >= map.nodes().len()) {
+            let (does, others) =
+                (if gives_up { "gives up" } else { "goes on" }, map.nodes().len() - 1);
+            let text = format!("{} {does} when {count} of {others} nodes refuse it", id_of(node));
+            return Err(self.failure("refusal", text));
+        }
+        if !gives_up {
             return Ok(Ok(()));
         }
         state.refused_starts += 1;
-        if state.refused_starts >= REFUSED_STARTS {
+        // Operators who are at work notice at once.
+        let is_noticed = self.plan.changes.is_some() && self.operators.rng.chance(0.6);
+        if state.refused_starts >= REFUSED_STARTS || is_noticed {
             self.counters.refusals += 1;
             state.refused = Some(text.clone());
         }

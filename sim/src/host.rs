@@ -1,18 +1,23 @@
 //! Nodes and their cores as a run keeps them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
-use coracle_engine::command::{decode, transaction};
-use coracle_engine::{ClientId, Core, CoreAddr, Effects, Input, Reply, Request, Token, WallMillis};
+use coracle_control::Configuration;
+use coracle_engine::command::{Command, decode, transaction};
+use coracle_engine::{
+    ClientId, ClusterMap, Core, CoreAddr, Effects, Input, ReadMode, Reply, Request, Token, Via,
+    WallMillis,
+};
 use coracle_net::peers::{Incarnations, Start};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, RequestParser};
-use coracle_raft::{GroupId, LogIndex, NodeId, Role, Term};
+use coracle_raft::{GroupId, LogIndex, NodeId, Raft, Role, Term};
 
 use crate::acquaintances::Acquaintances;
 use crate::arrival::{Arrival, Commands, Death};
 use crate::disk::SimDisk;
+use crate::operator::OPERATOR;
 use crate::queue::Micros;
-use crate::rng::Rng;
 use crate::storage::Storage;
 
 /// Ticks of a core after which it must have answered a command: the time until it gives up finding
@@ -50,6 +55,15 @@ pub(crate) struct Seen {
     pub(crate) role: Role,
     pub(crate) term: Term,
     pub(crate) commit: LogIndex,
+    /// The entry of its membership.
+    pub(crate) membership: LogIndex,
+}
+
+impl Seen {
+    pub(crate) fn of((group, raft): (GroupId, &Raft)) -> Self {
+        let (role, term, commit) = (raft.role(), raft.term(), raft.commit());
+        Self { group, role, term, commit, membership: raft.membership_index() }
+    }
 }
 
 /// One core of one node.
@@ -136,8 +150,30 @@ impl Host {
             parsed = vec![transaction(&[], &parsed, at)];
         }
         let Commands { client, serial, via, read_mode, protocol, .. } = *commands;
+        self.submit((client, serial), (via, read_mode, protocol), parsed, at);
+        Ok(())
+    }
+
+    /// Takes the command of an operator.
+    pub(crate) fn take_order(&mut self, serial: u64, command: Command, at: WallMillis) {
+        let manner = (Via::Plain, ReadMode::Leader, Protocol::default());
+        self.submit((OPERATOR, serial), manner, vec![command], at);
+    }
+
+    /// The layout that its running core follows.
+    pub(crate) fn layout(&self) -> &Arc<ClusterMap> {
+        &self.core.as_ref().expect("only running cores are asked").config().map
+    }
+
+    fn submit(
+        &mut self,
+        (client, serial): (usize, u64),
+        (via, read_mode, protocol): (Via, ReadMode, Protocol),
+        parsed: Vec<Command>,
+        at: WallMillis,
+    ) {
         let connection = self.connect(client, serial);
-        let Some(core) = self.core.as_mut() else { return Ok(()) };
+        let Some(core) = self.core.as_mut() else { return };
         let mut parts = 0;
         for (step, command) in parsed.into_iter().enumerate() {
             self.next_token += 1;
@@ -151,7 +187,6 @@ impl Host {
             let request = Request { client: connection, token, via, read_mode, at, command };
             core.handle(Input::Request(request));
         }
-        Ok(())
     }
 
     /// The connection by which a pipeline comes: the client's last one, unless that has answers to
@@ -210,12 +245,14 @@ impl Host {
 #[derive(Clone, Debug)]
 pub(crate) struct Copy {
     pub(crate) incarnations: Option<Incarnations>,
+    pub(crate) configuration: Option<Arc<Configuration>>,
     /// Of each core: its log, and what it knows of other nodes.
     pub(crate) cores: Vec<(SimDisk, Vec<(NodeId, Start)>)>,
 }
 
 /// One node.
 pub(crate) struct Node {
+    pub(crate) service: Service,
     pub(crate) up: bool,
     /// Counts what was planned for it, so that an old plan to start it is ignored.
     pub(crate) generation: u64,
@@ -231,6 +268,8 @@ pub(crate) struct Node {
     pub(crate) drift_ppm: i64,
     /// What its disk remembers of its starts; nothing before the first.
     pub(crate) incarnations: Option<Incarnations>,
+    /// The newest configuration on its disk.
+    pub(crate) configuration: Option<Arc<Configuration>>,
     /// An older state of its disk.
     pub(crate) copy: Option<Copy>,
     /// Something on its disk was damaged on purpose: in the log of one of its cores, or all of it.
@@ -239,10 +278,12 @@ pub(crate) struct Node {
     pub(crate) amnesiac: bool,
     /// Number of the disk that the others knew before.
     pub(crate) lost_disk: Option<u64>,
-    /// Number of the lost disk that its new one replaces, as it knows.
-    pub(crate) replaces: Option<u64>,
+    /// How many starts of that disk the present one remembers.
+    pub(crate) starts_kept: u64,
+    /// Numbers of the lost disks that its new one replaces, as it knows.
+    pub(crate) replaces: Vec<u64>,
     /// Nodes that refuse the running process, and how often a process gave up because of it.
-    pub(crate) refused_by: BTreeSet<usize>,
+    pub(crate) refused_by: BTreeSet<NodeId>,
     pub(crate) refused_starts: u32,
     /// Why it does not start again.
     pub(crate) refused: Option<String>,
@@ -251,35 +292,37 @@ pub(crate) struct Node {
     pub(crate) death: Option<Death>,
 }
 
-/// The newest version of the protocol between nodes.
-pub(crate) const VERSION: u16 = 2;
-
-/// Some clusters are in the middle of an upgrade: who starts again speaks the new version.
-pub(crate) fn with_versions(mut nodes: Vec<Node>, seed: u64) -> Vec<Node> {
-    let mut rng = Rng::new(seed, "versions");
-    if rng.chance(0.2) {
-        nodes.iter_mut().filter(|_| rng.chance(0.5)).for_each(|node| node.version = 1);
-    }
-    nodes
+/// Whether a node is meant to run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Service {
+    /// A spare that waits until a configuration lists it.
+    Unlisted,
+    Running,
+    /// It has learned that it was removed.
+    Removed,
+    Destroyed,
 }
 
 impl Node {
-    pub(crate) fn new(cores: usize, drift_ppm: i64) -> Self {
+    pub(crate) fn new(service: Service, version: u16, cores: usize, drift_ppm: i64) -> Self {
         Self {
+            service,
             up: false,
             generation: 0,
             paused_until: 0,
             slowness: 1,
             busy: vec![0; cores],
-            version: VERSION,
+            version,
             clock_ms: 0,
             drift_ppm,
             incarnations: None,
+            configuration: None,
             copy: None,
             damaged: false,
             amnesiac: false,
             lost_disk: None,
-            replaces: None,
+            starts_kept: 0,
+            replaces: Vec::new(),
             refused_by: BTreeSet::new(),
             refused_starts: 0,
             refused: None,

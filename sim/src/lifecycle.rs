@@ -10,12 +10,13 @@ use coracle_wal::{Brief, Identity, Options, Visitor, Wal};
 use crate::arrival::Arrival;
 use crate::disk::SimDisk;
 use crate::event::{Event, Step};
-use crate::host::{Seen, VERSION};
+use crate::host::Seen;
 use crate::network::CLUSTER_ID;
 use crate::plan::{Fault, MS, SECOND};
 use crate::queue::Micros;
 use crate::report::Failure;
 use crate::storage::Storage;
+use crate::upgrade::PROTOCOL_FIXED;
 use crate::values;
 use crate::world::World;
 
@@ -41,8 +42,7 @@ impl World {
         self.counters.exits += 1;
         let node = self.node_of(host);
         self.crash(node, Crash::Process);
-        let after = self.rng.between(RESTART.0, RESTART.1);
-        self.plan_start(node, after);
+        self.plan_restart(node);
     }
 
     /// Ends all cores of a node at once.
@@ -135,19 +135,24 @@ impl World {
     }
 
     pub(crate) fn plan_restart(&mut self, node: usize) {
-        let after = self.rng.between(RESTART.0, RESTART.1);
+        let after = self.rng.between(RESTART.0, RESTART.1) / self.plan.haste;
         self.plan_start(node, after);
     }
 
     /// Starts a node from its disks.
     pub(crate) fn start_node(&mut self, node: usize) -> Step {
         let is_refused = self.nodes[node].refused.is_some();
-        if self.nodes[node].up || (is_refused && !self.replace_lost_disks(node)) {
+        let is_due = self.is_in_service(node) && !self.nodes[node].up;
+        if !is_due || (is_refused && !self.replace_lost_disks(node)) {
+            return Ok(());
+        }
+        self.fetch_configuration(node);
+        if !self.is_in_service(node) {
             return Ok(());
         }
         self.nodes[node].up = true;
         if self.now > 0 {
-            self.nodes[node].version = VERSION;
+            self.nodes[node].version = self.nodes[node].version.max(PROTOCOL_FIXED);
         }
         self.counters.starts += 1;
         let executors = self.rng.between(1, u64::from(self.plan.cores)) as usize;
@@ -194,9 +199,10 @@ impl World {
             disk.die_after(self.rng.below(10) as u32);
         }
         let tail = (salt >> 20) % (64 << 10);
-        let mut recovery = Recovery::new(self.map.clone(), addr)
+        let map = self.saved_layout(node);
+        let mut recovery = Recovery::new(map.clone(), addr)
             .with_tail_of(tail)
-            .on_replacement(self.nodes[node].replaces.is_some());
+            .on_replacement(!self.nodes[node].replaces.is_empty());
         let newest = match read_checkpoints(&disk, options.identity, &mut recovery) {
             Ok(newest) => newest,
             Err(error) if disk.died() => return Ok(Err(error)),
@@ -219,7 +225,7 @@ impl World {
             Err(error) => return Err(self.failure("recovery", format!("{addr}: {error}"))),
         };
         recovery.log_ends_in(report.newest_segment);
-        for group in self.map.groups_on(addr).filter(|&group| report.is_damaged(group)) {
+        for group in map.groups_of(addr.core).filter(|&group| report.is_damaged(group)) {
             recovery.mark_damaged(group, "its part of the log is damaged");
         }
         let damaged = recovery.damaged();
@@ -249,15 +255,18 @@ impl World {
             check_interval_ticks: 20 + self.plan.seed % 64,
             // From a few seconds to longer than a run.
             scrub_interval_ticks: 100 + self.plan.seed % 1000,
-            ..CoreConfig::new(addr, self.map.clone())
+            ..CoreConfig::new(addr, map)
         };
         let core = Core::new(config, recovery);
         let knows_nothing = |raft: &Raft| {
             HardState { term: raft.term(), vote: raft.vote() } == HardState::FORGOTTEN
         };
         let forgotten = core.rafts().filter(|(_, raft)| knows_nothing(raft)).map(|(id, _)| id);
-        let forgotten: Vec<GroupId> = forgotten.collect();
-        if !forgotten.is_empty() && !made && self.nodes[node].replaces.is_none() {
+        let is_gone =
+            |&group: &GroupId| made && report.is_damaged(group) && core.raft(group).is_none();
+        let gone = self.map.groups_of(addr.core).filter(is_gone);
+        let forgotten: Vec<GroupId> = forgotten.chain(gone).collect();
+        if !forgotten.is_empty() && !made && self.nodes[node].replaces.is_empty() {
             let text = format!("{addr} has forgotten {forgotten:?} though nobody damaged them");
             return Err(self.failure("recovery", text));
         }
@@ -271,11 +280,7 @@ impl World {
         }
         let torn = report.torn.map(|torn| torn.to_string()).unwrap_or_default();
         self.trace.node(self.now, addr, "Start", torn);
-        let seen = core.groups_hosted().filter_map(|group| {
-            let status = core.group_status(group)?;
-            Some(Seen { group, role: status.role, term: status.term, commit: status.commit })
-        });
-        let seen = seen.collect();
+        let seen = core.rafts().map(Seen::of).collect();
         let state = &mut self.hosts[host];
         (state.core, state.storage, state.seen) = (Some(core), Some(storage), seen);
         state.acquaintances.restart();

@@ -101,11 +101,7 @@ impl World {
     /// Finds out whether that would be its only keeper: one that is no keeper itself may have one.
     fn may_lose(&self, host: usize, entry: &mut Stood) -> bool {
         let (node, core) = (self.node_of(host), self.hosts[host].addr.core);
-        let victim = self.plan.hits_victim().then_some(self.plan.victim as usize);
-        let all: Vec<usize> =
-            self.map.replicas(entry.group).map(|id| id.get() as usize - 1).collect();
-        let replicas: Vec<usize> =
-            all.iter().copied().filter(|&node| Some(node) != victim).collect();
+        let (all, replicas) = (self.members(entry.group), self.safe_members(entry.group));
         let has = |node: usize| {
             let there = self.hosts_of(node).find(|&host| self.hosts[host].addr.core == core);
             let core = there.and_then(|host| self.hosts[host].core.as_ref());
@@ -120,7 +116,8 @@ impl World {
         };
         let is_alone = !all.iter().all(|&other| other == node || has(other));
         entry.keeper = is_alone.then_some(keeper);
-        replicas[spare % replicas.len()] == node && !(is_alone && self.keepers.contains(&node))
+        self.may_lose_copy(node, (entry.group, spare), has)
+            && !(is_alone && self.keepers.contains(&node))
     }
 
     /// Changes a byte of the entry's record, or all of its start, or makes a part of it unreadable

@@ -33,6 +33,10 @@ pub(crate) struct Link {
     greeted: bool,
     /// Its receiver has to write this down before it takes anything else.
     pub(crate) hello: Option<Hello>,
+    /// The hello of a node that the receiver does not know yet: only configurations pass.
+    pub(crate) newcomer: Option<Hello>,
+    /// Its other messages, which wait until it is admitted.
+    pub(crate) withheld: Vec<PeerMessage>,
     /// What arrived since.
     waiting: Vec<Frame>,
     due: Micros,
@@ -107,6 +111,8 @@ impl Network {
                     decoder: Decoder::new(),
                     greeted: false,
                     hello: None,
+                    newcomer: None,
+                    withheld: Vec::new(),
                     waiting: Vec::new(),
                     due: 0,
                     held: Vec::new(),
@@ -232,6 +238,7 @@ impl Network {
         state.state = State::Up;
         state.decoder = Decoder::new();
         state.greeted = false;
+        state.newcomer = None;
         state.end_handshake();
         state.due = now;
         state.held.clear();
@@ -241,6 +248,11 @@ impl Network {
     /// Whether the link is down and its sender knows it.
     pub(crate) fn is_down(&self, link: usize) -> bool {
         matches!(self.links[link].state, State::Down { .. })
+    }
+
+    /// Whether the receiver has admitted the connection, and what it says reaches the sender.
+    pub(crate) fn can_answer(&self, link: usize) -> bool {
+        self.links[link].state == State::Up && self.links[link].greeted && self.reachable(link)
     }
 
     /// The connections that ended without their senders knowing it yet.
@@ -399,6 +411,16 @@ impl Network {
         std::mem::take(&mut link.waiting)
     }
 
+    /// Lets the hello of a newcomer wait to be judged, if its connection is still there.
+    pub(crate) fn reopen_hello(&mut self, link: usize) -> bool {
+        let link = &mut self.links[link];
+        let is_open = link.state == State::Up && link.newcomer.is_some();
+        if is_open {
+            (link.hello, link.greeted) = (link.newcomer.take(), false);
+        }
+        is_open
+    }
+
     /// The connection of a link ends. Whether there was one.
     pub(crate) fn break_link(&mut self, link: usize) -> bool {
         let state = &mut self.links[link];
@@ -430,7 +452,8 @@ impl Network {
     pub(crate) fn forget(&mut self, link: usize) -> (u64, Micros) {
         let state = &mut self.links[link];
         let over = state.epoch;
-        state.orphan = (state.state == State::Up && state.greeted).then_some(over);
+        state.orphan =
+            (state.state == State::Up && state.greeted && state.newcomer.is_none()).then_some(over);
         state.epoch += 1;
         state.state = State::Down { until: 0 };
         state.backoff = 0;
@@ -457,6 +480,7 @@ impl Link {
     fn end_handshake(&mut self) {
         self.hello = None;
         self.waiting.clear();
+        self.withheld.clear();
     }
 }
 

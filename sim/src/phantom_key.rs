@@ -56,7 +56,11 @@ impl World {
 
     /// The nodes that hold the phantom key, if all replicas take part.
     fn holders(&self, group: GroupId) -> Option<Vec<usize>> {
-        let replicas = self.map.replicas(group).map(|id| id.get() as usize - 1);
+        let replicas = self.members(group);
+        // Of two that differ, neither is the majority.
+        if replicas.len() < 3 {
+            return None;
+        }
         let mut holders = Vec::new();
         for node in replicas {
             let host = self.hosts_of(node).start + usize::from(self.map.core_of(group).0);

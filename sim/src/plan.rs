@@ -4,12 +4,15 @@
 //! Not every kind of fault in every run: a swarm of differently crippled runs finds more than one
 //! run that does everything (Groce et al., "Swarm Testing", ISSTA 2012).
 
+mod changes;
+
 use std::fmt;
 use std::time::Duration;
 
 use coracle_engine::testing;
 use coracle_raft::{GroupId, NodeId};
 
+pub use self::changes::ChangePlan;
 use crate::queue::Micros;
 use crate::rng::Rng;
 
@@ -48,6 +51,8 @@ pub enum Profile {
     Amnesia,
     /// Wall clocks are wrong, for a while or for good, beside crashes, pauses and partitions.
     Clocks,
+    /// As `mix`, but always with reconfiguration, more faults and few commands: cheap, short runs.
+    Moves,
 }
 
 impl fmt::Display for Profile {
@@ -157,6 +162,10 @@ kinds! {
     Wipe "wipe" Amnesia,
     /// A copy of one node's disks is made; later it takes their place.
     OldCopy "old-copy" Amnesia,
+    /// One node stops for good. Only in clusters that change.
+    Destroy "destroy",
+    /// An operator changes the configuration, at the pace of the [`ChangePlan`].
+    Reconfigure "reconfigure",
 }
 
 /// How messages travel.
@@ -247,7 +256,7 @@ pub struct LoadPlan {
 pub struct Plan {
     /// The seed.
     pub seed: u64,
-    /// Nodes.
+    /// Nodes at the first start.
     pub nodes: u32,
     /// Cores of each.
     pub cores: u16,
@@ -267,9 +276,11 @@ pub struct Plan {
     pub recovery_max: Micros,
     /// Mean time between two faults.
     pub fault_every: Micros,
-    /// Kinds of faults of this run.
+    /// How many times shorter than usual faults last.
+    pub haste: u64,
+    /// Kinds of faults of this run. One that is listed several times happens more often.
     pub faults: Vec<Fault>,
-    /// Which node permanent damage may hit: one with replicas, and so with a log to damage.
+    /// Which node permanent damage may hit: one with replicas, or a spare that may get some.
     pub victim: u32,
     /// Messages.
     pub net: NetPlan,
@@ -277,6 +288,8 @@ pub struct Plan {
     pub disk: DiskPlan,
     /// Clients.
     pub load: LoadPlan,
+    /// Operators; none in a cluster that stays as it is.
+    pub changes: Option<ChangePlan>,
 }
 
 impl Fault {
@@ -306,7 +319,8 @@ impl Plan {
     pub fn draw(seed: u64, profile: Profile, seconds: u64) -> Self {
         let mut rng = Rng::new(seed, "plan");
         let profile = match profile {
-            Profile::Mix => *rng.pick(&[
+            Profile::Moves if rng.chance(0.25) => *rng.pick(&[Profile::Rot, Profile::Amnesia]),
+            Profile::Mix | Profile::Moves => *rng.pick(&[
                 Profile::Mix,
                 Profile::Mix,
                 Profile::Mix,
@@ -440,11 +454,13 @@ impl Plan {
             faulty: seconds * SECOND,
             recovery_max: RECOVERY_ELECTIONS * ELECTION_TIMEOUT_MAX,
             fault_every: rng.between(300, 4000) * MS,
+            haste: 1,
             faults,
             victim: *rng.pick(&homes),
             net,
             disk,
             load,
+            changes: None,
         }
     }
 }
@@ -461,6 +477,7 @@ impl Plan {
                     | Fault::BadSector
                     | Fault::Wipe
                     | Fault::OldCopy
+                    | Fault::Destroy
             )
         };
         self.faults.iter().any(permanent)
@@ -503,7 +520,8 @@ fn with_old_values(load: LoadPlan, disk: DiskPlan, rng: &mut Rng) -> (LoadPlan, 
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let faults: Vec<&str> = self.faults.iter().map(|fault| fault.name()).collect();
+        let faults = Fault::ALL.iter().filter(|fault| self.faults.contains(fault));
+        let faults: Vec<&str> = faults.map(|fault| fault.name()).collect();
         write!(
             f,
             "{} nodes x {} cores, {} groups, {} buckets, {} clients, {} keys, segments of {} KiB, \
@@ -519,6 +537,7 @@ impl fmt::Display for Plan {
             if self.net.datagrams { "datagrams, " } else { "" },
             self.fault_every as f64 / SECOND as f64,
             if faults.is_empty() { "none".to_owned() } else { faults.join(" ") },
-        )
+        )?;
+        self.changes.iter().try_for_each(|changes| write!(f, "; {changes}"))
     }
 }

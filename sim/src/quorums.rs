@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use coracle_raft::{GroupId, Role};
+use coracle_raft::{GroupId, Membership, NodeId, Raft, Role};
 
 use crate::event::{Event, Step};
 use crate::plan::{MS, SECOND};
 use crate::queue::Micros;
+use crate::roster::index_of;
 use crate::world::World;
 
 /// How often leaders are looked at.
@@ -29,9 +30,8 @@ impl World {
                 continue;
             }
             let Some(core) = &self.hosts[host].core else { continue };
-            for group in core.groups_hosted() {
-                let leads = core.group_status(group).is_some_and(|s| s.role == Role::Leader);
-                if !leads || self.may_hear_a_quorum(node, group) {
+            for (group, raft) in core.rafts() {
+                if raft.role() != Role::Leader || self.may_hear_a_quorum(node, raft.membership()) {
                     continue;
                 }
                 let since = self.without_quorum.get(&(host, group)).copied().unwrap_or(self.now);
@@ -50,14 +50,11 @@ impl World {
         Ok(())
     }
 
-    /// Whether enough replicas are up and not cut off from this node.
-    fn may_hear_a_quorum(&self, node: usize, group: GroupId) -> bool {
-        let replicas: Vec<usize> =
-            self.map.replicas(group).map(|id| id.get() as usize - 1).collect();
-        let heard = replicas.iter().filter(|&&other| {
+    /// Whether enough voters are up and not cut off from this node.
+    fn may_hear_a_quorum(&self, node: usize, membership: &Membership) -> bool {
+        is_quorum(membership, |other| {
             other == node || (self.nodes[other].up && self.net.is_joined(node, other))
-        });
-        heard.count() > replicas.len() / 2
+        })
     }
 
     /// Looks whether all groups can work now.
@@ -67,16 +64,20 @@ impl World {
         self.quorum_uptime.sample(is_up, self.now);
     }
 
-    /// Whether a majority of a group's replicas run undisturbed and reach each other.
+    /// Whether a quorum runs undisturbed and reaches each other, of the committed membership and of
+    /// each later one that some log holds.
     fn has_working_quorum(&self, group: GroupId) -> bool {
-        let replicas: Vec<usize> =
-            self.map.replicas(group).map(|id| id.get() as usize - 1).collect();
-        let working: Vec<usize> =
-            replicas.iter().copied().filter(|&node| self.is_undisturbed(node)).collect();
-        // With one of them in the middle: it can lead.
-        working.iter().any(|&leader| {
-            let reached = working.iter().filter(|&&other| self.net.is_joined(leader, other));
-            reached.count() > replicas.len() / 2
+        let (committed, commit) =
+            (self.invariants.membership(group), self.invariants.commit(group));
+        let rafts =
+            (0..self.nodes.len()).filter_map(|node| self.core_with(node, group)?.raft(group));
+        let later = rafts.filter(|raft| raft.membership_index() > commit).map(Raft::membership);
+        later.chain([committed]).all(|membership| {
+            // With one of them in the middle: it can lead.
+            membership.voters.iter().copied().map(index_of).any(|leader| {
+                let works = |other| self.is_undisturbed(other) && self.net.is_joined(leader, other);
+                works(leader) && is_quorum(membership, works)
+            })
         })
     }
 
@@ -87,4 +88,12 @@ impl World {
         let well = well && !self.is_recalling(node);
         well && !self.net.corrupting && !self.spells.keys().any(|&(_, victim)| victim == node)
     }
+}
+
+/// Whether the nodes that count are a majority of the voters, and of the outgoing ones.
+fn is_quorum(membership: &Membership, counts: impl Fn(usize) -> bool) -> bool {
+    let are_most = |voters: &[NodeId]| {
+        2 * voters.iter().filter(|&&id| counts(index_of(id))).count() > voters.len()
+    };
+    are_most(&membership.voters) && (!membership.is_joint() || are_most(&membership.outgoing))
 }

@@ -121,6 +121,18 @@ counters! {
     refused_disk,
     /// Messages of leaders dropped because a disk was full.
     dropped_disk,
+    /// Configurations stored.
+    configurations,
+    /// Changes that were refused because another one came first.
+    changes_outdated,
+    /// Times a group arrived at other voters, which a configuration wanted.
+    moves_completed,
+    /// Replicas that running cores deleted.
+    replicas_deleted,
+    /// Spares that were started.
+    nodes_added,
+    /// Nodes that configurations removed.
+    nodes_removed,
     /// Frames sent between nodes.
     frames,
     /// Frames lost on the way.

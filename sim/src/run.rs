@@ -12,12 +12,13 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::{CoreAddr, SlotId};
+use coracle_engine::SlotId;
 use coracle_raft::{GroupId, plant_named};
 
 use crate::checker;
 use crate::client::{Call, Client, op};
 use crate::history::{Bytes, Op, OpKind};
+use crate::host::Service;
 use crate::lifecycle::Crash;
 use crate::phantom_key;
 use crate::plan::{ELECTION_TIMEOUT_MAX, Fault, MS, Plan, Profile, SECOND};
@@ -28,8 +29,6 @@ use crate::{keyspace_ops, world::World};
 
 /// What the check of a history may cost: bursts on few keys are dear.
 const CHECK: checker::Limits = checker::Limits { states_per_step: 5_000_000, states: 200_000_000 };
-/// Most time that healed replicas may need to agree.
-const CONVERGENCE_MAX: Micros = 120 * SECOND;
 
 /// Keys that are read at once at the end.
 const LAST_LOOK: usize = 16;
@@ -41,6 +40,8 @@ pub struct Options {
     pub profile: Profile,
     /// Simulated seconds of the first phase.
     pub seconds: u64,
+    /// The cluster keeps its nodes and its layout.
+    pub fixed: bool,
     /// The name of a bug that is planted for the run.
     pub bug: Option<&'static str>,
 }
@@ -76,10 +77,11 @@ pub struct Outcome {
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
     let plan = Plan::draw(seed, options.profile, options.seconds);
+    let plan = if options.fixed { plan } else { plan.with_changes(options.profile) };
     let mut world = None;
     plant_named(options.bug);
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
-        let trace = Trace::new(plan.nodes, file);
+        let trace = Trace::new(plan.all_nodes(), file);
         let world = world.insert(World::new(plan.clone(), trace)?);
         phases(world)
     }));
@@ -149,11 +151,12 @@ fn phases(world: &mut World) -> Step {
     prove_progress(world, &quorum)?;
     end_phase(world, &first)?;
     heal_everything(world);
-    settle(world)?;
-    expect_refusals(world)?;
+    world.expect_refusals()?;
+    world.settle()?;
     read_everything(world)?;
     read_phantom_key(world)?;
     world.deep_check()?;
+    restart_all(world)?;
     let (keyspace_ops, clients) =
         (std::mem::take(&mut world.keyspace_ops), world.clients.len() as u64);
     keyspace_ops::spread(keyspace_ops, &mut world.history, clients)
@@ -183,6 +186,7 @@ fn end_phase(world: &mut World, before: &Counters) -> Result<Counters, Failure> 
                 | Fault::OldValue
                 | Fault::BadCheckpoint
                 | Fault::LostEntry
+                | Fault::Destroy
         )
     };
     if !world.plan.faults.iter().all(perhaps) && now.faults.is_empty() {
@@ -204,13 +208,17 @@ const fn least_of_first(world: &World) -> u64 {
 /// Chooses a quorum without damage and ends all faults inside it.
 fn leave_in_peace(world: &mut World) -> Vec<usize> {
     world.faulty = false;
-    let nodes = world.nodes.len();
-    let is_whole = |&node: &usize| !world.nodes[node].damaged && !world.is_recalling(node);
-    let mut whole: Vec<usize> = (0..nodes).filter(is_whole).collect();
+    let belongs =
+        |&node: &usize| world.nodes[node].service != Service::Unlisted && !world.is_removed(node);
+    let mut whole: Vec<usize> = (0..world.nodes.len()).filter(belongs).collect();
+    let nodes = whole.len();
+    whole.retain(|&node| {
+        world.is_in_service(node) && !world.nodes[node].damaged && !world.is_recalling(node)
+    });
     whole.sort_by_key(|_| world.rng.next());
     whole.sort_by_key(|node| !world.keepers.contains(node));
-    // Groups have three replicas: any two nodes may be the majority of one.
-    whole.truncate(nodes - (3 / 2));
+    // Any two nodes may be the majority of a group of three, and a smaller group needs all.
+    whole.truncate(nodes - usize::from(!world.operators.has_shrunk));
     whole.sort_unstable();
     world.net.spared = whole.iter().copied().collect();
     // No fault begins any more, one that was armed included.
@@ -285,7 +293,7 @@ fn prove_progress(world: &mut World, quorum: &[usize]) -> Step {
                 (world.now - begin) / SECOND,
                 quorum.iter().map(|node| node + 1).collect::<Vec<_>>(),
                 if write { "write" } else { "read" },
-                status(world, group),
+                world.status(group),
             );
             return Err(world.failure("progress", text));
         }
@@ -298,7 +306,7 @@ fn prove_progress(world: &mut World, quorum: &[usize]) -> Step {
     }
     world.recovery = Some(world.now - begin);
     // The other clients go on for a while, so that more than probes is seen.
-    let end = world.now + 2 * SECOND;
+    let end = world.now + 2 * SECOND / world.plan.haste.pow(2);
     world.run_until(end)
 }
 
@@ -322,22 +330,6 @@ fn ask(world: &mut World, prober: usize, calls: Vec<Call>) -> Result<bool, Failu
     Ok(world.probed)
 }
 
-fn status(world: &World, group: GroupId) -> String {
-    let line = |addr: CoreAddr| {
-        let host = &world.hosts[world.host_at(addr)];
-        match host.core.as_ref().map(|core| core.group_status(group)) {
-            None => format!("\n  {addr}: down"),
-            Some(None) => format!("\n  {addr}: not taking part"),
-            Some(Some(s)) => format!(
-                "\n  {addr}: {:?} term {} leader {:?} last {} commit {} applied {} base {}",
-                s.role, s.term, s.leader, s.last, s.commit, s.applied, s.base
-            ),
-        }
-    };
-    let core = world.map.core_of(group);
-    world.map.replicas(group).map(|node| line(CoreAddr { node, core })).collect()
-}
-
 /// Everything works again, everywhere.
 fn heal_everything(world: &mut World) {
     for node in 0..world.nodes.len() {
@@ -348,62 +340,11 @@ fn heal_everything(world: &mut World) {
     }
     world.net.corrupting = false;
     world.net.spared = (0..world.nodes.len()).collect();
-    world.open_hosts = (0..world.hosts.len()).collect();
+    world.open_hosts =
+        world.nodes_in_service().into_iter().flat_map(|node| world.hosts_of(node)).collect();
     world.clients_run = false;
     world.upgrade();
     world.trace.cluster(world.now, "Healed", String::new());
-}
-
-/// Runs until nothing is open and all replicas have applied the same.
-fn settle(world: &mut World) -> Step {
-    let end = world.now + CONVERGENCE_MAX;
-    while !is_settled(world) {
-        if world.now > end {
-            let all: String = (0..world.plan.groups)
-                .map(|group| format!("\ngroup {group}:{}", status(world, GroupId::new(group))))
-                .collect();
-            return Err(world.failure("convergence", format!("replicas do not agree:{all}")));
-        }
-        world.run_until(world.now + 50 * MS)?;
-    }
-    world.deep_check()
-}
-
-fn is_settled(world: &World) -> bool {
-    let quiet = world.clients.iter().all(|client| client.open.is_empty());
-    let whole = |host: &crate::host::Host| world.is_whole(world.node_of_addr(host.addr));
-    let up = world.hosts.iter().filter(|host| whole(host)).all(|host| host.core.is_some());
-    let agree = |group: u32| {
-        let group = GroupId::new(group);
-        let mut replicas = world
-            .hosts
-            .iter()
-            .filter(|host| whole(host))
-            .filter_map(|host| host.core.as_ref()?.group_status(group));
-        let Some(first) = replicas.next() else { return true };
-        first.applied == first.last
-            && replicas.all(|other| (other.applied, other.last) == (first.applied, first.last))
-    };
-    let all_remember = (0..world.nodes.len()).all(|node| !world.is_recalling(node));
-    quiet && up && all_remember && (0..world.plan.groups).all(agree)
-}
-
-/// A node that has lost its disk, or got an old copy of it, must have been refused by now.
-fn expect_refusals(world: &mut World) -> Step {
-    let end = world.now + CONVERGENCE_MAX;
-    loop {
-        let mut nodes = world.nodes.iter();
-        let Some(node_index) = nodes.position(|node| node.amnesiac && node.refused.is_none())
-        else {
-            return Ok(());
-        };
-        if world.now > end {
-            let text =
-                format!("node {} may have forgotten promises, and is let in", node_index + 1);
-            return Err(world.failure("amnesia", text));
-        }
-        world.run_until(world.now + 50 * MS)?;
-    }
 }
 
 /// One last look at every key: an acknowledged write that is gone shows here.
@@ -441,6 +382,17 @@ fn read_phantom_key(world: &mut World) -> Step {
     world.open_hosts = world.hosts_of(node).collect();
     // Nobody has ever written it, as the history knows.
     read_all(world, prober, &[Bytes::from(phantom_key::KEY)])
+}
+
+/// What a disk has forgotten shows only at a start.
+fn restart_all(world: &mut World) -> Step {
+    for node in 0..world.nodes.len() {
+        if world.is_whole(node) && world.may_crash(node) {
+            world.crash(node, Crash::Power);
+            world.start_node(node)?;
+        }
+    }
+    Ok(())
 }
 
 /// Reads keys until all are answered.

@@ -105,6 +105,11 @@ impl Storage {
         self.driver.wal()
     }
 
+    /// The records since the last [`Storage::execute`].
+    pub(crate) fn appended(&self) -> &[Record] {
+        &self.appended
+    }
+
     /// What the driver has to tell.
     pub(crate) fn take_events(&mut self) -> Vec<Event> {
         let mut events = std::mem::take(&mut self.events);

@@ -6,7 +6,7 @@ use std::fmt;
 use std::io::Write;
 
 use coracle_engine::CoreAddr;
-use coracle_raft::{GroupId, Role, Term};
+use coracle_raft::{GroupId, Membership, NodeId, Role, Term};
 use serde::Serialize;
 
 use crate::queue::Micros;
@@ -151,6 +151,16 @@ impl Trace {
     pub fn finish(&mut self) -> std::io::Result<()> {
         self.file.as_mut().map_or(Ok(()), |file| file.flush())
     }
+}
+
+/// A membership in a few words.
+pub(crate) fn members(membership: &Membership) -> String {
+    let Membership { voters, outgoing, learners, configuration, .. } = membership;
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
+    let lists = [("voters", voters), ("outgoing", outgoing), ("learners", learners)];
+    let lists = lists.iter().filter(|(_, nodes)| !nodes.is_empty());
+    let lists: String = lists.map(|(name, nodes)| format!("{name} {:?} ", ids(nodes))).collect();
+    format!("{lists}for {configuration}")
 }
 
 /// What a change of role is called.

@@ -239,9 +239,8 @@ impl World {
 
     /// The host that listens on an address of the layout.
     fn host_named(&self, name: &str, port: u16) -> Option<usize> {
-        let node = self.map.nodes().iter().position(|node| node.host == name)?;
-        let info = &self.map.nodes()[node];
-        let core = port.saturating_sub(info.core_port);
+        let node = name.strip_prefix('h')?.parse::<usize>().ok()?.checked_sub(1)?;
+        let core = port.saturating_sub(self.map.nodes()[0].core_port);
         self.hosts_of(node).nth(usize::from(core))
     }
 
@@ -282,7 +281,7 @@ impl World {
     }
 
     /// Decodes an answer as a client does.
-    fn parse(&self, bytes: &[u8]) -> Result<coracle_engine::Reply, Failure> {
+    pub(crate) fn parse(&self, bytes: &[u8]) -> Result<coracle_engine::Reply, Failure> {
         match resp::parse_reply(bytes) {
             Ok(Some((reply, used))) if used == bytes.len() => Ok(reply),
             other => Err(self.failure("codec", format!("an answer is parsed as {other:?}"))),

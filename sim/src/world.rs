@@ -5,23 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use coracle_engine::{
     ClusterMap, CoreAddr, CoreId, CoreStats, Drain, Input, Outcome, PeerMessage, testing,
 };
-use coracle_raft::{GroupId, NodeId};
+use coracle_raft::{GroupId, NodeId, Role};
 
 use crate::arrival::{Arrival, IoStep};
 use crate::client::Client;
 use crate::event::{Event, Step};
 use crate::history::Op;
-use crate::host::{self, Host, Node, Seen};
+use crate::host::{Host, Node, Seen, Service};
 use crate::invariants::{DIGESTS, Invariants};
 use crate::keyspace_ops::KeyspaceOp;
 use crate::locks::{self, Locks};
 use crate::network::Network;
-use crate::plan::{Fault, Plan, SECOND};
+use crate::operator::{OPERATOR, Operators};
+use crate::plan::{Fault, MS, Plan, SECOND};
 use crate::queue::{Micros, Queue};
 use crate::quorum_uptime::QuorumUptime;
 use crate::report::{Activity, Counters, Failure};
 use crate::rng::Rng;
-use crate::trace::{Trace, role_event};
+use crate::trace::{Trace, members, role_event};
+use crate::upgrade::first_versions;
 
 /// Arrivals of one turn, as in the node.
 const TURN_ARRIVALS_MAX: usize = 16;
@@ -32,6 +34,7 @@ const ARRIVAL_COST: Micros = 4;
 /// The simulated cluster and everything around it.
 pub(crate) struct World {
     pub(crate) plan: Plan,
+    /// The layout of the first start.
     pub(crate) map: ClusterMap,
     pub(crate) now: Micros,
     pub(crate) queue: Queue<Event>,
@@ -39,6 +42,7 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) net: Network,
     pub(crate) clients: Vec<Client>,
+    pub(crate) operators: Operators,
     pub(crate) history: Vec<Op>,
     /// Commands on all keys, that are not in the history yet.
     pub(crate) keyspace_ops: Vec<KeyspaceOp>,
@@ -71,33 +75,36 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// All nodes are started; nothing has happened yet.
+    /// All founders are started; nothing has happened yet.
     pub(crate) fn new(plan: Plan, trace: Trace) -> Result<Self, Failure> {
         let map = testing::map_of(plan.nodes, plan.cores, plan.buckets, plan.groups);
         let cores = usize::from(plan.cores);
         let mut hosts = Vec::new();
-        for node in 1..=plan.nodes {
+        for node in 1..=plan.all_nodes() {
             for core in 0..plan.cores {
                 hosts.push(Host::new(CoreAddr { node: NodeId::new(node), core: CoreId(core) }));
             }
         }
         let mut rng = Rng::new(plan.seed, "world");
         let drift = i64::try_from(plan.drift_ppm).unwrap_or(0);
-        let nodes = (0..plan.nodes)
-            .map(|_| Node::new(cores, rng.between(0, 2 * plan.drift_ppm) as i64 - drift))
-            .collect::<Vec<_>>();
-        let nodes = host::with_versions(nodes, plan.seed);
+        let node = |(node, version)| {
+            let service = if node < plan.nodes { Service::Running } else { Service::Unlisted };
+            Node::new(service, version, cores, rng.between(0, 2 * plan.drift_ppm) as i64 - drift)
+        };
+        let nodes = (0..).zip(first_versions(&plan)).map(node).collect();
+        let founders = plan.nodes as usize * cores;
         let addrs: Vec<CoreAddr> = hosts.iter().map(|host| host.addr).collect();
         let net = Network::new(plan.seed, plan.net.clone(), &addrs, cores);
         let clients = (0..plan.load.clients)
             .map(|id| {
-                let host = rng.below(hosts.len() as u64) as usize;
+                let host = rng.below(founders as u64) as usize;
                 Client::new(u64::from(id), host, &mut rng)
             })
             .collect();
         let mut world = Self {
             invariants: Invariants::new(&map),
-            open_hosts: (0..hosts.len()).collect(),
+            open_hosts: (0..founders).collect(),
+            operators: Operators::new(plan.seed, plan.nodes),
             map,
             now: 0,
             queue: Queue::default(),
@@ -134,6 +141,7 @@ impl World {
             let first = world.rng.wait(world.plan.fault_every).min(world.plan.faulty / 2);
             world.queue.push(first, Event::Fault);
         }
+        world.queue.push(0, Event::Operate);
         world.queue.push(SECOND, Event::DeepCheck);
         world.queue.push(0, Event::CheckQuorum);
         Ok(world)
@@ -184,6 +192,8 @@ impl World {
             }
             Event::Start { .. } => {}
             Event::Fault => self.fault()?,
+            Event::AimedFault(node) => self.aimed_fault(node),
+            Event::Operate => self.operate()?,
             Event::Undo(undo) => self.undo(undo)?,
             Event::CheckQuorum => {
                 self.sample_quorum_uptime();
@@ -207,7 +217,8 @@ impl World {
     /// of.
     pub(crate) fn is_whole(&self, node: usize) -> bool {
         let state = &self.nodes[node];
-        !state.amnesiac && state.refused.is_none()
+        let belongs = self.is_in_service(node) && !self.is_removed(node);
+        belongs && !state.amnesiac && state.refused.is_none()
     }
 
     /// The hosts of a node.
@@ -322,6 +333,9 @@ impl World {
             }
             Arrival::ClientGone { client, serial } => state.client_gone(client, serial),
             Arrival::Frame(frame) => return self.take_frame(host, frame).map(Ok),
+            Arrival::Order(order) => self.take_order(host, order)?,
+            Arrival::ConfigurationSaved(saved) => self.configuration_saved(host, saved),
+            Arrival::Layout(map) => self.take_layout(host, map)?,
             Arrival::Mail(from, message) => core.handle(Input::Peer { from, message }),
             Arrival::LinkEnded { link, epoch } => {
                 if self.net.sender_knows(link, epoch, self.now) {
@@ -348,7 +362,7 @@ impl World {
             Arrival::BookSaved { version, starts } => {
                 self.book_saved(host, version, starts)?;
             }
-            Arrival::PeerRefused { by, text } => return self.peer_refused(host, by, text),
+            Arrival::PeerRefused { by, why } => return self.peer_refused(host, by, why),
         }
         Ok(Ok(()))
     }
@@ -374,8 +388,15 @@ impl World {
         if let (Some(from), Some(oldest)) = (effects.values_from, core.oldest_arriving()) {
             assert!(oldest >= from, "{oldest} goes, below {from}");
         }
-        storage.execute(&mut effects);
+        self.record(host);
         self.observe(host)?;
+        self.check_versions(&effects.sends)?;
+        if let Some(learned) = effects.configuration.take() {
+            self.save_configuration(host, learned)?;
+        }
+        if let Some(storage) = &mut self.hosts[host].storage {
+            storage.execute(&mut effects);
+        }
         let addr = self.hosts[host].addr;
         effects.divergences.retain(|found| self.phantom_key != Some(found.group));
         if let Some(found) = effects.divergences.first() {
@@ -390,6 +411,10 @@ impl World {
         self.send(host, effects.sends.drain(..));
         for (token, reply) in effects.replies.drain(..) {
             let Some((asker, bytes)) = self.hosts[host].answer(token, &reply) else { continue };
+            if asker.client == OPERATOR {
+                self.order_answered(host, asker.serial, &self.parse(&bytes)?)?;
+                continue;
+            }
             let way = self.client_way();
             let (client, serial, step) = (asker.client, asker.serial, asker.step);
             self.queue.push(self.now + way, Event::Reply { client, serial, step, bytes });
@@ -410,30 +435,56 @@ impl World {
         Ok(())
     }
 
-    /// Checks and records what a turn has changed.
-    fn observe(&mut self, host: usize) -> Step {
+    /// Records what a turn has changed, and aims faults at the steps of moves.
+    fn record(&mut self, host: usize) {
         let node = self.node_of(host);
-        let Host { addr, core: Some(core), seen, .. } = &mut self.hosts[host] else {
+        let Host { addr, core: Some(core), seen, .. } = &mut self.hosts[host] else { return };
+        if core.rafts().map(Seen::of).eq(seen.iter().copied()) {
+            return;
+        }
+        let mut is_step = false;
+        for gone in seen.iter().filter(|last| core.raft(last.group).is_none()) {
+            self.trace.replica(self.now, *addr, gone.group, "Deleted", (gone.term, 0));
+            self.counters.replicas_deleted += 1;
+            is_step = true;
+        }
+        for (group, raft) in core.rafts() {
+            let (now, end) = (Seen::of((group, raft)), raft.last_index().get());
+            let Some(last) = seen.iter().find(|last| last.group == group) else {
+                self.trace.replica(self.now, *addr, group, "Created", (now.term, end));
+                is_step |= now.term.get() > 0;
+                continue;
+            };
+            if (now.role, now.term) != (last.role, last.term) {
+                self.trace.replica(self.now, *addr, group, role_event(now.role), (now.term, end));
+            }
+            if now.commit != last.commit {
+                self.trace.replica(self.now, *addr, group, "Commit", (now.term, now.commit.get()));
+            }
+            if now.role == Role::Leader && now.membership > last.membership.max(raft.base().index) {
+                let detail = format!("{group} {}: {}", now.membership, members(raft.membership()));
+                self.trace.node(self.now, *addr, "ChangeConf", detail);
+                is_step = true;
+            }
+        }
+        seen.clear();
+        seen.extend(core.rafts().map(Seen::of));
+        let share = self.plan.changes.as_ref().map_or(0.0, |changes| changes.aimed_faults);
+        if is_step && self.operators.rng.chance(share) {
+            self.queue.push(self.now + self.operators.rng.wait(3 * MS), Event::AimedFault(node));
+        }
+    }
+
+    /// Checks what a turn has changed.
+    fn observe(&mut self, host: usize) -> Step {
+        let Host { addr, core: Some(core), storage: Some(storage), .. } = &self.hosts[host] else {
             return Ok(());
         };
-        for last in seen.iter_mut() {
-            let Some(status) = core.group_status(last.group) else { continue };
-            let at = (status.term, status.last.get());
-            if (status.role, status.term) != (last.role, last.term) {
-                let event = role_event(status.role);
-                self.trace.replica(self.now, *addr, last.group, event, at);
-            }
-            if status.commit != last.commit {
-                let at = (status.term, status.commit.get());
-                self.trace.replica(self.now, *addr, last.group, "Commit", at);
-            }
-            let (role, term, commit) = (status.role, status.term, status.commit);
-            *last = Seen { group: last.group, role, term, commit };
-        }
-        if self.nodes[node].amnesiac {
+        if self.is_amnesiac(*addr) {
             return Ok(());
         }
         let checked = self.invariants.observe(*addr, core);
+        let checked = checked.and_then(|()| self.invariants.written(*addr, storage.appended()));
         checked.map_err(|violation| self.violation(&violation))
     }
 
@@ -459,6 +510,9 @@ impl World {
             let stats: CoreStats = core.stats();
             totals.add(&stats);
         }
+        totals.configurations = self.invariants.configuration().number;
+        totals.nodes_removed = self.invariants.configuration().removed.len() as u64;
+        totals.moves_completed = self.invariants.moves_completed();
         totals.frames = self.net.frames;
         totals.frames_lost = self.net.frames_lost;
         totals

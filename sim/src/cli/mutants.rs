@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use comfy_table::{Table, presets};
-use coracle_sim::plan::Profile;
 use coracle_sim::run::{Options, catch_panics, run};
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -49,7 +48,12 @@ pub(crate) fn named(name: &str) -> Result<Bug> {
 }
 
 /// Plants bugs one after the other and prints which seed finds each; whether all were found.
-pub(crate) fn run_all(seeds: u64, only: &[String], seconds: u64, threads: usize) -> Result<bool> {
+pub(crate) fn run_all(
+    seeds: u64,
+    only: &[String],
+    options: &Options,
+    threads: usize,
+) -> Result<bool> {
     let bugs: VecDeque<Bug> = if only.is_empty() {
         all().collect()
     } else {
@@ -71,7 +75,7 @@ pub(crate) fn run_all(seeds: u64, only: &[String], seconds: u64, threads: usize)
                 loop {
                     let bug = queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
                     let Some(bug) = bug else { return };
-                    if sender.send(hunt(bug, seeds, seconds)).is_err() {
+                    if sender.send(hunt(bug, seeds, options)).is_err() {
                         return;
                     }
                 }
@@ -99,9 +103,9 @@ pub(crate) fn run_all(seeds: u64, only: &[String], seconds: u64, threads: usize)
     Ok(missed.is_empty())
 }
 
-fn hunt(bug: Bug, seeds: u64, seconds: u64) -> Hunt {
+fn hunt(bug: Bug, seeds: u64, options: &Options) -> Hunt {
     let started = Instant::now();
-    let options = Options { profile: Profile::Mix, seconds, bug: Some(bug) };
+    let options = Options { bug: Some(bug), ..*options };
     let found = (0..seeds).find_map(|seed| {
         let failure = run(seed, &options, None).failure?;
         // A checker that gives up has found nothing.

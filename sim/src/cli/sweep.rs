@@ -54,10 +54,12 @@ pub(crate) fn regressions(file: &Path, threads: usize) -> Result<bool> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let job = match words.as_slice() {
             [] => continue,
-            [profile, seconds, seed] => parse_job(profile, seconds, seed),
+            [profile, seconds, seed] => parse_job(profile, seconds, seed, false),
+            [profile, seconds, seed, "fixed"] => parse_job(profile, seconds, seed, true),
             _ => None,
         };
-        let wrong = || format!("{}:{}: not `profile seconds seed`", file.display(), number + 1);
+        let wrong =
+            || format!("{}:{}: not `profile seconds seed [fixed]`", file.display(), number + 1);
         jobs.push_back(job.with_context(wrong)?);
     }
     if jobs.is_empty() {
@@ -66,9 +68,9 @@ pub(crate) fn regressions(file: &Path, threads: usize) -> Result<bool> {
     Ok(run_all(jobs, &Plan { threads, twice: false, at_most: None }))
 }
 
-fn parse_job(profile: &str, seconds: &str, seed: &str) -> Option<Job> {
+fn parse_job(profile: &str, seconds: &str, seed: &str, fixed: bool) -> Option<Job> {
     let profile = Profile::from_str(profile, false).ok()?;
-    let options = Options { profile, seconds: seconds.parse().ok()?, bug: None };
+    let options = Options { profile, seconds: seconds.parse().ok()?, fixed, bug: None };
     Some(Job { seed: seed.parse().ok()?, options })
 }
 
@@ -179,10 +181,12 @@ fn work(
 
 /// The command that replays a run.
 pub(crate) fn command(job: &Job) -> String {
-    let Options { profile, seconds, bug } = job.options;
+    let Options { profile, seconds, fixed, bug } = job.options;
+    let fixed = if fixed { " --fixed" } else { "" };
     let plant = bug.map(|bug| format!(" --plant {bug}")).unwrap_or_default();
     format!(
-        "cargo run --release -p sim -- --seed {} --profile {profile} --seconds {seconds}{plant}",
+        "cargo run --release -p sim -- --seed {} --profile {profile} --seconds {seconds}\
+         {fixed}{plant}",
         job.seed
     )
 }
@@ -211,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_sweep_ends_in_time_and_shows_nothing_without_a_seed() {
-        let options = Options { profile: Profile::Calm, seconds: 1, bug: None };
+        let options = Options { profile: Profile::Calm, seconds: 1, fixed: true, bug: None };
         let plan = |at_most| Plan { threads: 2, twice: false, at_most: Some(at_most) };
         assert!(sweep(0..2, &options, &plan(Duration::from_secs(3600))).expect("a sweep"));
         assert!(!sweep(0..2, &options, &plan(Duration::ZERO)).expect("a sweep"));

@@ -19,6 +19,8 @@ pub(crate) struct Disk {
     /// What was durable when something was lost on purpose: others may count on it still, for an
     /// acknowledgement is as old as its message.
     lost: Option<Image>,
+    /// The log of the last replica that was deleted, for the same reason.
+    deleted: Terms,
     /// Writes that replace entries from here on are under way: what a crash leaves there may be
     /// the old ones or the new ones.
     unsure_from: Option<LogIndex>,
@@ -60,6 +62,11 @@ impl Disk {
         self.unsure_from = None;
     }
 
+    /// The replica was deleted; the disk still has to follow.
+    pub(crate) fn deleting(&mut self) {
+        self.deleted = self.now.log.clone();
+    }
+
     /// A replica was made from this disk: what it has is what is there.
     pub(crate) fn recovered(&mut self, seen: &Seen, log: &Terms) {
         self.now.hard_state = HardState { term: seen.term, vote: seen.vote };
@@ -90,6 +97,7 @@ impl Disk {
     /// Whether an entry is durable, or was before something was lost on purpose.
     pub(crate) fn held(&self, position: LogPosition) -> bool {
         self.now.log.holds(position)
+            || self.deleted.holds(position)
             || self.lost.as_ref().is_some_and(|lost| lost.log.holds(position))
     }
 }

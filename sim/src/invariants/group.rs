@@ -1,27 +1,24 @@
 //! One group: its replicas as they were seen last, and the order in which the rules look at what
 //! has changed.
 
-use std::collections::VecDeque;
-
 use coracle_engine::CoreAddr;
 use coracle_engine::testing::Content;
-use coracle_raft::{GroupId, LogIndex, LogPosition, Membership, Message, NodeId};
+use coracle_raft::{GroupId, LogIndex, LogPosition, Membership, Message, NodeId, Term};
 
 use super::digests::Digests;
 use super::disk::Disk;
 use super::election_safety::ElectionSafety;
 use super::leader_completeness::LeaderCompleteness;
 use super::log_matching::LogMatching;
+use super::membership::{Members, Memberships};
 use super::seen::{EntryId, Seen, Violation};
 use super::state_machine_safety::StateMachineSafety;
+use super::tenure::Tenure;
 use super::terms::Terms;
 use super::{hard_state, leader_append_only, monotone, promises, quorum, recovered};
 
 /// Entries remembered below the base of every replica: a base that is not durable may go back.
 const KEPT_ENTRIES: u64 = 1024;
-
-/// Memberships by the entry that made them, as [`coracle_raft::Raft::memberships`] has them.
-pub(crate) type Memberships = VecDeque<(LogIndex, Membership)>;
 
 struct Replica {
     node: NodeId,
@@ -29,12 +26,16 @@ struct Replica {
     seen: Option<Seen>,
     log: Terms,
     disk: Disk,
+    tenure: Tenure,
 }
 
 /// One group.
 pub(crate) struct Group {
     id: GroupId,
     replicas: Vec<Replica>,
+    members: Members,
+    /// Some replica has had a term.
+    has_begun: bool,
     elections: ElectionSafety,
     entries: LogMatching,
     committed: StateMachineSafety,
@@ -46,23 +47,58 @@ pub(crate) struct Group {
 
 impl Group {
     pub(crate) fn new(id: GroupId, nodes: impl Iterator<Item = NodeId>) -> Self {
-        let replica =
-            |node| Replica { node, seen: None, log: Terms::default(), disk: Disk::default() };
-        Self {
+        let mut group = Self {
             id,
-            replicas: nodes.map(replica).collect(),
+            replicas: Vec::new(),
+            members: Members::new(Membership::of_voters(nodes)),
+            has_begun: false,
             elections: ElectionSafety::default(),
             entries: LogMatching::default(),
             committed: StateMachineSafety::default(),
             completeness: LeaderCompleteness::default(),
             digests: Digests::default(),
             differs: false,
+        };
+        for node in group.members.newest().members() {
+            group.replica_index(node);
         }
+        group
     }
 
-    /// The replica on a node.
-    pub(crate) fn replica_index(&self, node: NodeId) -> Option<usize> {
-        self.replicas.iter().position(|replica| replica.node == node)
+    /// The place of a node's replicas, whether it has one now or not.
+    pub(crate) fn replica_index(&mut self, node: NodeId) -> usize {
+        let index = node.get() as usize - 1;
+        for number in self.replicas.len()..=index {
+            let (log, disk, tenure) = Default::default();
+            let node = NodeId::new(number as u32 + 1);
+            self.replicas.push(Replica { node, seen: None, log, disk, tenure });
+        }
+        index
+    }
+
+    pub(crate) const fn members(&self) -> &Members {
+        &self.members
+    }
+
+    /// A running core has created a replica; [`Self::look`] follows.
+    pub(crate) fn create(&mut self, replica_index: usize, now: &Seen) -> Result<(), Violation> {
+        let Replica { disk, log, tenure, .. } = &mut self.replicas[replica_index];
+        *log = Terms::default();
+        hard_state::check_recovered(disk.hard_state(), now)?;
+        tenure.created(now, &self.members, self.has_begun)
+    }
+
+    /// A running core has no replica, perhaps since its last turn.
+    pub(crate) fn absent(&mut self, replica_index: usize) -> Result<(), Violation> {
+        let Replica { seen, disk, tenure, .. } = &mut self.replicas[replica_index];
+        let Some(last) = seen.take() else { return Ok(()) };
+        disk.deleting();
+        tenure.deleted(&last, &self.members)
+    }
+
+    /// A core resets the log of the group to this term.
+    pub(crate) fn reset(&mut self, replica_index: usize, term: Term) -> Result<(), Violation> {
+        self.replicas[replica_index].tenure.reset(term)
     }
 
     /// How a running replica was found last.
@@ -81,6 +117,7 @@ impl Group {
 
     pub(crate) fn stop(&mut self, replica_index: usize) {
         self.replicas[replica_index].seen = None;
+        self.replicas[replica_index].tenure.stopped();
     }
 
     /// A replica starts with `log`; `entries` are the last ones of it.
@@ -126,6 +163,9 @@ impl Group {
             };
             quorum::check(before, now, &self.replicas[replica_index].log, memberships, held)?;
         }
+        self.members.check(now, memberships)?;
+        self.replicas[replica_index].tenure.check(now, &self.members)?;
+        self.has_begun |= now.term > Term::default();
         if before.is_none_or(|before| before.base != now.base) {
             self.forget();
         }
@@ -162,8 +202,9 @@ impl Group {
     }
 
     /// A replica sends a message.
-    pub(crate) fn sent(&self, at: CoreAddr, message: &Message) -> Result<(), Violation> {
-        let Some(replica_index) = self.replica_index(at.node) else { return Ok(()) };
+    pub(crate) fn sent(&mut self, at: CoreAddr, message: &Message) -> Result<(), Violation> {
+        let (replica_index, to) = (self.replica_index(at.node), self.replica_index(message.to));
+        self.replicas[to].tenure.told(message);
         let receiver = self.replicas.iter().find(|replica| {
             let leads = |seen: &Seen| seen.leads() && seen.term == message.term;
             replica.node == message.to && replica.seen.as_ref().is_some_and(leads)
@@ -228,9 +269,10 @@ impl Group {
         Ok(())
     }
 
-    /// Drops what lies far below the base of every replica.
+    /// Drops what lies far below the base of every member.
     fn forget(&mut self) {
-        let lowest = self.replicas.iter().map(|replica| replica.log.base().index).min();
+        let members = self.replicas.iter().filter(|it| self.members.newest().has(it.node));
+        let lowest = members.map(|replica| replica.log.base().index).min();
         let lowest = lowest.unwrap_or_default().get().saturating_sub(KEPT_ENTRIES);
         self.entries.forget(LogIndex::new(lowest));
         self.committed.forget(LogIndex::new(lowest));
@@ -244,7 +286,7 @@ fn first_new(now: &Seen, entries: &[EntryId]) -> LogIndex {
 
 #[cfg(test)]
 mod tests {
-    use coracle_raft::{Entry, EntryKind, HardState, Payload, Record, Term};
+    use coracle_raft::{Entry, EntryKind, HardState, Payload, Record};
 
     use super::super::seen::tests::{assert_breaks, entry, follower, leader};
     use super::super::terms::tests::at;
@@ -265,7 +307,7 @@ mod tests {
         }
 
         fn look(&mut self, now: Seen, entries: &[EntryId]) -> Result<(), Violation> {
-            let replica_index = self.group.replica_index(now.at.node).unwrap();
+            let replica_index = self.group.replica_index(now.at.node);
             self.group.look(replica_index, &now, entries, &self.memberships)
         }
 
@@ -273,7 +315,7 @@ mod tests {
             let position = at(term, index);
             let (kind, payload) = (EntryKind::Command, Payload::empty());
             let entry = Entry { term: position.term, index: position.index, kind, payload };
-            let replica_index = self.group.replica_index(NodeId::new(node)).unwrap();
+            let replica_index = self.group.replica_index(NodeId::new(node));
             let group = GroupId::new(0);
             let hard_state = HardState { term: Term::new(term), vote: Some(NodeId::new(1)) };
             let disk = self.group.disk(replica_index);

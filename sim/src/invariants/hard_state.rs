@@ -1,7 +1,7 @@
 //! Term and vote are never forgotten and never go back; a vote does not change within its term
 //! (Raft paper fig. 2, "Persistent state on all servers", §5.2).
 
-use coracle_raft::{HardState, NodeId};
+use coracle_raft::{HardState, NodeId, Term};
 
 use super::seen::{Rule, Seen, Violation};
 
@@ -24,6 +24,8 @@ fn compare(before: HardState, now: &Seen, how: &str) -> Result<(), Violation> {
     // Nobody gets the vote of a replica whose memory has gaps.
     let kept = match before.vote.filter(|&vote| vote != NodeId::new(0)) {
         _ if now.term > before.term => true,
+        // Term 0 has no election. A vote in it only says that the group is new.
+        _ if before.term == Term::default() => true,
         None => now.term == before.term,
         vote => now.term == before.term && now.vote == vote,
     };

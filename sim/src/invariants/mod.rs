@@ -14,6 +14,7 @@
 //! Not here: what clients see (linearizability), progress.
 
 mod bounds;
+mod configurations;
 mod digests;
 mod disk;
 mod election_safety;
@@ -22,6 +23,7 @@ mod hard_state;
 mod leader_append_only;
 mod leader_completeness;
 mod log_matching;
+mod membership;
 mod monotone;
 mod ownership;
 mod promises;
@@ -29,13 +31,18 @@ mod quorum;
 mod recovered;
 mod seen;
 mod state_machine_safety;
+mod tenure;
 mod terms;
 mod unknown_values;
 
+use std::sync::Arc;
+
+use coracle_control::Configuration;
 use coracle_engine::{ClusterMap, Core, CoreAddr, PeerMessage};
-use coracle_raft::{GroupId, Raft, Record};
+use coracle_raft::{GroupId, LogIndex, Membership, Raft, Record};
 
 use self::bounds::{Limits, LogBytes};
+use self::configurations::Configurations;
 pub(crate) use self::digests::RULE as DIGESTS;
 use self::group::Group;
 pub use self::seen::Violation;
@@ -47,6 +54,8 @@ pub struct Invariants {
     map: ClusterMap,
     /// By number.
     groups: Vec<Group>,
+    configurations: Configurations,
+    running: Vec<CoreAddr>,
     /// All cores of one number hold the same groups.
     same_groups: bool,
     /// Spare list.
@@ -57,10 +66,11 @@ impl Invariants {
     /// Nothing has happened yet.
     pub fn new(map: &ClusterMap) -> Self {
         let group = |id| Group::new(id, map.replicas(id));
-        let groups: Vec<_> = (0..map.group_count()).map(GroupId::new).map(group).collect();
+        let groups: Vec<_> = (0..=map.group_count()).map(GroupId::new).map(group).collect();
         let replicas = map.replicas(GroupId::new(0)).count();
         let same_groups = replicas == map.nodes().len();
-        Self { groups, same_groups, map: map.clone(), entries: Vec::new() }
+        let (configurations, running) = Default::default();
+        Self { groups, configurations, running, same_groups, map: map.clone(), entries: Vec::new() }
     }
 
     /// Core `at` starts (again): `core` was just made from what is on its disk.
@@ -68,7 +78,7 @@ impl Invariants {
         self.stopped(at);
         ownership::check(&self.map, &core.config().map, at)?;
         for (id, raft) in core.rafts() {
-            ownership::check_replica(&self.map, at, id)?;
+            ownership::check_replica(&core.config().map, at, id)?;
             raft.check_invariants();
             let Some((group, replica_index)) = replica(&mut self.groups, id, at) else { continue };
             let log = Terms::new(raft.base(), raft.term_runs(), raft.last_index());
@@ -76,12 +86,18 @@ impl Invariants {
             let now = Seen::of(at, id, raft);
             group.start(replica_index, &now, log, &self.entries, raft.memberships())?;
         }
+        for id in self.map.groups_of(at.core).filter(|&id| core.raft(id).is_none()) {
+            let Some((group, replica_index)) = replica(&mut self.groups, id, at) else { continue };
+            recovered::check_absent(group.disk(replica_index), at, id)?;
+        }
+        self.running.push(at);
         Ok(())
     }
 
     /// Core `at` stopped or crashed.
     pub fn stopped(&mut self, at: CoreAddr) {
-        for id in self.map.groups_on(at) {
+        self.running.retain(|&other| other != at);
+        for id in self.map.groups_of(at.core) {
             if let Some((group, replica_index)) = replica(&mut self.groups, id, at) {
                 group.stop(replica_index);
             }
@@ -90,20 +106,32 @@ impl Invariants {
 
     /// Core `at` has handled inputs and been drained; only what changed since is looked at.
     pub fn observe(&mut self, at: CoreAddr, core: &Core) -> Result<(), Violation> {
-        let limits = Limits::new(core.config(), self.same_groups);
+        let limits =
+            Limits::new(core.config(), self.same_groups && self.configuration().number <= 1);
         limits.check(at, &core.levels())?;
         unknown_values::check(at, core.overdue_value())?;
-        for (id, raft) in core.rafts() {
+        if !self.running.contains(&at) {
+            return self.started(at, core);
+        }
+        for id in self.map.groups_of(at.core) {
             let Some((group, replica_index)) = replica(&mut self.groups, id, at) else { continue };
+            let Some(raft) = core.raft(id) else {
+                group.absent(replica_index)?;
+                continue;
+            };
             let now = Seen::of(at, id, raft);
             match group.seen(replica_index) {
                 Some(seen) if *seen == now => continue,
                 Some(_) => {}
-                None => return self.started(at, core),
+                None => {
+                    ownership::check_replica(&core.config().map, at, id)?;
+                    group.create(replica_index, &now)?;
+                }
             }
             limits.check_log((at, id), LogBytes::of(raft), || raft.unsettled_bytes())?;
             new_entries(group.log(replica_index), raft, &mut self.entries);
             group.look(replica_index, &now, &self.entries, raft.memberships())?;
+            self.configurations.check_members((at, id), group.members().newest())?;
         }
         Ok(())
     }
@@ -116,12 +144,64 @@ impl Invariants {
     ) -> Result<(), Violation> {
         for (_, message) in sends {
             if let PeerMessage::Raft { group, message } = message
-                && let Some(group) = self.groups.get(group.get() as usize)
+                && let Some(group) = self.groups.get_mut(group.get() as usize)
             {
                 group.sent(at, message)?;
             }
         }
         Ok(())
+    }
+
+    /// Core `at` has appended these records to its log, and was observed after that.
+    pub fn written(&mut self, at: CoreAddr, records: &[Record]) -> Result<(), Violation> {
+        for record in records {
+            if let Record::Reset { group, hard_state } = record
+                && let Some((group, replica_index)) = replica(&mut self.groups, *group, at)
+            {
+                group.reset(replica_index, hard_state.term)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Core `at` says that the controller holds this configuration.
+    pub fn configured(&mut self, at: CoreAddr, seen: &Arc<Configuration>) -> Result<(), Violation> {
+        self.configurations.stored(at, seen)?;
+        let mut ids = (0..=self.map.group_count()).map(GroupId::new);
+        ids.try_for_each(|id| self.configurations.check_members((at, id), self.membership(id)))
+    }
+
+    /// Core `at` has told an operator that this configuration is stored.
+    pub fn acknowledged(&mut self, at: CoreAddr, asked: &Configuration) -> Result<(), Violation> {
+        self.configurations.acknowledged(at, asked)
+    }
+
+    /// The newest configuration that anybody has seen.
+    pub const fn configuration(&self) -> &Arc<Configuration> {
+        self.configurations.newest()
+    }
+
+    /// The newest committed membership of a group.
+    pub fn membership(&self, id: GroupId) -> &Membership {
+        self.groups[id.get() as usize].members().newest()
+    }
+
+    /// The highest commit index of any replica of a group.
+    pub fn commit(&self, id: GroupId) -> LogIndex {
+        self.groups[id.get() as usize].members().commit()
+    }
+
+    /// How often a group has arrived at other voters, which a configuration wanted.
+    pub fn moves_completed(&self) -> u64 {
+        let moves = |(id, group): (u32, &Group)| {
+            let is_goal = |it: &&Membership| {
+                it.configuration == 0 || self.configurations.is_goal(GroupId::new(id), it)
+            };
+            let mut goals: Vec<_> = group.members().all().filter(is_goal).collect();
+            goals.dedup_by(|a, b| a.voters == b.voters);
+            goals.len() as u64 - 1
+        };
+        (0..).zip(&self.groups).map(moves).sum()
     }
 
     /// These records are now durable on the disk of `at` (the batch completed), in log order.
@@ -178,6 +258,6 @@ impl Invariants {
 /// The replica of a group on the node of a core.
 fn replica(groups: &mut [Group], id: GroupId, at: CoreAddr) -> Option<(&mut Group, usize)> {
     let group = groups.get_mut(id.get() as usize)?;
-    let replica_index = group.replica_index(at.node)?;
+    let replica_index = group.replica_index(at.node);
     Some((group, replica_index))
 }

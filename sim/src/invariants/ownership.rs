@@ -1,6 +1,6 @@
-//! Every bucket is served by one group, on the cores that the layout gives to it (Redis Cluster
-//! spec, "Key distribution model"). Today the layout never changes, so all cores must have the
-//! same one.
+//! Every bucket is served by one group, on the same core of each of its nodes (Redis Cluster spec,
+//! "Key distribution model"). Until there is a configuration, those are the nodes of the first
+//! start.
 
 use coracle_engine::{BucketId, ClusterMap, CoreAddr};
 use coracle_raft::GroupId;
@@ -28,15 +28,15 @@ pub(crate) fn check(map: &ClusterMap, theirs: &ClusterMap, at: CoreAddr) -> Resu
     Ok(())
 }
 
-/// A core has a replica of a group.
+/// A core with the layout `map` has a replica of a group.
 pub(crate) fn check_replica(
     map: &ClusterMap,
     at: CoreAddr,
     group: GroupId,
 ) -> Result<(), Violation> {
-    let known = group.get() < map.group_count()
+    let known = group <= map.controller()
         && map.core_of(group) == at.core
-        && map.replicas(group).any(|node| node == at.node);
+        && (map.number() > 0 || map.replicas(group).any(|node| node == at.node));
     if known {
         return Ok(());
     }
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn a_replica_out_of_place_is_found() {
         let map = map_of(4, 2, 8, 4);
-        for (at, group) in [(addr(1, 1), 0), (addr(4, 0), 0), (addr(1, 0), 4)] {
+        for (at, group) in [(addr(1, 1), 0), (addr(4, 0), 0), (addr(1, 0), 6)] {
             assert_breaks(&RULE, check_replica(&map, at, GroupId::new(group)));
         }
     }

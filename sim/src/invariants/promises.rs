@@ -28,6 +28,7 @@ pub(crate) fn check(
         // They name a term that nobody has entered, or nothing that must be kept.
         Body::PreVote { .. }
         | Body::PreVoteResponse { granted: true }
+        | Body::MembershipQuery { .. }
         | Body::ReadIndex { .. }
         | Body::ReadIndexResponse { .. } => return Ok(()),
         Body::VoteResponse { granted: true } => Some(message.to),

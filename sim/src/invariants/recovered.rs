@@ -1,7 +1,8 @@
 //! What was durable is there again after a restart (Raft paper fig. 2, "Persistent state on all
 //! servers"), unless it was being replaced or was lost on purpose.
 
-use coracle_raft::LogIndex;
+use coracle_engine::CoreAddr;
+use coracle_raft::{GroupId, LogIndex};
 
 use super::disk::Disk;
 use super::seen::{Rule, Seen, Violation};
@@ -30,6 +31,16 @@ pub(crate) fn check(disk: &Disk, now: &Seen, log: &Terms) -> Result<(), Violatio
     Ok(())
 }
 
+/// A core starts without a replica of a group.
+pub(crate) fn check_absent(disk: &Disk, at: CoreAddr, group: GroupId) -> Result<(), Violation> {
+    match disk.log().1 {
+        LogIndex::ZERO => Ok(()),
+        last => {
+            Err(RULE.broken(at, group, format!("entry {last} was durable, the replica is gone")))
+        }
+    }
+}
+
 fn missing(index: LogIndex, want: coracle_raft::Term, found: Option<coracle_raft::Term>) -> String {
     let found = found.map_or_else(|| "nothing".to_owned(), |term| format!("one of {term}"));
     format!("entry {index} of {want} was durable, recovered was {found}")
@@ -37,7 +48,7 @@ fn missing(index: LogIndex, want: coracle_raft::Term, found: Option<coracle_raft
 
 #[cfg(test)]
 mod tests {
-    use coracle_raft::{Entry, EntryKind, GroupId, Payload, Record};
+    use coracle_raft::{Entry, EntryKind, Payload, Record};
 
     use super::super::seen::tests::{assert_breaks, follower};
     use super::super::terms::tests::{at, terms_of};

@@ -1,0 +1,146 @@
+//! How a replica begins, comes back from a lost disk, and ends: no older promise of its node is
+//! broken on the way (thesis §4.2.1; Viewstamped Replication Revisited, §4.3 and §7).
+
+use coracle_raft::{Body, HardState, LogIndex, Message, NodeId, Term};
+
+use super::membership::Members;
+use super::seen::{Rule, Seen, Violation};
+
+const REVISITED: &str = "Viewstamped Replication Revisited, §4.3 and §7";
+pub(crate) const FILLED: Rule =
+    Rule { name: "no vote before the log is filled", source: "Raft paper §5.4.1" };
+pub(crate) const DELETED: Rule =
+    Rule { name: "only non-members delete their data", source: REVISITED };
+pub(crate) const TERM: Rule =
+    Rule { name: "a term outlives its replica", source: "Raft paper fig. 2, persistent state" };
+pub(crate) const INFORMED: Rule =
+    Rule { name: "a lost replica asks the present members", source: REVISITED };
+pub(crate) const BORN: Rule =
+    Rule { name: "nothing is lost of a group that is new", source: "docs/decisions.md" };
+
+/// The replicas of one group that one node has, one after the other.
+#[derive(Debug, Default)]
+pub(crate) struct Tenure {
+    /// What was committed when the last one was created.
+    filled_at: LogIndex,
+    /// The last one that was deleted, until its log says so.
+    deleted: Option<Seen>,
+    was_deleted: bool,
+    /// While it is lost: the voters that have not told it their terms.
+    unheard: Option<Vec<NodeId>>,
+}
+
+impl Tenure {
+    /// A running core has created a replica. `has_begun`: the group has ever had a term.
+    pub(crate) fn created(
+        &mut self,
+        now: &Seen,
+        members: &Members,
+        has_begun: bool,
+    ) -> Result<(), Violation> {
+        let is_founder = members.at(LogIndex::ZERO).has(now.at.node);
+        if self.was_deleted || !is_founder {
+            self.filled_at = members.commit();
+        } else if is_lost(now) && !has_begun {
+            return Err(now.broken(&BORN, "it starts as lost before the first term".to_owned()));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check(&mut self, now: &Seen, members: &Members) -> Result<(), Violation> {
+        if is_lost(now) {
+            let mut voters = members.newest().voters.clone();
+            voters.retain(|&voter| voter != now.at.node);
+            self.unheard.get_or_insert(voters);
+        } else if let Some(unheard) = self.unheard.take().filter(|it| !it.is_empty()) {
+            let text = format!("it goes on in {} without a word of {unheard:?}", now.term);
+            return Err(now.broken(&INFORMED, text));
+        }
+        if now.vote == HardState::FORGOTTEN.vote || now.last.index >= self.filled_at {
+            return Ok(());
+        }
+        let (last, filled_at) = (now.last.index, self.filled_at);
+        Err(now.broken(&FILLED, format!("it may vote with {last}; {filled_at} was committed")))
+    }
+
+    /// A message is sent to the replica. A leader answers for a quorum.
+    pub(crate) fn told(&mut self, message: &Message) {
+        let Some(unheard) = &mut self.unheard else { return };
+        match message.body {
+            Body::RecoveryResponse { .. } => unheard.retain(|&voter| voter != message.from),
+            Body::MembershipAnswer { .. } => unheard.clear(),
+            _ => {}
+        }
+    }
+
+    /// The replica is gone. It may be a learner again by now, if it has not heard of that.
+    pub(crate) fn deleted(&mut self, last: &Seen, members: &Members) -> Result<(), Violation> {
+        (self.deleted, self.was_deleted, self.unheard) = (Some(*last), true, None);
+        let (node, newest) = (last.at.node, members.newest());
+        if newest.is_voter(node) || members.has_since(node, last.commit) {
+            return Err(last.broken(&DELETED, format!("committed is {newest:?}")));
+        }
+        Ok(())
+    }
+
+    /// The log is reset to this term.
+    pub(crate) fn reset(&mut self, term: Term) -> Result<(), Violation> {
+        let Some(last) = self.deleted.take().filter(|last| last.term > term) else { return Ok(()) };
+        Err(last.broken(&TERM, format!("it had {}, and keeps {term}", last.term)))
+    }
+
+    /// Its process has ended, and with it what was not durable.
+    pub(crate) const fn stopped(&mut self) {
+        self.deleted = None;
+    }
+}
+
+fn is_lost(now: &Seen) -> bool {
+    HardState { term: now.term, vote: now.vote } == HardState::FORGOTTEN
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::membership::tests::changed;
+    use super::super::seen::tests::{assert_breaks, follower};
+    use super::super::terms::tests::at;
+    use super::*;
+
+    fn voteless(node: u32, term: u64) -> Seen {
+        Seen { vote: HardState::FORGOTTEN.vote, ..follower(node, term) }
+    }
+
+    #[test]
+    fn a_new_replica_votes_only_with_what_was_committed() {
+        let (mut tenure, members) = (Tenure::default(), changed());
+        assert_eq!(tenure.created(&voteless(4, 1), &members, true), Ok(()));
+        assert_eq!(tenure.check(&voteless(4, 1), &members), Ok(()));
+        assert_breaks(&FILLED, tenure.check(&Seen { last: at(1, 8), ..follower(4, 1) }, &members));
+        assert_eq!(tenure.check(&Seen { last: at(1, 9), ..follower(4, 1) }, &members), Ok(()));
+        assert_breaks(&BORN, Tenure::default().created(&voteless(1, 0), &members, false));
+    }
+
+    #[test]
+    fn only_a_removed_replica_goes_and_its_term_stays() {
+        let (mut tenure, members) = (Tenure::default(), changed());
+        assert_breaks(&DELETED, tenure.deleted(&follower(4, 3), &members));
+        assert_eq!(tenure.reset(Term::new(3)), Ok(()));
+        assert_eq!(tenure.deleted(&follower(3, 3), &members), Ok(()));
+        assert_breaks(&TERM, tenure.reset(Term::new(2)));
+    }
+
+    #[test]
+    fn the_first_members_cannot_bring_a_lost_replica_back() {
+        let comes_back = |informants: [u32; 2]| {
+            let (mut tenure, members) = (Tenure::default(), changed());
+            tenure.check(&voteless(1, 0), &members)?;
+            for from in informants.map(NodeId::new) {
+                let body = Body::RecoveryResponse { knows: true };
+                tenure.told(&Message { from, to: NodeId::new(1), term: Term::new(1), body });
+            }
+            tenure.check(&voteless(1, 1), &members)
+        };
+        assert_eq!(comes_back([2, 4]), Ok(()));
+        assert_breaks(&INFORMED, comes_back([2, 3]));
+    }
+}

@@ -1,0 +1,123 @@
+//! Which change an operator asks for next.
+
+use coracle_control::{Change, Configuration, Node, NodeState, Policy, Role};
+
+use crate::plan::ChangePlan;
+use crate::rng::Rng;
+use crate::world::World;
+
+/// Changes that are drawn until one is possible, at most.
+const ATTEMPTS: usize = 20;
+/// Sets that operators name, at most.
+const SETS_MAX: u64 = 4;
+
+impl World {
+    /// A change that `known` allows, and that leaves each group the replicas that the faults of the
+    /// run need. Its nodes may be down or destroyed.
+    pub(super) fn choose_change(
+        &mut self,
+        known: &Configuration,
+        plan: &ChangePlan,
+    ) -> Option<Change> {
+        if known.number == 0 {
+            return None;
+        }
+        let is_possible = |change: &Change| {
+            known.changed(change).is_ok_and(|next| fewest_replicas(&next) >= plan.replicas_min)
+        };
+        let change =
+            (0..ATTEMPTS).filter_map(|_| self.draw_change(known, plan)).find(is_possible)?;
+        self.operators.reversal = reversal(&change, known);
+        Some(change)
+    }
+
+    /// The next spare sets up its disk and asks to be listed.
+    pub(super) fn registration(&mut self, known: &Configuration) -> Option<Change> {
+        let node = known.nodes.len() + known.removed.len();
+        let like = known.nodes.values().next()?.clone();
+        if self.nodes.get(node)?.incarnations.is_none() && !self.is_in_service(node) {
+            self.count_start(node);
+        }
+        let start = Some(self.nodes[node].incarnations.as_ref()?.last());
+        let role = match self.operators.rng.below(12) {
+            0 => Role::Kv,
+            1 => Role::Ctrl,
+            _ => Role::All,
+        };
+        let id = node as u32 + 1;
+        let node = Node { host: format!("h{id}"), role, start, ..like };
+        Some(Change::Register { id, node, cores: self.plan.cores })
+    }
+
+    fn draw_change(&mut self, known: &Configuration, plan: &ChangePlan) -> Option<Change> {
+        let ids = |is_meant: &dyn Fn(NodeState) -> bool| -> Vec<u32> {
+            known.nodes.iter().filter(|(_, node)| is_meant(node.state)).map(|(&id, _)| id).collect()
+        };
+        let staying = ids(&|state| state != NodeState::Leaving);
+        let active = ids(&|state| state == NodeState::Active);
+        let idle = ids(&|state| matches!(state, NodeState::Spare | NodeState::Drained));
+        let lost = active.iter().copied().find(|&id| self.is_lost(id as usize - 1));
+        let has_amnesiac = self.nodes.iter().any(|node| node.amnesiac);
+        let rng = &mut self.operators.rng;
+        let shard = rng.below(self.plan.groups.into()) as u32;
+        let set = *rng.pick(&known.sets.keys().copied().collect::<Vec<_>>());
+        let count = *rng.pick(&[1, 1, 2]);
+        // Without a node to spare nothing could move any more, so that is left for the end.
+        let unregistered = self.nodes.len() - known.nodes.len() - known.removed.len();
+        let may_remove = staying.len() + unregistered > plan.replicas_min + 1
+            || 3 * self.now > 2 * self.plan.faulty;
+        Some(match rng.below(24) {
+            0..=3 => self.operators.reversal.take()?,
+            4..=6 => Change::Move { shard, set },
+            7 => Change::Unpin(shard),
+            8..=10 if !known.has_manual_sets || rng.chance(0.1) => {
+                Change::Add(some(idle, count, rng))
+            }
+            11..=12 => Change::Drain(some(active, count, rng)),
+            13 if may_remove => Change::Remove(some(staying, count, rng)),
+            14 if may_remove => {
+                Change::Replace { old: *rng.pick(&active), new: some(idle, 1, rng).pop()? }
+            }
+            15..=17 if plan.has_manual_sets => {
+                let size = plan.replicas_min.max(*rng.pick(&[1, 1, 2, 3, 3, 4, 5]));
+                Change::Join([(rng.between(1, SETS_MAX) as u32, some(staying, size, rng))].into())
+            }
+            18..=19 if plan.has_manual_sets => Change::Leave(vec![set]),
+            20 if plan.has_policy => Change::Policy(match known.policy {
+                Policy::Auto { .. } if rng.chance(0.3) => Policy::Manual,
+                _ => Policy::Auto { timeout_seconds: rng.between(3, 4) as u32 },
+            }),
+            21 => self.registration(known)?,
+            // It has never met the node whose disk is outdated.
+            22..=23 if has_amnesiac && unregistered > 0 => self.registration(known)?,
+            22..=23 => Change::Replace { old: lost?, new: some(idle, 1, rng).pop()? },
+            _ => return None,
+        })
+    }
+}
+
+/// The size of the smallest set, or of the controller.
+pub(super) fn fewest_replicas(configuration: &Configuration) -> usize {
+    configuration.sets.values().map(Vec::len).fold(configuration.controllers.len(), usize::min)
+}
+
+/// What brings shards back to the nodes that `change` takes them from.
+fn reversal(change: &Change, before: &Configuration) -> Option<Change> {
+    Some(match change {
+        &Change::Move { shard, .. } => Change::Move { shard, set: before.shards[shard as usize] },
+        Change::Add(ids) => Change::Drain(ids.clone()),
+        Change::Drain(ids) => Change::Add(ids.clone()),
+        Change::Join(sets) => Change::Leave(sets.keys().copied().collect()),
+        Change::Leave(sets) => {
+            Change::Join(sets.iter().map(|set| (*set, before.sets[set].clone())).collect())
+        }
+        _ => return None,
+    })
+}
+
+/// Up to `count` of these.
+fn some(mut ids: Vec<u32>, count: usize, rng: &mut Rng) -> Vec<u32> {
+    ids.sort_by_cached_key(|_| rng.next());
+    ids.truncate(count);
+    ids
+}

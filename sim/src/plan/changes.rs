@@ -1,0 +1,106 @@
+//! How the cluster of a run changes. It is drawn from a stream of its own, so the rest of a plan is
+//! the same with and without changes.
+
+use std::fmt;
+
+use super::{Fault, MS, Plan, Profile};
+use crate::queue::Micros;
+use crate::rng::Rng;
+
+/// What operators do to a cluster.
+#[derive(Clone, Debug)]
+pub struct ChangePlan {
+    /// Nodes that may join the founders.
+    pub spares: u32,
+    /// Those of them that register as soon as they can.
+    pub early_spares: u32,
+    /// Mean time between two changes, outside of storms.
+    pub every: Micros,
+    /// The fewest replicas that a group may be given.
+    pub replicas_min: usize,
+    /// Operators name sets, by `join` and `leave`.
+    pub has_manual_sets: bool,
+    /// Operators turn the auto policy on and off.
+    pub has_policy: bool,
+    /// The founders begin with a protocol that cannot move shards.
+    pub has_upgrade: bool,
+    /// The index of a node that takes long to save configurations, and so leads by old ones.
+    pub laggard: Option<usize>,
+    /// Share of the steps of moves that a fault follows at once.
+    pub aimed_faults: f64,
+}
+
+impl Plan {
+    /// Lets the cluster change: always in [`Profile::Moves`], and in most other runs with faults.
+    #[must_use]
+    pub fn with_changes(mut self, profile: Profile) -> Self {
+        let mut rng = Rng::new(self.seed, "changes");
+        if profile == Profile::Calm || (rng.chance(0.25) && profile != Profile::Moves) {
+            return self;
+        }
+        if rng.chance(0.15) {
+            self.faults.push(Fault::Destroy);
+        }
+        let has = |kinds: &[Fault]| kinds.iter().any(|kind| self.faults.contains(kind));
+        let needs_copies =
+            self.hits_victim() || has(&[Fault::OldValue, Fault::LostEntry, Fault::Stray]);
+        let spares = rng.between(1, if self.nodes > 3 { 2 } else { 4 }) as u32;
+        let changes = ChangePlan {
+            spares,
+            early_spares: rng.between(1, spares.into()) as u32,
+            every: *rng.pick(&[100, 250, 600]) * MS,
+            replicas_min: if !needs_copies && rng.chance(0.7) { 1 } else { 3 },
+            has_manual_sets: rng.chance(0.6),
+            has_policy: rng.chance(0.25),
+            has_upgrade: rng.chance(if has(&[Fault::Wipe]) { 0.25 } else { 0.1 }),
+            laggard: rng.chance(0.4).then(|| rng.below((self.nodes + 1).into()) as usize),
+            aimed_faults: *rng.pick(&[0.0, 0.03, 0.1]),
+        };
+        if changes.replicas_min == 1 && !changes.has_upgrade && rng.chance(0.2) {
+            (self.nodes, self.victim) = (1, 0);
+        } else if !changes.has_upgrade && rng.chance(0.3) {
+            self.victim = self.nodes;
+        }
+        if profile == Profile::Moves {
+            self.condense(&mut rng);
+        }
+        Self { changes: Some(changes), ..self }
+    }
+
+    /// The founders and the spares.
+    pub fn all_nodes(&self) -> u32 {
+        self.nodes + self.changes.as_ref().map_or(0, |changes| changes.spares)
+    }
+
+    /// Fewer commands, which are most of what a run costs, and more of all else in each second.
+    fn condense(&mut self, rng: &mut Rng) {
+        self.load.clients = self.load.clients / 4 + 1;
+        self.load.think = self.load.think / 2 + 25 * MS;
+        let (value_bytes, segment_bytes) =
+            *rng.pick(&[(90, 64 << 10), (300, 128 << 10), (300, 128 << 10), (6000, 512 << 10)]);
+        self.load.value_bytes_max = self.load.value_bytes_max.min(value_bytes);
+        self.disk.segment_bytes = self.disk.segment_bytes.min(segment_bytes);
+        self.disk.log_segments = self.disk.log_segments.min(rng.between(4, 12));
+        self.disk.checkpoint_bytes /= 4;
+        self.disk.checkpoint_period /= 2;
+        // What follows the loss of a disk takes long, so it has to come early.
+        let losses =
+            [Fault::Wipe, Fault::OldCopy].into_iter().filter(|it| self.faults.contains(it));
+        self.faults.extend(losses.collect::<Vec<_>>().repeat(3));
+        self.haste = 3;
+        self.fault_every = self.fault_every / 4 + 200 * MS;
+    }
+}
+
+impl fmt::Display for ChangePlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} spares, changes every {} ms", self.spares, self.every / MS)?;
+        let traits = [
+            (self.replicas_min < 3, "small sets"),
+            (self.has_manual_sets, "manual sets"),
+            (self.has_policy, "auto policy"),
+            (self.has_upgrade, "upgrade"),
+        ];
+        traits.iter().filter(|(is_on, _)| *is_on).try_for_each(|(_, name)| write!(f, ", {name}"))
+    }
+}

@@ -1,0 +1,93 @@
+//! Versions of the protocol between nodes. An old node runs the same code as a new one, but learns
+//! of no version that can move shards.
+
+use coracle_engine::{CoreAddr, Input, PROTOCOL_DYNAMIC, PeerMessage};
+use coracle_net::frame::PROTOCOL;
+use coracle_raft::Body;
+
+use crate::arrival::Arrival;
+use crate::event::{Event, Step};
+use crate::lifecycle::Crash;
+use crate::plan::{Fault, MS, Plan};
+use crate::rng::Rng;
+use crate::world::World;
+
+/// The newest version in which clusters cannot change.
+pub(crate) const PROTOCOL_FIXED: u16 = PROTOCOL_DYNAMIC - 1;
+
+/// The version of each node at its first start. Some clusters are in the middle of an upgrade.
+pub(crate) fn first_versions(plan: &Plan) -> impl Iterator<Item = u16> {
+    let mut rng = Rng::new(plan.seed, "versions");
+    let is_mixed = rng.chance(0.2);
+    (0..plan.all_nodes()).map(move |node| match &plan.changes {
+        None if is_mixed && rng.chance(0.5) => 1,
+        None => PROTOCOL_FIXED,
+        Some(changes) if changes.has_upgrade && node < plan.nodes => PROTOCOL_FIXED,
+        Some(_) => PROTOCOL,
+    })
+}
+
+impl World {
+    /// A step of a rolling upgrade. Where a disk is to be lost, the last step waits until that is
+    /// replaced, or half of the time is over.
+    pub(crate) fn upgrade_one(&mut self) {
+        let mut old = self.nodes_in_service();
+        old.retain(|&node| self.nodes[node].version < PROTOCOL);
+        let waits = self.plan.faults.contains(&Fault::Wipe)
+            && self.counters.disks_replaced == 0
+            && self.now < self.plan.faulty / 2;
+        if old.len() <= usize::from(waits) || !self.operators.rng.chance(0.15) {
+            return;
+        }
+        let node = *self.operators.rng.pick(&old);
+        if self.may_crash(node) {
+            self.crash(node, Crash::Process);
+            self.nodes[node].version = PROTOCOL;
+            let down = self.operators.rng.wait(100 * MS);
+            self.plan_start(node, down);
+        }
+    }
+
+    /// All nodes speak the newest version of the run from now on, and know that of each other.
+    pub(crate) fn upgrade(&mut self) {
+        let version = if self.plan.changes.is_some() { PROTOCOL } else { PROTOCOL_FIXED };
+        if self.nodes.iter().all(|node| node.version == PROTOCOL) {
+            return;
+        }
+        self.nodes.iter_mut().for_each(|node| node.version = version);
+        let count = self.hosts_of(self.plan.nodes as usize).start;
+        for (sender, host) in (0..count).flat_map(|a| (0..count).map(move |b| (a, b))) {
+            if self.node_of(sender) != self.node_of(host) {
+                self.tell_version(sender, host);
+            }
+        }
+    }
+
+    /// The link from one core to another is up.
+    pub(crate) fn tell_version(&mut self, sender: usize, host: usize) {
+        let known = self.nodes[self.node_of(sender)].version.max(PROTOCOL_FIXED);
+        let version = self.nodes[self.node_of(host)].version.min(known);
+        let (life, soon) = (self.hosts[sender].life, self.now + self.rng.between(50, 5 * MS));
+        let arrival =
+            Arrival::PeerSpeaks(Input::PeerVersion { to: self.hosts[host].addr, version });
+        self.queue.push(soon, Event::Arrive { host: sender, life, arrival });
+    }
+
+    /// An old node is sent nothing that it could not read.
+    pub(crate) fn check_versions(&self, sends: &[(CoreAddr, PeerMessage)]) -> Step {
+        let is_new = |message: &PeerMessage| match message {
+            PeerMessage::Raft { group, message } => {
+                *group == self.map.controller()
+                    || matches!(message.body, Body::MembershipQuery { .. })
+            }
+            other => matches!(other, PeerMessage::Control(_)),
+        };
+        let is_old = |to| self.nodes[self.node_of_addr(to)].version < PROTOCOL_DYNAMIC;
+        match sends.iter().find(|(to, message)| is_old(*to) && is_new(message)) {
+            Some((to, message)) => {
+                Err(self.failure("codec", format!("the old {to} gets {message:?}")))
+            }
+            None => Ok(()),
+        }
+    }
+}
