@@ -14,6 +14,7 @@ data=${DATA:-$target/goals}
 port=${PORT:-7400}
 
 nodes=${nodes:-3}
+groups=${groups:-8}
 # Nodes that lead, all if it is empty. Here they share CPUs, so one does.
 leaders=${LEADERS-1}
 # More lines for the nodes' configuration files, tables last.
@@ -61,8 +62,8 @@ configure() {
   for ((i = 1; i <= nodes; i++)); do
     {
       printf 'id = %d\ncluster = "goals"\ndata_dir = "%s/node-%d"\n' "$i" "$(realpath "$data")" "$i"
-      printf 'cores = [%d]\nshards = 1024\ngroups = 8\nraft.leaders = [%s]\n%s\n' \
-        $(((i - 1) % cpus)) "$leaders" "$more_top"
+      printf 'cores = [%d]\nshards = 1024\ngroups = %d\nraft.leaders = [%s]\n%s\n' \
+        $(((i - 1) % cpus)) "$groups" "$leaders" "$more_top"
       for ((j = 1; j <= nodes; j++)); do
         printf '[[nodes]]\nid = %d\nhost = "127.0.0.1"\nport = %d\ncore_port = %d\npeer_port = %d\n' \
           "$j" $((port + j)) $((port + 10 + j)) $((port + 20 + j))
@@ -83,7 +84,7 @@ until_led() {
   while :; do
     ready=0
     for ((i = 1; i <= nodes; i++)); do
-      [ "$(ask "$i" coracle_groups_with_preferred_leader CLUSTER INFO)" -ne 8 ] || ready=$((ready + 1))
+      [ "$(ask "$i" coracle_groups_with_preferred_leader CLUSTER INFO)" -ne "$groups" ] || ready=$((ready + 1))
     done
     [ "$ready" -lt "$nodes" ] || break
     [ "$SECONDS" -lt "$deadline" ] || { tail -n 5 "$data"/*.log >&2; die "not ready after 30 s"; }

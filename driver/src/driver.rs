@@ -129,6 +129,9 @@ impl<D: Disk> Driver<D> {
     /// Does what the core wants of its log, but for reads: releases what it needs no more, and
     /// takes its work on checkpoints.
     pub fn execute(&mut self, effects: &mut Effects) {
+        if !std::mem::take(&mut effects.deleted).is_empty() {
+            self.upkeep.replica_deleted();
+        }
         effects.batch = None;
         self.count_appended();
         for (group, batch) in effects.released.drain(..) {

@@ -80,6 +80,8 @@ pub(crate) struct Upkeep {
     quiet: Quiet,
     /// Checkpoints until nothing is kept only for older ones.
     cycles_left: u8,
+    /// Checkpoints until none holds a replica that was deleted.
+    cycles_to_forget: u8,
     began: Duration,
     /// Not before this time: the last one was given up.
     retry_at: Option<Duration>,
@@ -118,6 +120,7 @@ impl Upkeep {
             bytes_between: 0,
             quiet: Quiet::new(now),
             cycles_left: CHECKPOINTS_KEPT,
+            cycles_to_forget: 0,
             began: now,
             retry_at: None,
             newest_bytes: 0,
@@ -195,7 +198,7 @@ impl Upkeep {
         }
         let due = self.appended_bytes >= interval
             || (self.appended_bytes > 0 && now >= self.began + self.config.checkpoint_period)
-            || (levels.is_pressed && self.is_due_for_space(levels, now))
+            || self.is_due_for_space(levels, now)
             || self.retry_at.is_some();
         let is_for_start = !due && self.is_start_long();
         let due = (due || is_for_start) && self.retry_at.is_none_or(|at| now >= at);
@@ -205,6 +208,7 @@ impl Upkeep {
             }
             self.bytes_between = std::mem::take(&mut self.appended_bytes);
             self.cycles_left = self.cycles_left.saturating_sub(1);
+            self.cycles_to_forget = self.cycles_to_forget.saturating_sub(1);
             (self.began, self.retry_at) = (now, None);
             (self.is_checkpointing, self.sections_owed) = (true, SECTIONS_BYTES_MIN);
         }
@@ -233,7 +237,8 @@ impl Upkeep {
     /// the larger it is.
     fn is_due_for_space(&self, levels: &Levels, now: Duration) -> bool {
         let pause = 1.0 + 4.0 * levels.newest_bytes as f64 / PRESSED_BYTES_PER_SECOND;
-        self.cycles_left > 0 && now >= self.began + Duration::from_secs_f64(pause)
+        let frees = (levels.is_pressed && self.cycles_left > 0) || self.cycles_to_forget > 0;
+        frees && now >= self.began + Duration::from_secs_f64(pause)
     }
 
     fn look_at_log(&mut self, levels: &Levels, seconds: f64) {
@@ -286,6 +291,10 @@ impl Upkeep {
     /// How long ago the newest checkpoint began.
     pub(crate) const fn since_begin(&self, now: Duration) -> Duration {
         now.saturating_sub(self.began)
+    }
+
+    pub(crate) const fn replica_deleted(&mut self) {
+        self.cycles_to_forget = CHECKPOINTS_KEPT;
     }
 
     /// A checkpoint was given up.

@@ -48,6 +48,7 @@ pub use api::peer::{
     EntriesAnswer, EntriesWanted, Forward, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage,
     ValueAnswer, ValueWanted,
 };
+pub use api::signal::Signal;
 pub use api::stats::{CoreStats, GroupDigest, GroupStatus};
 pub use api::{
     CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,

@@ -773,6 +773,7 @@ fn arb_message() -> impl Strategy<Value = PeerMessage> {
         1 => any::<Vec<u8>>().prop_map(|bytes| PeerMessage::BucketsHeld(payload(&bytes))),
         1 => any::<Vec<u8>>().prop_map(|bytes| PeerMessage::Times(payload(&bytes))),
         1 => any::<Vec<u8>>().prop_map(|bytes| PeerMessage::Control(payload(&bytes))),
+        1 => any::<Vec<u8>>().prop_map(|bytes| PeerMessage::Signals(payload(&bytes))),
         1 => (any::<u32>(), any::<u64>(), any::<[u8; 3]>())
             .prop_map(|(group, version, key)| value_wanted(group, version, &key)),
         1 => (any::<u64>(), any::<Option<[u8; 9]>>())
@@ -913,7 +914,7 @@ mod sealed {
         let vote = [raft(7, Body::VoteResponse { granted: true })];
         let error = forge(&vote, &row(4, 1), &row(4, 2));
         assert_eq!(error, FrameError::BadHeader("a field is set that the kind of message lacks"));
-        let error = forge(&beat, &u32s(&[1, 1]), &u32s(&[15, 1]));
+        let error = forge(&beat, &u32s(&[1, 1]), &u32s(&[17, 1]));
         assert_eq!(error, FrameError::BadHeader("unknown kind of message"));
         let error = forge(&beat, &u32s(&[1, 1]), &u32s(&[9, 1]));
         let want = "a field is set that a request for entries lacks";
@@ -954,9 +955,9 @@ mod sealed {
         let forwards = [forward(1, Access::Write, b"x")];
         let error = forge(&forwards, &u32s(&[slot, 1]), &u32s(&[slot, 2]));
         assert_eq!(error, FrameError::BadHeader("unknown flag of a forward"));
-        for bad in [16384, 65536, u32::MAX] {
+        for bad in [16385, 65536, u32::MAX] {
             let error = forge(&forwards, &u32s(&[slot, 1]), &u32s(&[bad, 1]));
-            assert_eq!(error, FrameError::BadHeader("slot of a forward above 16383"), "{bad}");
+            assert_eq!(error, FrameError::BadHeader("slot of a forward above 16384"), "{bad}");
         }
     }
 

@@ -25,6 +25,7 @@ mod message;
 mod planted;
 mod planting;
 mod progress;
+mod quiescence;
 mod quorum;
 mod raft;
 mod read;

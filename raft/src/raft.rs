@@ -470,6 +470,12 @@ impl Raft {
         self.hold(Needs::HardState, Held::SelfVote(self.term));
     }
 
+    /// Ticks have passed in which it was idle.
+    pub(crate) const fn skip(&mut self, ticks: u64) {
+        self.now += ticks;
+        self.disk_moved_at = self.now;
+    }
+
     /// Term or vote have changed.
     pub(crate) fn touch_hard_state(&mut self) {
         self.hard_state_dirty = true;
@@ -528,12 +534,16 @@ impl Raft {
         }
         // What waits may have been truncated away: then it waits for what was written before.
         let batch = self.hard_state_batch.max(self.log_batch);
-        for held in std::mem::take(&mut self.unbatched) {
+        let mut unbatched = std::mem::take(&mut self.unbatched);
+        for held in unbatched.drain(..) {
             if batch > self.persisted {
                 self.held.push_back((batch, held));
             } else {
                 self.release(held);
             }
+        }
+        if self.unbatched.is_empty() {
+            self.unbatched = unbatched;
         }
     }
 

@@ -59,8 +59,16 @@ impl Reads {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     fn is_full(&self) -> bool {
-        self.early.len() + self.unsent.len() + self.sent.len() + self.forwarded.len() >= self.max
+        self.len() >= self.max
+    }
+
+    fn len(&self) -> usize {
+        self.early.len() + self.unsent.len() + self.sent.len() + self.forwarded.len()
     }
 }
 

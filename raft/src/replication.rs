@@ -316,7 +316,7 @@ impl Raft {
     }
 
     /// Moves the commit index forward, if this is forward.
-    fn commit_to(&mut self, index: LogIndex) {
+    pub(crate) fn commit_to(&mut self, index: LogIndex) {
         if index <= self.log.commit() {
             return;
         }
@@ -381,8 +381,8 @@ impl Raft {
         }
         self.round += 1;
         self.reads.round_sent(self.round, self.now);
-        let nodes: Vec<_> = self.progress.keys().copied().collect();
-        for node in nodes {
+        for at in 0..self.progress.len() {
+            let node = *self.progress.keys().nth(at).expect("sending removes no follower");
             let sent = append && self.send_appends(node);
             if pulse && !sent {
                 let capped = !planted(Bug::HeartbeatCommitUncapped);

@@ -1,6 +1,7 @@
 //! The border of a core: what goes in, what comes out.
 
 pub(crate) mod peer;
+pub(crate) mod signal;
 pub(crate) mod stats;
 
 use coracle_control::{Configuration, Start};
@@ -314,6 +315,8 @@ pub struct Effects {
     /// ones: their space in the log may be used again. Only batches of this process count;
     /// those of earlier ones come before all of them.
     pub released: Vec<(GroupId, BatchSeq)>,
+    /// Replicas that were deleted. Their space comes back with the next two checkpoints.
+    pub deleted: Vec<GroupId>,
     /// A newer configuration. It is to be saved, and then given to every core of the node as
     /// [`Input::Layout`]; until then it comes again now and then. If it has removed this node, the
     /// node is to stop instead.
@@ -335,6 +338,7 @@ impl Effects {
             && self.values_from.is_none()
             && self.repairs.is_empty()
             && self.released.is_empty()
+            && self.deleted.is_empty()
             && self.configuration.is_none()
     }
 }

@@ -136,6 +136,9 @@ pub enum PeerMessage {
     Times(Payload),
     /// About configurations and moves, in this crate's encoding. From [`PROTOCOL_DYNAMIC`] on.
     Control(Payload),
+    /// The heartbeats, read rounds and acknowledgements of many groups, see [`crate::Signal`]. From
+    /// [`PROTOCOL_DYNAMIC`] on.
+    Signals(Payload),
     /// Clients scan through the port of the sending core, and may go on for so many ticks. Sent
     /// regularly until then. For nodes that read version 2 of the protocol.
     Scans {

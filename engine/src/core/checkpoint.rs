@@ -216,7 +216,7 @@ impl Checkpoints {
             self.kept.pop_front();
         }
         for id in ctx.groups.ids() {
-            ctx.groups[id].renew_state(&mut ctx.state);
+            ctx.groups[id].renew_state(&mut ctx.state, ctx.newest_segment);
             ctx.release_state(id);
             ctx.compact(id);
         }
@@ -230,7 +230,8 @@ impl Checkpoints {
             return;
         }
         let kept = self.kept.iter().copied();
-        let sent = ctx.groups.iter().filter_map(Group::oldest_sent);
+        let find = || ctx.groups.iter().filter_map(Group::oldest_sent).min();
+        let sent = ctx.memos.oldest_sent.get(&ctx.groups, find);
         let now = ctx.oldest_needed();
         let mut from = kept.chain(sent).fold(now, u64::min);
         if planted(Bug::ValuesReleasedEarly) {

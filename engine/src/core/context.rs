@@ -6,9 +6,10 @@ use hashbrown::HashMap;
 
 use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
-use crate::core::groups::Groups;
+use crate::core::groups::{Groups, Memo};
 use crate::core::pending_reads::PendingReads;
 use crate::group::clocks::Clocks;
+use crate::group::signal_queue::SignalQueue;
 use crate::group::turn::Tally;
 use crate::request::{Outbox, Task};
 use crate::snapshot::state_queue::StateQueue;
@@ -44,6 +45,18 @@ pub(super) struct Link {
     pub(super) version: u16,
     /// What it said last about its disk, and in which tick.
     pub(super) space: (DiskSpace, u64),
+    /// The tick in which it last answered a ping.
+    pub(super) pong: Option<u64>,
+}
+
+/// What drivers ask in every tick, and takes a look at every group.
+#[derive(Default)]
+pub(super) struct Memos {
+    pub(super) stats: Memo<CoreStats>,
+    pub(super) live_bytes: Memo<u64>,
+    pub(super) oldest_value: Memo<Option<u64>>,
+    pub(super) oldest_pending: Memo<Option<u64>>,
+    pub(super) oldest_sent: Memo<Option<u64>>,
 }
 
 /// The groups of a core, its links, and what its parts hand out with the next drain.
@@ -73,6 +86,10 @@ pub(super) struct Context {
     pub(super) drops: DropQueue,
     pub(super) out: Outbox,
     pub(super) sends: Vec<(CoreAddr, PeerMessage)>,
+    pub(super) signals: SignalQueue,
+    /// The nodes that answer pings.
+    pub(super) answering: Vec<NodeId>,
+    pub(super) memos: Memos,
     pub(super) loads: Vec<Load>,
     pub(super) news: Vec<RepairNews>,
     pub(super) divergences: Vec<Divergence>,
@@ -165,6 +182,7 @@ impl Context {
         effects.loads.append(&mut self.loads);
         self.reads.issue(effects);
         effects.sends.append(&mut self.sends);
+        self.signals.flush(self.config.addr.core, &mut effects.sends);
         let map = &self.config.map;
 
         // A membership may name nodes that are removed, or not known here yet.
@@ -178,6 +196,7 @@ impl Context {
     /// Whether [`Context::hand_out`] has something, or outcomes wait.
     pub(super) fn has_effects(&self) -> bool {
         !self.sends.is_empty()
+            || self.signals.has_any()
             || !self.out.outcomes.is_empty()
             || !self.out.again.is_empty()
             || !self.released.is_empty()

@@ -1,11 +1,34 @@
 //! The groups with a replica on one core.
 
+use std::cell::Cell;
 use std::ops::{Index, IndexMut};
 
-use coracle_raft::{Drain, GroupId};
+use coracle_raft::{Drain, GroupId, NodeId, Term};
 
 use crate::group::Group;
 use crate::store::Totals;
+
+/// Whether a group gets ticks, see [`super::quiescence`]. This is kept apart from the groups, so
+/// that looking at thousands of them touches little memory.
+#[derive(Debug)]
+pub(super) enum Activity {
+    Awake { since: u64 },
+    Leads { term: Term, followers: Box<[NodeId]> },
+    Follows { leader: NodeId, term: Term, heard: u64 },
+}
+
+/// A result of looking at all groups, valid until one of them changes.
+#[derive(Default)]
+pub(super) struct Memo<T>(Cell<Option<(u64, T)>>);
+
+impl<T: Copy> Memo<T> {
+    pub(super) fn get(&self, groups: &Groups, compute: impl FnOnce() -> T) -> T {
+        let known = self.0.get().filter(|&(changes, _)| changes == groups.changes);
+        let value = known.map_or_else(compute, |(_, value)| value);
+        self.0.set(Some((groups.changes, value)));
+        value
+    }
+}
 
 /// Groups by their numbers, and which of them may have work.
 pub(super) struct Groups {
@@ -19,13 +42,27 @@ pub(super) struct Groups {
     totals: Totals,
     /// Reads that wait in any group.
     reads_open: usize,
+    /// By the number of the group.
+    activities: Vec<Activity>,
+    ticks: u64,
+    /// Counts how often a group may have been changed.
+    changes: u64,
 }
 
 impl Groups {
     /// `count` is the number of groups in the cluster, the controller included.
     pub(super) fn new(count: u32) -> Self {
         let by_id = (0..count).map(|_| None).collect();
-        Self { by_id, ids: Vec::new(), dirty: Vec::new(), totals: Totals::default(), reads_open: 0 }
+        Self {
+            by_id,
+            ids: Vec::new(),
+            dirty: Vec::new(),
+            totals: Totals::default(),
+            reads_open: 0,
+            activities: (0..count).map(|_| Activity::Awake { since: 0 }).collect(),
+            ticks: 0,
+            changes: 0,
+        }
     }
 
     pub(super) fn insert(&mut self, group: Group) {
@@ -38,6 +75,8 @@ impl Groups {
     }
 
     pub(super) fn remove(&mut self, id: GroupId) -> Group {
+        self.wake(id);
+        self.changes += 1;
         let group = *self.by_id[id.get() as usize].take().expect("the group is here");
         self.ids.retain(|&other| other != id);
         self.dirty.retain(|&other| other != id);
@@ -67,6 +106,7 @@ impl Groups {
     }
 
     pub(super) fn get_mut(&mut self, id: GroupId) -> Option<&mut Group> {
+        self.changes += 1;
         self.by_id.get_mut(id.get() as usize)?.as_deref_mut()
     }
 
@@ -84,11 +124,60 @@ impl Groups {
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Group> {
+        self.changes += 1;
         self.by_id.iter_mut().filter_map(Option::as_deref_mut)
+    }
+
+    /// Begins a tick. Returns the groups that are awake, and with `all_leaders` also quiescent leaders.
+    pub(super) fn tick(&mut self, all_leaders: bool) -> Vec<GroupId> {
+        self.ticks += 1;
+        let is_due = |&id: &GroupId| match self.activity(id) {
+            Activity::Awake { .. } => true,
+            Activity::Leads { .. } => all_leaders,
+            Activity::Follows { .. } => false,
+        };
+        self.ids.iter().copied().filter(is_due).collect()
+    }
+
+    pub(super) fn activity(&self, id: GroupId) -> &Activity {
+        &self.activities[id.get() as usize]
+    }
+
+    pub(super) fn is_awake(&self, id: GroupId) -> bool {
+        matches!(self.activity(id), Activity::Awake { .. })
+    }
+
+    pub(super) fn quiesce(&mut self, id: GroupId, activity: Activity) {
+        self.activities[id.get() as usize] = activity;
+    }
+
+    /// A leader has listed a group. Returns whether it is quiescent here under that very leader.
+    pub(super) fn renew_quiescence(&mut self, id: GroupId, from: NodeId, led: Term) -> bool {
+        match self.activities.get_mut(id.get() as usize) {
+            Some(Activity::Follows { leader, term, heard }) if (*leader, *term) == (from, led) => {
+                *heard = self.ticks;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Gives a group ticks again, if it is here and quiescent.
+    pub(super) fn wake(&mut self, id: GroupId) {
+        let now = self.ticks;
+        let silent_ticks = match self.activities.get(id.get() as usize) {
+            None | Some(Activity::Awake { .. }) => return,
+            Some(Activity::Leads { .. }) => 0,
+            Some(Activity::Follows { heard, .. }) => now - heard,
+        };
+        self.activities[id.get() as usize] = Activity::Awake { since: now };
+        self[id].raft.resume(silent_ticks);
+        self[id].note_leading(now);
     }
 
     /// Puts a group on the list of those with work.
     pub(super) fn mark(&mut self, id: GroupId) {
+        self.wake(id);
         if !self[id].set_dirty(true) {
             self.dirty.push(id);
         }
@@ -106,6 +195,7 @@ impl Groups {
 
     /// Changes a group where that may change its keys or its open reads.
     pub(super) fn change<R>(&mut self, id: GroupId, change: impl FnOnce(&mut Group) -> R) -> R {
+        self.changes += 1;
         let group = self.by_id[id.get() as usize].as_deref_mut().expect("the group is here");
         let (totals, reads) = (group.store.totals(), group.reads_open());
         let result = change(group);

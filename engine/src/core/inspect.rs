@@ -122,6 +122,11 @@ impl Core {
         self.pipelines.waiting_commands(client)
     }
 
+    /// Groups here that are not quiescent.
+    pub fn groups_awake(&self) -> usize {
+        self.ctx.groups.iter().filter(|group| self.ctx.groups.is_awake(group.id)).count()
+    }
+
     /// Ticks that it has seen.
     pub const fn ticks(&self) -> u64 {
         self.ctx.ticks

@@ -10,13 +10,15 @@ use crate::{BucketId, DiskSpace};
 impl Context {
     /// The oldest segment with a value that the index refers to.
     pub(super) fn oldest_value(&self) -> Option<u64> {
-        self.groups.iter().filter_map(|group| group.store.oldest_live()).min()
+        let find = || self.groups.iter().filter_map(|group| group.store.oldest_live()).min();
+        self.memos.oldest_value.get(&self.groups, find)
     }
 
     /// The oldest segment with a value that the index refers to, or will once it is applied. Never
     /// goes back.
     pub(super) fn oldest_needed(&self) -> u64 {
-        let pending = self.groups.iter().filter_map(crate::group::Group::oldest_pending);
+        let find = || self.groups.iter().filter_map(crate::group::Group::oldest_pending).min();
+        let pending = self.memos.oldest_pending.get(&self.groups, find).into_iter();
         pending.chain(self.oldest_value()).min().unwrap_or(self.newest_segment)
     }
 
@@ -100,6 +102,7 @@ impl Context {
 
     /// Bytes of values in the log that the index refers to, their records included.
     pub(super) fn live_bytes(&self) -> u64 {
-        self.groups.iter().map(|group| group.store.live_bytes()).sum()
+        let add_up = || self.groups.iter().map(|group| group.store.live_bytes()).sum();
+        self.memos.live_bytes.get(&self.groups, add_up)
     }
 }

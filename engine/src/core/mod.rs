@@ -21,6 +21,7 @@ mod log_release;
 mod peers;
 mod pending_reads;
 mod pipeline;
+mod quiescence;
 mod reconfigure;
 mod replica_query;
 mod route;
@@ -54,7 +55,7 @@ use crate::core::cluster::controller::Controller;
 use crate::core::cluster::intake::Intake;
 use crate::core::cluster::moves::Moves;
 use crate::core::cluster::replicas::Absent;
-use crate::core::context::{Context, LeaderHint, Link};
+use crate::core::context::{Context, LeaderHint, Link, Memos};
 use crate::core::entry_repair::EntryRepairs;
 use crate::core::forward::{Forwards, Parked};
 use crate::core::forwarded_batch::{Answered, ForwardedBatches};
@@ -69,6 +70,7 @@ use crate::core::value_lending::ValueLending;
 use crate::core::value_repair::ValueRepairs;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
+use crate::group::signal_queue::SignalQueue;
 use crate::group::turn::{OpenBatch, Tally, Turn, ValueWait};
 use crate::recovery::Recovery;
 use crate::request::{Origin, Outbox, Task};
@@ -163,6 +165,9 @@ impl Core {
             drops: DropQueue::default(),
             out: Outbox::default(),
             sends: Vec::new(),
+            signals: SignalQueue::default(),
+            answering: Vec::new(),
+            memos: Memos::default(),
             loads: Vec::new(),
             news: Vec::new(),
             divergences: groups.iter().filter_map(Group::remembered).collect(),
@@ -217,6 +222,7 @@ impl Core {
                 if let Some(link) = self.ctx.links.get_mut(&to) {
                     link.version = version;
                 }
+                self.ctx.update_signal_readers();
                 self.ctx.tell_times(Some(to));
                 self.controller.linked(&mut self.ctx, to);
             }
@@ -259,7 +265,7 @@ impl Core {
         let newest_segment = self.ctx.newest_segment;
         let mut batch = OpenBatch { log, number: self.ctx.next_batch, count: 0, newest_segment };
         if mode == Drain::All {
-            self.absent.write(&mut batch);
+            self.absent.write(&mut batch, &mut effects.deleted);
         }
         let mut wrote = Vec::new();
         let mut visiting = mem::take(&mut self.scratch.visiting);
@@ -375,8 +381,9 @@ impl Core {
             self.leadership_changed(id, before, leadership, effects);
         }
         let could_stamp = self.ctx.groups[id].can_stamp();
-        let Context { groups, clocks, out, tally, cache, state, drops, config, ticks, .. } =
-            &mut self.ctx;
+        let Context {
+            groups, clocks, out, signals, tally, cache, state, drops, config, ticks, ..
+        } = &mut self.ctx;
         let Scratch { ready, read_context, serve, values_wanted, .. } = &mut self.scratch;
         let mut turn = Turn {
             mode,
@@ -386,6 +393,7 @@ impl Core {
             contexts: read_context,
             effects,
             out,
+            signals,
             tally,
             serve,
             cache,

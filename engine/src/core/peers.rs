@@ -53,6 +53,7 @@ impl Core {
             PeerMessage::Space(space) => ctx.space_reported(from, space),
             PeerMessage::Times(times) => ctx.on_peer_times(from, times.bytes()),
             PeerMessage::Control(control) => self.control(from, control.bytes()),
+            PeerMessage::Signals(signals) => self.signals(from, signals.bytes()),
             PeerMessage::Scans { ticks } => {
                 self.keyspace.scans.on_peer_scans(from, ctx.ticks, ticks);
             }
@@ -64,6 +65,7 @@ impl Core {
         let ctx = &mut self.ctx;
         let Some(link) = ctx.links.get_mut(&addr) else { return };
         link.up = false;
+        link.pong = None;
         link.losses = link.losses.wrapping_add(1);
         if addr.core == ctx.config.addr.core {
             ctx.clocks.forget(addr.node);

@@ -1,7 +1,7 @@
 //! A core follows its configuration: replicas come and go, see [`super::cluster`].
 
 use coracle_control::{Configuration, CoreReport};
-use coracle_raft::{GroupId, Message, NodeId, Raft, Term};
+use coracle_raft::{Body, Drain, GroupId, Message, NodeId, Raft, Term};
 
 use crate::command::Command;
 use crate::core::Core;
@@ -59,10 +59,14 @@ impl Core {
             };
             self.create_replica(id, raft);
         }
+        self.ctx.groups.wake(id);
+        // The second echo of a round, like most echoes of heartbeats, changes nothing.
+        let is_echo = matches!(message.body, Body::HeartbeatResponse { .. });
         let raft = &mut self.ctx.groups[id].raft;
         raft.step(message);
         match raft.removed_in() {
             Some(term) => self.delete_replica(id, term),
+            None if is_echo && !raft.needs_drain(Drain::All) => {}
             None => self.ctx.groups.mark(id),
         }
     }
@@ -119,6 +123,8 @@ impl Core {
     /// The layout is another one.
     pub(super) fn follow_configuration(&mut self) {
         self.controller.layout_replaced(&mut self.ctx);
+        self.ctx.update_signal_readers();
+        self.ctx.groups.ids().into_iter().for_each(|id| self.ctx.groups.mark(id));
         for (id, raft) in self.absent.take_doubtful(&self.ctx) {
             self.create_replica(id, raft);
         }

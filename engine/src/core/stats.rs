@@ -4,55 +4,74 @@ use coracle_raft::GroupId;
 
 use crate::api::stats::{CoreStats, GroupStatus};
 use crate::core::Core;
-use crate::group::Group;
+
 use crate::snapshot::judgement::Standing;
 
 impl Core {
     /// Counters and levels.
     pub fn stats(&self) -> CoreStats {
         let ctx = &self.ctx;
-        let count = |f: &dyn Fn(&Group) -> u64| ctx.groups.shards().map(f).sum();
+        let shards = ctx.memos.stats.get(&ctx.groups, || self.shard_stats());
         CoreStats {
-            groups: count(&|_| 1),
-            leaders: count(&|group| u64::from(group.leads())),
-            leaderless: count(&|group| u64::from(ctx.current_leader(group.id).is_none())),
-            placed: count(&|group| {
-                let preferred = ctx.config.map.preferred_leader(group.id);
-                u64::from(ctx.current_leader(group.id) == Some(preferred))
-            }),
-            keys: self.keys_hosted(),
-            keys_led: self.keys_led(),
-            keys_with_expiry: count(&|group| group.store.keys_with_expiry()),
-            keys_led_with_expiry: count(&|group| {
-                if group.leads() { group.store.keys_with_expiry() } else { 0 }
-            }),
-            keys_expired: count(&|group| group.store.totals().expired),
+            groups: shards.groups,
+            leaders: shards.leaders,
+            leaderless: shards.leaderless,
+            placed: shards.placed,
+            keys: shards.keys,
+            keys_led: shards.keys_led,
+            keys_with_expiry: shards.keys_with_expiry,
+            keys_led_with_expiry: shards.keys_led_with_expiry,
+            keys_expired: shards.keys_expired,
             memory_bytes: ctx.memory_bytes(),
             value_cache_bytes: ctx.cache.bytes() as u64,
             live_bytes: ctx.live_bytes(),
             memory_budget_bytes: ctx.config.memory_budget_bytes as u64,
             uncommitted_bytes: ctx.tally.inflight_bytes as u64,
-            proposals_open: count(&|group| group.pending_proposals() as u64),
+            proposals_open: shards.proposals_open,
             reads_open: ctx.groups.reads_open() as u64,
             forwards_open: self.forwards.len() as u64,
             parked: self.parked.len() as u64,
             committed: ctx.tally.committed,
             applied: ctx.tally.applied,
-            applied_offset: count(&|group| group.applied().get()),
+            applied_offset: shards.applied_offset,
             reads_served: ctx.tally.reads_served,
             lost_proposals: ctx.tally.lost_proposals,
             uncertain: ctx.tally.uncertain,
             failed_loads: ctx.tally.failed_loads,
             checks: ctx.tally.checks,
-            diverged: count(&|group| u64::from(group.checks.standing() == Standing::Diverged)),
-            recalling: count(&|group| u64::from(!group.raft.remembers())),
-            undecided: count(&|group| u64::from(group.checks.standing() == Standing::Undecided)),
+            diverged: shards.diverged,
+            recalling: shards.recalling,
+            undecided: shards.undecided,
             snapshot_buckets_spared: ctx.tally.buckets_spared,
             values_repaired: ctx.tally.values_repaired,
             repairs_open: self.value_repairs.len() as u64,
             fetches_open: self.entry_repairs.len() as u64,
             ..ctx.counters
         }
+    }
+
+    /// The sums over the shards here.
+    fn shard_stats(&self) -> CoreStats {
+        let (ctx, mut sum) = (&self.ctx, CoreStats::default());
+        for group in ctx.groups.shards() {
+            let (leader, leads) = (ctx.current_leader(group.id), u64::from(group.leads()));
+            let (keys, expiring) = (group.store.keys(), group.store.keys_with_expiry());
+            sum.groups += 1;
+            sum.leaders += leads;
+            sum.leaderless += u64::from(leader.is_none());
+            sum.placed += u64::from(leader == Some(ctx.config.map.preferred_leader(group.id)));
+            sum.keys += keys;
+            sum.keys_led += leads * keys;
+            sum.keys_with_expiry += expiring;
+            sum.keys_led_with_expiry += leads * expiring;
+            sum.keys_expired += group.store.totals().expired;
+            sum.proposals_open += group.pending_proposals() as u64;
+            sum.applied_offset += group.applied().get();
+            sum.diverged += u64::from(group.checks.standing() == Standing::Diverged);
+            sum.undecided += u64::from(group.checks.standing() == Standing::Undecided);
+            sum.recalling += u64::from(!group.raft.remembers());
+        }
+        sum
     }
 
     /// Status of one replica; `None` if there is none here.

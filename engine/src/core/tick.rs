@@ -9,12 +9,20 @@ use crate::{DiskSpace, Outcome, WallMillis};
 /// Ticks between two looks for keys that are due.
 const EXPIRY_CHECK_TICKS: u64 = 4;
 
+/// Ticks between two looks at a quiescent leader, for what is due by time alone: expiry, checks and
+/// hand-overs. A multiple of their intervals.
+const QUIESCENT_TICKS: u64 = 16;
+
 impl Core {
     pub(super) fn tick(&mut self, at: WallMillis) {
         self.ctx.ticks += 1;
         self.ctx.clocks.read(self.ctx.config.addr.node, at);
         self.pace.tick();
-        for id in self.ctx.groups.ids() {
+        let due = self.ctx.groups.tick(self.ctx.ticks.is_multiple_of(QUIESCENT_TICKS)); // Ahead of their ticks, which may have a heartbeat to send.
+        if self.ctx.ticks.is_multiple_of(u64::from(self.ctx.config.heartbeat_ticks)) {
+            self.ctx.tick_quiescence();
+        }
+        for &id in &due {
             self.tick_group(id);
         }
         let ctx = &mut self.ctx;
@@ -23,7 +31,7 @@ impl Core {
             let led = ctx.groups.iter().filter(|group| group.leads());
             ctx.announce(led.map(|group| (group.id, group.raft.term())).collect());
         }
-        ctx.tick_times();
+        ctx.tick_times(&due);
         for task in ctx.reads.overdue(ctx.ticks) {
             ctx.out.reply(task.origin, Outcome::given_up());
         }
@@ -45,8 +53,11 @@ impl Core {
         let ctx = &mut self.ctx;
         let (now, config, drops) = (ctx.ticks, &ctx.config, &mut ctx.drops);
         let (out, tally) = (&mut ctx.out, &mut ctx.tally);
+        let is_awake = ctx.groups.is_awake(id);
         let overdue = ctx.groups.change(id, |group| {
-            group.raft.tick();
+            if is_awake {
+                group.raft.tick();
+            }
             group.expire(now, out, tally);
             group.tick_snapshots(now, config, drops);
             group.take_overdue_values(drops)

@@ -55,9 +55,9 @@ impl Times {
 
 impl Context {
     /// Looks after log time, once per tick.
-    pub(super) fn tick_times(&mut self) {
+    pub(super) fn tick_times(&mut self, groups: &[GroupId]) {
         let may_write = self.space < DiskSpace::Out;
-        for id in self.groups.ids() {
+        for &id in groups {
             let is_measured = self.groups[id].tick_time(&self.clocks, may_write);
             self.counters.outages_measured += u64::from(is_measured);
             if may_write && self.groups.are_led(id) {

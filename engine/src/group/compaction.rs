@@ -58,11 +58,11 @@ impl Group {
 
     /// Writes the records that stay valid once more at the head of the log, so that the old ones
     /// can be released.
-    pub(crate) fn renew_state(&self, state: &mut StateQueue) {
+    pub(crate) fn renew_state(&self, state: &mut StateQueue, newest_segment: u64) {
         if self.judged_in.is_some() && !planted(Bug::DivergenceForgotten) {
             state.push_judgement(self.id, self.checks.judgement());
         }
-        state.renew_base(self.id);
+        state.renew_base(self.id, newest_segment);
     }
 
     /// The batch before which no state record is needed, if that has advanced.

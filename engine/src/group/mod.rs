@@ -14,6 +14,7 @@ pub(crate) mod log_time;
 pub(crate) mod missing_values;
 pub(crate) mod read_index;
 pub(crate) mod running_time;
+pub(crate) mod signal_queue;
 pub(crate) mod snapshot_resume;
 pub(crate) mod snapshot_transfer;
 mod status;
@@ -28,6 +29,7 @@ use coracle_raft::{
 };
 
 use crate::api::peer::PeerMessage;
+use crate::api::signal::Signal;
 use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::group::blocked_buckets::BlockedBuckets;
@@ -464,7 +466,9 @@ impl Group {
         }
         for message in ready.messages.drain(..) {
             let to = CoreAddr { node: message.to, core: self.core };
-            turn.effects.sends.push((to, PeerMessage::Raft { group, message }));
+            if !Signal::of(group, &message).is_some_and(|it| turn.signals.push(to.node, it)) {
+                turn.effects.sends.push((to, PeerMessage::Raft { group, message }));
+            }
         }
         for load in ready.loads.drain(..) {
             let load =

@@ -1,6 +1,7 @@
 //! What the core may read of a group's state.
 
 use ahash::RandomState;
+use coracle_raft::Drain;
 
 use crate::group::Group;
 use crate::group::blocked_buckets::BlockedBuckets;
@@ -10,6 +11,20 @@ impl Group {
     /// Reads that wait for their read index, or for it to be applied.
     pub(crate) fn reads_open(&self) -> usize {
         self.reads.len()
+    }
+
+    /// Whether nothing is under way in it that ticks would have to look after.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.raft.is_idle()
+            && !self.dirty
+            && !self.needs_turn(Drain::All)
+            && self.pending.is_empty()
+            && self.reads.len() == 0
+            && self.blocked.is_empty()
+            && self.missing.iter().next().is_none()
+            && self.outgoing.is_empty()
+            && self.incoming.is_none()
+            && !self.is_behind_expiry
     }
 
     pub(crate) const fn hasher(&self) -> &RandomState {

@@ -4,6 +4,7 @@ use coracle_raft::{BatchSeq, Drain, LogLocation, NodeId, Ready, Record};
 
 use crate::execute::read::PartialReply;
 use crate::group::clocks::Clocks;
+use crate::group::signal_queue::SignalQueue;
 use crate::request::{Outbox, Task};
 use crate::snapshot::pace::SnapshotPace;
 use crate::snapshot::state_queue::StateQueue;
@@ -46,6 +47,7 @@ pub(crate) struct Turn<'a, 'b> {
     pub(crate) contexts: &'a mut u64,
     pub(crate) effects: &'a mut Effects,
     pub(crate) out: &'a mut Outbox,
+    pub(crate) signals: &'a mut SignalQueue,
     pub(crate) tally: &'a mut Tally,
     pub(crate) serve: &'a mut Vec<Task>,
     pub(crate) cache: &'a mut Cache,

@@ -97,6 +97,8 @@ struct KeptBase {
     record: Payload,
     /// The batch of the newest durable copy, or an earlier one.
     needed_from: BatchSeq,
+    /// The newest segment of the log when it was last renewed.
+    renewed_in: u64,
 }
 
 /// A snapshot that has arrived in full.
@@ -178,14 +180,17 @@ impl StateQueue {
         }
         let needed_from = old.map_or_else(BatchSeq::default, |old| old.needed_from);
         let record = encode_base(base, &members.encode());
-        self.bases.insert(group, KeptBase { index: base.index, record, needed_from });
+        self.bases
+            .insert(group, KeptBase { index: base.index, record, needed_from, renewed_in: 0 });
         true
     }
 
-    /// Writes the kept base of a group once more.
-    pub(crate) fn renew_base(&mut self, group: GroupId) {
-        if let Some(kept) = self.bases.get(&group) {
-            self.push(group, kept.record.clone());
+    /// Writes the kept base of a group once more, unless that would free no segment.
+    pub(crate) fn renew_base(&mut self, group: GroupId, newest_segment: u64) {
+        if let Some(kept) = self.bases.get_mut(&group).filter(|it| it.renewed_in < newest_segment) {
+            kept.renewed_in = newest_segment;
+            let record = kept.record.clone();
+            self.push(group, record);
             self.marks.push(Mark::Base { group });
         }
     }

@@ -21,6 +21,7 @@ mod pace;
 mod pipeline;
 #[cfg(feature = "planted")]
 mod planted;
+mod quiescence;
 mod rebuild;
 mod refetch;
 mod repair;

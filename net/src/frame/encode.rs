@@ -130,7 +130,8 @@ impl Size {
             PeerMessage::Digests(_)
             | PeerMessage::BucketsHeld(_)
             | PeerMessage::Times(_)
-            | PeerMessage::Control(_) => blob,
+            | PeerMessage::Control(_)
+            | PeerMessage::Signals(_) => blob,
             PeerMessage::Leads(led) => led.len() * size_of::<ArchivedLedV1>(),
             PeerMessage::ValueWanted(_) | PeerMessage::ValueAnswer(_) => {
                 size_of::<ArchivedForwardV1>() + blob

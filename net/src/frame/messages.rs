@@ -115,6 +115,7 @@ impl Tables {
                 PeerMessage::BucketsHeld(_) => wire.count_run(run::SHARDS_HELD),
                 PeerMessage::Times(_) => wire.count_run(run::TIMES),
                 PeerMessage::Control(_) => wire.count_run(run::CONTROL),
+                PeerMessage::Signals(_) => wire.count_run(run::SIGNALS),
                 PeerMessage::Leads(led) => {
                     wire.runs.push(RunV1 { kind: run::LEADS, count: led.len() as u32 });
                     wire.led.extend(led.iter().map(|&(group, term)| LedV1 {
@@ -175,7 +176,8 @@ pub(super) fn payloads_of(message: &PeerMessage) -> impl Iterator<Item = &Payloa
         PeerMessage::Digests(blob)
         | PeerMessage::BucketsHeld(blob)
         | PeerMessage::Times(blob)
-        | PeerMessage::Control(blob) => (&[], [Some(blob), None]),
+        | PeerMessage::Control(blob)
+        | PeerMessage::Signals(blob) => (&[], [Some(blob), None]),
         PeerMessage::ValueWanted(wanted) => (&[], [Some(&wanted.key), None]),
         PeerMessage::ValueAnswer(answer) => (&[], [answer.value.as_ref(), None]),
         PeerMessage::EntriesAnswer(answer) => (&answer.entries, [None, None]),

@@ -47,6 +47,7 @@ pub(super) fn read_messages(
             run::SHARDS_HELD => reader.repeat(row.count, &mut messages, Reader::shards_held)?,
             run::TIMES => reader.repeat(row.count, &mut messages, Reader::times)?,
             run::CONTROL => reader.repeat(row.count, &mut messages, Reader::control)?,
+            run::SIGNALS => reader.repeat(row.count, &mut messages, Reader::signals)?,
             run::VALUE_WANTED => reader.repeat(row.count, &mut messages, Reader::value_wanted)?,
             run::VALUE_ANSWER => reader.repeat(row.count, &mut messages, Reader::value_answer)?,
             run::ENTRIES_WANTED => {
@@ -222,6 +223,10 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
 
     fn control(&mut self) -> Result<PeerMessage, FrameError> {
         self.payload().map(PeerMessage::Control)
+    }
+
+    fn signals(&mut self) -> Result<PeerMessage, FrameError> {
+        self.payload().map(PeerMessage::Signals)
     }
 
     fn times(&mut self) -> Result<PeerMessage, FrameError> {

@@ -96,6 +96,8 @@ pub(crate) mod run {
     pub(crate) const SCANS: u32 = 14;
     /// Each is a blob. From version 3 on.
     pub(crate) const CONTROL: u32 = 15;
+    /// Each is a blob. From version 3 on.
+    pub(crate) const SIGNALS: u32 = 16;
 }
 
 /// A message of consensus, or one about entries, see [`run`]. Which of `position`, `number`,

@@ -95,10 +95,11 @@ impl Absent {
         !self.unwritten.is_empty()
     }
 
-    pub(in crate::core) fn write(&mut self, batch: &mut OpenBatch<'_>) {
+    pub(in crate::core) fn write(&mut self, batch: &mut OpenBatch<'_>, deleted: &mut Vec<GroupId>) {
         for (group, hard_state) in self.unwritten.drain(..) {
             batch.append(&Record::Reset { group, hard_state });
             self.writing.push((group, batch.number));
+            deleted.extend((hard_state.term > Term::default()).then_some(group));
         }
     }
 

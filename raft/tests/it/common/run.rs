@@ -330,11 +330,11 @@ impl Run {
             let is_settled = !raft.membership().is_joint() && !waits;
             (raft.can_read() && is_settled && stays).then_some(leader)
         };
-        cluster.run_until(20 * TIMEOUT, |cluster| able(cluster).is_some());
-        if self.memberships.len() > 1 {
-            cluster.run(3 * TIMEOUT);
+        for _ in (0..8).filter(|_| self.memberships.len() > 1) {
+            cluster.run(2 * TIMEOUT);
             cluster.ids().into_iter().for_each(|id| cluster.ask_membership(id));
         }
+        cluster.run_until(20 * TIMEOUT, |cluster| able(cluster).is_some());
         cluster.run(3 * TIMEOUT);
         let leader = able(cluster).expect("a leader without faults stays");
         let term = cluster.raft(leader).term();

@@ -1,0 +1,133 @@
+//! The short and frequent messages of all groups, combined into one for each pair of cores.
+//!
+//! [`PeerMessage::Signals`](crate::PeerMessage::Signals) holds them one after the other: a byte for
+//! the kind, and then the fields in their order, little-endian. A group is a u32, the rest u64.
+
+use coracle_raft::{AppendOutcome, Body, GroupId, LogIndex, Message, NodeId, Term};
+
+/// One of the messages in [`PeerMessage::Signals`](crate::PeerMessage::Signals).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal {
+    /// [`Body::Heartbeat`] with its commit index and round.
+    Heartbeat(GroupId, Term, LogIndex, u64),
+    /// [`Body::HeartbeatResponse`] with its round.
+    Echo(GroupId, Term, u64),
+    /// [`AppendOutcome::Accepted`] with its index and round.
+    Accepted(GroupId, Term, LogIndex, u64),
+    /// The sender leads the group, which is quiescent. A heartbeat that needs no answer.
+    Quiescent(GroupId, Term),
+    /// The answer to `Quiescent` of a replica that needs more than that.
+    Wake(GroupId),
+    /// Asks for a `Pong`, on behalf of all quiescent groups.
+    Ping,
+    /// The link works in both directions.
+    Pong,
+}
+
+impl Signal {
+    /// The signals in `bytes`, up to the first that is malformed.
+    pub fn all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
+        std::iter::from_fn(move || Self::read(&mut bytes))
+    }
+
+    /// The message of consensus that it stands for, if any.
+    pub const fn to_message(self, from: NodeId, to: NodeId) -> Option<(GroupId, Message)> {
+        let (group, term, body) = match self {
+            Self::Heartbeat(group, term, commit, round) => {
+                (group, term, Body::Heartbeat { commit, round })
+            }
+            Self::Echo(group, term, round) => (group, term, Body::HeartbeatResponse { round }),
+            Self::Accepted(group, term, matched, round) => {
+                let outcome = AppendOutcome::Accepted { matched };
+                (group, term, Body::AppendResponse { outcome, round })
+            }
+            Self::Quiescent(..) | Self::Wake(_) | Self::Ping | Self::Pong => return None,
+        };
+        Some((group, Message { from, to, term, body }))
+    }
+
+    /// The signal that stands for a message of consensus, if there is one.
+    pub(crate) const fn of(group: GroupId, message: &Message) -> Option<Self> {
+        let term = message.term;
+        Some(match message.body {
+            Body::Heartbeat { commit, round } => Self::Heartbeat(group, term, commit, round),
+            Body::HeartbeatResponse { round } => Self::Echo(group, term, round),
+            Body::AppendResponse { outcome: AppendOutcome::Accepted { matched }, round } => {
+                Self::Accepted(group, term, matched, round)
+            }
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn write(self, out: &mut Vec<u8>) {
+        let mut put = |kind: u8, group: GroupId, words: &[u64]| {
+            out.push(kind);
+            out.extend_from_slice(&group.get().to_le_bytes());
+            words.iter().for_each(|word| out.extend_from_slice(&word.to_le_bytes()));
+        };
+        match self {
+            Self::Heartbeat(group, term, index, round) => {
+                put(1, group, &[term.get(), index.get(), round]);
+            }
+            Self::Echo(group, term, round) => put(2, group, &[term.get(), round]),
+            Self::Accepted(group, term, index, round) => {
+                put(3, group, &[term.get(), index.get(), round]);
+            }
+            Self::Quiescent(group, term) => put(4, group, &[term.get()]),
+            Self::Wake(group) => put(5, group, &[]),
+            Self::Ping => out.push(6),
+            Self::Pong => out.push(7),
+        }
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let kind = match take(bytes)? {
+            [6] => return Some(Self::Ping),
+            [7] => return Some(Self::Pong),
+            [kind] => kind,
+        };
+        let group = GroupId::new(u32::from_le_bytes(take(bytes)?));
+        let mut word = || take(bytes).map(u64::from_le_bytes);
+        Some(match kind {
+            1 => Self::Heartbeat(group, Term::new(word()?), LogIndex::new(word()?), word()?),
+            2 => Self::Echo(group, Term::new(word()?), word()?),
+            3 => Self::Accepted(group, Term::new(word()?), LogIndex::new(word()?), word()?),
+            4 => Self::Quiescent(group, Term::new(word()?)),
+            5 => Self::Wake(group),
+            _ => return None,
+        })
+    }
+}
+
+fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    let (first, rest) = bytes.split_first_chunk()?;
+    *bytes = rest;
+    Some(*first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signals_are_read_back_up_to_a_cut() {
+        let (group, term, index) = (GroupId::new(9), Term::new(8), LogIndex::new(7));
+        let signals = [
+            Signal::Quiescent(group, term),
+            Signal::Ping,
+            Signal::Heartbeat(group, term, index, 6),
+            Signal::Echo(group, term, 5),
+            Signal::Accepted(group, term, index, 4),
+            Signal::Pong,
+            Signal::Wake(group),
+        ];
+        let mut bytes = Vec::new();
+        signals.iter().for_each(|signal| signal.write(&mut bytes));
+        assert_eq!(bytes[..14], [4, 9, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 6]);
+        assert!(Signal::all(&bytes).eq(signals));
+        for cut in 0..bytes.len() {
+            let read: Vec<_> = Signal::all(&bytes[..cut]).collect();
+            assert!(read.len() < signals.len() && signals.starts_with(&read), "{cut}");
+        }
+    }
+}
