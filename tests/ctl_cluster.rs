@@ -169,6 +169,14 @@ fn bad_input_is_explained_and_changes_nothing() {
 }
 
 #[test]
+fn digest_notices_shards_whose_replicas_are_all_down() {
+    let (mut cluster, ctl) = with_spares(&Options::single(), 1);
+    ctl.settle("join 2=2");
+    cluster.nodes[1].kill();
+    ctl.says("digest --timeout 5", 1, "4 groups, 0 with different replicas, 2 replicas without");
+}
+
+#[test]
 fn the_prompt_goes_on_after_errors_and_a_watch_ends_with_its_reader() {
     let (_cluster, ctl) = with_spares(&Options::single(), 0);
     let mut prompt = ctl.spawn("");

@@ -268,6 +268,9 @@ fn read_checkpoints(
         let SectionRead { checkpoint, file, group, bucket, bytes } = section;
         let is_newest = *newest.get_or_insert(checkpoint) == checkpoint;
         whole.insert((group, bucket, checkpoint));
+        // The controller is checked like a shard, but only the data of clients are counted.
+        let facts = if group == dir.map.controller() { &mut Facts::default() } else { &mut *facts };
+        facts.sections += 1;
         let mut values = Values { examination, facts, findings, group, bar: &bar };
         let read = inspect::section(bytes, dir.shards, &mut |key, at| values.check(key, at));
         match read {
@@ -283,7 +286,7 @@ fn read_checkpoints(
     let (checkpoints, report) = coracle_wal::read_checkpoints(&log.disk, identity, each)?;
     bar.finish_and_clear();
     facts.checkpoints = checkpoints.len() as u64;
-    facts.sections = (whole.len() + report.damaged_sections.len()) as u64;
+    facts.sections += report.damaged_sections.len() as u64;
     let before = if checkpoints.is_empty() { "no checkpoint is left" } else { "another is used" };
     for damaged in report.damaged_files {
         findings.add(bad(damaged.damage.to_string(), &damaged.file, None, before));

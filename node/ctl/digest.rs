@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use comfy_table::{Table, presets};
+use coracle_control::Configuration;
 use coracle_engine::Reply;
 use serde_json::json;
 
@@ -21,6 +22,8 @@ use coracle_setup::fatal::{Exit, Fatal};
 
 /// Pause between two questions.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Time until another check. A replica that a move has created since has not seen the last one.
+const CHECK_AGAIN: Duration = Duration::from_secs(3);
 
 /// Flags of `coracle ctl digest`.
 #[derive(Args, Debug)]
@@ -49,6 +52,8 @@ struct Report {
 #[derive(Clone, Debug, Default)]
 struct Group {
     replicas: BTreeSet<u64>,
+    /// `replicas` comes from the current round of questions. A move changes them between rounds.
+    is_current: bool,
     reports: BTreeMap<u64, BTreeMap<u64, Report>>,
 }
 
@@ -63,15 +68,16 @@ impl Group {
     }
 
     fn is_complete(&self, after: u64) -> bool {
-        self.best(after).is_some_and(|(_, reports)| reports.len() == self.replicas.len())
+        self.best(after)
+            .is_some_and(|(_, reports)| self.replicas.iter().all(|node| reports.contains_key(node)))
     }
 }
 
 /// Runs `coracle ctl digest`.
 pub(super) fn run(remote: &Remote, args: &DigestArgs, json: bool) -> Result<ExitCode, Fatal> {
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
-    let mut nodes = nodes(remote, args)?;
     let mut groups = BTreeMap::new();
+    let mut nodes = nodes(remote, args, &mut groups)?;
     ask(&mut nodes, false, &mut groups)?;
     let before: BTreeMap<u64, u64> = groups
         .iter()
@@ -79,8 +85,13 @@ pub(super) fn run(remote: &Remote, args: &DigestArgs, json: bool) -> Result<Exit
         .collect();
     ask(&mut nodes, true, &mut groups)?;
     let after = |id: &u64| before.get(id).copied().unwrap_or(0);
+    let mut checked_at = Instant::now();
     while Instant::now() < deadline {
-        ask(&mut nodes, false, &mut groups)?;
+        let again = checked_at.elapsed() >= CHECK_AGAIN;
+        if again {
+            checked_at = Instant::now();
+        }
+        ask(&mut nodes, again, &mut groups)?;
         if groups.iter().all(|(id, group)| group.is_complete(after(id))) {
             break;
         }
@@ -89,8 +100,13 @@ pub(super) fn run(remote: &Remote, args: &DigestArgs, json: bool) -> Result<Exit
     Ok(show(json, &groups, &after))
 }
 
-/// A client for each endpoint of the cluster.
-fn nodes(remote: &Remote, args: &DigestArgs) -> Result<Vec<Client>, Fatal> {
+/// A client for each endpoint of the cluster. Fills in the groups of its configuration, if it has
+/// one, so that a group whose replicas are all down is not overlooked.
+fn nodes(
+    remote: &Remote,
+    args: &DigestArgs,
+    groups: &mut BTreeMap<u64, Group>,
+) -> Result<Vec<Client>, Fatal> {
     let password = remote.password()?;
     let client = |endpoints: Vec<String>| {
         // One node that hangs must leave time to ask the others again.
@@ -106,6 +122,14 @@ fn nodes(remote: &Remote, args: &DigestArgs) -> Result<Vec<Client>, Fatal> {
         Reply::Verbatim(text) => text.clone(),
         other => return Err(unexpected(other)),
     };
+    if let Ok(Reply::Bulk(json)) = first.call(&[b"KV.CONFIG", b"GET"])
+        && let Ok(configuration) = Configuration::decode(&json)
+    {
+        for shard in 0..configuration.shards.len() as u32 {
+            let replicas = configuration.replicas(shard).iter().map(|&id| id.into()).collect();
+            groups.insert(shard.into(), Group { replicas, ..Group::default() });
+        }
+    }
     // `id host:port@bus flags …`, Redis "CLUSTER NODES".
     let endpoint = |line: &str| {
         let field = line.split(' ').nth(1)?;
@@ -151,6 +175,7 @@ fn ask(nodes: &mut Vec<Client>, now: bool, groups: &mut BTreeMap<u64, Group>) ->
         asked.into_iter().map(|asked| asked.join().expect("it only asks")).collect()
     });
     let (mut replies, mut failed) = (replies.into_iter(), None);
+    groups.values_mut().for_each(|group| group.is_current = false);
     nodes.retain(|_| {
         let reply = replies.next().expect("one for each node");
         let read = reply.and_then(|reply| read(&reply, groups));
@@ -184,6 +209,9 @@ fn read(reply: &Reply, groups: &mut BTreeMap<u64, Group>) -> Result<(), Fatal> {
             return Err(malformed());
         };
         let group = groups.entry(id).or_default();
+        if !std::mem::replace(&mut group.is_current, true) {
+            group.replicas.clear();
+        }
         group.replicas.extend(replicas.iter().filter_map(number));
         for report in reports {
             let Reply::Array(report) = report else { return Err(malformed()) };

@@ -36,7 +36,7 @@ impl Rates {
         let samples = self.0.iter().map(|(at, all)| (bytes(all), *at));
         // From the last peak on, so that the time in the queue does not count.
         match samples.clone().max().zip(samples.clone().next_back()) {
-            Some(((peak, then), (left, now))) if peak > left => {
+            Some(((peak, then), (left, now))) if peak > left && left > 0 => {
                 let rate = (peak - left) as f64 / (now - then).as_secs_f64();
                 let seconds = (left as f64 / rate).ceil() as u64;
                 Speed { bytes_per_second: Some(rate as u64), remaining_seconds: Some(seconds) }

@@ -165,7 +165,9 @@ impl Survey {
             return [vec![why.to_owned()], down(target)].concat();
         };
         let mut problems = down(&report.voters);
-        let rebuilt = report.voters.iter().filter(|&&id| self.is_filling(id, shard));
+        // During a move, a new voter may have reported just before it was filled and promoted.
+        let rebuilt =
+            report.voters.iter().filter(|&&id| !report.is_moving && self.is_filling(id, shard));
         problems.extend(rebuilt.map(|id| format!("node {id} is rebuilding its replica")));
         let diverged = report.diverged.iter();
         problems.extend(diverged.map(|id| format!("node {id} differs from the majority")));
