@@ -95,6 +95,8 @@ fn script() -> Vec<(&'static str, Want)> {
         ("ASKING", ok()),
         ("TIME", Want::Like(|reply| matches!(reply, Reply::Array(parts) if parts.len() == 2))),
         ("WAIT 0 0", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),
+        ("KV.CONFIG GET", Want::Like(is_text)),
+        ("KV.STATUS", Want::Like(is_text)),
         ("DBSIZE", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),
         // Strings.
         ("GET {t}k", missing()),

@@ -279,6 +279,7 @@ fn a_cluster_of_one_node_does_not_start_without_an_entry() {
 #[test]
 fn replicas_in_a_log_with_a_long_hole_are_rebuilt() {
     let mut cluster = Cluster::start(&Options::default());
+    cluster.settle();
     let keys = Cluster::keys("k", 200);
     write(&mut cluster.nodes[0].client(), &keys, 1, 32 << 10);
     cluster.nodes[2].kill();
@@ -293,7 +294,7 @@ fn replicas_in_a_log_with_a_long_hole_are_rebuilt() {
     });
     let log = cluster.nodes[2].log();
     let count = log.matches("this replica is built anew from the others").count();
-    assert_eq!(count, 4, "one for each group: {log}");
+    assert_eq!(count, 5, "one for each shard, and the controller: {log}");
     cluster.nodes[0].kill();
     cluster.wait_until_ready();
     check(&cluster.nodes[2], &keys, 2, 32 << 10);

@@ -7,7 +7,7 @@ use coracle_control::Change;
 use coracle_engine::Reply;
 
 use crate::common::stored::{copy, info};
-use crate::common::{Cluster, Options, alone, wait_until};
+use crate::common::{Cluster, Node, Options, alone, wait_until};
 use crate::load::Load;
 use crate::{DAMAGED, REMOVED, WRONG_IDENTITY, expect_exit, lose_disk};
 
@@ -132,6 +132,26 @@ fn a_joined_node_replaces_its_disk_once() {
     assert!(!cluster.nodes[3].log()[log..].contains("replicas need an answer"));
     cluster.nodes[1].kill();
     load.check(&cluster.nodes[3]);
+}
+
+/// No node of its old list answers, so it begins with the layout of the first start.
+#[test]
+fn a_founder_replaces_its_disk_after_the_others_were_replaced() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::default());
+    let load = Load::start(&cluster.nodes);
+    cluster.join(2);
+    cluster.change(&Change::Replace { old: 1, new: 4 });
+    cluster.change(&Change::Replace { old: 2, new: 5 });
+    cluster.settle();
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let lost = lose_disk(&mut cluster.nodes[2]);
+    cluster.nodes[2].set("--replaces-disk", &lost);
+    cluster.nodes[2..].iter_mut().for_each(Node::start);
+    cluster.wait_until_ready();
+    cluster.settle();
+    cluster.nodes[3].kill();
+    load.check(&cluster.nodes[2]);
 }
 
 #[test]

@@ -179,6 +179,23 @@ mod tests {
         }
     }
 
+    /// Two nodes that cut the keys differently would corrupt each other's shards.
+    #[test]
+    fn version_1_is_refused_where_its_layout_must_differ() {
+        let cases = [
+            ("--groups 64", true),
+            ("--shards 8", true),
+            ("", false),
+            ("--groups 8 --node 3=h3:1/2/3/ctrl", false),
+        ];
+        for (flags, is_admitted) in cases {
+            let node = "--id 1 --cluster t --data-dir /d --node 1=h1:1/2/3 --node 2=h2:1/2/3";
+            let config = coracle_setup::config::test_config(&format!("{node} {flags}"));
+            let checked = check_first_version(NodeId::new(2), &config, &config.map);
+            assert_eq!(checked.is_ok(), is_admitted, "{flags}: {checked:?}");
+        }
+    }
+
     /// Operators can search both logs for one text.
     #[test]
     fn both_nodes_log_the_same_text() {

@@ -150,7 +150,10 @@ impl Shared {
         published.clients.store(open, Ordering::Relaxed);
         let stats = core.stats();
         let (before, ..) = std::mem::replace(&mut *lock(&published.stats), (stats, clients, disk));
-        lock(&published.hosted).splice(.., core.groups_hosted());
+        // An idle core does no work per group.
+        if stats != before {
+            lock(&published.hosted).splice(.., core.groups_hosted());
+        }
         if before.recalling > 0 && stats.recalling == 0 {
             tracing::info!(target: "raft", core = id.0, "all replicas are built anew, and vote");
         }

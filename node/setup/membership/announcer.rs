@@ -1,6 +1,8 @@
 //! What a node does as a client after its start: it stores its address, zone and disk if they have
 //! changed, and looks for its cluster at `join` if no stored address answers.
 
+use std::time::{Duration, Instant};
+
 use coracle_control::{Change, Configuration, Node};
 use coracle_engine::ClusterMap;
 use coracle_net::peers::Incarnations;
@@ -10,12 +12,16 @@ use super::join::describe;
 use crate::config::{Config, has_first_nodes};
 use crate::fatal::{Exit, Fatal};
 
+/// Pause after a refusal. Frequent wrong passwords would lock out the clients of this machine.
+const REFUSED_PAUSE: Duration = Duration::from_secs(30);
+
 /// Brings a running node and its cluster together. It blocks, so it needs a thread of its own.
 #[derive(Debug)]
 pub struct Announcer {
     contacts: Contacts,
     /// Why the last step has failed.
     logged: String,
+    refused_at: Option<Instant>,
 }
 
 /// The result of a step.
@@ -31,7 +37,7 @@ pub enum Progress {
 
 impl Announcer {
     pub(super) const fn new(contacts: Contacts) -> Self {
-        Self { contacts, logged: String::new() }
+        Self { contacts, logged: String::new(), refused_at: None }
     }
 
     /// One attempt. `map` is the current layout; `has_peer` says whether another node has admitted
@@ -60,6 +66,9 @@ impl Announcer {
             let is_settled = map.number() > 0 && (has_peer || map.nodes().len() == 1);
             return Ok(if is_settled { Progress::Done } else { Progress::Pending });
         }
+        if self.refused_at.is_some_and(|at| at.elapsed() < REFUSED_PAUSE) {
+            return Ok(Progress::Pending);
+        }
         let ask = |contact: &mut Contact| {
             let theirs = contact.configuration()?;
             check_origin(&theirs, map)?;
@@ -77,7 +86,10 @@ impl Announcer {
             Ok(configuration) => return Ok(Progress::Learned(Box::new(configuration))),
             // It was first started without `join`, and would serve its own data in silence.
             Err(Failure::Lasting(fatal)) if is_own_cluster(config, map) => return Err(fatal),
-            Err(Failure::Lasting(fatal)) => format!("{}: {}", fatal.what, fatal.cause),
+            Err(Failure::Lasting(fatal)) => {
+                self.refused_at = Some(Instant::now());
+                format!("{}: {}", fatal.what, fatal.cause)
+            }
             Err(Failure::Passing(cause)) => cause,
         };
         if cause != self.logged {
