@@ -40,10 +40,12 @@ fn a_refused_node_changes_nothing() {
     }
 
     let (twin, original) = (cluster.add_node(), cluster.nodes[1].data_dir.clone());
+    cluster.nodes[1].pause();
+    copy(&original, &cluster.nodes[twin].data_dir);
+    cluster.nodes[1].resume();
     let twin = &mut cluster.nodes[twin];
     twin.set("--id", "2");
     twin.set("--node", &twin.ports.of(2));
-    copy(&original, &twin.data_dir);
     expect_exit(twin, WRONG_IDENTITY, "node 2 runs already");
 
     // Started without `join` by mistake, it has founded a cluster of its own.

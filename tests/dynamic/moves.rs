@@ -92,13 +92,15 @@ fn clients_are_told_where_a_shard_has_moved() {
     assert_eq!(text(&old.run("CLUSTER NODES")).lines().count(), 3);
     let follower = &mut cluster.nodes[3 - leader];
     assert!(text(&old.run("CLUSTER SLOTS")).contains(&format!("Integer({})", follower.ports.core)));
-    assert_eq!(follower.core_client().run("GET key"), moved);
+    let mut client = follower.core_client();
+    wait_until("the follower answers", || client.run("GET key") == bulk("value"));
+    drop(client);
 
     assert!(follower.terminate().success());
-    follower.set("--follower-reads", "always");
+    follower.set("--follower-reads", "readonly");
     follower.start();
     follower.wait_for_configuration(1);
-    wait_until("the follower answers", || follower.core_client().run("GET key") == bulk("value"));
+    wait_until("the follower redirects", || follower.core_client().run("GET key") == moved);
 }
 
 #[test]

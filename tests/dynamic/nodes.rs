@@ -4,7 +4,7 @@ use coracle_control::{Change, Policy};
 
 use crate::common::client::text;
 use crate::common::stored::{self, info};
-use crate::common::{Cluster, Node, Options, PATIENCE, alone, wait_until, wait_within};
+use crate::common::{Cluster, Node, Options, alone, wait_until};
 use crate::load::Load;
 use crate::{REMOVED, expect_exit};
 
@@ -69,7 +69,8 @@ fn a_drained_node_frees_its_disk_and_is_not_missed() {
     cluster.change(&Change::Drain(vec![1]));
     cluster.settle();
     assert_eq!(info(&mut cluster.nodes[0].client(), "coracle_groups_hosted"), 0);
-    wait_within(2 * PATIENCE, "the log shrinks", || disk_bytes(&cluster.nodes[0]) < 51 << 20);
+    // Any log may keep two segments in use, two made ahead, and two for reuse.
+    wait_until("the log shrinks", || disk_bytes(&cluster.nodes[0]) < 61 << 20);
     assert!(cluster.nodes[0].terminate().success());
     load.check_flawless(&cluster.nodes[1]);
     stored::check(&cluster.nodes[1], &keys, 0, LEN);

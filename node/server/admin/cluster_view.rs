@@ -99,6 +99,7 @@ fn leaders_first(view: &View<'_>) -> Vec<Run> {
     if !view.config.advertise_replicas {
         return runs;
     }
+    even_out(&mut runs);
     let (mut seen, mut heads) = (BTreeSet::new(), Vec::new());
     for run in runs.iter_mut().filter(|run| seen.insert(run.owner)) {
         heads.push(Run { last: run.first, replicas: Vec::new(), ..*run });
@@ -106,6 +107,19 @@ fn leaders_first(view: &View<'_>) -> Vec<Run> {
     }
     heads.extend(runs.into_iter().filter(|run| run.first <= run.last));
     heads
+}
+
+/// Gives all runs of a leader the same number of replicas, or none. redis-py has one round-robin
+/// position per leader, and fails if that lies beyond the replicas of a slot.
+fn even_out(runs: &mut [Run]) {
+    let mut fewest = BTreeMap::new();
+    for run in runs.iter().filter(|run| !run.replicas.is_empty()) {
+        let count = fewest.entry(run.owner).or_insert(usize::MAX);
+        *count = run.replicas.len().min(*count);
+    }
+    for run in runs {
+        run.replicas.truncate(fewest.get(&run.owner).copied().unwrap_or(0));
+    }
 }
 
 /// `CLUSTER SLOTS`.
@@ -374,6 +388,15 @@ mod tests {
             row(&[8193, 16383, 7112, 7102]),
         ];
         assert_eq!(ports("--groups 2 --advertise-replicas"), want);
+    }
+
+    /// Node 1 leads everything. Of the four sets, only one is without the unreachable node 3.
+    #[test]
+    fn all_ranges_of_a_leader_list_as_many_replicas() {
+        let flags = "--groups 4 --advertise-replicas --node 4=127.0.0.1:7031/7132/7232";
+        let runs = Fixture::new(flags).with_leaders(&|_| Some(NodeId::new(1)), leaders_first);
+        let counts: Vec<_> = runs.iter().map(|run| run.replicas.len()).collect();
+        assert_eq!(counts, [0, 1, 1, 1, 1]);
     }
 
     /// The last known leader may have been removed since.

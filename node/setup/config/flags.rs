@@ -71,7 +71,8 @@ pub struct Flags {
         require_equals = true
     )]
     pub(super) advertise_replicas: Option<bool>,
-    /// Which connections may read from a follower [default: readonly]
+    /// Which connections may read from a follower
+    /// [default: always with --advertise-replicas, otherwise readonly]
     #[arg(long, env = "CORACLE_FOLLOWER_READS", value_name = "WHICH")]
     pub(super) follower_reads: Option<FollowerReads>,
     /// File that holds the client password

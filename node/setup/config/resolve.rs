@@ -350,7 +350,9 @@ pub(super) fn resolve(
     let (key, flag) = ("advertise_replicas", flags.advertise_replicas);
     let advertise_replicas =
         r.pick(key, key, flag, file.advertise_replicas, Some(false), bool::to_string)?;
-    let (key, default) = ("follower_reads", Some(FollowerReads::Readonly));
+    // ioredis reads from listed replicas without READONLY if they are masters of other slots.
+    let default = if advertise_replicas { FollowerReads::Always } else { FollowerReads::Readonly };
+    let (key, default) = ("follower_reads", Some(default));
     let follower_reads =
         r.pick(key, key, flags.follower_reads, file.follower_reads, default, word)?;
     let mut config = Config {
