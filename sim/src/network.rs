@@ -269,7 +269,8 @@ impl Network {
         }
         let mut frames = Vec::new();
         if self.plan.datagrams {
-            let is_raft = |m: &PeerMessage| matches!(m, PeerMessage::Raft { .. });
+            let is_raft =
+                |m: &PeerMessage| matches!(m, PeerMessage::Raft { .. } | PeerMessage::Signals(_));
             let (single, stream): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_raft);
             for message in single {
                 frames.push(self.frame(link, vec![message], true));

@@ -157,6 +157,7 @@ impl World {
             }
             (Order::Read { is_stored: false, .. }, Reply::Null) => {}
             _ if is_error(&["TRYAGAIN", "CLUSTERDOWN", "UNCERTAIN", "OOM"]) => {}
+            _ if self.is_excused(reply) => {}
             _ => return Err(wrong(self)),
         }
         Ok(())

@@ -61,7 +61,7 @@ impl World {
     pub(crate) fn sample_quorum_uptime(&mut self) {
         let mut groups = (0..self.plan.groups).map(GroupId::new);
         let is_up = groups.all(|group| self.has_working_quorum(group));
-        self.quorum_uptime.sample(is_up, self.now);
+        self.quorum_uptime.sample(is_up && !self.plan.is_lull(self.now), self.now);
     }
 
     /// Whether a quorum runs undisturbed and reaches each other, of the committed membership and of

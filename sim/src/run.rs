@@ -423,3 +423,29 @@ fn check_history(world: &World) -> Step {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOVES: Options = Options { profile: Profile::Moves, seconds: 3, fixed: false, bug: None };
+
+    #[test]
+    fn short_runs_move_shards_and_exchange_nodes() {
+        let mut all = Counters::default();
+        for outcome in (0..8).map(|seed| run(seed, &MOVES, None)) {
+            assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+            all.merge(&outcome.counters);
+        }
+        let Counters { moves_completed, replicas_deleted, changes_outdated, .. } = all;
+        assert!(moves_completed.min(replicas_deleted).min(changes_outdated) >= 8, "{all:?}");
+        assert!(all.nodes_added > 0 && all.nodes_removed > 0, "{all:?}");
+    }
+
+    #[test]
+    fn a_fixed_cluster_gets_no_configuration() {
+        let outcome = run(0, &Options { fixed: true, ..MOVES }, None);
+        assert!(outcome.failure.is_none(), "{:?}", outcome.failure);
+        assert_eq!(outcome.counters.configurations, 0);
+    }
+}

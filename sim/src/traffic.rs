@@ -10,7 +10,7 @@ use crate::client::{self, Call, Expect, Open, Scan, Verdict};
 use crate::event::Event;
 use crate::history::{Outcome, Reply as Answer};
 use crate::keyspace_ops::{Did, KeyspaceOp};
-use crate::plan::MS;
+use crate::plan::{Fault, MS};
 use crate::queue::Micros;
 use crate::report::Failure;
 use crate::world::World;
@@ -53,6 +53,9 @@ impl World {
         let state = &self.clients[client];
         if state.serial != serial || !state.open.is_empty() || !self.clients_run || state.probing {
             return;
+        }
+        if self.plan.is_lull(self.now) {
+            return self.client_later(client);
         }
         let up = self.nodes[self.node_of(state.host)].up && self.open_hosts.contains(&state.host);
         if !up || self.rng.chance(0.02) {
@@ -106,7 +109,10 @@ impl World {
         step: usize,
         bytes: &[u8],
     ) -> Result<(), Failure> {
-        let reply = self.parse(bytes)?;
+        let reply = match self.parse(bytes)? {
+            reply if self.is_excused(&reply) => coracle_engine::Reply::error("UNCERTAIN"),
+            reply => reply,
+        };
         for byte in bytes.iter().take(64) {
             self.trace.mix(u64::from(*byte));
         }
@@ -278,6 +284,14 @@ impl World {
         }
         self.reconnect(client, None);
         self.client_later(client);
+    }
+
+    /// Whether this is the error of a group's only replica, whose disk cannot be read for a while.
+    pub(crate) fn is_excused(&self, reply: &coracle_engine::Reply) -> bool {
+        let is_possible =
+            self.operators.has_shrunk && self.counters.faults.contains_key(&Fault::ReadError);
+        is_possible
+            && matches!(reply, coracle_engine::Reply::Error(text) if text.starts_with("UNREADABLE"))
     }
 
     /// Decodes an answer as a client does.

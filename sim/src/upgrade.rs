@@ -80,7 +80,7 @@ impl World {
                 *group == self.map.controller()
                     || matches!(message.body, Body::MembershipQuery { .. })
             }
-            other => matches!(other, PeerMessage::Control(_)),
+            other => matches!(other, PeerMessage::Control(_) | PeerMessage::Signals(_)),
         };
         let is_old = |to| self.nodes[self.node_of_addr(to)].version < PROTOCOL_DYNAMIC;
         match sends.iter().find(|(to, message)| is_old(*to) && is_new(message)) {

@@ -38,8 +38,8 @@ mod unknown_values;
 use std::sync::Arc;
 
 use coracle_control::Configuration;
-use coracle_engine::{ClusterMap, Core, CoreAddr, PeerMessage};
-use coracle_raft::{GroupId, LogIndex, Membership, Raft, Record};
+use coracle_engine::{ClusterMap, Core, CoreAddr, PeerMessage, Signal};
+use coracle_raft::{GroupId, LogIndex, Membership, Message, Raft, Record};
 
 use self::bounds::{Limits, LogBytes};
 use self::configurations::Configurations;
@@ -142,11 +142,16 @@ impl Invariants {
         at: CoreAddr,
         sends: &[(CoreAddr, PeerMessage)],
     ) -> Result<(), Violation> {
-        for (_, message) in sends {
-            if let PeerMessage::Raft { group, message } = message
-                && let Some(group) = self.groups.get_mut(group.get() as usize)
-            {
-                group.sent(at, message)?;
+        let mut check = |id: GroupId, message: &Message| {
+            self.groups.get_mut(id.get() as usize).map_or(Ok(()), |group| group.sent(at, message))
+        };
+        for (to, message) in sends {
+            match message {
+                PeerMessage::Raft { group, message } => check(*group, message)?,
+                PeerMessage::Signals(signals) => Signal::all(signals.bytes())
+                    .filter_map(|signal| signal.to_message(at.node, to.node))
+                    .try_for_each(|(group, message)| check(group, &message))?,
+                _ => {}
             }
         }
         Ok(())

@@ -29,6 +29,7 @@ pub(crate) fn check(
         Body::PreVote { .. }
         | Body::PreVoteResponse { granted: true }
         | Body::MembershipQuery { .. }
+        | Body::RecoveryResponse { knows: false }
         | Body::ReadIndex { .. }
         | Body::ReadIndexResponse { .. } => return Ok(()),
         Body::VoteResponse { granted: true } => Some(message.to),
@@ -41,7 +42,7 @@ pub(crate) fn check(
         _ => None,
     };
     if kept.term < term {
-        return broken(format!("it speaks in {term}, durable is {}", kept.term));
+        return broken(format!("it says {:?} in {term}, durable is {}", message.body, kept.term));
     }
     if let Some(vote) = vote
         && kept.term == term

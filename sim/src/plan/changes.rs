@@ -26,6 +26,8 @@ pub struct ChangePlan {
     pub has_upgrade: bool,
     /// The index of a node that takes long to save configurations, and so leads by old ones.
     pub laggard: Option<usize>,
+    /// Clients work and rest in turns of this length, so that groups become quiescent.
+    pub lull: Option<Micros>,
     /// Share of the steps of moves that a fault follows at once.
     pub aimed_faults: f64,
 }
@@ -55,6 +57,7 @@ impl Plan {
             has_upgrade: rng.chance(if has(&[Fault::Wipe]) { 0.25 } else { 0.1 }),
             laggard: rng.chance(0.4).then(|| rng.below((self.nodes + 1).into()) as usize),
             aimed_faults: *rng.pick(&[0.0, 0.03, 0.1]),
+            lull: rng.chance(0.4).then(|| rng.between(500, 3000) * MS),
         };
         if changes.replicas_min == 1 && !changes.has_upgrade && rng.chance(0.2) {
             (self.nodes, self.victim) = (1, 0);
@@ -70,6 +73,12 @@ impl Plan {
     /// The founders and the spares.
     pub fn all_nodes(&self) -> u32 {
         self.nodes + self.changes.as_ref().map_or(0, |changes| changes.spares)
+    }
+
+    /// Whether clients rest at this time.
+    pub(crate) fn is_lull(&self, now: Micros) -> bool {
+        let lull = self.changes.as_ref().and_then(|changes| changes.lull);
+        now < self.faulty && lull.is_some_and(|length| now / length % 2 == 1)
     }
 
     /// Fewer commands, which are most of what a run costs, and more of all else in each second.
@@ -100,6 +109,7 @@ impl fmt::Display for ChangePlan {
             (self.has_manual_sets, "manual sets"),
             (self.has_policy, "auto policy"),
             (self.has_upgrade, "upgrade"),
+            (self.lull.is_some(), "lulls"),
         ];
         traits.iter().filter(|(is_on, _)| *is_on).try_for_each(|(_, name)| write!(f, ", {name}"))
     }
