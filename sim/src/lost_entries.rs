@@ -6,7 +6,7 @@
 //! with what it did. Where the third replica lags behind, that is one node alone: a quorum without
 //! it cannot serve, and no node may be left out of every quorum that can.
 
-use coracle_raft::{EntryKind, GroupId, LogIndex, Record};
+use coracle_raft::{EntryKind, GroupId, LogIndex, Record, Term};
 use coracle_wal::{Examination, Found};
 
 use crate::event::Event;
@@ -24,6 +24,10 @@ const BLOCK_BYTES: u64 = coracle_wal::BLOCK_BYTES as u64;
 /// them says so.
 const BATCHES_BEHIND: usize = 6;
 
+/// The headers of a batch are copied only if it has at most one part for so many bytes of a segment
+/// (`docs/wal-format.md`). Without the copies, a lost header costs the whole replica.
+const SEGMENT_BYTES_PER_PART: u64 = 64 * 40;
+
 /// An entry on a disk.
 struct Stood {
     group: GroupId,
@@ -36,6 +40,30 @@ struct Stood {
     batch: usize,
     /// The node that has it alone once it is lost, if there is such a one.
     keeper: Option<usize>,
+}
+
+/// An upper bound on the parts of each batch. Consecutive entries of one kind and term are one.
+#[derive(Default)]
+struct Parts {
+    by_batch: Vec<u64>,
+    run: Option<(GroupId, EntryKind, Term)>,
+}
+
+impl Parts {
+    fn count(&mut self, found: &Found) {
+        let run = match found {
+            Found::Record { record: Record::Entry { group, entry }, .. } => {
+                Some((*group, entry.kind, entry.term))
+            }
+            _ => None,
+        };
+        match self.by_batch.last_mut() {
+            _ if matches!(found, Found::Batch) => self.by_batch.push(0),
+            Some(parts) => *parts += u64::from(run.is_none() || run != self.run),
+            None => {}
+        }
+        self.run = run;
+    }
 }
 
 impl World {
@@ -73,26 +101,34 @@ impl World {
         let disk = state.disk.copy();
         let Ok(mut log) = Examination::open(&disk, None) else { return Vec::new() };
         let (mut stood, mut batch, mut is_old) = (Vec::new(), 0, false);
-        let read = log.each(&mut |found| match found {
-            Found::Segment { values_only, .. } => is_old = values_only,
-            Found::Batch => batch += 1,
-            Found::Record { location, record: Record::Entry { group, entry }, .. } if !is_old => {
-                if entry.kind == EntryKind::Command {
-                    stood.push(Stood {
-                        group,
-                        index: entry.index,
-                        segment: location.segment(),
-                        offset: location.offset(),
-                        payload_len: entry.payload.len() as u64,
-                        batch,
-                        keeper: None,
-                    });
+        let mut parts = Parts::default();
+        let read = log.each(&mut |found| {
+            parts.count(&found);
+            match found {
+                Found::Segment { values_only, .. } => is_old = values_only,
+                Found::Batch => batch += 1,
+                Found::Record { location, record: Record::Entry { group, entry }, .. }
+                    if !is_old =>
+                {
+                    if entry.kind == EntryKind::Command {
+                        stood.push(Stood {
+                            group,
+                            index: entry.index,
+                            segment: location.segment(),
+                            offset: location.offset(),
+                            payload_len: entry.payload.len() as u64,
+                            batch,
+                            keeper: None,
+                        });
+                    }
                 }
+                Found::Record { .. } | Found::Damage(_) => {}
             }
-            Found::Record { .. } | Found::Damage(_) => {}
         });
+        let parts_max = (self.plan.disk.segment_bytes / SEGMENT_BYTES_PER_PART).min(512);
         stood.retain_mut(|entry| {
-            entry.batch + BATCHES_BEHIND <= batch && self.may_lose(host, entry)
+            let is_copied = parts.by_batch.get(entry.batch.saturating_sub(1)) <= Some(&parts_max);
+            entry.batch + BATCHES_BEHIND <= batch && is_copied && self.may_lose(host, entry)
         });
         if read.is_ok() { stood } else { Vec::new() }
     }
