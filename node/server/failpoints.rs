@@ -1,6 +1,6 @@
 //! Failpoints that depend on the records in a batch.
 
-use coracle_engine::PeerMessage;
+use coracle_engine::{PeerMessage, Signal};
 use coracle_raft::{BatchSeq, Body, Record};
 
 /// What is under way to the disk.
@@ -39,6 +39,11 @@ impl Named {
 
 /// This message is about to be sent.
 pub(crate) fn sending(message: &PeerMessage) {
+    if let PeerMessage::Signals(signals) = message
+        && Signal::all(signals.bytes()).any(|signal| matches!(signal, Signal::Accepted(..)))
+    {
+        failpoint!("ack_before_send");
+    }
     let PeerMessage::Raft { message, .. } = message else { return };
     match message.body {
         Body::AppendResponse { .. } => {

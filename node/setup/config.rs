@@ -224,8 +224,8 @@ pub struct Config {
     pub zone: Option<String>,
     /// Whether `CLUSTER SLOTS` and `CLUSTER SHARDS` list followers. Default: false.
     pub advertise_replicas: bool,
-    /// Which connections may read from a follower. Default: all with `advertise_replicas`, otherwise
-    /// those that have sent `READONLY`.
+    /// Which connections may read from a follower. Default: all with `advertise_replicas`,
+    /// otherwise those that have sent `READONLY`.
     pub follower_reads: FollowerReads,
     pub(crate) listed: Listed,
     pub(crate) login: Option<Login>,
