@@ -140,7 +140,10 @@ impl World {
 
     pub(crate) fn order_answered(&mut self, host: usize, serial: u64, reply: &Reply) -> Step {
         let order = self.operators.open.remove(&serial).expect("an order is answered once");
-        let is_error = |codes: &[&str]| matches!(reply, Reply::Error(text) if codes.iter().any(|code| text.starts_with(code)));
+        let is_error = |codes: &[&str]| match reply {
+            Reply::Error(text) => codes.iter().any(|code| text.starts_with(code)),
+            _ => false,
+        };
         let wrong = |world: &Self| world.failure("answers", format!("{reply:?} to {order:?}"));
         match (&order, reply) {
             (Order::Store(next), Reply::Status(_)) => {
