@@ -307,6 +307,7 @@ impl<D: Disk> Driver<D> {
     /// A tick has passed.
     pub fn tick(&mut self, core: &mut Core, now: Duration) {
         self.segments.tick();
+        self.segments.is_for_bulk = core.is_filling_replicas();
         if self.wal.is_latched() {
             return;
         }

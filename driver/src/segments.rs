@@ -36,6 +36,8 @@ pub(crate) struct Segments {
     full: bool,
     granted: Option<bool>,
     pause_ticks: u32,
+    /// Snapshots arrive, so the next segments will hold mostly long writes.
+    pub(crate) is_for_bulk: bool,
     pace: Pace,
 }
 
@@ -46,7 +48,7 @@ impl Segments {
         if self.pause_ticks > 0 {
             return None;
         }
-        let task = wal.wanted_segments().pop()?;
+        let task = wal.wanted_segments().pop()?.for_bulk(self.is_for_bulk);
         Some(SegmentJob { task, disk: wal.disk().clone(), pace: self.pace.clone() })
     }
 

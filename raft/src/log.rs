@@ -91,6 +91,9 @@ impl Log {
         if index < self.base.index || index > self.last {
             return None;
         }
+        if let Some(newest) = self.runs.last().filter(|run| run.index <= index) {
+            return Some(newest.term);
+        }
         let after = self.runs.partition_point(|run| run.index <= index);
         Some(after.checked_sub(1).map_or(self.base.term, |run| self.runs[run].term))
     }
@@ -145,7 +148,7 @@ impl Log {
 
     /// First entry in memory; one past the end if there is none.
     fn cache_first(&self) -> LogIndex {
-        self.cache.front().map_or(self.last.next(), |entry| entry.index)
+        LogIndex::new(self.last.next().get() - self.cache.len() as u64)
     }
 
     /// Entries from `first` up to `last`, at least one and then while they fit `bytes_max` and

@@ -337,12 +337,12 @@ impl Raft {
         if mode == Drain::All {
             self.hand_out(batch, ready);
         }
-        ready.messages.append(&mut self.out.messages);
-        ready.reads.append(&mut self.out.reads);
-        ready.loads.append(&mut self.out.loads);
-        ready.snapshots_wanted.append(&mut self.out.snapshots_wanted);
-        ready.snapshot_acks.append(&mut self.out.snapshot_acks);
-        ready.snapshot_pieces.append(&mut self.out.snapshot_pieces);
+        ready.take_from(&mut self.out);
+    }
+
+    /// Hands out the messages that are ready, and nothing else.
+    pub fn take_messages(&mut self) -> impl Iterator<Item = Message> {
+        self.out.messages.drain(..)
     }
 
     /// The state machine has applied everything up to `index`.

@@ -147,6 +147,9 @@ impl Raft {
 
     /// Answers the reads whose round a quorum has echoed.
     pub(crate) fn confirm_reads(&mut self) {
+        if self.reads.sent.is_empty() && self.reads.rounds.len() < 2 {
+            return;
+        }
         let reached = self.quorum_round();
         while self.reads.sent.front().is_some_and(|&(round, ..)| round <= reached) {
             let (_, asker, index) = self.reads.sent.pop_front().expect("just seen");

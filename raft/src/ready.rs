@@ -25,6 +25,24 @@ pub struct Ready {
     pub snapshot_pieces: Vec<SnapshotPiece>,
 }
 
+impl Ready {
+    /// Takes over what is not to be written.
+    pub(crate) fn take_from(&mut self, other: &mut Self) {
+        /// Most lists are empty most of the time, and appending one would still call `memcpy`.
+        fn append<T>(to: &mut Vec<T>, from: &mut Vec<T>) {
+            if !from.is_empty() {
+                to.append(from);
+            }
+        }
+        append(&mut self.messages, &mut other.messages);
+        append(&mut self.reads, &mut other.reads);
+        append(&mut self.loads, &mut other.loads);
+        append(&mut self.snapshots_wanted, &mut other.snapshots_wanted);
+        append(&mut self.snapshot_acks, &mut other.snapshot_acks);
+        append(&mut self.snapshot_pieces, &mut other.snapshot_pieces);
+    }
+}
+
 /// The answer to a read index request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadState {

@@ -217,13 +217,14 @@ impl Raft {
         let Some(progress) = self.progress.get_mut(&from) else { return };
         match outcome {
             AppendOutcome::Accepted { matched } if matched <= last => {
-                if progress.accept(matched, round, now) {
+                let is_news = progress.accept(matched, round, now);
+                self.send_due |= progress.next <= last;
+                if is_news && matched > self.log.commit() {
                     self.advance_commit();
                 }
                 if self.transfer.is_some_and(|(to, _)| to == from) {
                     self.finish_transfer();
                 }
-                self.send_due = true;
             }
             AppendOutcome::Rejected { prev, hint } => {
                 let stale = match progress.state {

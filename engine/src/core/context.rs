@@ -182,7 +182,7 @@ impl Context {
         effects.loads.append(&mut self.loads);
         self.reads.issue(effects);
         effects.sends.append(&mut self.sends);
-        self.signals.flush(self.config.addr.core, &mut effects.sends);
+        self.signals.flush(&mut effects.sends);
         let map = &self.config.map;
 
         // A membership may name nodes that are removed, or not known here yet.

@@ -38,6 +38,9 @@ pub(super) struct Groups {
     ids: Vec<GroupId>,
     /// Groups that may have work, each once.
     dirty: Vec<GroupId>,
+    /// Groups whose work waits for the next batch of the log, each once; and the same by number.
+    for_batch: Vec<GroupId>,
+    is_for_batch: Vec<bool>,
     /// Sums over the shards.
     totals: Totals,
     /// Reads that wait in any group.
@@ -57,6 +60,8 @@ impl Groups {
             by_id,
             ids: Vec::new(),
             dirty: Vec::new(),
+            for_batch: Vec::new(),
+            is_for_batch: vec![false; count as usize],
             totals: Totals::default(),
             reads_open: 0,
             activities: (0..count).map(|_| Activity::Awake { since: 0 }).collect(),
@@ -183,14 +188,46 @@ impl Groups {
         }
     }
 
+    /// Gives a group a turn with the next batch of the log. Many drains may come before that one.
+    pub(super) fn mark_for_batch(&mut self, id: GroupId) {
+        self.wake(id);
+        if !std::mem::replace(&mut self.is_for_batch[id.get() as usize], true) {
+            self.for_batch.push(id);
+        }
+    }
+
+    /// Gives a group a turn as late as will do, after something has happened to its consensus.
+    pub(super) fn mark_as_needed(&mut self, id: GroupId) {
+        let group = &self[id];
+        let has_batch = group.raft.needs_drain(Drain::All);
+        // A follower that no client waits for applies its entries when it writes the next ones.
+        let applies = group.has_unapplied()
+            && (!has_batch || group.leads() || group.reads_open() + group.pending_proposals() > 0);
+        if applies || group.raft.needs_drain(Drain::Urgent) || group.has_leadership_changed() {
+            self.mark(id);
+        } else if has_batch {
+            self.mark_for_batch(id);
+        }
+    }
+
     /// Takes the list of groups with work; `list` is used for the next one.
-    pub(super) fn take_dirty(&mut self, list: &mut Vec<GroupId>) {
+    pub(super) fn take_dirty(&mut self, mode: Drain, list: &mut Vec<GroupId>) {
+        if mode == Drain::All {
+            std::mem::swap(&mut self.for_batch, list);
+            for id in list.drain(..) {
+                self.is_for_batch[id.get() as usize] = false;
+                if self.contains(id) {
+                    self.mark(id);
+                }
+            }
+        }
         std::mem::swap(&mut self.dirty, list);
     }
 
     /// Whether a turn of any group has something to do.
     pub(super) fn need_turns(&self, mode: Drain) -> bool {
-        self.dirty.iter().any(|&id| self[id].needs_turn(mode))
+        (mode == Drain::All && !self.for_batch.is_empty())
+            || self.dirty.iter().any(|&id| self[id].needs_turn(mode) || self[id].has_unapplied())
     }
 
     /// Changes a group where that may change its keys or its open reads.

@@ -45,7 +45,7 @@ use std::collections::VecDeque;
 use std::mem;
 
 use ahash::RandomState;
-use coracle_raft::{BatchSeq, Drain, GroupId, NodeId, Raft, Ready};
+use coracle_raft::{BatchSeq, Drain, GroupId, NodeId, Raft, Ready, Role};
 use hashbrown::HashMap;
 
 use crate::api::peer::PeerMessage;
@@ -165,7 +165,7 @@ impl Core {
             drops: DropQueue::default(),
             out: Outbox::default(),
             sends: Vec::new(),
-            signals: SignalQueue::default(),
+            signals: SignalQueue::new(addr.core),
             answering: Vec::new(),
             memos: Memos::default(),
             loads: Vec::new(),
@@ -269,7 +269,7 @@ impl Core {
         }
         let mut wrote = Vec::new();
         let mut visiting = mem::take(&mut self.scratch.visiting);
-        self.ctx.groups.take_dirty(&mut visiting);
+        self.ctx.groups.take_dirty(mode, &mut visiting);
         for (i, &id) in visiting.iter().enumerate() {
             if i % GROUPS_AHEAD == 0 {
                 self.look_ahead(&visiting[i..]);
@@ -418,8 +418,10 @@ impl Core {
             // Those with times to live have waited for it.
             self.retry_parked(id);
         }
-        if self.ctx.groups[id].needs_turn(Drain::All) {
+        if self.ctx.groups[id].needs_turn(Drain::Urgent) {
             self.ctx.groups.mark(id);
+        } else if self.ctx.groups[id].raft.needs_drain(Drain::All) {
+            self.ctx.groups.mark_for_batch(id);
         }
         batch.count > records_before
     }
@@ -516,8 +518,14 @@ impl Core {
         self.absent.persisted(batch);
         while let Some((number, groups)) = self.writing.pop_front_if(|(it, _)| *it <= batch) {
             for id in groups {
-                self.ctx.groups[id].raft.persisted(number);
-                self.ctx.groups.mark(id);
+                let Context { groups, signals, sends, .. } = &mut self.ctx;
+                let raft = &mut groups[id].raft;
+                raft.persisted(number);
+                // That is all that a follower has to do, so it needs no turn.
+                if raft.role() == Role::Follower {
+                    raft.take_messages().for_each(|message| signals.send(id, message, sends));
+                }
+                groups.mark_as_needed(id);
             }
         }
         self.ctx.state_persisted(batch);

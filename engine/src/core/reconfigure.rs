@@ -1,7 +1,7 @@
 //! A core follows its configuration: replicas come and go, see [`super::cluster`].
 
 use coracle_control::{Configuration, CoreReport};
-use coracle_raft::{Body, Drain, GroupId, Message, NodeId, Raft, Term};
+use coracle_raft::{GroupId, Message, NodeId, Raft, Term};
 
 use crate::command::Command;
 use crate::core::Core;
@@ -41,6 +41,11 @@ impl Core {
         }
     }
 
+    /// Whether shards are being copied to this core.
+    pub fn is_filling_replicas(&self) -> bool {
+        self.intake.is_busy(self.ctx.ticks)
+    }
+
     /// Where a shard can be read: by what its replica here knows, or else by the configuration.
     pub fn voters(&self, group: GroupId) -> Vec<NodeId> {
         let raft = self.ctx.groups.get(group).map(|group| &group.raft);
@@ -60,14 +65,12 @@ impl Core {
             self.create_replica(id, raft);
         }
         self.ctx.groups.wake(id);
-        // The second echo of a round, like most echoes of heartbeats, changes nothing.
-        let is_echo = matches!(message.body, Body::HeartbeatResponse { .. });
+
         let raft = &mut self.ctx.groups[id].raft;
         raft.step(message);
         match raft.removed_in() {
             Some(term) => self.delete_replica(id, term),
-            None if is_echo && !raft.needs_drain(Drain::All) => {}
-            None => self.ctx.groups.mark(id),
+            None => self.ctx.groups.mark_as_needed(id),
         }
     }
 

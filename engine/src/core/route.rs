@@ -17,7 +17,9 @@ impl Core {
     /// Finds the way for a command that has just arrived.
     pub(super) fn route(&mut self, task: Task) {
         let command = &task.command;
-        self.pace.command(command.payload().len());
+        if command.slot() != SlotId::CONTROLLER {
+            self.pace.command(command.payload().len());
+        }
         if let Some(reply) = self.check(&task) {
             return self.ctx.refuse(&task, reply);
         }
@@ -163,7 +165,7 @@ impl Core {
         match ctx.groups[id].propose(task, early, deadline, &mut ctx.tally) {
             Ok(()) => {
                 ctx.counters.proposals += 1;
-                ctx.groups.mark(id);
+                ctx.groups.mark_for_batch(id);
             }
             Err((task, ProposeError::TooManyUncommitted { .. })) => {
                 ctx.counters.refused_overload += 1;

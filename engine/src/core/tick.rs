@@ -84,7 +84,7 @@ impl Core {
         let group = &ctx.groups[id];
         if group.needs_turn(Drain::All)
             // Entries that could not be read back are asked for again.
-            || group.raft.commit() > group.applied()
+            || group.has_unapplied()
             || group.has_leadership_changed()
         {
             ctx.groups.mark(id);

@@ -28,8 +28,6 @@ use coracle_raft::{
     NodeId, Payload, ProposeError, Raft, Record, Role, Term,
 };
 
-use crate::api::peer::PeerMessage;
-use crate::api::signal::Signal;
 use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::group::blocked_buckets::BlockedBuckets;
@@ -49,7 +47,7 @@ use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{DropQueue, LogClock, Store};
 use crate::values::located::Wanted;
-use crate::{CoreAddr, CoreId, Load, Outcome, Reply};
+use crate::{CoreId, Load, Outcome, Reply};
 
 /// Committed entries taken from consensus ahead of the state machine.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
@@ -440,11 +438,18 @@ impl Group {
         }
         self.raft.drain(turn.mode, turn.log.number, turn.ready);
         self.hand_out(turn);
-        self.resume_buckets(turn);
-        self.apply(turn);
+        if !self.unblocked_buckets.is_empty() {
+            self.resume_buckets(turn);
+        }
+        if !self.queue.is_empty() {
+            self.apply(turn);
+        }
         self.take_over_time(turn.clocks);
-        turn.serve.append(&mut self.ready_reads);
-        self.serve_reads(turn);
+        let reads = turn.serve.len() + self.ready_reads.len() + self.deferred_reads.len();
+        if reads > 0 || self.reads.are_settling() {
+            turn.serve.append(&mut self.ready_reads);
+            self.serve_reads(turn);
+        }
     }
 
     /// Moves what consensus wants done into the core's effects.
@@ -465,10 +470,7 @@ impl Group {
             self.entry_locations.put(position, location);
         }
         for message in ready.messages.drain(..) {
-            let to = CoreAddr { node: message.to, core: self.core };
-            if !Signal::of(group, &message).is_some_and(|it| turn.signals.push(to.node, it)) {
-                turn.effects.sends.push((to, PeerMessage::Raft { group, message }));
-            }
+            turn.signals.send(group, message, &mut turn.effects.sends);
         }
         for load in ready.loads.drain(..) {
             let load =
@@ -502,7 +504,7 @@ impl Group {
 
     /// Takes committed entries in order; answers what is known at commit.
     pub(crate) fn take_committed(&mut self, out: &mut Outbox, tally: &mut Tally) {
-        while self.queue_bytes < QUEUE_BYTES_MAX {
+        while self.queue_bytes < QUEUE_BYTES_MAX && self.has_unapplied() {
             let entries = self.raft.next_committed(QUEUE_BYTES_MAX - self.queue_bytes);
             if entries.is_empty() {
                 return;

@@ -49,6 +49,10 @@ impl Reads {
         self.settling.entry(index).or_default().push(task);
     }
 
+    pub(crate) fn are_settling(&self) -> bool {
+        !self.settling.is_empty()
+    }
+
     /// Whether reads wait for a context.
     pub(crate) fn is_open(&self) -> bool {
         !self.open.is_empty()

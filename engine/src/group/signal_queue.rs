@@ -1,6 +1,6 @@
 //! Collects the signals of all groups of a core, for one message to each other node.
 
-use coracle_raft::{NodeId, Payload};
+use coracle_raft::{GroupId, Message, NodeId, Payload};
 
 use crate::api::peer::PeerMessage;
 use crate::api::signal::Signal;
@@ -11,14 +11,32 @@ use crate::{CoreAddr, CoreId};
 const BYTES_MAX: usize = 4 << 20;
 
 /// Encoded signals by receiver.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct SignalQueue {
     /// Has the nodes that read signals.
     by_node: SortedMap<NodeId, Vec<u8>>,
     has_any: bool,
+    core: CoreId,
 }
 
 impl SignalQueue {
+    pub(crate) const fn new(core: CoreId) -> Self {
+        Self { by_node: SortedMap::new(), has_any: false, core }
+    }
+
+    /// Sends a message of consensus as a signal if it can be one, and otherwise by `sends`.
+    pub(crate) fn send(
+        &mut self,
+        group: GroupId,
+        message: Message,
+        sends: &mut Vec<(CoreAddr, PeerMessage)>,
+    ) {
+        let to = CoreAddr { node: message.to, core: self.core };
+        if !Signal::of(group, &message).is_some_and(|signal| self.push(to.node, signal)) {
+            sends.push((to, PeerMessage::Raft { group, message }));
+        }
+    }
+
     pub(crate) fn set_readers(&mut self, nodes: &[NodeId]) {
         self.by_node.retain(|node, _| nodes.contains(node));
         for &node in nodes {
@@ -40,13 +58,13 @@ impl SignalQueue {
         self.has_any
     }
 
-    pub(crate) fn flush(&mut self, core: CoreId, sends: &mut Vec<(CoreAddr, PeerMessage)>) {
+    pub(crate) fn flush(&mut self, sends: &mut Vec<(CoreAddr, PeerMessage)>) {
         if !std::mem::take(&mut self.has_any) {
             return;
         }
         for (&node, bytes) in self.by_node.iter_mut().filter(|(_, bytes)| !bytes.is_empty()) {
             let payload = Payload::new(bytes.as_slice(), crc32c::crc32c(bytes));
-            sends.push((CoreAddr { node, core }, PeerMessage::Signals(payload)));
+            sends.push((CoreAddr { node, core: self.core }, PeerMessage::Signals(payload)));
             bytes.clear();
         }
     }

@@ -27,6 +27,10 @@ impl Group {
             && !self.is_behind_expiry
     }
 
+    pub(crate) fn has_unapplied(&self) -> bool {
+        self.raft.commit() > self.applied
+    }
+
     pub(crate) const fn hasher(&self) -> &RandomState {
         &self.hasher
     }

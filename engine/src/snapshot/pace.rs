@@ -2,8 +2,10 @@
 //! clients want little, and slowly while they want much. Nobody waits for a snapshot as they wait
 //! for an answer.
 
-/// Bytes of pieces in one tick while clients want nothing: about 80 MB/s with ticks of 25 ms.
+/// Bytes of pieces in one tick while clients want little: about 80 MB/s with ticks of 25 ms.
 const IDLE_BYTES: usize = 2 << 20;
+/// After so many ticks without any command, only the windows of the snapshots limit them.
+const UNUSED_TICKS: u32 = 20;
 /// Bytes in one tick at least, or the snapshot would never end: one piece, about 10 MB/s.
 const LEAST_BYTES: usize = 256 << 10;
 /// A byte that clients write takes so many from snapshots: it goes to every replica and disk.
@@ -18,11 +20,13 @@ pub(crate) struct SnapshotPace {
     left_bytes: isize,
     /// What clients wanted since the last tick.
     client_bytes: usize,
+    /// Ticks since the last command.
+    unused_ticks: u32,
 }
 
 impl Default for SnapshotPace {
     fn default() -> Self {
-        Self { left_bytes: IDLE_BYTES.cast_signed(), client_bytes: 0 }
+        Self { left_bytes: IDLE_BYTES.cast_signed(), client_bytes: 0, unused_ticks: 0 }
     }
 }
 
@@ -30,10 +34,12 @@ impl SnapshotPace {
     /// A client wants something of this size.
     pub(crate) const fn command(&mut self, bytes: usize) {
         self.client_bytes = self.client_bytes.saturating_add(bytes + COMMAND_BYTES);
+        self.unused_ticks = 0;
     }
 
     /// A tick has passed. What is left of the last one is not added up to a burst.
     pub(crate) fn tick(&mut self) {
+        self.unused_ticks = self.unused_ticks.saturating_add(1);
         let taken = std::mem::take(&mut self.client_bytes).saturating_mul(PER_CLIENT_BYTE);
         let allowed = IDLE_BYTES.saturating_sub(taken).max(LEAST_BYTES).cast_signed();
         self.left_bytes = self.left_bytes.min(0) + allowed;
@@ -46,7 +52,9 @@ impl SnapshotPace {
 
     /// A piece goes.
     pub(crate) const fn sent(&mut self, bytes: usize) {
-        self.left_bytes -= bytes.cast_signed();
+        if self.unused_ticks < UNUSED_TICKS {
+            self.left_bytes -= bytes.cast_signed();
+        }
     }
 }
 
@@ -79,6 +87,8 @@ mod tests {
         let busy: usize = (0..100).map(|_| sent_after(&mut pace, 10_000, 1000)).sum();
         assert!((26_000_000..=26_400_000).contains(&busy), "{busy} in 100 ticks, one piece each");
         (0..100).for_each(|_| pace.tick());
-        assert_eq!(sent_after(&mut pace, 0, 0), 2_100_000, "no burst");
+        pace.sent(1 << 30);
+        assert!(pace.may_send(), "nobody is disturbed");
+        assert_eq!(sent_after(&mut pace, 1, 0), 2_100_000, "no burst and no debt");
     }
 }

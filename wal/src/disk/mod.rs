@@ -72,6 +72,15 @@ pub trait Disk: Clone + Send + 'static {
     /// Any error of the system.
     fn create(&self, name: &str) -> io::Result<Self::File>;
 
+    /// Gives an empty file space for `len` bytes that read as zeros, without writing them. Returns
+    /// false if the file system cannot do that.
+    ///
+    /// # Errors
+    /// Any other error of the system.
+    fn allocate(&self, _file: &Self::File, _len: u64) -> io::Result<bool> {
+        Ok(false)
+    }
+
     /// Length of a file in bytes.
     ///
     /// # Errors

@@ -168,6 +168,14 @@ impl Disk for RealDisk {
         true
     }
 
+    fn allocate(&self, file: &Arc<File>, len: u64) -> io::Result<bool> {
+        match rustix::fs::fallocate(&**file, rustix::fs::FallocateFlags::empty(), 0, len) {
+            Ok(()) => Ok(true),
+            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::INTR) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     fn create(&self, name: &str) -> io::Result<Arc<File>> {
         self.check_writable()?;
         let file = self.options().create(true).truncate(true).open(self.dir.join(name))?;

@@ -149,15 +149,19 @@ impl HeaderCopies {
     /// Ends the batch that is being filled. It lies at `lsn..end`.
     pub(crate) fn close(&mut self, lsn: Lsn, end: Lsn) {
         let is_whole = std::mem::replace(&mut self.is_whole, true);
-        if !is_whole || !self.is_last_whole {
+        let parts_max = WINDOW_PARTS.min(self.parts_max);
+        if !is_whole || !self.is_last_whole || self.open.len() > parts_max {
             self.batches.clear();
             self.merged.clear();
         }
         self.is_last_whole = is_whole;
         let parts = std::mem::take(&mut self.open);
-        parts.iter().for_each(|&part| put(&mut self.merged, part));
+        if self.merged.is_empty() {
+            self.merged.extend_from_slice(&parts);
+        } else {
+            parts.iter().for_each(|&part| put(&mut self.merged, part));
+        }
         self.batches.push_back((lsn, parts));
-        let parts_max = WINDOW_PARTS.min(self.parts_max);
         let is_far = |start: Lsn| end.get().saturating_sub(start.get()) > WINDOW_BYTES;
         while self.batches.len() > 1 && (self.merged.len() > parts_max || is_far(self.batches[0].0))
         {

@@ -69,6 +69,7 @@ const ZERO_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub struct SegmentTask {
     pub(super) job: Job,
+    pub(super) is_for_bulk: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -94,6 +95,14 @@ impl<F> SegmentDone<F> {
 }
 
 impl SegmentTask {
+    /// A new file is allocated instead of filled with zeros. That halves what the disk has to write,
+    /// and makes small writes into this segment slower.
+    #[must_use]
+    pub const fn for_bulk(mut self, is_for_bulk: bool) -> Self {
+        self.is_for_bulk = is_for_bulk;
+        self
+    }
+
     /// Does the work at full speed.
     pub fn run<D: Disk>(self, disk: &D) -> SegmentDone<D::File> {
         self.run_paced(disk, &mut |_| {})
@@ -104,7 +113,7 @@ impl SegmentTask {
     pub fn run_paced<D: Disk>(self, disk: &D, pace: &mut dyn FnMut(u64)) -> SegmentDone<D::File> {
         let result = match &self.job {
             Job::Prepare { header, recycle } => {
-                let file = prepare(disk, header, recycle.as_deref(), pace);
+                let file = prepare(disk, header, recycle.as_deref(), self.is_for_bulk, pace);
                 if recycle.is_none() && file.as_ref().is_err_and(is_full) {
                     // Frees the space of the incomplete file. If that fails, the next attempt
                     // replaces the file, or the next process removes it.
@@ -124,6 +133,7 @@ fn prepare<D: Disk>(
     disk: &D,
     header: &SegmentHeader,
     recycle: Option<&str>,
+    is_for_bulk: bool,
     pace: &mut dyn FnMut(u64),
 ) -> io::Result<D::File> {
     let spare = spare_name(header.number);
@@ -139,7 +149,8 @@ fn prepare<D: Disk>(
         None => {
             let file = disk.create(&spare)?;
             let zeros = AlignedBuf::zeroed(ZERO_BYTES.min(header.segment_bytes as usize));
-            let mut offset = 0;
+            let is_allocated = is_for_bulk && disk.allocate(&file, header.segment_bytes)?;
+            let mut offset = if is_allocated { header.segment_bytes } else { 0 };
             while offset < header.segment_bytes {
                 let len = (header.segment_bytes - offset).min(zeros.len() as u64) as usize;
                 pace(len as u64);

@@ -24,7 +24,7 @@ impl<D: Disk> Wal<D> {
         let job = self.wanted_job();
         self.task_running = job.is_some();
         self.is_taking_space = matches!(job, Some(Job::Prepare { recycle: None, .. }));
-        job.map(|job| SegmentTask { job }).into_iter().collect()
+        job.map(|job| SegmentTask { job, is_for_bulk: false }).into_iter().collect()
     }
 
     /// Segments that are ready and not yet in use.

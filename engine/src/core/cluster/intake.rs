@@ -55,6 +55,10 @@ impl Intake {
         ctx.send_control(ctx.twin_on(leader), &Control::Fitness(fitness));
     }
 
+    pub(in crate::core) fn is_busy(&self, now: u64) -> bool {
+        self.reserved.values().any(|reservation| reservation.until > now)
+    }
+
     fn lacks_memory(&self, ctx: &Context, poll: Poll) -> bool {
         let still_to_come = |(id, bytes): (GroupId, u64)| {
             let here = ctx.groups.get(id).map_or(0, |group| group.store.totals().memory);
