@@ -48,8 +48,8 @@ pub(crate) struct DemoArgs {
     /// among the nodes, at least one core each
     #[arg(long, value_name = "LIST")]
     cores: Option<CpuList>,
-    /// Number of Raft groups
-    #[arg(long, default_value_t = 8)]
+    /// Number of shards, each a Raft group
+    #[arg(long, visible_alias = "shard-count", default_value_t = 64)]
     groups: u32,
     /// Instead of the prompt: send this many requests per second, print a report and end
     #[arg(long, value_name = "RATE", value_parser = rate)]
