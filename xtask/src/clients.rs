@@ -1,4 +1,4 @@
-//! Runs the scripts of `tests/clients` against three nodes of the binary from step `build`.
+//! Runs the scripts of `tests/clients` against nodes of the binary from step `build`.
 //!
 //! A script finds the ports in `CORACLE_PLAIN_PORTS` and `CORACLE_CORE_PORTS`, separated by
 //! spaces, and prints one line per case: `ok NAME`, `FAIL NAME: why` or `skip NAME: why`.
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Kind};
 use crate::context::Context;
 use crate::report::{Outcome, Tally};
 use crate::{environment, process};
@@ -18,11 +18,17 @@ use crate::{environment, process};
 const SCRIPT_LIMIT: Duration = Duration::from_secs(5 * 60);
 
 pub(crate) fn run(context: &Context) -> Result<Outcome> {
-    let cluster = Cluster::start(context)?;
+    let mut outcome = run_on(context, Kind::Fixed)?;
+    outcome.absorb(run_on(context, Kind::Changing)?);
+    Ok(outcome)
+}
+
+fn run_on(context: &Context, kind: Kind) -> Result<Outcome> {
+    let cluster = Cluster::start(context, kind)?;
     println!("    plain ports {:?}, core ports {:?}", cluster.plain_ports(), cluster.core_ports());
     let dir = cluster.dir().to_owned();
     let mut outcome = Outcome::default();
-    for script in scripts(context) {
+    for script in scripts(context, kind) {
         match script.missing {
             Some(why) => outcome.skip(script.name, why),
             None => {
@@ -51,7 +57,7 @@ struct Script {
     missing: Option<&'static str>,
 }
 
-fn scripts(context: &Context) -> Vec<Script> {
+fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
     let unless = |there: bool, why| if there { None } else { Some(why) };
     let tools = process::exists("redis-cli") && process::exists("redis-benchmark");
     let no_tools = unless(tools, "redis-tools is not installed, see step environment");
@@ -60,6 +66,9 @@ fn scripts(context: &Context) -> Vec<Script> {
     let no_python = unless(redis_py, "redis-py is not installed, see step environment");
     let ioredis = environment::node_modules(context).join("ioredis").is_dir();
     let no_node = unless(ioredis, "ioredis is not installed, see step environment");
+    if kind == Kind::Changing {
+        return vec![Script { name: "changes.py", program: python, missing: no_python }];
+    }
     vec![
         Script { name: "redis_cli.sh", program: "bash".into(), missing: no_tools },
         Script { name: "redis_benchmark.sh", program: "bash".into(), missing: no_tools },
@@ -76,6 +85,8 @@ fn run_script(context: &Context, cluster: &Cluster, script: &Script) -> Result<O
         .arg(context.root().join("tests/clients").join(script.name))
         .env("CORACLE_PLAIN_PORTS", words(&cluster.plain_ports()))
         .env("CORACLE_CORE_PORTS", words(cluster.core_ports()))
+        .env("CORACLE_BINARY", context.binary("coracle"))
+        .env("LOADGEN_BINARY", context.binary("loadgen"))
         .env("NODE_PATH", environment::node_modules(context))
         .env("PYTHONDONTWRITEBYTECODE", "1");
     process::run_counted(&mut command, SCRIPT_LIMIT)

@@ -1,4 +1,4 @@
-//! Three real nodes on free ports of this machine, for the client tests.
+//! Real nodes on free ports of this machine, for the client tests.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -13,7 +13,19 @@ use anyhow::{Context as _, Result, bail, ensure};
 use crate::context::{Context, read};
 use crate::process;
 
-const NODE_COUNT: usize = 3;
+const FOUNDER_COUNT: usize = 3;
+
+/// The exit status of a node that was removed from its cluster.
+const REMOVED: i32 = 7;
+
+/// What a cluster is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Three nodes that stay as they are.
+    Fixed,
+    /// Three nodes and a spare, which tell clients of replicas. Scripts may remove nodes.
+    Changing,
+}
 
 /// How long the nodes may take to elect leaders for every group.
 const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -35,27 +47,28 @@ pub(crate) struct Cluster {
     nodes: Vec<Node>,
     core_ports: Vec<u16>,
     dir: PathBuf,
+    kind: Kind,
 }
 
 impl Cluster {
     /// Starts the nodes on empty data directories and waits until every slot is served.
-    pub(crate) fn start(context: &Context) -> Result<Self> {
+    pub(crate) fn start(context: &Context, kind: Kind) -> Result<Self> {
         let binary = context.binary("coracle");
         ensure!(binary.is_file(), "{} is missing; run the step `build`", binary.display());
-        let dir = context.target().join("clients-cluster");
+        let dir = context.target().join(format!("clients-{kind:?}").to_lowercase());
         if dir.exists() {
             fs::remove_dir_all(&dir).with_context(|| format!("cannot empty {}", dir.display()))?;
         }
         fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
         let cpus: Vec<u16> = allowed_cpus()?.into_iter().take(2).collect();
         let cores = cpus.len();
-        let ports = free_ports(NODE_COUNT, cores)?;
-        let mut cluster = Self { nodes: Vec::new(), core_ports: Vec::new(), dir };
+        let ports = free_ports(FOUNDER_COUNT + usize::from(kind == Kind::Changing), cores)?;
+        let mut cluster = Self { nodes: Vec::new(), core_ports: Vec::new(), dir, kind };
         for ports in &ports {
             cluster.core_ports.extend((0..cores as u16).map(|core| ports.core + core));
         }
-        for number in 1..=NODE_COUNT {
-            let config = config(number, &cluster.dir, &cpus, &ports);
+        for number in 1..=ports.len() {
+            let config = config(kind, number, &cluster.dir, &cpus, &ports);
             let node = Node::start(context, &binary, &cluster.dir, number, &config, &ports)?;
             cluster.nodes.push(node);
         }
@@ -103,6 +116,7 @@ impl Cluster {
         for node in &mut self.nodes {
             match process::wait(&mut node.child, STOP_LIMIT)? {
                 Some(status) if status.success() => {}
+                Some(status) if self.kind == Kind::Changing && status.code() == Some(REMOVED) => {}
                 Some(status) => bail!("a node stopped with {status}:\n{}", tail(&node.log)),
                 None => bail!("a node did not stop on SIGTERM:\n{}", tail(&node.log)),
             }
@@ -223,15 +237,23 @@ fn parse_cpus(list: &str) -> Result<Vec<u16>> {
 }
 
 /// The configuration file of one node.
-fn config(number: usize, dir: &Path, cpus: &[u16], ports: &[Ports]) -> String {
+fn config(kind: Kind, number: usize, dir: &Path, cpus: &[u16], ports: &[Ports]) -> String {
     let data = dir.join(format!("node-{number}"));
     let mut text = format!(
         "id = {number}\ncluster = \"clients\"\ndata_dir = {:?}\ncores = {cpus:?}\n\
          shards = 1024\ngroups = 12\n",
         data.display().to_string()
     );
-    for (index, Ports { plain, core, peer }) in ports.iter().enumerate() {
-        let id = index + 1;
+    if kind == Kind::Changing {
+        text.push_str("advertise_replicas = true\n");
+    }
+    let mut listed = 1..=FOUNDER_COUNT;
+    if !listed.contains(&number) {
+        text.push_str(&format!("join = [\"127.0.0.1:{}\"]\n", ports[0].plain));
+        listed = number..=number;
+    }
+    for id in listed {
+        let Ports { plain, core, peer } = ports[id - 1];
         text.push_str(&format!(
             "\n[[nodes]]\nid = {id}\nhost = \"127.0.0.1\"\nport = {plain}\n\
              core_port = {core}\npeer_port = {peer}\n"

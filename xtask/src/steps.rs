@@ -36,7 +36,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "sim", what: "simulated clusters under faults, old seeds and new ones", run: sim },
     Step { name: "bench", what: "every bench once, without measuring", run: bench },
     Step { name: "build", what: "binaries without what only tests need", run: build },
-    Step { name: "clients", what: "Redis clients against three real nodes", run: clients::run },
+    Step { name: "clients", what: "Redis clients against real nodes", run: clients::run },
     Step { name: "deny", what: "licences and advisories of dependencies", run: deny },
 ];
 
