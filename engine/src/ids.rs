@@ -13,8 +13,8 @@ const _: () = assert!(SLOT_COUNT.is_power_of_two(), "of_key() masks instead of d
 pub struct SlotId(u16);
 
 impl SlotId {
-    /// Where commands for the controller go. It comes after the last hash slot, so it belongs to the
-    /// bucket after the last one and to the group after the last shard. No key hashes to it.
+    /// Where commands for the controller go. It comes after the last hash slot, so it belongs to
+    /// the bucket after the last one and to the group after the last shard. No key hashes to it.
     pub(crate) const CONTROLLER: Self = Self(SLOT_COUNT);
     /// The hash tag of all keys of the controller.
     pub(crate) const CONTROLLER_TAG: &str = "{config}";

@@ -120,7 +120,7 @@ coracle_raft::planted_bugs! {
 
     // Moves.
     MembershipForgotten "membership-forgotten"
-        "A checkpoint releases the record of the membership at the base of the log (Raft paper §7).";
+        "A checkpoint releases the record of the membership at the log's base (Raft paper §7).";
     RemovalTermForgotten "removal-term-forgotten"
         "A removed replica deletes its term with its data, and follows a deposed leader afterwards \
          (docs/decisions.md).";

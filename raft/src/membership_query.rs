@@ -10,25 +10,12 @@
 //! From then on the asker must not listen to lower terms, whose leaders may count it by an older
 //! membership. A removed replica therefore keeps the term of the answer when it deletes the rest.
 
-use std::collections::BTreeMap;
-
 use crate::planted::{Bug, planted};
 use crate::raft::{Raft, Role};
-use crate::{Body, EntryKind, LogIndex, Message, NodeId, Payload, Term};
+use crate::{Body, EntryKind, Message, NodeId, Payload, Term};
 
 /// Questions that a leader keeps open; more are dropped and asked again.
 const OPEN_MAX: usize = 1024;
-
-/// Questions about membership that are not answered yet, and the answer that ends a replica.
-#[derive(Debug, Default)]
-pub(crate) struct MembershipQueries {
-    /// Its own question. Any message of a leader withdraws it: it may be a member again.
-    pub(crate) asked: Option<u64>,
-    /// A leader of this term has said that it is no member.
-    removed_in: Option<Term>,
-    /// Leader only: the question of each asker, and the entry that it waits for.
-    pub(crate) open: BTreeMap<NodeId, (u64, LogIndex)>,
-}
 
 impl Raft {
     /// Asks `leader` whether this replica is a member. To be repeated while it hears no leader:

@@ -21,8 +21,8 @@ impl Raft {
             && !self.needs_drain(Drain::All)
     }
 
-    /// Ticks begin again after a pause that began while it was idle. A follower has not heard of its
-    /// leader for `silent_ticks`.
+    /// Ticks begin again after a pause that began while it was idle. A follower has not heard of
+    /// its leader for `silent_ticks`.
     pub fn resume(&mut self, silent_ticks: u64) {
         if self.role == Role::Leader {
             self.heartbeat_at = self.now;
@@ -32,8 +32,9 @@ impl Raft {
         }
     }
 
-    /// Takes a heartbeat of the leader that it follows already, and leaves the answer to the caller,
-    /// who may send it at once. Returns false for any other: that one is for [`Raft::step`].
+    /// Takes a heartbeat of the leader that it follows already, and leaves the answer to the
+    /// caller, who may send it at once. Returns false for any other: that one is for
+    /// [`Raft::step`].
     pub fn take_heartbeat(
         &mut self,
         from: NodeId,

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::log::Log;
-use crate::membership_query::MembershipQueries;
 use crate::planted::{Bug, planted};
 use crate::progress::Progress;
 use crate::read::Reads;
@@ -46,6 +45,17 @@ enum Held {
     Message(Message),
     /// The candidate's vote for itself, in this term.
     SelfVote(Term),
+}
+
+/// Questions about membership that are not answered yet, and the answer that ends a replica.
+#[derive(Debug, Default)]
+pub(crate) struct MembershipQueries {
+    /// Its own question. Any message of a leader withdraws it: it may be a member again.
+    pub(crate) asked: Option<u64>,
+    /// A leader of this term has said that it is no member.
+    pub(crate) removed_in: Option<Term>,
+    /// Leader only: the question of each asker, and the entry that it waits for.
+    pub(crate) open: BTreeMap<NodeId, (u64, LogIndex)>,
 }
 
 /// One replica of one group. See the crate's documentation for the driver's contract.

@@ -79,7 +79,11 @@ fn paths(source: &str) -> Vec<Vec<String>> {
         let before = &source[..start];
         let word = |c: char| c.is_alphanumeric() || c == '_';
         let first = &before[before.trim_end_matches(word).len()..];
-        if matches!(first, "crate" | "self" | "super") && !before.ends_with("::super") {
+        let is_visibility = before.ends_with("pub(in crate");
+        if matches!(first, "crate" | "self" | "super")
+            && !is_visibility
+            && !before.ends_with("::super")
+        {
             tree(&source[start - first.len()..], &mut Vec::new(), &mut found);
         }
     }

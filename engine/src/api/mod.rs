@@ -73,8 +73,8 @@ pub enum Input {
     Request(Request),
     /// A connection is gone; replies to its commands need not be made.
     ClientGone(ClientId),
-    /// Another layout of the cluster, with the same buckets, groups and cores. Its configuration must
-    /// be durable: the next start goes on from it. One with a lower number is ignored.
+    /// Another layout of the cluster, with the same buckets, groups and cores. Its configuration
+    /// must be durable: the next start goes on from it. One with a lower number is ignored.
     Layout(Arc<ClusterMap>),
     /// A message of another core.
     Peer {
@@ -92,7 +92,8 @@ pub enum Input {
         /// Newest version that it reads.
         version: u16,
     },
-    /// A node was admitted with this start, or this node has begun it. New configurations record it.
+    /// A node was admitted with this start, or this node has begun it. New configurations record
+    /// it.
     PeerStart {
         /// The node.
         node: NodeId,

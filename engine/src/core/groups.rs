@@ -133,7 +133,8 @@ impl Groups {
         self.by_id.iter_mut().filter_map(Option::as_deref_mut)
     }
 
-    /// Begins a tick. Returns the groups that are awake, and with `all_leaders` also quiescent leaders.
+    /// Begins a tick. Returns the groups that are awake, and with `all_leaders` also quiescent
+    /// leaders.
     pub(super) fn tick(&mut self, all_leaders: bool) -> Vec<GroupId> {
         self.ticks += 1;
         let is_due = |&id: &GroupId| match self.activity(id) {

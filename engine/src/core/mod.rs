@@ -342,7 +342,8 @@ impl Core {
     ///
     /// To be called at the pace at which the log is to be recycled; never needed for safety.
     pub fn checkpoint_step(&mut self, bytes_budget: usize) -> usize {
-        // A file without a deleted replica must not be finished before the log says that it is gone.
+        // A file without a deleted replica must not be finished before the log says that it is
+        // gone.
         if self.absent.has_unwritten() {
             return 0;
         }

@@ -3,8 +3,8 @@
 //! Once per heartbeat interval a core lists its quiescent leaders to their followers, and pings the
 //! other nodes. A follower wakes when its group is missing from the lists, in time for its usual
 //! election timeout. Leaders wake when a node starts or stops answering pings, and then check their
-//! quorums as usual. Anything else that happens to a group wakes it too. The lists are complete each
-//! time, so a lost message or a restart leaves no group asleep without a leader.
+//! quorums as usual. Anything else that happens to a group wakes it too. The lists are complete
+//! each time, so a lost message or a restart leaves no group asleep without a leader.
 
 use coracle_raft::{GroupId, LogIndex, NodeId, Term};
 

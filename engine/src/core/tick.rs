@@ -18,7 +18,8 @@ impl Core {
         self.ctx.ticks += 1;
         self.ctx.clocks.read(self.ctx.config.addr.node, at);
         self.pace.tick();
-        let due = self.ctx.groups.tick(self.ctx.ticks.is_multiple_of(QUIESCENT_TICKS)); // Ahead of their ticks, which may have a heartbeat to send.
+        let due = self.ctx.groups.tick(self.ctx.ticks.is_multiple_of(QUIESCENT_TICKS));
+        // Ahead of their ticks, which may have a heartbeat to send.
         if self.ctx.ticks.is_multiple_of(u64::from(self.ctx.config.heartbeat_ticks)) {
             self.ctx.tick_quiescence();
         }

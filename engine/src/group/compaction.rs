@@ -59,7 +59,7 @@ impl Group {
     /// Writes the records that stay valid once more at the head of the log, so that the old ones
     /// can be released.
     pub(crate) fn renew_state(&self, state: &mut StateQueue, newest_segment: u64) {
-        if self.judged_in.is_some() && !planted(Bug::DivergenceForgotten) {
+        if self.kept_judgement().is_some() {
             state.push_judgement(self.id, self.checks.judgement());
         }
         state.renew_base(self.id, newest_segment);
@@ -72,7 +72,7 @@ impl Group {
         next_batch: BatchSeq,
     ) -> Option<BatchSeq> {
         let received = self.state_needed_from().into_iter().chain(state.base_needed_from(self.id));
-        let judged = self.judged_in.filter(|_| !planted(Bug::DivergenceForgotten));
+        let judged = self.kept_judgement();
         let open = state.oldest_open(self.id, self.arriving_bucket());
         let needed = received.chain(open).chain(judged).min().unwrap_or(next_batch);
         if needed <= self.state_released {
@@ -80,6 +80,10 @@ impl Group {
         }
         self.state_released = needed;
         Some(needed)
+    }
+
+    fn kept_judgement(&self) -> Option<BatchSeq> {
+        self.judged_in.filter(|_| !planted(Bug::DivergenceForgotten))
     }
 
     /// The batch from which on state records are needed; `None` if none are.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use coracle_raft::{LogIndex, LogLocation, LogPosition, Term};
 
-/// EntryLocations of consecutive entries. An entry is known by its term as well: another may have
+/// Locations of consecutive entries. An entry is known by its term as well: another may have
 /// stood at its index before.
 #[derive(Debug, Default)]
 pub(crate) struct EntryLocations {

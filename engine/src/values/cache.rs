@@ -45,7 +45,7 @@ pub(crate) struct Cache {
     bytes: usize,
     small_bytes: usize,
     bytes_max: usize,
-    /// EntryLocations that left the small queue unread, newest last.
+    /// Locations that left the small queue unread, newest last.
     ghosts: VecDeque<LogLocation>,
     ghost_set: HashSet<LogLocation, RandomState>,
     ticket: u32,

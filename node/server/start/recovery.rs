@@ -36,7 +36,10 @@ pub(super) fn recover(
     let disk = RealDisk::open(dir, config.wal.direct_io)?;
     let identity =
         Identity { cluster: shared.cluster_id(), node: me.node, core: u32::from(me.core.0) };
-    let options = Options { inflight_max: WRITES_IN_FLIGHT, ..config.wal.options(identity) };
+    let usual = config.wal.options(identity);
+    // The controller comes on top, and every shard may move here.
+    let groups_max = usual.groups_max.max(map.groups_of(me.core).count());
+    let options = Options { inflight_max: WRITES_IN_FLIGHT, groups_max, ..usual };
     let mut recovery = Recovery::new(map.clone(), me).on_replacement(starts.is_replacement());
     let began = Instant::now();
     let newest = read_checkpoints(&disk, identity, me, &mut recovery)?;

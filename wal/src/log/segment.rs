@@ -95,8 +95,8 @@ impl<F> SegmentDone<F> {
 }
 
 impl SegmentTask {
-    /// A new file is allocated instead of filled with zeros. That halves what the disk has to write,
-    /// and makes small writes into this segment slower.
+    /// A new file is allocated instead of filled with zeros. That halves what the disk has to
+    /// write, and makes small writes into this segment slower.
     #[must_use]
     pub const fn for_bulk(mut self, is_for_bulk: bool) -> Self {
         self.is_for_bulk = is_for_bulk;

@@ -39,7 +39,8 @@ impl Absent {
     ) -> Option<Raft> {
         let is_of_leader = matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
         let &Absence::Since(term) = self.groups.get(&id)? else { return None };
-        // A disk without a configuration must be sure that it never held more than its first groups.
+        // A disk without a configuration must be sure that it never held more than its first
+        // groups.
         let may_join = ctx.config.map.number() > 0 && !self.is_resetting(id);
         if !is_of_leader || message.term < term.max(Term::new(1)) || !may_join {
             return None;
