@@ -129,7 +129,7 @@ def _():
 def _():
     if not Path(os.environ["NODE_PATH"], "ioredis").is_dir():
         raise Skip("ioredis is not installed, see step environment")
-    for reads in ["master"]:
+    for reads in ["master", "all", "slave"]:
         Worker(f"ioredis {reads}", ioredis_rounds(reads))
     all_make_a_round()
 

@@ -109,16 +109,13 @@ fn leaders_first(view: &View<'_>) -> Vec<Run> {
     heads
 }
 
-/// Gives all runs of a leader the same number of replicas, or none. redis-py has one round-robin
-/// position per leader, and fails if that lies beyond the replicas of a slot.
+/// Gives all runs the same number of replicas, or none. redis-py has one round-robin position per
+/// leader, and fails if that lies beyond the replicas of a slot. After `MOVED` it keeps the list of
+/// a slot under the new leader, so the number must not differ between leaders either.
 fn even_out(runs: &mut [Run]) {
-    let mut fewest = BTreeMap::new();
-    for run in runs.iter().filter(|run| !run.replicas.is_empty()) {
-        let count = fewest.entry(run.owner).or_insert(usize::MAX);
-        *count = run.replicas.len().min(*count);
-    }
+    let fewest = runs.iter().map(|run| run.replicas.len()).filter(|&count| count > 0).min();
     for run in runs {
-        run.replicas.truncate(fewest.get(&run.owner).copied().unwrap_or(0));
+        run.replicas.truncate(fewest.unwrap_or(0));
     }
 }
 

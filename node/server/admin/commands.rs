@@ -9,7 +9,7 @@ use coracle_engine::{ReadMode, Reply, WallMillis};
 use coracle_net::resp::Protocol;
 use coracle_raft::GroupId;
 
-use super::super::session::{Session, valid_name};
+use super::super::session::{Session, first_read_mode, valid_name};
 use super::replies::{bad_client_name, bulk, number, printable};
 use super::surveys::Question;
 use super::view::{REDIS_VERSION, View};
@@ -91,7 +91,8 @@ fn answer(spec: &'static Spec, args: &[&[u8]], session: &mut Session, view: &Vie
             Reply::OK
         }
         CommandId::ReadWrite => {
-            session.read_mode = ReadMode::Leader;
+            // ioredis sends it when an endpoint begins to lead, and still reads other shards there.
+            session.read_mode = first_read_mode(view.config);
             Reply::OK
         }
         CommandId::Asking => Reply::OK,

@@ -188,7 +188,7 @@ pub(crate) fn valid_name(text: &[u8]) -> Option<String> {
     String::from_utf8(text.to_vec()).ok()
 }
 
-const fn first_read_mode(config: &Config) -> ReadMode {
+pub(crate) const fn first_read_mode(config: &Config) -> ReadMode {
     match config.follower_reads {
         FollowerReads::Readonly => ReadMode::Leader,
         FollowerReads::Always => ReadMode::AnyReplica,
