@@ -20,4 +20,5 @@ pub use change::{Change, ChangeError};
 pub use configuration::{
     Configuration, Founders, InvalidConfiguration, Node, NodeState, Policy, Role, Start,
 };
+pub use policy::ALIVE_SECONDS;
 pub use report::{CoreReport, Obstacle, Resources, ShardReport};

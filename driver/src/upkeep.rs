@@ -22,6 +22,8 @@ const SECTIONS_BYTES_PER_SECOND: f64 = 2e6;
 const CYCLE_PER_INTERVAL: f64 = 0.75;
 /// A checkpoint that was given up is tried again after this time.
 const RETRY: Duration = Duration::from_secs(10);
+/// Replicas leave one after the other; their checkpoints wait until none has for so long.
+const AFTER_DELETION: Duration = Duration::from_secs(3);
 
 /// Values are moved when the log has this part of its bound: what is read for each byte appended
 /// grows from there on, and is enough before the bound.
@@ -82,6 +84,8 @@ pub(crate) struct Upkeep {
     cycles_left: u8,
     /// Checkpoints until none holds a replica that was deleted.
     cycles_to_forget: u8,
+    /// When the last one was deleted.
+    deleted_at: Duration,
     began: Duration,
     /// Not before this time: the last one was given up.
     retry_at: Option<Duration>,
@@ -121,6 +125,7 @@ impl Upkeep {
             quiet: Quiet::new(now),
             cycles_left: CHECKPOINTS_KEPT,
             cycles_to_forget: 0,
+            deleted_at: now,
             began: now,
             retry_at: None,
             newest_bytes: 0,
@@ -237,7 +242,8 @@ impl Upkeep {
     /// the larger it is.
     fn is_due_for_space(&self, levels: &Levels, now: Duration) -> bool {
         let pause = 1.0 + 4.0 * levels.newest_bytes as f64 / PRESSED_BYTES_PER_SECOND;
-        let frees = (levels.is_pressed && self.cycles_left > 0) || self.cycles_to_forget > 0;
+        let forgets = self.cycles_to_forget > 0 && now >= self.deleted_at + AFTER_DELETION;
+        let frees = forgets || (levels.is_pressed && self.cycles_left > 0);
         frees && now >= self.began + Duration::from_secs_f64(pause)
     }
 
@@ -295,6 +301,7 @@ impl Upkeep {
 
     pub(crate) const fn replica_deleted(&mut self) {
         self.cycles_to_forget = CHECKPOINTS_KEPT;
+        self.deleted_at = self.looked_at;
     }
 
     /// A checkpoint was given up.

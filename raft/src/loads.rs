@@ -67,6 +67,13 @@ impl Raft {
         self.apply_load == Some(first)
     }
 
+    /// Whether it has lately failed to read entries that it has to apply. As a leader it could
+    /// serve nothing.
+    pub fn fails_to_apply(&self) -> bool {
+        let patience = u64::from(self.config.election_timeout_ticks);
+        self.apply_load_after > 0 && self.now < self.apply_load_after + patience
+    }
+
     /// Whether entries from `first` on were asked for, to be applied or to be sent, and have not
     /// come.
     pub fn waits_for(&self, first: LogIndex) -> bool {

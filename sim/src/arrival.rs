@@ -10,7 +10,7 @@ use coracle_net::resp::Protocol;
 use coracle_raft::NodeId;
 
 use crate::network::Frame;
-use crate::operator::Order;
+use crate::orders::Order;
 use crate::storage::{Job, Storage};
 
 /// Something that waits for a core's next turn.

@@ -16,7 +16,7 @@ use coracle_raft::{GroupId, LogIndex, NodeId, Raft, Role, Term};
 use crate::acquaintances::Acquaintances;
 use crate::arrival::{Arrival, Commands, Death};
 use crate::disk::SimDisk;
-use crate::operator::OPERATOR;
+use crate::orders::OPERATOR;
 use crate::queue::Micros;
 use crate::storage::Storage;
 

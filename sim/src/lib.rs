@@ -27,6 +27,7 @@ mod lost_disks;
 mod lost_entries;
 mod network;
 mod operator;
+mod orders;
 mod phantom_key;
 pub mod plan;
 mod queue;
@@ -41,6 +42,7 @@ pub mod trace;
 mod traffic;
 mod upgrade;
 mod values;
+mod versions;
 mod victim;
 mod world;
 

@@ -16,8 +16,8 @@ use crate::plan::{Fault, MS, SECOND};
 use crate::queue::Micros;
 use crate::report::Failure;
 use crate::storage::Storage;
-use crate::upgrade::PROTOCOL_FIXED;
 use crate::values;
+use crate::versions::PROTOCOL_FIXED;
 use crate::world::World;
 
 /// Writes of one log in flight, as in the node.

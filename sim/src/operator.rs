@@ -3,7 +3,6 @@
 
 mod choice;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coracle_control::{Change, Configuration};
@@ -12,47 +11,13 @@ use coracle_engine::{Reply, command};
 use crate::arrival::Arrival;
 use crate::event::{Event, Step};
 use crate::host::Service;
+use crate::orders::{OPERATOR, Operators, Order};
 use crate::plan::{Fault, MS};
 use crate::queue::Micros;
-use crate::rng::Rng;
 use crate::world::World;
 
-/// The number that operators have among clients.
-pub(crate) const OPERATOR: usize = usize::MAX;
 /// Mean time between the changes of a storm, and between attempts to get a cluster going.
 const HURRY: Micros = 25 * MS;
-
-/// What an operator asks of a node.
-#[derive(Clone, Debug)]
-pub(crate) enum Order {
-    Store(Arc<Configuration>),
-    /// `is_stored`: the configuration existed before the question.
-    Read {
-        number: u64,
-        is_stored: bool,
-    },
-}
-
-/// All operators of a run.
-pub(crate) struct Operators {
-    pub(crate) rng: Rng,
-    /// Orders without an answer, by serial number.
-    open: BTreeMap<u64, Order>,
-    serial: u64,
-    /// Changes that are still to follow each other without a pause.
-    storm: u64,
-    /// What reverses the last change.
-    reversal: Option<Change>,
-    /// Some group may have fewer than three voters, and so need all of them.
-    pub(crate) has_shrunk: bool,
-}
-
-impl Operators {
-    pub(crate) fn new(seed: u64, founders: u32) -> Self {
-        let (rng, has_shrunk) = (Rng::new(seed, "operators"), founders < 3);
-        Self { rng, open: BTreeMap::new(), serial: 0, storm: 0, reversal: None, has_shrunk }
-    }
-}
 
 impl World {
     /// One more action of an operator, and plans the next.

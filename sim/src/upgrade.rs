@@ -8,24 +8,9 @@ use coracle_raft::Body;
 use crate::arrival::Arrival;
 use crate::event::{Event, Step};
 use crate::lifecycle::Crash;
-use crate::plan::{Fault, MS, Plan};
-use crate::rng::Rng;
+use crate::plan::{Fault, MS};
+use crate::versions::PROTOCOL_FIXED;
 use crate::world::World;
-
-/// The newest version in which clusters cannot change.
-pub(crate) const PROTOCOL_FIXED: u16 = PROTOCOL_DYNAMIC - 1;
-
-/// The version of each node at its first start. Some clusters are in the middle of an upgrade.
-pub(crate) fn first_versions(plan: &Plan) -> impl Iterator<Item = u16> {
-    let mut rng = Rng::new(plan.seed, "versions");
-    let is_mixed = rng.chance(0.2);
-    (0..plan.all_nodes()).map(move |node| match &plan.changes {
-        None if is_mixed && rng.chance(0.5) => 1,
-        None => PROTOCOL_FIXED,
-        Some(changes) if changes.has_upgrade && node < plan.nodes => PROTOCOL_FIXED,
-        Some(_) => PROTOCOL,
-    })
-}
 
 impl World {
     /// A step of a rolling upgrade. Where a disk is to be lost, the last step waits until that is

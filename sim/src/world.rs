@@ -16,14 +16,14 @@ use crate::invariants::{DIGESTS, Invariants};
 use crate::keyspace_ops::KeyspaceOp;
 use crate::locks::{self, Locks};
 use crate::network::Network;
-use crate::operator::{OPERATOR, Operators};
+use crate::orders::{OPERATOR, Operators};
 use crate::plan::{Fault, MS, Plan, SECOND};
 use crate::queue::{Micros, Queue};
 use crate::quorum_uptime::QuorumUptime;
 use crate::report::{Activity, Counters, Failure};
 use crate::rng::Rng;
 use crate::trace::{Trace, members, role_event};
-use crate::upgrade::first_versions;
+use crate::versions::first_versions;
 
 /// Arrivals of one turn, as in the node.
 const TURN_ARRIVALS_MAX: usize = 16;

@@ -18,15 +18,20 @@ struct LogBytes {
     total: u64,
     /// The same as it was after these entries.
     marks: VecDeque<(LogIndex, u64)>,
+    /// That of the last mark.
+    marked: u64,
 }
 
 impl LogBytes {
     /// An entry is committed.
     fn add(&mut self, entry: &Entry) {
         self.total += entry.size_bytes() as u64;
-        let marked = self.marks.back().map_or(0, |(_, total)| *total);
-        if entry.index.get().is_multiple_of(MARKED_ENTRIES) || self.total - marked > MARKED_BYTES {
+
+        if entry.index.get().is_multiple_of(MARKED_ENTRIES)
+            || self.total - self.marked > MARKED_BYTES
+        {
             self.marks.push_back((entry.index, self.total));
+            self.marked = self.total;
         }
     }
 

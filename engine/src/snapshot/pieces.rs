@@ -303,6 +303,8 @@ pub(crate) fn without_long_values(
     Ok(payload(writer.bytes))
 }
 
+/// Room for what an item has in a piece beside key and value, and for the head of the piece.
+const ITEM_BYTES: usize = 40;
 /// Items of a piece, about, at most: small ones cost time, not bytes.
 const PIECE_KEYS: usize = 512;
 /// Parts of the bucket that are read for a piece, at most: of one that has changed much since, many
@@ -401,7 +403,9 @@ impl SnapshotReader {
         if self.items.is_empty() {
             return Some((encode_end(bucket, at.index, self.digest), true));
         }
-        let mut writer = PieceWriter::new(bucket, at.index, bytes_max.min(1 << 20));
+        let sizes =
+            self.next_items(bytes_max).map(|it| it.key.bytes().len() + it.value.len() + ITEM_BYTES);
+        let mut writer = PieceWriter::new(bucket, at.index, sizes.sum());
         let count = self.next_items(bytes_max).count();
         let mut digest = self.digest;
         for item in self.items.iter().take(count) {

@@ -182,7 +182,9 @@ pub(crate) fn a_removed_replica_keeps_its_term_and_comes_back_without_a_vote() {
     restart(&mut cluster, 1..=1);
     let heartbeat = Body::Heartbeat { commit: LogIndex::ZERO, round: 1 };
     tell(&mut cluster, (2, 1), old, heartbeat.clone());
-    assert!(cluster.core(addr(1, 0)).raft(SHARD).is_none(), "it follows a deposed leader");
+    let raft =
+        cluster.core(addr(1, 0)).raft(SHARD).expect("nobody tells the leader the newer term");
+    assert!(raft.leader().is_none() && raft.term() > old, "it follows a deposed leader");
     let new = term(&cluster, 4);
     tell(&mut cluster, (4, 1), new, heartbeat);
     tell(&mut cluster, (2, 1), new.next(), Body::Vote { last: Default::default(), transfer: true });

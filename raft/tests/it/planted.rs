@@ -4,7 +4,7 @@
 use std::panic::{RefUnwindSafe, catch_unwind};
 
 use crate::common::run::Run;
-use crate::common::{Cluster, TIMEOUT};
+use crate::common::{Cluster, TIMEOUT, change, voters};
 use coracle_raft::{Bug, Drain, Role, plant};
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -106,6 +106,30 @@ fn stale_reads_of_planted_bugs_are_found() {
         }
         cluster.drain(1, Drain::All);
     });
+}
+
+/// The first members may have been left behind, and know nothing of the newest term.
+#[test]
+fn a_lost_disk_does_not_go_by_its_first_members() {
+    let run = || {
+        let mut cluster = Cluster::with(1..=5, &voters(1..=3), |_| {});
+        cluster.elect(1);
+        let moved =
+            cluster.with_raft(1, |raft| raft.propose_membership_for(change(&[3, 4, 5], &[]), 1));
+        moved.expect("it leads");
+        cluster.run(5 * TIMEOUT);
+        let term = cluster.raft(3).term();
+        cluster.partition(&[1, 2, 3], &[4, 5]);
+        cluster.wipe(3);
+        cluster.run(TIMEOUT);
+        assert!(cluster.raft(3).term().get() == 0, "it is back in an old term");
+        cluster.heal();
+        cluster.run(5 * TIMEOUT);
+        cluster.ask_membership(3);
+        cluster.run_until(5 * TIMEOUT, |it| it.raft(3).remembers() && it.raft(3).term() >= term);
+    };
+    run();
+    assert_eq!(failure(Bug::LostAsksFounders, run).as_deref(), Some("it is back in an old term"));
 }
 
 /// Thesis §6.2: who hears nobody stops leading.

@@ -108,6 +108,8 @@ pub(crate) struct Group {
     pub(crate) base: Option<LogPosition>,
     /// Its newest entry.
     last: LogIndex,
+    /// Offset of the batch with that entry.
+    last_batch: u32,
     /// The oldest segment with damage of this group. It and all later ones stay until the group is
     /// reset, because they prove the damage.
     pub(crate) pin: Option<SegmentId>,
@@ -140,15 +142,16 @@ impl Group {
             // The log begins here, or jumped forward after a snapshot.
             self.runs.clear();
         }
-        while self.runs.back().is_some_and(|run| run.first >= index) {
+        while !follows && self.runs.back().is_some_and(|run| run.first >= index) {
             self.runs.pop_back();
         }
         self.last = index;
-        match self.runs.back_mut() {
+        // With many groups most entries begin a run, and the one before has left the cache.
+        let may_extend = std::mem::replace(&mut self.last_batch, extent.batch) == extent.batch;
+        match self.runs.back_mut().filter(|_| may_extend) {
             Some(run)
                 if follows
                     && run.segment == extent.segment
-                    && run.batch == extent.batch
                     && run.term == term
                     && (run.start == run.end) == (extent.len == 0)
                     && run.is_empty == is_empty

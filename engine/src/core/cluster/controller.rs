@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_control::{Configuration, Start};
+use coracle_control::{ALIVE_SECONDS, Configuration, Start};
 use coracle_raft::{GroupId, NodeId, Term};
 
 use crate::command::{Command, VALUE_BYTES_MAX, read_configuration, store_configuration};
@@ -19,6 +19,8 @@ use crate::{ClusterMap, CoreAddr, Outcome, Reply, WallMillis};
 
 /// Ticks between two reports that groups have left the leaving nodes.
 const VACATED_TICKS: u64 = 4;
+/// From this silence on, the policy does not count a node as alive.
+const NOT_ALIVE_MS: u64 = ALIVE_SECONDS as u64 * 1000;
 
 /// What one core knows about configurations, beside the one that it follows.
 #[derive(Debug, Default)]
@@ -268,9 +270,6 @@ impl Controller {
         next
     }
 }
-
-/// From this silence on, the policy does not count a node as alive.
-const NOT_ALIVE_MS: u64 = 3000;
 
 fn configuration(ctx: &Context) -> Control {
     Control::Configuration(ctx.config.map.configuration().encode())

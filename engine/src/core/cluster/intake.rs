@@ -32,6 +32,7 @@ impl Intake {
         let Poll { group, membership, memory_bytes } = poll;
         let can_vote = ctx.groups.get(group).is_some_and(|here| {
             here.raft.remembers()
+                && !here.raft.fails_to_apply()
                 && here.raft.leader() == Some(leader)
                 && here.raft.commit().since(here.applied()) <= UNAPPLIED_MAX
         });

@@ -42,10 +42,12 @@ impl Absent {
         // A disk without a configuration must be sure that it never held more than its first
         // groups.
         let may_join = ctx.config.map.number() > 0 && !self.is_resetting(id);
-        if !is_of_leader || message.term < term.max(Term::new(1)) || !may_join {
+        if !is_of_leader || message.term == Term::default() || !may_join {
             return None;
         }
         self.groups.remove(&id);
+        // After a failed campaign the kept term is above the leader's. The replica does not follow
+        // that leader, but has to tell it, or it would wait for ever.
         let term = term.max(Term::new(1));
         Some(Raft::joining(ctx.config.raft(id), ctx.config.map.first_membership(id), term))
     }

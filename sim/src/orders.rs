@@ -1,0 +1,43 @@
+//! What operators ask of nodes, and what they still wait for.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coracle_control::{Change, Configuration};
+
+use crate::rng::Rng;
+
+/// The number that operators have among clients.
+pub(crate) const OPERATOR: usize = usize::MAX;
+
+/// What an operator asks of a node.
+#[derive(Clone, Debug)]
+pub(crate) enum Order {
+    Store(Arc<Configuration>),
+    /// `is_stored`: the configuration existed before the question.
+    Read {
+        number: u64,
+        is_stored: bool,
+    },
+}
+
+/// All operators of a run.
+pub(crate) struct Operators {
+    pub(crate) rng: Rng,
+    /// Orders without an answer, by serial number.
+    pub(crate) open: BTreeMap<u64, Order>,
+    pub(crate) serial: u64,
+    /// Changes that are still to follow each other without a pause.
+    pub(crate) storm: u64,
+    /// What reverses the last change.
+    pub(crate) reversal: Option<Change>,
+    /// Some group may have fewer than three voters, and so need all of them.
+    pub(crate) has_shrunk: bool,
+}
+
+impl Operators {
+    pub(crate) fn new(seed: u64, founders: u32) -> Self {
+        let (rng, has_shrunk) = (Rng::new(seed, "operators"), founders < 3);
+        Self { rng, open: BTreeMap::new(), serial: 0, storm: 0, reversal: None, has_shrunk }
+    }
+}

@@ -1,0 +1,22 @@
+//! Which version of the protocol each node speaks at first.
+
+use coracle_engine::PROTOCOL_DYNAMIC;
+use coracle_net::frame::PROTOCOL;
+
+use crate::plan::Plan;
+use crate::rng::Rng;
+
+/// The newest version in which clusters cannot change.
+pub(crate) const PROTOCOL_FIXED: u16 = PROTOCOL_DYNAMIC - 1;
+
+/// The version of each node at its first start. Some clusters are in the middle of an upgrade.
+pub(crate) fn first_versions(plan: &Plan) -> impl Iterator<Item = u16> {
+    let mut rng = Rng::new(plan.seed, "versions");
+    let is_mixed = rng.chance(0.2);
+    (0..plan.all_nodes()).map(move |node| match &plan.changes {
+        None if is_mixed && rng.chance(0.5) => 1,
+        None => PROTOCOL_FIXED,
+        Some(changes) if changes.has_upgrade && node < plan.nodes => PROTOCOL_FIXED,
+        Some(_) => PROTOCOL,
+    })
+}
