@@ -11,7 +11,7 @@ use coracle_engine::{Reply, command};
 use crate::arrival::Arrival;
 use crate::event::{Event, Step};
 use crate::host::Service;
-use crate::orders::{OPERATOR, Operators, Order};
+use crate::orders::{Operators, Order};
 use crate::plan::{Fault, MS};
 use crate::queue::Micros;
 use crate::world::World;
