@@ -320,6 +320,10 @@ impl Raft {
             let (_, held) = self.held.pop_front().expect("just seen");
             self.release(held);
         }
+        if self.held.is_empty() {
+            // It begins again at the start of its memory, which is still in the cache.
+            self.held.clear();
+        }
         if self.role == Role::Leader {
             self.advance_commit();
         }

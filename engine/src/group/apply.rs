@@ -50,6 +50,8 @@ impl Group {
             self.apply_entry(next, turn);
         }
         self.queue_bytes -= bytes;
+        rewind(&mut self.queue);
+        rewind(&mut self.pending);
         turn.tally.applied += count as u64;
         if count > 0 {
             self.entry_locations.forget(self.applied);
@@ -361,6 +363,14 @@ impl Group {
                 },
             }
         }
+    }
+}
+
+/// An empty queue begins again at the start of its memory. Otherwise it wanders through all of it,
+/// and the queues of many groups do not fit into the cache.
+fn rewind<T>(queue: &mut VecDeque<T>) {
+    if queue.is_empty() {
+        queue.clear();
     }
 }
 

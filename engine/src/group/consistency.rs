@@ -260,7 +260,7 @@ impl Checks {
         for &node in verdict.differing.iter() {
             self.diverged.insert(node);
         }
-        self.diverged.retain(|node| !verdict.agreeing.contains(node));
+        self.diverged.retain(|node| voters.contains(node) && !verdict.agreeing.contains(node));
         self.report(group, index, &verdict, &said)
     }
 

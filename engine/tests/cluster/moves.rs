@@ -229,6 +229,14 @@ fn a_node_without_room_gets_no_replica_or_loses_it_again() {
 }
 
 #[test]
+fn a_leader_that_leaves_does_not_hand_over_to_a_full_disk() {
+    let mut cluster = cluster_of(options(), 1);
+    cluster.set_disk_space(2, DiskSpace::Low);
+    move_to(&mut cluster, &[2, 3, 4]);
+    assert_eq!(cluster.core(addr(2, 0)).raft(SHARD).unwrap().term(), Term::new(2));
+}
+
+#[test]
 fn a_core_fills_few_replicas_at_once() {
     let mut cluster = cluster_of(ClusterOptions { groups: 16, buckets: 16, ..options() }, 1);
     place(&mut cluster, 1, &[1, 2, 4]);

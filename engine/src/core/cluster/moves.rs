@@ -81,7 +81,11 @@ impl Moves {
         if now >= open.goal_until {
             (open.goal, open.goal_until) = (raft.commit(), now + timeout);
         }
-        let desired: Vec<_> = ctx.config.map.replicas(id).collect();
+        let mut desired: Vec<_> = ctx.config.map.replicas(id).collect();
+        // These would hand a leadership straight back.
+        desired.sort_by_key(|&node| {
+            group.checks.has_diverged(node) || ctx.is_short_of_space(ctx.twin_on(node))
+        });
         let membership = raft.membership();
         let step = next_step(membership, &desired, raft.node(), &survey).or_else(|| {
             let (voters, learners) = (membership.voters.clone(), membership.learners.clone());
