@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coracle_control::Resources;
-use coracle_engine::{CoreId, CoreStats, Via};
+use coracle_engine::{CoreId, CoreStats, DiskSpace, Via};
 use coracle_raft::GroupId;
 
 use super::super::storage::DiskUse;
@@ -97,9 +97,11 @@ impl NodeStats {
         let is_known = self.disks.iter().all(|disk| disk.log_bytes > 0);
         let memory = self.sum(|core| core.memory_budget_bytes.saturating_sub(core.memory_bytes));
         let disk = self.disks.iter().map(|disk| disk.free_bytes).fold(0, u64::saturating_add);
+        // The first measurement runs in the background. Until it is back, the disk is not full.
+        let is_measured = |it: &DiskUse| it.free_bytes > 0 || it.space != DiskSpace::Ample;
         Resources {
             memory_free_bytes: is_known.then_some(memory),
-            disk_free_bytes: is_known.then_some(disk),
+            disk_free_bytes: self.disks.iter().all(is_measured).then_some(disk),
         }
     }
 
@@ -129,7 +131,7 @@ impl NodeStats {
             log_bytes: 400 * n,
             checkpoint_bytes: 20 * n,
             free_bytes: 30 * n,
-            space: coracle_engine::DiskSpace::ALL[usize::from(n > 1)],
+            space: DiskSpace::ALL[usize::from(n > 1)],
         };
         Self {
             cores: (1..=u64::from(cores)).map(core).collect(),
@@ -160,6 +162,17 @@ pub(crate) struct ClientUse {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Otherwise `ctl` refuses to add a node that has just started.
+    #[test]
+    fn a_disk_that_is_not_measured_yet_does_not_count_as_full() {
+        let mut stats = NodeStats::sample(1);
+        assert_eq!(stats.resources().disk_free_bytes, Some(30));
+        stats.disks[0].free_bytes = 0;
+        assert_eq!(stats.resources().disk_free_bytes, None);
+        stats.disks[0].space = DiskSpace::Out;
+        assert_eq!(stats.resources().disk_free_bytes, Some(0));
+    }
 
     /// A program name with spaces and parentheses does not shift the fields (proc(5)).
     #[test]
