@@ -127,7 +127,13 @@ impl World {
     }
 
     fn tell_start(&mut self, host: usize, node: NodeId, start: Start) {
-        if let Some(core) = &mut self.hosts[host].core {
+        let state = &mut self.hosts[host];
+        if let Some(core) = &mut state.core {
+            // With its own start, a core learns those that its disk knows of the others.
+            let is_own = node == core.config().addr.node;
+            for &(node, start) in state.acquaintances.durable.iter().filter(|_| is_own) {
+                core.handle(Input::PeerStart { node, start });
+            }
             core.handle(Input::PeerStart { node, start });
         }
     }
