@@ -113,6 +113,9 @@ impl World {
                 self.meet(link)?;
             } else if map.configuration().removed.contains(&id.get()) && self.net.can_answer(link) {
                 self.refuse(sender, host, Refused::Removed(id));
+            } else if map.configuration().removed.contains(&id.get()) && !self.net.is_down(link) {
+                // A node closes these links in any case, and refuses the next hello.
+                self.break_link(link);
             }
         }
         Ok(())
