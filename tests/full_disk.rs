@@ -77,9 +77,14 @@ fn fills_up_and_goes_on(cluster: &mut Cluster, budget: u64) {
     for round in 0..3 {
         let first = next;
         next = fill(&mut client, first);
-        // Later rounds begin as soon as one write is taken, while space is still being freed.
-        let least = if round == 0 { 100 } else { 50 };
-        assert!(next - first > least, "round {round}: {} values", next - first);
+        if round > 0 && next - first <= 100 {
+            // The round began as soon as one write was taken, while space was still being freed.
+            wait_until("the space of the deleted values is free", || {
+                next = fill(&mut client, next);
+                next - first > 100
+            });
+        }
+        assert!(next - first > 100, "round {round}: {} values", next - first);
         assert_eq!(info(&mut client, "coracle_disk_space"), "low", "round {round}");
         let used: u64 = info(&mut client, "coracle_disk_used_bytes").parse().expect("a number");
         assert!(used <= budget, "round {round}: {used}");
