@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::policy::ALIVE_SECONDS;
+use crate::configuration::ALIVE_SECONDS;
 use crate::{Configuration, InvalidConfiguration, Node, NodeState, Policy, Role};
 
 /// Nodes of a set at most. More only make each write slower.

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const REPLICAS: usize = 3;
 /// Nodes of a cluster at most.
 pub(crate) const NODES_MAX: usize = 1024;
+/// A node is alive if it was heard less than so long ago.
+pub const ALIVE_SECONDS: u32 = 3;
 
 /// The desired state of a cluster. The default is configuration 0, which is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -247,6 +249,11 @@ impl Configuration {
         require(fixed(self) == fixed(before), "cores, buckets, shards and founders are fixed")?;
         let are_kept = before.nodes.keys().all(|id| self.nodes.contains_key(id));
         require(are_kept && self.removed == before.removed, "nodes go by the state 'leaving'")?;
+        // Hosts appear in lines of the Redis protocol, such as `-MOVED`.
+        let is_word = |node: &Node| node.host.chars().all(|c| c > ' ');
+        require(self.nodes.values().all(is_word), "a host has a space or a control character")?;
+        let is_hasty = matches!(self.policy, Policy::Auto { timeout_seconds: ..ALIVE_SECONDS });
+        require(!is_hasty, "the timeout of the policy is too short")?;
         let still_leaves = |id| self.nodes[&id].state == NodeState::Leaving;
         require(before.leaving().all(still_leaves), "a leaving node cannot come back")
     }

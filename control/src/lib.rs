@@ -18,7 +18,7 @@ mod sets;
 
 pub use change::{Change, ChangeError};
 pub use configuration::{
-    Configuration, Founders, InvalidConfiguration, Node, NodeState, Policy, Role, Start,
+    ALIVE_SECONDS, Configuration, Founders, InvalidConfiguration, Node, NodeState, Policy, Role,
+    Start,
 };
-pub use policy::ALIVE_SECONDS;
 pub use report::{CoreReport, Obstacle, Resources, ShardReport};

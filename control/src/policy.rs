@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use crate::configuration::REPLICAS;
+use crate::configuration::{ALIVE_SECONDS, REPLICAS};
 use crate::{Change, Configuration, NodeState, Policy, Role};
-
-/// A node is alive if it was heard less than so long ago.
-pub const ALIVE_SECONDS: u32 = 3;
 
 impl Configuration {
     /// What the auto policy does now, if anything. `silence` says for how long nothing was heard

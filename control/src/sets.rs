@@ -23,11 +23,12 @@ impl Configuration {
     }
 
     /// Gives the place of each inactive node to the active one with the fewest shards, in another
-    /// zone if possible. Without such a node, the set shrinks.
+    /// zone if possible. Without such a node, the set shrinks. One that is not manual grows back,
+    /// or a pin would keep its shard on too few nodes.
     fn refill_sets(&mut self) {
         let active = self.active_except(Role::Ctrl);
         for (set, mut nodes) in self.sets.clone() {
-            let size = nodes.len();
+            let size = if self.has_manual_sets { nodes.len() } else { REPLICAS };
             nodes.retain(|id| active.contains(id));
             for _ in nodes.len()..size {
                 let others = active.iter().copied().filter(|id| !nodes.contains(id));

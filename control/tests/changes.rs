@@ -51,6 +51,14 @@ fn a_pin_holds_until_unpin_or_the_end_of_its_set() {
 }
 
 #[test]
+fn a_pinned_shard_gains_replicas_like_the_others() {
+    let pin = || Move { shard: 3, set: 1 };
+    assert_eq!(after(&cluster(1, 2, 4), [pin(), Add(vec![2, 3])]).replicas(3), [1, 2, 3]);
+    let back = after(&cluster(3, 0, 4), [pin(), Drain(vec![3]), Add(vec![3])]);
+    assert_eq!((back.replicas(3), back.sets.len()), (&[1, 2, 3][..], 1));
+}
+
+#[test]
 fn a_fourth_node_gets_its_share_and_nothing_else_changes() {
     let before = cluster(3, 1, 64);
     let next = after(&before, [Add(vec![4])]);

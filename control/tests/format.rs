@@ -76,6 +76,8 @@ fn a_client_cannot_change_what_is_fixed_or_undo_a_removal() {
         ("/buckets", json!(32), "fixed"),
         ("/founders/data", json!([1]), "fixed"),
         ("/removed", json!([]), "'leaving'"),
+        ("/nodes/1/host", json!("a\r\n+OK"), "control character"),
+        ("/policy/auto/timeout_seconds", json!(0), "too short"),
         ("/nodes/4/state", json!("spare"), "cannot come back"),
     ] {
         let error = edited(path, value).expect(path).may_follow(&before).expect_err(path);
