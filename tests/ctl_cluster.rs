@@ -148,6 +148,7 @@ fn bad_input_is_explained_and_changes_nothing() {
         ("node add 4", 1, "node 4 is down"),
         ("node remove 1,2 3", 1, "last replicas"),
         ("node drain 1 --plan", 0, "one failure stops shards 0-3"),
+        ("node drain 1 --plan", 0, "one failure stops the controller"),
         ("policy auto 1", 1, "too short"),
         ("policy manual", 0, "nothing was changed"),
     ] {
@@ -191,4 +192,35 @@ fn the_prompt_goes_on_after_errors_and_a_watch_ends_with_its_reader() {
     let number = |line: String| serde_json::from_str::<Value>(&line).expect(&line)["config"].take();
     assert_eq!(frames.take(2).map(number).collect::<Vec<_>>(), [2, 2]);
     finish(watch, 0);
+}
+
+/// Node 1 answers clients, but looks for its peers at ports where nobody listens.
+#[test]
+fn a_node_that_is_cut_off_does_not_hide_the_controller() {
+    let (mut cluster, ctl) = with_spares(&Options::default(), 0);
+    cluster.nodes[0].wait_for_configuration(1);
+    cluster.nodes.iter_mut().for_each(common::Node::kill);
+    let ports = [cluster.nodes[0].ports, cluster.free_ports(), cluster.free_ports()];
+    cluster.nodes[0].set_node_addresses(&[ports[0].of(1), ports[1].of(2), ports[2].of(3)]);
+    cluster.nodes.iter_mut().for_each(common::Node::start);
+    cluster.nodes[0].wait_for_configuration(1);
+    ctl.run("status --wait --timeout 30", 0);
+    ctl.says("node drain 1", 0, "configuration 2 is stored");
+}
+
+/// All keys are in one shard. They would fit into the node, but not into the part of one core.
+#[test]
+fn a_node_with_too_little_memory_is_refused() {
+    let (mut cluster, ctl) = with_spares(&Options { cores: 4, ..Options::single() }, 0);
+    let keys = Cluster::keys(&format!("{{tag}}{}", "k".repeat(4000)), 17_000);
+    common::stored::write(&mut cluster.nodes[0].client(), &keys, 0, 1);
+    let small = cluster.add_node();
+    cluster.nodes[small].set("--maxmemory", "256MiB");
+    cluster.nodes[small].start();
+    cluster.nodes[small].wait_for_configuration(2);
+    let before = ctl.json("query");
+    for line in ["node add 2", "node replace 1 2"] {
+        ctl.says(line, 1, "node 2 has too little memory");
+    }
+    assert_eq!(ctl.json("query"), before);
 }

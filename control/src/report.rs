@@ -17,7 +17,7 @@ pub struct CoreReport {
     pub filling: Vec<u32>,
     /// Shards led here.
     pub led: Vec<ShardReport>,
-    /// Memory and disk of its whole node.
+    /// Its own part of the memory, and the disk of its whole node.
     pub resources: Resources,
 }
 
@@ -60,10 +60,10 @@ pub enum Obstacle {
     Disk,
 }
 
-/// Memory and disk of a node.
+/// Room for more data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
-    /// Bytes of memory that more data may take; `None` without a limit.
+    /// Bytes of memory that more data may take; `None` if that is not known.
     pub memory_free_bytes: Option<u64>,
     /// Bytes of disk that more data may take; `None` if that is not known.
     pub disk_free_bytes: Option<u64>,

@@ -13,7 +13,7 @@ use super::remote::{PAUSE, outdated};
 use super::text::ranges;
 use super::{Remote, print, watch};
 
-/// A new node is in the configuration a moment before it opens its ports.
+/// A new node is in the configuration a moment before it opens its ports and measures its room.
 const STARTING_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn run(
@@ -33,7 +33,7 @@ pub(super) fn run(
 
     let start = Instant::now();
     let mut plan = Plan { change: &change, survey: remote.survey_of(&before)?, next: &next };
-    while plan.check_nodes().is_err() && start.elapsed() < STARTING_MAX {
+    while (plan.check_nodes().is_err() || !plan.knows_room()) && start.elapsed() < STARTING_MAX {
         std::thread::sleep(PAUSE);
         plan.survey = remote.survey_of(&before)?;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_control::{Change, Configuration, NodeState};
+use coracle_control::{Change, Configuration, CoreReport, NodeState};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
@@ -83,26 +83,29 @@ impl Plan<'_> {
     /// Refuses a change that gives a node more than it has room for. Shards that it gives away do
     /// not count as room, because they may be the last to move.
     pub(super) fn check_room(&self) -> Result<(), Fatal> {
-        for id in self.receivers() {
-            let Some(core) = self.survey.cores(id).first() else { continue };
+        for core in self.receiving_cores() {
+            let id = core.node;
             let (mut memory, mut disk) = (0_u64, 0_u64);
             for shard in 0..self.survey.controller() {
                 let comes =
                     self.next.replicas(shard).contains(&id) && !self.survey.holds(id, shard);
                 if let Some(leader) = self.survey.leader(shard).filter(|_| comes) {
-                    memory = memory.saturating_add(leader.report.memory_bytes);
+                    if shard % u32::from(self.next.cores) == u32::from(core.core) {
+                        memory = memory.saturating_add(leader.report.memory_bytes);
+                    }
                     disk = disk.saturating_add(leader.report.data_bytes);
                 }
             }
-            for (what, setting, needed, free) in [
-                ("memory", "maxmemory", memory, core.resources.memory_free_bytes),
-                ("disk space", "maxdisk", disk, core.resources.disk_free_bytes),
+            let on_core = format!(" on core {}", core.core);
+            for (what, setting, place, needed, free) in [
+                ("memory", "maxmemory", &*on_core, memory, core.resources.memory_free_bytes),
+                ("disk space", "maxdisk", "", disk, core.resources.disk_free_bytes),
             ] {
                 if let Some(free) = free.filter(|&free| free < needed) {
                     return Err(Fatal::failed(
                         format!("node {id} has too little {what} for its share"),
                         format!(
-                            "its new shards need {}, and it has {} free",
+                            "its new shards{place} need {}, and it has {} free",
                             size(needed),
                             size(free)
                         ),
@@ -112,6 +115,12 @@ impl Plan<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether [`Self::check_room`] has figures: a node that has just started reports none.
+    pub(super) fn knows_room(&self) -> bool {
+        let mut all = self.receiving_cores().map(|core| core.resources);
+        all.all(|it| it.memory_free_bytes.is_some() && it.disk_free_bytes.is_some())
     }
 
     /// What changes besides the moves, and what the operator may not expect.
@@ -146,6 +155,9 @@ impl Plan<'_> {
             let shards = named("shard", &shrunk);
             notes.push(format!("warning: with under three replicas, one failure stops {shards}"));
         }
+        if next.controllers.len() < before.controllers.len().min(3) {
+            notes.push("warning: with under three nodes, one failure stops the controller".into());
+        }
         notes
     }
 
@@ -168,6 +180,10 @@ impl Plan<'_> {
         let table = table(["from set", "to set", "to copy", "shards"], rows.collect());
         let bytes = size(moves.iter().map(|it| it.bytes).sum());
         format!("{table}{} to move, {bytes} to copy\n{notes}", counted(moves.len(), "shard"))
+    }
+
+    fn receiving_cores(&self) -> impl Iterator<Item = &CoreReport> {
+        self.receivers().into_iter().flat_map(|id| self.survey.cores(id))
     }
 
     /// The nodes that get a new replica of a shard or of the controller.

@@ -12,7 +12,7 @@ use super::text::{counted, ids, line, named, ranges, table, word};
 use super::{Remote, print};
 use crate::client::endpoint;
 
-pub(super) fn run(remote: &Remote, number: Option<i64>, json: bool) -> Result<ExitCode, Fatal> {
+pub(super) fn run(remote: &mut Remote, number: Option<i64>, json: bool) -> Result<ExitCode, Fatal> {
     let mut configuration = remote.known()?;
     match number.and_then(|number| u64::try_from(number).ok()) {
         Some(0) => configuration = Configuration::default(),

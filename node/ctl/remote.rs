@@ -2,6 +2,7 @@
 //!
 //! Each request has a connection of its own: between two lines of a prompt, nodes come and go.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::thread;
@@ -75,7 +76,16 @@ impl Remote {
     }
 
     /// Replaces a configuration by the newest one of the controller.
-    pub(super) fn update(&self, known: &mut Configuration) -> Result<(), Fatal> {
+    pub(super) fn update(&mut self, known: &mut Configuration) -> Result<(), Fatal> {
+        self.catch_up(known).or_else(|error| {
+            // The node that was asked may be the only one that does not reach the controller.
+            let survey = self.survey_of(known)?;
+            survey.leader(survey.controller()).ok_or(error)?;
+            self.catch_up(known)
+        })
+    }
+
+    fn catch_up(&self, known: &mut Configuration) -> Result<(), Fatal> {
         if known.number == 0 {
             return Err(not_ready());
         }
@@ -123,7 +133,7 @@ impl Remote {
         let mut survey = self.survey_of(&configuration)?;
         // Asking a controller that has no leader would only take time.
         let is_led = survey.leader(survey.controller()).is_some();
-        let is_confirmed = is_led && self.update(&mut configuration).is_ok();
+        let is_confirmed = is_led && self.catch_up(&mut configuration).is_ok();
         if !is_confirmed {
             configuration = self.known()?;
         }
@@ -149,7 +159,8 @@ impl Remote {
         let survey = Survey::new(configuration.clone(), answers);
         let mut live: Vec<_> =
             configuration.nodes.iter().filter(|it| survey.is_up(*it.0)).collect();
-        live.sort_by_key(|&(&id, _)| std::cmp::Reverse(survey.followed_by(id)));
+        let leader = survey.leader(survey.controller()).map(|leader| leader.node);
+        live.sort_by_key(|&(&id, _)| (Some(id) != leader, Reverse(survey.followed_by(id))));
         self.learned = live.iter().map(|(_, node)| endpoint(&node.host, node.plain_port)).collect();
         Ok(survey)
     }

@@ -93,7 +93,10 @@ impl Status {
     pub(super) fn delay(&self) -> String {
         let leaving = self.nodes.values().filter(|node| node.state == NodeState::Leaving).count();
         let (shards, nodes) = (counted(self.moving, "shard"), counted(leaving, "node"));
-        format!("{shards} moving, {nodes} leaving\n{}", self.problems()).trim_end().to_owned()
+        let doubt = if self.confirmed { "" } else { ", and the controller does not answer" };
+        format!("{shards} moving, {nodes} leaving{doubt}\n{}", self.problems())
+            .trim_end()
+            .to_owned()
     }
 
     fn summary(&self) -> String {
@@ -178,7 +181,7 @@ impl NodeStatus {
             config: survey.followed_by(id),
             replicas: shards.clone().filter(|&shard| survey.holds(id, shard)).count(),
             leads: shards.filter(|&shard| all[shard as usize].leader == Some(id)).collect(),
-            resources: survey.cores(id).first().map(|core| core.resources).unwrap_or_default(),
+            resources: survey.resources(id),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_control::{Configuration, CoreReport, Obstacle, ShardReport};
+use coracle_control::{Configuration, CoreReport, Obstacle, Resources, ShardReport};
 use serde::Serialize;
 
 /// The reports of a node's cores, or why there are none.
@@ -18,7 +18,7 @@ pub(super) struct Survey {
 }
 
 pub(super) struct Leader {
-    node: u32,
+    pub(super) node: u32,
     configuration: u64,
     pub(super) report: ShardReport,
 }
@@ -77,6 +77,16 @@ impl Survey {
     /// The reports of a node; none if it is down.
     pub(super) fn cores(&self, id: u32) -> &[CoreReport] {
         self.answers.get(&id).and_then(|answer| answer.as_deref().ok()).unwrap_or_default()
+    }
+
+    /// What all cores of a node have free together.
+    pub(super) fn resources(&self, id: u32) -> Resources {
+        let cores = self.cores(id).iter().map(|core| core.resources);
+        let add = |sum: Resources, core: Resources| {
+            let both = sum.memory_free_bytes.zip(core.memory_free_bytes);
+            Resources { memory_free_bytes: both.map(|(a, b)| a.saturating_add(b)), ..sum }
+        };
+        cores.reduce(add).unwrap_or_default()
     }
 
     pub(super) fn is_up(&self, id: u32) -> bool {

@@ -42,6 +42,7 @@ pub(super) fn config(args: &[&[u8]], view: &View<'_>) -> Result<Command, Reply> 
 
 /// Answers `KV.STATUS`.
 pub(super) fn status(view: &View<'_>) -> Reply {
-    let report = CoreReport { resources: (view.stats)().resources(), ..(view.report)() };
+    let report =
+        CoreReport { resources: (view.stats)().resources(view.me.core), ..(view.report)() };
     Reply::Bulk(serde_json::to_vec(&report).expect("plain fields become JSON"))
 }

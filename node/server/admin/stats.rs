@@ -92,15 +92,16 @@ impl NodeStats {
         self.cores.iter().map(number).sum()
     }
 
-    /// What more data may take. Nothing is known while a core is still starting.
-    pub(super) fn resources(&self) -> Resources {
+    /// What more data on a core may take. Nothing is known while a core is still starting.
+    pub(super) fn resources(&self, core: CoreId) -> Resources {
         let is_known = self.disks.iter().all(|disk| disk.log_bytes > 0);
-        let memory = self.sum(|core| core.memory_budget_bytes.saturating_sub(core.memory_bytes));
+        let core = self.cores.get(usize::from(core.0)).filter(|_| is_known);
+        let memory = core.map(|core| core.memory_budget_bytes.saturating_sub(core.memory_bytes));
         let disk = self.disks.iter().map(|disk| disk.free_bytes).fold(0, u64::saturating_add);
         // The first measurement runs in the background. Until it is back, the disk is not full.
         let is_measured = |it: &DiskUse| it.free_bytes > 0 || it.space != DiskSpace::Ample;
         Resources {
-            memory_free_bytes: is_known.then_some(memory),
+            memory_free_bytes: memory,
             disk_free_bytes: self.disks.iter().all(is_measured).then_some(disk),
         }
     }
@@ -167,11 +168,11 @@ mod tests {
     #[test]
     fn a_disk_that_is_not_measured_yet_does_not_count_as_full() {
         let mut stats = NodeStats::sample(1);
-        assert_eq!(stats.resources().disk_free_bytes, Some(30));
+        assert_eq!(stats.resources(CoreId(0)).disk_free_bytes, Some(30));
         stats.disks[0].free_bytes = 0;
-        assert_eq!(stats.resources().disk_free_bytes, None);
+        assert_eq!(stats.resources(CoreId(0)).disk_free_bytes, None);
         stats.disks[0].space = DiskSpace::Out;
-        assert_eq!(stats.resources().disk_free_bytes, Some(0));
+        assert_eq!(stats.resources(CoreId(0)).disk_free_bytes, Some(0));
     }
 
     /// A program name with spaces and parentheses does not shift the fields (proc(5)).
