@@ -20,6 +20,7 @@
 
 use std::collections::BTreeMap;
 
+use coracle_control::Configuration;
 pub use coracle_control::Start;
 use coracle_raft::NodeId;
 
@@ -108,6 +109,13 @@ impl Incarnations {
         } else {
             Err(StaleDisk::OtherDisk { node, known, found: self.disk })
         }
+    }
+
+    /// The refusal that follows if a configuration lists `node` with a disk that this one neither
+    /// is nor replaces. Then the node was wiped, or the configuration is of another cluster.
+    pub fn other_disk_in(&self, node: NodeId, configuration: &Configuration) -> Option<StaleDisk> {
+        let listed = configuration.nodes.get(&node.get())?.start?;
+        self.check(node, listed).err().filter(|_| listed.disk != self.disk)
     }
 
     fn remembers(&self, start: &Start) -> bool {

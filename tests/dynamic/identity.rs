@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
 
 use coracle_control::Change;
 use coracle_engine::Reply;
@@ -80,15 +81,8 @@ fn joining_needs_the_password() {
 fn a_node_that_never_met_an_old_copy_refuses_it() {
     let _alone = alone();
     let mut cluster = Cluster::start(&Options::single());
-    cluster.join(1);
-    let node = &mut cluster.nodes[1];
-    let (dir, old) = (node.data_dir.clone(), node.data_dir.with_extension("old"));
-    assert!(node.terminate().success());
-    copy(&dir, &old);
-    node.start();
-    node.wait_for_configuration(2);
-    wait_until("node 1 admits it", || node.client().run("SET key value") == Reply::OK);
-    node.kill();
+    let old = outdated_copy_of_a_spare(&mut cluster);
+    let dir = cluster.nodes[1].data_dir.clone();
     cluster.join(1);
     cluster.change(&Change::Replace { old: 1, new: 3 });
     assert_eq!(cluster.nodes[0].wait_for_exit().code(), Some(REMOVED));
@@ -119,6 +113,7 @@ fn a_joined_node_replaces_its_disk_once() {
     expect_exit(&mut cluster.nodes[3], WRONG_IDENTITY, &format!("--replaces-disk {lost}"));
     cluster.nodes[3].set("--replaces-disk", &lost);
     cluster.nodes[3].start();
+    cluster.nodes[3].log_with("do not vote yet");
     cluster.nodes[3].log_with("disk are announced");
     let start = cluster.settle().nodes[&4].start.expect("announced");
     assert_ne!(format!("{:016x}", start.disk), lost);
@@ -131,7 +126,7 @@ fn a_joined_node_replaces_its_disk_once() {
     cluster.nodes[3].wait_for_configuration(1);
     cluster.change(&Change::Remove(vec![1]));
     cluster.settle();
-    assert!(!cluster.nodes[3].log()[log..].contains("replicas need an answer"));
+    assert!(!cluster.nodes[3].log()[log..].contains("do not vote yet"));
     cluster.nodes[1].kill();
     load.check(&cluster.nodes[3]);
 }
@@ -174,4 +169,81 @@ fn a_lost_configuration_is_missed_and_can_be_copied() {
     fs::copy(other, own).expect("copy");
     node.start();
     assert_eq!(cluster.settle(), before);
+}
+
+/// Node 1 knows the newest start of node 2 only from before its own restart.
+#[test]
+fn configurations_name_the_start_of_an_absent_node() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::single());
+    let old = outdated_copy_of_a_spare(&mut cluster);
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.join(1);
+    cluster.change(&Change::Replace { old: 1, new: 3 });
+    assert_eq!(cluster.nodes[0].wait_for_exit().code(), Some(REMOVED));
+    cluster.nodes[1].set("--data-dir", &old.display().to_string());
+    expect_exit(&mut cluster.nodes[1], WRONG_IDENTITY, "node 2's disk is an old copy");
+}
+
+/// The new cluster has the name, the addresses and the founders of the old one.
+#[test]
+fn a_node_of_an_earlier_cluster_does_not_reconfigure_a_new_one() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::default());
+    cluster.join(1);
+    cluster.change(&Change::Add(vec![4]));
+    cluster.settle();
+    cluster.nodes[..3].iter_mut().for_each(|node| drop(lose_disk(node)));
+    cluster.nodes[..3].iter_mut().for_each(Node::start);
+    for node in &mut cluster.nodes[..3] {
+        node.wait_for_configuration(1);
+        assert_eq!(node.configuration().number, 1);
+        node.log_with("node 4 may be left over from an earlier cluster");
+    }
+    cluster.nodes[3].kill();
+    assert_eq!(cluster.settle().number, 1);
+}
+
+/// Its settings list no other node, so only nodes that it does not know can stop it.
+#[test]
+fn the_only_founder_does_not_go_on_with_an_empty_disk() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::single());
+    cluster.join(2);
+    cluster.change(&Change::Add(vec![2, 3]));
+    cluster.settle();
+    let lost = lose_disk(&mut cluster.nodes[0]);
+    expect_exit(&mut cluster.nodes[0], WRONG_IDENTITY, &format!("--replaces-disk {lost}"));
+}
+
+#[test]
+fn join_does_not_lead_a_node_into_another_cluster_of_the_same_name() {
+    let _alone = alone();
+    let [mut own, mut other] = [(); 2].map(|()| Cluster::start(&Options::single()));
+    own.join(1);
+    other.join(2);
+    let before = own.settle();
+    own.nodes.iter_mut().for_each(Node::kill);
+    let node = &mut own.nodes[1];
+    node.set("--join", &other.nodes[0].endpoint());
+    node.start();
+    wait_until("it has asked", || {
+        assert!(node.configuration().number <= before.number);
+        node.log().contains("another cluster of the same name")
+    });
+}
+
+/// Node 2 joins, and is killed after its second start. Returns a copy from before that start.
+fn outdated_copy_of_a_spare(cluster: &mut Cluster) -> PathBuf {
+    cluster.join(1);
+    let node = &mut cluster.nodes[1];
+    let old = node.data_dir.with_extension("old");
+    assert!(node.terminate().success());
+    copy(&node.data_dir, &old);
+    node.start();
+    node.wait_for_configuration(2);
+    wait_until("node 1 admits it", || node.client().run("SET key value") == Reply::OK);
+    node.kill();
+    old
 }

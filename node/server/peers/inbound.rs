@@ -36,8 +36,6 @@ const HANDSHAKE_TICKS: u32 = 200;
 /// Links that may be open beside two for every core of every other node: reconnects need the
 /// second.
 const SPARE_LINKS: usize = 16;
-/// Messages of a newcomer that wait for its admission; more are lost, as on a broken link.
-const HELD_MAX: usize = 256;
 
 /// The first version of the protocol whose nodes name themselves when they are dialled, and show
 /// their layout.
@@ -138,13 +136,7 @@ impl Peers {
                 (Stage::Newcomer(hello), Incoming::Messages(messages)) => {
                     let from = hello.from;
                     link.stage = Stage::Newcomer(hello);
-                    for message in messages {
-                        if matches!(message, PeerMessage::Control(_)) {
-                            context.core.handle(Input::Peer { from, message });
-                        } else if link.held.len() < HELD_MAX {
-                            link.held.push(message);
-                        }
-                    }
+                    self.read_newcomer(index, from, messages, context)?;
                 }
                 (Stage::Departing(from), Incoming::Messages(messages)) => {
                     link.stage = Stage::Departing(from);
@@ -398,7 +390,7 @@ impl Peers {
     }
 
     /// Tells a peer why it is refused, and closes the link once that has been sent.
-    fn refuse(&mut self, index: usize, text: &str, context: &mut Context<'_>) {
+    pub(super) fn refuse(&mut self, index: usize, text: &str, context: &mut Context<'_>) {
         let core = self.me.core.0;
         // A peer that is refused tries again, with all of its cores.
         if self.refusals_sent.is_due(text, Instant::now()) {

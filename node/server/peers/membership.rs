@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::ClusterMap;
+use coracle_control::Configuration;
+use coracle_engine::{ClusterMap, CoreAddr, Input, PeerMessage};
 use coracle_net::admission::Refused;
 use coracle_net::frame::{self, FrameBuf};
 use coracle_setup::fatal::Fatal;
@@ -13,6 +14,8 @@ use super::{Context, Peers};
 
 /// How long a removed node gets answers to the last commands of its clients.
 const DEPARTURE: Duration = Duration::from_secs(3);
+/// Messages of a newcomer that wait for its admission; more are lost, as on a broken link.
+const HELD_MAX: usize = 256;
 
 impl Peers {
     /// The engine follows another layout.
@@ -45,6 +48,39 @@ impl Peers {
         self.retry_waiting(|_| true, context)
     }
 
+    /// Messages of a node that the configuration does not list. It may bring one that does, unless
+    /// that knows this node by another disk: name and layout do not tell two clusters apart.
+    pub(super) fn read_newcomer(
+        &mut self,
+        index: usize,
+        from: CoreAddr,
+        messages: impl IntoIterator<Item = PeerMessage>,
+        context: &mut Context<'_>,
+    ) -> Result<(), Fatal> {
+        for message in messages {
+            if let Some(theirs) = configuration_in(&message)
+                && let Some(refusal) = self.incarnations.other_disk_in(self.me.node, &theirs)
+            {
+                let (me, node) = (self.me.node.get(), from.node.get());
+                let text = format!(
+                    "node {node} may be left over from an earlier cluster of this name: then stop \
+                     it. Otherwise node {me} has lost its data, for node {node} finds: {refusal}"
+                );
+                self.refuse(index, &text, context);
+                let theirs = ClusterMap::of(Arc::new(theirs));
+                return self.refused_for_disk(from.node, refusal.to_string(), &theirs);
+            }
+            if matches!(message, PeerMessage::Control(_)) {
+                context.core.handle(Input::Peer { from, message });
+            } else if let Some(link) = &mut self.in_links[index]
+                && link.held.len() < HELD_MAX
+            {
+                link.held.push(message);
+            }
+        }
+        Ok(())
+    }
+
     /// Closes the links of removed nodes whose time is over.
     pub(super) fn tick_departing(&mut self, context: &mut Context<'_>) {
         while let Some((node, _)) = self.departing.pop_if(|(_, until)| *until <= Instant::now()) {
@@ -61,4 +97,10 @@ impl Peers {
             }
         }
     }
+}
+
+/// The engine sends a configuration as a control message of kind 0.
+fn configuration_in(message: &PeerMessage) -> Option<Configuration> {
+    let PeerMessage::Control(payload) = message else { return None };
+    Configuration::decode(payload.bytes().strip_prefix(&[0])?).ok()
 }

@@ -3,9 +3,10 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::Input;
+use coracle_engine::{ClusterMap, Input};
 use coracle_net::frame::{Incoming, Refusal, RefusalKind};
 use coracle_raft::NodeId;
 use coracle_ring::{Chunk, SocketId};
@@ -177,7 +178,7 @@ impl Peers {
                 Ok(Some(Incoming::Refusal(Refusal { kind, text }))) => {
                     self.refused(index, &text);
                     if kind == RefusalKind::StaleDisk {
-                        self.refused_for_disk(to.node, text)?;
+                        self.refused_for_disk(to.node, text, &Arc::clone(&self.map))?;
                     }
                 }
                 Ok(Some(_)) | Err(_) => {
@@ -201,10 +202,15 @@ impl Peers {
         }
     }
 
-    /// A node refuses this one because of its disk. If most nodes do, this one cannot take part.
-    fn refused_for_disk(&mut self, node: NodeId, text: String) -> Result<(), Fatal> {
+    /// A node refuses this one because of its disk. If most nodes of `map` do, this one ends.
+    pub(super) fn refused_for_disk(
+        &mut self,
+        node: NodeId,
+        text: String,
+        map: &ClusterMap,
+    ) -> Result<(), Fatal> {
         self.refusing_nodes.refused_by(node);
-        let (nodes, configuration) = (self.map.nodes(), self.map.configuration());
+        let (nodes, configuration) = (map.nodes(), map.configuration());
         if !self.refusing_nodes.are_majority(self.me.node, nodes, configuration) {
             return Ok(());
         }

@@ -62,7 +62,7 @@ pub(super) fn recover(
     if recalling > 0 {
         tracing::warn!(
             target: "raft", core = me.core.0, groups = recalling,
-            "replicas need an answer of each other node, and do not vote yet"
+            "replicas are built anew from their groups, and do not vote yet"
         );
     }
     Ok((core, wal, newest))

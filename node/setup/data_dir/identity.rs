@@ -169,13 +169,19 @@ impl Identity {
             return differs("node", self.node.to_string(), wanted.node.to_string(), other_dir);
         }
         let counts = [
-            ("number of cores", u64::from(self.cores), u64::from(wanted.cores)),
-            ("number of shards", u64::from(self.shards), u64::from(wanted.shards)),
-            ("number of groups", u64::from(self.groups), u64::from(wanted.groups)),
+            ("number of cores", "`cores`", self.cores.into(), wanted.cores.into()),
+            (
+                "number of shards",
+                "`bucket_count` or `shards`",
+                self.shards.into(),
+                wanted.shards.into(),
+            ),
+            ("number of groups", "`shard_count` or `groups`", self.groups, wanted.groups),
         ];
-        for (what, found, now) in counts {
+        for (what, setting, found, now) in counts {
             if found != now {
-                return differs(what, found.to_string(), now.to_string(), fixed);
+                let fix = format!("{fixed} ({setting})");
+                return differs(what, found.to_string(), now.to_string(), &fix);
             }
         }
         if self.has_joined || wanted.has_joined {

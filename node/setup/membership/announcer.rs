@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use coracle_control::{Change, Configuration, Node};
 use coracle_engine::ClusterMap;
 use coracle_net::peers::Incarnations;
+use coracle_raft::NodeId;
 
 use super::contact::{Contact, Contacts, Failure, endpoint, others};
 use super::join::describe;
@@ -56,7 +57,8 @@ impl Announcer {
             // The others admit this node only once they know its address.
             endpoints = others(map.nodes(), config);
         }
-        if !has_peer {
+        // The last node of a cluster has nobody to look for.
+        if !has_peer && (map.nodes().len() > 1 || is_own_cluster(config, map)) {
             endpoints.extend(config.join.iter().cloned());
         }
         if is_outdated {
@@ -71,7 +73,7 @@ impl Announcer {
         }
         let ask = |contact: &mut Contact| {
             let theirs = contact.configuration()?;
-            check_origin(&theirs, map)?;
+            check_origin(&theirs, map, config.id, incarnations)?;
             if theirs.number > map.number() {
                 return Ok(theirs);
             }
@@ -116,17 +118,26 @@ fn is_own_cluster(config: &Config, map: &ClusterMap) -> bool {
 }
 
 /// Two clusters may have the same name.
-fn check_origin(theirs: &Configuration, map: &ClusterMap) -> Result<(), Fatal> {
+fn check_origin(
+    theirs: &Configuration,
+    map: &ClusterMap,
+    me: NodeId,
+    starts: &Incarnations,
+) -> Result<(), Fatal> {
     let counts = (map.core_count(), map.bucket_count(), map.group_count() as usize);
-    if theirs.founders == *map.founders()
-        && (theirs.cores, theirs.buckets, theirs.shards.len()) == counts
+    let cause = if theirs.founders != *map.founders()
+        || (theirs.cores, theirs.buckets, theirs.shards.len()) != counts
     {
+        "the two were first started with other nodes or counts"
+    } else if starts.other_disk_in(me, theirs).is_some() {
+        "the one that answers has a node with this id and another disk"
+    } else {
         return Ok(());
-    }
+    };
     Err(Fatal::new(
         Exit::WrongIdentity,
         "the data directory belongs to another cluster of the same name",
-        "the two were first started with other nodes or counts",
+        cause,
         "correct `join`, or join with an empty directory",
     ))
 }
