@@ -1,5 +1,6 @@
 //! The clocks of all nodes, as far as one core knows them.
 
+use coracle_control::NodeState;
 use coracle_raft::NodeId;
 
 use crate::sorted::SortedMap;
@@ -37,7 +38,8 @@ pub enum WallClocks {
 #[derive(Debug)]
 pub(crate) struct Clocks {
     me: NodeId,
-    nodes: usize,
+    /// The nodes that count also when they are silent. Spare and drained ones may be switched off.
+    active: Vec<NodeId>,
     /// Milliseconds of this node's boot clock.
     pub(super) boot: u64,
     walls: SortedMap<NodeId, Readings>,
@@ -45,12 +47,12 @@ pub(crate) struct Clocks {
 
 impl Clocks {
     pub(crate) fn new(me: NodeId, map: &ClusterMap) -> Self {
-        Self { me, nodes: map.nodes().len(), boot: 0, walls: SortedMap::new() }
+        Self { me, active: active_nodes(map), boot: 0, walls: SortedMap::new() }
     }
 
     /// The cluster has other nodes.
     pub(crate) fn count_nodes(&mut self, map: &ClusterMap) {
-        self.nodes = map.nodes().len();
+        self.active = active_nodes(map);
         self.walls.retain(|&node, _| map.node(node).is_some());
     }
 
@@ -84,6 +86,11 @@ impl Clocks {
         self.walls.contains_key(&node)
     }
 
+    /// How many nodes there are, for a majority.
+    fn nodes(&self) -> usize {
+        self.walls.len() + self.active.iter().filter(|&&node| !self.knows(node)).count()
+    }
+
     /// The Unix time on which a majority of all nodes agrees.
     pub(super) fn agreed(&self) -> Option<u64> {
         self.agreed_near(self.walls.len() / 2).map(|(wall, _)| wall)
@@ -102,7 +109,7 @@ impl Clocks {
         let middle = *all.get(position)?;
         let errors = all.iter().map(|ahead| middle.abs_diff(*ahead));
         let near: Vec<u64> = errors.filter(|&error| error <= AGREEMENT_MS).collect();
-        let is_majority = near.len() > self.nodes / 2;
+        let is_majority = near.len() > self.nodes() / 2;
         let (wall, error) = (self.boot.saturating_add_signed(middle), near.into_iter().max()?);
         is_majority.then_some((wall, error))
     }
@@ -120,7 +127,7 @@ impl Clocks {
 
     /// See [`crate::Core::wall_clocks`].
     pub(crate) fn compared(&self) -> WallClocks {
-        if self.walls.len() <= self.nodes / 2 {
+        if self.walls.len() <= self.nodes() / 2 {
             return WallClocks::Unknown;
         }
         let Some(agreed) = self.agreed() else { return WallClocks::Disagree };
@@ -129,4 +136,11 @@ impl Clocks {
             |(&node, wall): (&NodeId, &Readings)| (node, wall.ahead().saturating_sub(right));
         WallClocks::Agree(self.walls.iter().map(error).collect())
     }
+}
+
+fn active_nodes(map: &ClusterMap) -> Vec<NodeId> {
+    let listed = &map.configuration().nodes;
+    let is_active =
+        |id: &NodeId| listed.get(&id.get()).is_none_or(|it| it.state == NodeState::Active);
+    map.nodes().iter().map(|node| node.id).filter(is_active).collect()
 }

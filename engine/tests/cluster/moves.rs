@@ -4,7 +4,9 @@ use coracle_control::{Change, Configuration, Obstacle, Policy};
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::read_configuration;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{DiskSpace, Input, PROTOCOL_DYNAMIC, PeerMessage, ReadMode, Reply, Via};
+use coracle_engine::{
+    DiskSpace, Input, PROTOCOL_DYNAMIC, PeerMessage, ReadMode, Reply, Via, WallClocks,
+};
 use coracle_raft::{Body, GroupId, LogIndex, Message, NodeId, Term};
 
 const SHARD: GroupId = GroupId::new(0);
@@ -297,4 +299,15 @@ fn the_auto_policy_replaces_a_failed_node() {
     assert!(cluster.run_until(20_000, is_replaced));
     cluster.kill(1);
     assert_keys(&mut cluster, 2);
+}
+
+#[test]
+fn stopped_spares_do_not_count_for_the_time() {
+    let mut cluster = cluster_of(options(), 3);
+    (4..=6).for_each(|node| cluster.kill(node));
+    cluster.run(400);
+    assert!(matches!(cluster.core(addr(1, 0)).wall_clocks(), WallClocks::Agree(_)));
+    (2..=3).for_each(|node| cluster.kill(node));
+    cluster.run(400);
+    assert_eq!(cluster.core(addr(1, 0)).wall_clocks(), WallClocks::Unknown);
 }

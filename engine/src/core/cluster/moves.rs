@@ -15,6 +15,8 @@ use crate::sorted::SortedMap;
 const WAITING_POLL_TICKS: u64 = 4;
 /// Election timeouts until a node that ran out of room during a copy is tried again.
 const UNFIT_TIMEOUTS: u64 = 30;
+/// How often that pause doubles: a shard that does not fit is copied about twice an hour.
+const UNFIT_DOUBLINGS_MAX: u32 = 6;
 /// Election timeouts between attempts to hand over. One that fails holds up writes.
 const TRANSFER_TIMEOUTS: u64 = 3;
 
@@ -29,6 +31,8 @@ struct Move {
     answers: SortedMap<NodeId, (Fitness, u64)>,
     /// Learners that ran out of room, and until which tick they are left alone.
     unfit: SortedMap<NodeId, (Obstacle, u64)>,
+    /// How often a pause of these has ended.
+    retries: u32,
     transfer_after: u64,
 }
 
@@ -76,7 +80,9 @@ impl Moves {
             *open = Move { term: raft.term(), ..Move::default() };
         }
         open.answers.retain(|_, (_, until)| *until > now);
+        let was_paused = !open.unfit.is_empty();
         open.unfit.retain(|_, (_, until)| *until > now);
+        open.retries += u32::from(was_paused && open.unfit.is_empty());
         let survey = open.survey(raft);
         if now >= open.goal_until {
             (open.goal, open.goal_until) = (raft.commit(), now + timeout);
@@ -119,7 +125,8 @@ impl Moves {
         if let Some(lack @ (Obstacle::Memory | Obstacle::Disk)) = fitness.obstacle
             && group.raft.membership().learners.contains(&from)
         {
-            open.unfit.insert(from, (lack, ctx.ticks + UNFIT_TIMEOUTS * timeout));
+            let pause = (UNFIT_TIMEOUTS * timeout) << open.retries.min(UNFIT_DOUBLINGS_MAX);
+            open.unfit.insert(from, (lack, ctx.ticks + pause));
         }
     }
 
