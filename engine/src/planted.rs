@@ -8,6 +8,12 @@ coracle_raft::planted_bugs! {
     ReadContextReused "read-context-reused"
         "Requests for a read index share one number, so that a late answer to one confirms another \
          (etcd#20418).";
+    EpochKept "epoch-kept"
+        "A core confirms the reads of a leader although its replica has entered a newer term \
+         (thesis §6.4, step 3).";
+    SharedRoundReused "shared-round-reused"
+        "A read is confirmed by a round that its core sent before the read arrived (thesis §6.4, \
+         step 3).";
     PipelinedReadUnordered "pipelined-read-unordered"
         "A read overtakes writes that the same connection has sent before it (Redis, \
          \"Pipelining\").";

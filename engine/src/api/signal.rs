@@ -22,6 +22,14 @@ pub enum Signal {
     Ping,
     /// The link works in both directions.
     Pong,
+    /// A read round of all leaders of a core, with its number and the receiver's last known epoch.
+    /// An epoch is a time in which no replica of a core changes its term or its leader.
+    Round(u64, u64),
+    /// The answer to a `Round`: its number, and the sender's epoch.
+    Epoch(u64, u64),
+    /// After an `Epoch` that the receiver does not know: the sender follows it in this group and
+    /// term, throughout this epoch.
+    Follows(GroupId, Term, u64),
 }
 
 impl Signal {
@@ -41,7 +49,7 @@ impl Signal {
                 let outcome = AppendOutcome::Accepted { matched };
                 (group, term, Body::AppendResponse { outcome, round })
             }
-            Self::Quiescent(..) | Self::Wake(_) | Self::Ping | Self::Pong => return None,
+            _ => return None,
         };
         Some((group, Message { from, to, term, body }))
     }
@@ -77,6 +85,12 @@ impl Signal {
             Self::Wake(group) => put(5, group, &[]),
             Self::Ping => out.push(6),
             Self::Pong => out.push(7),
+            Self::Round(round, epoch) | Self::Epoch(round, epoch) => {
+                out.push(if matches!(self, Self::Round(..)) { 8 } else { 9 });
+                out.extend_from_slice(&round.to_le_bytes());
+                out.extend_from_slice(&epoch.to_le_bytes());
+            }
+            Self::Follows(group, term, epoch) => put(10, group, &[term.get(), epoch]),
         }
     }
 
@@ -84,19 +98,26 @@ impl Signal {
         let kind = match take(bytes)? {
             [6] => return Some(Self::Ping),
             [7] => return Some(Self::Pong),
+            [8] => return Some(Self::Round(word(bytes)?, word(bytes)?)),
+            [9] => return Some(Self::Epoch(word(bytes)?, word(bytes)?)),
             [kind] => kind,
         };
         let group = GroupId::new(u32::from_le_bytes(take(bytes)?));
-        let mut word = || take(bytes).map(u64::from_le_bytes);
+        let mut word = || word(bytes);
         Some(match kind {
             1 => Self::Heartbeat(group, Term::new(word()?), LogIndex::new(word()?), word()?),
             2 => Self::Echo(group, Term::new(word()?), word()?),
             3 => Self::Accepted(group, Term::new(word()?), LogIndex::new(word()?), word()?),
             4 => Self::Quiescent(group, Term::new(word()?)),
             5 => Self::Wake(group),
+            10 => Self::Follows(group, Term::new(word()?), word()?),
             _ => return None,
         })
     }
+}
+
+fn word(bytes: &mut &[u8]) -> Option<u64> {
+    take(bytes).map(u64::from_le_bytes)
 }
 
 fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
@@ -120,6 +141,9 @@ mod tests {
             Signal::Accepted(group, term, index, 4),
             Signal::Pong,
             Signal::Wake(group),
+            Signal::Round(3, 2),
+            Signal::Epoch(3, 1),
+            Signal::Follows(group, term, 1),
         ];
         let mut bytes = Vec::new();
         signals.iter().for_each(|signal| signal.write(&mut bytes));

@@ -8,6 +8,7 @@ use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
 use crate::core::groups::{Groups, Memo};
 use crate::core::pending_reads::PendingReads;
+use crate::core::read_rounds::ReadRounds;
 use crate::group::clocks::Clocks;
 use crate::group::signal_queue::SignalQueue;
 use crate::group::turn::Tally;
@@ -87,6 +88,7 @@ pub(super) struct Context {
     pub(super) out: Outbox,
     pub(super) sends: Vec<(CoreAddr, PeerMessage)>,
     pub(super) signals: SignalQueue,
+    pub(super) read_rounds: ReadRounds,
     /// The nodes that answer pings.
     pub(super) answering: Vec<NodeId>,
     pub(super) memos: Memos,
@@ -182,6 +184,7 @@ impl Context {
         effects.loads.append(&mut self.loads);
         self.reads.issue(effects);
         effects.sends.append(&mut self.sends);
+        self.read_rounds.send(&mut self.signals);
         self.signals.flush(&mut effects.sends);
         let map = &self.config.map;
 
@@ -197,6 +200,7 @@ impl Context {
     pub(super) fn has_effects(&self) -> bool {
         !self.sends.is_empty()
             || self.signals.has_any()
+            || self.read_rounds.is_due()
             || !self.out.outcomes.is_empty()
             || !self.out.again.is_empty()
             || !self.released.is_empty()

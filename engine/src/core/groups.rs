@@ -243,6 +243,15 @@ impl Groups {
         result
     }
 
+    /// As [`Self::change`], where its keys stay.
+    pub(super) fn change_reads(&mut self, id: GroupId, change: impl FnOnce(&mut Group)) {
+        let group = &mut self[id];
+        let before = group.reads_open();
+        change(group);
+        let after = group.reads_open();
+        self.reads_open = self.reads_open - before + after;
+    }
+
     fn recount(&mut self, id: GroupId, before: Totals, after: Totals) {
         if self.is_shard(id) {
             self.totals.exchange(before, after);

@@ -22,6 +22,7 @@ mod peers;
 mod pending_reads;
 mod pipeline;
 mod quiescence;
+mod read_rounds;
 mod reconfigure;
 mod replica_query;
 mod route;
@@ -65,6 +66,7 @@ use crate::core::keyspace::{Keyspace, Step};
 use crate::core::leadership::Leaderships;
 use crate::core::pending_reads::PendingReads;
 use crate::core::pipeline::Pipelines;
+use crate::core::read_rounds::ReadRounds;
 use crate::core::scrub::Scrub;
 use crate::core::value_lending::ValueLending;
 use crate::core::value_repair::ValueRepairs;
@@ -166,6 +168,7 @@ impl Core {
             out: Outbox::default(),
             sends: Vec::new(),
             signals: SignalQueue::new(addr.core),
+            read_rounds: ReadRounds::new(count, hasher.hash_one(seed)),
             answering: Vec::new(),
             memos: Memos::default(),
             loads: Vec::new(),
@@ -379,6 +382,7 @@ impl Core {
         group.set_dirty(false);
         // Ahead of its turn, in which consensus forgets entries that are applied.
         if let Some((before, leadership)) = group.take_leadership_change() {
+            self.ctx.read_rounds.next_epoch();
             self.leadership_changed(id, before, leadership, effects);
         }
         let could_stamp = self.ctx.groups[id].can_stamp();

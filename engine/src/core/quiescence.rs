@@ -30,6 +30,7 @@ impl Core {
                 self.step(group, message);
             }
         }
+        self.ctx.read_rounds.confirm(&mut self.ctx.groups);
     }
 }
 
@@ -112,6 +113,18 @@ impl Context {
             }
             Signal::Wake(id) => {
                 self.groups.wake(id);
+                None
+            }
+            Signal::Round(round, epoch) => {
+                self.read_rounds.answer(from.node, (round, epoch), &self.groups, &mut self.signals);
+                None
+            }
+            Signal::Epoch(round, epoch) => {
+                self.read_rounds.on_epoch(from.node, round, epoch);
+                None
+            }
+            Signal::Follows(id, term, epoch) => {
+                self.read_rounds.on_follows(from.node, id, term, epoch);
                 None
             }
             Signal::Ping => Some(Signal::Pong),

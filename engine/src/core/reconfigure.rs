@@ -127,6 +127,7 @@ impl Core {
     pub(super) fn follow_configuration(&mut self) {
         self.controller.layout_replaced(&mut self.ctx);
         self.ctx.update_signal_readers();
+        self.ctx.read_rounds.retain(|node| self.ctx.config.map.node(node).is_some());
         self.ctx.groups.ids().into_iter().for_each(|id| self.ctx.groups.mark(id));
         for (id, raft) in self.absent.take_doubtful(&self.ctx) {
             self.create_replica(id, raft);
@@ -163,6 +164,7 @@ impl Core {
         ctx.released.retain(|&(group, _)| group != id);
         self.writing.iter_mut().for_each(|(_, groups)| groups.retain(|&group| group != id));
         self.gc.groups_changed();
+        ctx.read_rounds.next_epoch();
         let group = ctx.groups.remove(id);
         self.keyspace.scans.replica_deleted(&group);
         group.close(&mut ctx.out, &mut ctx.tally, &mut ctx.drops);

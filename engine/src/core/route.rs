@@ -1,6 +1,6 @@
 //! Where a command goes: executed here, sent on, redirected, or kept until its group has a leader.
 
-use coracle_raft::{GroupId, NodeId, ProposeError};
+use coracle_raft::{GroupId, NodeId, ProposeError, ReadPolicy};
 
 use crate::command::encoding::Op;
 use crate::command::{Access, KEY_BYTES_MAX};
@@ -181,8 +181,17 @@ impl Core {
         if let Some(reply) = ctx.admit_read() {
             return ctx.refuse(&task, reply);
         }
-        ctx.groups.change(id, |group| group.read(task));
-        ctx.groups.mark(id);
+        // With a configuration all nodes answer shared rounds.
+        let shares = ctx.config.map.number() > 0 && ctx.config.read == ReadPolicy::Quorum;
+        ctx.groups.change_reads(id, |group| match shares {
+            true => ctx.read_rounds.read(group, task),
+            false => group.read(task),
+        });
+        if ctx.groups[id].has_reads_for_turn() {
+            ctx.groups.mark(id);
+        } else {
+            ctx.groups.wake(id);
+        }
     }
 
     /// Another node leads `group`, or none does.

@@ -22,6 +22,7 @@ impl Core {
         // Ahead of their ticks, which may have a heartbeat to send.
         if self.ctx.ticks.is_multiple_of(u64::from(self.ctx.config.heartbeat_ticks)) {
             self.ctx.tick_quiescence();
+            self.ctx.read_rounds.repeat(&mut self.ctx.groups, &mut self.ctx.signals);
         }
         for &id in &due {
             self.tick_group(id);

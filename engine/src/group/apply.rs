@@ -67,7 +67,9 @@ impl Group {
     pub(crate) fn coming(&self) -> impl Iterator<Item = (&Store, &Command)> {
         let count = if self.can_apply() { PREFETCHED_KEYS } else { 0 };
         let next = self.queue.iter().take(count);
-        next.filter_map(|next| Some((&self.store, next.command.as_ref().ok()?.as_ref()?)))
+        let writes = next.filter_map(|next| next.command.as_ref().ok()?.as_ref());
+        let reads = self.deferred_reads.iter().take(PREFETCHED_KEYS).map(|task| &task.command);
+        writes.chain(reads).map(|command| (&self.store, command))
     }
 
     fn apply_entry(&mut self, entry: Committed, turn: &mut Turn<'_, '_>) {
@@ -363,6 +365,7 @@ impl Group {
                 },
             }
         }
+        rewind(&mut self.deferred_reads);
     }
 }
 

@@ -13,6 +13,7 @@ pub(crate) mod log_retention;
 pub(crate) mod log_time;
 pub(crate) mod missing_values;
 pub(crate) mod read_index;
+mod reads;
 pub(crate) mod running_time;
 pub(crate) mod signal_queue;
 pub(crate) mod snapshot_resume;
@@ -335,10 +336,8 @@ impl Group {
     pub(crate) fn needs_turn(&self, mode: Drain) -> bool {
         self.raft.needs_drain(mode)
             || self.can_apply()
-            || self.reads.is_open()
+            || self.has_reads_for_turn()
             || !self.unblocked_buckets.is_empty()
-            || !self.ready_reads.is_empty()
-            || !self.deferred_reads.is_empty()
             || !self.resumable_snapshots.is_empty()
     }
 
@@ -373,17 +372,6 @@ impl Group {
             }
             Err(error) => Err((task, error)),
         }
-    }
-
-    /// Starts a linearizable read at the leader, or at this follower.
-    pub(crate) fn read(&mut self, mut task: Task) {
-        task.settled = false;
-        if crate::execute::scan::is_unconfirmed_read(&task.command) {
-            return self.ready_reads.push(task);
-        }
-        let ordered = task.follows && !planted(Bug::PipelinedReadUnordered);
-        let floor = if ordered && self.leads() { self.raft.last_index() } else { LogIndex::ZERO };
-        self.reads.push(task, floor);
     }
 
     /// Gives up proposals and reads that have waited too long.
@@ -425,6 +413,7 @@ impl Group {
             // Its entry may have gone with the leadership.
             self.clock_read = LogIndex::ZERO;
             turn.out.again.extend(self.reads.following());
+            self.reads.stop_sharing();
         }
     }
 

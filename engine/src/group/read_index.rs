@@ -14,6 +14,8 @@ use crate::request::Task;
 struct Read {
     task: Task,
     floor: LogIndex,
+    /// The round of the core that confirms it, while reads are shared.
+    round: u64,
 }
 
 /// The reads of one group that have not been answered.
@@ -21,6 +23,8 @@ struct Read {
 pub(crate) struct Reads {
     /// Arrived since the last context was made.
     open: Vec<Read>,
+    /// Those in `open` wait for rounds of the core, and need no context.
+    are_shared: bool,
     /// Asked for under a context, oldest first.
     waiting: VecDeque<(u64, Vec<Read>)>,
     /// Confirmed; to be served once this index is applied.
@@ -33,7 +37,59 @@ pub(crate) struct Reads {
 impl Reads {
     pub(crate) fn push(&mut self, task: Task, floor: LogIndex) {
         self.count += 1;
-        self.open.push(Read { task, floor });
+        self.stop_sharing();
+        self.open.push(Read { task, floor, round: 0 });
+    }
+
+    /// Whether a read in a round of the core would overtake none.
+    pub(crate) fn may_share(&self) -> bool {
+        self.waiting.is_empty() && !self.is_open()
+    }
+
+    /// Adds a read that is served at `index`, once a round of the core is confirmed.
+    pub(crate) fn push_shared(&mut self, task: Task, index: LogIndex, round: u64) {
+        self.count += 1;
+        self.are_shared = true;
+        self.open.push(Read { task, floor: index, round });
+    }
+
+    /// Reads that wait for rounds of the core get a context instead.
+    pub(crate) const fn stop_sharing(&mut self) {
+        self.are_shared = false;
+    }
+
+    pub(crate) fn awaited_round(&self) -> Option<u64> {
+        self.open.first().filter(|_| self.are_shared).map(|read| read.round)
+    }
+
+    /// As [`Self::confirmed`], for all rounds of the core up to `round`.
+    pub(crate) fn round_confirmed(
+        &mut self,
+        round: u64,
+        applied: LogIndex,
+        serve: &mut VecDeque<Task>,
+    ) {
+        let mut open = mem::take(&mut self.open);
+        let count = open.partition_point(|read| read.round <= round);
+        for Read { task, floor, .. } in open.drain(..count) {
+            self.serve_at(task, floor, applied, |task| serve.push_back(task));
+        }
+        self.open = open;
+    }
+
+    fn serve_at(
+        &mut self,
+        task: Task,
+        needed: LogIndex,
+        applied: LogIndex,
+        serve: impl FnOnce(Task),
+    ) {
+        if needed <= applied || planted(Bug::ReadBeforeApplied) {
+            self.count -= 1;
+            serve(task);
+        } else {
+            self.blocked.entry(needed).or_default().push(task);
+        }
     }
 
     /// Holds a read, confirmed already, until `index` is applied.
@@ -55,7 +111,7 @@ impl Reads {
 
     /// Whether reads wait for a context.
     pub(crate) fn is_open(&self) -> bool {
-        !self.open.is_empty()
+        !self.open.is_empty() && !self.are_shared
     }
 
     /// Puts everything open under `context`.
@@ -72,14 +128,8 @@ impl Reads {
         applied: LogIndex,
         serve: &mut Vec<Task>,
     ) {
-        for Read { task, floor } in self.take(context) {
-            let needed = index.max(floor);
-            if needed <= applied || planted(Bug::ReadBeforeApplied) {
-                self.count -= 1;
-                serve.push(task);
-            } else {
-                self.blocked.entry(needed).or_default().push(task);
-            }
+        for Read { task, floor, .. } in self.take(context) {
+            self.serve_at(task, index.max(floor), applied, |task| serve.push(task));
         }
     }
 

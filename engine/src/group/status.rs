@@ -5,6 +5,7 @@ use coracle_raft::Drain;
 
 use crate::group::Group;
 use crate::group::blocked_buckets::BlockedBuckets;
+use crate::group::leadership::Leadership;
 use crate::group::missing_values::MissingValues;
 
 impl Group {
@@ -50,6 +51,11 @@ impl Group {
     /// Whether the files at hand may be all that is left of a group that is not sure to come back.
     pub(crate) const fn needs_old_files(&self) -> bool {
         self.is_void && self.has_remains
+    }
+
+    /// The leadership at the beginning of its last turn.
+    pub(crate) const fn seen_leadership(&self) -> Leadership {
+        self.seen
     }
 
     pub(crate) const fn led_at(&self) -> Option<u64> {

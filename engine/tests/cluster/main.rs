@@ -22,6 +22,7 @@ mod pipeline;
 #[cfg(feature = "planted")]
 mod planted;
 mod quiescence;
+mod read_rounds;
 mod rebuild;
 mod refetch;
 mod repair;

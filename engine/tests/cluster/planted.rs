@@ -13,8 +13,8 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
-    Nowhere, checkpoint, divergence, faults, keyspace, moves, nemesis, pipeline, refetch, repair,
-    values, views,
+    Nowhere, checkpoint, divergence, faults, keyspace, moves, nemesis, pipeline, read_rounds,
+    refetch, repair, values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -292,6 +292,8 @@ fn small_scenarios_find_planted_bugs() {
         (Bug::ReplyBeforeCommit, answered_writes_outlive_a_cut_off_leader, "but lost"),
         (Bug::SnapshotKeepsOldKeys, deleted_keys_do_not_come_back_with_a_snapshot, "differs"),
         (Bug::ReadContextReused, a_late_read_index_confirms_no_other_read, "confirms"),
+        (Bug::EpochKept, read_rounds::a_deposed_leader_serves_no_read, "stale"),
+        (Bug::SharedRoundReused, read_rounds::a_deposed_leader_serves_no_read, "stale"),
     ];
     for (_, test, _) in cases {
         test();

@@ -1,0 +1,200 @@
+//! One read round for all leaders of a core.
+//!
+//! A leader may serve a read if a quorum still followed it after the read arrived (thesis §6.4).
+//! Asking that group by group costs more than the reads themselves, and the answers rarely change.
+//! So each core counts the changes of terms and leaders among its replicas as its *epoch*. It lists
+//! the groups in which it follows a node once per epoch, and answers a round with the epoch alone.
+//!
+//! The epoch changes before a new term is written to the log, and so before a vote or an
+//! acknowledgement of that term can leave the core.
+
+use coracle_raft::{GroupId, NodeId, Term, quorum_value};
+
+use crate::api::signal::Signal;
+use crate::core::groups::Groups;
+use crate::group::Group;
+use crate::group::signal_queue::SignalQueue;
+use crate::planted::{Bug, planted};
+use crate::request::Task;
+use crate::sorted::SortedMap;
+
+/// No core has this epoch: a round that names it is answered with the list.
+const UNKNOWN_EPOCH: u64 = 0;
+
+/// What another node has answered last.
+#[derive(Debug, Default)]
+struct Follower {
+    round: u64,
+    epoch: u64,
+    /// By the number of the group: the term in which it follows this node during `epoch`.
+    terms: Vec<Term>,
+    /// A read waits for its answer to the next round.
+    is_needed: bool,
+}
+
+/// Both sides of the shared rounds of one core.
+#[derive(Debug)]
+pub(super) struct ReadRounds {
+    epoch: u64,
+    /// Rounds up to this one belong to other processes.
+    first: u64,
+    /// The newest round that was sent.
+    sent: u64,
+    is_due: bool,
+    /// An answer has come since the waiting groups were looked at.
+    has_news: bool,
+    followers: SortedMap<NodeId, Follower>,
+    /// Groups with reads that wait for a round.
+    waiting: Vec<GroupId>,
+    /// By the number of the group: the newest round that it waits for, if it is in `waiting`.
+    wanted: Vec<Option<u64>>,
+}
+
+impl ReadRounds {
+    /// `random` keeps rounds and epochs apart from those before a restart.
+    pub(super) fn new(group_count: u32, random: u64) -> Self {
+        let first = (random >> 1) + 1;
+        Self {
+            epoch: first,
+            first,
+            sent: first,
+            is_due: false,
+            has_news: false,
+            followers: SortedMap::new(),
+            waiting: Vec::new(),
+            wanted: vec![None; group_count as usize],
+        }
+    }
+
+    /// A replica here has another term or leader, or is gone.
+    pub(super) fn next_epoch(&mut self) {
+        self.epoch += u64::from(!planted(Bug::EpochKept));
+    }
+
+    /// Lets a read wait for the next round, unless its group needs a round of its own.
+    pub(super) fn read(&mut self, group: &mut Group, task: Task) {
+        let round = self.sent + u64::from(!planted(Bug::SharedRoundReused));
+        if !group.read_in_round(task, round) {
+            return;
+        }
+        let before = self.wanted[group.id.get() as usize].replace(round);
+        if before.is_none() {
+            self.waiting.push(group.id);
+        }
+        if before != Some(round) {
+            self.ask_voters(group);
+        }
+    }
+
+    fn ask_voters(&mut self, group: &Group) {
+        let (me, membership) = (group.raft.node(), group.raft.membership());
+        for &node in membership.voters.iter().chain(&membership.outgoing).filter(|&&it| it != me) {
+            self.followers.get_or_default(node).is_needed = true;
+        }
+        self.is_due = true;
+    }
+
+    pub(super) const fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    pub(super) fn send(&mut self, signals: &mut SignalQueue) {
+        self.send_with(signals, |follower| follower.epoch);
+    }
+
+    fn send_with(&mut self, signals: &mut SignalQueue, known: fn(&Follower) -> u64) {
+        if !std::mem::take(&mut self.is_due) {
+            return;
+        }
+        self.sent += 1;
+        for (&node, follower) in self.followers.iter_mut().filter(|(_, it)| it.is_needed) {
+            follower.is_needed = false;
+            signals.push(node, Signal::Round(self.sent, known(follower)));
+        }
+    }
+
+    /// Once per heartbeat interval: a message may be lost, or the voters may have changed.
+    pub(super) fn repeat(&mut self, groups: &mut Groups, signals: &mut SignalQueue) {
+        self.has_news = true;
+        self.confirm(groups);
+        for id in self.waiting.clone() {
+            self.ask_voters(&groups[id]);
+        }
+        self.send_with(signals, |_| UNKNOWN_EPOCH);
+    }
+
+    /// Answers the round of another node, which has the list of epoch `known`.
+    pub(super) fn answer(
+        &self,
+        to: NodeId,
+        (round, known): (u64, u64),
+        groups: &Groups,
+        signals: &mut SignalQueue,
+    ) {
+        signals.push(to, Signal::Epoch(round, self.epoch));
+        if known == self.epoch {
+            return;
+        }
+        for group in groups.iter().filter(|group| group.seen_leadership().leader == Some(to)) {
+            signals.push(to, Signal::Follows(group.id, group.seen_leadership().term, self.epoch));
+        }
+    }
+
+    pub(super) fn on_epoch(&mut self, from: NodeId, round: u64, epoch: u64) {
+        let Some(follower) = self.followers.get_mut(&from) else { return };
+        if round <= follower.round.max(self.first) || round > self.sent {
+            return;
+        }
+        if follower.epoch != epoch {
+            follower.terms = vec![Term::default(); self.wanted.len()];
+        }
+        (follower.round, follower.epoch) = (round, epoch);
+        self.has_news = true;
+    }
+
+    pub(super) fn on_follows(&mut self, from: NodeId, id: GroupId, term: Term, epoch: u64) {
+        let follower = self.followers.get_mut(&from).filter(|it| it.epoch == epoch);
+        if let Some(known) = follower.and_then(|it| it.terms.get_mut(id.get() as usize)) {
+            *known = term;
+            self.has_news = true;
+        }
+    }
+
+    /// Lets the reads go on whose round a quorum of their group has answered.
+    pub(super) fn confirm(&mut self, groups: &mut Groups) {
+        if !std::mem::take(&mut self.has_news) {
+            return;
+        }
+        let mut waiting = std::mem::take(&mut self.waiting);
+        waiting.retain(|&id| {
+            let waits = self.confirm_group(id, groups);
+            if !waits {
+                self.wanted[id.get() as usize] = None;
+            }
+            waits
+        });
+        self.waiting = waiting;
+    }
+
+    /// Returns whether reads of the group still wait.
+    fn confirm_group(&self, id: GroupId, groups: &mut Groups) -> bool {
+        let Some(oldest) = groups.get(id).and_then(Group::awaited_round) else { return false };
+        let raft = &groups[id].raft;
+        let reached = quorum_value(raft.membership(), |node| match self.followers.get(&node) {
+            _ if node == raft.node() => self.sent,
+            Some(it) if it.terms.get(id.get() as usize) == Some(&raft.term()) => it.round,
+            _ => 0,
+        });
+        if reached < oldest {
+            return true;
+        }
+        groups.mark(id);
+        groups.change_reads(id, |group| group.round_confirmed(reached));
+        groups[id].awaited_round().is_some()
+    }
+
+    /// Forgets nodes that have left the cluster.
+    pub(super) fn retain(&mut self, stays: impl Fn(NodeId) -> bool) {
+        self.followers.retain(|&node, _| stays(node));
+    }
+}

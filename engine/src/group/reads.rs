@@ -1,0 +1,63 @@
+//! How a read enters its group: under a round of the group, or one that its core shares.
+
+use coracle_raft::LogIndex;
+
+use crate::execute::scan::is_unconfirmed_read;
+use crate::group::Group;
+use crate::planted::{Bug, planted};
+use crate::request::Task;
+
+impl Group {
+    /// Starts a linearizable read at the leader, or at this follower.
+    pub(crate) fn read(&mut self, mut task: Task) {
+        task.settled = false;
+        if is_unconfirmed_read(&task.command) {
+            return self.ready_reads.push(task);
+        }
+        let floor = self.read_floor(&task);
+        self.reads.push(task, floor);
+    }
+
+    /// As [`Self::read`]. Returns true if the read waits for `round` of the core instead.
+    pub(crate) fn read_in_round(&mut self, mut task: Task, round: u64) -> bool {
+        // A leader that is alone confirms its reads at once.
+        let shares = self.is_leader_since_last_turn()
+            && self.seen.is_settled
+            && self.raft.membership().voters.len() > 1
+            && self.reads.may_share()
+            && !is_unconfirmed_read(&task.command);
+        if shares {
+            task.settled = false;
+            let index = self.read_floor(&task).max(self.raft.commit());
+            self.reads.push_shared(task, index, round);
+        } else {
+            self.read(task);
+        }
+        shares
+    }
+
+    pub(crate) fn has_reads_for_turn(&self) -> bool {
+        self.reads.is_open() || !self.ready_reads.is_empty() || !self.deferred_reads.is_empty()
+    }
+
+    /// The oldest round of the core that a read waits for.
+    pub(crate) fn awaited_round(&self) -> Option<u64> {
+        self.reads.awaited_round().filter(|_| self.is_leader_since_last_turn())
+    }
+
+    /// A quorum has followed this leader when it answered `round` of the core.
+    pub(crate) fn round_confirmed(&mut self, round: u64) {
+        self.reads.round_confirmed(round, self.applied, &mut self.deferred_reads);
+    }
+
+    /// Otherwise the next turn takes all reads out of the shared rounds.
+    fn is_leader_since_last_turn(&self) -> bool {
+        self.leads() && self.led == Some(self.raft.term())
+    }
+
+    /// The entry that a read must see, whatever its read index is.
+    fn read_floor(&self, task: &Task) -> LogIndex {
+        let ordered = task.follows && !planted(Bug::PipelinedReadUnordered);
+        if ordered && self.leads() { self.raft.last_index() } else { LogIndex::ZERO }
+    }
+}
