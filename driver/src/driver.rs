@@ -1,40 +1,33 @@
 //! The driver of one core's log.
 
-use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use coracle_engine::{Core, DiskSpace, Effects, Input, LogWriter};
-use coracle_raft::{BatchSeq, LogLocation, Record};
+use coracle_engine::{Core, DiskSpace, Effects, Input, Load, LogWriter};
+use coracle_raft::{BatchSeq, LoadRange, LogLocation, Record};
 use coracle_wal::{AlignedBuf, Disk, SegmentDone, SegmentId, Wal, WalError, WriteOp};
 
 use crate::checkpoint::{CheckpointDone, CheckpointFiles, CheckpointJob, Newest};
 use crate::config::Config;
 use crate::event::Event;
 use crate::keys::{Read, split};
-use crate::loads::Loads;
+use crate::loads::Loaded;
+use crate::log_driver::LogDriver;
 use crate::plan::Levels;
-use crate::reads::{BlockRead, Log};
-use crate::segments::{SegmentJob, Segments};
+use crate::reads::BlockRead;
+use crate::segments::SegmentJob;
 use crate::space::{FreeSpace, Sizes};
 use crate::upkeep::Upkeep;
 use crate::values::Values;
 
 /// The log of one core and everything that it has under way.
 pub struct Driver<D: Disk> {
-    wal: Wal<D>,
+    log: LogDriver<D>,
     config: Config,
-    segments: Segments,
-    loads: Loads,
     values: Values,
-    /// What the host has not taken yet.
-    reads: VecDeque<BlockRead>,
-    events: Vec<Event>,
     checkpoints: CheckpointFiles<D>,
     upkeep: Upkeep,
     space: FreeSpace,
-    /// Not before this time the next batch is sealed.
-    seal_from: Duration,
     /// What the core has appended in its turn.
     drain: Option<Drained>,
     /// Appended since the last one, without values that were there before.
@@ -72,12 +65,13 @@ impl<D: Disk> Driver<D> {
     /// Whatever ends the log. On a full disk it serves what can be read, and goes on when there is
     /// space.
     pub fn open(
-        mut wal: Wal<D>,
+        wal: Wal<D>,
         newest: Option<Newest>,
         config: Config,
         now: Duration,
     ) -> Result<Self, WalError> {
-        let no_file = make_files(&mut wal, config.log_bytes_min)?;
+        let log = LogDriver::open(wal, &config, now)?;
+        let wal = log.wal();
         let segment_bytes = wal.options().segment_bytes;
         let mut upkeep = Upkeep::new(config.in_full_size(), now);
         let read = wal.bytes_from(wal.log_start().number());
@@ -88,17 +82,12 @@ impl<D: Disk> Driver<D> {
         };
         upkeep.started(config.full(read), &levels);
         Ok(Self {
-            wal,
+            log,
             config,
-            segments: Segments::default(),
-            loads: Loads::default(),
             values: Values::default(),
-            reads: VecDeque::new(),
-            events: no_file.map(Event::NoFirstSegment).into_iter().collect(),
             checkpoints: CheckpointFiles::new(newest, config.scale_down),
             upkeep,
             space: FreeSpace::new(segment_bytes, &config),
-            seal_from: now,
             drain: None,
             new_bytes: 0,
             is_idle: true,
@@ -107,23 +96,23 @@ impl<D: Disk> Driver<D> {
 
     /// The log, to look at.
     pub const fn wal(&self) -> &Wal<D> {
-        &self.wal
+        &self.log.wal
     }
 
     /// The open file of a segment that a write or a read names.
     pub fn file(&self, segment: SegmentId) -> Option<&D::File> {
-        self.wal.file(segment)
+        self.log.wal.file(segment)
     }
 
     /// Whether a batch made now would go to the disk at once, and enough time to gather has passed
     /// since the one before: then [`Drain::All`](coracle_engine::Drain::All) is right.
     pub fn may_seal(&self, now: Duration) -> bool {
-        self.wal.can_seal() && now >= self.seal_from
+        self.log.may_seal(now)
     }
 
     /// When [`Self::may_seal`] turns true by time alone.
     pub fn may_seal_at(&self) -> Option<Duration> {
-        self.wal.can_seal().then_some(self.seal_from)
+        self.log.may_seal_at()
     }
 
     /// Does what the core wants of its log, but for reads: releases what it needs no more, and
@@ -135,10 +124,10 @@ impl<D: Disk> Driver<D> {
         effects.batch = None;
         self.count_appended();
         for (group, batch) in effects.released.drain(..) {
-            self.wal.release_state_before_batch(group, batch);
+            self.log.wal.release_state_before_batch(group, batch);
         }
         if let Some(segment) = effects.values_from.take() {
-            self.wal.release_values_before(segment);
+            self.log.wal.release_values_before(segment);
         }
         self.checkpoints.push(effects.checkpoint.drain(..));
     }
@@ -146,20 +135,19 @@ impl<D: Disk> Driver<D> {
     fn count_appended(&mut self) {
         let Some(Drained { pending_before, moved_bytes }) = self.drain.take() else { return };
         self.is_idle = false;
-        let appended = self.wal.pending_bytes().saturating_sub(pending_before) as u64;
+        let appended = self.log.wal.pending_bytes().saturating_sub(pending_before) as u64;
         self.new_bytes += appended.saturating_sub(moved_bytes);
         self.upkeep.appended(self.config.full(appended), self.config.full(moved_bytes));
     }
 
     /// Begins the reads that the core asks for; answers that are there at once go to it.
     pub fn read(&mut self, effects: &mut Effects, core: &mut Core) {
-        let Self { wal, reads, events, .. } = self;
-        let log = &mut Log { wal, reads, events };
-        for load in effects.loads.drain(..) {
-            if let Some(input) = self.loads.start(load, log) {
-                core.handle(input);
+        for Load { group, first, last, bytes_max } in effects.loads.drain(..) {
+            if let Some(loaded) = self.log.load(group, LoadRange { first, last, bytes_max }) {
+                core.handle(input_of(loaded));
             }
         }
+        let log = &mut self.log.reader();
         log.events.extend(effects.repairs.drain(..).map(Event::Repair));
         for read in effects.reads.drain(..) {
             if let Some(input) = self.values.read(read, log) {
@@ -186,7 +174,7 @@ impl<D: Disk> Driver<D> {
             }
         }
         if let Some(bytes) = self.upkeep.scan_bytes().filter(|_| self.space.may_move())
-            && core.gc_step(self.wal.log_start().number(), self.scaled(bytes))
+            && core.gc_step(self.log.wal.log_start().number(), self.scaled(bytes))
         {
             self.upkeep.scanned(bytes);
         }
@@ -206,11 +194,10 @@ impl<D: Disk> Driver<D> {
     /// The next write that may start: one durable write of `buffer[..len]`. Its completion goes to
     /// [`Self::written`].
     pub fn next_write(&mut self, now: Duration) -> Option<WriteOp> {
-        let op = self.wal.next_write()?;
-        self.segments.appended(op.len as u64);
+        let op = self.log.next_write(now)?;
         let new_bytes = std::mem::take(&mut self.new_bytes);
         let pause = self.upkeep.pause_after(self.config.full(new_bytes));
-        self.seal_from = self.seal_from.max(now + pause.max(self.config.gather));
+        self.log.pause_until(now + pause);
         Some(op)
     }
 
@@ -226,18 +213,17 @@ impl<D: Disk> Driver<D> {
         buffer: AlignedBuf,
         core: &mut Core,
     ) -> Result<Option<BatchSeq>, WalError> {
-        let durable = self.wal.written(id, result, buffer)?;
+        let durable = self.log.written(id, result, buffer)?;
         if let Some(batch) = durable {
             core.handle(Input::Persisted(batch));
         }
-        let Self { wal, reads, events, .. } = self;
-        self.values.retry(&mut Log { wal, reads, events }, core);
+        self.values.retry(&mut self.log.reader(), core);
         Ok(durable)
     }
 
     /// The next read. Its completion goes to [`Self::read_done`].
     pub fn next_read(&mut self) -> Option<BlockRead> {
-        self.reads.pop_front()
+        self.log.next_read()
     }
 
     /// A read has completed: tells the core, if that was all of it. `result` is how many bytes were
@@ -249,12 +235,12 @@ impl<D: Disk> Driver<D> {
         buffer: AlignedBuf,
         core: &mut Core,
     ) {
-        let Self { wal, reads, events, .. } = self;
-        let log = &mut Log { wal, reads, events };
         let input = match split(id) {
-            (Read::Entries, number) => self.loads.read_done(number, result, buffer, log),
-            (Read::Value, number) => self.values.read_done(number, result, buffer, log),
-            (Read::Scan, _) => self.values.scan_done(result, buffer, log, core),
+            (Read::Entries, _) => self.log.read_done(id, result, buffer).map(input_of),
+            (Read::Value, number) => {
+                self.values.read_done(number, result, buffer, &mut self.log.reader())
+            }
+            (Read::Scan, _) => self.values.scan_done(result, buffer, &mut self.log.reader(), core),
         };
         if let Some(input) = input {
             core.handle(input);
@@ -264,7 +250,7 @@ impl<D: Disk> Driver<D> {
     /// The next work on segment files, if there is some and none is under way. Its result goes to
     /// [`Self::segment_done`].
     pub fn next_segment_job(&mut self) -> Option<SegmentJob<D>> {
-        self.segments.next_job(&mut self.wal)
+        self.log.next_segment_job()
     }
 
     /// Work on segment files is done.
@@ -272,31 +258,25 @@ impl<D: Disk> Driver<D> {
     /// # Errors
     /// Whatever ends the log. A full disk does not.
     pub fn segment_done(&mut self, done: SegmentDone<D::File>) -> Result<(), WalError> {
-        self.events.extend(self.segments.done(done, &mut self.wal)?);
-        Ok(())
+        self.log.segment_done(done)
     }
 
     /// Segments of which nothing is needed any more since the last call: the host forgets its
     /// handles of their files, after the reads under way.
     pub fn take_released(&mut self) -> Vec<SegmentId> {
-        let released = self.wal.take_released();
-        for &segment in &released {
-            let left = self.wal.live_segments().count();
-            self.events.push(Event::SegmentReleased { segment, left });
-        }
-        released
+        self.log.take_released()
     }
 
     /// The next work on checkpoint files, if there is some and none is under way. Its result goes
     /// to [`Self::checkpoint_done`].
     pub fn next_checkpoint_job(&mut self) -> Option<CheckpointJob<D>> {
-        self.checkpoints.next_job(self.wal.disk(), self.wal.options().identity)
+        self.checkpoints.next_job(self.log.wal.disk(), self.log.wal.options().identity)
     }
 
     /// Work on checkpoint files is done: tells the core what has ended.
     pub fn checkpoint_done(&mut self, done: CheckpointDone<D>, core: &mut Core, now: Duration) {
         let seconds = self.upkeep.since_begin(now).as_secs_f64();
-        for input in self.checkpoints.done(done, seconds, &mut self.events) {
+        for input in self.checkpoints.done(done, seconds, &mut self.log.events) {
             if matches!(input, Input::Checkpointed { result: Err(_), .. }) {
                 self.upkeep.checkpoint_failed(now);
             }
@@ -306,9 +286,9 @@ impl<D: Disk> Driver<D> {
 
     /// A tick has passed.
     pub fn tick(&mut self, core: &mut Core, now: Duration) {
-        self.segments.tick();
-        self.segments.is_for_bulk = core.is_filling_replicas();
-        if self.wal.is_latched() {
+        self.log.segments.tick();
+        self.log.segments.is_for_bulk = core.is_filling_replicas();
+        if self.log.wal.is_latched() {
             return;
         }
         self.look_at_space(core);
@@ -318,14 +298,15 @@ impl<D: Disk> Driver<D> {
         }
         let is_saving = self.space.is_saving_space();
         let files = if is_saving { 0 } else { self.config.scaled(self.upkeep.files_bytes()) };
-        let files = files / self.wal.options().segment_bytes;
-        self.wal.save_space(is_saving);
-        self.wal.keep_files(usize::try_from(files).unwrap_or(usize::MAX));
+        let files = files / self.log.wal.options().segment_bytes;
+        self.log.wal.save_space(is_saving);
+        self.log.wal.keep_files(usize::try_from(files).unwrap_or(usize::MAX));
         // A log that has gone quiet says on disk that its last records are durable, so that
         // later damage to them is not taken for an unfinished write.
         // Then it says as well where the next start may begin.
         let is_quiet = self.upkeep.is_quiet();
-        if std::mem::replace(&mut self.is_idle, true) && !self.wal.idle_watermark() && is_quiet {
+        if std::mem::replace(&mut self.is_idle, true) && !self.log.wal.idle_watermark() && is_quiet
+        {
             self.restate_log_start();
         }
     }
@@ -333,7 +314,7 @@ impl<D: Disk> Driver<D> {
     /// Has the log say where the next start may begin. That takes the rest of a segment, which is
     /// for writes if there is little space. Returns whether there is something to write.
     fn restate_log_start(&mut self) -> bool {
-        !self.space.is_pressed() && self.wal.restate_log_start()
+        !self.space.is_pressed() && self.log.wal.restate_log_start()
     }
 
     /// Tells the core how full the disk is, when that changes.
@@ -343,15 +324,15 @@ impl<D: Disk> Driver<D> {
         }
         let newest = self.checkpoints.newest_bytes();
         let sizes = Sizes {
-            log_bytes: self.wal.disk_bytes(),
-            reserved_bytes: self.wal.reserved_bytes(),
+            log_bytes: self.log.wal.disk_bytes(),
+            reserved_bytes: self.log.wal.reserved_bytes(),
             checkpoint_bytes: if newest > 0 { newest } else { core.index_bytes() },
-            is_taking_space: self.wal.is_taking_space(),
+            is_taking_space: self.log.wal.is_taking_space(),
         };
         if let Some(available) = self.checkpoints.take_available() {
             self.space.measured(available, &sizes);
         }
-        match self.segments.take_granted() {
+        match self.log.segments.take_granted() {
             Some(true) => self.space.granted(),
             Some(false) => self.space.refused(&sizes),
             None => {}
@@ -359,12 +340,12 @@ impl<D: Disk> Driver<D> {
         let before = self.space.level();
         let Some(level) = self.space.look(&sizes) else { return };
         let (free_bytes, reserved_bytes) = (self.space.free_bytes(), sizes.reserved_bytes);
-        self.events.push(Event::SpaceChanged { level, before, free_bytes, reserved_bytes });
+        self.log.events.push(Event::SpaceChanged { level, before, free_bytes, reserved_bytes });
         core.handle(Input::Space(level));
     }
 
     fn levels(&self, core: &Core) -> Levels {
-        let start = self.wal.log_start().number();
+        let start = self.log.wal.log_start().number();
         let oldest = core.oldest_value().unwrap_or(start);
         let config = &self.config;
         Levels {
@@ -372,9 +353,9 @@ impl<D: Disk> Driver<D> {
             newest_bytes: config.full(self.checkpoints.newest_bytes()),
             index_bytes: config.full(core.index_bytes()),
             live_bytes: config.full(core.live_bytes()),
-            log_bytes: config.full(self.wal.bytes_from(oldest.min(start))),
+            log_bytes: config.full(self.log.wal.bytes_from(oldest.min(start))),
             has_old_values: oldest < start,
-            segment_bytes: config.full(self.wal.options().segment_bytes),
+            segment_bytes: config.full(self.log.wal.options().segment_bytes),
             is_pressed: self.space.is_pressed(),
         }
     }
@@ -383,12 +364,12 @@ impl<D: Disk> Driver<D> {
     pub fn disk_use(&self) -> DiskUse {
         let checkpoint_bytes = self.checkpoints.newest_bytes();
         let (free_bytes, space) = (self.space.free_bytes(), self.space.level());
-        DiskUse { log_bytes: self.wal.disk_bytes(), checkpoint_bytes, free_bytes, space }
+        DiskUse { log_bytes: self.log.wal.disk_bytes(), checkpoint_bytes, free_bytes, space }
     }
 
     /// What there is to tell people since the last call.
     pub fn take_events(&mut self) -> Vec<Event> {
-        std::mem::take(&mut self.events)
+        self.log.take_events()
     }
 
     /// For a core that serves no client any more: whether it still makes its next start shorter.
@@ -398,43 +379,25 @@ impl<D: Disk> Driver<D> {
 
     /// For a core that ends: whether something is still to be written, or being written.
     pub fn is_finishing(&mut self) -> bool {
-        let has_more = self.wal.idle_watermark() || self.restate_log_start();
-        self.wal.inflight() > 0 || has_more
+        let has_more = self.log.wal.idle_watermark() || self.restate_log_start();
+        self.log.wal.inflight() > 0 || has_more
     }
 }
 
-/// Makes a segment if none can be written, and more as long as the log's files are shorter than
-/// `bytes_min`. Returns why there are not enough, if the disk is full.
-fn make_files<D: Disk>(wal: &mut Wal<D>, bytes_min: u64) -> Result<Option<WalError>, WalError> {
-    let missing = bytes_min.saturating_sub(wal.disk_bytes()).div_ceil(wal.options().segment_bytes);
-    wal.keep_ready(wal.spare_count() + usize::try_from(missing).unwrap_or(usize::MAX));
-    wal.keep_files(usize::MAX);
-    let mut no_file = None;
-    while !wal.can_seal() || wal.disk_bytes() < bytes_min {
-        let Some(task) = wal.wanted_segments().pop() else { break };
-        let done = task.run(wal.disk());
-        match wal.segment_ready(done) {
-            Err(error) if error.is_passing() => {
-                no_file = Some(error);
-                break;
-            }
-            ready => ready?,
-        }
-    }
-    wal.keep_ready(0);
-    Ok(no_file)
+fn input_of(Loaded { group, first, entries }: Loaded) -> Input {
+    Input::EntriesLoaded { group, first, entries }
 }
 
 impl<D: Disk> LogWriter for Driver<D> {
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
         let drain = self.drain.get_or_insert_with(|| Drained {
-            pending_before: self.wal.pending_bytes(),
+            pending_before: self.log.wal.pending_bytes(),
             moved_bytes: 0,
         });
         if let Record::Value { payload, .. } = record {
             drain.moved_bytes += payload.len() as u64;
         }
-        self.wal.append(batch, record)
+        self.log.append(batch, record)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use coracle_engine::{Input, Load};
+use coracle_raft::{Entry, GroupId, LoadRange, LogIndex};
 use coracle_wal::{AlignedBuf, Disk, ReadAround, ReadOp};
 
 use crate::keys::{Read, key};
@@ -12,9 +12,21 @@ use crate::reads::Log;
 /// Pieces of one load that the number of a read has room for.
 const PIECE_BITS: u32 = 16;
 
+/// The answer to [`LogDriver::load`](crate::LogDriver::load).
+#[derive(Debug)]
+pub struct Loaded {
+    /// Whose entries.
+    pub group: GroupId,
+    /// The first one that was asked for.
+    pub first: LogIndex,
+    /// At least that one, or why it cannot be read.
+    pub entries: Result<Vec<Entry>, String>,
+}
+
 /// Entries that are being read back; their pieces arrive one by one.
 struct OpenLoad {
-    load: Load,
+    group: GroupId,
+    first: LogIndex,
     pieces: Vec<(ReadOp, ReadAround)>,
     /// Reads under way.
     missing: usize,
@@ -31,10 +43,16 @@ pub(crate) struct Loads {
 
 impl Loads {
     /// Starts to read entries back; gives the answer at once if that is impossible.
-    pub(crate) fn start<D: Disk>(&mut self, load: Load, log: &mut Log<'_, D>) -> Option<Input> {
-        let ops = match log.wal.locate(load.group, load.first, load.last, load.bytes_max) {
+    pub(crate) fn start<D: Disk>(
+        &mut self,
+        group: GroupId,
+        range: LoadRange,
+        log: &mut Log<'_, D>,
+    ) -> Option<Loaded> {
+        let LoadRange { first, last, bytes_max } = range;
+        let ops = match log.wal.locate(group, first, last, bytes_max) {
             Ok(ops) => ops,
-            Err(error) => return Some(answer(&load, Err(error.to_string()))),
+            Err(error) => return Some(Loaded { group, first, entries: Err(error.to_string()) }),
         };
         let pieces = ops.into_iter().take((1 << PIECE_BITS) - 1);
         let pieces: Vec<_> = pieces
@@ -43,7 +61,7 @@ impl Loads {
                 (op, around)
             })
             .collect();
-        let mut open = OpenLoad { load, missing: 0, failed: None, pieces };
+        let mut open = OpenLoad { group, first, missing: 0, failed: None, pieces };
         for piece in 0..open.pieces.len() {
             open.read(self.next, piece, log);
             if open.failed.is_some() {
@@ -65,7 +83,7 @@ impl Loads {
         result: io::Result<usize>,
         buffer: AlignedBuf,
         log: &mut Log<'_, D>,
-    ) -> Option<Input> {
+    ) -> Option<Loaded> {
         let number = key >> PIECE_BITS;
         let open = self.open.get_mut(&number)?;
         let piece = (key & ((1 << PIECE_BITS) - 1)) as usize;
@@ -101,15 +119,11 @@ impl OpenLoad {
         }
     }
 
-    fn finish<D: Disk>(self, log: &Log<'_, D>) -> Input {
+    fn finish<D: Disk>(self, log: &Log<'_, D>) -> Loaded {
         let (ops, buffers): (Vec<_>, Vec<_>) =
             self.pieces.into_iter().map(|(op, around)| (op, around.into_content())).unzip();
         let entries = log.wal.decode_entries(&ops, &buffers);
         let why = |error| self.failed.unwrap_or_else(|| format!("{error}"));
-        answer(&self.load, entries.map_err(why))
+        Loaded { group: self.group, first: self.first, entries: entries.map_err(why) }
     }
-}
-
-const fn answer(load: &Load, entries: Result<Vec<coracle_raft::Entry>, String>) -> Input {
-    Input::EntriesLoaded { group: load.group, first: load.first, entries }
 }

@@ -1,0 +1,184 @@
+//! The part of a driver that knows no engine: log writes, their pacing, segments and entry reads.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use coracle_raft::{BatchSeq, GroupId, LoadRange, LogLocation, Record};
+use coracle_wal::{AlignedBuf, Disk, SegmentDone, SegmentId, Wal, WalError, WriteOp};
+
+use crate::config::Config;
+use crate::event::Event;
+use crate::keys::split;
+use crate::loads::{Loaded, Loads};
+use crate::reads::{BlockRead, Log};
+use crate::segments::{SegmentJob, Segments};
+
+/// Drives a log of Raft entries. [`Driver`](crate::Driver) adds values and checkpoints to it, and
+/// has the same contract with its host.
+pub struct LogDriver<D: Disk> {
+    pub(crate) wal: Wal<D>,
+    pub(crate) segments: Segments,
+    loads: Loads,
+    /// What the host has not taken yet.
+    reads: VecDeque<BlockRead>,
+    pub(crate) events: Vec<Event>,
+    gather: Duration,
+    /// Not before this time the next batch is sealed.
+    seal_from: Duration,
+}
+
+impl<D: Disk> LogDriver<D> {
+    /// Takes over a recovered log, and makes the files that it needs to begin. Uses
+    /// [`Config::gather`] and [`Config::log_bytes_min`].
+    ///
+    /// # Errors
+    /// Whatever ends the log. A full disk does not.
+    pub fn open(mut wal: Wal<D>, config: &Config, now: Duration) -> Result<Self, WalError> {
+        let no_file = make_files(&mut wal, config.log_bytes_min)?;
+        Ok(Self {
+            wal,
+            segments: Segments::default(),
+            loads: Loads::default(),
+            reads: VecDeque::new(),
+            events: no_file.map(Event::NoFirstSegment).into_iter().collect(),
+            gather: config.gather,
+            seal_from: now,
+        })
+    }
+
+    /// The log, to look at.
+    pub const fn wal(&self) -> &Wal<D> {
+        &self.wal
+    }
+
+    /// Whether a batch made now would go to the disk at once, and has had time to gather.
+    pub fn may_seal(&self, now: Duration) -> bool {
+        self.wal.can_seal() && now >= self.seal_from
+    }
+
+    /// When [`Self::may_seal`] turns true by time alone.
+    pub fn may_seal_at(&self) -> Option<Duration> {
+        self.wal.can_seal().then_some(self.seal_from)
+    }
+
+    /// See [`Wal::append`].
+    pub fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
+        self.wal.append(batch, record)
+    }
+
+    /// The next durable write that may start. Its completion goes to [`Self::written`].
+    pub fn next_write(&mut self, now: Duration) -> Option<WriteOp> {
+        let op = self.wal.next_write()?;
+        self.segments.appended(op.len as u64);
+        self.pause_until(now + self.gather);
+        Some(op)
+    }
+
+    pub(crate) fn pause_until(&mut self, time: Duration) {
+        self.seal_from = self.seal_from.max(time);
+    }
+
+    /// A write has completed. Returns the newest batch that became durable, if one did.
+    ///
+    /// # Errors
+    /// The write failed, or one before it has: nothing is acknowledged any more.
+    pub fn written(
+        &mut self,
+        id: u64,
+        result: io::Result<usize>,
+        buffer: AlignedBuf,
+    ) -> Result<Option<BatchSeq>, WalError> {
+        self.wal.written(id, result, buffer)
+    }
+
+    /// Begins to read entries back. Returns the answer if it needs no read.
+    pub fn load(&mut self, group: GroupId, range: LoadRange) -> Option<Loaded> {
+        let Self { wal, reads, events, .. } = self;
+        self.loads.start(group, range, &mut Log { wal, reads, events })
+    }
+
+    /// The next read. Its completion goes to [`Self::read_done`].
+    pub fn next_read(&mut self) -> Option<BlockRead> {
+        self.reads.pop_front()
+    }
+
+    /// A read has completed. Returns the entries if it was the last read of its load.
+    pub fn read_done(
+        &mut self,
+        id: u64,
+        result: io::Result<usize>,
+        buffer: AlignedBuf,
+    ) -> Option<Loaded> {
+        let Self { wal, reads, events, .. } = self;
+        self.loads.read_done(split(id).1, result, buffer, &mut Log { wal, reads, events })
+    }
+
+    pub(crate) const fn reader(&mut self) -> Log<'_, D> {
+        Log { wal: &self.wal, reads: &mut self.reads, events: &mut self.events }
+    }
+
+    /// The next work on segment files. Its result goes to [`Self::segment_done`].
+    pub fn next_segment_job(&mut self) -> Option<SegmentJob<D>> {
+        self.segments.next_job(&mut self.wal)
+    }
+
+    /// Work on segment files is done.
+    ///
+    /// # Errors
+    /// Whatever ends the log. A full disk does not.
+    pub fn segment_done(&mut self, done: SegmentDone<D::File>) -> Result<(), WalError> {
+        self.events.extend(self.segments.done(done, &mut self.wal)?);
+        Ok(())
+    }
+
+    /// Segments that were released since the last call: the host forgets its handles of them.
+    pub fn take_released(&mut self) -> Vec<SegmentId> {
+        let released = self.wal.take_released();
+        for &segment in &released {
+            let left = self.wal.live_segments().count();
+            self.events.push(Event::SegmentReleased { segment, left });
+        }
+        released
+    }
+
+    /// A tick has passed in a log without values: frees the segments whose entries are purged.
+    pub fn tick(&mut self) {
+        self.segments.tick();
+        self.wal.keep_files(0);
+        self.wal.release_values_before(self.wal.log_start().number());
+    }
+
+    /// Has an idle log record that its end is durable, so that damage to it is not taken for an
+    /// unfinished write. Returns whether something is still to be written, or being written.
+    pub fn settle(&mut self) -> bool {
+        self.wal.idle_watermark() || self.wal.inflight() > 0 || self.wal.pending_bytes() > 0
+    }
+
+    /// What there is to tell people since the last call.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
+    }
+}
+
+/// Makes a segment if none can be written, and more as long as the log's files are shorter than
+/// `bytes_min`. Returns why there are not enough, if the disk is full.
+fn make_files<D: Disk>(wal: &mut Wal<D>, bytes_min: u64) -> Result<Option<WalError>, WalError> {
+    let missing = bytes_min.saturating_sub(wal.disk_bytes()).div_ceil(wal.options().segment_bytes);
+    wal.keep_ready(wal.spare_count() + usize::try_from(missing).unwrap_or(usize::MAX));
+    wal.keep_files(usize::MAX);
+    let mut no_file = None;
+    while !wal.can_seal() || wal.disk_bytes() < bytes_min {
+        let Some(task) = wal.wanted_segments().pop() else { break };
+        let done = task.run(wal.disk());
+        match wal.segment_ready(done) {
+            Err(error) if error.is_passing() => {
+                no_file = Some(error);
+                break;
+            }
+            ready => ready?,
+        }
+    }
+    wal.keep_ready(0);
+    Ok(no_file)
+}
