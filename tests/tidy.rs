@@ -18,6 +18,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("driver", &["raft", "control", "engine", "wal"]),
     ("net", &["raft", "control", "engine"]),
     ("text", &[]),
+    ("replica", &["raft", "ring", "engine", "wal", "driver", "net"]),
     ("node/setup", &["raft", "control", "ring", "engine", "wal", "net", "text"]),
     ("node/server", &["raft", "control", "ring", "engine", "wal", "driver", "net", "setup"]),
     ("loadgen", &["ring", "engine", "net", "text"]),
@@ -52,7 +53,7 @@ const IMPURE: &[&str] = &[
 
 /// Crates that forbid unsafe code as a whole.
 const SAFE: &[&str] =
-    &["raft", "control", "engine", "driver", "net", "text", "loadgen", "bench", "xtask"];
+    &["raft", "control", "engine", "driver", "net", "text", "replica", "loadgen", "bench", "xtask"];
 
 /// A file holds one idea. Tests may be longer.
 const FILE_LINES_MAX: usize = 600;
@@ -61,8 +62,10 @@ const FILE_LINES_MAX: usize = 600;
 const LONG_FILES: &[(&str, &str)] = &[];
 
 /// Test files that sleep, each with its reason.
-const SLEEPERS: &[(&str, &str)] =
-    &[("loadgen/tests/load.rs", "a server that stalls is what the test is about")];
+const SLEEPERS: &[(&str, &str)] = &[
+    ("loadgen/tests/load.rs", "a server that stalls is what the test is about"),
+    ("replica/tests/it/common.rs", "it polls running members for a condition"),
+];
 
 /// Columns, as in `rustfmt.toml`; rustfmt itself leaves long strings and comments alone.
 const COLUMNS_MAX: usize = 100;

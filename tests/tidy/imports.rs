@@ -16,6 +16,7 @@ const CRATES: &[&str] = &[
     "text/src",
     "loadgen/src",
     "ring/src",
+    "replica/src",
     "sim/src",
     "xtask/src",
     "node",
