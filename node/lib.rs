@@ -1,5 +1,10 @@
 //! The `coracle` command: the server and its tools.
 //!
+//! ```sh
+//! coracle demo    # a cluster on this machine
+//! coracle cli     # a client, in another terminal
+//! ```
+//!
 //! In: flags, environment, a configuration file. Out: a running node, or a client's work.
 //!
 //! Not here: consensus (`raft`), data (`engine`), bytes on disk (`wal`) and on the wire (`net`).

@@ -1,5 +1,19 @@
 //! Configurations of a cluster, and how one follows from another.
 //!
+//! ```
+//! use coracle_control::{Change, Configuration, Node};
+//!
+//! let ports = Node { plain_port: 6379, core_port: 7110, peer_port: 7210, ..Node::default() };
+//! let nodes = (1..=4).map(|id| (id, Node { host: format!("node{id}"), ..ports.clone() }));
+//! let (cores, buckets, shards) = (1, 1024, 8);
+//! let first = Configuration::first(nodes.collect(), cores, buckets, shards);
+//! assert_eq!(first.replicas(0), [1, 2, 3]);
+//!
+//! let next = first.changed(&Change::Move { shard: 0, set: 2 })?;
+//! assert_eq!(next.replicas(0), [2, 3, 4]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! In: a [`Configuration`] and a [`Change`]. Out: the next configuration, or why there is none.
 //! No sockets, files, clocks or randomness. Whoever asks for a change computes its result, and
 //! only the result is stored, so nodes of different versions cannot disagree about balancing.

@@ -1,6 +1,32 @@
 //! Executes what a core wants of its log and its disk. It does no I/O itself, but for the files
 //! that [`Driver::open`] makes.
 //!
+//! ```
+//! use std::time::Duration;
+//!
+//! use coracle_driver::{Config, LogDriver};
+//! use coracle_raft::{BatchSeq, GroupId, HardState, Record};
+//! use coracle_wal::{Disk, MemDisk, Options, recover};
+//!
+//! let options =
+//!     Options { segment_bytes: 1 << 20, batch_bytes_max: 1 << 16, ..Options::default() };
+//! let record = Record::HardState { group: GroupId::new(1), hard_state: HardState::default() };
+//! let disk = MemDisk::new();
+//! let (wal, _) = recover(disk.clone(), options, &mut |_, _| {})?;
+//! // `LogDriver` is the part of `Driver` that works without a core.
+//! let mut log = LogDriver::open(wal, &Config::default(), Duration::ZERO)?;
+//! log.append(BatchSeq::new(1), &record);
+//!
+//! let write = log.next_write(Duration::ZERO).expect("a segment is ready");
+//! let file = log.wal().file(write.segment).expect("it is open");
+//! let result = disk.write_at(file, write.offset, &write.buffer[..write.len]);
+//! disk.sync_data(file)?;
+//! assert_eq!(log.written(write.id, result, write.buffer)?, Some(BatchSeq::new(1)));
+//! // The next batch gathers for a moment.
+//! assert_eq!(log.may_seal_at(), Some(Config::default().gather));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! In: the core's [`Effects`](coracle_engine::Effects), the time, and completions. Out: operations
 //! for the host, which are durable writes ([`WriteOp`](coracle_wal::WriteOp)), reads
 //! ([`BlockRead`]) and slow file work ([`SegmentJob`], [`CheckpointJob`]). What a completion means

@@ -1,5 +1,21 @@
 //! One core's brain, pure: many Raft groups, the key-value state machine, routing, admission.
 //!
+//! ```
+//! use coracle_control::{Configuration, Node};
+//! use coracle_engine::{ClusterMap, Core, CoreAddr, CoreConfig, CoreId, Recovery, SlotId};
+//! use coracle_raft::NodeId;
+//!
+//! // One node with one core, 1024 buckets and four shards.
+//! let configuration = Configuration::first([(1, Node::default())].into(), 1, 1024, 4);
+//! let map = ClusterMap::of(configuration.into());
+//! assert_eq!(map.group_of_slot(SlotId::of_key(b"foo")).get(), 2);
+//!
+//! // A core with an empty log, ready for a driver's calls of `handle` and `drain`.
+//! let addr = CoreAddr { node: NodeId::new(1), core: CoreId(0) };
+//! let core = Core::new(CoreConfig::new(addr, map.clone()), Recovery::new(map, addr));
+//! assert_eq!(core.live_bytes(), 0);
+//! ```
+//!
 //! In: [`Input`], one event at a time. Out: [`Effects`], drained once per turn.
 //! No sockets, files, clocks, threads or global randomness: same seed and inputs, same outputs.
 //!

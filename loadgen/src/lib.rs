@@ -1,5 +1,14 @@
 //! An open-loop load generator for Redis endpoints.
 //!
+//! ```no_run
+//! use coracle_loadgen::{Options, run};
+//!
+//! let options = Options { endpoints: vec!["alpha:6379".to_owned()], ..Options::default() };
+//! let report = run(options, std::sync::Arc::default())?;
+//! println!("{report:?}");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! In: [`Options`], endpoints that speak the Redis protocol. Out: a [`Report`] with latency
 //! percentiles, counts by kind of error, a series per second, and how trustworthy they are.
 //!

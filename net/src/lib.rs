@@ -1,6 +1,20 @@
 //! Bytes on the wire, as pure codecs: the Redis protocol ([`resp`]) and peer frames ([`frame`]);
 //! and which peers must not be listened to ([`admission`], [`peers`], [`layout`]).
 //!
+//! ```
+//! use coracle_net::frame::{Decoder, FrameBuf, Incoming, encode_challenge};
+//! use coracle_net::resp::encode_request;
+//!
+//! let mut request = Vec::new();
+//! encode_request(&[b"GET", b"key"], &mut request);
+//! assert_eq!(request, b"*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n");
+//!
+//! let (mut frame, mut decoder) = (FrameBuf::new(), Decoder::new());
+//! encode_challenge(&[7; 16], &mut frame);
+//! frame.parts().iter().for_each(|part| decoder.push(part.bytes()));
+//! assert_eq!(decoder.next(), Ok(Some(Incoming::Challenge([7; 16]))));
+//! ```
+//!
 //! In: bytes in pieces of any size, values to send. Out: values, bytes to send.
 //! No input panics, and no declared length allocates memory ahead of the bytes it announces.
 //!

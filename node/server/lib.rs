@@ -1,5 +1,7 @@
 //! A running node: start, one event loop and one background executor per core, stop.
 //!
+//! An internal part of the `coracle` command, not meant for other programs.
+//!
 //! The data path in the order bytes take: `clients` → (`engine`) → `storage`, `peers`. `event_loop`
 //! drives them. `admin` answers commands that concern the node rather than the data. A module
 //! imports only those before it in this order:

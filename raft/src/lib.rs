@@ -1,5 +1,22 @@
 //! Raft consensus for one group, as a pure state machine.
 //!
+//! ```
+//! use coracle_raft::{BatchSeq, Config, Drain, Membership, NodeId, Raft, Ready, Recovered, Role};
+//!
+//! // A group of one; `examples/counter.rs` has three.
+//! let id = NodeId::new(1);
+//! let empty = Recovered { membership: Membership::of_voters([id]), ..Recovered::default() };
+//! let mut raft = Raft::new(Config::new(id, 42), empty);
+//! raft.campaign();
+//!
+//! let (batch, mut ready) = (BatchSeq::new(1), Ready::default());
+//! raft.drain(Drain::All, batch, &mut ready);
+//! assert_eq!(raft.role(), Role::Candidate);
+//! // Its vote counts once the driver has made `ready.hard_state` durable.
+//! raft.persisted(batch);
+//! assert_eq!(raft.role(), Role::Leader);
+//! ```
+//!
 //! In: the methods of [`Raft`] (a tick, a peer message, a proposal, an I/O completion).
 //! Out: [`Ready`], filled by [`Raft::drain`].
 //! No sockets, files, clocks, threads or global randomness: same seed and inputs, same outputs.

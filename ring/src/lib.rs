@@ -1,5 +1,25 @@
 //! One io_uring per core for sockets and files, driven by a plain blocking loop.
 //!
+//! ```
+//! use std::io::Write;
+//! use std::os::unix::net::UnixStream;
+//!
+//! use coracle_ring::{Event, Ring, RingConfig};
+//!
+//! let mut ring = Ring::new(RingConfig::default())?;
+//! let (ours, mut theirs) = UnixStream::pair()?;
+//! let socket = ring.add_socket(7, ours);
+//! ring.receive(socket);
+//! theirs.write_all(b"ping")?;
+//!
+//! let mut events = Vec::new();
+//! while events.is_empty() {
+//!     ring.wait(None, &mut events)?;
+//! }
+//! assert!(matches!(&events[0], Event::Received { key: 7, data, .. } if data[..] == *b"ping"));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! In: calls that queue operations on sockets, files and listeners, named by ids that go stale
 //! when the thing is closed. Out: [`Event`]s from [`Ring::wait`], which submits everything queued
 //! and sleeps in one system call.

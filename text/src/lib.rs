@@ -1,5 +1,10 @@
 //! Text as people save, type and mount it: configuration, passwords, ledgers, piped commands.
 //!
+//! ```
+//! // UTF-16 with a byte-order mark, as Windows PowerShell writes it.
+//! assert_eq!(coracle_text::decode(b"\xff\xfeo\0k\0"), b"ok");
+//! ```
+//!
 //! In: files and streams in UTF-8, or in UTF-16 with a byte-order mark. Out: UTF-8 without the
 //! mark, or what is wrong with a file and what helps.
 //!

@@ -1,5 +1,29 @@
 //! The write-ahead log of one core, shared by all Raft groups of the core.
 //!
+//! ```
+//! use coracle_raft::{BatchSeq, GroupId, HardState, Record};
+//! use coracle_wal::{Disk, MemDisk, Options, recover};
+//!
+//! let options =
+//!     Options { segment_bytes: 1 << 20, batch_bytes_max: 1 << 16, ..Options::default() };
+//! let record = Record::HardState { group: GroupId::new(1), hard_state: HardState::default() };
+//! let disk = MemDisk::new();
+//! let (mut wal, _) = recover(disk.clone(), options.clone(), &mut |_, _| {})?;
+//! wal.prepare_segments()?;
+//! wal.append(BatchSeq::new(1), &record);
+//!
+//! let write = wal.next_write().expect("a segment is ready");
+//! let file = wal.file(write.segment).expect("it is open");
+//! let result = disk.write_at(file, write.offset, &write.buffer[..write.len]);
+//! disk.sync_data(file)?;
+//! assert_eq!(wal.written(write.id, result, write.buffer)?, Some(BatchSeq::new(1)));
+//!
+//! let mut found = Vec::new();
+//! recover(disk, options, &mut |_, record| found.push(record))?;
+//! assert_eq!(found, [record]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! In: [`Record`](coracle_raft::Record)s, by [`Wal::append`]. Out: one [`WriteOp`] per batch, which
 //! the driver writes; [`Wal::written`] takes the result and says which batch numbers are durable.
 //! [`recover`] opens a log, returns its records, and distinguishes damage from a torn write.

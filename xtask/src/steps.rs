@@ -31,6 +31,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "fmt", what: "formatting", run: fmt },
     Step { name: "clippy", what: "lints, warnings denied", run: clippy },
     Step { name: "doc", what: "API documentation, warnings denied", run: doc },
+    Step { name: "package", what: "every public crate can be packaged", run: package },
     Step { name: "test", what: "unit, integration and documentation tests", run: test },
     Step { name: "failpoints", what: "a node ends at every named place", run: failpoints },
     Step { name: "sim", what: "simulated clusters under faults, old seeds and new ones", run: sim },
@@ -64,6 +65,13 @@ fn doc(context: &Context) -> Result<Outcome> {
     let mut command = context.cargo(&["doc", "--workspace", "--no-deps", "--locked"]);
     process::run(command.env("RUSTDOCFLAGS", "-D warnings"), CARGO_LIMIT)?;
     Ok(Outcome { tally: Tally::PASSED, ..Outcome::default() })
+}
+
+/// Compiles nothing: it finds missing versions and dependencies on crates that are not public.
+fn package(context: &Context) -> Result<Outcome> {
+    let mut args = vec!["package", "--workspace", "--locked", "--no-verify", "--allow-dirty"];
+    args.extend(["sim", "coracle-bench", "xtask"].into_iter().flat_map(|name| ["--exclude", name]));
+    cargo_check(context, &args)
 }
 
 fn test(context: &Context) -> Result<Outcome> {
