@@ -19,8 +19,11 @@ use crate::layout::{self, Refresher};
 use crate::ledger::Ledger;
 use crate::meter::Meter;
 use crate::options::Options;
+use crate::password::Password;
 use crate::progress::Progress;
+use crate::replies::NOT_NOW;
 use crate::request::{Encoder, Op};
+use crate::session::{self, Session};
 use crate::source::{Load, Source};
 
 /// How often connections and deadlines are looked after.
@@ -257,8 +260,14 @@ impl<'a> Driver<'a> {
             let now_ns = self.now_ns();
             self.chores(now_ns);
             let open = self.fleet.open;
-            let undecided =
-                self.fleet.conns.iter().any(|conn| matches!(conn.state, State::Connecting { .. }));
+            // A cluster that has just started opens no sessions yet.
+            let not_yet = self.connect_error.as_ref().is_some_and(|why| why.contains(NOT_NOW));
+            let undecided = not_yet
+                || self
+                    .fleet
+                    .conns
+                    .iter()
+                    .any(|conn| matches!(conn.state, State::Connecting { .. }));
             let late = now_ns >= CONNECT_NS_MAX;
             if open == self.fleet.conns.len() || (open > 0 && (late || !undecided)) {
                 return Ok(());
@@ -341,12 +350,7 @@ impl<'a> Driver<'a> {
             Event::Connected { key, result: Ok(socket) } => match self.current(key, Some(socket)) {
                 Some(index) => {
                     self.ring.receive(socket);
-                    match &self.options.password {
-                        Some(password) => {
-                            self.fleet.introduce(index, socket, password, &mut self.ring);
-                        }
-                        None => self.fleet.opened(index, socket),
-                    }
+                    self.introduce(index, socket);
                 }
                 None => self.ring.close(socket),
             },
@@ -381,17 +385,42 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// A part of the answer to the password, which is one line.
-    fn introduced(&mut self, index: usize, socket: SocketId, data: &[u8], now_ns: u64) {
-        let line = &mut self.fleet.conns[index].partial;
-        line.extend_from_slice(data);
-        if line == b"+OK\r\n" {
-            line.clear();
-            self.fleet.opened(index, socket);
-        } else if line.ends_with(b"\n") {
-            let text = String::from_utf8_lossy(line).trim_end().to_owned();
-            self.lose(index, "", &text, now_ns);
+    /// Gives the password and asks for a session, where those are needed.
+    fn introduce(&mut self, index: usize, socket: SocketId) {
+        let mut request = self.options.password.as_ref().map_or_else(Vec::new, Password::request);
+        if self.lacks_session(index) {
+            request.extend_from_slice(session::REQUEST);
         }
+        if request.is_empty() {
+            self.fleet.opened(index, socket);
+        } else {
+            self.fleet.introduce(index, socket, request, &mut self.ring);
+        }
+    }
+
+    /// A part of the answers to that, which are one line each.
+    fn introduced(&mut self, index: usize, socket: SocketId, data: &[u8], now_ns: u64) {
+        let partial = &mut self.fleet.conns[index].partial;
+        partial.extend_from_slice(data);
+        if !partial.ends_with(b"\n") {
+            return;
+        }
+        for line in String::from_utf8_lossy(&std::mem::take(partial)).lines() {
+            match Session::from_reply(line) {
+                Some(session) if self.lacks_session(index) => {
+                    self.fleet.conns[index].session = Some(session);
+                }
+                None if line == "+OK" => {}
+                _ => return self.lose(index, "", line, now_ns),
+            }
+        }
+        if !self.lacks_session(index) {
+            self.fleet.opened(index, socket);
+        }
+    }
+
+    fn lacks_session(&self, index: usize) -> bool {
+        self.options.sessions && self.fleet.conns[index].session.is_none()
     }
 
     /// The connection an event is about, unless it has another socket by now.

@@ -11,8 +11,8 @@ use coracle_ring::{Chunk, Ring, SocketId};
 use crate::layout::Range;
 use crate::meter::Meter;
 use crate::options::Options;
-use crate::password::Password;
 use crate::request::{Encoder, Op, Outgoing, Pool};
+use crate::session::Session;
 
 /// Different owners of slots that are remembered.
 const TARGETS_MAX: usize = 4096;
@@ -45,7 +45,7 @@ pub(crate) enum State {
     Down {
         retry_at_ns: u64,
     },
-    /// Until the server has taken the password, if there is one.
+    /// Until the server has taken the password and opened the session, where those are needed.
     Connecting {
         since_ns: u64,
     },
@@ -63,6 +63,7 @@ pub(crate) struct Conn {
     /// How many of the last in `window` have not been given to the kernel.
     unsent: usize,
     out: Outgoing,
+    pub(crate) session: Option<Session>,
     pub(crate) sending: bool,
     /// The beginning of a reply whose rest has not arrived.
     pub(crate) partial: Vec<u8>,
@@ -252,15 +253,15 @@ impl Fleet {
         }
     }
 
-    /// A connect succeeded, but the server has to take the password first.
+    /// A connect succeeded, but the server has to answer `request` first.
     pub(crate) fn introduce(
         &mut self,
         index: usize,
         socket: SocketId,
-        password: &Password,
+        request: Vec<u8>,
         ring: &mut Ring,
     ) {
-        ring.send(socket, vec![Chunk::Owned(password.request())]);
+        ring.send(socket, vec![Chunk::Owned(request)]);
         self.conns[index].sending = true;
     }
 
@@ -365,9 +366,13 @@ impl Fleet {
             request.sent_ns = now_ns;
             request.conn = chosen as u32;
             encoder.set_key(request.key);
+            let once = conn.session.as_mut().map(|session| session.next(conn.window.len()));
             match request.op {
                 Op::Read => encoder.read(&mut conn.out),
                 Op::Write => {
+                    if let Some(once) = once {
+                        encoder.once(once, &mut conn.out);
+                    }
                     encoder.write(request.key, request.sequence, &mut conn.out, &mut self.pool);
                 }
             }
@@ -427,6 +432,7 @@ impl Fleet {
             window: VecDeque::new(),
             unsent: 0,
             out: Outgoing::default(),
+            session: None,
             sending: false,
             partial: Vec::new(),
             partial_min: 0,
@@ -555,6 +561,12 @@ impl Fleet {
 }
 
 impl Conn {
+    /// Reconnects after the last answer, with a new session.
+    pub(crate) fn renew_session(&mut self) {
+        self.session = None;
+        self.moving_to.get_or_insert(self.target);
+    }
+
     const fn is_usable(&self) -> bool {
         matches!(self.state, State::Open) && self.moving_to.is_none()
     }

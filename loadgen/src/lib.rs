@@ -43,6 +43,7 @@ mod request;
 mod rng;
 mod run;
 mod schedule;
+mod session;
 mod source;
 mod stamp;
 

@@ -87,6 +87,11 @@ pub struct Options {
     #[arg(long, value_enum, default_value_t = Command::Set)]
     pub command: Command,
 
+    /// Send writes in KV.ONCE, with a session per connection, to measure what sessions cost.
+    /// Writes with an unknown outcome still count as failed and are not sent again.
+    #[arg(long)]
+    pub sessions: bool,
+
     /// Write every key once before the warm-up.
     #[arg(long)]
     pub preload: bool,
@@ -181,6 +186,7 @@ impl Default for Options {
             dist: Distribution::Uniform,
             read_ratio: 0.0,
             command: Command::Set,
+            sessions: false,
             preload: false,
             seed: 1,
             timeout_ms: 10_000,

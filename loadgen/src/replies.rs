@@ -17,7 +17,12 @@ const REDIRECTS_AT_ONCE: u8 = 2;
 const REDIRECT_DELAY_NS: u64 = 20_000_000;
 
 /// The code of a refusal that says "not now": the request is sent again after the same delay.
-const NOT_NOW: &str = "TRYAGAIN";
+pub(crate) const NOT_NOW: &str = "TRYAGAIN";
+
+const EXPIRED: &str = "SESSIONEXPIRED";
+
+/// Refusals that pass. A full session has acknowledged more by the next attempt.
+const RETRIED: [&str; 3] = [NOT_NOW, EXPIRED, "SESSIONFULL"];
 
 /// Codes of errors that say that the command certainly did not happen. All others may stand for
 /// anything.
@@ -32,6 +37,9 @@ const REFUSALS: &[&str] = &[
     "NOPERM",
     "OOM",
     "READONLY",
+    "SESSIONEXPIRED",
+    "SESSIONFULL",
+    "SESSIONUNKNOWN",
     "TRYAGAIN",
     "WRONGTYPE",
 ];
@@ -149,9 +157,14 @@ impl Driver<'_> {
         if self.fleet.is_cluster() && matches!(code, "MOVED" | "CLUSTERDOWN" | "TRYAGAIN") {
             self.wish_refresh();
         }
-        if code == NOT_NOW && request.redirects < REDIRECTS_MAX {
+        if code == EXPIRED {
+            self.fleet.conns[index].renew_session();
+        }
+        if let Some(code) = RETRIED.into_iter().find(|&retried| retried == code)
+            && request.redirects < REDIRECTS_MAX
+        {
             request.redirects += 1;
-            self.meter.retried(NOT_NOW, request.intended_ns);
+            self.meter.retried(code, request.intended_ns);
             self.delayed.push_back((now_ns + REDIRECT_DELAY_NS, request));
             return;
         }

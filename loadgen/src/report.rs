@@ -275,7 +275,8 @@ fn write_load(f: &mut fmt::Formatter<'_>, options: &Options, load: &LoadReport) 
             options.connections * options.pipeline
         ),
     };
-    writeln!(f, "{mode}, measured for {:.1} s", load.seconds)?;
+    let sessions = if options.sessions { ", with sessions" } else { "" };
+    writeln!(f, "{mode}{sessions}, measured for {:.1} s", load.seconds)?;
     writeln!(f, "\nlatency (ms)   from intended      from actual send")?;
     for ((name, latency), (_, service)) in load.latency.rows().iter().zip(load.service.rows()) {
         writeln!(f, "{name:>12} {latency:15.3} {service:21.3}")?;

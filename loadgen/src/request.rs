@@ -11,6 +11,7 @@ use coracle_ring::Chunk;
 
 use crate::options::{Command, Options};
 use crate::rng::Rng;
+use crate::session::Once;
 use crate::stamp::{STAMP_BYTES, stamp};
 
 /// Values from this size on are sent from the shared allocation; below it a copy costs less than
@@ -32,6 +33,8 @@ pub(crate) enum Op {
 pub(crate) struct Encoder {
     read: Template,
     write: Template,
+    /// The start of `KV.ONCE`, up to its key.
+    once: Template,
     /// A whole key with room for the digits.
     key: Vec<u8>,
     digits: std::ops::Range<usize>,
@@ -88,16 +91,19 @@ impl Encoder {
             tail = write.bytes.split_off(value_at + if stamped { STAMP_BYTES } else { 0 });
             write.bytes.truncate(value_at);
         }
+        let mut once = Template::new(&[b"KV.ONCE", &key]);
+        if options.sessions {
+            // Both are one request, which begins with the count of all its arguments.
+            once.replace_count(format!("*{}\r\n", args.len() + 5).as_bytes());
+            write.replace_count(b"");
+        }
         let filler = Arc::from(tail);
-        Self { read, write, key, digits, filler, stamped }
+        Self { read, write, once, key, digits, filler, stamped }
     }
 
     /// Chooses the key of the following calls.
-    pub(crate) fn set_key(&mut self, mut number: u64) {
-        for digit in self.key[self.digits.clone()].iter_mut().rev() {
-            *digit = b'0' + (number % 10) as u8;
-            number /= 10;
-        }
+    pub(crate) fn set_key(&mut self, number: u64) {
+        fill_digits(&mut self.key[self.digits.clone()], number);
     }
 
     /// The chosen key.
@@ -127,6 +133,14 @@ impl Encoder {
         value
     }
 
+    /// Appends what precedes every write under `--sessions`.
+    pub(crate) fn once(&self, once: Once, out: &mut Outgoing) {
+        out.copy(&self.once, &self.key);
+        for number in [once.client, once.number, once.acknowledged] {
+            out.append_number(number);
+        }
+    }
+
     /// Appends a write of the chosen key, whose number is repeated in the value.
     pub(crate) fn write(&self, number: u64, sequence: u64, out: &mut Outgoing, pool: &mut Pool) {
         out.copy(&self.write, &self.key);
@@ -148,6 +162,12 @@ impl Template {
         let key_at = bytes.len() - after_key - 2 - key.len();
         assert_eq!(&bytes[key_at..key_at + key.len()], key, "the key is where it was computed");
         Self { bytes, key_at }
+    }
+
+    fn replace_count(&mut self, line: &[u8]) {
+        let old_bytes = b"*2\r\n".len();
+        self.bytes.splice(..old_bytes, line.iter().copied());
+        self.key_at = self.key_at + line.len() - old_bytes;
     }
 }
 
@@ -175,6 +195,18 @@ impl Outgoing {
         self.open.extend_from_slice(&template.bytes);
         self.open[at..at + key.len()].copy_from_slice(key);
         self.bytes += template.bytes.len();
+    }
+
+    fn append_number(&mut self, number: u64) {
+        let before = self.open.len();
+        self.open.push(b'$');
+        for line in [decimal_digits(number) as u64, number] {
+            let at = self.open.len();
+            self.open.resize(at + decimal_digits(line), 0);
+            fill_digits(&mut self.open[at..], line);
+            self.open.extend_from_slice(b"\r\n");
+        }
+        self.bytes += self.open.len() - before;
     }
 
     fn append_filler(&mut self, filler: &Arc<[u8]>, pool: &mut Pool) {
@@ -214,6 +246,13 @@ pub(crate) fn filler(size: usize) -> Vec<u8> {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let mut rng = Rng::new(0x636f_7261_636c_6521);
     (0..size).map(|_| LETTERS[(rng.next_u64() >> 58) as usize]).collect()
+}
+
+fn fill_digits(digits: &mut [u8], mut number: u64) {
+    for digit in digits.iter_mut().rev() {
+        *digit = b'0' + (number % 10) as u8;
+        number /= 10;
+    }
 }
 
 fn decimal_digits(number: u64) -> usize {
