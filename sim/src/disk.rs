@@ -76,6 +76,10 @@ impl SimDisk {
         self.lock().unreadable = unreadable;
     }
 
+    pub(crate) fn is_unreadable(&self) -> bool {
+        self.lock().unreadable
+    }
+
     /// Power fails: each unsynced sector and directory change is kept or lost by chance.
     pub(crate) fn lose_power(&self, rng: &mut Rng) {
         let keep = match rng.below(3) {

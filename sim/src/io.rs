@@ -92,6 +92,11 @@ impl World {
     pub(crate) fn read_done(&mut self, host: usize, job: Job) {
         let state = &mut self.hosts[host];
         let (Some(core), Some(storage)) = (&mut state.core, &mut state.storage) else { return };
+        if state.disk.is_unreadable() {
+            let leaders = core.rafts().filter(|(_, raft)| raft.leader() == Some(raft.node()));
+            let alone = leaders.filter(|(_, raft)| raft.progress().count() == 0);
+            self.lone_read_errors.extend(alone.map(|(group, _)| (group, self.now)));
+        }
         let refused = core.stats().failed_reads;
         let is_there = storage.read_done(job, core);
         let is_taken = !is_there || core.stats().failed_reads == refused;

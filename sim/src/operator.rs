@@ -95,7 +95,7 @@ impl World {
         };
         self.operators.serial += 1;
         let serial = self.operators.serial;
-        self.operators.open.insert(serial, order);
+        self.operators.open.insert(serial, (order, self.now));
         match command {
             Ok(command) => self.hosts[host].take_order(serial, command, at),
             Err(refusal) => self.order_answered(host, serial, &refusal)?,
@@ -104,7 +104,7 @@ impl World {
     }
 
     pub(crate) fn order_answered(&mut self, host: usize, serial: u64, reply: &Reply) -> Step {
-        let order = self.operators.open.remove(&serial).expect("an order is answered once");
+        let (order, sent) = self.operators.open.remove(&serial).expect("an order is answered once");
         let is_error = |codes: &[&str]| match reply {
             Reply::Error(text) => codes.iter().any(|code| text.starts_with(code)),
             _ => false,
@@ -125,7 +125,7 @@ impl World {
             }
             (Order::Read { is_stored: false, .. }, Reply::Null) => {}
             _ if is_error(&["TRYAGAIN", "CLUSTERDOWN", "UNCERTAIN", "OOM"]) => {}
-            _ if self.is_excused(reply) => {}
+            _ if self.is_excused(reply, self.map.controller(), sent) => {}
             _ => return Err(wrong(self)),
         }
         Ok(())

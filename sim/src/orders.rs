@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coracle_control::{Change, Configuration};
 
+use crate::queue::Micros;
 use crate::rng::Rng;
 
 /// The number that operators have among clients.
@@ -24,8 +25,8 @@ pub(crate) enum Order {
 /// All operators of a run.
 pub(crate) struct Operators {
     pub(crate) rng: Rng,
-    /// Orders without an answer, by serial number.
-    pub(crate) open: BTreeMap<u64, Order>,
+    /// Orders without an answer, by serial number, and when they arrived.
+    pub(crate) open: BTreeMap<u64, (Order, Micros)>,
     pub(crate) serial: u64,
     /// Changes that are still to follow each other without a pause.
     pub(crate) storm: u64,

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use coracle_engine::{SlotId, Via};
+use coracle_engine::{Reply, SlotId, Via};
 use coracle_net::resp::{self, encode_request};
+use coracle_raft::GroupId;
 
 use crate::arrival::{Arrival, Commands};
 use crate::client::{self, Call, Expect, Open, Scan, Verdict};
 use crate::event::Event;
 use crate::history::{Outcome, Reply as Answer};
 use crate::keyspace_ops::{Did, KeyspaceOp};
-use crate::plan::{Fault, MS};
+use crate::plan::MS;
 use crate::queue::Micros;
 use crate::report::Failure;
 use crate::world::World;
@@ -109,17 +110,20 @@ impl World {
         step: usize,
         bytes: &[u8],
     ) -> Result<(), Failure> {
-        let reply = match self.parse(bytes)? {
-            reply if self.is_excused(&reply) => coracle_engine::Reply::error("UNCERTAIN"),
-            reply => reply,
-        };
+        let mut reply = self.parse(bytes)?;
         for byte in bytes.iter().take(64) {
             self.trace.mix(u64::from(*byte));
         }
-        let state = &mut self.clients[client];
+        let state = &self.clients[client];
         if state.serial != serial || state.open.is_empty() {
             return Ok(());
         }
+        let Open { call, call_ns, .. } = &state.open[step];
+        let group = self.map.group_of_slot(SlotId::of_key(&call.key));
+        if self.is_excused(&reply, group, call_ns / 1000) {
+            reply = Reply::error("UNCERTAIN");
+        }
+        let state = &mut self.clients[client];
         if state.as_one {
             let verdicts = client::judge_all(&state.open, &reply);
             for (open, verdict) in state.open.iter_mut().zip(verdicts) {
@@ -286,16 +290,15 @@ impl World {
         self.client_later(client);
     }
 
-    /// Whether this is the error of a group's only replica, whose disk cannot be read for a while.
-    pub(crate) fn is_excused(&self, reply: &coracle_engine::Reply) -> bool {
-        let is_possible =
-            self.operators.has_shrunk && self.counters.faults.contains_key(&Fault::ReadError);
-        is_possible
-            && matches!(reply, coracle_engine::Reply::Error(text) if text.starts_with("UNREADABLE"))
+    /// Whether this is the error of a group's only replica, whose disk has failed a read since the
+    /// command was sent.
+    pub(crate) fn is_excused(&self, reply: &Reply, group: GroupId, sent: Micros) -> bool {
+        matches!(reply, Reply::Error(text) if text.starts_with("UNREADABLE"))
+            && self.lone_read_errors.get(&group).is_some_and(|&at| at >= sent)
     }
 
     /// Decodes an answer as a client does.
-    pub(crate) fn parse(&self, bytes: &[u8]) -> Result<coracle_engine::Reply, Failure> {
+    pub(crate) fn parse(&self, bytes: &[u8]) -> Result<Reply, Failure> {
         match resp::parse_reply(bytes) {
             Ok(Some((reply, used))) if used == bytes.len() => Ok(reply),
             other => Err(self.failure("codec", format!("an answer is parsed as {other:?}"))),

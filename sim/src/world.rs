@@ -57,6 +57,8 @@ pub(crate) struct World {
     pub(crate) clients_run: bool,
     /// Since when each leader, by its host, has certainly been without a quorum.
     pub(crate) without_quorum: BTreeMap<(usize, GroupId), Micros>,
+    /// When [`Fault::ReadError`] last failed a read on the core of a group's only replica.
+    pub(crate) lone_read_errors: BTreeMap<GroupId, Micros>,
     pub(crate) quorum_uptime: QuorumUptime,
     pub(crate) locks: Locks,
     /// When the faults that last for a while end, by kind and node.
@@ -121,6 +123,7 @@ impl World {
             clients_run: true,
             faulty: true,
             without_quorum: BTreeMap::new(),
+            lone_read_errors: BTreeMap::new(),
             quorum_uptime: QuorumUptime::default(),
             locks: Locks::default(),
             spells: BTreeMap::new(),
