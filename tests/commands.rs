@@ -159,6 +159,10 @@ fn script() -> Vec<(&'static str, Want)> {
         ("MULTI", ok()),
         ("DEL {t}x", is(Reply::Status("QUEUED"))),
         ("DISCARD", ok()),
+        // Sessions.
+        ("KV.SESSION", Want::Like(|reply| matches!(reply, Reply::Integer(1..)))),
+        ("KV.ONCE {t}y {client} 1 0 INCR {t}y", int(3)),
+        ("KV.ONCE {t}y {client} 1 0 INCR {t}y", int(3)),
         // The whole keyspace, as far as this port shows it.
         ("DBSIZE", int(2)),
         ("SCAN 0 MATCH *x COUNT 10000", Want::Like(is_first_page)),
@@ -190,7 +194,14 @@ fn all_answers(cluster: &Cluster, protocol: &str, on_core: bool) -> bool {
     let mut seen = BTreeSet::from(["hello".to_owned()]);
     let hello = client.run(&format!("HELLO {protocol}"));
     assert!(is_table(&hello), "{hello:?}");
+    let mut id = Reply::Null;
+    wait_until("sessions begin", || {
+        id = client.run("KV.SESSION");
+        matches!(id, Reply::Integer(_))
+    });
+    let Reply::Integer(id) = id else { unreachable!() };
     for (line, want) in script() {
+        let line = line.replace("{client}", &id.to_string());
         let slot = SlotId::of_key(tag.as_bytes()).get().to_string();
         let line = line.replace("{t}", &format!("{{{tag}}}")).replace("{slot}", &slot);
         let reply = client.run(&line);

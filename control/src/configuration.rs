@@ -16,6 +16,9 @@ pub const ALIVE_SECONDS: u32 = 3;
 pub struct Configuration {
     /// One more than the number of the configuration that it was computed from.
     pub number: u64,
+    /// A random number that client ids depend on. Never changes.
+    #[serde(default)]
+    pub cluster_id: u32,
     /// Cores of each node. Never changes.
     pub cores: u16,
     /// Buckets of the key space. Never changes.
@@ -247,6 +250,7 @@ impl Configuration {
         require(self.number == before.number + 1, "its number is not the next one")?;
         let fixed = |it: &Self| (it.cores, it.buckets, it.shards.len(), it.founders.clone());
         require(fixed(self) == fixed(before), "cores, buckets, shards and founders are fixed")?;
+        require(self.cluster_id == before.cluster_id, "it is from another cluster")?;
         let are_kept = before.nodes.keys().all(|id| self.nodes.contains_key(id));
         require(are_kept && self.removed == before.removed, "nodes go by the state 'leaving'")?;
         // Hosts appear in lines of the Redis protocol, such as `-MOVED`.

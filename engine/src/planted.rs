@@ -124,6 +124,20 @@ coracle_raft::planted_bugs! {
         "An entry that cannot be read is passed over as if it were empty (Alagappan et al., FAST \
          2018).";
 
+    // Sessions.
+    SnapshotLacksSessions "snapshot-lacks-sessions"
+        "A snapshot for a follower leaves out the sessions (thesis §6.3).";
+    MoveLosesSessions "move-loses-sessions"
+        "A shard moves to a new replica without its sessions (docs/sessions.md).";
+    CheckpointLacksSessions "checkpoint-lacks-sessions"
+        "A checkpoint leaves out the sessions (thesis §6.3).";
+    ReplySavedBeforeCommit "reply-saved-before-commit"
+        "A leader answers a retry as soon as the first attempt is in its log (thesis §6.3).";
+    RepliesTrimmedEarly "replies-trimmed-early"
+        "A newer command drops replies that are not acknowledged (thesis §6.3).";
+    EvictionForgotten "eviction-forgotten"
+        "The retry of an evicted session is taken for a new session (thesis §6.3).";
+
     // Moves.
     MembershipForgotten "membership-forgotten"
         "A checkpoint releases the record of the membership at the log's base (Raft paper §7).";

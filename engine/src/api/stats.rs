@@ -19,6 +19,10 @@ pub struct CoreStats {
     pub keys: u64,
     /// Keys of the groups led here.
     pub keys_led: u64,
+    /// Sessions of all buckets here; a client counts once in each that it has written to.
+    pub sessions: u64,
+    /// What they count as, with their saved replies.
+    pub session_bytes: u64,
     /// Keys that will expire, of all groups here.
     pub keys_with_expiry: u64,
     /// Those among them that are led here.

@@ -1,5 +1,6 @@
 //! Commands on the controller. Its keys are `{config}/1`, `{config}/2`, … and each is written once,
 //! so of two changes to the same configuration only the first one is stored.
+//! `{config}/clients` counts the ids of sessions.
 
 use coracle_control::Configuration;
 
@@ -16,6 +17,13 @@ pub fn read_configuration(number: u64, at: WallMillis) -> Command {
 pub(crate) fn store_configuration(configuration: &Configuration, at: WallMillis) -> Command {
     let header = Header { flags: set::NX, ..Header::new(Op::Set, SlotId::CONTROLLER, at) };
     header.encode(&[key(configuration.number).as_bytes(), &configuration.encode()])
+}
+
+/// The command that counts one more client.
+pub(super) fn new_client(at: WallMillis) -> Command {
+    let key = format!("{}/clients", SlotId::CONTROLLER_TAG);
+    Header::new(Op::NewClient, SlotId::CONTROLLER, at)
+        .encode(&[key.as_bytes(), &1i64.to_le_bytes()])
 }
 
 fn key(number: u64) -> String {

@@ -2,7 +2,8 @@
 //! at the store is refused here, with Redis' own words.
 
 use crate::command::encoding::{HEADER_BYTES, Header, Op, TIMED, expire, getex, set, ttl};
-use crate::command::{Command, CommandId, Scope, Spec, decimal, keyspace, lookup};
+use crate::command::tag::{SessionTag, TAG_BYTES};
+use crate::command::{Command, CommandId, Once, Scope, Spec, decimal, keyspace, lookup};
 use crate::{Reply, SlotId, WallMillis};
 
 /// Longest key in bytes.
@@ -39,9 +40,41 @@ pub fn decode_spec(spec: &Spec, args: &[&[u8]], at: WallMillis) -> Result<Comman
     if spec.scope == Scope::Keyspace {
         return keyspace::decode(spec, args, at);
     }
-    check_sizes(spec, args)?;
+    if spec.id == CommandId::KvOnce {
+        return decode_once(&Once::parse(args)?, at);
+    }
+    decode_on_keys(spec, args, at, None)
+}
+
+/// [`decode`] for a write of a session.
+pub fn decode_once(once: &Once<'_>, at: WallMillis) -> Result<Command, Reply> {
+    let args = once.command;
+    let spec = args.first().and_then(|name| lookup(name)).ok_or_else(|| unknown_command(args))?;
+    if matches!(spec.id, CommandId::Exec | CommandId::Discard) {
+        return Err(Reply::Error(format!("ERR {} without MULTI", spec.name.to_ascii_uppercase())));
+    }
+    if spec.scope != Scope::Data || !spec.has_flag("write") || spec.id == CommandId::KvOnce {
+        return Err(Reply::Error(format!(
+            "SESSIONCOMMAND '{}' is not a write on keys; send it without KV.ONCE",
+            spec.name
+        )));
+    }
+    if !spec.accepts(args.len()) {
+        return Err(wrong_arity(spec));
+    }
+    once.check_key(Some(args[1]))?;
+    decode_on_keys(spec, args, at, Some(once.tag))
+}
+
+fn decode_on_keys(
+    spec: &Spec,
+    args: &[&[u8]],
+    at: WallMillis,
+    tag: Option<SessionTag>,
+) -> Result<Command, Reply> {
+    check_sizes(spec, args, tag.map_or(0, |_| TAG_BYTES))?;
     let key = args[1];
-    let header = |op| Header::new(op, SlotId::of_key(key), at);
+    let header = |op| Header { tag, ..Header::new(op, SlotId::of_key(key), at) };
     let plain = |op| Ok(header(op).encode(&args[1..]));
     match spec.id {
         CommandId::Get => plain(Op::Get),
@@ -75,7 +108,7 @@ pub fn decode_spec(spec: &Spec, args: &[&[u8]], at: WallMillis) -> Result<Comman
         }
         CommandId::MSet => plain(Op::MSet),
         CommandId::MSetNx => plain(Op::MSetNx),
-        CommandId::GetEx => decode_getex(spec, args, at),
+        CommandId::GetEx => decode_getex(spec, args, header(Op::GetEx)),
         CommandId::GetRange | CommandId::SubStr => {
             let (start, end) = (integer(args[2])?, integer(args[3])?);
             Ok(header(Op::GetRange).encode(&[key, &start.to_le_bytes(), &end.to_le_bytes()]))
@@ -125,7 +158,9 @@ pub fn decode_spec(spec: &Spec, args: &[&[u8]], at: WallMillis) -> Result<Comman
         | CommandId::Time
         | CommandId::KvConfig
         | CommandId::KvStatus
-        | CommandId::Wait => unreachable!("{} names no key, see above", spec.name),
+        | CommandId::KvSession
+        | CommandId::KvOnce
+        | CommandId::Wait => unreachable!("{} is decoded elsewhere", spec.name),
     }
 }
 
@@ -176,9 +211,9 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
     if negative { 0i64.checked_sub_unsigned(magnitude) } else { i64::try_from(magnitude).ok() }
 }
 
-fn check_sizes(spec: &Spec, args: &[&[u8]]) -> Result<(), Reply> {
+fn check_sizes(spec: &Spec, args: &[&[u8]], tag_bytes: usize) -> Result<(), Reply> {
     let step = if spec.last_key < 0 { usize::try_from(spec.step).unwrap_or(1) } else { 0 };
-    let mut total = HEADER_BYTES;
+    let mut total = HEADER_BYTES + tag_bytes;
     for (i, arg) in args.iter().enumerate().skip(1) {
         let is_key = i == 1 || (step > 0 && (i - 1) % step == 0);
         if is_key && arg.len() > KEY_BYTES_MAX {
@@ -276,10 +311,11 @@ fn decode_set(spec: &Spec, args: &[&[u8]], mut header: Header) -> Result<Command
 }
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`.
-fn decode_getex(spec: &Spec, args: &[&[u8]], at: WallMillis) -> Result<Command, Reply> {
-    let header = |op| Header::new(op, SlotId::of_key(args[1]), at);
+fn decode_getex(spec: &Spec, args: &[&[u8]], getex: Header) -> Result<Command, Reply> {
+    let (at, header) = (getex.at, |op| Header { op, ..getex });
     let is = |name: &[u8]| args[2].eq_ignore_ascii_case(name);
     let (unit_ms, relative_to) = match args.len() {
+        2 if getex.tag.is_some() => return Ok(with_flags(getex, getex::KEEP).encode(&args[1..2])),
         // Nothing is changed.
         2 => return Ok(header(Op::Get).encode(&args[1..2])),
         3 if is(b"persist") => {

@@ -1,12 +1,13 @@
 //! How a command is written into the log and between nodes.
 //!
 //! Layout, little-endian: op u8, flags u8, slot u16, argument count u32, stamp u64, expiry i64,
-//! then each argument as length u32 and bytes. Nothing follows the last argument.
+//! then each argument as length u32 and bytes. Only a [`SessionTag`] may follow the last one.
 
 use std::ops::Range;
 
 use coracle_raft::Payload;
 
+use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::{Access, Command};
 use crate::{SlotId, WallMillis};
 
@@ -19,6 +20,9 @@ const ON_STACK_BYTES_MAX: usize = 4096 + 256;
 /// if there is any. Such an expiry was given as a time to live, which is the expiry less the stamp,
 /// and moves with it. For nodes that do not know the flag it is a Unix time.
 pub(crate) const TIMED: u8 = 1 << 7;
+
+/// Flag of a write that ends with a [`SessionTag`]. [`View::flags`] leaves it out.
+pub(super) const TAGGED: u8 = 1 << 6;
 
 /// Flags of [`Op::Set`].
 pub(crate) mod set {
@@ -50,6 +54,8 @@ pub(crate) mod expire {
 pub(crate) mod getex {
     /// Take the expiry away.
     pub(crate) const PERSIST: u8 = 1;
+    /// Leave the expiry as it is. Only in a session, which saves the reply.
+    pub(crate) const KEEP: u8 = 2;
 }
 
 /// Flags of [`Op::Scan`].
@@ -173,6 +179,8 @@ ops! {
     /// Says how many milliseconds the wall clock is ahead of log time, in place of the expiry. The
     /// first one starts log time, at its stamp.
     Time = 32 Write args 0..=0,
+    /// As [`Op::IncrBy`], on the counter of client ids. The client gets the id for the count.
+    NewClient = 33 Write args 2..=2,
 }
 
 impl Op {
@@ -230,17 +238,19 @@ pub(crate) struct Header {
     pub(crate) slot: SlotId,
     pub(crate) at: WallMillis,
     pub(crate) expires_at: i64,
+    pub(crate) tag: Option<SessionTag>,
 }
 
 impl Header {
     pub(crate) const fn new(op: Op, slot: SlotId, at: WallMillis) -> Self {
-        Self { op, flags: 0, slot, at, expires_at: 0 }
+        Self { op, flags: 0, slot, at, expires_at: 0, tag: None }
     }
 
     /// Encodes a command. It is put together on the stack if it is not too long, so that the one
     /// allocation is that of the payload.
     pub(crate) fn encode(self, args: &[&[u8]]) -> Command {
-        let size = HEADER_BYTES + args.iter().map(|arg| 4 + arg.len()).sum::<usize>();
+        let tag_bytes = if self.tag.is_some() { TAG_BYTES } else { 0 };
+        let size = HEADER_BYTES + tag_bytes + args.iter().map(|arg| 4 + arg.len()).sum::<usize>();
         let (mut stack, mut heap);
         let bytes = if size <= ON_STACK_BYTES_MAX {
             stack = [0; ON_STACK_BYTES_MAX];
@@ -249,7 +259,12 @@ impl Header {
             heap = vec![0; size];
             &mut heap[..]
         };
-        self.write(args, bytes);
+        let (command, end) = bytes.split_at_mut(size - tag_bytes);
+        self.write(args, command);
+        if let Some(tag) = self.tag {
+            end.copy_from_slice(&tag.encode(View::of_checked(command).fingerprint(0)));
+            command[1] |= TAGGED;
+        }
         let checksum = crc32c::crc32c(bytes);
         Command { payload: Payload::new(&*bytes, checksum), slot: self.slot, op: self.op }
     }
@@ -369,7 +384,7 @@ impl<'a> View<'a> {
         }
         Some(Self {
             op,
-            flags: header[1],
+            flags: header[1] & !TAGGED,
             slot: SlotId::of_command(u16::from_le_bytes([header[2], header[3]]))?,
             at: WallMillis(word(8)?),
             expires_at: i64::from_le_bytes(header[16..24].try_into().ok()?),
@@ -387,14 +402,37 @@ impl<'a> View<'a> {
             rest = tail.get(u32::from_le_bytes(*len) as usize..)?;
         }
         let numbers_fit = match view.op {
-            Op::IncrBy => view.arg(1).len() == 8,
+            Op::IncrBy | Op::NewClient => view.arg(1).len() == 8,
             Op::GetRange => view.arg(1).len() == 8 && view.arg(2).len() == 8,
             Op::SetRange | Op::Unchanged => view.arg(1).len() == 8,
             Op::Scan => view.arg(0).len() == 8 && view.arg(1).len() == 8,
             Op::RandomKey => view.arg(0).len() == 8,
             _ => true,
         };
-        (rest.is_empty() && numbers_fit).then_some(view)
+        let tag_bytes = if view.has_tag() { TAG_BYTES } else { 0 };
+        (rest.len() == tag_bytes && numbers_fit).then_some(view)
+    }
+
+    const fn has_tag(&self) -> bool {
+        self.bytes[1] & TAGGED != 0
+    }
+
+    /// Its place in a session, and its fingerprint.
+    pub(crate) fn tag(&self) -> Option<(SessionTag, u32)> {
+        self.bytes.last_chunk().filter(|_| self.has_tag()).map(SessionTag::decode)
+    }
+
+    /// A checksum of what a retry has in common with the first attempt: neither stamps nor the
+    /// versions of watched keys.
+    fn fingerprint(&self, before: u32) -> u32 {
+        if self.op == Op::Exec {
+            let parts = self.parts().filter(|part| part.op != Op::Unchanged);
+            return parts.fold(!before, |sum, part| part.fingerprint(sum));
+        }
+        let mut head = [0; 16];
+        head[..8].copy_from_slice(&self.bytes[..8]);
+        head[8..].copy_from_slice(&self.time_to_live().unwrap_or(self.expires_at).to_le_bytes());
+        crc32c::crc32c_append(crc32c::crc32c_append(before, &head), &self.bytes[HEADER_BYTES..])
     }
 
     /// Arguments as ranges of the encoding.
@@ -493,6 +531,7 @@ impl<'a> View<'a> {
     /// before the command is applied.
     pub(crate) const fn replies_at_commit(&self) -> bool {
         match self.op {
+            _ if self.has_tag() => false,
             Op::Set => self.flags & !(set::KEEP_TTL | TIMED) == 0,
             Op::MSet => true,
             _ => false,
@@ -514,8 +553,7 @@ mod tests {
         /// Whatever is encoded is read back; the checksum is that of the bytes.
         #[test]
         fn encoding_round_trips(key: Vec<u8>, value: Vec<u8>, flags in 0u8..16, at: u64, exp: i64) {
-            let header = Header {
-                op: Op::Set, flags, slot: slot(), at: WallMillis(at), expires_at: exp,
+            let header = Header { tag: None, op: Op::Set, flags, slot: slot(), at: WallMillis(at), expires_at: exp,
             };
             let command = header.encode(&[&key, &value]);
             let payload = command.payload();

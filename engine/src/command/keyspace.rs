@@ -16,6 +16,7 @@ pub(super) fn decode(spec: &Spec, args: &[&[u8]], at: WallMillis) -> Result<Comm
     let first = SlotId::new(0).expect("slot 0 exists");
     let header = |op| Header::new(op, first, at);
     match spec.id {
+        CommandId::KvSession => Ok(super::controller::new_client(at)),
         CommandId::DbSize => Ok(header(Op::Size).encode(&[])),
         CommandId::RandomKey => Ok(header(Op::RandomKey).encode(&[&[0; 8]])),
         CommandId::Keys => {

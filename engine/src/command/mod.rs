@@ -9,7 +9,9 @@ pub mod docs;
 pub(crate) mod encoding;
 pub(crate) mod glob;
 mod keyspace;
+mod once;
 mod table;
+mod tag;
 mod transaction;
 
 use coracle_raft::Payload;
@@ -17,13 +19,17 @@ use coracle_raft::Payload;
 pub use controller::read_configuration;
 pub(crate) use controller::store_configuration;
 pub use decode::{
-    COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, decode, decode_spec, parse_integer,
-    unknown_command, wrong_arity,
+    COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, decode, decode_once, decode_spec,
+    parse_integer, unknown_command, wrong_arity,
 };
 pub(crate) use decode::{NOT_A_FLOAT, NOT_AN_INTEGER, TOO_LONG};
+pub use once::Once;
+pub(crate) use once::already_acknowledged;
 pub use table::{CommandId, SPECS, Scope, Spec, lookup};
+pub use tag::{SessionLimits, SessionTag};
+pub(crate) use tag::{client_id, is_client_id};
 pub(crate) use transaction::batch;
-pub use transaction::{Watched, transaction};
+pub use transaction::{Watched, transaction, transaction_once};
 
 use crate::SlotId;
 use crate::command::encoding::{Op, View};
@@ -87,6 +93,11 @@ impl Command {
     /// Whether it was made by [`transaction()`].
     pub const fn is_transaction(&self) -> bool {
         matches!(self.op, Op::Exec)
+    }
+
+    /// Whether it belongs to a session.
+    pub(crate) fn has_tag(&self) -> bool {
+        self.payload.bytes()[1] & encoding::TAGGED != 0
     }
 
     /// The commands that it is made of; none if it is one itself.

@@ -8,7 +8,7 @@ pub enum Scope {
     Node,
     /// The core that leads its keys' group, through the engine.
     Data,
-    /// The leaders of all groups, through the engine; it names no key.
+    /// The leaders of all groups or the controller, through the engine; it names no key.
     Keyspace,
     /// The connection, which gathers commands for the engine.
     Transaction,
@@ -400,6 +400,16 @@ commands! {
         flags["write" "fast"] acl["@keyspace" "@write" "@fast"] tips[]
         "generic" "2.2.0" "key"
         "Removes the time to live of a key.";
+
+    // Sessions.
+    KvSession "kv.session" 1 Keyspace keys(0, 0, 0)
+        flags["write" "noscript"] acl["@write" "@slow"] tips["nondeterministic_output"]
+        "generic" "0.1.0" ""
+        "Returns a new client id for KV.ONCE.";
+    KvOnce "kv.once" -6 Data keys(1, 1, 1)
+        flags["write" "noscript"] acl["@write" "@slow"] tips[]
+        "generic" "0.1.0" "key client number acknowledged command [argument ...]"
+        "Executes a write once, and answers its retries with the saved reply.";
 }
 
 /// Slots of the lookup table; at least twice the number of commands keeps probes short.

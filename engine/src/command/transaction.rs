@@ -1,7 +1,7 @@
 //! Several commands put together as one.
 
 use crate::command::encoding::{Header, Op, TIMED};
-use crate::command::{Access, Command};
+use crate::command::{Access, Command, SessionTag};
 use crate::{SlotId, WallMillis};
 
 /// A key that must not have changed.
@@ -21,6 +21,25 @@ pub struct Watched {
 /// # Panics
 /// If there are neither commands nor watched keys.
 pub fn transaction(watched: &[Watched], commands: &[Command], at: WallMillis) -> Command {
+    encode(watched, commands, at, None)
+}
+
+/// As [`transaction()`], in a session.
+pub fn transaction_once(
+    watched: &[Watched],
+    commands: &[Command],
+    at: WallMillis,
+    tag: SessionTag,
+) -> Command {
+    encode(watched, commands, at, Some(tag))
+}
+
+fn encode(
+    watched: &[Watched],
+    commands: &[Command],
+    at: WallMillis,
+    tag: Option<SessionTag>,
+) -> Command {
     let guard = |watched: &Watched| {
         let header = Header::new(Op::Unchanged, SlotId::of_key(&watched.key), at);
         header.encode(&[&watched.key, &watched.version.to_le_bytes()])
@@ -30,7 +49,7 @@ pub fn transaction(watched: &[Watched], commands: &[Command], at: WallMillis) ->
     let parts: Vec<_> = parts.map(|command| command.payload().bytes()).collect();
     let first = commands.iter().chain(&guards).next().expect("it has a key");
     // Its parts may set a time to live, or ask for one.
-    Header { flags: TIMED, ..Header::new(Op::Exec, first.slot(), at) }.encode(&parts)
+    Header { flags: TIMED, tag, ..Header::new(Op::Exec, first.slot(), at) }.encode(&parts)
 }
 
 /// Commands on one bucket, all reads or all writes, for its leader; see

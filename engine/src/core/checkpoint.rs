@@ -271,5 +271,9 @@ fn open_section(
         at.index = group.raft.last_index();
     }
     let about = About { group: id, bucket: bucket_id, at, clock, values_from };
-    Some(OpenSection { view, draft: SectionDraft::new(about) })
+    let mut draft = SectionDraft::new(about);
+    if !planted(Bug::CheckpointLacksSessions) {
+        draft.set_sessions(group.store.buckets()[bucket].sessions());
+    }
+    Some(OpenSection { view, draft })
 }

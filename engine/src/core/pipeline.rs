@@ -18,7 +18,7 @@ use crate::core::Core;
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task};
 use crate::sorted::SortedMap;
-use crate::{BucketId, ClientId, ReadMode, Request, Via};
+use crate::{BucketId, ClientId, ReadMode, Request, SlotId, Via};
 
 /// Commands on one bucket that begin together.
 const TOGETHER_MAX: usize = 128;
@@ -213,8 +213,12 @@ struct Ready {
 impl Core {
     /// A client's command: begins it, or keeps it until those before it are answered, or until it
     /// is known which of those behind it go with it.
-    pub(super) fn request(&mut self, request: Request) {
+    pub(super) fn request(&mut self, mut request: Request) {
         self.ctx.counters.commands += 1;
+        if request.command.slot() == SlotId::CONTROLLER {
+            // It has no slot that a client could be redirected to.
+            request.via = Via::Plain;
+        }
         let command = &request.command;
         let (bucket, led) = (self.bucket_of(command), self.led_term(command));
         let is_forwarded = request.via == Via::Plain && bucket.is_some() && led.is_none();
@@ -263,8 +267,10 @@ impl Core {
             let is_for_leader = led.is_some()
                 || (*via == Via::Plain
                     && (access == Access::Write || *read_mode == ReadMode::Leader));
-            let is_single =
-                command.is_transaction() || command.changes_and_shows() || !is_for_leader;
+            let is_single = command.is_transaction()
+                || command.changes_and_shows()
+                || !is_for_leader
+                || self.ctx.session_refusal(command).is_some();
             let is_forwarded = *via == Via::Plain && led.is_none();
             let bytes = command.payload().len();
             if let Some(before) = buckets.get_mut(&bucket) {

@@ -1,9 +1,9 @@
 //! Where a command goes: executed here, sent on, redirected, or kept until its group has a leader.
 
-use coracle_raft::{GroupId, NodeId, ProposeError, ReadPolicy};
+use coracle_raft::{GroupId, LogIndex, NodeId, ProposeError, ReadPolicy};
 
-use crate::command::encoding::Op;
-use crate::command::{Access, KEY_BYTES_MAX};
+use crate::command::encoding::{Op, View};
+use crate::command::{Access, Command, KEY_BYTES_MAX, is_client_id};
 use crate::core::Core;
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
@@ -114,7 +114,7 @@ impl Core {
                 return Some(Reply::error("CROSSSLOT Keys in request don't hash to the same slot"));
             }
         }
-        None
+        self.ctx.session_refusal(command)
     }
 
     /// Whether this follower may serve the read by asking the leader for a read index.
@@ -131,9 +131,10 @@ impl Core {
         let view = task.command.view();
         // A cluster that is full must still be able to grow.
         let adds_memory = view.adds_memory() && view.slot != SlotId::CONTROLLER;
+        let saves_values = task.command.has_tag() && view.shows_values();
         let early = view.replies_at_commit();
         let ctx = &mut self.ctx;
-        if let Some(reply) = ctx.admit_write(&task, adds_memory) {
+        if let Some(reply) = ctx.admit_write(&task, adds_memory || saves_values) {
             return ctx.refuse(&task, reply);
         }
         if !ctx.has_disk_for(id, adds_memory) {
@@ -149,6 +150,9 @@ impl Core {
             && ctx.groups[id].raft.propose(task.command.payload().clone()).is_ok()
         {
             ctx.groups.mark(id);
+            return ctx.refuse(&task, Reply::OK);
+        }
+        if planted(Bug::ReplySavedBeforeCommit) && ctx.has_appended(id, &task.command) {
             return ctx.refuse(&task, Reply::OK);
         }
         let deadline = match task.origin {
@@ -269,6 +273,37 @@ impl Core {
 }
 
 impl Context {
+    /// Why a command of a session must reach no log, and no other node.
+    pub(super) fn session_refusal(&self, command: &Command) -> Option<Reply> {
+        if !command.has_tag() && command.op() != Op::NewClient {
+            return None;
+        }
+        // With a configuration all nodes know sessions.
+        if self.config.map.number() == 0 {
+            return Some(Reply::error(
+                "TRYAGAIN sessions begin once all nodes have started with this version; see 'coracle \
+                 ctl status'",
+            ));
+        }
+        let client = command.view().tag()?.0.client;
+        (!is_client_id(self.config.map.configuration().cluster_id, client)).then(|| {
+            Reply::Error(format!(
+                "SESSIONUNKNOWN {client} is no client id of this cluster; use KV.SESSION"
+            ))
+        })
+    }
+
+    /// Whether an attempt at the same `SET` is in the log, and not committed.
+    fn has_appended(&self, id: GroupId, command: &Command) -> bool {
+        let name = |view: View<'_>| view.tag().map(|(tag, _)| (tag.client, tag.number));
+        let (raft, view) = (&self.groups[id].raft, command.view());
+        let indexes = raft.commit().next().get()..=raft.last_index().get();
+        let mut entries = indexes.filter_map(|index| raft.recent_entry(LogIndex::new(index)));
+        (view.op, view.flags) == (Op::Set, 0)
+            && command.has_tag()
+            && entries.any(|entry| View::parse(entry.payload.bytes()).and_then(name) == name(view))
+    }
+
     /// `None` if the write may be appended.
     fn admit_write(&mut self, task: &Task, adds_memory: bool) -> Option<Reply> {
         if adds_memory && self.memory_bytes() >= self.config.memory_budget_bytes as u64 {

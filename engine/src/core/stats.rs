@@ -19,6 +19,8 @@ impl Core {
             placed: shards.placed,
             keys: shards.keys,
             keys_led: shards.keys_led,
+            sessions: shards.sessions,
+            session_bytes: shards.session_bytes,
             keys_with_expiry: shards.keys_with_expiry,
             keys_led_with_expiry: shards.keys_led_with_expiry,
             keys_expired: shards.keys_expired,
@@ -62,6 +64,10 @@ impl Core {
             sum.placed += u64::from(leader == Some(ctx.config.map.preferred_leader(group.id)));
             sum.keys += keys;
             sum.keys_led += leads * keys;
+            for bucket in group.store.buckets() {
+                sum.sessions += bucket.sessions().len() as u64;
+                sum.session_bytes += bucket.sessions().bytes() as u64;
+            }
             sum.keys_with_expiry += expiring;
             sum.keys_led_with_expiry += leads * expiring;
             sum.keys_expired += group.store.totals().expired;

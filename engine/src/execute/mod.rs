@@ -1,6 +1,7 @@
 //! What commands do to a bucket and what they answer.
 
 pub(crate) mod log_command;
+mod once;
 pub(crate) mod read;
 pub(crate) mod scan;
 pub(crate) mod transaction;
@@ -31,12 +32,14 @@ pub(crate) fn apply(
                 false => Reply::OK,
             });
         }
-        // Before anything is changed: the command comes again when the values are there.
-        if command.view.op == Op::Exec {
-            return transaction::execute(bucket, values, command);
-        }
-        command.missing(bucket, values).map_err(|wanted| vec![wanted])?;
-        Ok(write::execute(bucket, values, command))
+        once::execute(bucket, command, |bucket, command| {
+            // Before anything is changed: the command comes again when the values are there.
+            if command.view.op == Op::Exec {
+                return transaction::execute(bucket, values, command);
+            }
+            command.missing(bucket, values).map_err(|wanted| vec![wanted])?;
+            Ok(write::execute(bucket, values, command))
+        })
     })
 }
 

@@ -38,7 +38,7 @@ impl<'a> Write<'a, '_> {
             Op::Set => self.set(),
             Op::MSet => self.mset(),
             Op::Append => self.append(),
-            Op::IncrBy => self.incr_by(),
+            Op::IncrBy | Op::NewClient => self.incr_by(),
             Op::SetRange => self.set_range(),
             Op::Del if planted(Bug::UnaskedDeleteSkipped) && !self.command.asked => Reply::OK,
             Op::Del => Reply::count(view.keys().filter(|key| self.remove(key)).count()),
@@ -58,6 +58,7 @@ impl<'a> Write<'a, '_> {
                 });
                 Reply::Integer(i64::from(cleared == Some(true)))
             }
+            Op::GetEx if view.flags & getex::KEEP != 0 => self.old(view.key()),
             Op::GetEx => self.get_ex(),
             Op::MSetNx => {
                 if view.keys().any(|key| self.get(key).is_some()) {

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use coracle_raft::{LogIndex, LogLocation, LogPosition};
 
-use crate::command::Command;
 use crate::command::encoding::Op;
+use crate::command::{Command, client_id};
 use crate::execute::log_command::LogCommand;
 use crate::execute::read::ReadBlocked;
 use crate::execute::values::{FOREIGN_SLOT, Values};
@@ -208,6 +208,13 @@ impl Group {
 
     /// The write of `task` is applied, with this result: if this replica holds what it should.
     fn answer(&self, task: Task, reply: Reply, turn: &mut Turn<'_, '_>) {
+        let reply = match (task.command.op(), reply) {
+            (Op::NewClient, Reply::Integer(count)) => {
+                let id = client_id(turn.map.configuration().cluster_id, count.cast_unsigned());
+                Reply::Integer(id.cast_signed())
+            }
+            (_, reply) => reply,
+        };
         let outcome = if self.may_serve() {
             Outcome::Done(reply)
         } else {

@@ -89,10 +89,10 @@ impl BlockedBuckets {
         }
     }
 
-    /// Whether a client waits for anything in any line.
-    pub(crate) fn have_tasks(&self) -> bool {
+    /// Whether a client or a session waits for a reply from any line.
+    pub(crate) fn owe_replies(&self) -> bool {
         let waits = |step: &BlockedStep| match step {
-            BlockedStep::Write { task, .. } => task.is_some(),
+            BlockedStep::Write { task, command, .. } => task.is_some() || command.has_tag(),
             BlockedStep::Read(_) => true,
             BlockedStep::Sweep { .. } | BlockedStep::Check { .. } => false,
         };

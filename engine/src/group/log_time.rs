@@ -36,6 +36,9 @@ const AGREEMENT_TICKS: u32 = 20;
 /// How far ahead of the wall clock the stamp of a command may be while that moves the log clock.
 pub(crate) const STAMP_AHEAD_MS_MAX: u64 = 5_000;
 
+/// How old log time may be when a session is renewed. A stamp on each write would cost a copy.
+const SESSION_CLOCK_MS: u64 = 1000;
+
 /// Due keys that one clock entry removes from a group, or a few more: half a millisecond of work.
 const SWEEP_KEYS: usize = 512;
 
@@ -107,10 +110,10 @@ impl Group {
             return Ok(task);
         };
         let [_, stamp, expires_at] = header.as_chunks().0 else { return Ok(task) };
-        let is_timed = header[1] & TIMED != 0;
+        let (is_timed, has_tag) = (header[1] & TIMED != 0, task.command.has_tag());
         if is_timed && self.gives_time() {
             task.command = restamped(&task.command, self.time.at(clocks.boot));
-        } else if is_timed && !self.can_stamp() {
+        } else if (is_timed || has_tag) && !self.can_stamp() {
             return Err(task);
         } else if now.ahead.is_none() {
             let is_ahead = u64::from_le_bytes(*stamp) > now.log + STAMP_AHEAD_MS_MAX;
@@ -122,7 +125,8 @@ impl Group {
             // A Unix time that has come since ends the key with this command, not after the next.
             let ends = u64::try_from(i64::from_le_bytes(*expires_at)).unwrap_or(0);
             let ends_now = now.is_past(ends) && !coming.is_past(ends);
-            if ends_now || bucket.expiry().has_due_between(coming, now) {
+            let is_stale = has_tag && now.log > coming.log + SESSION_CLOCK_MS;
+            if ends_now || is_stale || bucket.expiry().has_due_between(coming, now) {
                 self.propose_clock(now);
             }
         }

@@ -351,7 +351,7 @@ impl Group {
     /// Whether an entry concerns all buckets, and clients wait for what comes before it in some.
     fn must_wait(&self, next: &Committed) -> bool {
         !self.blocked.is_empty()
-            && self.blocked.have_tasks()
+            && self.blocked.owe_replies()
             && matches!(&next.command, Ok(Some(command)) if command.op() == Op::Flush)
             && !planted(Bug::FlushOvertakes)
     }

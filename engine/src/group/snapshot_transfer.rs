@@ -288,6 +288,12 @@ impl Group {
                 let mut reader = self
                     .store
                     .change(bucket_index, |bucket| SnapshotReader::new(bucket, at, clock));
+                let is_move = !self.raft.membership().learners.is_empty();
+                if planted(Bug::SnapshotLacksSessions)
+                    || (is_move && planted(Bug::MoveLosesSessions))
+                {
+                    reader.drop_sessions();
+                }
                 if planted(Bug::SnapshotIndexTooLow) {
                     reader.begin.at.index = outgoing.base.index;
                 }
@@ -419,6 +425,10 @@ impl Group {
                 }
                 self.take_items(bucket, items, turn)?;
                 record = without_long_values(bucket, index, items).ok()?;
+            }
+            Piece::Sessions { bucket, index, bytes } => {
+                let builder = incoming.builder.as_mut().filter(|it| is_of(it, bucket, index))?;
+                builder.add_sessions(bytes).ok()?;
             }
             Piece::End { bucket, index, digest } => {
                 let builder = incoming.builder.take()?;

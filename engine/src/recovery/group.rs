@@ -306,6 +306,12 @@ impl GroupRecovery {
                 // Its beginning was forgotten, which means that a newer snapshot is whole.
                 _ => true,
             },
+            Ok(Piece::Sessions { bucket, index, bytes }) => match self.builder.get_mut(&bucket) {
+                Some(builder) if builder.begin.at.index == index => {
+                    builder.add_sessions(bytes).is_ok()
+                }
+                _ => true,
+            },
             Ok(Piece::End { bucket, index, digest }) => match self.builder.remove(&bucket) {
                 Some(builder) if builder.begin.at.index == index => {
                     let Ok(bucket) = builder.finish(digest) else { return false };

@@ -1,9 +1,9 @@
 //! Bucket snapshots as bytes: what stands in `State` records and in Raft snapshots.
 //!
-//! A snapshot of a bucket is a begin, pieces with items, and an end with a digest, all naming
-//! the bucket and the index they stand for. Little-endian; each is one payload. Whoever receives
-//! one writes long values as records of their own, right before the piece they came in; the piece
-//! in its log only has their length.
+//! A snapshot of a bucket is a begin, pieces with items and sessions, and an end with a digest,
+//! all naming the bucket and the index they stand for. Little-endian; each is one payload. Whoever
+//! receives one writes long values as records of their own, right before the piece they came in;
+//! the piece in its log only has their length.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,8 @@ use crate::BucketId;
 use crate::planted::{Bug, planted};
 use crate::snapshot::judgement::{Judgement, Standing};
 use crate::store::{
-    Bucket, DropQueue, Item, Key, LogClock, Part, SMALL_VALUE_BYTES, Value, ViewId, item_digest,
+    Bucket, DropQueue, Item, Key, LogClock, Part, SMALL_VALUE_BYTES, Sessions, Value, ViewId,
+    item_digest,
 };
 use crate::values::cache::Cache;
 use crate::values::located::{Located, Wanted};
@@ -31,6 +32,10 @@ const BASE: u8 = 4;
 const STANDING: u8 = 5;
 /// A begin in a group with log time: by how much the wall clock is ahead of it comes last, i64.
 const BEGIN_WITH_LOG_TIME: u8 = 6;
+const SESSIONS: u8 = 7;
+
+/// More than the sessions of one bucket can have.
+const SESSIONS_BYTES_MAX: usize = 256 << 20;
 
 /// Where and when a bucket snapshot was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +59,13 @@ pub(crate) enum Piece<'a> {
         index: LogIndex,
         items: Items<'a>,
     },
-    /// The snapshot is whole if the items add up to this.
+    /// The next bytes of the bucket's session table.
+    Sessions {
+        bucket: BucketId,
+        index: LogIndex,
+        bytes: &'a [u8],
+    },
+    /// The snapshot is whole if the items and sessions add up to this.
     End {
         bucket: BucketId,
         index: LogIndex,
@@ -182,6 +193,10 @@ impl<'a> Piece<'a> {
                 let (bucket, index) = (bucket(&mut cursor)?, LogIndex::new(cursor.u64()?));
                 return Some(Self::Items { bucket, index, items: Items { rest: cursor.0 } });
             }
+            SESSIONS => {
+                let (bucket, index) = (bucket(&mut cursor)?, LogIndex::new(cursor.u64()?));
+                return Some(Self::Sessions { bucket, index, bytes: cursor.0 });
+            }
             END => Self::End {
                 bucket: bucket(&mut cursor)?,
                 index: LogIndex::new(cursor.u64()?),
@@ -249,15 +264,15 @@ pub(crate) fn encode_standing(Judgement { standing, index }: Judgement) -> Paylo
     payload(bytes)
 }
 
-/// Puts together a piece with items.
+/// Puts together a piece with items or sessions.
 struct PieceWriter {
     bytes: Vec<u8>,
 }
 
 impl PieceWriter {
-    fn new(bucket: BucketId, index: LogIndex, capacity: usize) -> Self {
+    fn new(kind: u8, bucket: BucketId, index: LogIndex, capacity: usize) -> Self {
         let mut bytes = Vec::with_capacity(capacity);
-        bytes.push(ITEMS);
+        bytes.push(kind);
         bytes.extend_from_slice(&bucket.0.to_le_bytes());
         bytes.extend_from_slice(&index.get().to_le_bytes());
         Self { bytes }
@@ -290,7 +305,7 @@ pub(crate) fn without_long_values(
     index: LogIndex,
     items: Items<'_>,
 ) -> Result<Payload, Malformed> {
-    let mut writer = PieceWriter::new(bucket, index, items.rest.len().min(64 << 10));
+    let mut writer = PieceWriter::new(ITEMS, bucket, index, items.rest.len().min(64 << 10));
     let mut items = items;
     while let Some(mut item) = items.next()? {
         if let PieceValue::Here(value) = item.value
@@ -319,6 +334,8 @@ pub(crate) struct SnapshotReader {
     view: Option<ViewId>,
     /// What comes next.
     items: VecDeque<Item>,
+    /// What is left of the session table, which follows the items.
+    sessions: VecDeque<u8>,
     digest: u64,
     oldest_segment: Option<u64>,
     /// Values of the next piece that were read from the disk.
@@ -332,7 +349,21 @@ impl SnapshotReader {
         let hasher = ahash::RandomState::with_seeds(at.index.get(), 1, 2, 3);
         let fetched = HashMap::with_hasher(hasher);
         let (view, items) = (Some(bucket.begin_view(at.index)), VecDeque::new());
-        Self { begin, view, items, digest: 0, oldest_segment: bucket.live().oldest(), fetched }
+        let (sessions, digest) = (bucket.sessions().encode().into(), bucket.sessions().digest());
+        Self {
+            begin,
+            view,
+            items,
+            sessions,
+            digest,
+            oldest_segment: bucket.live().oldest(),
+            fetched,
+        }
+    }
+
+    /// Before the first piece; only planted bugs do that.
+    pub(crate) fn drop_sessions(&mut self) {
+        (self.sessions, self.digest) = Default::default();
     }
 
     /// Takes the items of a piece of about `bytes_max` from the bucket, to be called before each:
@@ -400,12 +431,18 @@ impl SnapshotReader {
     /// value of it is not there.
     pub(crate) fn next(&mut self, bytes_max: usize, cache: &Cache) -> Option<(Payload, bool)> {
         let Begin { bucket, at, .. } = self.begin;
+        if self.items.is_empty() && !self.sessions.is_empty() {
+            let len = self.sessions.len().min(bytes_max.max(1));
+            let mut writer = PieceWriter::new(SESSIONS, bucket, at.index, ITEM_BYTES + len);
+            writer.bytes.extend(self.sessions.drain(..len));
+            return Some((payload(writer.bytes), false));
+        }
         if self.items.is_empty() {
             return Some((encode_end(bucket, at.index, self.digest), true));
         }
         let sizes =
             self.next_items(bytes_max).map(|it| it.key.bytes().len() + it.value.len() + ITEM_BYTES);
-        let mut writer = PieceWriter::new(bucket, at.index, sizes.sum());
+        let mut writer = PieceWriter::new(ITEMS, bucket, at.index, sizes.sum());
         let count = self.next_items(bytes_max).count();
         let mut digest = self.digest;
         for item in self.items.iter().take(count) {
@@ -450,19 +487,28 @@ pub(crate) struct SnapshotBuilder {
     pub(crate) begin: Begin,
     bucket: Bucket,
     digest: u64,
+    sessions: Vec<u8>,
 }
 
 impl SnapshotBuilder {
     /// `blank` is an empty bucket of the number that `begin` names.
     pub(crate) fn new(begin: Begin, mut blank: Bucket) -> Self {
         (blank.base, blank.base_clock) = (begin.at, begin.clock);
-        Self { begin, bucket: blank, digest: 0 }
+        Self { begin, bucket: blank, digest: 0, sessions: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, item: Item) -> Result<(), Malformed> {
         self.digest = self.digest.wrapping_add(item_digest(&item, item.expires_at));
         let fits = self.bucket.takes(item.key.bytes()) && self.bucket.insert(item).is_none();
         if fits { Ok(()) } else { Err(Malformed) }
+    }
+
+    pub(crate) fn add_sessions(&mut self, bytes: &[u8]) -> Result<(), Malformed> {
+        if self.sessions.len() + bytes.len() > SESSIONS_BYTES_MAX {
+            return Err(Malformed);
+        }
+        self.sessions.extend_from_slice(bytes);
+        Ok(())
     }
 
     /// What has arrived so far.
@@ -480,8 +526,11 @@ impl SnapshotBuilder {
         self.bucket.flush(drops);
     }
 
-    /// The bucket, if it is what was reader.
-    pub(crate) fn finish(self, digest: u64) -> Result<Bucket, Malformed> {
+    /// The bucket, if it is what was sent.
+    pub(crate) fn finish(mut self, digest: u64) -> Result<Bucket, Malformed> {
+        let found = Sessions::decode(&self.sessions).ok_or(Malformed)?;
+        self.digest = self.digest.wrapping_add(found.digest());
+        self.bucket.change_sessions(|sessions| *sessions = found);
         let whole = self.digest == digest && self.bucket.totals().keys as u64 == self.begin.count;
         if whole { Ok(self.bucket) } else { Err(Malformed) }
     }
@@ -575,6 +624,9 @@ mod tests {
                         let PieceValue::Here(value) = item.value else { return Err(Malformed) };
                         builder.add(item.with(Value::Memory(value.to_vec())))?;
                     }
+                }
+                Piece::Sessions { bytes, .. } => {
+                    builder.as_mut().ok_or(Malformed)?.add_sessions(bytes)?
                 }
                 Piece::End { digest, .. } => return builder.ok_or(Malformed)?.finish(digest),
                 Piece::Base { .. } | Piece::Standing(_) => return Err(Malformed),

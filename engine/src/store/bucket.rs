@@ -16,6 +16,7 @@ use crate::store::digest::item_digest;
 use crate::store::expiry::ExpiryIndex;
 use crate::store::item::Item;
 use crate::store::live_bytes::LiveBytes;
+use crate::store::sessions::Sessions;
 use crate::store::table::{Probe, SlotTable, Walk};
 use crate::store::totals::Totals;
 use crate::store::views::{Part, View, ViewId};
@@ -57,6 +58,7 @@ pub(crate) struct Bucket {
     longest_value: usize,
     /// Views of what was here, few at any time and none most of the time.
     views: Vec<View>,
+    sessions: Sessions,
     /// Entries up to here are already in: the bucket came from a snapshot.
     pub(crate) base: LogPosition,
     /// What the group's log clock showed there.
@@ -79,6 +81,7 @@ impl Bucket {
             digest: 0,
             longest_value: 0,
             views: Vec::new(),
+            sessions: Sessions::default(),
             base: LogPosition::default(),
             base_clock: LogClock::default(),
         }
@@ -300,6 +303,16 @@ impl Bucket {
         self.longest_value
     }
 
+    pub(crate) const fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    pub(crate) fn change_sessions(&mut self, change: impl FnOnce(&mut Sessions)) {
+        self.totals.memory -= self.sessions.bytes();
+        change(&mut self.sessions);
+        self.totals.memory += self.sessions.bytes();
+    }
+
     pub(crate) const fn live(&self) -> &LiveBytes {
         &self.live
     }
@@ -343,7 +356,7 @@ impl Bucket {
         None
     }
 
-    /// Forgets every key, and leaves what held them in the drops.
+    /// Forgets every key, and leaves what held them in the drops. Sessions stay.
     pub(crate) fn flush(&mut self, drops: &mut DropQueue) {
         let expiry = if planted(Bug::FlushForgetsExpiry) {
             ExpiryIndex::default()
@@ -351,6 +364,7 @@ impl Bucket {
             mem::take(&mut self.expiry)
         };
         let Totals { mut memory, expired, .. } = self.totals;
+        memory -= self.sessions.bytes();
         for view in self.views.drain(..) {
             let (saved, bytes) = view.end();
             memory -= bytes;
@@ -361,7 +375,7 @@ impl Bucket {
         self.live = LiveBytes::default();
         self.dirty = BTreeSet::new();
         self.digest = 0;
-        self.totals = Totals { expired, ..Totals::default() };
+        self.totals = Totals { memory: self.sessions.bytes(), expired, ..Totals::default() };
     }
 
     /// Begins a view of what is here now: it has the effect of `at`, and of no entry after it.
@@ -413,16 +427,17 @@ impl Bucket {
         self.slot(slot).map_or(0, SlotTable::len)
     }
 
-    /// Sum over all items of a hash of everything that replicas must agree on. It is kept up to
-    /// date by every change.
-    pub(crate) const fn digest(&self) -> u64 {
-        self.digest
+    /// A hash of everything that replicas must agree on. Takes time in proportion to the sessions.
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest.wrapping_add(self.sessions.digest())
     }
 
     /// What [`Bucket::digest`] must be, from every item.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn digest_of_items(&self) -> u64 {
-        self.items().fold(0, |sum, item| sum.wrapping_add(item_digest(item, item.expires_at)))
+        self.items().fold(self.sessions.digest(), |sum, item| {
+            sum.wrapping_add(item_digest(item, item.expires_at))
+        })
     }
 
     fn slot_index(&self, key: &[u8]) -> Option<usize> {

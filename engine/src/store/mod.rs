@@ -14,6 +14,7 @@ mod expiry;
 mod item;
 mod live_bytes;
 mod prefetch;
+mod sessions;
 mod table;
 mod totals;
 mod views;
@@ -27,6 +28,7 @@ pub(crate) use self::deferred_drop::DropQueue;
 pub(crate) use self::digest::item_digest;
 pub(crate) use self::item::{Item, Key, SMALL_VALUE_BYTES, Value};
 pub(crate) use self::prefetch::{PREFETCHED_KEYS, prefetch};
+pub(crate) use self::sessions::{Attempt, Sessions};
 pub(crate) use self::table::Walk;
 pub(crate) use self::totals::Totals;
 pub(crate) use self::views::{Part, VIEW_PART_KEYS, ViewId};
@@ -115,6 +117,7 @@ impl Store {
         self.change(bucket_index, |bucket| {
             if index > bucket.base.index {
                 bucket.sweep(clock, max);
+                bucket.change_sessions(|sessions| sessions.expire(clock.log));
             }
         });
     }
@@ -122,19 +125,24 @@ impl Store {
     /// What a flush at `index` does: forgets every key of every bucket that has not got its effect
     /// already. Takes time in proportion to the slots, not to the keys.
     pub(crate) fn flush(&mut self, index: LogIndex, drops: &mut DropQueue) {
+        let now = self.clock.log;
         let spared = usize::from(planted(Bug::FlushSparesBucket));
         for bucket_index in 0..self.buckets.len() - spared {
             self.change(bucket_index, |bucket| {
                 if index > bucket.base.index || planted(Bug::FlushAppliedTwice) {
                     bucket.flush(drops);
+                    // A bucket that waited for a value has skipped the clock entries in its line.
+                    bucket.change_sessions(|sessions| sessions.expire(now));
                 }
             });
         }
     }
 
-    /// Buckets with keys that are due.
+    /// Buckets with keys or sessions that are due.
     pub(crate) fn buckets_due(&self, now: LogClock) -> usize {
-        let due = |bucket: &&Bucket| bucket.expiry().first_due(now).is_some();
+        let due = |bucket: &&Bucket| {
+            bucket.expiry().first_due(now).is_some() || bucket.sessions().are_due(now.log)
+        };
         self.buckets.iter().filter(due).count()
     }
 
@@ -183,7 +191,7 @@ impl Store {
         self.buckets.iter().map(|bucket| bucket.live().total()).sum()
     }
 
-    /// Order-independent digest of all items.
+    /// Order-independent digest of all items and sessions.
     pub(crate) fn digest(&self) -> u64 {
         self.buckets.iter().fold(0, |sum, bucket| sum.wrapping_add(bucket.digest()))
     }

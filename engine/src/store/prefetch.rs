@@ -51,6 +51,7 @@ fn look(commands: &[Option<(&Store, &Command)>; PREFETCHED_KEYS]) {
     for (bucket, slot, _) in keys.iter().flatten() {
         black_box(bucket.slot(*slot).map(SlotTable::is_empty));
     }
+    look_for_sessions(commands);
     let mut probes: [Option<Probe<'_>>; PREFETCHED_KEYS] = [None; PREFETCHED_KEYS];
     for (probe, key) in probes.iter_mut().zip(&keys) {
         *probe = key.and_then(|(bucket, slot, key)| bucket.probe(slot, key));
@@ -65,5 +66,20 @@ fn look(commands: &[Option<(&Store, &Command)>; PREFETCHED_KEYS]) {
     }
     for item in items.iter().flatten() {
         black_box((item.key.bytes().first(), item.version, item.sum));
+    }
+}
+
+fn look_for_sessions(commands: &[Option<(&Store, &Command)>; PREFETCHED_KEYS]) {
+    let mut tagged = commands.iter().flatten().filter(|(_, command)| command.has_tag()).peekable();
+    if tagged.peek().is_none() {
+        return;
+    }
+    let mut clients = [None; PREFETCHED_KEYS];
+    for (client, (store, command)) in clients.iter_mut().zip(tagged) {
+        let id = command.view().tag().map(|(tag, _)| tag.client);
+        *client = store.bucket(command.slot()).map(Bucket::sessions).zip(id);
+    }
+    for depth in 0..3 {
+        clients.iter().flatten().for_each(|(sessions, client)| sessions.touch(*client, depth));
     }
 }

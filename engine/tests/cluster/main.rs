@@ -28,6 +28,7 @@ mod refetch;
 mod repair;
 mod routing;
 mod scrub;
+mod sessions;
 mod space;
 mod storm;
 mod succession;

@@ -55,7 +55,7 @@ fn place(cluster: &mut Cluster, via: u32, nodes: &[u32]) {
     assert!(cluster.run_until(2000, |it| it.map().number() == next.number));
 }
 
-fn move_to(cluster: &mut Cluster, nodes: &[u32]) {
+pub(crate) fn move_to(cluster: &mut Cluster, nodes: &[u32]) {
     place(cluster, 1, nodes);
     cluster.wait_for_moves();
 }
@@ -65,14 +65,14 @@ fn voters(cluster: &Cluster, node: u32) -> Vec<u32> {
     raft.membership().voters.iter().map(|node| node.get()).collect()
 }
 
-fn checkpoint(cluster: &mut Cluster) {
+pub(crate) fn checkpoint(cluster: &mut Cluster) {
     for _ in 0..8 {
         cluster.checkpoint(1 << 20);
         cluster.run(60);
     }
 }
 
-fn restart(cluster: &mut Cluster, nodes: impl Iterator<Item = u32> + Clone) {
+pub(crate) fn restart(cluster: &mut Cluster, nodes: impl Iterator<Item = u32> + Clone) {
     nodes.clone().for_each(|node| cluster.kill(node));
     nodes.for_each(|node| cluster.start(node));
 }

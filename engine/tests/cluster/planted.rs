@@ -14,7 +14,7 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
     Nowhere, checkpoint, divergence, faults, keyspace, moves, nemesis, pipeline, read_rounds,
-    refetch, repair, values, views,
+    refetch, repair, sessions, values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -38,6 +38,27 @@ fn check<B: Copy + Into<&'static str>>(cases: &[(B, fn(), &str)]) {
         Some(_) => None,
     });
     assert_eq!(missed.collect::<Vec<_>>(), [] as [String; 0]);
+}
+
+#[test]
+fn sessions_find_planted_bugs() {
+    let survive = sessions::replies_survive_a_flush_a_new_leader_and_restarts;
+    check(&[
+        (Bug::CheckpointLacksSessions, survive, "twice"),
+        (Bug::RepliesTrimmedEarly, survive, "twice"),
+        (
+            Bug::SnapshotLacksSessions,
+            sessions::a_snapshot_brings_the_sessions_and_the_log_keeps_them,
+            "differs",
+        ),
+        (Bug::MoveLosesSessions, sessions::sessions_move_with_their_shard, "twice"),
+        (Bug::ReplySavedBeforeCommit, sessions::a_retry_waits_for_the_commit, "early"),
+        (
+            Bug::EvictionForgotten,
+            sessions::an_idle_session_expires_and_is_never_taken_for_a_new_one,
+            "twice",
+        ),
+    ]);
 }
 
 #[test]

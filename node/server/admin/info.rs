@@ -183,6 +183,8 @@ fn stats(w: &mut Writer<'_>) {
     w.sum("coracle_failed_loads", |core| core.failed_loads);
     w.sum("coracle_values_read", |core| core.values_read);
     w.sum("coracle_values_scrubbed", |core| core.values_scrubbed);
+    w.sum("coracle_sessions", |core| core.sessions);
+    w.sum("coracle_session_bytes", |core| core.session_bytes);
     w.sum("coracle_failed_reads", |core| core.failed_reads);
     w.sum("coracle_checks", |core| core.checks);
     w.sum("coracle_divergences", |core| core.divergences);

@@ -2,7 +2,8 @@
 //! commands, and the engine executes them as one.
 
 use coracle_engine::command::{
-    self, COMMAND_BYTES_MAX, Command, CommandId, Scope, Spec, Watched, transaction,
+    self, COMMAND_BYTES_MAX, Command, CommandId, Once, Scope, Spec, Watched, transaction,
+    transaction_once,
 };
 use coracle_engine::{Reply, Token, WallMillis};
 
@@ -38,6 +39,10 @@ pub(crate) struct Transaction {
     asked: Vec<Vec<u8>>,
     /// The command that asks for them, once it is under way.
     token: Option<Token>,
+}
+
+fn is_named(name: &[u8], id: CommandId) -> bool {
+    command::lookup(name).is_some_and(|spec| spec.id == id)
 }
 
 /// What the connection does for a command.
@@ -94,7 +99,12 @@ impl Transaction {
             CommandId::Watch if is_open => "ERR WATCH inside MULTI is not allowed",
             CommandId::Exec if !is_open => "ERR EXEC without MULTI",
             CommandId::Discard if !is_open => "ERR DISCARD without MULTI",
-            CommandId::Exec => return self.execute(now),
+            CommandId::Exec => return self.execute(None, now),
+            CommandId::KvOnce
+                if is_named(args[5], CommandId::Exec) || is_named(args[5], CommandId::Discard) =>
+            {
+                return self.execute(Some(args), now);
+            }
             CommandId::Watch => return self.watch(spec, args, now),
             CommandId::Multi => {
                 self.queue = Some(Vec::new());
@@ -113,6 +123,9 @@ impl Transaction {
     /// Keeps a command for `EXEC`.
     fn push(&mut self, spec: &'static Spec, args: &[&[u8]], now: WallMillis) -> Reply {
         let checked = match spec.scope {
+            Scope::Data if spec.id == CommandId::KvOnce => {
+                Err(Reply::error("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only"))
+            }
             Scope::Data => command::decode_spec(spec, args, now),
             _ => Err(Reply::Error(format!("ERR '{}' is not allowed in a transaction", spec.name))),
         };
@@ -137,20 +150,48 @@ impl Transaction {
         fits.then_some(()).ok_or_else(|| Reply::Error(text()))
     }
 
-    fn execute(&mut self, now: WallMillis) -> Step {
-        let Self { queue, failed, watched, .. } = std::mem::take(self);
-        if failed {
-            let text = "EXECABORT Transaction discarded because of previous errors.";
-            return Step::Answer(Reply::error(text));
-        }
-        let queue = queue.unwrap_or_default();
-        match queue.iter().map(|queued| queued.decode(now)).collect::<Result<Vec<_>, _>>() {
-            Err(refusal) => Step::Answer(refusal),
-            Ok(commands) if commands.is_empty() && watched.is_empty() => {
-                Step::Answer(Reply::Array(Vec::new()))
+    /// Ends the transaction. `once` has the arguments of `KV.ONCE`, if that ends it.
+    fn execute(&mut self, once: Option<&[&[u8]]>, now: WallMillis) -> Step {
+        let ended = std::mem::take(self);
+        let command = ended.commands(now).and_then(|commands| match once {
+            Some(args) => ended.in_session(&Once::parse(args)?, &commands, now),
+            None if commands.is_empty() && ended.watched.is_empty() => {
+                Err(Reply::Array(Vec::new()))
             }
-            Ok(commands) => Step::Submit(transaction(&watched, &commands, now)),
+            None => Ok(transaction(&ended.watched, &commands, now)),
+        });
+        command.map_or_else(Step::Answer, Step::Submit)
+    }
+
+    fn commands(&self, now: WallMillis) -> Result<Vec<Command>, Reply> {
+        if self.failed {
+            return Err(Reply::error(
+                "EXECABORT Transaction discarded because of previous errors.",
+            ));
         }
+        self.queue.iter().flatten().map(|queued| queued.decode(now)).collect()
+    }
+
+    fn in_session(
+        mut self,
+        once: &Once<'_>,
+        commands: &[Command],
+        now: WallMillis,
+    ) -> Result<Command, Reply> {
+        let [name] = once.command else {
+            return Err(Reply::error(
+                "EXECABORT Transaction discarded because of: wrong number of arguments",
+            ));
+        };
+        if is_named(name, CommandId::Discard) {
+            // No key has this version: unless the reply is saved already, it becomes that of a
+            // failed `WATCH`.
+            self.watched = vec![Watched { key: once.key.to_vec(), version: -1 }];
+        }
+        self.grow(once.key.len())?;
+        let first = self.queue.iter().flatten().next().map(|queued| &*queued.args[1]);
+        once.check_key(first.or_else(|| Some(&self.watched.first()?.key)))?;
+        Ok(transaction_once(&self.watched, commands, now, once.tag))
     }
 
     /// Asks for the versions of keys. The connection takes no other command until they are known.

@@ -227,7 +227,8 @@ impl Controller {
     fn next_configuration(&mut self, ctx: &Context, is_interval: bool) -> Option<Configuration> {
         let map = &ctx.config.map;
         if map.number() == 0 {
-            return Some(map.first_configuration());
+            let cluster_id = crc32c::crc32c(&ctx.config.seed.to_le_bytes());
+            return Some(Configuration { cluster_id, ..map.first_configuration() });
         }
         if !map.leaving().is_empty() && self.vacated.len() > map.group_count() as usize {
             return Some(map.configuration().without_leaving());

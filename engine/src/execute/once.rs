@@ -1,0 +1,54 @@
+//! A write of a session: it is executed only if the bucket has no answer to it.
+
+use std::collections::BTreeMap;
+
+use crate::Reply;
+use crate::command::VALUE_BYTES_MAX;
+use crate::command::encoding::Op;
+use crate::execute::log_command::LogCommand;
+use crate::execute::read::REPLY_BYTES_MAX;
+use crate::store::{Attempt, Bucket};
+use crate::values::located::Wanted;
+
+/// What the reply to a command counts as beside values. Limits depend on it, so it is a part of the
+/// format of the log.
+const REPLY_BYTES: usize = 128;
+
+/// Calls `run` for a command without a session, and for the first attempt of any other.
+pub(super) fn execute(
+    bucket: &mut Bucket,
+    command: LogCommand<'_>,
+    run: impl FnOnce(&mut Bucket, LogCommand<'_>) -> Result<Reply, Vec<Wanted>>,
+) -> Result<Reply, Vec<Wanted>> {
+    let Some((tag, fingerprint)) = command.view.tag() else { return run(bucket, command) };
+    let reply_bytes = u32::try_from(reply_bytes_max(bucket, &command)).unwrap_or(u32::MAX);
+    let attempt = Attempt { tag, fingerprint, reply_bytes };
+    if let Some(reply) = bucket.sessions().answer(&attempt) {
+        return Ok(reply);
+    }
+    // Any replica may get the retry, so all of them compute the reply.
+    let reply = run(bucket, LogCommand { asked: true, ..command })?;
+    bucket.change_sessions(|sessions| sessions.save(&attempt, &reply, command.clock.log));
+    Ok(reply)
+}
+
+/// From lengths alone, which every replica knows.
+fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
+    let view = &command.view;
+    let old = |key| bucket.get(key, command.clock).map_or(0, |item| item.value.len());
+    if view.op != Op::Exec {
+        return REPLY_BYTES + if view.shows_values() { old(view.key()) } else { 0 };
+    }
+    let (mut lengths, mut values) = (BTreeMap::new(), 0);
+    for part in view.parts() {
+        let offset = if part.op == Op::SetRange { part.number(1).unsigned_abs() } else { 0 };
+        let growth = if part.adds_memory() { offset as usize + part.bytes().len() } else { 0 };
+        for key in part.keys() {
+            let len = lengths.entry(key).or_insert_with(|| old(key));
+            values += if part.shows_values() { *len } else { 0 };
+            *len = (*len + growth).min(VALUE_BYTES_MAX);
+        }
+    }
+    let overhead = REPLY_BYTES * view.parts().count();
+    overhead + (values + 8 * view.keys().count()).min(REPLY_BYTES_MAX)
+}

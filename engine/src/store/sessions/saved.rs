@@ -1,0 +1,127 @@
+//! Replies as sessions keep them. The bytes are described in `docs/checkpoint-format.md`.
+
+use coracle_raft::Payload;
+
+use crate::{Reply, Slice};
+
+const NULL: u8 = 0;
+const INTEGER: u8 = 1;
+const STATUS: u8 = 2;
+const ERROR: u8 = 3;
+const BULK: u8 = 4;
+const ARRAY: u8 = 5;
+
+/// All that a command on keys can answer. Their positions stand in files.
+const STATUSES: [&str; 3] = ["OK", "string", "none"];
+/// `MGET` in a transaction.
+const DEPTH_MAX: u8 = 2;
+
+/// A reply. The usual ones need no allocation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum SavedReply {
+    Ok,
+    Null,
+    Integer(i64),
+    /// Values are sent from these bytes, so that retries take no memory.
+    Encoded(Payload),
+}
+
+impl SavedReply {
+    pub(super) fn new(reply: &Reply) -> Self {
+        match reply {
+            Reply::Status("OK") => Self::Ok,
+            Reply::Null => Self::Null,
+            Reply::Integer(number) => Self::Integer(*number),
+            _ => {
+                let mut bytes = Vec::with_capacity(reply.bytes());
+                write(reply, &mut bytes);
+                Self::Encoded(payload(&bytes))
+            }
+        }
+    }
+
+    pub(super) fn to_reply(&self) -> Reply {
+        match self {
+            Self::Ok => Reply::OK,
+            Self::Null => Reply::Null,
+            Self::Integer(number) => Reply::Integer(*number),
+            Self::Encoded(payload) => {
+                let value = |value: &[u8], after: usize| {
+                    let end = payload.len() - after;
+                    Reply::Value(Slice::new(payload.clone(), end - value.len(), end))
+                };
+                read(&mut payload.bytes(), DEPTH_MAX, &value).expect("it was encoded here")
+            }
+        }
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        write(&self.to_reply(), out);
+    }
+
+    /// Takes one reply off any bytes.
+    pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        Some(Self::new(&read(bytes, DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))?))
+    }
+}
+
+fn payload(bytes: &[u8]) -> Payload {
+    Payload::new(bytes, crc32c::crc32c(bytes))
+}
+
+fn write(reply: &Reply, out: &mut Vec<u8>) {
+    let mut put = |kind: u8, count: usize, bytes: &[u8]| {
+        out.push(kind);
+        out.extend(u32::try_from(count).expect("replies are bounded").to_le_bytes());
+        out.extend_from_slice(bytes);
+    };
+    match reply {
+        Reply::Null => out.push(NULL),
+        Reply::Integer(number) => out.extend([INTEGER].into_iter().chain(number.to_le_bytes())),
+        Reply::Status(text) => {
+            let position = STATUSES.iter().position(|known| known == text);
+            out.extend([STATUS, position.expect("every status is listed") as u8]);
+        }
+        Reply::Error(text) => put(ERROR, text.len(), text.as_bytes()),
+        Reply::Bulk(bytes) => put(BULK, bytes.len(), bytes),
+        Reply::Value(slice) => put(BULK, slice.bytes().len(), slice.bytes()),
+        Reply::Array(items) => {
+            put(ARRAY, items.len(), &[]);
+            items.iter().for_each(|item| write(item, out));
+        }
+        Reply::Map(_)
+        | Reply::Set(_)
+        | Reply::Double(_)
+        | Reply::Boolean(_)
+        | Reply::Verbatim(_) => {
+            unreachable!("no command on keys answers {reply:?}")
+        }
+    }
+}
+
+/// `value` gets the bytes of a value, and how many come after them.
+fn read(bytes: &mut &[u8], depth: u8, value: &dyn Fn(&[u8], usize) -> Reply) -> Option<Reply> {
+    let count = |bytes: &mut &[u8]| Some(u32::from_le_bytes(take(bytes)?) as usize);
+    Some(match take(bytes)? {
+        [NULL] => Reply::Null,
+        [INTEGER] => Reply::Integer(i64::from_le_bytes(take(bytes)?)),
+        [STATUS] => Reply::Status(STATUSES.get(usize::from(*bytes.split_off_first()?))?),
+        [ERROR] => {
+            let len = count(bytes)?;
+            Reply::error(str::from_utf8(bytes.split_off(..len)?).ok()?)
+        }
+        [BULK] => {
+            let len = count(bytes)?;
+            value(bytes.split_off(..len)?, bytes.len())
+        }
+        [ARRAY] if depth > 0 => {
+            let items = (0..count(bytes)?).map(|_| read(bytes, depth - 1, value));
+            Reply::Array(items.collect::<Option<_>>()?)
+        }
+        _ => return None,
+    })
+}
+
+pub(super) fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    bytes.split_off(..N)?.try_into().ok()
+}

@@ -1,0 +1,229 @@
+//! A write of a session takes effect once, and its retries get the same reply.
+
+use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::command::{Once, SPECS, Scope, decode_once};
+use coracle_engine::testing::{addr, show};
+use coracle_engine::{PROTOCOL_DYNAMIC, ReadMode, Reply, Token, Via};
+
+use crate::moves::{checkpoint, move_to, restart};
+
+fn options() -> ClusterOptions {
+    let (version, segment_bytes) = (PROTOCOL_DYNAMIC, 4 << 20);
+    ClusterOptions { groups: 1, buckets: 4, version, segment_bytes, ..Default::default() }
+}
+
+/// A cluster without a value cache, and one client.
+struct Session {
+    cluster: Cluster,
+    client: i64,
+    idle_ms: u32,
+}
+
+impl Session {
+    fn new() -> Self {
+        let mut cluster = Cluster::with_config(options(), |config| {
+            (config.value_cache_bytes_max, config.kept_entries_max) = (0, 0);
+        });
+        cluster.configuration();
+        cluster.run(100);
+        let mut session = Self { cluster, client: 0, idle_ms: 600_000 };
+        session.open(2);
+        session
+    }
+
+    fn open(&mut self, node: u32) {
+        let reply = self.cluster.call(addr(node, 0), "KV.SESSION");
+        let Reply::Integer(client) = reply else { panic!("{reply:?}") };
+        assert!(client > self.client, "ids ascend");
+        self.client = client;
+    }
+
+    fn submit(&mut self, node: u32, number: u64, command: &str) -> Token {
+        let key = command.split(' ').nth(1).unwrap();
+        let line = format!("KV.ONCE {key} {} {number} 0 {command}", self.client);
+        let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        let mut once = Once::parse(&args).unwrap();
+        once.tag.limits.idle_ms = self.idle_ms;
+        let command = decode_once(&once, self.cluster.wall()).unwrap();
+        self.cluster.submit_all(addr(node, 0), Via::Plain, ReadMode::Leader, None, vec![command])[0]
+    }
+
+    fn once(&mut self, node: u32, number: u64, command: &str) -> String {
+        let token = self.submit(node, number, command);
+        show(&self.cluster.wait(token))
+    }
+
+    fn call(&mut self, command: &str) -> String {
+        show(&self.cluster.call(addr(1, 0), command))
+    }
+
+    /// Saves a short reply, and one that takes two pieces of a snapshot.
+    fn write(&mut self) {
+        assert_eq!(self.call(&format!("SET k {}", long())), "+OK");
+        self.retry(1);
+    }
+
+    fn retry(&mut self, node: u32) {
+        assert!(self.once(node, 1, "GETDEL k")[1..] == long(), "executed twice");
+        assert_eq!(self.once(node, 2, "INCR k"), ":1", "executed twice");
+    }
+}
+
+fn long() -> String {
+    "old".repeat(100_000)
+}
+
+#[test]
+fn every_write_answers_as_without_a_session_and_its_retry_changes_nothing() {
+    let writes = "SET @ v,SET @ v GET PX 9000,SET @ v NX,PUT @ v,GETSET @ v,SETNX @ v,SETEX @ 9 v,\
+        PSETEX @ 9000 v,APPEND @ v,SETRANGE @ 1 v,INCR @,DECR @,INCRBY @ 2,DECRBY @ 2,\
+        INCRBYFLOAT @ 0.5,MSET @ v {@}2 w,MSETNX @ v,GETDEL @,GETEX @,GETEX @ EX 9,GETEX @ PERSIST,\
+        DEL @ {@}2,UNLINK @,EXPIRE @ 9,PEXPIRE @ 0,EXPIREAT @ 1,PEXPIREAT @ 1,PERSIST @";
+    for spec in SPECS.iter().filter(|it| it.scope == Scope::Data && it.has_flag("write")) {
+        let name = format!("{} ", spec.name.to_uppercase());
+        assert!(name == "KV.ONCE " || writes.split(',').any(|it| it.starts_with(&name)), "{name}");
+    }
+    let (mut session, mut number) = (Session::new(), 0);
+    for old in ["5".to_owned(), "x".repeat(200)] {
+        for write in writes.split(',') {
+            number += 1;
+            session.call(&format!("SET a {old}"));
+            session.call(&format!("SET b {old}"));
+            let (reply, write) = (session.call(&write.replace('@', "a")), write.replace('@', "b"));
+            assert_eq!(session.once(1, number, &write), reply, "{write}");
+            assert_eq!(session.call("GET b"), session.call("GET a"), "{write}");
+            session.call("SET b 77 EX 99");
+            let version = session.call("WATCH b");
+            assert_eq!(session.once(2, number, &write), reply, "{write}");
+            assert_eq!(session.call("WATCH b"), version, "{write}");
+        }
+    }
+    session.cluster.assert_replicas_agree();
+}
+
+#[test]
+fn bad_input_is_refused_and_changes_nothing() {
+    let mut session = Session::new();
+    let client = session.client.to_string();
+    assert_eq!(session.call(&format!("KV.ONCE k {client} 5 3 INCR k")), ":1");
+    let digest = |it: &Session| it.cluster.core(addr(1, 0)).digest(coracle_raft::GroupId::new(0));
+    let before = digest(&session);
+    for (arguments, code) in [
+        ("k @ 3 0 INCR k", "SESSIONACKED"),
+        ("k @ 9 9 INCR k", "SESSIONACKED"),
+        ("k @ 5 4 DECR k", "SESSIONREUSED"),
+        ("k @ 5 4 INCR {k}2", "ERR the key"),
+        ("k 0 1 0 INCR k", "SESSIONUNKNOWN"),
+        ("k @0 1 0 INCR k", "SESSIONUNKNOWN"),
+        ("k @ 6 5 FLUSHALL", "SESSIONCOMMAND"),
+        ("k @ 6 5 GET k", "SESSIONCOMMAND"),
+        ("k @ 6 5 KV.ONCE k @ 7 5 INCR k", "SESSIONCOMMAND"),
+        ("k @ 6 5 EXEC", "ERR EXEC without MULTI"),
+        ("k @ 6 5 INCR", "ERR wrong number"),
+        ("k @ 6 5 NOSUCH k", "ERR unknown command"),
+        ("k @ -6 5 INCR k", "ERR 'number'"),
+        ("k @ 6 5 DEL k a b", "CROSSSLOT"),
+    ] {
+        let reply = session.call(&format!("KV.ONCE {}", arguments.replace('@', &client)));
+        assert!(reply.starts_with(&format!("-{code}")), "{arguments}: {reply}");
+    }
+    assert_eq!(digest(&session), before);
+}
+
+#[test]
+fn sessions_wait_for_old_nodes() {
+    let mut cluster = Cluster::new(ClusterOptions { version: 2, ..options() });
+    cluster.wait_for_leaders();
+    for command in ["KV.SESSION", "KV.ONCE k 1 1 0 INCR k"] {
+        assert!(show(&cluster.call(addr(2, 0), command)).starts_with("-TRYAGAIN sessions begin"));
+    }
+}
+
+#[test]
+pub(crate) fn replies_survive_a_flush_a_new_leader_and_restarts() {
+    let mut session = Session::new();
+    session.write();
+    assert_eq!(session.call("FLUSHALL"), "+OK");
+    session.cluster.kill(1);
+    session.cluster.wait_for_leaders();
+    session.retry(2);
+    session.cluster.start(1);
+    session.cluster.run(300);
+    checkpoint(&mut session.cluster);
+    restart(&mut session.cluster, 1..=3);
+    session.retry(3);
+    assert_eq!(session.call("DBSIZE"), ":0");
+    session.open(3);
+    session.cluster.assert_replicas_agree();
+}
+
+/// Followers still wait for the old value when they come to the flush.
+#[test]
+fn a_flush_does_not_skip_the_write_of_a_session() {
+    let mut session = Session::new();
+    session.call(&format!("SET k {}", long()));
+    session.submit(1, 1, "GETDEL k");
+    assert_eq!(session.call("FLUSHALL"), "+OK");
+    session.cluster.assert_replicas_agree();
+}
+
+#[test]
+pub(crate) fn a_snapshot_brings_the_sessions_and_the_log_keeps_them() {
+    let mut session = Session::new();
+    session.cluster.kill(3);
+    session.write();
+    checkpoint(&mut session.cluster);
+    session.cluster.start(3);
+    session.cluster.run(1000);
+    restart(&mut session.cluster, 3..=3);
+    session.cluster.assert_replicas_agree();
+}
+
+#[test]
+pub(crate) fn sessions_move_with_their_shard() {
+    let mut session = Session::new();
+    session.write();
+    checkpoint(&mut session.cluster);
+    (0..3).for_each(|_| session.cluster.add_spare(1));
+    move_to(&mut session.cluster, &[4, 5, 6]);
+    session.retry(5);
+}
+
+#[test]
+pub(crate) fn a_retry_waits_for_the_commit() {
+    let mut session = Session::new();
+    session.cluster.isolate(1);
+    session.submit(1, 1, "SET k v");
+    assert!(session.once(1, 1, "SET k v").starts_with("-UNCERTAIN"), "answered early");
+}
+
+#[test]
+pub(crate) fn an_idle_session_expires_and_is_never_taken_for_a_new_one() {
+    let mut session = Session { idle_ms: 3000, ..Session::new() };
+    // The time in the log is old by now, and must not shorten the session.
+    session.cluster.run(1000);
+    session.write();
+    session.cluster.run(300);
+    session.retry(1);
+    assert!(session.cluster.core(addr(2, 0)).index_bytes() > long().len() as u64);
+    session.cluster.run(700);
+    let stats = session.cluster.core(addr(2, 0)).stats();
+    assert_eq!((stats.sessions, stats.session_bytes), (0, 0));
+    checkpoint(&mut session.cluster);
+    restart(&mut session.cluster, 1..=3);
+    assert!(session.once(1, 2, "INCR k").starts_with("-SESSIONEXPIRED"), "executed twice");
+    session.open(1);
+    assert_eq!(session.once(1, 1, "INCR k"), ":2");
+}
+
+#[test]
+fn a_replica_that_lost_the_old_value_still_agrees() {
+    let mut session = Session::new();
+    session.call(&format!("SET k {}", long()));
+    session.cluster.run(100);
+    session.cluster.damage_values(addr(3, 0), b"oldoldold");
+    session.retry(1);
+    session.cluster.run(300);
+    assert_eq!(session.cluster.core(addr(3, 0)).stats().values_damaged, 1);
+    session.cluster.assert_replicas_agree();
+}
