@@ -6,7 +6,7 @@
 //! drives them. `admin` answers commands that concern the node rather than the data. A module
 //! imports only those before it in this order:
 //!
-//! `clock`, `keepalive`, `ring_key`, `storage` → `session` → `admin` → `shared` → `peers` →
+//! `clock`, `keepalive`, `ring_key`, `storage` → `client_state` → `admin` → `shared` → `peers` →
 //! `clients` → `event_loop` → `start`.
 
 /// A named place where tests can end or stop the process (tests/README.md): nothing without the
@@ -20,6 +20,7 @@ macro_rules! failpoint {
 
 mod admin;
 mod background;
+mod client_state;
 mod clients;
 mod clock;
 mod event_loop;
@@ -28,7 +29,6 @@ mod failpoints;
 mod keepalive;
 mod peers;
 mod ring_key;
-mod session;
 mod shared;
 mod start;
 mod storage;

@@ -2,7 +2,7 @@
 
 use coracle_engine::{Reply, command};
 
-use super::super::session::{Session, valid_name};
+use super::super::client_state::{ClientState, valid_name};
 use super::replies::{
     bad_client_name, bulk, help, number, printable, unknown_sub, wrong_sub_arity,
 };
@@ -37,26 +37,26 @@ const HELP: &[&str] = &[
 ];
 
 /// Answers `CLIENT`; `args[0]` is the subcommand.
-pub(super) fn answer(args: &[&[u8]], session: &mut Session, view: &View<'_>) -> Reply {
+pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -> Reply {
     let name = args[0].to_ascii_lowercase();
     match (&name[..], &args[1..]) {
-        (b"id", []) => number(session.id),
-        (b"getname", []) if session.name.is_empty() => Reply::Null,
-        (b"getname", []) => bulk(&session.name),
+        (b"id", []) => number(state.id),
+        (b"getname", []) if state.name.is_empty() => Reply::Null,
+        (b"getname", []) => bulk(&state.name),
         (b"setname", [name]) => match valid_name(name) {
             Some(name) => {
-                session.name = name;
+                state.name = name;
                 Reply::OK
             }
             None => bad_client_name(),
         },
-        (b"setinfo", [what, value]) => set_info(what, value, session),
-        (b"info", []) => Reply::Verbatim(format!("{}\n", session.line(view.now, 0, 0))),
-        (b"no-evict", [state]) => switch(&mut session.no_evict, state),
-        (b"no-touch", [state]) => switch(&mut session.no_touch, state),
+        (b"setinfo", [what, value]) => set_info(what, value, state),
+        (b"info", []) => Reply::Verbatim(format!("{}\n", state.line(view.now, 0, 0))),
+        (b"no-evict", [mode]) => switch(&mut state.no_evict, mode),
+        (b"no-touch", [mode]) => switch(&mut state.no_touch, mode),
         // Clients send these when they use none of the special modes.
-        (b"reply", [state]) if state.eq_ignore_ascii_case(b"on") => Reply::OK,
-        (b"tracking", [state]) if state.eq_ignore_ascii_case(b"off") => Reply::OK,
+        (b"reply", [mode]) if mode.eq_ignore_ascii_case(b"on") => Reply::OK,
+        (b"tracking", [mode]) if mode.eq_ignore_ascii_case(b"off") => Reply::OK,
         (b"reply", [_]) => Reply::error("ERR CLIENT REPLY takes only ON here"),
         (b"tracking", [_, ..]) => Reply::error("ERR CLIENT TRACKING takes only OFF here"),
         (b"getredir", []) => Reply::Integer(-1),
@@ -71,7 +71,7 @@ pub(super) fn answer(args: &[&[u8]], session: &mut Session, view: &View<'_>) -> 
 }
 
 /// What `CLIENT LIST` and `CLIENT KILL` ask all cores; `None` for other subcommands.
-pub(super) fn question(args: &[&[u8]], session: &Session) -> Option<Result<Question, Reply>> {
+pub(super) fn question(args: &[&[u8]], state: &ClientState) -> Option<Result<Question, Reply>> {
     let is = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
     match &args[1..] {
         options if is("list") => Some(list(options).map(Question::List)),
@@ -80,7 +80,7 @@ pub(super) fn question(args: &[&[u8]], session: &Session) -> Option<Result<Quest
             let addr = Some(String::from_utf8_lossy(addr).into_owned());
             Some(Ok(Question::KillOne(Filter { addr, ..Filter::default() })))
         }
-        options if is("kill") => Some(kill(options, session.id).map(Question::Kill)),
+        options if is("kill") => Some(kill(options, state.id).map(Question::Kill)),
         _ => None,
     }
 }
@@ -146,11 +146,11 @@ fn syntax() -> Reply {
     Reply::error("ERR syntax error")
 }
 
-fn set_info(what: &[u8], value: &[u8], session: &mut Session) -> Reply {
+fn set_info(what: &[u8], value: &[u8], state: &mut ClientState) -> Reply {
     let (slot, shown) = if what.eq_ignore_ascii_case(b"lib-name") {
-        (&mut session.lib_name, "lib-name")
+        (&mut state.lib_name, "lib-name")
     } else if what.eq_ignore_ascii_case(b"lib-ver") {
-        (&mut session.lib_ver, "lib-ver")
+        (&mut state.lib_ver, "lib-ver")
     } else {
         return Reply::error(format!("ERR Unrecognized option '{}'", printable(what)));
     };
@@ -165,10 +165,10 @@ fn set_info(what: &[u8], value: &[u8], session: &mut Session) -> Reply {
     }
 }
 
-fn switch(flag: &mut bool, state: &[u8]) -> Reply {
-    if state.eq_ignore_ascii_case(b"on") {
+fn switch(flag: &mut bool, mode: &[u8]) -> Reply {
+    if mode.eq_ignore_ascii_case(b"on") {
         *flag = true;
-    } else if state.eq_ignore_ascii_case(b"off") {
+    } else if mode.eq_ignore_ascii_case(b"off") {
         *flag = false;
     } else {
         return syntax();

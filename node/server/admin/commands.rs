@@ -1,7 +1,7 @@
 //! Commands that a node answers by itself: handshake, connection state, documentation, and the
 //! subcommands of the other files of this module.
 //!
-//! In: a command with its arguments, the connection's [`Session`], a [`View`] of the node. Out:
+//! In: a command with its arguments, the connection's [`ClientState`], a [`View`] of the node. Out:
 //! an [`Outcome`]. Nothing here touches a socket, a file or the store.
 
 use coracle_engine::command::{self, Command, CommandId, Spec};
@@ -9,7 +9,7 @@ use coracle_engine::{ReadMode, Reply, WallMillis};
 use coracle_net::resp::Protocol;
 use coracle_raft::GroupId;
 
-use super::super::session::{Session, first_read_mode, valid_name};
+use super::super::client_state::{ClientState, first_read_mode, valid_name};
 use super::replies::{bad_client_name, bulk, number, printable};
 use super::surveys::Question;
 use super::view::{REDIS_VERSION, View};
@@ -37,10 +37,10 @@ pub(crate) fn allowed_before_auth(spec: &Spec) -> bool {
 pub(crate) fn execute(
     spec: &'static Spec,
     args: &[&[u8]],
-    session: &mut Session,
+    state: &mut ClientState,
     view: &View<'_>,
 ) -> Outcome {
-    if !session.authenticated && !allowed_before_auth(spec) {
+    if !state.authenticated && !allowed_before_auth(spec) {
         return Outcome::Reply(Reply::error("NOAUTH Authentication required."));
     }
     if !spec.accepts(args.len()) {
@@ -53,7 +53,7 @@ pub(crate) fn execute(
         return control::config(&args[1..], view).map_or_else(Outcome::Reply, Outcome::Controller);
     }
     if spec.id == CommandId::Client
-        && let Some(asked) = client::question(&args[1..], session)
+        && let Some(asked) = client::question(&args[1..], state)
     {
         return asked.map_or_else(Outcome::Reply, Outcome::Survey);
     }
@@ -62,10 +62,10 @@ pub(crate) fn execute(
     {
         return asked.map_or_else(Outcome::Reply, Outcome::Survey);
     }
-    Outcome::Reply(answer(spec, args, session, view))
+    Outcome::Reply(answer(spec, args, state, view))
 }
 
-fn answer(spec: &'static Spec, args: &[&[u8]], session: &mut Session, view: &View<'_>) -> Reply {
+fn answer(spec: &'static Spec, args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -> Reply {
     match spec.id {
         CommandId::Ping => match args {
             [_] => Reply::Status("PONG"),
@@ -73,26 +73,26 @@ fn answer(spec: &'static Spec, args: &[&[u8]], session: &mut Session, view: &Vie
             _ => command::wrong_arity(spec),
         },
         CommandId::Echo => Reply::Bulk(args[1].to_vec()),
-        CommandId::Hello => hello(&args[1..], session, view),
-        CommandId::Auth => auth(&args[1..], session, view),
+        CommandId::Hello => hello(&args[1..], state, view),
+        CommandId::Auth => auth(&args[1..], state, view),
         CommandId::Reset => {
-            session.reset(view.config);
+            state.reset(view.config);
             Reply::Status("RESET")
         }
         CommandId::Select => select(args[1]),
-        CommandId::Client => client::answer(&args[1..], session, view),
+        CommandId::Client => client::answer(&args[1..], state, view),
         CommandId::Command => command::docs::answer(args),
-        CommandId::Info => info::answer(&args[1..], session, view),
+        CommandId::Info => info::answer(&args[1..], state, view),
         CommandId::Config => config::answer(&args[1..], view),
         CommandId::Cluster => cluster::answer(&args[1..], view),
         CommandId::KvStatus => control::status(view),
         CommandId::ReadOnly => {
-            session.read_mode = ReadMode::AnyReplica;
+            state.read_mode = ReadMode::AnyReplica;
             Reply::OK
         }
         CommandId::ReadWrite => {
             // ioredis sends it when an endpoint begins to lead, and still reads other shards there.
-            session.read_mode = first_read_mode(view.config);
+            state.read_mode = first_read_mode(view.config);
             Reply::OK
         }
         CommandId::Asking => Reply::OK,
@@ -103,8 +103,8 @@ fn answer(spec: &'static Spec, args: &[&[u8]], session: &mut Session, view: &Vie
 }
 
 /// `HELLO [protover [AUTH username password] [SETNAME clientname]]` (Redis, "HELLO").
-fn hello(args: &[&[u8]], session: &mut Session, view: &View<'_>) -> Reply {
-    let mut protocol = session.protocol;
+fn hello(args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -> Reply {
+    let mut protocol = state.protocol;
     let mut rest = args;
     if let Some((version, options)) = args.split_first() {
         protocol = match command::parse_integer(version) {
@@ -118,10 +118,10 @@ fn hello(args: &[&[u8]], session: &mut Session, view: &View<'_>) -> Reply {
         rest = options;
     }
     let mut name = None;
-    let mut authenticated = session.authenticated;
+    let mut authenticated = state.authenticated;
     while let Some((option, values)) = rest.split_first() {
         rest = if option.eq_ignore_ascii_case(b"auth") && values.len() >= 2 {
-            if let Err(refusal) = check_password(values[0], values[1], session, view) {
+            if let Err(refusal) = check_password(values[0], values[1], state, view) {
                 return refusal;
             }
             authenticated = true;
@@ -144,10 +144,10 @@ fn hello(args: &[&[u8]], session: &mut Session, view: &View<'_>) -> Reply {
              select the RESP protocol version at the same time",
         );
     }
-    session.authenticated = true;
-    session.protocol = protocol;
+    state.authenticated = true;
+    state.protocol = protocol;
     if let Some(name) = name {
-        session.name = name;
+        state.name = name;
     }
     let version = match protocol {
         Protocol::Resp2 => 2,
@@ -157,7 +157,7 @@ fn hello(args: &[&[u8]], session: &mut Session, view: &View<'_>) -> Reply {
         (bulk("server"), bulk("redis")),
         (bulk("version"), bulk(REDIS_VERSION)),
         (bulk("proto"), Reply::Integer(version)),
-        (bulk("id"), number(session.id)),
+        (bulk("id"), number(state.id)),
         (bulk("mode"), bulk("cluster")),
         (bulk("role"), bulk("master")),
         (bulk("modules"), Reply::Array(Vec::new())),
@@ -165,19 +165,19 @@ fn hello(args: &[&[u8]], session: &mut Session, view: &View<'_>) -> Reply {
 }
 
 /// `AUTH [username] password`.
-fn auth(args: &[&[u8]], session: &mut Session, view: &View<'_>) -> Reply {
+fn auth(args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -> Reply {
     let checked = match args {
         [_] if view.config.password.is_none() => Err(Reply::error(
             "ERR AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
         )),
-        [password] => check_password(b"default", password, session, view),
-        [user, password] => check_password(user, password, session, view),
+        [password] => check_password(b"default", password, state, view),
+        [user, password] => check_password(user, password, state, view),
         _ => Err(Reply::error("ERR syntax error")),
     };
     match checked {
         Ok(()) => {
-            session.authenticated = true;
+            state.authenticated = true;
             Reply::OK
         }
         Err(refusal) => refusal,
@@ -189,20 +189,20 @@ fn auth(args: &[&[u8]], session: &mut Session, view: &View<'_>) -> Reply {
 fn check_password(
     user: &[u8],
     password: &[u8],
-    session: &Session,
+    state: &ClientState,
     view: &View<'_>,
 ) -> Result<(), Reply> {
-    if let Some(left_ms) = view.auth_backoff.refused_ms(session.ip, view.now) {
+    if let Some(left_ms) = view.auth_backoff.refused_ms(state.ip, view.now) {
         return Err(Reply::error(format!(
             "ERR too many failed AUTH attempts from this address, try again in {left_ms} ms"
         )));
     }
     let right_password = view.config.password.as_ref().is_none_or(|kept| kept.matches(password));
     if right_password & (user == b"default") {
-        view.auth_backoff.succeeded(session.ip);
+        view.auth_backoff.succeeded(state.ip);
         return Ok(());
     }
-    view.auth_backoff.failed(session.ip, view.now);
+    view.auth_backoff.failed(state.ip, view.now);
     Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."))
 }
 

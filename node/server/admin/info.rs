@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use coracle_engine::{CoreAddr, CoreId, CoreStats, Reply, Via, WallClocks};
 
-use super::super::session::Session;
+use super::super::client_state::ClientState;
 use super::cluster_view;
 use super::stats::{ClientUse, NodeStats};
 use super::view::{REDIS_VERSION, View};
@@ -27,9 +27,9 @@ const SECTIONS: [(&str, Section); 9] = [
 ];
 
 /// Answers `INFO`; `wanted` are the requested sections, and none means all.
-pub(super) fn answer(wanted: &[&[u8]], session: &Session, view: &View<'_>) -> Reply {
+pub(super) fn answer(wanted: &[&[u8]], state: &ClientState, view: &View<'_>) -> Reply {
     let stats = (view.stats)();
-    let mut writer = Writer { text: String::new(), stats: &stats, session, view };
+    let mut writer = Writer { text: String::new(), stats: &stats, state, view };
     for (name, section) in SECTIONS {
         let is_wanted = wanted.iter().any(|wanted| {
             [name, "all", "default", "everything"]
@@ -53,7 +53,7 @@ pub(super) fn answer(wanted: &[&[u8]], session: &Session, view: &View<'_>) -> Re
 struct Writer<'a> {
     text: String,
     stats: &'a NodeStats,
-    session: &'a Session,
+    state: &'a ClientState,
     view: &'a View<'a>,
 }
 
@@ -76,7 +76,7 @@ fn node_id(view: &View<'_>) -> String {
 fn server(w: &mut Writer<'_>) {
     let (view, me) = (w.view, w.view.config.me());
     let uptime = view.now.0.saturating_sub(view.started.0) / 1000;
-    let port = match w.session.via {
+    let port = match w.state.via {
         Via::Plain => me.plain_port,
         Via::Core => me.core_port + view.me.core.0,
     };
@@ -269,7 +269,7 @@ fn cluster(w: &mut Writer<'_>) {
 }
 
 fn keyspace(w: &mut Writer<'_>) {
-    let (keys, expires) = w.stats.keys_for(w.session.via, w.view.me.core);
+    let (keys, expires) = w.stats.keys_for(w.state.via, w.view.me.core);
     if keys > 0 {
         w.line("db0", format_args!("keys={keys},expires={expires},avg_ttl=0"));
     }
@@ -281,15 +281,15 @@ fn mebibytes(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::session::tests::session;
+    use super::super::super::client_state::tests::state;
     use super::super::tests::{Fixture, text};
     use super::*;
 
     fn info(flags: &str, sections: &[&str]) -> String {
         let fixture = Fixture::new(flags);
         let sections: Vec<&[u8]> = sections.iter().map(|name| name.as_bytes()).collect();
-        let session = session(Via::Core, &fixture.config);
-        text(fixture.with_leaders(&|_| None, |view| answer(&sections, &session, view)))
+        let state = state(Via::Core, &fixture.config);
+        text(fixture.with_leaders(&|_| None, |view| answer(&sections, &state, view)))
     }
 
     /// The lines that clients look for.

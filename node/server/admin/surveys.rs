@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::{CoreId, Reply, Token};
 
-use super::super::session::Session;
+use super::super::client_state::ClientState;
 
 /// Surveys that may be open at once.
 const OPEN_MAX: usize = 32;
@@ -35,12 +35,12 @@ pub(crate) struct Filter {
 
 impl Filter {
     /// Whether a client is selected.
-    pub(crate) fn matches(&self, session: &Session) -> bool {
+    pub(crate) fn matches(&self, state: &ClientState) -> bool {
         !self.matches_none
-            && self.ids.as_ref().is_none_or(|ids| ids.contains(&session.id))
-            && self.addr.as_ref().is_none_or(|addr| *addr == session.peer)
-            && self.laddr.as_ref().is_none_or(|addr| *addr == session.local)
-            && self.skip != Some(session.id)
+            && self.ids.as_ref().is_none_or(|ids| ids.contains(&state.id))
+            && self.addr.as_ref().is_none_or(|addr| *addr == state.peer)
+            && self.laddr.as_ref().is_none_or(|addr| *addr == state.local)
+            && self.skip != Some(state.id)
     }
 }
 

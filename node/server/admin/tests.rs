@@ -4,8 +4,8 @@ use coracle_engine::{ReadMode, Reply, Via, WallClocks, WallMillis, command};
 use coracle_net::resp::Protocol;
 use coracle_raft::{GroupId, NodeId};
 
-use super::super::session::Session;
-use super::super::session::tests::session;
+use super::super::client_state::ClientState;
+use super::super::client_state::tests::state;
 use super::replies::bulk;
 use super::surveys::Filter;
 use super::view::REDIS_VERSION;
@@ -65,21 +65,21 @@ impl Fixture {
         })
     }
 
-    fn outcome(&self, session: &mut Session, line: &str) -> Outcome {
+    fn outcome(&self, state: &mut ClientState, line: &str) -> Outcome {
         let args: Vec<&[u8]> = line.split_whitespace().map(str::as_bytes).collect();
         let spec = command::lookup(args[0]).expect(line);
-        self.with_leaders(&|_| Some(NodeId::new(1)), |view| execute(spec, &args, session, view))
+        self.with_leaders(&|_| Some(NodeId::new(1)), |view| execute(spec, &args, state, view))
     }
 
-    fn run(&self, session: &mut Session, line: &str) -> Reply {
-        match self.outcome(session, line) {
+    fn run(&self, state: &mut ClientState, line: &str) -> Reply {
+        match self.outcome(state, line) {
             Outcome::Reply(reply) => reply,
             other => panic!("{line}: {other:?}"),
         }
     }
 
     fn fresh(&self, line: &str) -> Reply {
-        self.run(&mut session(Via::Plain, &self.config), line)
+        self.run(&mut state(Via::Plain, &self.config), line)
     }
 }
 
@@ -102,16 +102,16 @@ fn field<'a>(map: &'a Reply, name: &str) -> &'a Reply {
 #[test]
 fn hello_switches_the_protocol_and_describes_the_server() {
     let fixture = Fixture::new("");
-    let mut session = session(Via::Core, &fixture.config);
+    let mut state = state(Via::Core, &fixture.config);
     for (version, protocol) in [(3, Protocol::Resp3), (2, Protocol::Resp2)] {
-        let map = fixture.run(&mut session, &format!("HELLO {version} SETNAME web"));
-        assert_eq!(session.protocol, protocol);
+        let map = fixture.run(&mut state, &format!("HELLO {version} SETNAME web"));
+        assert_eq!(state.protocol, protocol);
         assert_eq!(*field(&map, "version"), bulk(REDIS_VERSION), "a string, redis-cli asserts");
         assert_eq!(*field(&map, "proto"), Reply::Integer(version));
         assert_eq!(*field(&map, "mode"), bulk("cluster"));
         assert_eq!(*field(&map, "modules"), Reply::Array(vec![]));
     }
-    assert_eq!(session.name, "web");
+    assert_eq!(state.name, "web");
     let cases = [
         ("HELLO 4", "NOPROTO unsupported protocol version"),
         ("HELLO x", "ERR Protocol version is not an integer or out of range"),
@@ -119,8 +119,8 @@ fn hello_switches_the_protocol_and_describes_the_server() {
         ("HELLO 3 AUTH default", "ERR Syntax error in HELLO option 'AUTH'"),
     ];
     for (line, error) in cases {
-        assert_eq!(fixture.run(&mut session, line), Reply::error(error), "{line}");
-        assert_eq!(session.protocol, Protocol::Resp2, "{line} changes nothing");
+        assert_eq!(fixture.run(&mut state, line), Reply::error(error), "{line}");
+        assert_eq!(state.protocol, Protocol::Resp2, "{line} changes nothing");
     }
 }
 
@@ -128,26 +128,26 @@ fn hello_switches_the_protocol_and_describes_the_server() {
 #[test]
 fn a_password_closes_everything_but_the_handshake() {
     let fixture = Fixture::with_password(b"sesame");
-    let mut session = session(Via::Plain, &fixture.config);
+    let mut state = state(Via::Plain, &fixture.config);
     let refused = |reply: Reply| text(reply).starts_with("NOAUTH ");
     for line in ["CLUSTER SLOTS", "INFO", "COMMAND", "CLIENT LIST", "CONFIG GET *", "HELLO 3"] {
-        assert!(refused(fixture.run(&mut session, line)), "{line}");
+        assert!(refused(fixture.run(&mut state, line)), "{line}");
     }
-    assert!(refused(fixture.run(&mut session, "PING")));
+    assert!(refused(fixture.run(&mut state, "PING")));
     let wrong = ["AUTH open", "AUTH default open", "AUTH root sesame", "HELLO 3 AUTH root sesame"];
     for line in wrong {
-        let reply = text(fixture.run(&mut session, line));
+        let reply = text(fixture.run(&mut state, line));
         assert_eq!(
             reply, "WRONGPASS invalid username-password pair or user is disabled.",
             "{line}"
         );
-        assert!(!session.authenticated, "{line}");
+        assert!(!state.authenticated, "{line}");
     }
     for line in ["AUTH sesame", "AUTH default sesame", "HELLO 3 AUTH default sesame"] {
-        fixture.run(&mut session, line);
-        assert!(session.authenticated, "{line}");
-        assert_eq!(fixture.run(&mut session, "RESET"), Reply::Status("RESET"));
-        assert!(!session.authenticated, "RESET logs out");
+        fixture.run(&mut state, line);
+        assert!(state.authenticated, "{line}");
+        assert_eq!(fixture.run(&mut state, "RESET"), Reply::Status("RESET"));
+        assert!(!state.authenticated, "RESET logs out");
     }
     let open = Fixture::new("");
     assert!(text(open.fresh("AUTH x")).starts_with("ERR AUTH <password> called without any"));
@@ -158,7 +158,7 @@ fn a_password_closes_everything_but_the_handshake() {
 #[test]
 fn guessing_the_password_is_slowed_down() {
     let fixture = Fixture::with_password(b"sesame");
-    let mut guesser = session(Via::Plain, &fixture.config);
+    let mut guesser = state(Via::Plain, &fixture.config);
     let lines = ["AUTH open", "AUTH root sesame", "HELLO 2 AUTH default x"];
     let mut wrong = 0;
     let refusal = loop {
@@ -174,7 +174,7 @@ fn guessing_the_password_is_slowed_down() {
     for line in lines.iter().chain(&["AUTH sesame", "AUTH root x", "HELLO 3 AUTH default sesame"]) {
         assert_eq!(text(fixture.run(&mut guesser, line)), want, "{line}");
     }
-    let mut other = session(Via::Plain, &fixture.config);
+    let mut other = state(Via::Plain, &fixture.config);
     other.ip = std::net::Ipv4Addr::new(127, 0, 0, 2).into();
     assert_eq!(fixture.run(&mut other, "AUTH sesame"), Reply::OK);
 }
@@ -263,7 +263,7 @@ fn client_list_and_kill_ask_all_cores() {
         ),
     ];
     for (line, want) in cases {
-        let outcome = fixture.outcome(&mut session(Via::Plain, &fixture.config), line);
+        let outcome = fixture.outcome(&mut state(Via::Plain, &fixture.config), line);
         assert_eq!(outcome, Outcome::Survey(want), "{line}");
     }
     let refusals = [
@@ -284,35 +284,35 @@ fn client_list_and_kill_ask_all_cores() {
 #[test]
 fn quit_closes_after_its_reply() {
     let fixture = Fixture::with_password(b"x");
-    let mut session = session(Via::Plain, &fixture.config);
-    assert_eq!(fixture.outcome(&mut session, "QUIT"), Outcome::ReplyThenClose(Reply::OK));
+    let mut state = state(Via::Plain, &fixture.config);
+    assert_eq!(fixture.outcome(&mut state, "QUIT"), Outcome::ReplyThenClose(Reply::OK));
 }
 
 /// `CONFIG GET` of what redis-benchmark asks; the password never shows; nothing can be set.
 #[test]
 fn config_shows_names_of_redis_and_changes_nothing() {
     let fixture = Fixture::with_password(b"canary-9");
-    let mut session = session(Via::Plain, &fixture.config);
-    fixture.run(&mut session, "AUTH canary-9");
-    let get = |session: &mut Session, line: &str| match fixture.run(session, line) {
+    let mut state = state(Via::Plain, &fixture.config);
+    fixture.run(&mut state, "AUTH canary-9");
+    let get = |state: &mut ClientState, line: &str| match fixture.run(state, line) {
         Reply::Map(pairs) => pairs.into_iter().map(|(k, v)| (text(k), text(v))).collect::<Vec<_>>(),
         other => panic!("{other:?}"),
     };
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-    assert_eq!(get(&mut session, "CONFIG GET save"), [pair("save", "")]);
-    assert_eq!(get(&mut session, "CONFIG GET appendonly"), [pair("appendonly", "yes")]);
-    let two = get(&mut session, "CONFIG GET databases timeout");
+    assert_eq!(get(&mut state, "CONFIG GET save"), [pair("save", "")]);
+    assert_eq!(get(&mut state, "CONFIG GET appendonly"), [pair("appendonly", "yes")]);
+    let two = get(&mut state, "CONFIG GET databases timeout");
     assert_eq!(two, [pair("databases", "1"), pair("timeout", "0")]);
-    assert_eq!(get(&mut session, "CONFIG GET nothing"), []);
-    let all = get(&mut session, "CONFIG GET *");
+    assert_eq!(get(&mut state, "CONFIG GET nothing"), []);
+    let all = get(&mut state, "CONFIG GET *");
     assert!(all.is_sorted() && all.len() > 8, "{all:?}");
     assert!(!format!("{all:?}").contains("canary"), "{all:?}");
-    let set = text(fixture.run(&mut session, "CONFIG SET maxmemory 1"));
+    let set = text(fixture.run(&mut state, "CONFIG SET maxmemory 1"));
     assert!(set.contains("immutable") && set.contains("'maxmemory'"), "{set}");
     for line in ["CONFIG SET maxmemory-policy NoEviction databases 1", "CONFIG RESETSTAT"] {
-        assert_eq!(fixture.run(&mut session, line), Reply::OK, "{line}");
+        assert_eq!(fixture.run(&mut state, line), Reply::OK, "{line}");
     }
-    let unknown = text(fixture.run(&mut session, "CONFIG SET foo 1"));
+    let unknown = text(fixture.run(&mut state, "CONFIG SET foo 1"));
     assert_eq!(unknown, "ERR Unknown option or number of arguments for CONFIG SET - 'foo'");
 }
 
@@ -320,21 +320,21 @@ fn config_shows_names_of_redis_and_changes_nothing() {
 #[test]
 fn connection_state_changes_and_resets() {
     let fixture = Fixture::new("");
-    let mut session = session(Via::Core, &fixture.config);
-    fixture.run(&mut session, "READONLY");
-    assert_eq!(session.read_mode, ReadMode::AnyReplica);
-    fixture.run(&mut session, "READWRITE");
-    assert_eq!(session.read_mode, ReadMode::Leader);
-    fixture.run(&mut session, "READONLY");
-    fixture.run(&mut session, "HELLO 3 SETNAME a");
-    session.note("client", WallMillis(0));
-    let line = text(fixture.run(&mut session, "CLIENT INFO"));
+    let mut state = state(Via::Core, &fixture.config);
+    fixture.run(&mut state, "READONLY");
+    assert_eq!(state.read_mode, ReadMode::AnyReplica);
+    fixture.run(&mut state, "READWRITE");
+    assert_eq!(state.read_mode, ReadMode::Leader);
+    fixture.run(&mut state, "READONLY");
+    fixture.run(&mut state, "HELLO 3 SETNAME a");
+    state.note("client", WallMillis(0));
+    let line = text(fixture.run(&mut state, "CLIENT INFO"));
     for part in ["id=7 ", "addr=127.0.0.1:5 ", "name=a ", "flags=r ", "resp=3", "cmd=client"] {
         assert!(line.contains(part), "{part} in {line}");
     }
-    fixture.run(&mut session, "RESET");
-    assert_eq!(session.read_mode, ReadMode::Leader);
-    assert_eq!((session.protocol, session.name.as_str()), (Protocol::Resp2, ""));
+    fixture.run(&mut state, "RESET");
+    assert_eq!(state.read_mode, ReadMode::Leader);
+    assert_eq!((state.protocol, state.name.as_str()), (Protocol::Resp2, ""));
 }
 
 /// `COMMAND` answers with rows of ten and knows every command of the table.
@@ -357,7 +357,7 @@ fn every_node_command_has_an_answer() {
     let fixture = Fixture::new("");
     for spec in command::SPECS.iter().filter(|spec| spec.scope == command::Scope::Node) {
         let line = format!("{}{}", spec.name, " 0".repeat(spec.arity.unsigned_abs() as usize - 1));
-        let outcome = fixture.outcome(&mut session(Via::Plain, &fixture.config), &line);
+        let outcome = fixture.outcome(&mut state(Via::Plain, &fixture.config), &line);
         let (Outcome::Reply(reply) | Outcome::ReplyThenClose(reply)) = outcome else { continue };
         let missing = matches!(&reply, Reply::Error(e) if e.contains("is not answered"));
         assert!(!missing, "{line}: {reply:?}");

@@ -11,7 +11,7 @@ use coracle_engine::{ClientId, Core, Reply, Token, WallMillis};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, ProtocolError, RequestParser};
 use coracle_ring::SocketId;
 
-use super::super::session::Session;
+use super::super::client_state::ClientState;
 use super::input::{BUFFER_KEEP, InputBuffer};
 use super::timeouts::{Overdue, State, Timeouts};
 
@@ -53,7 +53,7 @@ pub(super) struct Connection {
     /// Its socket.
     pub(super) socket: SocketId,
     /// Protocol version, authentication, names.
-    pub(super) session: Session,
+    pub(super) state: ClientState,
     /// Bytes of commands that have not arrived completely, or were not taken yet.
     pub(super) input: InputBuffer,
     /// Minimum number of bytes that the command at the start of `input` still needs.
@@ -101,7 +101,7 @@ pub(super) struct Connection {
 impl Connection {
     /// A connection in table slot `slot`. `first` continues the numbers of the slot's earlier
     /// connections, so that a late reply to one of those is told apart.
-    pub(super) fn new(socket: SocketId, session: Session, slot: usize, first: u64) -> Self {
+    pub(super) fn new(socket: SocketId, state: ClientState, slot: usize, first: u64) -> Self {
         Self {
             socket,
             input: InputBuffer::default(),
@@ -118,8 +118,8 @@ impl Connection {
             close_at: None,
             sending: false,
             timeouts: Timeouts::default(),
-            parser: RequestParser::new(limits(&session)),
-            session,
+            parser: RequestParser::new(limits(&state)),
+            state,
             pending: VecDeque::new(),
             awaited_bytes: 0,
             first,
@@ -159,7 +159,7 @@ impl Connection {
 
     /// The limits that hold for what the client sends from now on.
     pub(super) fn update_limits(&mut self) {
-        self.parser.set_limits(limits(&self.session));
+        self.parser.set_limits(limits(&self.state));
     }
 
     /// Takes a command that `core` answers later; the token names it.
@@ -171,7 +171,7 @@ impl Connection {
     }
 
     fn push(&mut self, reply: Option<Reply>, bytes: usize) {
-        let protocol = self.session.protocol;
+        let protocol = self.state.protocol;
         self.awaited_bytes += bytes;
         self.pending.push_back(Pending { reply, protocol, bytes, lists: false });
     }
@@ -191,14 +191,14 @@ impl Connection {
 
     /// Its line of `CLIENT LIST`.
     pub(super) fn line(&self, now: WallMillis) -> String {
-        self.session.line(now, self.input.len(), self.output.len())
+        self.state.line(now, self.input.len(), self.output.len())
     }
 
     /// Answers a command that was executed here.
     pub(super) fn answer(&mut self, reply: Reply) {
         if self.pending.is_empty() {
             self.first += 1;
-            resp::encode_reply(&reply, self.session.protocol, &mut self.output);
+            resp::encode_reply(&reply, self.state.protocol, &mut self.output);
         } else {
             let bytes = reply.bytes();
             self.push(Some(reply), bytes);
@@ -216,7 +216,7 @@ impl Connection {
         assert!(pending.reply.is_none(), "token {} was answered twice", token.0);
         // The command of a survey is always the last one.
         self.surveying &= offset + 1 < pending_count;
-        let reply = self.session.transaction.answered(token, reply);
+        let reply = self.state.transaction.answered(token, reply);
         let bytes = reply.bytes();
         self.awaited_bytes = self.awaited_bytes - pending.bytes + bytes;
         (pending.reply, pending.bytes) = (Some(reply), bytes);
@@ -245,7 +245,7 @@ impl Connection {
     fn is_full_of_replies(&self, short: bool) -> bool {
         let replies = self.reply_bytes();
         self.surveying
-            || self.session.transaction.is_asking()
+            || self.state.transaction.is_asking()
             || self.pending.len() >= PENDING_MAX
             || replies >= OUTPUT_SOFT_MAX
             || (short && (!self.pending.is_empty() || replies > 0))
@@ -283,7 +283,7 @@ impl Connection {
 
     /// Bytes of memory that the connection uses, or will use soon.
     pub(super) fn bytes(&self, core: &Core) -> usize {
-        let commands = core.waiting_bytes(self.client()) + self.session.transaction.bytes();
+        let commands = core.waiting_bytes(self.client()) + self.state.transaction.bytes();
         self.input.len() + self.spare.capacity() + self.reply_bytes() + commands
     }
 
@@ -300,7 +300,7 @@ impl Connection {
     /// A second has passed. Returns why the connection has to be closed, if it has to.
     pub(super) fn check_timeouts(&mut self, idle_max_seconds: u32) -> Option<Overdue> {
         let state = State {
-            authenticated: self.session.authenticated,
+            authenticated: self.state.authenticated,
             busy: !self.pending.is_empty(),
             in_command: !self.input.is_empty() && !self.paused && !self.memory_paused,
             over_output_limit: self.reply_bytes() >= OUTPUT_SOFT_MAX,
@@ -339,8 +339,8 @@ impl Connection {
     }
 }
 
-const fn limits(session: &Session) -> Limits {
-    if session.authenticated { Limits::DEFAULT } else { Limits::BEFORE_AUTH }
+const fn limits(state: &ClientState) -> Limits {
+    if state.authenticated { Limits::DEFAULT } else { Limits::BEFORE_AUTH }
 }
 
 #[cfg(test)]
@@ -350,7 +350,7 @@ mod tests {
     use coracle_engine::Via;
     use coracle_ring::{Ring, RingConfig};
 
-    use super::super::super::session::tests::session;
+    use super::super::super::client_state::tests::state;
     use super::super::timeouts::OUTPUT_SECONDS;
     use super::*;
     use coracle_setup::config::test_config;
@@ -358,7 +358,7 @@ mod tests {
     fn connection(ring: &mut Ring) -> Connection {
         let (near, _) = UnixStream::pair().expect("a pair of sockets");
         let config = test_config("--id 1 --cluster t --data-dir /d --node 1=h:1/2/3");
-        Connection::new(ring.add_socket(0, near), session(Via::Plain, &config), 0, 0)
+        Connection::new(ring.add_socket(0, near), state(Via::Plain, &config), 0, 0)
     }
 
     /// Unread replies: how many bytes stop the reading of commands, start the clock, and close.

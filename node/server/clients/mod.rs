@@ -22,9 +22,9 @@ use self::draining::Draining;
 use self::memory::ClientMemory;
 use self::timeouts::Overdue;
 use super::admin::{self, ClientUse, Outcome, View};
+use super::client_state::{ClientState, Step};
 use super::peers::Peers;
 use super::ring_key::{Kind, key};
-use super::session::{Session, Step};
 use super::shared::Shared;
 
 /// An incomplete command is extended by at least this many bytes before it is parsed again, so that
@@ -110,9 +110,10 @@ impl Clients {
             return;
         }
         let index = self.reserve();
-        let session = Session::new(shared.next_client_id(), via, &fd, context.now, shared.config());
+        let state =
+            ClientState::new(shared.next_client_id(), via, &fd, context.now, shared.config());
         let socket = ring.add_socket(key(Kind::Client, index), fd);
-        self.insert(index, socket, session);
+        self.insert(index, socket, state);
         ring.receive(socket);
     }
 
@@ -125,10 +126,10 @@ impl Clients {
     }
 
     /// Puts a connection into a reserved slot.
-    fn insert(&mut self, index: usize, socket: SocketId, session: Session) {
+    fn insert(&mut self, index: usize, socket: SocketId, state: ClientState) {
         let slot = &mut self.slots[index];
         assert!(slot.connection.is_none(), "connection slot {index} is taken");
-        slot.connection = Some(Connection::new(socket, session, index, slot.next_sequence));
+        slot.connection = Some(Connection::new(socket, state, index, slot.next_sequence));
         self.open += 1;
     }
 
@@ -235,7 +236,7 @@ impl Clients {
                 }
             }
             if let Some(why) = connection.check_timeouts(config.timeout_seconds) {
-                let (core, client) = (context.me.core.0, &connection.session.peer);
+                let (core, client) = (context.me.core.0, &connection.state.peer);
                 if why == Overdue::Output {
                     tracing::warn!(target: "net", core, client, %why, "client closed");
                 } else {
@@ -332,7 +333,7 @@ impl Clients {
                 });
             let Some((bytes, index)) = open.max() else { return };
             if let Some(connection) = &self.slots[index].connection {
-                let (core, client) = (context.me.core.0, &connection.session.peer);
+                let (core, client) = (context.me.core.0, &connection.state.peer);
                 tracing::debug!(target: "net", core, client, bytes, "client closed: out of memory");
             }
             self.used.evicted += 1;
@@ -436,24 +437,24 @@ fn with_args<T>(input: &[u8], ranges: &[Range<usize>], then: impl FnOnce(&[&[u8]
 fn execute(connection: &mut Connection, args: &[&[u8]], context: &mut Context<'_>) {
     let Some(&name) = args.first() else { return };
     let spec = command::lookup(name);
-    let Session { authenticated, transaction, .. } = &connection.session;
+    let ClientState { authenticated, transaction, .. } = &connection.state;
     let is_data =
         |spec: &&Spec| *authenticated && !transaction.takes(spec) && spec.scope != Scope::Node;
     let decoded = spec.filter(is_data).map(|spec| command::decode_spec(spec, args, context.now));
     if let Some(spec) = spec {
-        connection.session.note(spec.name, context.now);
+        connection.state.note(spec.name, context.now);
     }
     match (decoded, spec) {
         (Some(Ok(command)), _) => submit(connection, command, context),
         (Some(Err(reply)), _) => connection.answer(reply),
         (None, Some(spec)) => execute_here(connection, spec, args, context),
         (None, None) if is_http(name) => {
-            let (core, client) = (context.me.core.0, &connection.session.peer);
+            let (core, client) = (context.me.core.0, &connection.state.peer);
             tracing::warn!(target: "net", core, client, "client closed: it speaks HTTP");
             connection.closing = true;
         }
         (None, None) => {
-            connection.session.transaction.refused();
+            connection.state.transaction.refused();
             connection.answer(command::unknown_command(args));
         }
     }
@@ -466,12 +467,12 @@ fn execute_here(
     args: &[&[u8]],
     context: &mut Context<'_>,
 ) {
-    if !connection.session.authenticated && !admin::allowed_before_auth(spec) {
+    if !connection.state.authenticated && !admin::allowed_before_auth(spec) {
         connection.answer(Reply::error("NOAUTH Authentication required."));
         return;
     }
-    if connection.session.authenticated && connection.session.transaction.takes(spec) {
-        match connection.session.transaction.take(spec, args, context.now) {
+    if connection.state.authenticated && connection.state.transaction.takes(spec) {
+        match connection.state.transaction.take(spec, args, context.now) {
             Step::Answer(reply) => connection.answer(reply),
             Step::Submit(command) => submit(connection, command, context),
         }
@@ -495,7 +496,7 @@ fn execute_here(
         keys_of_slot: &|slot, max| core.keys_of_slot(slot, max),
         stats: &|| context.shared.stats(context.me.core, core),
     };
-    let outcome = admin::execute(spec, args, &mut connection.session, &view);
+    let outcome = admin::execute(spec, args, &mut connection.state, &view);
     connection.update_limits();
     match outcome {
         Outcome::Reply(reply) => connection.answer(reply),
@@ -529,8 +530,8 @@ fn is_http(name: &[u8]) -> bool {
 /// Hands a command to the engine.
 fn submit(connection: &mut Connection, command: Command, context: &mut Context<'_>) {
     let token = connection.expect(&command, context.core);
-    connection.session.transaction.sent(token);
-    let (client, Session { via, read_mode, .. }) = (connection.client(), &connection.session);
+    connection.state.transaction.sent(token);
+    let (client, ClientState { via, read_mode, .. }) = (connection.client(), &connection.state);
     let request =
         Request { client, token, via: *via, read_mode: *read_mode, at: context.now, command };
     context.core.handle(Input::Request(request));

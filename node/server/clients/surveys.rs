@@ -18,8 +18,8 @@ impl Clients {
             let answer = match question {
                 Question::List(filter) => {
                     let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-                    let selected = open.filter(|connection| filter.matches(&connection.session));
-                    let line = |c: &Connection| (c.session.id, c.line(context.now));
+                    let selected = open.filter(|connection| filter.matches(&connection.state));
+                    let line = |c: &Connection| (c.state.id, c.line(context.now));
                     Answer::Lines(selected.map(line).collect())
                 }
                 Question::Kill(filter) | Question::KillOne(filter) => {
@@ -40,7 +40,7 @@ impl Clients {
         let mut count = 0;
         for index in 0..self.slots.len() {
             let Some(connection) = self.slots[index].connection.as_mut() else { continue };
-            if !filter.matches(&connection.session) {
+            if !filter.matches(&connection.state) {
                 continue;
             }
             count += 1;

@@ -23,7 +23,7 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// State of one client connection, apart from its bytes.
 #[derive(Clone, Debug)]
-pub(crate) struct Session {
+pub(crate) struct ClientState {
     /// Number of the connection, unique in this process.
     pub(crate) id: u64,
     /// Protocol version that replies are written in.
@@ -62,8 +62,8 @@ pub(crate) struct Session {
     pub(crate) transaction: Transaction,
 }
 
-impl Session {
-    /// The session of a connection that was just accepted.
+impl ClientState {
+    /// The state of a connection that was just accepted.
     pub(crate) fn new(
         id: u64,
         via: Via,
@@ -206,10 +206,10 @@ fn show(address: io::Result<SockAddr>) -> String {
 pub(crate) mod tests {
     use super::*;
 
-    /// A session as if it had connected over loopback at time 0.
-    pub(crate) fn session(via: Via, config: &Config) -> Session {
+    /// A state as if it had connected over loopback at time 0.
+    pub(crate) fn state(via: Via, config: &Config) -> ClientState {
         let addresses = ["127.0.0.1:5".to_owned(), "127.0.0.1:6".to_owned()];
-        Session::with_addresses(7, via, addresses, WallMillis(0), config)
+        ClientState::with_addresses(7, via, addresses, WallMillis(0), config)
     }
 
     /// Names that would break the lines of `CLIENT LIST` are refused.
