@@ -16,7 +16,7 @@ fn run(client: &mut Client, id: i64, lines: &str) -> String {
 #[test]
 fn transactions_and_failed_watches_are_saved() {
     let mut cluster = Cluster::start(&Options::single());
-    cluster.wait_for_configuration(1);
+    cluster.nodes[0].wait_for_configuration(1);
     let mut client = cluster.nodes[0].client();
     let Reply::Integer(id) = client.run("KV.SESSION") else { panic!("no id") };
     let first = "MULTI; INCR k; MGET k {k}2; TYPE k; EXPIRE k 900; kv.once k @ 1 0 exec";
@@ -55,7 +55,7 @@ fn transactions_and_failed_watches_are_saved() {
 fn an_id_of_another_cluster_is_unknown() {
     let [(one, id), (other, _)] = [(); 2].map(|()| {
         let mut cluster = Cluster::start(&Options::single());
-        cluster.wait_for_configuration(1);
+        cluster.nodes[0].wait_for_configuration(1);
         let Reply::Integer(id) = cluster.nodes[0].client().run("KV.SESSION") else { panic!() };
         (cluster, id)
     });

@@ -553,8 +553,8 @@ mod tests {
         /// Whatever is encoded is read back; the checksum is that of the bytes.
         #[test]
         fn encoding_round_trips(key: Vec<u8>, value: Vec<u8>, flags in 0u8..16, at: u64, exp: i64) {
-            let header = Header { tag: None, op: Op::Set, flags, slot: slot(), at: WallMillis(at), expires_at: exp,
-            };
+            let header = Header::new(Op::Set, slot(), WallMillis(at));
+            let header = Header { flags, expires_at: exp, ..header };
             let command = header.encode(&[&key, &value]);
             let payload = command.payload();
             prop_assert_eq!(payload.checksum(), crc32c::crc32c(payload.bytes()));

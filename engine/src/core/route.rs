@@ -281,8 +281,8 @@ impl Context {
         // With a configuration all nodes know sessions.
         if self.config.map.number() == 0 {
             return Some(Reply::error(
-                "TRYAGAIN sessions begin once all nodes have started with this version; see 'coracle \
-                 ctl status'",
+                "TRYAGAIN sessions begin once all nodes have started with this version; see \
+                 'coracle ctl status'",
             ));
         }
         let client = command.view().tag()?.0.client;

@@ -252,7 +252,7 @@ impl Group {
             }
             while let Some(next) = line.pop_front() {
                 if let Some((wanted, first)) = self.execute(bucket, next, &fetched, turn)
-                    && (!gives_up || (first.is_transaction() && may_come_back(&wanted)))
+                    && (!gives_up || (first.must_keep_its_place() && may_come_back(&wanted)))
                 {
                     self.block(bucket, wanted, fetched, first, line, turn);
                     break;
@@ -275,6 +275,7 @@ impl Group {
     /// without them, and what would change them is given up. That stands in the log, and may take
     /// effect after a restart, if the disk then gives the value; so a transaction waits on, which
     /// would come behind what was answered since on its other keys, until the value is given up.
+    /// So does a write of a session, which would replace the reply that its retry got.
     pub(crate) fn skip_write(&mut self, lost: &Wanted) {
         let bucket = self.store.index_of_slot(SlotId::of_key(&lost.key));
         let waits = |bucket: &usize| self.blocked.wanted_by(*bucket).is_some_and(|it| it.0 == lost);
@@ -401,7 +402,7 @@ impl BlockedStep {
         }
     }
 
-    fn is_transaction(&self) -> bool {
-        matches!(self, Self::Write { command, .. } if command.is_transaction())
+    fn must_keep_its_place(&self) -> bool {
+        matches!(self, Self::Write { command, .. } if command.is_transaction() || command.has_tag())
     }
 }

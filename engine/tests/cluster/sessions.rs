@@ -21,13 +21,17 @@ struct Session {
 
 impl Session {
     fn new() -> Self {
-        let mut cluster = Cluster::with_config(options(), |config| {
+        Self::on(3)
+    }
+
+    fn on(nodes: u32) -> Self {
+        let mut cluster = Cluster::with_config(ClusterOptions { nodes, ..options() }, |config| {
             (config.value_cache_bytes_max, config.kept_entries_max) = (0, 0);
         });
         cluster.configuration();
         cluster.run(100);
         let mut session = Self { cluster, client: 0, idle_ms: 600_000 };
-        session.open(2);
+        session.open(nodes);
         session
     }
 
@@ -226,4 +230,17 @@ fn a_replica_that_lost_the_old_value_still_agrees() {
     session.cluster.run(300);
     assert_eq!(session.cluster.core(addr(3, 0)).stats().values_damaged, 1);
     session.cluster.assert_replicas_agree();
+}
+
+/// The write was skipped and its retry executed, but a restart executed the first attempt.
+#[test]
+fn a_sole_replica_keeps_the_place_of_a_write_whose_old_value_is_unreadable() {
+    let mut session = Session::on(1);
+    session.call(&format!("SET k {}", long()));
+    session.cluster.damage_values(addr(1, 0), b"oldoldold");
+    assert!(session.once(1, 1, "GETDEL k").starts_with("-UNCERTAIN"));
+    session.cluster.mend_values(addr(1, 0));
+    session.call("SET k new");
+    assert!(session.once(1, 1, "GETDEL k")[1..] == long());
+    assert_eq!(session.call("GET k"), "$new");
 }
