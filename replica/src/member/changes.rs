@@ -1,7 +1,7 @@
 //! The caller's side of changes: it asks the leader for one step after the other.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use coracle_raft::NodeId;
 
@@ -11,11 +11,15 @@ use crate::error::{ChangeError, Error};
 use crate::protocol::{CallId, Goal, Note, Step};
 use crate::request::Caller;
 
+/// A request that is repeated while its answer is only late makes a refusal uncertain.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
+
 struct Change {
     member: NodeId,
     goal: Goal,
     caller: Caller<()>,
-    ask_at: Instant,
+    /// The leader whose answer is awaited, and since when.
+    asked: Option<(NodeId, Instant)>,
     /// Requests for a step that were carried out, or have had no answer.
     possible_steps: u32,
     /// Since when the leader says that a member is down, which may pass.
@@ -33,9 +37,8 @@ impl Changes {
         caller: Caller<()>,
         context: &mut Context,
     ) {
-        let ask_at = context.now;
         let change =
-            Change { member, goal, caller, ask_at, possible_steps: 0, blocked_since: None };
+            Change { member, goal, caller, asked: None, possible_steps: 0, blocked_since: None };
         self.0.insert(context.next_call().number, change);
     }
 
@@ -50,8 +53,9 @@ impl Changes {
             return;
         }
         let mut taken = Vec::new();
-        for (&number, change) in self.0.iter_mut().filter(|(_, change)| change.ask_at <= now) {
-            change.ask_at = now + context.options.election_timeout;
+        let is_lost = |(asked, at)| asked != leader || now - at >= ANSWER_PATIENCE;
+        for (&number, change) in self.0.iter_mut().filter(|it| it.1.asked.is_none_or(is_lost)) {
+            change.asked = Some((leader, now));
             change.possible_steps += 1;
             let (member, goal) = (change.member, change.goal.clone());
             if leads {
@@ -84,7 +88,7 @@ impl Changes {
             Step::Refused(error) => return change.fail(error.into()),
             Step::Working | Step::Later => change.blocked_since = None,
         }
-        change.ask_at = context.now;
+        change.asked = None;
         self.0.insert(number, change);
     }
 

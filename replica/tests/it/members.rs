@@ -47,7 +47,8 @@ fn a_member_moves_by_restarting_and_may_have_a_host_name() {
 
 #[test]
 fn bad_changes_are_refused_and_change_nothing() {
-    let mut cluster = Cluster::new(3, |_| {});
+    // An election in the middle would make an outcome unknown.
+    let mut cluster = Cluster::new(3, |options| options.election_timeout = Duration::from_secs(1));
     cluster.lead(1);
     cluster.stop(3);
     until("it is missed", || cluster.status(1).members[2].problem.is_some());
