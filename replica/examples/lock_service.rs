@@ -129,7 +129,7 @@ fn main() -> anyhow::Result<()> {
     };
     let mut options = Options::new("locks", id.parse()?, dir, parse_members(members)?);
     // The state is small, so snapshots are cheap.
-    options.snapshot_log_bytes_min = 4096;
+    options.snapshot_log_bytes_min = 256 << 10;
     let replica = Replica::start(options, Locks::default())?;
     let server = Server::http(http).map_err(anyhow::Error::from_boxed)?;
     writeln!(io::stdout(), "{}", server.server_addr())?;

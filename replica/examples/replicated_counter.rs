@@ -36,6 +36,7 @@ fn main() -> anyhow::Result<()> {
     let replica = Replica::start(options, Counter(0))?;
     for line in io::stdin().lines() {
         let answer = match line?.trim() {
+            "" => continue,
             "get" => replica.read(|counter| counter.0.to_string()),
             "status" => replica.status().map(|status| format!("{status:?}")),
             other => match other.parse::<i64>() {

@@ -63,6 +63,21 @@ fn a_cut_off_leader_serves_nothing_and_says_what_is_certain() {
 }
 
 #[test]
+fn a_follower_that_lacks_a_command_serves_no_read() {
+    let cluster = Cluster::new(3, |options| {
+        if options.id == 3 {
+            options.call_timeout = Duration::from_millis(500);
+        }
+    });
+    cluster.lead(1);
+    cluster.relay.pass(|it| it.to.get() != 3 || !matches!(it.body, Body::Append { .. }));
+    cluster.at(1).replicate("x").unwrap();
+    assert_eq!(cluster.at(3).read(|it| it.lines.len()), Err(Error::Unavailable));
+    cluster.relay.heal();
+    assert_eq!(cluster.lines(3), ["x"]);
+}
+
+#[test]
 fn a_leader_hands_over_when_it_shuts_down() {
     let mut cluster = Cluster::new(3, |options| options.election_timeout = Duration::from_secs(1));
     cluster.lead(2);

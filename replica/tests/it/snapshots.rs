@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, mpsc};
 
 use coracle_raft::{Body, Payload};
-use coracle_replica::{Error, Failure, Replica};
+use coracle_replica::{Error, Failure, Replica, Status};
 use futures_lite::future::block_on;
 
 use crate::common::{Cluster, Journal, PATIENCE, until};
@@ -50,10 +50,14 @@ fn a_slow_receiver_needs_one_snapshot_although_the_leader_takes_more() {
     });
     cluster.start(3);
     held.recv_timeout(PATIENCE).unwrap();
-    let old = cluster.status(1).snapshot_index;
+    let Status { snapshot_index: old, term, .. } = cluster.status(1);
     cluster.fill(1, 30, 100_000);
     until("there is a newer one", || cluster.status(1).snapshot_index > old);
-    cluster.relay.heal();
+    // Only another leader may begin again.
+    cluster.relay.pass(move |it| match it.body {
+        Body::Snapshot { base, .. } => base.index.get() <= old || it.term.get() > term,
+        _ => true,
+    });
     assert_eq!(cluster.at(3).read(|it| (it.lines.len(), it.snapshots_read)), Ok((50, 1)));
 }
 
@@ -68,6 +72,8 @@ fn a_snapshot_replaces_a_longer_log_that_disagrees_with_it() {
     until("it is saved", || (2..=3).all(|id| cluster.status(id).snapshot_index >= index));
     cluster.lines(3);
     cluster.relay.heal();
+    // The snapshot might have included them, so not even a new term may repeat them.
+    cluster.lead(1);
     assert!(lost.into_iter().all(|call| block_on(call) == Err(Error::Unknown)));
     assert_eq!(cluster.at(1).replicate("next"), Ok(2));
     cluster.restart_all();
