@@ -1,12 +1,14 @@
 //! Commands on the controller. Its keys are `{config}/1`, `{config}/2`, … and each is written once,
 //! so of two changes to the same configuration only the first one is stored.
-//! `{config}/clients` counts the ids of sessions.
 
 use coracle_control::Configuration;
 
 use crate::command::Command;
 use crate::command::encoding::{Header, Op, set};
 use crate::{SlotId, WallMillis};
+
+/// The one other key: it counts the ids of sessions.
+pub(crate) const CLIENTS_KEY: &[u8] = b"{config}/clients";
 
 /// The command that reads a configuration. Its answer is JSON, or null if there is none yet.
 pub fn read_configuration(number: u64, at: WallMillis) -> Command {
@@ -21,9 +23,7 @@ pub(crate) fn store_configuration(configuration: &Configuration, at: WallMillis)
 
 /// The command that counts one more client.
 pub(super) fn new_client(at: WallMillis) -> Command {
-    let key = format!("{}/clients", SlotId::CONTROLLER_TAG);
-    Header::new(Op::NewClient, SlotId::CONTROLLER, at)
-        .encode(&[key.as_bytes(), &1i64.to_le_bytes()])
+    Header::new(Op::NewClient, SlotId::CONTROLLER, at).encode(&[CLIENTS_KEY, &1i64.to_le_bytes()])
 }
 
 fn key(number: u64) -> String {

@@ -17,7 +17,7 @@ mod transaction;
 use coracle_raft::Payload;
 
 pub use controller::read_configuration;
-pub(crate) use controller::store_configuration;
+pub(crate) use controller::{CLIENTS_KEY, store_configuration};
 pub use decode::{
     COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, decode, decode_once, decode_spec,
     parse_integer, unknown_command, wrong_arity,

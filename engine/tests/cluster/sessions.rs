@@ -244,3 +244,12 @@ fn a_sole_replica_keeps_the_place_of_a_write_whose_old_value_is_unreadable() {
     assert!(session.once(1, 1, "GETDEL k")[1..] == long());
     assert_eq!(session.call("GET k"), "$new");
 }
+
+/// The counter of clients was taken for one more configuration, which was read for ever.
+#[test]
+fn the_controller_goes_on_after_the_first_session() {
+    let mut cluster = Session::new().cluster;
+    cluster.add_spare(1);
+    cluster.change(1, &coracle_control::Change::Remove(vec![4]));
+    assert!(cluster.run_until(4000, |it| it.map().configuration().removed.contains(&4)));
+}

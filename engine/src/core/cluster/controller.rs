@@ -11,10 +11,13 @@ use std::time::Duration;
 use coracle_control::{ALIVE_SECONDS, Configuration, Start};
 use coracle_raft::{GroupId, NodeId, Term};
 
-use crate::command::{Command, VALUE_BYTES_MAX, read_configuration, store_configuration};
+use crate::command::{
+    CLIENTS_KEY, Command, VALUE_BYTES_MAX, read_configuration, store_configuration,
+};
 use crate::core::cluster::message::Control;
 use crate::core::context::Context;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::store::Store;
 use crate::{ClusterMap, CoreAddr, Outcome, Reply, WallMillis};
 
 /// Ticks between two reports that groups have left the leaving nodes.
@@ -61,7 +64,7 @@ impl Controller {
             self.alive_at.clear();
         }
         let group = group.filter(|_| !self.is_waiting)?;
-        let (stored, at) = (group.store.keys(), WallMillis(ctx.clocks.own()));
+        let (stored, at) = (newest_stored(&group.store), WallMillis(ctx.clocks.own()));
         let command = if stored > self.newest(ctx) {
             read_configuration(stored, at)
         } else if group.raft.can_read() && stored == ctx.config.map.number() {
@@ -274,4 +277,9 @@ impl Controller {
 
 fn configuration(ctx: &Context) -> Control {
     Control::Configuration(ctx.config.map.configuration().encode())
+}
+
+/// All keys of the controller are configurations, but for the counter of clients.
+fn newest_stored(store: &Store) -> u64 {
+    store.keys() - u64::from(store.buckets()[0].peek(CLIENTS_KEY).is_some())
 }
