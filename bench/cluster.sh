@@ -118,7 +118,7 @@ leader_changes() {
 load() {
   local i endpoints=
   for ((i = 1; i <= nodes; i++)); do endpoints+=,127.0.0.1:$((port + 10 + i)); done
-  "$bin/loadgen" --endpoints "${endpoints#,}" --cluster --value-size 4096 --keys "${keys:-20000}" \
+  "$bin/loadgen" --endpoints "${endpoints#,}" --cluster --value-size "${value_size:-4096}" --keys "${keys:-20000}" \
     --quiet --json "$data/load.json" "$@" >"$data/load.txt" 2>&1 ||
     { cat "$data/load.txt" >&2; die "the load failed"; }
 }
@@ -129,6 +129,27 @@ value() {
   awk -v name="\"$1\":" -v on="${2:-}" '
     /"latency":/ { on = 1 }
     on && $1 == name { gsub(",", "", $2); print $2; exit }' "$data/load.json"
+}
+
+# short_load FLAGS…: prints requests per second, and nanoseconds of CPU for each.
+short_load() {
+  local before
+  before=$(ticks)
+  load --warmup 0 --seconds 2 "$@"
+  echo "$(value answers_per_second any)" \
+    $((($(ticks) - before) * 10000000 / ($(value reads any) + $(value writes any))))
+}
+
+# The median of column $1 of file $2.
+column_median() {
+  cut -d' ' -f"$1" "$2" | sort -g | awk '{ v[NR] = $1 } END { print (v[int((NR + 1) / 2)] + v[int(NR / 2) + 1]) / 2 }'
+}
+
+# ratios TITLE WORDS BASE OTHER: compares two files of short loads.
+ratios() {
+  awk -v title="$1" -v words="$2" '{
+    printf "%-27s %7d/s %5.1f us %s: rate x %.2f, CPU x %.2f\n", title, $1, $2 / 1000, words, $3 / $1, $4 / $2
+  }' <<<"$(column_median 1 "$3") $(column_median 2 "$3") $(column_median 1 "$4") $(column_median 2 "$4")"
 }
 
 headline() {

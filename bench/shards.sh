@@ -35,14 +35,9 @@ begin() {
   until_led
 }
 
-# The median of column $1 of the current cluster's results.
-median() {
-  cut -d' ' -f"$1" "$data/results" | sort -g | awk '{ v[NR] = $1 } END { print (v[int((NR + 1) / 2)] + v[int(NR / 2) + 1]) / 2 }'
-}
-
 # compare TITLE FLAGS…
 compare() {
-  local title=$1 count round before medians=
+  local title=$1 count round
   shift
   for count in 8 64; do
     if [ -z "${pids_of[$count]:-}" ]; then
@@ -53,15 +48,9 @@ compare() {
   done
   for ((round = 0; round < 2 * ${ROUNDS:-10}; round++)); do
     use $(((round + 1) / 2 % 2 ? 64 : 8))
-    before=$(ticks)
-    load --warmup 0 --seconds 2 "$@"
-    echo "$(value answers_per_second any)" \
-      $((($(ticks) - before) * 10000000 / ($(value reads any) + $(value writes any)))) >>"$data/results"
+    short_load "$@" >>"$data/results"
   done
-  for count in 8 64; do use "$count" && medians+=" $(median 1) $(median 2)"; done
-  awk -v title="$title" '{
-    printf "%-27s %7d/s %5.1f us with 8; with 64: rate x %.2f, CPU x %.2f\n", title, $1, $2 / 1000, $3 / $1, $4 / $2
-  }' <<<"$medians"
+  ratios "$title" "with 8; with 64" "$base_data"-{8,64}/results
 }
 
 # A whole interval between two comparisons of the replicas, with every node leading.
