@@ -11,6 +11,7 @@ use coracle_raft::NodeId;
 
 use crate::network::Frame;
 use crate::orders::Order;
+use crate::session::Attempt;
 use crate::storage::{Job, Storage};
 
 /// Something that waits for a core's next turn.
@@ -73,6 +74,8 @@ pub(crate) struct Commands {
     pub(crate) count: usize,
     /// They are one transaction: what a node keeps between `MULTI` and `EXEC`.
     pub(crate) as_one: bool,
+    /// What a client with a session sends in place of `bytes`.
+    pub(crate) attempts: Vec<Attempt>,
 }
 
 /// An operation of a disk, as the process sees it complete.

@@ -21,6 +21,8 @@ pub(crate) enum Expect {
     Exactly(OpKind, Reply),
     /// Any answer but an error: keys with an expiry.
     Anything,
+    /// The same, or the error that the value is no number.
+    AnyResult,
     /// A lock for so many milliseconds, or none.
     Lock(u64),
     /// Everything was removed.
@@ -64,6 +66,8 @@ pub(crate) struct Client {
     /// Counts connections and pipelines; answers to earlier ones are not listened to.
     pub(crate) serial: u64,
     pub(crate) open: Vec<Open>,
+    /// When its last pipeline reached the engine.
+    pub(crate) arrived: Micros,
     /// Does what it is told instead of what it likes.
     pub(crate) probing: bool,
     /// What is open was sent as one transaction.
@@ -111,6 +115,7 @@ impl Client {
             protocol: Protocol::Resp2,
             serial: 0,
             open: Vec::new(),
+            arrived: 0,
             probing: false,
             as_one: false,
             stays_with_replica: false,
@@ -232,6 +237,37 @@ impl Client {
         Call { key: key.into(), args, expect: Expect::Anything, writes }
     }
 
+    /// A write that histories have no operation for. Its result must still be the same on a retry.
+    pub(crate) fn rare_write(&mut self, plan: &LoadPlan, now: Micros, rng: &mut Rng) -> Call {
+        self.serial += 1;
+        let key = format!("{}xr{}", plan.tag(now), rng.below(3)).into_bytes();
+        let pattern = rng.pick(&[
+            "MSET key value key value",
+            "MSETNX key value",
+            "SET key value GET PX 900",
+            "SET key value XX KEEPTTL",
+            "SETEX key 2 value",
+            "SETRANGE key 70 value",
+            "GETEX key",
+            "GETEX key EX 1",
+            "GETEX key PERSIST",
+            "EXPIRE key 1 NX",
+            "PEXPIRE key 0",
+            "PEXPIREAT key 1700000003000",
+            "PERSIST key",
+            "UNLINK key key",
+            "DECR key",
+            "INCRBYFLOAT key 0.5",
+        ]);
+        let fill = |word: &str| match word {
+            "key" => key.clone(),
+            "value" => self.value(plan, rng),
+            _ => word.into(),
+        };
+        let args = pattern.split(' ').map(fill).collect();
+        Call { key: key.into(), args, expect: Expect::AnyResult, writes: true }
+    }
+
     /// A lock that others want too, and that nobody gives back.
     fn lock(&self, tag: &str, rng: &mut Rng) -> Call {
         let (key, ms) = (format!("{tag}xl{}", rng.below(5)).into_bytes(), rng.between(50, 5_000));
@@ -311,11 +347,13 @@ pub(crate) fn op(key: &[u8], kind: OpKind) -> Call {
 
 /// What an answer to a call means.
 pub(crate) fn judge(call: &Call, reply: &Reply) -> Verdict {
-    if let Reply::Error(text) = reply {
+    if let Reply::Error(text) = reply
+        && !(matches!(call.expect, Expect::AnyResult) && text.starts_with("ERR value is not"))
+    {
         return judge_error(text);
     }
     match &call.expect {
-        Expect::Anything => Verdict::Done(Outcome::Reply(Answer::Ok)),
+        Expect::Anything | Expect::AnyResult => Verdict::Done(Outcome::Reply(Answer::Ok)),
         Expect::Lock(_) if *reply == Reply::Null => {
             Verdict::Done(Outcome::Reply(Answer::Value(None)))
         }
@@ -412,7 +450,8 @@ fn judge_answer(kind: &OpKind, reply: &Reply) -> Verdict {
     }
 }
 
-fn judge_error(text: &str) -> Verdict {
+/// What an error means, whatever the command was.
+pub(crate) fn judge_error(text: &str) -> Verdict {
     let mut words = text.split(' ');
     match words.next() {
         Some("MOVED") => {

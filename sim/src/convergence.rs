@@ -95,7 +95,7 @@ impl World {
     }
 
     fn disagreement(&self) -> Option<String> {
-        if self.clients.iter().any(|client| !client.open.is_empty()) {
+        if (0..self.clients.len()).any(|client| self.is_waiting(client)) {
             return Some("clients still wait".to_owned());
         }
         let is_away = |&node: &usize| !self.nodes[node].up || self.is_recalling(node);
@@ -122,7 +122,9 @@ impl World {
         }
         let map = ClusterMap::of(newest.clone());
         let stored = self.whole_nodes().filter_map(|node| {
-            Some(self.core_with(node, map.controller())?.content(map.controller())?.1.keys)
+            let core = self.core_with(node, map.controller())?;
+            let has_counter = core.version_of(map.controller(), b"{config}/clients").is_some();
+            Some(core.content(map.controller())?.1.keys - u64::from(has_counter))
         });
         let is_ordered = self.hosts.iter().any(|host| !host.askers.is_empty());
         self.groups()

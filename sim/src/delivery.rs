@@ -57,7 +57,8 @@ impl World {
     }
 
     /// Puts a frame on its way.
-    pub(crate) fn travel(&mut self, frame: Frame) {
+    pub(crate) fn travel(&mut self, mut frame: Frame) {
+        frame.sent = self.now;
         let link = frame.link;
         let travel = self.net.travel(frame, self.now);
         for (at, frame) in travel.arrivals {
@@ -89,9 +90,11 @@ impl World {
 
     /// A frame has reached its host.
     pub(crate) fn take_frame(&mut self, host: usize, frame: Frame) -> Step {
-        let link = frame.link;
+        let (link, sent) = (frame.link, frame.sent);
         match self.net.arrive(frame) {
             Arrived::Messages(from, mut messages) => {
+                let sender = self.node_of_addr(from);
+                self.nodes[sender].last_heard = sent.max(self.nodes[sender].last_heard);
                 if self.net.links[link].newcomer.is_some() {
                     let others =
                         messages.extract_if(.., |it| !matches!(it, PeerMessage::Control(_)));

@@ -149,6 +149,9 @@ impl Host {
         if commands.as_one {
             parsed = vec![transaction(&[], &parsed, at)];
         }
+        for attempt in &commands.attempts {
+            parsed.push(attempt.decode(at).map_err(|reply| format!("refused: {reply:?}"))?);
+        }
         let Commands { client, serial, via, read_mode, protocol, .. } = *commands;
         self.submit((client, serial), (via, read_mode, protocol), parsed, at);
         Ok(())
@@ -257,6 +260,8 @@ pub(crate) struct Node {
     /// Counts what was planned for it, so that an old plan to start it is ignored.
     pub(crate) generation: u64,
     pub(crate) paused_until: Micros,
+    /// When it sent the newest frame that another node has taken.
+    pub(crate) last_heard: Micros,
     /// How many times slower than usual its cores are.
     pub(crate) slowness: u64,
     /// When each executor is free. Fewer than cores: one runs several.
@@ -310,6 +315,7 @@ impl Node {
             up: false,
             generation: 0,
             paused_until: 0,
+            last_heard: 0,
             slowness: 1,
             busy: vec![0; cores],
             version,

@@ -59,6 +59,8 @@ enum State {
 pub(crate) struct Frame {
     pub(crate) link: usize,
     pub(crate) epoch: u64,
+    /// When it was last put on its way.
+    pub(crate) sent: Micros,
     bytes: Vec<u8>,
     datagram: bool,
     /// What it held before its bytes were changed.
@@ -242,7 +244,7 @@ impl Network {
         state.end_handshake();
         state.due = now;
         state.held.clear();
-        Some(Frame { link, epoch: state.epoch, bytes, datagram: false, damaged: None })
+        Some(Frame { link, sent: 0, epoch: state.epoch, bytes, datagram: false, damaged: None })
     }
 
     /// Whether the link is down and its sender knows it.
@@ -295,7 +297,7 @@ impl Network {
             bytes[at] ^= (self.rng.next() as u8).max(1);
             damaged = Some(messages);
         }
-        Frame { link, epoch: self.links[link].epoch, bytes, datagram, damaged }
+        Frame { link, sent: 0, epoch: self.links[link].epoch, bytes, datagram, damaged }
     }
 
     fn take_bytes(&mut self) -> Vec<u8> {
@@ -509,6 +511,7 @@ pub(crate) struct Travel {
 impl Frame {
     fn copy(&self) -> Self {
         Self {
+            sent: self.sent,
             link: self.link,
             epoch: self.epoch,
             bytes: self.bytes.clone(),

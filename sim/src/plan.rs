@@ -5,6 +5,7 @@
 //! run that does everything (Groce et al., "Swarm Testing", ISSTA 2012).
 
 mod changes;
+mod sessions;
 
 use std::fmt;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use coracle_engine::testing;
 use coracle_raft::{GroupId, NodeId};
 
 pub use self::changes::ChangePlan;
+pub use self::sessions::SessionPlan;
 use crate::queue::Micros;
 use crate::rng::Rng;
 
@@ -53,6 +55,20 @@ pub enum Profile {
     Clocks,
     /// As `mix`, but always with reconfiguration, more faults and few commands: cheap, short runs.
     Moves,
+    /// As `mix`, and clients retry their writes in sessions. Shards move in half of the runs.
+    Sessions,
+    /// As `moves`, and clients retry their writes in sessions.
+    SessionMoves,
+}
+
+impl Profile {
+    const fn has_sessions(self) -> bool {
+        matches!(self, Self::Sessions | Self::SessionMoves)
+    }
+
+    const fn is_condensed(self) -> bool {
+        matches!(self, Self::Moves | Self::SessionMoves)
+    }
 }
 
 impl fmt::Display for Profile {
@@ -290,6 +306,8 @@ pub struct Plan {
     pub load: LoadPlan,
     /// Operators; none in a cluster that stays as it is.
     pub changes: Option<ChangePlan>,
+    /// Sessions; none if clients never retry.
+    pub sessions: Option<SessionPlan>,
 }
 
 impl Fault {
@@ -319,17 +337,21 @@ impl Plan {
     pub fn draw(seed: u64, profile: Profile, seconds: u64) -> Self {
         let mut rng = Rng::new(seed, "plan");
         let profile = match profile {
-            Profile::Moves if rng.chance(0.25) => *rng.pick(&[Profile::Rot, Profile::Amnesia]),
-            Profile::Mix | Profile::Moves => *rng.pick(&[
-                Profile::Mix,
-                Profile::Mix,
-                Profile::Mix,
-                Profile::Crash,
-                Profile::Network,
-                Profile::Disk,
-                Profile::Rot,
-                Profile::Amnesia,
-            ]),
+            _ if profile.is_condensed() && rng.chance(0.25) => {
+                *rng.pick(&[Profile::Rot, Profile::Amnesia])
+            }
+            Profile::Mix | Profile::Moves | Profile::Sessions | Profile::SessionMoves => {
+                *rng.pick(&[
+                    Profile::Mix,
+                    Profile::Mix,
+                    Profile::Mix,
+                    Profile::Crash,
+                    Profile::Network,
+                    Profile::Disk,
+                    Profile::Rot,
+                    Profile::Amnesia,
+                ])
+            }
             chosen => chosen,
         };
         let calm = profile == Profile::Calm;
@@ -461,6 +483,7 @@ impl Plan {
             disk,
             load,
             changes: None,
+            sessions: None,
         }
     }
 }
@@ -538,6 +561,7 @@ impl fmt::Display for Plan {
             self.fault_every as f64 / SECOND as f64,
             if faults.is_empty() { "none".to_owned() } else { faults.join(" ") },
         )?;
-        self.changes.iter().try_for_each(|changes| write!(f, "; {changes}"))
+        self.changes.iter().try_for_each(|changes| write!(f, "; {changes}"))?;
+        self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))
     }
 }

@@ -67,6 +67,20 @@ counters! {
     unknown,
     /// Clients that gave up waiting.
     timeouts,
+    /// Client ids issued.
+    sessions,
+    /// Unknown outcomes that a retry in a session turned into a result.
+    outcomes_learned,
+    /// Answered commands that were sent again and got the same reply.
+    replies_repeated,
+    /// Saved replies that lacked an old value.
+    replies_unreadable,
+    /// Watched transactions that were not executed.
+    watches_failed,
+    /// Attempts refused with `SESSIONEXPIRED`.
+    sessions_expired,
+    /// Attempts refused with `SESSIONFULL`.
+    sessions_full,
     /// Entries seen committed, over all replicas.
     commits,
     /// Elections won.

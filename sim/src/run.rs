@@ -78,6 +78,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let started = Instant::now();
     let plan = Plan::draw(seed, options.profile, options.seconds);
     let plan = if options.fixed { plan } else { plan.with_changes(options.profile) };
+    let plan = plan.with_sessions(options.profile);
     let mut world = None;
     plant_named(options.bug);
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
@@ -153,10 +154,12 @@ fn phases(world: &mut World) -> Step {
     heal_everything(world);
     world.expect_refusals()?;
     world.settle()?;
+    world.repeat_everything()?;
     read_everything(world)?;
     read_phantom_key(world)?;
     world.deep_check()?;
     restart_all(world)?;
+    world.repeat_everything()?;
     let (keyspace_ops, clients) =
         (std::mem::take(&mut world.keyspace_ops), world.clients.len() as u64);
     keyspace_ops::spread(keyspace_ops, &mut world.history, clients)
@@ -440,6 +443,18 @@ mod tests {
         let Counters { moves_completed, replicas_deleted, changes_outdated, .. } = all;
         assert!(moves_completed.min(replicas_deleted).min(changes_outdated) >= 8, "{all:?}");
         assert!(all.nodes_added > 0 && all.nodes_removed > 0, "{all:?}");
+    }
+
+    #[test]
+    fn sessions_learn_outcomes_and_meet_their_limits() {
+        let options = Options { profile: Profile::SessionMoves, ..MOVES };
+        let mut all = Counters::default();
+        for outcome in (0..16).map(|seed| run(seed, &options, None)) {
+            assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+            all.merge(&outcome.counters);
+        }
+        assert!(all.outcomes_learned.min(all.replies_repeated) >= 16, "{all:?}");
+        assert!(all.sessions_expired.min(all.sessions_full).min(all.watches_failed) > 0, "{all:?}");
     }
 
     #[test]

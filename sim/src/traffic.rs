@@ -14,6 +14,7 @@ use crate::keyspace_ops::{Did, KeyspaceOp};
 use crate::plan::MS;
 use crate::queue::Micros;
 use crate::report::Failure;
+use crate::session::Attempt;
 use crate::world::World;
 
 /// When a probe is given up: it asks the next host then, so that a host that cannot serve does
@@ -24,10 +25,19 @@ const PROBE_TIMEOUT: Micros = 500 * MS;
 const DRIFT_PPM_MAX: u64 = 1000;
 
 impl World {
+    pub(crate) fn group_of(&self, key: &[u8]) -> GroupId {
+        self.map.group_of_slot(SlotId::of_key(key))
+    }
+
+    /// Whether a client has commands under way.
+    pub(crate) fn is_waiting(&self, client: usize) -> bool {
+        !self.clients[client].open.is_empty() || self.sessions.is_waiting(client)
+    }
+
     /// Whether a time to live that a client sets now counts: before there is log time, it depends
     /// on the clocks of leaders.
     fn times_count(&self, call: &Call) -> bool {
-        let group = self.map.group_of_slot(SlotId::of_key(&call.key));
+        let group = self.group_of(&call.key);
         let cores = self.hosts.iter().filter_map(|host| host.core.as_ref());
         let mut replicas = cores.filter(|core| core.group_status(group).is_some());
         let is_fair = self.plan.load.flush == 0.0 && self.plan.drift_ppm <= DRIFT_PPM_MAX;
@@ -52,7 +62,7 @@ impl World {
 
     pub(crate) fn client_next(&mut self, client: usize, serial: u64) {
         let state = &self.clients[client];
-        if state.serial != serial || !state.open.is_empty() || !self.clients_run || state.probing {
+        if state.serial != serial || self.is_waiting(client) || !self.clients_run || state.probing {
             return;
         }
         if self.plan.is_lull(self.now) {
@@ -63,6 +73,10 @@ impl World {
             self.reconnect(client, None);
             self.client_later(client);
             return;
+        }
+        // Some write without a session beside the others.
+        if self.plan.sessions.is_some() && client % 4 != 3 {
+            return self.session_next(client);
         }
         let calls = self.clients[client].next(&self.plan.load, self.now, &mut self.rng);
         self.client_send(client, calls);
@@ -79,7 +93,13 @@ impl World {
         let on_one_key = count > 1 && calls.iter().all(|call| call.key == calls[0].key);
         let as_one = on_one_key && self.clients[client].serial.is_multiple_of(3);
         self.clients[client].as_one = as_one;
-        let open = (0..)
+        self.clients[client].open = self.open_calls(calls);
+        self.transmit(client, bytes, Vec::new());
+    }
+
+    /// Commands that begin now, one behind the other.
+    pub(crate) fn open_calls(&mut self, calls: Vec<Call>) -> Vec<Open> {
+        (0..)
             .zip(calls)
             .map(|(step, call)| Open {
                 times_count: matches!(call.expect, Expect::Lock(_)) && self.times_count(&call),
@@ -88,13 +108,18 @@ impl World {
                 pipelined: step > 0,
                 verdict: None,
             })
-            .collect();
+            .collect()
+    }
+
+    /// Puts a client's open commands, or the attempts of its session, on their way.
+    pub(crate) fn transmit(&mut self, client: usize, bytes: Vec<u8>, attempts: Vec<Attempt>) {
         let way = self.client_way();
-        let state = &mut self.clients[client];
-        state.open = open;
+        let state = &self.clients[client];
+        let (count, as_one) = (state.open.len(), state.as_one);
         let (host, serial) = (state.host, state.serial);
         let (via, read_mode, protocol) = (state.via, state.read_mode, state.protocol);
-        let commands = Commands { client, serial, via, read_mode, protocol, bytes, count, as_one };
+        let commands =
+            Commands { client, serial, via, read_mode, protocol, bytes, count, as_one, attempts };
         let (life, arrival) = (self.hosts[host].life, Arrival::Commands(commands));
         self.queue.push(self.now + way, Event::Arrive { host, life, arrival });
         let probing = self.clients[client].probing;
@@ -115,11 +140,14 @@ impl World {
             self.trace.mix(u64::from(*byte));
         }
         let state = &self.clients[client];
-        if state.serial != serial || state.open.is_empty() {
+        if state.serial != serial || !self.is_waiting(client) {
             return Ok(());
         }
+        if self.sessions.is_waiting(client) {
+            return self.session_reply(client, step, &reply);
+        }
         let Open { call, call_ns, .. } = &state.open[step];
-        let group = self.map.group_of_slot(SlotId::of_key(&call.key));
+        let group = self.group_of(&call.key);
         if self.is_excused(&reply, group, call_ns / 1000) {
             reply = Reply::error("UNCERTAIN");
         }
@@ -196,7 +224,7 @@ impl World {
         Ok(())
     }
 
-    fn take_lock(&mut self, open: &Open, outcome: &Outcome) -> Result<(), Failure> {
+    pub(crate) fn take_lock(&mut self, open: &Open, outcome: &Outcome) -> Result<(), Failure> {
         let Expect::Lock(ms) = open.call.expect else { return Ok(()) };
         if !open.times_count || *outcome != Outcome::Reply(Answer::Ok) {
             return Ok(());
@@ -231,7 +259,7 @@ impl World {
         self.saw(id, call_ns, Did::See(names));
     }
 
-    fn write_down(&mut self, id: u64, open: &Open, outcome: Outcome) {
+    pub(crate) fn write_down(&mut self, id: u64, open: &Open, outcome: Outcome) {
         if outcome == Outcome::Refused
             || matches!(open.call.expect, Expect::Anything | Expect::Lock(_))
         {
@@ -248,14 +276,14 @@ impl World {
     }
 
     /// The host that listens on an address of the layout.
-    fn host_named(&self, name: &str, port: u16) -> Option<usize> {
+    pub(crate) fn host_named(&self, name: &str, port: u16) -> Option<usize> {
         let node = name.strip_prefix('h')?.parse::<usize>().ok()?.checked_sub(1)?;
         let core = port.saturating_sub(self.map.nodes()[0].core_port);
         self.hosts_of(node).nth(usize::from(core))
     }
 
     pub(crate) fn client_timeout(&mut self, client: usize, serial: u64) {
-        if self.clients[client].serial == serial && !self.clients[client].open.is_empty() {
+        if self.clients[client].serial == serial && self.is_waiting(client) {
             self.counters.timeouts += 1;
             self.client_lost(client, true);
         }
@@ -280,6 +308,7 @@ impl World {
             self.counters.unknown += u64::from(outcome == Outcome::Unknown);
             self.write_down(id, open, outcome);
         }
+        self.session_lost(client);
         if by_client {
             let serial = self.clients[client].serial;
             let at = self.now + MS;
@@ -306,7 +335,7 @@ impl World {
     }
 
     /// A number for the next moment of a history: later than all before it.
-    fn moment(&mut self) -> u64 {
+    pub(crate) fn moment(&mut self) -> u64 {
         self.ns = (self.ns + 1).max(self.now * 1000);
         self.ns
     }

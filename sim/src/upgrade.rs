@@ -3,12 +3,13 @@
 
 use coracle_engine::{CoreAddr, Input, PROTOCOL_DYNAMIC, PeerMessage};
 use coracle_net::frame::PROTOCOL;
-use coracle_raft::Body;
+use coracle_raft::{Body, Payload};
 
 use crate::arrival::Arrival;
 use crate::event::{Event, Step};
 use crate::lifecycle::Crash;
 use crate::plan::{Fault, MS};
+use crate::session::INVENTED_ID;
 use crate::versions::PROTOCOL_FIXED;
 use crate::world::World;
 
@@ -60,10 +61,24 @@ impl World {
 
     /// An old node is sent nothing that it could not read.
     pub(crate) fn check_versions(&self, sends: &[(CoreAddr, PeerMessage)]) -> Step {
+        // No id is issued while a node is old, so tags have the invented one, also within batches.
+        let has_tag = |payload: &Payload| {
+            self.plan.sessions.is_some()
+                && payload.bytes().windows(8).any(|bytes| bytes == INVENTED_ID.to_le_bytes())
+        };
         let is_new = |message: &PeerMessage| match message {
             PeerMessage::Raft { group, message } => {
                 *group == self.map.controller()
-                    || matches!(message.body, Body::MembershipQuery { .. })
+                    || match &message.body {
+                        Body::Append { entries, .. } => {
+                            entries.iter().any(|it| has_tag(&it.payload))
+                        }
+                        body => matches!(body, Body::MembershipQuery { .. }),
+                    }
+            }
+            PeerMessage::Forward(forward) | PeerMessage::ForwardIn { forward, .. } => {
+                self.map.group_of_slot(forward.slot) == self.map.controller()
+                    || has_tag(&forward.payload)
             }
             other => matches!(other, PeerMessage::Control(_) | PeerMessage::Signals(_)),
         };

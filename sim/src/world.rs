@@ -22,6 +22,7 @@ use crate::queue::{Micros, Queue};
 use crate::quorum_uptime::QuorumUptime;
 use crate::report::{Activity, Counters, Failure};
 use crate::rng::Rng;
+use crate::session::Sessions;
 use crate::trace::{Trace, members, role_event};
 use crate::versions::first_versions;
 
@@ -42,6 +43,7 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) net: Network,
     pub(crate) clients: Vec<Client>,
+    pub(crate) sessions: Sessions,
     pub(crate) operators: Operators,
     pub(crate) history: Vec<Op>,
     /// Commands on all keys, that are not in the history yet.
@@ -114,6 +116,7 @@ impl World {
             nodes,
             net,
             clients,
+            sessions: Sessions::default(),
             history: Vec::new(),
             keyspace_ops: Vec::new(),
             phantom_key: None,
@@ -331,6 +334,10 @@ impl World {
                 }
             }
             Arrival::Commands(commands) => {
+                let client = &mut self.clients[commands.client];
+                if client.serial == commands.serial {
+                    client.arrived = self.now;
+                }
                 let taken = state.take(&commands, wall);
                 taken.map_err(|text| self.failure("codec", text))?;
             }
@@ -373,6 +380,9 @@ impl World {
     /// Wall clocks have said how long all replicas of a group were down. Where they are wrong,
     /// anything may be right.
     fn outage_measured(&mut self) {
+        if self.counters.faults.contains_key(&Fault::ClockJump) {
+            self.sessions.time_jumped = Some(self.now);
+        }
         if self.plan.drift_ppm > 0 || self.plan.faults.contains(&Fault::ClockJump) {
             self.locks.forget(self.ns.max(self.now * 1000) + 1);
         }
@@ -418,6 +428,7 @@ impl World {
                 self.order_answered(host, asker.serial, &self.parse(&bytes)?)?;
                 continue;
             }
+            self.check_confirmed(host, &asker, &reply)?;
             let way = self.client_way();
             let (client, serial, step) = (asker.client, asker.serial, asker.step);
             self.queue.push(self.now + way, Event::Reply { client, serial, step, bytes });

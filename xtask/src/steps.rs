@@ -93,6 +93,8 @@ fn build(context: &Context) -> Result<Outcome> {
 const FRESH_SEEDS: u64 = 2000;
 /// The slowest machines seen take a quarter of an hour for all of them.
 const FRESH_SECONDS: &str = "120";
+/// The time for each profile with sessions.
+const SESSION_SECONDS: &str = "20";
 /// Seeds that are run twice, to see that nothing but the seed decides.
 const TWICE_SEEDS: u64 = 30;
 
@@ -102,9 +104,23 @@ fn sim(context: &Context) -> Result<Outcome> {
     let twice = format!("{fresh}..{}", fresh + TWICE_SEEDS);
     // That of the tests, which is there already.
     cargo_check(context, &["test", "--workspace", "--locked", "--no-run"])?;
-    let runs: [&[&str]; 3] = [
+    let sessions = |profile, seconds| {
+        [
+            "--seeds",
+            &seeds,
+            "--profile",
+            profile,
+            "--seconds",
+            seconds,
+            "--at-most",
+            SESSION_SECONDS,
+        ]
+    };
+    let runs: [&[&str]; 5] = [
         &["regressions"],
         &["--seeds", &seeds, "--at-most", FRESH_SECONDS],
+        &sessions("sessions", "10"),
+        &sessions("session-moves", "4"),
         &["--seeds", &twice, "--doublecheck"],
     ];
     let mut outcome = Outcome::default();

@@ -18,6 +18,7 @@ mod configurations;
 mod digests;
 mod disk;
 mod election_safety;
+mod epochs;
 mod group;
 mod hard_state;
 mod leader_append_only;
@@ -35,6 +36,7 @@ mod tenure;
 mod terms;
 mod unknown_values;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coracle_control::Configuration;
@@ -44,6 +46,7 @@ use coracle_raft::{GroupId, LogIndex, Membership, Message, Raft, Record};
 use self::bounds::{Limits, LogBytes};
 use self::configurations::Configurations;
 pub(crate) use self::digests::RULE as DIGESTS;
+use self::epochs::Epochs;
 use self::group::Group;
 pub use self::seen::Violation;
 use self::seen::{EntryId, Seen, new_entries};
@@ -55,6 +58,7 @@ pub struct Invariants {
     /// By number.
     groups: Vec<Group>,
     configurations: Configurations,
+    epochs: BTreeMap<CoreAddr, Epochs>,
     running: Vec<CoreAddr>,
     /// All cores of one number hold the same groups.
     same_groups: bool,
@@ -69,8 +73,8 @@ impl Invariants {
         let groups: Vec<_> = (0..=map.group_count()).map(GroupId::new).map(group).collect();
         let replicas = map.replicas(GroupId::new(0)).count();
         let same_groups = replicas == map.nodes().len();
-        let (configurations, running) = Default::default();
-        Self { groups, configurations, running, same_groups, map: map.clone(), entries: Vec::new() }
+        let (configurations, epochs, running, entries) = Default::default();
+        Self { groups, configurations, epochs, running, same_groups, map: map.clone(), entries }
     }
 
     /// Core `at` starts (again): `core` was just made from what is on its disk.
@@ -97,6 +101,7 @@ impl Invariants {
     /// Core `at` stopped or crashed.
     pub fn stopped(&mut self, at: CoreAddr) {
         self.running.retain(|&other| other != at);
+        self.epochs.remove(&at);
         for id in self.map.groups_of(at.core) {
             if let Some((group, replica_index)) = replica(&mut self.groups, id, at) {
                 group.stop(replica_index);
@@ -142,15 +147,23 @@ impl Invariants {
         at: CoreAddr,
         sends: &[(CoreAddr, PeerMessage)],
     ) -> Result<(), Violation> {
-        let mut check = |id: GroupId, message: &Message| {
+        let epochs = self.epochs.entry(at).or_default();
+        epochs.next_turn();
+        let mut check = |epochs: &mut Epochs, id: GroupId, message: &Message| {
+            epochs.message(id, message);
             self.groups.get_mut(id.get() as usize).map_or(Ok(()), |group| group.sent(at, message))
         };
         for (to, message) in sends {
             match message {
-                PeerMessage::Raft { group, message } => check(*group, message)?,
-                PeerMessage::Signals(signals) => Signal::all(signals.bytes())
-                    .filter_map(|signal| signal.to_message(at.node, to.node))
-                    .try_for_each(|(group, message)| check(group, &message))?,
+                PeerMessage::Raft { group, message } => check(epochs, *group, message)?,
+                PeerMessage::Signals(signals) => {
+                    for signal in Signal::all(signals.bytes()) {
+                        match signal.to_message(at.node, to.node) {
+                            Some((group, message)) => check(epochs, group, &message)?,
+                            None => epochs.signal(at, to.node, signal)?,
+                        }
+                    }
+                }
                 _ => {}
             }
         }

@@ -37,7 +37,8 @@ impl Plan {
     #[must_use]
     pub fn with_changes(mut self, profile: Profile) -> Self {
         let mut rng = Rng::new(self.seed, "changes");
-        if profile == Profile::Calm || (rng.chance(0.25) && profile != Profile::Moves) {
+        let needs_controller = profile == Profile::Moves || profile.has_sessions();
+        if profile == Profile::Calm || (rng.chance(0.25) && !needs_controller) {
             return self;
         }
         if rng.chance(0.15) {
@@ -64,7 +65,7 @@ impl Plan {
         } else if !changes.has_upgrade && rng.chance(0.3) {
             self.victim = self.nodes;
         }
-        if profile == Profile::Moves {
+        if profile.is_condensed() {
             self.condense(&mut rng);
         }
         Self { changes: Some(changes), ..self }

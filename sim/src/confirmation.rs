@@ -1,0 +1,27 @@
+//! No node gives a result before another one has heard from it since the command arrived (thesis
+//! §6.4). A history shows a missing confirmation only if a new leader has written in that moment.
+
+use coracle_engine::Reply;
+
+use crate::event::Step;
+use crate::host::Asker;
+use crate::world::World;
+
+impl World {
+    /// A core answers a client.
+    pub(crate) fn check_confirmed(&self, host: usize, asker: &Asker, reply: &Reply) -> Step {
+        let client = &self.clients[asker.client];
+        let open = client.open.get(asker.step).filter(|_| client.serial == asker.serial);
+        // A command on the keyspace may concern no group, and a sole voter asks nobody.
+        let needs_quorum = open.is_some_and(|open| !open.call.key.is_empty())
+            && !self.operators.has_shrunk
+            && !matches!(reply, Reply::Error(_));
+        if needs_quorum && self.nodes[self.node_of(host)].last_heard < client.arrived {
+            let (addr, id) = (self.hosts[host].addr, client.id);
+            let text =
+                format!("{addr} answers client {id} before any other node has heard from it");
+            return Err(self.failure("confirmation", text));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,149 @@
+//! What a client with a session remembers, and what it sends.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coracle_engine::command::{
+    Command, Once, SessionLimits, SessionTag, Watched, decode, decode_once, transaction_once,
+};
+use coracle_engine::{Reply, WallMillis};
+
+use crate::client::{Call, Open};
+use crate::queue::Micros;
+
+/// An id that no cluster issues, because its count is 0.
+pub(crate) const INVENTED_ID: u64 = 0xC_0DE5;
+/// No key has this version: `DISCARD` is a transaction that watches it.
+const DISCARD_VERSION: i64 = -1;
+
+/// The sessions of a run.
+#[derive(Default)]
+pub(crate) struct Sessions {
+    /// By the index of the client.
+    pub(crate) clients: BTreeMap<usize, Session>,
+    /// When each id was asked for.
+    pub(crate) issued: BTreeMap<u64, Micros>,
+    /// When a wall clock that may have jumped last measured an outage, and so moved log time.
+    pub(crate) time_jumped: Option<Micros>,
+}
+
+impl Sessions {
+    pub(crate) fn of(&mut self, client: usize) -> &mut Session {
+        self.clients.entry(client).or_default()
+    }
+
+    pub(crate) fn is_waiting(&self, client: usize) -> bool {
+        self.clients.get(&client).is_some_and(|session| !session.awaited.is_empty())
+    }
+}
+
+/// One client. Its numbers go on from one id to the next.
+#[derive(Default)]
+pub(crate) struct Session {
+    /// For new commands.
+    pub(crate) id: Option<u64>,
+    pub(crate) last_number: u64,
+    /// All that is not acknowledged, by number.
+    pub(crate) requests: BTreeMap<u64, Request>,
+    /// The requests to send again until they are answered.
+    pub(crate) due: BTreeSet<u64>,
+    /// By step of the pipeline under way.
+    pub(crate) awaited: BTreeMap<usize, Awaited>,
+    /// When that pipeline was sent.
+    pub(crate) sent_ns: u64,
+    /// A transaction whose `WATCH` has returned this version.
+    pub(crate) watching: Option<(Vec<Call>, i64)>,
+}
+
+/// What a reply is for.
+pub(crate) enum Awaited {
+    /// A new id, which must be above this one.
+    Id(u64),
+    /// The `WATCH` before this transaction.
+    Watch(Vec<Call>),
+    Request {
+        number: u64,
+        acknowledged: u64,
+    },
+}
+
+/// How the commands of a request are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// Without `KV.ONCE`.
+    Plain,
+    Write,
+    Transaction,
+    /// A transaction whose key must have this version.
+    Watched(i64),
+}
+
+/// A command or transaction, from its first attempt until it is acknowledged.
+pub(crate) struct Request {
+    pub(crate) id: u64,
+    pub(crate) form: Form,
+    pub(crate) parts: Vec<Open>,
+    pub(crate) attempts: u32,
+    /// Some attempt may have been executed.
+    pub(crate) is_uncertain: bool,
+    pub(crate) reply: Option<Reply>,
+}
+
+impl Session {
+    /// The next attempt at a request.
+    pub(crate) fn attempt(&mut self, number: u64, limits: SessionLimits) -> (Attempt, Awaited) {
+        let client = self.requests[&number].id;
+        let oldest = self.requests.iter().find(|(_, request)| request.id == client);
+        let acknowledged = oldest.map_or(number, |(&oldest, _)| oldest) - 1;
+        let request = self.requests.get_mut(&number).expect("it is not acknowledged");
+        let form = match request.form {
+            Form::Watched(_) if request.attempts > 0 => Form::Watched(DISCARD_VERSION),
+            form => form,
+        };
+        request.attempts += 1;
+        let commands = request.parts.iter().map(|part| part.call.args.clone()).collect();
+        let tag = Some(SessionTag { client, number, acknowledged, limits });
+        (Attempt { form, tag, commands }, Awaited::Request { number, acknowledged })
+    }
+
+    /// Never repeats the oldest answered requests, so that `kept` are left.
+    pub(crate) fn acknowledge(&mut self, kept: usize) {
+        let mut excess = (self.requests.len() - self.due.len()).saturating_sub(kept);
+        self.requests.retain(|number, _| {
+            let goes = excess > 0 && !self.due.contains(number);
+            excess -= usize::from(goes);
+            !goes
+        });
+    }
+}
+
+/// A request as a node has it after parsing. On the wire it could not carry limits.
+#[derive(Clone, Debug)]
+pub(crate) struct Attempt {
+    form: Form,
+    tag: Option<SessionTag>,
+    commands: Vec<Vec<Vec<u8>>>,
+}
+
+impl Attempt {
+    pub(crate) fn plain(args: &[&[u8]]) -> Self {
+        let commands = vec![args.iter().map(|arg| arg.to_vec()).collect()];
+        Self { form: Form::Plain, tag: None, commands }
+    }
+
+    pub(crate) fn decode(&self, at: WallMillis) -> Result<Command, Reply> {
+        let commands: Vec<Vec<&[u8]>> =
+            self.commands.iter().map(|args| args.iter().map(Vec::as_slice).collect()).collect();
+        let command = &commands[0];
+        let (tag, version) = match (self.tag, self.form) {
+            (None, _) | (_, Form::Plain) => return decode(command, at),
+            (Some(tag), Form::Write) => {
+                return decode_once(&Once { key: command[1], tag, command }, at);
+            }
+            (Some(tag), Form::Transaction) => (tag, None),
+            (Some(tag), Form::Watched(version)) => (tag, Some(version)),
+        };
+        let watched = version.map(|version| Watched { key: command[1].to_vec(), version });
+        let parts: Result<Vec<_>, _> = commands.iter().map(|args| decode(args, at)).collect();
+        Ok(transaction_once(watched.as_slice(), &parts?, at, tag))
+    }
+}
