@@ -18,6 +18,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("driver", &["raft", "control", "engine", "wal"]),
     ("net", &["raft", "control", "engine"]),
     ("text", &[]),
+    ("client", &[]),
     ("replica", &["raft", "ring", "engine", "wal", "driver", "net"]),
     ("node/setup", &["raft", "control", "ring", "engine", "wal", "net", "text"]),
     ("node/server", &["raft", "control", "ring", "engine", "wal", "driver", "net", "setup"]),
@@ -52,8 +53,10 @@ const IMPURE: &[&str] = &[
 ];
 
 /// Crates that forbid unsafe code as a whole.
-const SAFE: &[&str] =
-    &["raft", "control", "engine", "driver", "net", "text", "replica", "loadgen", "bench", "xtask"];
+const SAFE: &[&str] = &[
+    "raft", "control", "engine", "driver", "net", "text", "replica", "client", "loadgen", "bench",
+    "xtask",
+];
 
 /// A file holds one idea. Tests may be longer.
 const FILE_LINES_MAX: usize = 600;

@@ -56,6 +56,17 @@ test('1,000 writes at once', () => withCluster({}, async (client) => {
   assert.deepEqual(values, numbers.map(String));
 }));
 
+test('KV.ONCE is executed once', () => withCluster({}, async (client) => {
+  const id = await client.call('KV.SESSION');
+  assert.ok(Number.isSafeInteger(id), `${id} is exact in JavaScript`);
+  for (let number = 1; number <= 40; number += 1) {
+    const key = `io:once:${number}`;
+    await client.del(key);
+    const once = () => client.call('KV.ONCE', key, id, number, number - 1, 'INCR', key);
+    assert.deepEqual([await once(), await once(), await client.get(key)], [1, 1, '1']);
+  }
+}));
+
 /** The keys that all endpoints show together. */
 async function scanned(client, options) {
   const keys = new Set();

@@ -246,4 +246,17 @@ def _():
         rc.close()
 
 
+@case("KV.ONCE is routed by its key and executed once")
+def _():
+    rc = cluster()
+    client = rc.execute_command("KV.SESSION", target_nodes=rc.get_random_node())
+    for number in range(1, 41):
+        key = f"pc:once:{number}"
+        rc.delete(key)
+        once = ("KV.ONCE", key, client, number, number - 1, "INCR", key)
+        equal(rc.determine_slot(*once), key_slot(key.encode()), "slot")
+        equal([rc.execute_command(*once), rc.execute_command(*once), rc.get(key)], [1, 1, "1"])
+    rc.close()
+
+
 run("redis-py-cluster")

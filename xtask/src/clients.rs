@@ -20,6 +20,7 @@ const SCRIPT_LIMIT: Duration = Duration::from_secs(5 * 60);
 pub(crate) fn run(context: &Context) -> Result<Outcome> {
     let mut outcome = run_on(context, Kind::Fixed)?;
     outcome.absorb(run_on(context, Kind::Changing)?);
+    outcome.absorb(run_on(context, Kind::Failing)?);
     Ok(outcome)
 }
 
@@ -68,6 +69,9 @@ fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
     let no_node = unless(ioredis, "ioredis is not installed, see step environment");
     if kind == Kind::Changing {
         return vec![Script { name: "changes.py", program: python, missing: no_python }];
+    }
+    if kind == Kind::Failing {
+        return vec![Script { name: "exactly_once.py", program: python, missing: no_python }];
     }
     vec![
         Script { name: "redis_cli.sh", program: "bash".into(), missing: no_tools },

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -18,6 +19,8 @@ const FOUNDER_COUNT: usize = 3;
 /// The exit status of a node that was removed from its cluster.
 const REMOVED: i32 = 7;
 
+const SIGKILL: i32 = 9;
+
 /// What a cluster is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -25,6 +28,8 @@ pub(crate) enum Kind {
     Fixed,
     /// Three nodes and a spare, which tell clients of replicas. Scripts may remove nodes.
     Changing,
+    /// Three nodes, which scripts may kill.
+    Failing,
 }
 
 /// How long the nodes may take to elect leaders for every group.
@@ -117,6 +122,7 @@ impl Cluster {
             match process::wait(&mut node.child, STOP_LIMIT)? {
                 Some(status) if status.success() => {}
                 Some(status) if self.kind == Kind::Changing && status.code() == Some(REMOVED) => {}
+                Some(status) if self.kind == Kind::Failing && status.signal() == Some(SIGKILL) => {}
                 Some(status) => bail!("a node stopped with {status}:\n{}", tail(&node.log)),
                 None => bail!("a node did not stop on SIGTERM:\n{}", tail(&node.log)),
             }

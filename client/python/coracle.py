@@ -1,0 +1,84 @@
+"""Executes each write exactly once. Needs redis-py 8. Use one Client per thread."""
+
+import time
+from contextlib import suppress
+from typing import Any
+
+import redis
+
+PASSING = {"TRYAGAIN", "CLUSTERDOWN", "SESSIONFULL", "UNCERTAIN"}
+
+
+class Unavailable(redis.RedisError):
+    """The timeout has passed, and nothing was changed. Calling again is safe."""
+
+
+class Uncertain(redis.RedisError):
+    """The timeout has passed. The write may have been executed, or may still be."""
+
+
+class SessionLost(redis.RedisError):
+    """The write may have been executed, and its session is gone. Read the data to find out."""
+
+
+class Client:
+    def __init__(self, nodes: list[tuple[str, int]], timeout: float = 30, **options: Any):
+        """Takes the hosts and plain ports of the nodes, and options of `redis.Connection`."""
+        options = {"socket_timeout": 2, "socket_connect_timeout": 2, **options}
+        self.nodes: list[Any] = [redis.Connection(host, port, **options) for host, port in nodes]
+        self.timeout, self.id, self.number, self.renew_at = timeout, 0, 0, 0.0
+
+    def read(self, *command: Any) -> Any:
+        return self._send([command], time.monotonic() + self.timeout)
+
+    def write(self, *command: Any) -> Any:
+        return self._once(command[1], [], command)
+
+    def transaction(self, *commands: tuple[Any, ...]) -> Any:
+        return self._once(commands[0][1], [("MULTI",), *commands], ("EXEC",))
+
+    def _once(self, key: Any, before: list[Any], last: tuple[Any, ...]) -> Any:
+        deadline = time.monotonic() + self.timeout
+        if self.id and time.monotonic() > self.renew_at:
+            with suppress(Unavailable):  # Without the controller, the old session goes on.
+                self._open(deadline=0)
+        while True:
+            if not self.id:
+                self._open(deadline)
+            self.number += 1
+            once = ("KV.ONCE", key, self.id, self.number, self.number - 1, *last)
+            try:
+                return self._send([*before, once], deadline, writes=True)
+            except Unavailable:  # Never executed, so a new session may send it.
+                if time.monotonic() >= deadline:
+                    raise
+
+    def _open(self, deadline: float) -> None:
+        self.renew_at = time.monotonic() + 300
+        self.id, self.number = self._send([("KV.SESSION",)], deadline), 0
+
+    def _send(self, commands: list[Any], deadline: float, writes: bool = False) -> Any:
+        in_doubt = False
+        while True:
+            node, sent = self.nodes[0], False
+            request = node.pack_commands(commands)
+            try:
+                node.connect()
+                sent = writes
+                node.send_packed_command(request)
+                return [node.read_response() for _ in commands][-1]
+            except redis.RedisError as error:
+                node.disconnect()
+                self.nodes.append(self.nodes.pop(0))
+                code = error.status_code or str(error).partition(" ")[0]
+                lost = not isinstance(error, (redis.ResponseError, redis.AuthenticationError))
+                in_doubt |= sent and (lost or code == "UNCERTAIN")
+                if code in ("SESSIONEXPIRED", "SESSIONUNKNOWN"):
+                    self.id = 0
+                    raise (SessionLost if in_doubt else Unavailable)(error) from error
+                # A refusal says nothing about an earlier attempt.
+                if not (lost or code in PASSING or (in_doubt and (code == "OOM" or not sent))):
+                    raise
+                if time.monotonic() >= deadline:
+                    raise (Uncertain if in_doubt else Unavailable)(error) from error
+            time.sleep(0.05)

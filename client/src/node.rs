@@ -1,0 +1,85 @@
+//! Connections to the plain port of one node, which forwards commands and shows all keys. None of
+//! them reconnects by itself: that would end a `WATCH` unnoticed.
+
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, ConnectionInfo, RedisResult};
+
+use crate::lock;
+
+/// Connections of finished watches that are kept, per node.
+const IDLE_COUNT_MAX: usize = 16;
+
+/// The pointer tells a connection from its successor.
+pub(crate) type Socket = Arc<MultiplexedConnection>;
+
+pub(crate) struct Node {
+    pub(crate) info: ConnectionInfo,
+    shared: Mutex<Option<Socket>>,
+    /// Held while connecting, so that many calls open one shared connection.
+    connecting: tokio::sync::Mutex<()>,
+    idle: Mutex<Vec<Socket>>,
+    failed_at: Mutex<Option<Instant>>,
+}
+
+impl Node {
+    pub(crate) fn new(info: ConnectionInfo) -> Arc<Self> {
+        let (shared, connecting, idle, failed_at) = Default::default();
+        let tcp = info.tcp_settings().clone().set_nodelay(true);
+        Arc::new(Self { info: info.set_tcp_settings(tcp), shared, connecting, idle, failed_at })
+    }
+
+    pub(crate) fn failed_at(&self) -> Option<Instant> {
+        *lock(&self.failed_at)
+    }
+
+    pub(crate) fn mark_failed(&self) {
+        *lock(&self.failed_at) = Some(Instant::now());
+        lock(&self.idle).clear();
+    }
+
+    /// The connection that all calls share.
+    pub(crate) async fn shared(&self) -> RedisResult<Socket> {
+        let _connecting = self.connecting.lock().await;
+        if let Some(socket) = lock(&self.shared).clone() {
+            return Ok(socket);
+        }
+        let socket = self.connect().await?;
+        Ok(Arc::clone(lock(&self.shared).insert(socket)))
+    }
+
+    /// Later calls get another connection. Those that wait on this one may still be answered.
+    pub(crate) fn abandon(&self, socket: &Socket) {
+        lock(&self.shared).take_if(|shared| Arc::ptr_eq(shared, socket));
+    }
+
+    /// A connection that no other call uses.
+    pub(crate) async fn exclusive(&self) -> RedisResult<Socket> {
+        if let Some(socket) = lock(&self.idle).pop() {
+            return Ok(socket);
+        }
+        self.connect().await
+    }
+
+    /// Offers an exclusive connection, which must watch nothing, to later watches.
+    pub(crate) fn release(&self, socket: Socket) {
+        let mut idle = lock(&self.idle);
+        if idle.len() < IDLE_COUNT_MAX {
+            idle.push(socket);
+        }
+    }
+
+    async fn connect(&self) -> RedisResult<Socket> {
+        let config =
+            AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+        let client = redis::Client::open(self.info.clone())?;
+        // Boxed, or it would make the future of every call large.
+        let mut socket =
+            Box::pin(client.get_multiplexed_async_connection_with_config(&config)).await?;
+        // A refusal of the connection must not pass for the result of its first command.
+        redis::cmd("PING").exec_async(&mut socket).await?;
+        Ok(Arc::new(socket))
+    }
+}

@@ -1,0 +1,125 @@
+//! What a call sends: which commands need a session, and how they are wrapped.
+
+use redis::{Arg, Cmd, Pipeline};
+
+use crate::error::Error;
+use crate::session::Ticket;
+
+/// Reads of keys. Any other command with an argument goes into `KV.ONCE`, where the cluster
+/// refuses what it cannot repeat. So a gap in these lists never executes anything twice.
+const READS: &str =
+    "GET MGET STRLEN GETRANGE SUBSTR EXISTS TOUCH TYPE TTL PTTL EXPIRETIME PEXPIRETIME";
+
+/// Commands without a key that change nothing.
+const QUESTIONS: &str = "SCAN KEYS DBSIZE RANDOMKEY PING ECHO TIME INFO COMMAND CLUSTER KV.STATUS";
+
+/// Within `MULTI` these are not queued, and could let the rest run outside of the session.
+const RESERVED: &str = "MULTI EXEC DISCARD WATCH UNWATCH RESET QUIT KV.ONCE";
+
+/// A node answers larger requests by closing the connection, which other calls share.
+const ARGUMENT_BYTES_MAX: usize = 8 << 20;
+const REQUEST_BYTES_MAX: usize = 9 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    Single,
+    Transaction,
+    Watched,
+}
+
+/// Commands that were checked.
+#[derive(Debug)]
+pub(crate) struct Request<'a> {
+    commands: &'a [Cmd],
+    form: Form,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) needs_session: bool,
+}
+
+impl<'a> Request<'a> {
+    /// A command that any node answers, and that does no harm when repeated.
+    pub(crate) const fn question(command: &'a Cmd) -> Self {
+        let commands = std::slice::from_ref(command);
+        Self { commands, form: Form::Single, key: None, needs_session: false }
+    }
+
+    pub(crate) fn single(command: &'a Cmd) -> Result<Self, Error> {
+        let commands = std::slice::from_ref(command);
+        if is_among(command, QUESTIONS) {
+            return check_arguments(commands).map(|()| Self::question(command));
+        }
+        Self::new(commands, Form::Single)
+    }
+
+    pub(crate) fn transaction(commands: &'a [Cmd]) -> Result<Self, Error> {
+        Self::new(commands, Form::Transaction)
+    }
+
+    pub(crate) fn watched(commands: &'a [Cmd]) -> Result<Self, Error> {
+        Self::new(commands, Form::Watched)
+    }
+
+    fn new(commands: &'a [Cmd], form: Form) -> Result<Self, Error> {
+        check_arguments(commands)?;
+        let is_unfit = |command: &&Cmd| words(command).len() < 2 || is_among(command, RESERVED);
+        if let Some(command) = commands.iter().find(is_unfit) {
+            let name = String::from_utf8_lossy(words(command).next().unwrap_or_default());
+            return Err(Error::Invalid(format!(
+                "'{name}' lacks a key or cannot be retried safely; use `transaction` or `watch` \
+                 for transactions, and a plain Redis client for administration"
+            )));
+        }
+        let Some(first) = commands.first() else {
+            return Err(Error::Invalid("a transaction needs at least one command".to_owned()));
+        };
+        let needs_session = form == Form::Watched || !commands.iter().all(is_read);
+        Ok(Self { commands, form, key: words(first).nth(1), needs_session })
+    }
+
+    /// What one attempt sends. The last reply is the result.
+    pub(crate) fn encode(&self, ticket: Option<&Ticket>, is_retry: bool) -> Pipeline {
+        let (mut pipeline, mut last) = (Pipeline::new(), Cmd::new());
+        if let Some(ticket) = ticket {
+            last.arg("KV.ONCE").arg(self.key).arg(ticket.arguments());
+        }
+        if self.form == Form::Single {
+            words(&self.commands[0]).fold(&mut last, Cmd::arg);
+        } else {
+            self.commands.iter().cloned().fold(pipeline.cmd("MULTI"), Pipeline::add_command);
+            // The watch has ended with the first attempt, so a retry only asks what became of it.
+            last.arg(if self.form == Form::Watched && is_retry { "DISCARD" } else { "EXEC" });
+        }
+        pipeline.add_command(last);
+        pipeline
+    }
+}
+
+fn check_arguments(commands: &[Cmd]) -> Result<(), Error> {
+    let lengths = || commands.iter().flat_map(words).map(<[u8]>::len);
+    for (what, bytes, limit) in [
+        ("an argument", lengths().max().unwrap_or(0), ARGUMENT_BYTES_MAX),
+        ("the request", lengths().sum(), REQUEST_BYTES_MAX),
+    ] {
+        if bytes > limit {
+            return Err(Error::Invalid(format!("{what} has {bytes} bytes; the limit is {limit}")));
+        }
+    }
+    let is_cursor = |argument| !matches!(argument, Arg::Simple(_));
+    if commands.iter().flat_map(Cmd::args_iter).any(is_cursor) {
+        return Err(Error::Invalid("give the cursor with `arg`, not `cursor_arg`".to_owned()));
+    }
+    Ok(())
+}
+
+fn is_read(command: &Cmd) -> bool {
+    is_among(command, READS) || (is_among(command, "GETEX") && words(command).len() == 2)
+}
+
+fn is_among(command: &Cmd, names: &str) -> bool {
+    let name = words(command).next().unwrap_or_default();
+    names.split(' ').any(|listed| name.eq_ignore_ascii_case(listed.as_bytes()))
+}
+
+fn words(command: &Cmd) -> impl ExactSizeIterator<Item = &[u8]> {
+    command.args_iter().map(|argument| if let Arg::Simple(word) = argument { word } else { &[] })
+}

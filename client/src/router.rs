@@ -1,0 +1,115 @@
+//! Where an attempt goes. The cluster connection of `redis` takes commands to their leaders,
+//! follows moves and reconnects.
+//!
+//! Plain ports take the rest: commands without a key, watches, and retries. The cluster connection
+//! sends nothing while it asks for the slots, which takes a timeout if a node is silent.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use redis::cluster::ClusterClient;
+use redis::cluster_async::ClusterConnection;
+use redis::cluster_routing::{Route, SlotAddr};
+use redis::{IntoConnectionInfo, RedisResult, Value};
+use tokio::sync::Notify;
+
+use crate::connection::Connection;
+use crate::error::Error;
+use crate::layout::Layout;
+use crate::lock;
+use crate::node::Node;
+
+pub(crate) struct Router {
+    /// The addresses that the caller gave; at least one.
+    seeds: Vec<Arc<Node>>,
+    layout: Mutex<Layout>,
+    cluster: Mutex<Option<Arc<ClusterConnection>>>,
+    /// Notified after a failure: the layout may be outdated, or the cluster connection gone.
+    pub(crate) doubt: Notify,
+}
+
+impl Router {
+    pub(crate) fn new(addresses: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, Error> {
+        let mut seeds = Vec::new();
+        for (position, address) in (1..).zip(addresses) {
+            let address = address.as_ref();
+            let scheme = if address.contains("://") { "" } else { "redis://" };
+            // The address itself may hold a password.
+            let info = format!("{scheme}{address}").into_connection_info().map_err(|error| {
+                Error::Invalid(format!(
+                    "address {position} cannot be used ({error}); write host:port or \
+                     redis://:PASSWORD@host:port, or rediss:// with the feature `tls`"
+                ))
+            })?;
+            seeds.push(Node::new(info));
+        }
+        if seeds.is_empty() {
+            return Err(Error::Invalid("give the address of at least one node".to_owned()));
+        }
+        Ok(Self {
+            seeds,
+            layout: Mutex::default(),
+            cluster: Mutex::default(),
+            doubt: Notify::new(),
+        })
+    }
+
+    /// `None` while there is no cluster connection.
+    pub(crate) fn leader(&self, key: &[u8]) -> Option<Connection> {
+        let cluster = lock(&self.cluster).clone()?;
+        Some(Connection::Leader(cluster, Route::with_key(key, SlotAddr::Master)))
+    }
+
+    /// A seed may be the port of a core, so discovered nodes are preferred.
+    pub(crate) fn plain(&self) -> Arc<Node> {
+        let discovered = healthiest(lock(&self.layout).nodes());
+        discovered.or_else(|| healthiest(self.seeds.iter())).expect("there is a seed")
+    }
+
+    /// Whom to ask for the layout. The name of a seed may lead to a new node by now.
+    pub(crate) fn informant(&self) -> Arc<Node> {
+        healthiest(lock(&self.layout).nodes().chain(&self.seeds)).expect("there is a seed")
+    }
+
+    /// Takes the reply to [`Layout::question`]; whether it held a layout.
+    pub(crate) fn learn(&self, replies: &[Value], from: &Node) -> bool {
+        let mut layout = lock(&self.layout);
+        layout.next(replies, &from.info).map(|next| *layout = next).is_some()
+    }
+
+    /// Builds the cluster connection if there is none.
+    pub(crate) async fn connect_cluster(&self, timeout: Duration) -> RedisResult<()> {
+        if lock(&self.cluster).is_none() {
+            let info = self.informant().info.clone();
+            let client = ClusterClient::builder([info.clone()])
+                // A hidden retry could report a refusal after an attempt that was executed.
+                .retries(0)
+                .connection_timeout(timeout)
+                .response_timeout(timeout)
+                .tcp_settings(info.tcp_settings().clone())
+                .build()?;
+            let cluster = client.get_async_connection().await?;
+            *lock(&self.cluster) = Some(Arc::new(cluster));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn disconnect_cluster(&self) {
+        *lock(&self.cluster) = None;
+    }
+
+    /// Later calls get another connection. Those that wait on this one may still be answered.
+    pub(crate) fn abandon(&self, connection: &Connection) {
+        match connection {
+            Connection::Leader(old, _) => {
+                lock(&self.cluster).take_if(|cluster| Arc::ptr_eq(cluster, old));
+            }
+            Connection::Plain(node, socket) => node.abandon(socket),
+        }
+    }
+}
+
+/// The node that has never failed, or longest ago. While all fail, they take turns.
+fn healthiest<'a>(nodes: impl Iterator<Item = &'a Arc<Node>>) -> Option<Arc<Node>> {
+    nodes.min_by_key(|node| node.failed_at()).cloned()
+}

@@ -1,0 +1,149 @@
+"""The client in client/python, with lost replies and a killed leader. It kills a node."""
+
+import os
+import signal
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import redis
+
+from cases import CORE_PORTS, PLAIN_PORTS, case, equal, raises, run, true
+
+SOURCE = Path(__file__).parents[2] / "client/python"
+sys.path.append(str(SOURCE))
+from coracle import Client, SessionLost, Unavailable, Uncertain  # noqa: E402
+
+HOST = "127.0.0.1"
+LOSE = object()
+
+# What happens to the next requests with each name: LOSE the reply, or refuse with a code.
+faults = {}
+
+
+def read_message(stream):
+    line = stream.readline()
+    if line[:1] == b"$" and int(line[1:]) >= 0:
+        return line + stream.read(int(line[1:]) + 2)
+    count = int(line[1:]) * (2 if line[:1] == b"%" else 1) if line[:1] in (b"*", b"%") else 0
+    return line + b"".join(read_message(stream) for _ in range(count))
+
+
+class Relay(socketserver.StreamRequestHandler):
+    def handle(self):
+        with socket.create_connection((HOST, PLAIN_PORTS[0])) as node, node.makefile("rb") as back:
+            while request := read_message(self.rfile):
+                planned = faults.get(request.split(b"\r\n")[2].decode())
+                fault = planned.pop(0) if planned else None
+                if isinstance(fault, str):
+                    self.wfile.write(f"-{fault} planned\r\n".encode())
+                    continue
+                node.sendall(request)
+                reply = read_message(back)
+                if fault is LOSE:
+                    return
+                self.wfile.write(reply)
+
+
+proxy = socketserver.ThreadingTCPServer((HOST, 0), Relay)
+proxy.daemon_threads = True
+threading.Thread(target=proxy.serve_forever, daemon=True).start()
+
+
+def proxied():
+    """A client that has a session."""
+    faults.clear()
+    client = Client([proxy.server_address], socket_timeout=30)
+    client.write("DEL", "n")
+    return client
+
+
+@case("passes the linter and the type checker")
+def _():
+    for tool in (
+        "ruff check --no-cache --line-length 100 --select E,F,W,B,I,UP,SIM",
+        "ruff format --no-cache --line-length 100 --check",
+        f"mypy --strict --allow-untyped-calls --cache-dir {os.devnull}",
+    ):
+        command = [sys.executable, "-m", *tool.split(), SOURCE]
+        result = subprocess.run(command, capture_output=True, text=True)
+        true(result.returncode == 0, f"{tool}: {result.stdout}{result.stderr}")
+
+
+@case("lost replies are repeated")
+def _():
+    client = proxied()
+    faults["KV.ONCE"] = [LOSE, "TRYAGAIN", "CLUSTERDOWN", "OOM", "SESSIONFULL", "UNCERTAIN", LOSE]
+    equal(client.write("INCR", "n"), 1)
+    equal(faults["KV.ONCE"], [], "faults left")
+    faults["KV.ONCE"] = [LOSE]
+    equal(client.transaction(("INCR", "n"), ("APPEND", "n", "x")), [2, 2])
+    faults["KV.ONCE"] = [LOSE]
+    raises(redis.ResponseError, lambda: client.write("INCR", "n"), "not an integer")
+    faults.update({"KV.ONCE": [LOSE], "GET": [LOSE]})
+    equal(client.write("GETDEL", "n"), b"2x")
+    equal(client.read("GET", "n"), None)
+
+
+@case("only a write that was always refused gets a new session")
+def _():
+    client = proxied()
+    old = client.id
+    faults["KV.ONCE"] = ["TRYAGAIN", "SESSIONEXPIRED"]
+    equal(client.write("INCR", "n"), 1)
+    true(client.id > old, "a new id")
+    faults["KV.ONCE"] = [LOSE, "TRYAGAIN", "SESSIONEXPIRED"]
+    raises(SessionLost, lambda: client.write("INCR", "n"))
+    equal(client.write("INCR", "n"), 3)
+
+
+@case("an old session is renewed if the controller answers")
+def _():
+    client = proxied()
+    old = client.id
+    faults["KV.SESSION"] = ["CLUSTERDOWN"]
+    for count, is_renewed in ((1, False), (2, True)):
+        client.renew_at = 0
+        equal((client.write("INCR", "n"), client.id > old), (count, is_renewed))
+
+
+@case("errors say whether the write may have been executed")
+def _():
+    client = proxied()
+    client.timeout = 0.3
+    for first, error in (
+        ("OOM", redis.OutOfMemoryError),
+        ("TRYAGAIN", Unavailable),
+        (LOSE, Uncertain),
+    ):
+        faults["KV.ONCE"] = [first] + ["TRYAGAIN"] * 100
+        raises(error, lambda: client.write("INCR", "n"))
+    equal(client.read("GET", "n"), b"1")
+
+
+@case("four clients count exactly while the leader is killed")
+def _():
+    cluster = redis.RedisCluster(HOST, CORE_PORTS[0])
+    leader = cluster.get_node_from_key("sum").port
+    pid = redis.Redis(HOST, leader).info()["process_id"]
+    nodes = [(HOST, port) for port in PLAIN_PORTS]
+
+    def count(first):
+        client = Client(nodes[first:] + nodes[:first])
+        for _ in range(100):
+            got = client.write("INCR", "sum")
+            if got == 100:
+                os.kill(pid, signal.SIGKILL)
+            yield got
+
+    with ThreadPoolExecutor(4) as pool:
+        sums = [got for some in pool.map(list, map(count, range(4))) for got in some]
+    equal(sorted(sums), list(range(1, 401)))
+    equal(Client(nodes).read("GET", "sum"), b"400")
+
+
+run("python-client")
