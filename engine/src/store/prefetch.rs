@@ -79,7 +79,11 @@ fn look_for_sessions(commands: &[Option<(&Store, &Command)>; PREFETCHED_KEYS]) {
         let id = command.view().tag().map(|(tag, _)| tag.client);
         *client = store.bucket(command.slot()).map(Bucket::sessions).zip(id);
     }
-    for depth in 0..3 {
-        clients.iter().flatten().for_each(|(sessions, client)| sessions.touch(*client, depth));
+    for (sessions, _) in clients.iter().flatten() {
+        black_box((sessions.len(), sessions.bytes()));
+    }
+    let found = clients.map(|it| it.and_then(|(sessions, client)| sessions.probe(client)));
+    for session in found.into_iter().flatten() {
+        black_box(*session);
     }
 }

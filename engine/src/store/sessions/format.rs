@@ -6,14 +6,13 @@ use crate::store::sessions::{Saved, Session, Sessions};
 impl Sessions {
     /// No bytes for a bucket that never had a session.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        if self.clients.is_empty() && self.evicted == 0 {
+        if self.sessions.is_empty() && self.evicted == 0 {
             return Vec::new();
         }
         let mut out = Vec::with_capacity(8 + 32 * (self.len() + self.replies));
         out.extend(self.evicted.to_le_bytes());
-        for (&client, session) in self.clients.iter().zip(&self.sessions) {
-            let Session { acknowledged, expires_at, replies } = session;
-            let words = [client, *acknowledged, *expires_at, replies.len() as u64];
+        for Session { client, acknowledged, expires_at, replies } in &self.sessions {
+            let words = [*client, *acknowledged, *expires_at, replies.len() as u64];
             out.extend(words.map(u64::to_le_bytes).as_flattened());
             for saved in replies {
                 out.extend(saved.number.to_le_bytes());
@@ -33,12 +32,12 @@ impl Sessions {
         while !bytes.is_empty() {
             let (client, acknowledged, expires_at) = (long(bytes)?, long(bytes)?, long(bytes)?);
             let replies = (0..long(bytes)?).map(|_| saved(bytes)).collect::<Option<_>>()?;
-            let session = Session { acknowledged, expires_at, replies };
+            let session = Session { client, acknowledged, expires_at, replies };
             let is_sorted = session.replies.iter().is_sorted_by(|a, b| a.number < b.number);
-            if !is_sorted || table.clients.back() >= Some(&client) {
+            if !is_sorted || table.get(client).is_some() {
                 return None;
             }
-            table.push(client, session);
+            table.insert(session);
         }
         Some(table)
     }

@@ -6,8 +6,10 @@
 mod format;
 mod saved;
 
-use std::collections::VecDeque;
-use std::hint::black_box;
+use std::cmp::Reverse;
+
+use hashbrown::HashTable;
+use smallvec::SmallVec;
 
 use self::saved::SavedReply;
 use crate::Reply;
@@ -30,19 +32,37 @@ struct Saved {
     reply: SavedReply,
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
+/// Most sessions have one reply in a bucket. That takes one line of the cache.
+#[derive(Debug, Default)]
+#[repr(align(64))]
 struct Session {
+    client: u64,
     acknowledged: u64,
     /// In log time.
     expires_at: u64,
     /// By ascending number.
-    replies: VecDeque<Saved>,
+    replies: SmallVec<[Saved; 1]>,
 }
 
 impl Session {
     /// How many replies there are up to a number.
     fn count_up_to(&self, number: u64) -> usize {
         self.replies.partition_point(|saved| saved.number <= number)
+    }
+
+    fn digest(&self) -> u64 {
+        let mix =
+            |seed, words: [u64; 3]| stable_hash(words.map(u64::to_le_bytes).as_flattened(), seed);
+        let own = mix(0, [self.client, self.acknowledged, self.expires_at]);
+        self.replies.iter().fold(own, |digest, saved| {
+            let reply = match saved.reply {
+                SavedReply::Integer(number) => number.cast_unsigned(),
+                SavedReply::Ok => u64::MAX,
+                SavedReply::Null => u64::MAX - 1,
+                SavedReply::Encoded(_) => saved.bytes.into(),
+            };
+            mix(digest, [saved.number, saved.fingerprint.into(), reply])
+        })
     }
 
     fn bytes(&self) -> usize {
@@ -63,9 +83,8 @@ pub(crate) struct Attempt {
 /// The session table of one bucket.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
-    /// Ascending. Apart from `sessions`, so that a search touches little memory.
-    clients: VecDeque<u64>,
-    sessions: VecDeque<Session>,
+    /// Nothing may depend on their order, which differs between replicas.
+    sessions: HashTable<Session>,
     /// The highest id that was evicted.
     evicted: u64,
     replies: usize,
@@ -119,56 +138,55 @@ impl Sessions {
     pub(crate) fn save(&mut self, attempt: &Attempt, reply: &Reply, now: u64) {
         let Attempt { tag, fingerprint, reply_bytes: bytes } = *attempt;
         let SessionTag { client, number, acknowledged, limits } = tag;
-        let at = self.clients.binary_search(&client).unwrap_or_else(|at| {
-            let replies = VecDeque::with_capacity(1);
-            self.insert(at, client, Session { replies, ..Session::default() });
-            at
-        });
-        let (session, idle) = (&mut self.sessions[at], u64::from(limits.idle_ms));
+        let entry =
+            self.sessions.entry(hash(client), |it| it.client == client, |it| hash(it.client));
+        let new = || {
+            self.bytes += SESSION_BYTES;
+            Session { client, ..Session::default() }
+        };
+        let (session, idle) = (entry.or_insert_with(new).into_mut(), u64::from(limits.idle_ms));
         session.acknowledged = session.acknowledged.max(acknowledged);
         session.expires_at = (now + idle).next_multiple_of((idle / EXPIRY_STEPS).max(1));
         self.next_expiry = Some(self.next_expiry.unwrap_or(u64::MAX).min(session.expires_at));
         let trimmed = if planted(Bug::RepliesTrimmedEarly) { number } else { acknowledged };
-        while let Some(old) = session.replies.pop_front_if(|saved| saved.number <= trimmed) {
+        for old in session.replies.drain(..session.count_up_to(trimmed)) {
             self.replies -= 1;
             self.bytes -= old.bytes as usize;
         }
         let saved = Saved { number, fingerprint, bytes, reply: SavedReply::new(reply) };
         session.replies.insert(session.count_up_to(number), saved);
-        if session.replies.capacity() > 4 * session.replies.len() {
+        if session.replies.len() <= session.replies.capacity().div_ceil(4) {
             session.replies.shrink_to_fit();
         }
         self.replies += 1;
         self.bytes += bytes as usize;
-        while let Some(at) = self.victim(client, limits) {
-            self.evict(at);
+        while let Some(victim) = self.victim(client, limits) {
+            self.evict(victim);
         }
     }
 
     /// The session to evict if a limit is exceeded. The oldest locks out the fewest others.
-    fn victim(&self, spared: u64, limits: SessionLimits) -> Option<usize> {
-        let mut others = (0..self.len()).filter(|&at| self.clients[at] != spared);
-        if self.len() > limits.sessions as usize {
-            others.next()
-        } else if self.bytes > limits.bytes as usize {
-            others.rev().max_by_key(|&at| self.sessions[at].bytes())
-        } else if self.replies > replies_max(limits) {
-            others.rev().max_by_key(|&at| self.sessions[at].replies.len())
-        } else {
-            None
-        }
+    fn victim(&self, spared: u64, limits: SessionLimits) -> Option<u64> {
+        let size: fn(&Session) -> usize = match () {
+            () if self.len() > limits.sessions as usize => |_| 0,
+            () if self.bytes > limits.bytes as usize => Session::bytes,
+            () if self.replies > replies_max(limits) => |session| session.replies.len(),
+            () => return None,
+        };
+        let others = self.sessions.iter().filter(|it| it.client != spared);
+        Some(others.min_by_key(|it| (Reverse(size(it)), it.client))?.client)
     }
 
-    fn insert(&mut self, at: usize, client: u64, session: Session) {
+    fn insert(&mut self, session: Session) {
         self.replies += session.replies.len();
         self.bytes += session.bytes();
-        self.clients.insert(at, client);
-        self.sessions.insert(at, session);
+        self.next_expiry = Some(self.next_expiry.unwrap_or(u64::MAX).min(session.expires_at));
+        self.sessions.insert_unique(hash(session.client), session, |it| hash(it.client));
     }
 
-    fn evict(&mut self, at: usize) {
-        let removed = self.clients.remove(at).zip(self.sessions.remove(at));
-        let (client, session) = removed.expect("the session is there");
+    fn evict(&mut self, client: u64) {
+        let entry = self.sessions.find_entry(hash(client), |it| it.client == client);
+        let (session, _) = entry.expect("the session is there").remove();
         self.replies -= session.replies.len();
         self.bytes -= session.bytes();
         self.note_evicted(client);
@@ -190,38 +208,28 @@ impl Sessions {
         if !self.are_due(now) {
             return;
         }
-        let Self { clients, sessions, evicted, .. } = std::mem::take(self);
+        let Self { sessions, evicted, .. } = std::mem::take(self);
         self.evicted = evicted;
-        for (client, session) in clients.into_iter().zip(sessions) {
+        for session in sessions {
             if session.expires_at < now {
-                self.note_evicted(client);
+                self.note_evicted(session.client);
             } else {
-                self.push(client, session);
+                self.insert(session);
             }
         }
     }
 
-    /// Adds a session with a higher id than all others.
-    fn push(&mut self, client: u64, session: Session) {
-        self.next_expiry = Some(self.next_expiry.unwrap_or(u64::MAX).min(session.expires_at));
-        self.insert(self.len(), client, session);
-    }
-
     fn get(&self, client: u64) -> Option<&Session> {
-        self.sessions.get(self.clients.binary_search(&client).ok()?)
+        self.sessions.find(hash(client), |it| it.client == client)
     }
 
-    /// Reads what a command of a client will touch, one step further with each `depth` up to 2.
-    pub(super) fn touch(&self, client: u64, depth: u8) {
-        black_box(match depth {
-            0 => self.clients.front().zip(self.clients.back()).map(|(low, high)| low ^ high),
-            1 => self.get(client).map(|it| it.acknowledged ^ it.replies.len() as u64),
-            _ => self.get(client).and_then(|it| Some(it.replies.front()?.number)),
-        });
+    /// A part of what is probably the session of a client, found without reading it.
+    pub(super) fn probe(&self, client: u64) -> Option<&u64> {
+        Some(&self.sessions.iter_hash(hash(client)).next()?.client)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.clients.len()
+        self.sessions.len()
     }
 
     pub(crate) const fn bytes(&self) -> usize {
@@ -230,23 +238,13 @@ impl Sessions {
 
     /// 0 for a bucket that never had a session, as on nodes that know none.
     pub(crate) fn digest(&self) -> u64 {
-        let hash =
-            |seed, words: [u64; 3]| stable_hash(words.map(u64::to_le_bytes).as_flattened(), seed);
-        let mut digest = self.evicted;
-        for (&client, session) in self.clients.iter().zip(&self.sessions) {
-            digest = hash(digest, [client, session.acknowledged, session.expires_at]);
-            for saved in &session.replies {
-                let reply = match saved.reply {
-                    SavedReply::Integer(number) => number.cast_unsigned(),
-                    SavedReply::Ok => u64::MAX,
-                    SavedReply::Null => u64::MAX - 1,
-                    SavedReply::Encoded(_) => saved.bytes.into(),
-                };
-                digest = hash(digest, [saved.number, saved.fingerprint.into(), reply]);
-            }
-        }
-        digest
+        self.sessions.iter().map(Session::digest).fold(self.evicted, u64::wrapping_add)
     }
+}
+
+/// Ids come from a counter, not from attackers.
+const fn hash(client: u64) -> u64 {
+    client.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(26)
 }
 
 const fn replies_max(limits: SessionLimits) -> usize {

@@ -23,7 +23,7 @@ pub(super) enum SavedReply {
     Null,
     Integer(i64),
     /// Values are sent from these bytes, so that retries take no memory.
-    Encoded(Payload),
+    Encoded(Box<Payload>),
 }
 
 impl SavedReply {
@@ -35,7 +35,7 @@ impl SavedReply {
             _ => {
                 let mut bytes = Vec::with_capacity(reply.bytes());
                 write(reply, &mut bytes);
-                Self::Encoded(payload(&bytes))
+                Self::Encoded(Box::new(payload(&bytes)))
             }
         }
     }
@@ -48,7 +48,7 @@ impl SavedReply {
             Self::Encoded(payload) => {
                 let value = |value: &[u8], after: usize| {
                     let end = payload.len() - after;
-                    Reply::Value(Slice::new(payload.clone(), end - value.len(), end))
+                    Reply::Value(Slice::new(Payload::clone(payload), end - value.len(), end))
                 };
                 read(&mut payload.bytes(), DEPTH_MAX, &value).expect("it was encoded here")
             }
