@@ -135,7 +135,7 @@ value() {
 short_load() {
   local before
   before=$(ticks)
-  load --warmup 0 --seconds 2 "$@"
+  load --warmup 0 --seconds "${short_seconds:-2}" "$@"
   echo "$(value answers_per_second any)" \
     $((($(ticks) - before) * 10000000 / ($(value reads any) + $(value writes any))))
 }

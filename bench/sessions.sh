@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # What sessions cost: writes in KV.ONCE against plain ones, on one cluster of 64 shards.
 #
-#   bench/sessions.sh           everything, about three minutes
+#   bench/sessions.sh           everything, about six minutes
 #   bench/sessions.sh small     only this; see `runs` below for the names
 #
 # ROUNDS=10 short loads of each kind, in turn; medians are printed. BIN, DATA, PORT and LEADERS are
@@ -11,6 +11,8 @@ cd "$(dirname "$0")/.."
 
 runs=(closed single small)
 groups=64
+# Each load opens new sessions, and their first write to a bucket costs more than later ones.
+short_seconds=5
 . bench/cluster.sh
 
 # compare TITLE FLAGS…
