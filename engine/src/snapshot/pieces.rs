@@ -626,7 +626,7 @@ mod tests {
                     }
                 }
                 Piece::Sessions { bytes, .. } => {
-                    builder.as_mut().ok_or(Malformed)?.add_sessions(bytes)?
+                    builder.as_mut().ok_or(Malformed)?.add_sessions(bytes)?;
                 }
                 Piece::End { digest, .. } => return builder.ok_or(Malformed)?.finish(digest),
                 Piece::Base { .. } | Piece::Standing(_) => return Err(Malformed),
