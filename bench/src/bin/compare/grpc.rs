@@ -5,6 +5,10 @@
 //! failures as trailers alone.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use crate::codec::{Codec, Done, KEY_BYTES};
 
 /// What a client says first, with empty settings (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -49,10 +53,39 @@ pub(crate) struct Connection<T> {
     output: Vec<u8>,
 }
 
-/// A request that ended.
-pub(crate) struct Done<T> {
-    pub(crate) tag: T,
-    pub(crate) succeeded: bool,
+/// A connection that sends one prepared `Put` again and again, with another key in it.
+struct Puts {
+    connection: Connection<Instant>,
+    message: Vec<u8>,
+    key_at: usize,
+}
+
+pub(crate) fn codec(endpoint: SocketAddr, _: usize, value: &[u8]) -> Box<dyn Codec> {
+    let (message, key_at) = put_message(KEY_BYTES, value);
+    Box::new(Puts { connection: Connection::new(&endpoint.to_string()), message, key_at })
+}
+
+impl Codec for Puts {
+    fn in_flight(&self) -> usize {
+        self.connection.in_flight()
+    }
+
+    fn may_send(&self) -> bool {
+        self.connection.may_send(self.message.len())
+    }
+
+    fn send(&mut self, key: &str, due: Instant) {
+        self.message[self.key_at..self.key_at + KEY_BYTES].copy_from_slice(key.as_bytes());
+        self.connection.send(&self.message, due);
+    }
+
+    fn take_output(&mut self) -> Vec<u8> {
+        self.connection.take_output()
+    }
+
+    fn receive(&mut self, bytes: &[u8], done: &mut Vec<Done>) -> anyhow::Result<()> {
+        self.connection.receive(bytes, done).map_err(anyhow::Error::msg)
+    }
 }
 
 impl<T> Connection<T> {
@@ -151,7 +184,8 @@ impl<T> Connection<T> {
             && let Some(at) = self.open.iter().position(|open| open.id == stream)
             && let Some(Stream { has_data, tag, .. }) = self.open.remove(at)
         {
-            done.push(Done { tag, succeeded: has_data && kind != RST_STREAM });
+            let failed = !has_data || kind == RST_STREAM;
+            done.push(Done { tag, failure: failed.then(|| "a gRPC error; see etcd's log".into()) });
         }
         Ok(())
     }
@@ -254,7 +288,7 @@ mod tests {
             for piece in bytes.chunks(size) {
                 connection.receive(piece, &mut done).unwrap();
             }
-            let done: Vec<_> = done.iter().map(|done| (done.tag, done.succeeded)).collect();
+            let done: Vec<_> = done.iter().map(|done| (done.tag, done.failure.is_none())).collect();
             assert_eq!(done, [("one", false), ("two", true), ("three", false)], "pieces of {size}");
             assert_eq!(connection.in_flight(), 0);
             let mut acks = frame(SETTINGS, ACK, 0, &[]);

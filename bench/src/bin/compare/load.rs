@@ -1,4 +1,4 @@
-//! Load on etcd: one thread per connection reads, in open loop a second one sends on schedule.
+//! The load: one thread per connection reads, in open loop a second one sends on schedule.
 
 use std::collections::VecDeque;
 use std::io::{Read as _, Write as _};
@@ -11,10 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
-use crate::grpc::{Connection, put_message};
-
-/// Bytes of a key: a prefix and eight digits.
-const KEY_BYTES: usize = 12;
+use crate::codec::{self, Codec, NewCodec};
 
 /// Requests that may wait for their turn on one connection; more are counted as dropped.
 const WAITING_MAX: usize = 100_000;
@@ -24,6 +21,7 @@ const GRACE: Duration = Duration::from_secs(10);
 
 /// What is to be done.
 pub(crate) struct Load {
+    pub(crate) new_codec: NewCodec,
     pub(crate) endpoint: SocketAddr,
     pub(crate) connections: usize,
     /// In flight per connection.
@@ -40,6 +38,8 @@ pub(crate) struct Load {
 struct Tally {
     latency_ns: Histogram<u64>,
     failed: u64,
+    /// Why one of them failed.
+    failure: Option<String>,
     dropped: u64,
     error: Option<String>,
 }
@@ -47,12 +47,13 @@ struct Tally {
 impl Tally {
     fn new() -> Self {
         let latency_ns = Histogram::new(3).expect("three digits are in range");
-        Self { latency_ns, failed: 0, dropped: 0, error: None }
+        Self { latency_ns, failed: 0, failure: None, dropped: 0, error: None }
     }
 
     fn add(&mut self, other: Self) {
         self.latency_ns.add(other.latency_ns).expect("both histograms resize themselves");
         self.failed += other.failed;
+        self.failure = self.failure.take().or(other.failure);
         self.dropped += other.dropped;
         self.error = self.error.take().or(other.error);
     }
@@ -60,12 +61,10 @@ impl Tally {
 
 /// One connection's state, shared by its reader and its sender.
 struct Lane {
-    connection: Connection<Instant>,
+    connection: Box<dyn Codec>,
     /// Intended times of requests that the window or the limit in flight holds back.
     waiting: VecDeque<Instant>,
     stream: TcpStream,
-    message: Vec<u8>,
-    key_at: usize,
     random: u64,
     tally: Tally,
 }
@@ -74,13 +73,11 @@ impl Lane {
     /// Sends what waits, as far as limits allow.
     fn pump(&mut self, load: &Load) -> std::io::Result<()> {
         while self.connection.in_flight() < load.streams
-            && self.connection.may_send(self.message.len())
+            && self.connection.may_send()
             && let Some(intended) = self.waiting.pop_front()
         {
             let key = next_random(&mut self.random) % u64::from(load.keys);
-            let digits = format!("key:{key:08}");
-            self.message[self.key_at..self.key_at + KEY_BYTES].copy_from_slice(digits.as_bytes());
-            self.connection.send(&self.message, intended);
+            self.connection.send(&codec::key(key), intended);
         }
         let output = self.connection.take_output();
         if output.is_empty() { Ok(()) } else { self.stream.write_all(&output) }
@@ -153,25 +150,22 @@ impl Load {
                 "max_ms": percentile(100.0),
             },
             "error_count": total.failed,
+            "failure": total.failure,
             "dropped": total.dropped,
         });
         Ok(json!({ "load": load }))
     }
 
     fn connect(&self, number: usize) -> Result<Mutex<Lane>> {
-        let stream = TcpStream::connect_timeout(&self.endpoint, Duration::from_secs(10))
-            .with_context(|| format!("cannot connect to {}", self.endpoint))?;
-        stream.set_nodelay(true).context("TCP_NODELAY")?;
         let mut random = number as u64;
         let value = std::iter::repeat_with(|| next_random(&mut random) as u8);
         let value: Vec<u8> = value.take(self.value_bytes).collect();
-        let (message, key_at) = put_message(KEY_BYTES, &value);
+        let mut connection = (self.new_codec)(self.endpoint, number, &value);
+        let stream = codec::connect(self.endpoint, connection.as_mut())?;
         Ok(Mutex::new(Lane {
-            connection: Connection::new(&self.endpoint.to_string()),
+            connection,
             waiting: VecDeque::new(),
             stream,
-            message,
-            key_at,
             random,
             tally: Tally::new(),
         }))
@@ -208,14 +202,15 @@ impl Load {
             };
             let now = Instant::now();
             let mut lane = lock(lane);
-            lane.connection.receive(&piece[..count], &mut done).map_err(anyhow::Error::msg)?;
+            lane.connection.receive(&piece[..count], &mut done)?;
             for ended in done.drain(..) {
                 if now >= window.measured_from && now < window.end {
-                    if ended.succeeded {
+                    if ended.failure.is_none() {
                         let nanos = now.saturating_duration_since(ended.tag).as_nanos() as u64;
                         lane.tally.latency_ns.record(nanos.max(1)).expect("it resizes itself");
                     } else {
                         lane.tally.failed += 1;
+                        lane.tally.failure = ended.failure;
                     }
                 }
                 if self.rate == 0 && now < window.end {
@@ -313,6 +308,7 @@ mod tests {
         for (rate, connections) in [(0, 2), (2000, 2)] {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
             let load = Load {
+                new_codec: crate::grpc::codec,
                 endpoint: listener.local_addr().unwrap(),
                 connections,
                 streams: 8,

@@ -1,5 +1,6 @@
-//! Two results side by side.
+//! Results side by side.
 
+use std::collections::HashSet;
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result, ensure};
@@ -7,7 +8,7 @@ use serde_json::Value;
 
 use crate::number;
 
-/// One load run, as `compare etcd` or `loadgen --json` described it.
+/// One load run, as `compare SYSTEM` or `loadgen --json` described it.
 pub(crate) struct Run {
     name: String,
     /// Rate, percentiles and counts in the order of [`ROWS`].
@@ -44,21 +45,64 @@ impl Run {
     }
 }
 
+/// Title and digits of each of a run's values.
+fn titles() -> impl Iterator<Item = (&'static str, usize)> {
+    ROWS.iter().map(|&(title, digits, _)| (title, digits)).chain([("servers' CPU us/write", 1)])
+}
+
 /// A table of both runs and, for rates and times, how many times better the second one is.
 pub(crate) fn compare(one: &Run, two: &Run) -> String {
-    let mut text = format!("{:<22} {:>14} {:>14} {:>9}\n", "", one.name, two.name, "ratio");
-    let titles = ROWS.iter().map(|&(title, digits, _)| (title, digits));
-    let titles = titles.chain([("servers' CPU us/write", 1)]);
-    for ((title, digits), (a, b)) in titles.zip(one.values.iter().zip(&two.values)) {
+    let mut text = format!("{:<22} {:>15} {:>15} {:>9}\n", "", one.name, two.name, "ratio");
+    for ((title, digits), (a, b)) in titles().zip(one.values.iter().zip(&two.values)) {
         let ratio = match title {
             "failed" | "dropped" => String::new(),
             "writes/s" => format!("{:.1}", b / a),
             _ => format!("{:.1}", a / b),
         };
-        writeln!(text, "{title:<22} {a:>14.digits$} {b:>14.digits$} {ratio:>9}")
+        writeln!(text, "{title:<22} {a:>15.digits$} {b:>15.digits$} {ratio:>9}")
             .expect("writing to a string cannot fail");
     }
     text
+}
+
+/// A Markdown table with a row for each load and name, in the order in which they first appear.
+pub(crate) fn summary(runs: &[(&str, Run)]) -> String {
+    let header = ["load", "system"].into_iter().chain(titles().map(|(title, _)| title));
+    let header: Vec<_> = header.chain(["rate ratio"]).collect();
+    let mut text = format!("| {} |\n{}|\n", header.join(" | "), "|---".repeat(header.len()));
+    for load in distinct(runs.iter().map(|(load, _)| *load)) {
+        let runs = || runs.iter().filter(|(of, _)| *of == load).map(|(_, run)| run);
+        let values = |name| over_rounds(&runs().filter(|run| run.name == name).collect::<Vec<_>>());
+        let names = distinct(runs().map(|run| run.name.as_str()));
+        let last_rate = values(names[names.len() - 1])[0];
+        for name in names {
+            let values = values(name);
+            let cells =
+                titles().zip(&values).map(|((_, digits), value)| format!("{value:.digits$}"));
+            let cells = cells.collect::<Vec<_>>().join(" | ");
+            writeln!(text, "| {load} | {name} | {cells} | {:.1} |", last_rate / values[0])
+                .expect("writing to a string cannot fail");
+        }
+    }
+    text
+}
+
+fn distinct<'a>(words: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut seen = HashSet::new();
+    words.filter(|word| seen.insert(*word)).collect()
+}
+
+/// Medians, but sums of the counts: a median would hide the failures of a single round.
+fn over_rounds(rounds: &[&Run]) -> Vec<f64> {
+    let merge = |(at, (title, _))| {
+        let mut values: Vec<f64> = rounds.iter().map(|run| run.values[at]).collect();
+        values.sort_by(f64::total_cmp);
+        match title {
+            "failed" | "dropped" => values.iter().sum(),
+            _ => values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]),
+        }
+    };
+    titles().enumerate().map(merge).collect()
 }
 
 #[cfg(test)]
@@ -86,6 +130,22 @@ mod tests {
         assert_eq!(row("P50 ms"), ["8.00", "2.00", "4.0"]);
         assert_eq!(row("failed"), ["0", "0"]);
         assert_eq!(row("servers' CPU us/write"), ["1000.0", "50.0", "20.0"]);
+    }
+
+    #[test]
+    fn a_summary_has_medians_of_rounds_and_hides_no_failure() {
+        let rates = [("a", 900.0), ("b", 1000.0), ("a", 100.0), ("b", 3000.0), ("a", 200.0)];
+        let mut runs = Vec::from(rates.map(|(name, rate)| ("x", run(name, rate, 1.0))));
+        runs[0].1.values[5] = 7.0;
+        runs.push(("y", run("a", 50.0, 1.0)));
+        assert_eq!(
+            summary(&runs).lines().skip(2).collect::<Vec<_>>(),
+            [
+                "| x | a | 200 | 1.00 | 4.00 | 5.00 | 6.00 | 7 | 0 | 5000.0 | 10.0 |",
+                "| x | b | 2000 | 1.00 | 4.00 | 5.00 | 6.00 | 0 | 0 | 666.7 | 1.0 |",
+                "| y | a | 50 | 1.00 | 4.00 | 5.00 | 6.00 | 0 | 0 | 20000.0 | 1.0 |",
+            ]
+        );
     }
 
     #[test]
