@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 /// Logs and files hold this form, so every later version has to read it.
 const STORED: &str = r#"{
-  "number": 7, "cores": 2, "buckets": 16,
+  "number": 7, "cluster_id": 99, "cores": 2, "buckets": 16,
   "founders": {"data": [1, 5], "controllers": [1]},
   "nodes": {
     "1": {"host": "a", "plain_port": 1, "core_port": 2, "peer_port": 4, "role": "all", "zone": "z",
