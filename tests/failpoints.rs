@@ -194,6 +194,7 @@ fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) 
     });
     cluster.nodes[VICTIM].start();
     cluster.wait_until_ready();
+    writers.wait_for_writes();
     let ledger = writers.finish();
     assert!(ledger.values().all(|entry| entry.acked > 0), "{name}: {ledger:?}");
     ledger::check(cluster, &ledger);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -36,32 +36,53 @@ pub type Ledger = BTreeMap<String, Entry>;
 /// Writers in the background.
 pub struct Writers {
     stop: Arc<AtomicBool>,
-    threads: Vec<JoinHandle<BTreeMap<String, Entry>>>,
+    writers: Vec<Writer>,
+}
+
+struct Writer {
+    key: String,
+    /// Highest number acknowledged so far.
+    acked: Arc<AtomicU64>,
+    thread: JoinHandle<Entry>,
 }
 
 impl Writers {
     /// Starts one thread per key, each writing through the plain ports of all nodes in turn.
+    /// Returns when each has had a write acknowledged, so that a fault has something to lose.
     pub fn start(cluster: &Cluster, keys: &[String]) -> Self {
         let ports: Vec<_> = cluster.nodes.iter().map(|node| node.ports.plain).collect();
         let stop = Arc::new(AtomicBool::new(false));
-        let threads = keys.iter().enumerate().map(|(first, key)| {
-            let (key, ports, stop) = (key.clone(), ports.clone(), Arc::clone(&stop));
-            std::thread::spawn(move || {
-                BTreeMap::from([(key.clone(), write(&key, &ports, first, &stop))])
-            })
+        let writers = keys.iter().enumerate().map(|(first, key)| {
+            let acked = Arc::new(AtomicU64::new(0));
+            let shared = (key.clone(), ports.clone(), Arc::clone(&stop), Arc::clone(&acked));
+            let thread = std::thread::spawn(move || {
+                let (key, ports, stop, acked) = shared;
+                write(&key, &ports, first, &stop, &acked)
+            });
+            Writer { key: key.clone(), acked, thread }
         });
-        Self { threads: threads.collect(), stop }
+        let writers = Self { writers: writers.collect(), stop };
+        writers.wait_for_writes();
+        writers
+    }
+
+    /// Waits until every writer has had another write acknowledged.
+    pub fn wait_for_writes(&self) {
+        for Writer { key, acked, .. } in &self.writers {
+            let before = acked.load(Ordering::SeqCst);
+            wait_until(&format!("{key} is written"), || acked.load(Ordering::SeqCst) > before);
+        }
     }
 
     /// Stops the writers; what they know.
     pub fn finish(self) -> Ledger {
         self.stop.store(true, Ordering::SeqCst);
-        let all = self.threads.into_iter().map(|thread| thread.join().expect("a writer panicked"));
-        all.flatten().collect()
+        let ended = |writer: Writer| (writer.key, writer.thread.join().expect("a writer panicked"));
+        self.writers.into_iter().map(ended).collect()
     }
 }
 
-fn write(key: &str, ports: &[u16], first: usize, stop: &AtomicBool) -> Entry {
+fn write(key: &str, ports: &[u16], first: usize, stop: &AtomicBool, acked: &AtomicU64) -> Entry {
     let mut entry = Entry::default();
     let mut node = first;
     let mut client = None;
@@ -79,6 +100,7 @@ fn write(key: &str, ports: &[u16], first: usize, stop: &AtomicBool) -> Entry {
         match connected.call(&["SET", key, &entry.sent.to_string()]) {
             Ok(Reply::Status("OK")) => {
                 entry.acked = entry.sent;
+                acked.store(entry.acked, Ordering::SeqCst);
                 entry.acks.push(Instant::now());
             }
             Ok(Reply::Error(error)) => {
