@@ -305,16 +305,18 @@ mod tests {
     /// Closed loop and open loop count every answer; the open loop keeps the rate it was given.
     #[test]
     fn loads_a_server_that_answers_at_once() {
-        for (rate, connections) in [(0, 2), (2000, 2)] {
+        // In open loop all requests fit into the windows, so a pause of the machine drops none.
+        let connections = 2;
+        for (rate, streams, value_bytes) in [(0, 8, 4096), (2000, 1000, 16)] {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
             let load = Load {
                 new_codec: crate::grpc::codec,
                 endpoint: listener.local_addr().unwrap(),
                 connections,
-                streams: 8,
+                streams,
                 warmup: Duration::ZERO,
                 measured: Duration::from_millis(300),
-                value_bytes: 4096,
+                value_bytes,
                 keys: 100,
                 rate,
             };
