@@ -38,6 +38,9 @@ pub enum Error {
     #[error("the watched keys kept changing; nothing was written, so it is safe to try again")]
     Conflict,
     /// The transaction was executed, but some of its commands failed. There is no rollback.
+    ///
+    /// A command whose reply is `UNCERTAIN` did take effect: a disk has lost the old value that it
+    /// should return.
     #[error("the transaction was executed, but a command failed ({first}); do not repeat the rest")]
     Partial {
         /// The first failure.

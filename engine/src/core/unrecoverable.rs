@@ -4,12 +4,16 @@
 //! in the order of the log: one with a value that cannot be moved would keep all behind it. So the
 //! value is given up when its segment is to go. If there are other replicas, they are asked for it
 //! all the same, see [`super::value_repair`].
+//!
+//! A bucket may wait for such a value with a command that cannot be skipped. It goes on without the
+//! bytes when the value is given up, or when `FLUSHALL` is about to remove it.
 
 use std::collections::BTreeMap;
 
 use coracle_raft::{GroupId, LogLocation};
 
 use crate::core::context::Context;
+use crate::group::missing_values::MissingValue;
 use crate::store::Value;
 use crate::values::located::{Located, Wanted};
 use crate::{RepairNews, SlotId};
@@ -63,6 +67,37 @@ impl Unrecoverable {
 }
 
 impl Context {
+    /// Lets the bucket that waits for an unreadable value go on without its bytes, if the wait can
+    /// end in no other way. Returns whether it did.
+    ///
+    /// Its commands change keys, lengths and sessions as they would with the bytes, so the result
+    /// is the same should a restart find the value readable.
+    pub(super) fn stop_waiting(&mut self, id: GroupId, wanted: &Wanted, is_given_up: bool) -> bool {
+        let (group, location) = (&self.groups[id], wanted.located.location);
+        let Some(bucket) = group.store.index_of_slot(SlotId::of_key(&wanted.key)) else {
+            return false;
+        };
+        let Some((_, needed_at)) = group.blocked().wanted_by(bucket).filter(|it| it.0 == wanted)
+        else {
+            return false;
+        };
+        let key = wanted.key.clone();
+        let known_at = match group.waiting_flush() {
+            Some(flush) => flush,
+            None if is_given_up && group.blocked().must_keep_first(bucket) => {
+                if location != LogLocation::NOWHERE {
+                    self.news.push(RepairNews::GivenUp { group: id, location, key: key.clone() });
+                }
+                needed_at
+            }
+            None => return false,
+        };
+        let missing = MissingValue { bucket, key, known_at, value: None };
+        self.groups.change(id, |group| group.apply_without_value(missing));
+        self.groups.mark(id);
+        true
+    }
+
     /// Lets the index forget where a value is that cannot be read there.
     pub(super) fn forget_location(&mut self, group: GroupId, wanted: &Wanted) {
         let Wanted { key, located } = wanted;

@@ -161,6 +161,8 @@ impl ValueRepairs {
             let is_over = self.unrecoverable.is_given_up(ctx.ticks, location);
             if is_over && waiters.contains(&Waiter::Gc) {
                 ctx.forget_location(group, &wanted);
+            } else {
+                ctx.stop_waiting(group, &wanted, is_over || location == LogLocation::NOWHERE);
             }
         }
         let is_full = self.open.len() >= OPEN_MAX;
@@ -234,6 +236,9 @@ impl ValueRepairs {
 
     /// None of the other replicas could help. Clients and snapshots do not wait any longer.
     fn round_failed(&mut self, ctx: &mut Context, key: &(GroupId, Box<[u8]>), wanted: Wanted) {
+        if ctx.stop_waiting(key.0, &wanted, false) {
+            return self.close(ctx, key, None);
+        }
         let Some(repair) = self.open.get_mut(key) else { return };
         ctx.counters.repairs_failed += 1;
         repair.replicas = ReplicaCursor::default();

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use coracle_raft::{LogIndex, LogLocation, LogPosition};
+use coracle_raft::{LogIndex, LogPosition};
 
 use crate::command::encoding::Op;
 use crate::command::{Command, client_id};
@@ -252,7 +252,7 @@ impl Group {
             }
             while let Some(next) = line.pop_front() {
                 if let Some((wanted, first)) = self.execute(bucket, next, &fetched, turn)
-                    && (!gives_up || (first.must_keep_its_place() && may_come_back(&wanted)))
+                    && (!gives_up || first.must_keep_its_place())
                 {
                     self.block(bucket, wanted, fetched, first, line, turn);
                     break;
@@ -274,8 +274,8 @@ impl Group {
     /// is told that the outcome is open: what needs the old bytes only for its answer is done
     /// without them, and what would change them is given up. That stands in the log, and may take
     /// effect after a restart, if the disk then gives the value; so a transaction waits on, which
-    /// would come behind what was answered since on its other keys, until the value is given up.
-    /// So does a write of a session, which would replace the reply that its retry got.
+    /// would come behind what was answered since on its other keys. So does a write of a session,
+    /// which would replace the reply that its retry got. Both go on when the value is given up.
     pub(crate) fn skip_write(&mut self, lost: &Wanted) {
         let bucket = self.store.index_of_slot(SlotId::of_key(&lost.key));
         let waits = |bucket: &usize| self.blocked.wanted_by(*bucket).is_some_and(|it| it.0 == lost);
@@ -385,11 +385,6 @@ fn rewind<T>(queue: &mut VecDeque<T>) {
     }
 }
 
-/// Whether the disk may give any of these values after all.
-fn may_come_back(wanted: &[Wanted]) -> bool {
-    wanted.iter().any(|wanted| wanted.located.location != LogLocation::NOWHERE)
-}
-
 impl BlockedStep {
     /// Its client will not hear what it does.
     fn forsake(&mut self, turn: &mut Turn<'_, '_>) {
@@ -400,9 +395,5 @@ impl BlockedStep {
             let why = "its old value cannot be read, and there is no other replica";
             turn.out.reply(task.origin, Outcome::unknown(why));
         }
-    }
-
-    fn must_keep_its_place(&self) -> bool {
-        matches!(self, Self::Write { command, .. } if command.is_transaction() || command.has_tag())
     }
 }

@@ -36,6 +36,11 @@ pub(crate) enum BlockedStep {
 }
 
 impl BlockedStep {
+    /// Whether it must not be skipped, see [`super::Group::skip_write`].
+    pub(crate) fn must_keep_its_place(&self) -> bool {
+        matches!(self, Self::Write { command, .. } if command.is_transaction() || command.has_tag())
+    }
+
     fn bytes(&self) -> usize {
         match self {
             Self::Write { command, .. } => size_of::<Self>() + command.payload().len(),
@@ -115,6 +120,12 @@ impl BlockedBuckets {
             BlockedStep::Write { index, .. } => Some((&line.wanted, *index)),
             BlockedStep::Sweep { .. } | BlockedStep::Check { .. } | BlockedStep::Read(_) => None,
         }
+    }
+
+    /// Whether a bucket waits with a command that must not be skipped.
+    pub(crate) fn must_keep_first(&self, bucket: usize) -> bool {
+        let first = self.lines.get(&bucket).and_then(|line| line.queue.front());
+        first.is_some_and(BlockedStep::must_keep_its_place)
     }
 
     /// The oldest log index of a command that waits.

@@ -356,6 +356,11 @@ impl Group {
             && !planted(Bug::FlushOvertakes)
     }
 
+    /// The index of the next entry, if it is a flush that waits for blocked buckets.
+    pub(crate) fn waiting_flush(&self) -> Option<LogIndex> {
+        self.queue.front().filter(|next| self.must_wait(next)).map(|next| next.position.index)
+    }
+
     /// Appends a write to the log and waits for its fate.
     pub(crate) fn propose(
         &mut self,

@@ -245,6 +245,54 @@ fn a_sole_replica_keeps_the_place_of_a_write_whose_old_value_is_unreadable() {
     assert_eq!(session.call("GET k"), "$new");
 }
 
+/// The bucket waited for ever, and with it the key could be neither set nor deleted.
+#[test]
+fn a_sole_replica_goes_on_without_a_value_that_stays_unreadable() {
+    for (command, reply) in [("GETDEL k", "-UNCERTAIN"), ("APPEND k x", ":300001")] {
+        let mut session = Session::on(1);
+        session.call(&format!("SET k {}", long()));
+        session.cluster.damage_values(addr(1, 0), b"oldoldold");
+        assert!(session.once(1, 1, command).starts_with("-UNCERTAIN"));
+        session.cluster.run(15_000);
+        session.call("SET k new");
+        assert_eq!(session.call("GET k"), "$new", "{command}");
+        assert!(session.once(1, 1, command).starts_with(reply), "{command}");
+        assert_eq!(session.call("GET k"), "$new");
+        session.cluster.mend_values(addr(1, 0));
+        restart(&mut session.cluster, 1..=1);
+        assert!(!session.once(1, 1, command).starts_with('-'), "{command}");
+        assert_eq!(session.call("GET k"), "$new");
+    }
+}
+
+/// The flush waited for the session's reply, and every later entry of the shard for the flush.
+#[test]
+fn a_flush_does_not_wait_for_a_value_that_no_replica_has() {
+    for nodes in [1, 3] {
+        let mut session = Session::on(nodes);
+        session.call(&format!("SET k {}", long()));
+        session.cluster.run(100);
+        for node in 1..=nodes {
+            session.cluster.damage_values(addr(node, 0), b"oldoldold");
+        }
+        assert!(session.once(1, 1, "APPEND k x").starts_with("-UNCERTAIN"));
+        assert_eq!(session.call("FLUSHALL"), "+OK", "{nodes} nodes");
+        assert_eq!(session.once(1, 1, "APPEND k x"), ":300001");
+        assert_eq!(session.call("DBSIZE"), ":0");
+        session.cluster.assert_replicas_agree();
+    }
+}
+
+/// A session keeps old values in memory, so commands that return one need room too.
+#[test]
+fn full_memory_refuses_writes_that_save_a_value() {
+    let mut session = Session::on(1);
+    session.call("SET k v");
+    session.cluster.core_mut(addr(1, 0)).set_memory_budget(1);
+    assert!(session.once(1, 1, "GETDEL k").starts_with("-OOM"));
+    assert_eq!(session.once(1, 2, "DEL k"), ":1");
+}
+
 /// The counter of clients was taken for one more configuration, which was read for ever.
 #[test]
 fn the_controller_goes_on_after_the_first_session() {
