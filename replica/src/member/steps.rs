@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use coracle_raft::{MembershipChange, NodeId};
+use coracle_raft::{MembershipChange, NodeId, SendState};
 
 use super::context::Context;
 use crate::error::ChangeError;
@@ -37,7 +37,7 @@ impl Steps {
             Goal::Removed => self.remove(member, context),
             Goal::Leader if member == raft.node() => Ok(Step::Reached),
             Goal::Leader => {
-                let has_begun = self.is_fit(member, context)
+                let has_begun = self.may_lead(member, context)
                     && context.raft.transfer_leadership(member).is_ok();
                 has_begun.then_some(Step::Working).ok_or(ChangeError::NotReady(member.get()))
             }
@@ -47,10 +47,8 @@ impl Steps {
 
     /// If this member leads, hands over to the fittest voter. Returns whether there is one.
     pub(super) fn hand_over(&self, context: &mut Context) -> bool {
-        let raft = &context.raft;
-        let may_lead = |id| raft.membership().voters.contains(&id) && self.is_fit(id, context);
-        let best = raft.progress().filter(|it| may_lead(it.0)).max_by_key(|it| it.1.matched);
-        let Some((to, _)) = best else { return false };
+        let able = context.raft.progress().filter(|it| self.may_lead(it.0, context));
+        let Some((to, _)) = able.max_by_key(|it| it.1.matched) else { return false };
         // It is only refused if a transfer is under way.
         let _ = context.raft.transfer_leadership(to);
         true
@@ -106,6 +104,15 @@ impl Steps {
         } else {
             Ok(propose(change, context))
         }
+    }
+
+    /// A transfer stops all commands until its target has the whole log, so the target must be
+    /// taking entries.
+    fn may_lead(&self, id: NodeId, context: &Context) -> bool {
+        let raft = &context.raft;
+        raft.membership().voters.contains(&id)
+            && self.is_fit(id, context)
+            && raft.progress().any(|(node, it)| node == id && it.state == SendState::Replicate)
     }
 
     fn is_fit(&self, id: NodeId, context: &Context) -> bool {

@@ -1,13 +1,13 @@
 //! What `replicate`, `read` and `shutdown` promise.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use coracle_raft::Body;
 use coracle_replica::{Error, Failure, Role};
 use futures_lite::future::block_on;
 
-use crate::common::{Cluster, until};
+use crate::common::{Cluster, PATIENCE, until};
 
 #[test]
 fn every_member_serves_threads_and_futures() {
@@ -112,4 +112,21 @@ fn a_slow_state_machine_takes_bounded_memory_and_catches_up() {
     drop(brake);
     assert!(block_on(call).is_ok());
     assert_eq!(cluster.lines(3).len(), 101);
+}
+
+/// The transfer began again as soon as it had timed out, and refused commands all the time.
+#[test]
+fn a_transfer_to_a_stalled_member_ends_and_lets_commands_pass() {
+    let cluster = Cluster::new(3, |options| {
+        (options.pending_bytes_max, options.change_timeout) = (50_000, 10 * PATIENCE);
+    });
+    cluster.lead(1);
+    let controls = cluster.at(3).read(|journal| Arc::clone(&journal.controls)).unwrap();
+    let brake = controls.brake.lock().unwrap();
+    (0..100).for_each(|_| cluster.fill(1, 1, 10_000));
+    let start = Instant::now();
+    assert!(cluster.at(1).transfer_leadership(3).is_err());
+    assert!(start.elapsed() < PATIENCE, "it was tried until its time was over");
+    assert_eq!(cluster.at(1).replicate("x"), Ok(101));
+    drop(brake);
 }
