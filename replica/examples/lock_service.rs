@@ -5,7 +5,7 @@
 //!
 //! curl -X PUT 127.0.0.1:8001/locks/printer/ada/30   # take or renew for 30 s; 409 if it is held
 //! curl 127.0.0.1:8002/locks/printer                 # the holder; 404 if it is free
-//! curl -X DELETE 127.0.0.1:8003/locks/printer/ada   # release; 409 if another holds it
+//! curl -X DELETE 127.0.0.1:8003/locks/printer/ada/7 # release token 7; 409 if another holds it
 //! curl 127.0.0.1:8001/status
 //! ```
 //!
@@ -27,11 +27,17 @@ const HTTP_THREADS: usize = 16;
 type Reply = (u16, Value);
 
 #[derive(Serialize, Deserialize)]
+enum Action {
+    Take { lease_ms: u64 },
+    // With its token, a release that comes late cannot free a lock that was taken again.
+    Release { token: u64 },
+}
+
+#[derive(Serialize, Deserialize)]
 struct Command {
     name: String,
     owner: String,
-    /// `None` releases the lock.
-    lease_ms: Option<u64>,
+    action: Action,
     /// `apply` must not look at a clock, so the time travels with the command.
     now_ms: u64,
 }
@@ -53,15 +59,19 @@ impl StateMachine for Locks {
     type Output = Reply;
 
     fn apply(&mut self, command: &[u8]) -> Reply {
-        let Ok(Command { name, owner, lease_ms, now_ms }) = serde_json::from_slice(command) else {
+        let Ok(Command { name, owner, action, now_ms }) = serde_json::from_slice(command) else {
             return refusal(400, "unknown command");
         };
         self.held.retain(|_, lock| lock.expires_ms > now_ms);
         if let Some(lock) = self.held.get(&name).filter(|lock| lock.owner != owner) {
             return (409, json!(lock));
         }
-        let Some(lease_ms) = lease_ms else {
-            return (200, json!({ "released": self.held.remove(&name).is_some() }));
+        let lease_ms = match action {
+            Action::Take { lease_ms } => lease_ms,
+            Action::Release { token } => {
+                let is_held = self.held.get(&name).is_some_and(|lock| lock.token == token);
+                return (200, json!({ "released": is_held && self.held.remove(&name).is_some() }));
+            }
         };
         let lock = self.held.entry(name).or_insert_with(|| {
             self.last_token += 1;
@@ -87,17 +97,22 @@ fn refusal(code: u16, reason: impl ToString) -> Reply {
 
 fn route(replica: &Replica<Locks>, method: &Method, url: &str) -> Result<Reply, Error> {
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-    let change = |name: &str, owner: &str, lease_ms| {
-        let command = Command { name: name.into(), owner: owner.into(), lease_ms, now_ms };
+    let change = |name: &str, owner: &str, action| {
+        let command = Command { name: name.into(), owner: owner.into(), action, now_ms };
         replica.replicate(json!(command).to_string())
     };
     let path: Vec<_> = url.split('/').filter(|part| !part.is_empty()).collect();
     match (method, &path[..]) {
         (Method::Put, ["locks", name, owner, seconds]) => match seconds.parse::<u64>() {
-            Ok(seconds @ 1..=86_400) => change(name, owner, Some(seconds * 1000)),
+            Ok(seconds @ 1..=86_400) => {
+                change(name, owner, Action::Take { lease_ms: seconds * 1000 })
+            }
             _ => Ok(refusal(400, "a lease lasts 1 to 86400 seconds")),
         },
-        (Method::Delete, ["locks", name, owner]) => change(name, owner, None),
+        (Method::Delete, ["locks", name, owner, token]) => match token.parse() {
+            Ok(token) => change(name, owner, Action::Release { token }),
+            Err(_) => Ok(refusal(400, "the token is the number that PUT returned")),
+        },
         (Method::Get, ["locks", name]) => replica.read(|locks| match locks.held.get(*name) {
             Some(lock) if lock.expires_ms > now_ms => (200, json!(lock)),
             _ => refusal(404, "the lock is free"),

@@ -111,8 +111,9 @@ fn the_lock_service_keeps_every_acknowledged_lock() {
         assert_eq!(http(other, &format!("PUT /locks/{name}/bob/3600")), (409, lock.clone()));
         locks.insert(name, lock);
     }
-    assert_eq!(http(&addresses[0], "DELETE /locks/1/bob").0, 409);
-    assert_eq!(http(&addresses[0], "DELETE /locks/1/ada").0, 200);
+    assert_eq!(http(&addresses[0], "DELETE /locks/1/bob/1").0, 409);
+    assert_eq!(http(&addresses[0], "DELETE /locks/1/ada/2").1["released"], false);
+    assert_eq!(http(&addresses[0], "DELETE /locks/1/ada/1").1["released"], true);
     locks.remove(&1);
     processes.clear();
     processes = start();
