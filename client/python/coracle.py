@@ -1,5 +1,6 @@
 """Executes each write exactly once. Needs redis-py 8. Use one Client per thread."""
 
+import os
 import time
 from contextlib import suppress
 from typing import Any
@@ -7,6 +8,8 @@ from typing import Any
 import redis
 
 PASSING = {"TRYAGAIN", "CLUSTERDOWN", "SESSIONFULL", "UNCERTAIN"}
+# In a transaction, these would let its commands run outside the session.
+RESERVED = {"MULTI", "EXEC", "DISCARD", "WATCH", "UNWATCH", "RESET", "QUIT", "KV.ONCE"}
 
 
 class Unavailable(redis.RedisError):
@@ -27,17 +30,30 @@ class Client:
         options = {"socket_timeout": 2, "socket_connect_timeout": 2, **options}
         self.nodes: list[Any] = [redis.Connection(host, port, **options) for host, port in nodes]
         self.timeout, self.id, self.number, self.renew_at = timeout, 0, 0, 0.0
+        self.pid = os.getpid()
 
     def read(self, *command: Any) -> Any:
+        self._check_fork()
         return self._send([command], time.monotonic() + self.timeout)
 
     def write(self, *command: Any) -> Any:
         return self._once(command[1], [], command)
 
     def transaction(self, *commands: tuple[Any, ...]) -> Any:
+        for name, *_ in commands:
+            if os.fsdecode(name).upper() in RESERVED:
+                raise redis.DataError(f"{name!r} cannot be part of a transaction; leave it out")
         return self._once(commands[0][1], [("MULTI",), *commands], ("EXEC",))
 
+    def _check_fork(self) -> None:
+        if self.pid != os.getpid():  # The session and the sockets belong to the parent.
+            self.pid, self.id = os.getpid(), 0
+            for node in self.nodes:
+                node.disconnect()
+                node.pid = self.pid
+
     def _once(self, key: Any, before: list[Any], last: tuple[Any, ...]) -> Any:
+        self._check_fork()
         deadline = time.monotonic() + self.timeout
         if self.id and time.monotonic() > self.renew_at:
             with suppress(Unavailable):  # Without the controller, the old session goes on.

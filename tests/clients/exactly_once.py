@@ -125,6 +125,26 @@ def _():
     equal(client.read("GET", "n"), b"1")
 
 
+@case("a forked process gets its own session")
+def _():
+    client = Client([(HOST, PLAIN_PORTS[0])])
+    client.write("SET", "forked", 0)
+    if (child := os.fork()) == 0:
+        try:
+            client.write("INCR", "forked")
+        finally:
+            os._exit(0)
+    os.waitpid(child, 0)
+    equal(client.write("INCR", "forked"), 2)
+
+
+@case("a transaction cannot end early")
+def _():
+    client = proxied()
+    raises(redis.DataError, lambda: client.transaction(("INCR", "n"), (b"exec",)), "leave it out")
+    equal(client.read("GET", "n"), None)
+
+
 @case("four clients count exactly while the leader is killed")
 def _():
     cluster = redis.RedisCluster(HOST, CORE_PORTS[0])
