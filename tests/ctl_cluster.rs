@@ -97,6 +97,24 @@ fn sets_join_and_leave_as_planned() {
 }
 
 #[test]
+fn every_change_has_a_plan_that_changes_nothing() {
+    let (_cluster, ctl) = with_spares(&Options { groups: 6, ..Options::single() }, 3);
+    let planned = |line: &str| {
+        let before = ctl.json("query");
+        let plan = ctl.json(&format!("{line} --plan"));
+        assert_eq!(ctl.json("query"), before, "{line}");
+        assert_eq!(ctl.settle(line)["moves"], plan["moves"], "{line}");
+        assert_ne!(ctl.json("query"), before, "{line}");
+    };
+    ["node add 2", "node replace 2 3", "node drain 3", "node remove 3"]
+        .into_iter()
+        .for_each(planned);
+    ["join 8=4 9=1,4", "move 0 8", "unpin 0", "leave 8", "policy auto"]
+        .into_iter()
+        .for_each(planned);
+}
+
+#[test]
 fn nodes_come_and_go_and_leave_sound_directories() {
     let flags = ["--checkpoint-period", "1"].map(str::to_owned).to_vec();
     let (mut cluster, ctl) = with_spares(&Options { cores: 2, flags, ..Options::default() }, 2);

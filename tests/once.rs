@@ -3,7 +3,8 @@
 mod common;
 
 use common::client::Client;
-use common::{Cluster, Options};
+use common::stored::info;
+use common::{Cluster, Options, wait_until};
 use coracle_engine::Reply;
 use coracle_engine::testing::show;
 
@@ -45,6 +46,8 @@ fn transactions_and_failed_watches_are_saved() {
         }
     };
     check(&mut client);
+    wait_until("INFO counts the session", || info(&mut client, "coracle_sessions") == 1);
+    assert!(info(&mut client, "coracle_session_bytes") > 0);
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
     cluster.wait_until_ready();

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::net::TcpListener;
+use std::time::{Duration, Instant};
 
 use coracle_control::{Change, Configuration, CoreReport, Node, Obstacle, ShardReport, Start};
 use coracle_engine::Reply;
@@ -66,6 +67,20 @@ fn a_shard_moves_until_its_old_replica_is_gone() {
         assert!(words.contains(want), "{want}: {words}");
         assert_eq!(json!(status)["moving"], 1, "{want}");
     }
+}
+
+/// 600 bytes are copied in a good three seconds, and 300 are left.
+#[test]
+fn a_copy_shows_its_rate_and_remaining_time() {
+    let mut rates = Rates::default();
+    rates.record(Instant::now() - Duration::from_millis(3100), vec![900, 0]);
+    let status = Status::of(&survey(next(), |it| copied(it, 600)), &mut rates);
+    let json = json!(status);
+    let speed = |name: &str| json["shards"][0][name].as_u64().expect(name);
+    let (rate, left) = (speed("bytes_per_second"), speed("remaining_seconds"));
+    assert!((1..200).contains(&rate) && left >= 2, "{json}");
+    let want = format!("300 B to copy at {rate} B/s, {left} s left");
+    assert!(status.text().contains(&want), "{want}: {}", status.text());
 }
 
 #[test]

@@ -90,6 +90,11 @@ fn clients_are_told_where_a_shard_has_moved() {
     wait_until("the preferred leader is named", || old.run("GET key") == moved);
     assert_eq!(cluster.leader_of("key", 0), Some(leader));
     assert_eq!(text(&old.run("CLUSTER NODES")).lines().count(), 3);
+    let Reply::Array(shards) = old.run("CLUSTER SHARDS") else { panic!("a list") };
+    let has_slots = |shard: &String| shard.contains("Integer(16383)");
+    let shard = shards.iter().map(text).find(has_slots).expect("one entry has all slots");
+    let at = |node: usize| shard.find(&format!("Integer({})", cluster.nodes[node].ports.core));
+    assert!(at(0).is_none() && at(leader).is_some() && at(leader) < at(3 - leader), "{shard}");
     let follower = &mut cluster.nodes[3 - leader];
     assert!(text(&old.run("CLUSTER SLOTS")).contains(&format!("Integer({})", follower.ports.core)));
     let mut client = follower.core_client();

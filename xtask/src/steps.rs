@@ -57,8 +57,8 @@ fn fmt(context: &Context) -> Result<Outcome> {
 }
 
 fn clippy(context: &Context) -> Result<Outcome> {
-    let args = ["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"];
-    cargo_check(context, &args)
+    let all = ["--workspace", "--all-targets", "--features", "coracle-client/tls"];
+    cargo_check(context, &[&["clippy", "--locked"][..], &all, &["--", "-D", "warnings"]].concat())
 }
 
 fn doc(context: &Context) -> Result<Outcome> {
