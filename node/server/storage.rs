@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use coracle_driver::Driver;
 use coracle_engine::{Core, Effects, LogWriter};
-use coracle_raft::{BatchSeq, LogLocation, Record};
+use coracle_raft::{BatchSeq, GroupId, LogLocation, Record};
 use coracle_ring::{AlignedBuf, Event, FileId, Ring};
 use coracle_wal::{RealDisk, SegmentId, Wal};
 
@@ -225,6 +225,10 @@ impl LogWriter for Storage {
         #[cfg(feature = "failpoints")]
         self.named.appending(batch, record);
         self.driver.append(batch, record)
+    }
+
+    fn prefetch(&self, groups: &[GroupId]) {
+        self.driver.wal().prefetch(groups);
     }
 }
 

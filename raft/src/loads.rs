@@ -11,13 +11,32 @@ impl Raft {
         if let Some(entries) = self.log.deliver(bytes_max) {
             return entries;
         }
+        self.load_committed(bytes_max);
+        Vec::new()
+    }
+
+    /// As [`Self::next_committed`], but one entry at a time and without an allocation. `bytes_max`
+    /// limits only what is read back.
+    #[inline]
+    pub fn next_committed_entry(&mut self, bytes_max: usize) -> Option<Entry> {
+        if self.log.delivered() == self.log.commit() {
+            return None;
+        }
+        let Some(entry) = self.log.entry(self.log.delivered().next()).cloned() else {
+            self.load_committed(bytes_max);
+            return None;
+        };
+        self.log.delivered_to(entry.index);
+        Some(entry)
+    }
+
+    fn load_committed(&mut self, bytes_max: usize) {
         let first = self.log.delivered().next();
         if self.apply_load != Some(first) && self.now >= self.apply_load_after {
             self.apply_load = Some(first);
             let last = self.log.last_on_disk_only().min(self.log.commit());
             self.load(LoadRange { first, last, bytes_max });
         }
-        Vec::new()
     }
 
     /// Entries asked for by [`crate::Ready::loads`], or why they cannot be read. Returns those the

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::{BatchSeq, Config, Entry, LogIndex, LogPosition, Recovered, Term};
+use crate::{BatchSeq, Config, Entry, LogIndex, LogPosition, Recovered, Term, queue_ends};
 
 /// The log of one replica. Always
 /// `base <= applied <= delivered <= commit <= last` and `durable <= handed <= last`.
@@ -336,6 +336,29 @@ impl Log {
         self.delivered = base.index;
         self.applied = base.index;
         agrees
+    }
+
+    /// See [`crate::Raft::footprint`].
+    #[inline]
+    pub(crate) fn footprint(&self, visit: &mut impl FnMut(*const u8)) {
+        let [oldest, next] = queue_ends(&self.cache);
+        let newest = next.wrapping_sub(size_of::<Entry>());
+        let [writing, _] = queue_ends(&self.writing);
+        [oldest, newest, next, writing, self.runs.as_ptr().cast()].into_iter().for_each(visit);
+    }
+
+    /// The entries that are next to be evicted, delivered and handed out.
+    #[inline]
+    pub(crate) fn next_touched(&self) -> impl Iterator<Item = &Entry> {
+        const EACH: usize = 2;
+        let (first, cache) = (self.cache_first(), &self.cache);
+        let after = move |index: LogIndex, last: LogIndex| {
+            let count = EACH.min(last.since(index) as usize);
+            cache.iter().skip(index.next().since(first) as usize).take(count)
+        };
+        let delivers = after(self.delivered, self.commit);
+        let evicts = cache.iter().take(delivers.len());
+        evicts.chain(delivers).chain(after(self.handed, self.last))
     }
 
     /// Every relation between the parts; O(n) over the cache and runs.

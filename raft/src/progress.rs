@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::{LogIndex, LogPosition};
+use crate::{LogIndex, LogPosition, queue_ends};
 
 /// How a leader sends to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +136,14 @@ impl Progress {
             }
             SendState::Snapshot { .. } => false,
         }
+    }
+
+    /// See [`crate::Raft::footprint`].
+    #[inline]
+    pub(crate) fn footprint(&self, visit: &mut impl FnMut(*const u8)) {
+        visit(std::ptr::from_ref(&self.matched).cast());
+        visit(std::ptr::from_ref(&self.state).cast());
+        visit(queue_ends(&self.inflight)[0]);
     }
 
     /// Whether acknowledgements are awaited.

@@ -11,6 +11,7 @@ use crate::rng::Rng;
 use crate::{
     BatchSeq, Body, Config, ConfigError, Drain, Entry, EntryKind, HardState, LogIndex, LogPosition,
     Membership, Message, NodeId, Payload, ProposeError, ReadPolicy, Ready, Recovered, Term,
+    queue_ends,
 };
 
 /// What a replica is in its term (Raft paper §5.1), with the step before candidacy that changes
@@ -529,6 +530,16 @@ impl Raft {
     /// Whether its term and vote are on its disk.
     pub(crate) fn is_hard_state_durable(&self) -> bool {
         !self.hard_state_dirty && self.hard_state_batch <= self.persisted
+    }
+
+    /// See [`Self::footprint`].
+    #[inline]
+    pub(crate) fn held_footprint(&self, visit: &mut impl FnMut(*const u8)) {
+        let [held, _] = queue_ends(&self.held);
+        for start in [held, self.unbatched.as_ptr().cast()] {
+            visit(start);
+            visit(start.wrapping_add(size_of::<Held>()));
+        }
     }
 
     fn has_unwritten(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_engine::{CoreAddr, Input, PeerMessage};
+use coracle_engine::{CoreAddr, PeerMessage};
 
 use crate::arrival::Arrival;
 use crate::event::{Event, Step};
@@ -102,9 +102,7 @@ impl World {
                 }
                 self.net.works(link);
                 if let Some(core) = &mut self.hosts[host].core {
-                    for message in messages {
-                        core.handle(Input::Peer { from, message });
-                    }
+                    core.handle_messages(from, messages);
                 }
                 Ok(())
             }

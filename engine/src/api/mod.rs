@@ -284,6 +284,9 @@ pub trait LogWriter {
     /// Adds a record to a batch; returns where it is from now on. All records that are added during
     /// one [`Core::drain`](crate::Core::drain) are one batch.
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation;
+
+    /// A hint that records of these groups may follow.
+    fn prefetch(&self, _groups: &[GroupId]) {}
 }
 
 /// What a core wants done. All of it may be done at once and in any order.

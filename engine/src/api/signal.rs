@@ -54,6 +54,16 @@ impl Signal {
         Some((group, Message { from, to, term, body }))
     }
 
+    /// The group whose consensus takes it, if any.
+    pub(crate) const fn stepped_group(self) -> Option<GroupId> {
+        match self {
+            Self::Heartbeat(group, ..) | Self::Echo(group, ..) | Self::Accepted(group, ..) => {
+                Some(group)
+            }
+            _ => None,
+        }
+    }
+
     /// The signal that stands for a message of consensus, if there is one.
     pub(crate) const fn of(group: GroupId, message: &Message) -> Option<Self> {
         let term = message.term;

@@ -18,6 +18,7 @@ pub(crate) mod inspect;
 mod keyspace;
 mod leadership;
 mod log_release;
+mod lookahead;
 mod peers;
 mod pending_reads;
 mod pipeline;
@@ -64,6 +65,7 @@ use crate::core::gc::Gc;
 use crate::core::groups::Groups;
 use crate::core::keyspace::{Keyspace, Step};
 use crate::core::leadership::Leaderships;
+use crate::core::lookahead::Lookahead;
 use crate::core::pending_reads::PendingReads;
 use crate::core::pipeline::Pipelines;
 use crate::core::read_rounds::ReadRounds;
@@ -80,7 +82,7 @@ use crate::snapshot::pace::SnapshotPace;
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::{DropQueue, prefetch};
 use crate::values::cache::Cache;
-use crate::{ClientId, CoreConfig, DiskSpace, Effects, Input, LogWriter, Outcome, Reply};
+use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, Effects, Input, LogWriter, Outcome, Reply};
 
 /// Groups whose next entries are looked for at once: what that touches must still be near when the
 /// last of them applies its own.
@@ -250,6 +252,21 @@ impl Core {
         }
     }
 
+    /// Takes the messages of one frame, each as [`Input::Peer`]. That is faster than one by one.
+    pub fn handle_messages(&mut self, from: CoreAddr, messages: Vec<PeerMessage>) {
+        let mut messages = messages.into_iter();
+        let group_at = |rest: &[PeerMessage], at: usize| match rest.get(at) {
+            Some(PeerMessage::Raft { group, .. }) => Some(*group),
+            _ => None,
+        };
+        let first = [0, 1].map(|at| group_at(messages.as_slice(), at));
+        let mut ahead = Lookahead::new(&self.ctx.groups, first);
+        while let Some(message) = messages.next() {
+            ahead.advance(&self.ctx.groups, group_at(messages.as_slice(), 1));
+            self.handle(Input::Peer { from, message });
+        }
+    }
+
     /// Commands that were certainly not executed find another way.
     fn send_again(&mut self) {
         for task in mem::take(&mut self.ctx.out.again) {
@@ -273,9 +290,15 @@ impl Core {
         let mut wrote = Vec::new();
         let mut visiting = mem::take(&mut self.scratch.visiting);
         self.ctx.groups.take_dirty(mode, &mut visiting);
+        for &id in visiting.iter().take(GROUPS_AHEAD) {
+            self.ctx.groups[id].prefetch_for_turn();
+        }
         for (i, &id) in visiting.iter().enumerate() {
             if i % GROUPS_AHEAD == 0 {
-                self.look_ahead(&visiting[i..]);
+                self.look_ahead(&visiting[i..], mode, batch.log);
+            }
+            if let Some(&later) = visiting.get(i + GROUPS_AHEAD) {
+                self.ctx.groups[later].prefetch_for_turn();
             }
             if self.visit(id, mode, &mut batch, effects) {
                 wrote.push(id);
@@ -359,10 +382,20 @@ impl Core {
         self.scratch.read_context
     }
 
-    /// Takes what is committed in the groups that are visited next, and looks for its keys.
-    fn look_ahead(&mut self, next: &[GroupId]) {
+    /// Prefetches the groups that are visited next, takes what is committed in them, and looks for
+    /// its keys.
+    fn look_ahead(&mut self, next: &[GroupId], mode: Drain, log: &dyn LogWriter) {
         let next = &next[..next.len().min(GROUPS_AHEAD)];
         let Context { groups, out, tally, .. } = &mut self.ctx;
+        for &id in next {
+            groups[id].prefetch_queues();
+        }
+        if mode == Drain::All && next.iter().any(|&id| groups[id].raft.needs_drain(mode)) {
+            log.prefetch(next);
+        }
+        for &id in next {
+            groups[id].prefetch_payloads();
+        }
         for &id in next {
             groups[id].take_committed(out, tally);
         }
@@ -522,8 +555,12 @@ impl Core {
         self.checkpoints.settle(&self.ctx);
         self.absent.persisted(batch);
         while let Some((number, groups)) = self.writing.pop_front_if(|(it, _)| *it <= batch) {
-            for id in groups {
+            let mut coming = groups.iter().copied();
+            let first = [coming.next(), coming.next()];
+            let mut ahead = Lookahead::new(&self.ctx.groups, first);
+            for &id in &groups {
                 let Context { groups, signals, sends, .. } = &mut self.ctx;
+                ahead.advance(groups, coming.next());
                 let raft = &mut groups[id].raft;
                 raft.persisted(number);
                 // That is all that a follower has to do, so it needs no turn.

@@ -13,6 +13,7 @@ use crate::api::signal::Signal;
 use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::groups::Activity;
+use crate::core::lookahead::Lookahead;
 use crate::group::Group;
 
 impl Core {
@@ -23,7 +24,11 @@ impl Core {
             self.ctx.counters.ignored_messages += 1;
             return;
         }
+        let mut coming = Signal::all(bytes).map(Signal::stepped_group);
+        let first = [coming.next().flatten(), coming.next().flatten()];
+        let mut ahead = Lookahead::new(&self.ctx.groups, first);
         for signal in Signal::all(bytes) {
+            ahead.advance(&self.ctx.groups, coming.next().flatten());
             if !self.ctx.take_signal(from, signal)
                 && let Some((group, message)) = signal.to_message(from.node, me.node)
             {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use coracle_raft::{LogIndex, LogLocation, LogPosition, Term};
+use coracle_raft::{LogIndex, LogLocation, LogPosition, Term, queue_ends};
 
 /// Locations of consecutive entries. An entry is known by its term as well: another may have
 /// stood at its index before.
@@ -38,6 +38,11 @@ impl EntryLocations {
     /// The location of the first of them. Those of later entries are behind it.
     pub(crate) fn oldest(&self) -> Option<LogLocation> {
         self.locations.front().map(|(_, location)| *location)
+    }
+
+    /// Addresses for a prefetch.
+    pub(crate) fn ends(&self) -> [*const u8; 2] {
+        queue_ends(&self.locations)
     }
 
     /// Entries up to `index` are applied.

@@ -7,6 +7,7 @@ pub(crate) mod clocks;
 mod compaction;
 pub(crate) mod consistency;
 pub(crate) mod entry_locations;
+mod footprint;
 pub(crate) mod leadership;
 mod lifecycle;
 pub(crate) mod log_retention;
@@ -498,12 +499,10 @@ impl Group {
 
     /// Takes committed entries in order; answers what is known at commit.
     pub(crate) fn take_committed(&mut self, out: &mut Outbox, tally: &mut Tally) {
-        while self.queue_bytes < QUEUE_BYTES_MAX && self.has_unapplied() {
-            let entries = self.raft.next_committed(QUEUE_BYTES_MAX - self.queue_bytes);
-            if entries.is_empty() {
-                return;
-            }
-            self.committed(entries, false, out, tally);
+        while self.queue_bytes < QUEUE_BYTES_MAX
+            && let Some(entry) = self.raft.next_committed_entry(QUEUE_BYTES_MAX - self.queue_bytes)
+        {
+            self.committed(entry, false, out, tally);
         }
     }
 
@@ -516,29 +515,22 @@ impl Group {
         out: &mut Outbox,
         tally: &mut Tally,
     ) {
-        let committed = self.raft.entries_loaded(first, entries);
-        self.committed(committed, is_fetched, out, tally);
+        for entry in self.raft.entries_loaded(first, entries) {
+            self.committed(entry, is_fetched, out, tally);
+        }
     }
 
-    fn committed(
-        &mut self,
-        entries: Vec<Entry>,
-        is_fetched: bool,
-        out: &mut Outbox,
-        tally: &mut Tally,
-    ) {
-        tally.committed += entries.len() as u64;
-        for entry in entries {
-            let (position, size_bytes) = (entry.position(), entry.size_bytes());
-            let task = self.resolve(position, out, tally);
-            self.queue_bytes += size_bytes;
-            self.retention.committed(&entry);
-            let command = match entry.kind {
-                EntryKind::Command => Command::parse(entry.payload).map(Some).ok_or(Malformed),
-                _ => Ok(None),
-            };
-            self.queue.push_back(Committed { position, size_bytes, command, task, is_fetched });
-        }
+    fn committed(&mut self, entry: Entry, is_fetched: bool, out: &mut Outbox, tally: &mut Tally) {
+        tally.committed += 1;
+        let (position, size_bytes) = (entry.position(), entry.size_bytes());
+        let task = self.resolve(position, out, tally);
+        self.queue_bytes += size_bytes;
+        self.retention.committed(&entry);
+        let command = match entry.kind {
+            EntryKind::Command => Command::parse(entry.payload).map(Some).ok_or(Malformed),
+            _ => Ok(None),
+        };
+        self.queue.push_back(Committed { position, size_bytes, command, task, is_fetched });
     }
 
     /// The entry at `position` is committed. Decides the fate of every proposal that this

@@ -129,9 +129,7 @@ impl Peers {
             match (std::mem::replace(&mut link.stage, Stage::Connected), frame) {
                 (Stage::Admitted(from), Incoming::Messages(messages)) => {
                     link.stage = Stage::Admitted(from);
-                    for message in messages {
-                        context.core.handle(Input::Peer { from, message });
-                    }
+                    context.core.handle_messages(from, messages);
                 }
                 (Stage::Newcomer(hello), Incoming::Messages(messages)) => {
                     let from = hello.from;

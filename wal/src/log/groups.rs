@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 
 use coracle_raft::{
-    BatchSeq, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition, Term,
+    BatchSeq, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition, Term, queue_ends,
 };
 
 use crate::format::{Lsn, SegmentId};
@@ -170,6 +170,14 @@ impl Group {
             }),
         }
         self.used(extent.segment, |used| used.max_index = used.max_index.max(index))
+    }
+
+    /// Brings into the cache what [`Group::add_entry`] touches.
+    pub(super) fn prefetch(&self) {
+        let ([_, next_run], [_, next_use]) = (queue_ends(&self.runs), queue_ends(&self.uses));
+        let own = [std::ptr::from_ref(&self.seq).cast(), std::ptr::from_ref(&self.last).cast()];
+        let queues = [next_run.wrapping_add(size_of::<Run>() - 1), next_use.wrapping_sub(1)];
+        own.into_iter().chain(queues).for_each(branches::prefetch_read_data::<u8, 0>);
     }
 
     /// Adds a state record. Returns whether the group did not use the segment before.

@@ -108,6 +108,9 @@ pub(crate) struct HeaderCopies {
     /// The headers of the batch that is being filled, and whether they are complete.
     open: Vec<Part>,
     is_whole: bool,
+    /// Has bit `group % 128` of each group in `open`. With many groups most records are the first
+    /// of their group, and need no search.
+    open_groups: u128,
 }
 
 impl HeaderCopies {
@@ -120,6 +123,7 @@ impl HeaderCopies {
             is_last_whole: true,
             open: Vec::new(),
             is_whole: true,
+            open_groups: 0,
         }
     }
 
@@ -134,7 +138,12 @@ impl HeaderCopies {
         if header.kind.is_internal() || !self.is_whole {
             return;
         }
-        put(&mut self.open, Part::of(header));
+        let bit = 1 << (header.group.get() % u128::BITS);
+        match self.open_groups & bit {
+            0 => self.open.push(Part::of(header)),
+            _ => put(&mut self.open, Part::of(header)),
+        }
+        self.open_groups |= bit;
         if self.open.len() > self.parts_max {
             self.give_up();
         }
@@ -156,6 +165,7 @@ impl HeaderCopies {
         }
         self.is_last_whole = is_whole;
         let parts = std::mem::take(&mut self.open);
+        self.open_groups = 0;
         if self.merged.is_empty() {
             self.merged.extend_from_slice(&parts);
         } else {

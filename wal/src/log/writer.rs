@@ -55,6 +55,11 @@ impl<D: Disk> Wal<D> {
         }
     }
 
+    /// Brings into the cache what [`Wal::append`] needs for records of these groups.
+    pub fn prefetch(&self, groups: &[GroupId]) {
+        groups.iter().filter_map(|id| self.groups.get(id)).for_each(Group::prefetch);
+    }
+
     /// Completes the previous batch number. This happens once for each number, not for each record.
     fn start_batch_number(&mut self, batch: BatchSeq) {
         if let Some(previous) = self.unpromised {

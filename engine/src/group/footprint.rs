@@ -1,0 +1,60 @@
+//! Prefetches the state of a group.
+//!
+//! With many groups, few requests share a visit to one, and its state has left the cache since the
+//! last visit. That state points to queues, and those to payloads. So it is fetched in stages, each
+//! of which reads only what the one before has fetched.
+
+use coracle_raft::queue_ends;
+
+use crate::group::{Committed, Group, Pending};
+
+const CACHE_LINE_BYTES: usize = 64;
+
+impl Group {
+    /// The first stage before consensus takes a message, or the end of a write.
+    pub(crate) fn prefetch_for_step(&self) {
+        prefetch_value(&self.raft);
+        prefetch_value(&self.seen);
+        prefetch_value(&self.applied);
+        prefetch_value(&self.dirty);
+    }
+
+    /// The second stage before a step.
+    pub(crate) fn prefetch_raft_queues(&self) {
+        self.raft.footprint(prefetch);
+    }
+
+    /// The first stage before a turn.
+    pub(crate) fn prefetch_for_turn(&self) {
+        prefetch_value(self);
+    }
+
+    /// The second stage before a turn. One that serves reads usually needs none of this.
+    pub(crate) fn prefetch_queues(&self) {
+        if self.has_reads_for_turn() {
+            return;
+        }
+        self.prefetch_raft_queues();
+        let ([oldest, _], [_, next]) = (queue_ends(&self.pending), queue_ends(&self.queue));
+        prefetch_value(oldest.cast::<Pending>());
+        prefetch_value(next.cast::<Committed>());
+        self.entry_locations.ends().into_iter().for_each(prefetch);
+    }
+
+    /// The third stage before a turn.
+    pub(crate) fn prefetch_payloads(&self) {
+        self.raft.payload_footprint(prefetch);
+    }
+}
+
+fn prefetch_value<T>(value: *const T) {
+    let start = value.cast::<u8>();
+    for offset in (0..size_of::<T>()).step_by(CACHE_LINE_BYTES) {
+        prefetch(start.wrapping_add(offset));
+    }
+    prefetch(start.wrapping_add(size_of::<T>() - 1));
+}
+
+fn prefetch(address: *const u8) {
+    branches::prefetch_read_data::<_, 0>(address);
+}

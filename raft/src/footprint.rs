@@ -1,0 +1,32 @@
+//! Where the next step of a replica will find its queues.
+//!
+//! A driver with many groups can prefetch these addresses. This crate only names them.
+
+use crate::Raft;
+
+impl Raft {
+    /// Names the memory outside this struct that a step or a drain will probably touch. The
+    /// addresses are hints for a prefetch: they need not point to a value.
+    #[inline]
+    pub fn footprint(&self, mut visit: impl FnMut(*const u8)) {
+        self.log.footprint(&mut visit);
+        visit(self.out.messages.as_ptr_range().end.cast());
+        if self.progress.is_empty() {
+            return self.held_footprint(&mut visit);
+        }
+        visit(self.membership().voters.as_ptr().cast());
+        for progress in self.progress.values() {
+            progress.footprint(&mut visit);
+        }
+    }
+
+    /// As [`Self::footprint`], for the reference counts of the payloads that a drain and the next
+    /// committed entries will probably touch. It reads some of the memory that the other names.
+    #[inline]
+    pub fn payload_footprint(&self, mut visit: impl FnMut(*const u8)) {
+        for entry in self.log.next_touched() {
+            // An `Arc` keeps its two counts in front of its content.
+            visit(entry.payload.bytes().as_ptr().wrapping_sub(2 * size_of::<usize>()));
+        }
+    }
+}
