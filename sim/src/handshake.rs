@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use coracle_engine::{CoreAddr, Input};
+use coracle_engine::{ClusterMap, CoreAddr, Input};
 use coracle_net::admission::{Refusals, Refused, admit, is_newcomer};
 use coracle_net::peers::{Incarnations, Start, Verdict};
 use coracle_raft::NodeId;
@@ -14,7 +14,7 @@ use crate::event::{Event, Step};
 use crate::host::Service;
 use crate::plan::MS;
 use crate::report::Failure;
-use crate::roster::id_of;
+use crate::roster::{id_of, index_of};
 use crate::world::World;
 
 /// How often a supervisor starts a node that is refused because of its disk.
@@ -201,9 +201,10 @@ impl World {
             let text = format!("{} {does} when {count} of {others} nodes refuse it", id_of(node));
             return Err(self.failure("refusal", text));
         }
-        if !gives_up {
+        if !gives_up && !self.holds_up_spares(node, &map) {
             return Ok(Ok(()));
         }
+        let state = &mut self.nodes[node];
         state.refused_starts += 1;
         // Operators who are at work notice at once.
         let is_noticed = self.plan.changes.is_some() && self.operators.rng.chance(0.6);
@@ -212,5 +213,15 @@ impl World {
             state.refused = Some(text.clone());
         }
         Ok(Err(text))
+    }
+
+    /// Whether the operator has to stop a node: all that run refuse it, but they are no majority
+    /// without the spares that [`Self::start_spares`] holds back until it is gone.
+    fn holds_up_spares(&self, node: usize, map: &ClusterMap) -> bool {
+        let is_held = |id| self.nodes[index_of(id)].service == Service::Unlisted;
+        let refuses = |other| other == node || self.nodes[node].refused_by.contains(&id_of(other));
+        !self.faulty
+            && map.nodes().iter().any(|listed| is_held(listed.id))
+            && self.nodes_in_service().into_iter().all(refuses)
     }
 }
