@@ -3,6 +3,8 @@
 //! Layout, little-endian: op u8, flags u8, slot u16, argument count u32, stamp u64, expiry i64,
 //! then each argument as length u32 and bytes. Only a [`SessionTag`] may follow the last one.
 
+use std::sync::Arc;
+
 use std::ops::Range;
 
 use coracle_raft::Payload;
@@ -13,8 +15,6 @@ use crate::{SlotId, WallMillis};
 
 /// Bytes before the first argument.
 pub(crate) const HEADER_BYTES: usize = 24;
-/// Longer commands are put together on the heap.
-const ON_STACK_BYTES_MAX: usize = 4096 + 256;
 
 /// Flag of every command that depends on its stamp, so that the leader gives it its own: log time,
 /// if there is any. Such an expiry was given as a time to live, which is the expiry less the stamp,
@@ -246,19 +246,12 @@ impl Header {
         Self { op, flags: 0, slot, at, expires_at: 0, tag: None }
     }
 
-    /// Encodes a command. It is put together on the stack if it is not too long, so that the one
-    /// allocation is that of the payload.
+    /// Encodes a command, straight into the allocation of its payload.
     pub(crate) fn encode(self, args: &[&[u8]]) -> Command {
         let tag_bytes = if self.tag.is_some() { TAG_BYTES } else { 0 };
         let size = HEADER_BYTES + tag_bytes + args.iter().map(|arg| 4 + arg.len()).sum::<usize>();
-        let (mut stack, mut heap);
-        let bytes = if size <= ON_STACK_BYTES_MAX {
-            stack = [0; ON_STACK_BYTES_MAX];
-            &mut stack[..size]
-        } else {
-            heap = vec![0; size];
-            &mut heap[..]
-        };
+        let mut shared: Arc<[u8]> = std::iter::repeat_n(0, size).collect();
+        let bytes = Arc::make_mut(&mut shared);
         let (command, end) = bytes.split_at_mut(size - tag_bytes);
         self.write(args, command);
         if let Some(tag) = self.tag {
@@ -266,7 +259,7 @@ impl Header {
             command[1] |= TAGGED;
         }
         let checksum = crc32c::crc32c(bytes);
-        Command { payload: Payload::new(&*bytes, checksum), slot: self.slot, op: self.op }
+        Command { payload: Payload::new(shared, checksum), slot: self.slot, op: self.op }
     }
 
     /// Fills `bytes`, which has exactly the right length.
