@@ -138,3 +138,37 @@ fn a_log_that_nobody_reads_holds_up_nothing() {
     assert_eq!(cluster.nodes[0].terminate().code(), Some(0));
     assert!(stopping.elapsed() < STOP_MAX, "{:?}", stopping.elapsed());
 }
+
+/// `INFO` shows each stage of a write at its leader, and the log's writes on the others too.
+#[test]
+fn info_shows_where_the_time_of_a_write_goes() {
+    let cluster = Cluster::start(&Options::default());
+    let median = |client: &mut Client, name: &str| {
+        let (all, start) =
+            (text(&client.run("INFO latencystats")), format!("coracle_usec_{name}:"));
+        let line = all.lines().find_map(|line| line.strip_prefix(&start))?;
+        let (p50, p99) = line.strip_prefix("p50=")?.split_once(",p99=")?;
+        let (p50, p99): (u32, u32) = (p50.parse().ok()?, p99.parse().ok()?);
+        assert!(p50 <= p99, "{all}");
+        Some(p50)
+    };
+    let mut clients: Vec<_> = cluster.nodes.iter().map(Node::client).collect();
+    assert_eq!(median(&mut clients[0], "write_total"), None, "nothing was written");
+    // Through every node, because only the leader times it.
+    let mut timed = None;
+    wait_until("a write is timed", || {
+        clients.iter_mut().for_each(|client| drop(client.run("SET timed 1")));
+        timed = clients.iter_mut().position(|client| median(client, "write_total").is_some());
+        timed.is_some()
+    });
+    let client = &mut clients[timed.expect("it was waited for")];
+    for stage in ["batch", "disk", "replicas", "apply", "reply"] {
+        assert!(median(client, &format!("write_{stage}")).is_some(), "{stage}");
+    }
+    assert!(median(client, "write_disk") > Some(0));
+    for client in &mut clients {
+        wait_until("the log and the loop are timed", || {
+            median(client, "log_write").is_some() && median(client, "wake_up").is_some()
+        });
+    }
+}

@@ -5,10 +5,9 @@ use std::time::Duration;
 /// When the log of one core is written, checkpointed and emptied, and what it may take of the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Once a batch is sealed, the next one gathers for this long: at moderate rates the cost is
-    /// per batch (two exits to the hypervisor or two device commands each), not per byte. A write
-    /// that comes after a pause does not wait. Default: 300 µs.
-    pub gather: Duration,
+    /// A batch of this size is written at once, beside the writes under way. A shorter one costs
+    /// mostly its flush, and gathers until they end or are overdue. Default: 128 KiB.
+    pub overlap_bytes: usize,
     /// Size up to which the files of the log are made before the core serves. Default: 0, which
     /// makes one segment.
     pub log_bytes_min: u64,
@@ -33,7 +32,7 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         Self {
-            gather: Duration::from_micros(300),
+            overlap_bytes: 128 << 10,
             log_bytes_min: 0,
             log_bytes_max: 1 << 30,
             checkpoint_bytes: 128 << 20,

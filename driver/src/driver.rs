@@ -104,15 +104,20 @@ impl<D: Disk> Driver<D> {
         self.log.wal.file(segment)
     }
 
-    /// Whether a batch made now would go to the disk at once, and enough time to gather has passed
-    /// since the one before: then [`Drain::All`](coracle_engine::Drain::All) is right.
-    pub fn may_seal(&self, now: Duration) -> bool {
-        self.log.may_seal(now)
+    /// Whether the core's next batch has gathered for long enough, and would go to the disk at
+    /// once: then [`Drain::All`](coracle_engine::Drain::All) is right.
+    pub fn may_seal(&self, core: &Core, now: Duration) -> bool {
+        self.log.may_seal(now, core.unbatched_bytes())
     }
 
     /// When [`Self::may_seal`] turns true by time alone.
-    pub fn may_seal_at(&self) -> Option<Duration> {
-        self.log.may_seal_at()
+    pub fn may_seal_at(&self, core: &Core) -> Option<Duration> {
+        self.log.may_seal_at(core.unbatched_bytes())
+    }
+
+    /// How long the write took that completed last.
+    pub const fn last_write_time(&self) -> Duration {
+        self.log.batching.last_time()
     }
 
     /// Does what the core wants of its log, but for reads: releases what it needs no more, and
@@ -197,7 +202,7 @@ impl<D: Disk> Driver<D> {
         let op = self.log.next_write(now)?;
         let new_bytes = std::mem::take(&mut self.new_bytes);
         let pause = self.upkeep.pause_after(self.config.full(new_bytes));
-        self.log.pause_until(now + pause);
+        self.log.batching.pause_until(now + pause);
         Some(op)
     }
 
@@ -212,8 +217,9 @@ impl<D: Disk> Driver<D> {
         result: io::Result<usize>,
         buffer: AlignedBuf,
         core: &mut Core,
+        now: Duration,
     ) -> Result<Option<BatchSeq>, WalError> {
-        let durable = self.log.written(id, result, buffer)?;
+        let durable = self.log.written(id, result, buffer, now)?;
         if let Some(batch) = durable {
             core.handle(Input::Persisted(batch));
         }
@@ -433,16 +439,17 @@ mod tests {
     }
 
     #[test]
-    fn batches_keep_their_distance_and_the_first_waits_for_nothing() {
+    fn a_short_batch_waits_for_the_write_before_it() {
         let (mut driver, mut core) = open();
         let at = Duration::from_micros;
-        assert!(driver.may_seal(at(1000)));
+        assert!(driver.may_seal(&core, at(1000)));
         append(&mut driver, 1);
         let op = driver.next_write(at(1000)).expect("a segment is ready");
-        assert_eq!((driver.may_seal(at(1299)), driver.may_seal(at(1300))), (false, true));
-        assert_eq!(driver.may_seal_at(), Some(at(1300)));
-        driver.written(op.id, Ok(op.len), op.buffer, &mut core).expect("written");
-        assert!(!driver.may_seal(at(1299)), "the end of a write changes nothing");
+        assert!(!driver.may_seal(&core, at(1299)) && driver.may_seal(&core, at(1300)));
+        assert_eq!(driver.may_seal_at(&core), Some(at(1300)));
+        driver.written(op.id, Ok(op.len), op.buffer, &mut core, at(1040)).expect("written");
+        assert!(driver.may_seal(&core, at(1040)));
+        assert_eq!(driver.last_write_time(), at(40));
     }
 
     /// The core may ask for a value as soon as it knows its location.
@@ -454,7 +461,7 @@ mod tests {
         let reads = vec![ReadValue { id: 1, location, payload_len: 100 }];
         driver.read(&mut Effects { reads, ..Effects::default() }, &mut core);
         assert!(driver.next_read().is_none());
-        driver.written(op.id, Ok(op.len), op.buffer, &mut core).expect("written");
+        driver.written(op.id, Ok(op.len), op.buffer, &mut core, Duration::ZERO).expect("written");
         let read = driver.next_read().expect("it is durable");
         assert_eq!((read.segment, read.offset, read.len), (op.segment, 4096, 4096));
         assert!(driver.next_read().is_none() && driver.take_events().is_empty());

@@ -21,9 +21,10 @@
 //! let file = log.wal().file(write.segment).expect("it is open");
 //! let result = disk.write_at(file, write.offset, &write.buffer[..write.len]);
 //! disk.sync_data(file)?;
-//! assert_eq!(log.written(write.id, result, write.buffer)?, Some(BatchSeq::new(1)));
-//! // The next batch gathers for a moment.
-//! assert_eq!(log.may_seal_at(), Some(Config::default().gather));
+//! let now = Duration::from_micros(100);
+//! assert!(!log.may_seal(now, 4096), "a short batch gathers while a write is under way");
+//! assert_eq!(log.written(write.id, result, write.buffer, now)?, Some(BatchSeq::new(1)));
+//! assert!(log.may_seal(now, 4096));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -48,6 +49,7 @@
 
 #![forbid(unsafe_code)]
 
+mod batching;
 mod buffers;
 mod checkpoint;
 mod config;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use coracle_raft::{BatchSeq, GroupId, LoadRange, LogLocation, Record};
 use coracle_wal::{AlignedBuf, Disk, SegmentDone, SegmentId, Wal, WalError, WriteOp};
 
+use crate::batching::Batching;
 use crate::config::Config;
 use crate::event::Event;
 use crate::keys::split;
@@ -23,14 +24,12 @@ pub struct LogDriver<D: Disk> {
     /// What the host has not taken yet.
     reads: VecDeque<BlockRead>,
     pub(crate) events: Vec<Event>,
-    gather: Duration,
-    /// Not before this time the next batch is sealed.
-    seal_from: Duration,
+    pub(crate) batching: Batching,
 }
 
 impl<D: Disk> LogDriver<D> {
     /// Takes over a recovered log, and makes the files that it needs to begin. Uses
-    /// [`Config::gather`] and [`Config::log_bytes_min`].
+    /// [`Config::overlap_bytes`] and [`Config::log_bytes_min`].
     ///
     /// # Errors
     /// Whatever ends the log. A full disk does not.
@@ -42,8 +41,7 @@ impl<D: Disk> LogDriver<D> {
             loads: Loads::default(),
             reads: VecDeque::new(),
             events: no_file.map(Event::NoFirstSegment).into_iter().collect(),
-            gather: config.gather,
-            seal_from: now,
+            batching: Batching::new(config.overlap_bytes, now),
         })
     }
 
@@ -52,14 +50,15 @@ impl<D: Disk> LogDriver<D> {
         &self.wal
     }
 
-    /// Whether a batch made now would go to the disk at once, and has had time to gather.
-    pub fn may_seal(&self, now: Duration) -> bool {
-        self.wal.can_seal() && now >= self.seal_from
+    /// Whether a batch of about `waiting_bytes` has gathered for long enough, and would go to the
+    /// disk at once.
+    pub fn may_seal(&self, now: Duration, waiting_bytes: usize) -> bool {
+        self.may_seal_at(waiting_bytes).is_some_and(|at| at <= now)
     }
 
     /// When [`Self::may_seal`] turns true by time alone.
-    pub fn may_seal_at(&self) -> Option<Duration> {
-        self.wal.can_seal().then_some(self.seal_from)
+    pub fn may_seal_at(&self, waiting_bytes: usize) -> Option<Duration> {
+        self.wal.can_seal().then(|| self.batching.seal_from(waiting_bytes))
     }
 
     /// See [`Wal::append`].
@@ -71,12 +70,8 @@ impl<D: Disk> LogDriver<D> {
     pub fn next_write(&mut self, now: Duration) -> Option<WriteOp> {
         let op = self.wal.next_write()?;
         self.segments.appended(op.len as u64);
-        self.pause_until(now + self.gather);
+        self.batching.started(op.id, now);
         Some(op)
-    }
-
-    pub(crate) fn pause_until(&mut self, time: Duration) {
-        self.seal_from = self.seal_from.max(time);
     }
 
     /// A write has completed. Returns the newest batch that became durable, if one did.
@@ -88,7 +83,9 @@ impl<D: Disk> LogDriver<D> {
         id: u64,
         result: io::Result<usize>,
         buffer: AlignedBuf,
+        now: Duration,
     ) -> Result<Option<BatchSeq>, WalError> {
+        self.batching.finished(id, now);
         self.wal.written(id, result, buffer)
     }
 

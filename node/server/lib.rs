@@ -6,8 +6,8 @@
 //! drives them. `admin` answers commands that concern the node rather than the data. A module
 //! imports only those before it in this order:
 //!
-//! `clock`, `keepalive`, `ring_key`, `storage` → `client_state` → `admin` → `shared` → `peers` →
-//! `clients` → `event_loop` → `start`.
+//! `clock`, `keepalive`, `ring_key`, `storage`, `write_trace` → `client_state` → `admin` →
+//! `shared` → `peers` → `clients` → `event_loop` → `start`.
 
 /// A named place where tests can end or stop the process (tests/README.md): nothing without the
 /// feature `failpoints`.
@@ -32,11 +32,12 @@ mod ring_key;
 mod shared;
 mod start;
 mod storage;
+mod write_trace;
 
 pub use start::{run, unfit};
 
 /// Values come and go at the rate of writes, on cold memory: this allocator keeps its lists out of
-/// the freed blocks (figures in docs/benchmarks.md). It is declared here because the default build
+/// the freed blocks (figures in docs/experiments.md). It is declared here because the default build
 /// does not optimize the crate of the binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

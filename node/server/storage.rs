@@ -58,15 +58,20 @@ impl Storage {
         })
     }
 
-    /// Whether a batch made now would go to the disk at once, and enough time to gather has passed
-    /// since the one before.
-    pub(super) fn may_seal(&self, now: Instant) -> bool {
-        self.driver.may_seal(now.saturating_duration_since(self.began))
+    /// Whether the core's next batch has gathered for long enough, and would go to the disk at
+    /// once.
+    pub(super) fn may_seal(&self, core: &Core) -> bool {
+        self.driver.may_seal(core, self.began.elapsed())
     }
 
     /// When [`Self::may_seal`] turns true by time alone.
-    pub(super) fn may_seal_at(&self) -> Option<Instant> {
-        self.driver.may_seal_at().map(|at| self.began + at)
+    pub(super) fn may_seal_at(&self, core: &Core) -> Option<Instant> {
+        self.driver.may_seal_at(core).map(|at| self.began + at)
+    }
+
+    /// How long the write took that completed last.
+    pub(super) const fn last_write_time(&self) -> Duration {
+        self.driver.last_write_time()
     }
 
     /// Does what the core wants of its log, but for loads and reads.
@@ -104,7 +109,7 @@ impl Storage {
         }
     }
 
-    /// A write has completed.
+    /// A write has completed. Returns the newest batch that became durable, if one did.
     pub(super) fn written(
         &mut self,
         id: u64,
@@ -112,15 +117,15 @@ impl Storage {
         buffer: AlignedBuf,
         ring: &mut Ring,
         core: &mut Core,
-    ) -> Result<(), Fatal> {
+    ) -> Result<Option<BatchSeq>, Fatal> {
         // It is synced as well: the write is one with its sync.
         failpoint!("wal_after_write");
-        let _durable = self.driver.written(id, result, buffer, core)?;
+        let durable = self.driver.written(id, result, buffer, core, self.began.elapsed())?;
         failpoint!("wal_after_sync");
         #[cfg(feature = "failpoints")]
-        _durable.into_iter().for_each(|batch| self.named.durable(batch));
+        durable.into_iter().for_each(|batch| self.named.durable(batch));
         self.submit_reads(ring);
-        Ok(())
+        Ok(durable)
     }
 
     /// Takes finished background work.

@@ -75,7 +75,7 @@ impl World {
         // A node that dies before its log proves a silent error is damaged beyond what it can tell.
         let fails = state.write_fails && !storage.needs_proof();
         state.write_fails &= !fails;
-        let done = storage.write_done(job, fails, core, &mut self.rng);
+        let done = storage.write_done(job, fails, core, &mut self.rng, self.now);
         let silent_error = storage.take_silent_error();
         if let Ok(records) = &done
             && !amnesiac

@@ -210,8 +210,8 @@ pub struct DiskPlan {
     pub latency: (Micros, Micros),
     /// Share of operations that take 10 to 640 times as long, as when a device stops to erase.
     pub hiccups: f64,
-    /// Least time between two batches of a core, in which records gather.
-    pub gather: Micros,
+    /// Size from which a batch does not wait for the writes before it.
+    pub overlap_bytes: usize,
     /// A segment file.
     pub segment_bytes: u64,
     /// Segments that the log is to have at most.
@@ -233,7 +233,7 @@ impl DiskPlan {
     /// What the drivers of the cores go by.
     pub(crate) fn driver(&self) -> coracle_driver::Config {
         coracle_driver::Config {
-            gather: Duration::from_micros(self.gather),
+            overlap_bytes: self.overlap_bytes,
             log_bytes_max: self.log_segments * self.segment_bytes,
             checkpoint_bytes: self.checkpoint_bytes,
             checkpoint_period: Duration::from_micros(self.checkpoint_period),
@@ -427,11 +427,11 @@ impl Plan {
             1000..10_000 => &[512 << 10, 1 << 20],
             _ => &[2 << 20],
         };
-        let gather = coracle_driver::Config::default().gather.as_micros() as Micros;
+        let overlap_bytes = coracle_driver::Config::default().overlap_bytes;
         let disk = DiskPlan {
             latency: (rng.between(50, 200), rng.between(300, 4000)),
             hiccups: *rare.pick(&[0.0, 0.0005, 0.005]),
-            gather: *rng.pick(&[0, gather]),
+            overlap_bytes: *rng.pick(&[0, overlap_bytes]),
             segment_bytes: *rng.pick(segments),
             checkpoint_period: *rng.pick(&[1, 3, 10, 300]) * SECOND,
             log_segments: *rng.pick(&[4, 6, 12, 40]),
@@ -548,7 +548,7 @@ impl fmt::Display for Plan {
         write!(
             f,
             "{} nodes x {} cores, {} groups, {} buckets, {} clients, {} keys, segments of {} KiB, \
-             batches {} us apart, {}faults every {:.1} s of: {}",
+             overlap from {} KiB, {}faults every {:.1} s of: {}",
             self.nodes,
             self.cores,
             self.groups,
@@ -556,7 +556,7 @@ impl fmt::Display for Plan {
             self.load.clients,
             self.load.keys,
             self.disk.segment_bytes >> 10,
-            self.disk.gather,
+            self.disk.overlap_bytes >> 10,
             if self.net.datagrams { "datagrams, " } else { "" },
             self.fault_every as f64 / SECOND as f64,
             if faults.is_empty() { "none".to_owned() } else { faults.join(" ") },

@@ -155,13 +155,13 @@ impl Storage {
     }
 
     /// Whether a batch made now would go to the disk at once.
-    pub(crate) fn may_seal(&self, now: Micros) -> bool {
-        self.driver.may_seal(time(now))
+    pub(crate) fn may_seal(&self, core: &Core, now: Micros) -> bool {
+        self.driver.may_seal(core, time(now))
     }
 
     /// When [`Storage::may_seal`] turns true by time alone.
-    pub(crate) fn may_seal_at(&self) -> Option<Micros> {
-        self.driver.may_seal_at().map(|at| at.as_micros() as Micros)
+    pub(crate) fn may_seal_at(&self, core: &Core) -> Option<Micros> {
+        self.driver.may_seal_at(core).map(|at| at.as_nanos().div_ceil(1000) as Micros)
     }
 
     /// Does what the core wants of its log, but for reads.
@@ -223,6 +223,7 @@ impl Storage {
         fails: bool,
         core: &mut Core,
         rng: &mut Rng,
+        now: Micros,
     ) -> Result<Vec<Record>, WalError> {
         let Some(op) = self.writes.remove(&job) else { return Ok(Vec::new()) };
         let disk = self.wal().disk().clone();
@@ -250,7 +251,7 @@ impl Storage {
         }
         let oldest = self.writes.keys().next().copied().unwrap_or(Job::MAX);
         self.ledger.written_before(oldest);
-        let durable = self.driver.written(op.id, result, op.buffer, core)?;
+        let durable = self.driver.written(op.id, result, op.buffer, core, time(now))?;
         Ok(durable.map_or_else(Vec::new, |batch| self.ledger.durable(batch)))
     }
 
@@ -426,7 +427,7 @@ mod tests {
         job: Job,
         rng: &mut Rng,
     ) -> Result<Vec<Record>, WalError> {
-        storage.write_done(job, false, core, rng)
+        storage.write_done(job, false, core, rng, 0)
     }
 
     #[test]
@@ -467,7 +468,7 @@ mod tests {
             let mut storage = open(&disk);
             let job = begin_write(&mut storage, 1);
             let (storage, core) = &mut storage;
-            assert!(storage.write_done(job, true, core, &mut rng).is_err(), "seed {seed}");
+            assert!(storage.write_done(job, true, core, &mut rng, 0).is_err(), "seed {seed}");
             match reopen(&disk).0.is_empty() {
                 true => gone += 1,
                 false => there += 1,

@@ -155,7 +155,7 @@ impl Machine {
         }
         assert_eq!(recovery.ignored(), 0, "{at} wrote records it does not understand");
         let driver_config = Config {
-            gather: Duration::ZERO,
+            overlap_bytes: 0,
             log_bytes_max: NEVER_BYTES,
             checkpoint_bytes: NEVER_BYTES,
             checkpoint_period: NEVER,
@@ -222,7 +222,7 @@ impl Process {
     /// Drains the core, if it has anything to hand out. Returns whether it had.
     pub(super) fn drain(&mut self, now: Duration) -> bool {
         let Self { core, driver, effects, log, .. } = self;
-        let mode = if driver.may_seal(now) { Drain::All } else { Drain::Urgent };
+        let mode = if driver.may_seal(core, now) { Drain::All } else { Drain::Urgent };
         if !core.has_pending(mode) && !core.is_dropping() {
             return false;
         }
@@ -277,7 +277,7 @@ impl Process {
         let op = self.writes.remove(&id).expect("it was begun");
         let file = self.driver.file(op.segment).expect("its segment is being written");
         let result = disk.write_dsync(file, op.offset, &op.buffer[..op.len]);
-        let durable = self.driver.written(op.id, result, op.buffer, &mut self.core);
+        let durable = self.driver.written(op.id, result, op.buffer, &mut self.core, Duration::ZERO);
         let Some(durable) = durable.expect("the disk works") else { return Vec::new() };
         let count = self.log.iter().take_while(|(batch, _)| *batch <= durable).count();
         self.log.drain(..count).map(|(_, record)| record).collect()

@@ -281,6 +281,7 @@ impl Core {
         self.ctx.drop_flushed();
         if mode == Drain::All {
             self.ctx.write_out();
+            self.ctx.tally.unbatched_bytes = 0;
         }
         let newest_segment = self.ctx.newest_segment;
         let mut batch = OpenBatch { log, number: self.ctx.next_batch, count: 0, newest_segment };

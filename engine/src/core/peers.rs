@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use coracle_raft::Body;
+
 use crate::api::peer::PeerMessage;
 use crate::core::Core;
 use crate::core::context::Context;
@@ -31,6 +33,10 @@ impl Core {
                 if !is_meant {
                     ctx.counters.ignored_messages += 1;
                 } else if ctx.has_space_for(&message) {
+                    if let Body::Append { entries, .. } = &message.body {
+                        let bytes = entries.iter().map(|entry| entry.payload.len());
+                        ctx.tally.unbatched_bytes += bytes.sum::<usize>();
+                    }
                     self.step(group, message);
                 }
             }

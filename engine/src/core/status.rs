@@ -86,6 +86,16 @@ impl Core {
         self.ctx.reply_bytes(command)
     }
 
+    /// About how many bytes of entries wait for the next [`Drain::All`](coracle_raft::Drain::All).
+    pub const fn unbatched_bytes(&self) -> usize {
+        self.ctx.tally.unbatched_bytes
+    }
+
+    /// Writes that leaders here have appended since the start.
+    pub const fn proposals(&self) -> u64 {
+        self.ctx.counters.proposals
+    }
+
     /// Bytes of the commands of a client that have not begun.
     pub fn waiting_bytes(&self, client: ClientId) -> usize {
         self.pipelines.waiting_bytes(client)

@@ -373,6 +373,7 @@ impl Group {
         match self.raft.propose(task.command.payload().clone()) {
             Ok(position) => {
                 tally.inflight_bytes += task.size_bytes();
+                tally.unbatched_bytes += task.command.payload().len();
                 self.pending.push_back(Pending { position, task, early, deadline });
                 Ok(())
             }

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use coracle_engine::{CoreAddr, CoreId, CoreStats, Reply, Via, WallClocks};
 
 use super::super::client_state::ClientState;
+use super::super::write_trace::Stage;
 use super::cluster_view;
 use super::stats::{ClientUse, NodeStats};
 use super::view::{REDIS_VERSION, View};
@@ -14,7 +15,7 @@ use super::view::{REDIS_VERSION, View};
 type Section = fn(&mut Writer<'_>);
 
 /// The sections in their order.
-const SECTIONS: [(&str, Section); 9] = [
+const SECTIONS: [(&str, Section); 10] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -22,6 +23,7 @@ const SECTIONS: [(&str, Section); 9] = [
     ("Stats", stats),
     ("Replication", replication),
     ("CPU", cpu),
+    ("Latencystats", latencies),
     ("Cluster", cluster),
     ("Keyspace", keyspace),
 ];
@@ -219,6 +221,14 @@ fn replication(w: &mut Writer<'_>) {
 fn cpu(w: &mut Writer<'_>) {
     w.line("used_cpu_sys", format_args!("{:.6}", w.stats.process.system_seconds));
     w.line("used_cpu_user", format_args!("{:.6}", w.stats.process.user_seconds));
+}
+
+fn latencies(w: &mut Writer<'_>) {
+    for (stage, name) in Stage::NAMED {
+        if let Some((p50, p99)) = w.stats.times.percentiles(stage) {
+            w.line(&format!("coracle_usec_{name}"), format_args!("p50={p50},p99={p99}"));
+        }
+    }
 }
 
 fn cluster(w: &mut Writer<'_>) {

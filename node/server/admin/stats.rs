@@ -7,6 +7,7 @@ use coracle_engine::{CoreId, CoreStats, DiskSpace, Via};
 use coracle_raft::GroupId;
 
 use super::super::storage::DiskUse;
+use super::super::write_trace::Samples;
 
 /// Numbers of a node, gathered when they are shown.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +20,8 @@ pub(crate) struct NodeStats {
     pub(crate) client_uses: Vec<ClientUse>,
     /// What the log of each core uses of the disk, by core number.
     pub(crate) disks: Vec<DiskUse>,
+    /// The newest times that the cores have measured.
+    pub(crate) times: Samples,
     /// Open client connections.
     pub(crate) clients: u64,
     /// Client connections that were accepted.

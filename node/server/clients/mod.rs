@@ -26,6 +26,7 @@ use super::client_state::{ClientState, Step};
 use super::peers::Peers;
 use super::ring_key::{Kind, key};
 use super::shared::Shared;
+use super::write_trace::WriteTrace;
 
 /// An incomplete command is extended by at least this many bytes before it is parsed again, so that
 /// a request that trickles in is not parsed byte by byte.
@@ -64,6 +65,8 @@ pub(crate) struct Context<'a> {
     pub(crate) peers: &'a Peers,
     /// What the cores of the node share.
     pub(crate) shared: &'a Shared,
+    /// Times some of the writes.
+    pub(crate) trace: &'a mut WriteTrace,
     /// Wall time of this turn.
     pub(crate) now: WallMillis,
 }
@@ -534,5 +537,9 @@ fn submit(connection: &mut Connection, command: Command, context: &mut Context<'
     let (client, ClientState { via, read_mode, .. }) = (connection.client(), &connection.state);
     let request =
         Request { client, token, via: *via, read_mode: *read_mode, at: context.now, command };
+    let proposals = context.core.proposals();
     context.core.handle(Input::Request(request));
+    if context.core.proposals() > proposals {
+        context.trace.proposed(token, slot_of(token));
+    }
 }

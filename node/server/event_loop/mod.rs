@@ -24,6 +24,7 @@ use super::peers::{self, Peers};
 use super::ring_key::{Kind, split};
 use super::shared::{News, Phase, Shared};
 use super::storage::Storage;
+use super::write_trace::{Stage, WriteTrace};
 use coracle_setup::fatal::{Exit, Fatal};
 
 pub(crate) use self::mailbox::{Mailbox, Mailboxes};
@@ -54,6 +55,7 @@ pub(crate) struct EventLoop {
     again: bool,
     shutdown: Shutdown,
     clock_warnings: ClockWarnings,
+    trace: WriteTrace,
 }
 
 impl EventLoop {
@@ -83,6 +85,7 @@ impl EventLoop {
             again: false,
             shutdown: Shutdown::default(),
             clock_warnings: ClockWarnings::default(),
+            trace: WriteTrace::new(Instant::now()),
         }
     }
 
@@ -91,8 +94,7 @@ impl EventLoop {
         let mut events = Vec::new();
         let mut next_tick = Instant::now() + self.tick;
         loop {
-            let timeout = self.timeout(next_tick);
-            self.ring.wait(Some(timeout), &mut events).map_err(Fatal::ring)?;
+            self.wait(next_tick, &mut events)?;
             let now = wall();
             self.core.handle(Input::Boot(boot_ms()));
             if self.shared.layouts().number() > self.core.config().map.number() {
@@ -128,14 +130,29 @@ impl EventLoop {
         }
     }
 
-    fn timeout(&self, next_tick: Instant) -> Duration {
+    /// Submits what is queued, and sleeps until there is something to do.
+    fn wait(&mut self, next_tick: Instant, events: &mut Vec<Event>) -> Result<(), Fatal> {
+        let before = Instant::now();
+        let timeout = self.timeout(before, next_tick);
+        self.ring.wait(Some(timeout), events).map_err(Fatal::ring)?;
+        let now = Instant::now();
+        self.trace.begin_turn(now);
+        if events.is_empty()
+            && !timeout.is_zero()
+            && let Some(late) = now.checked_duration_since(before + timeout)
+        {
+            self.trace.samples.add(Stage::WakeUp, late);
+        }
+        Ok(())
+    }
+
+    fn timeout(&self, now: Instant, next_tick: Instant) -> Duration {
         if self.again || self.core.has_pending(Drain::Urgent) {
             return Duration::ZERO;
         }
-        let now = Instant::now();
         let mut deadline = next_tick;
         if self.core.has_pending(Drain::All)
-            && let Some(seal) = self.storage.may_seal_at()
+            && let Some(seal) = self.storage.may_seal_at(&self.core)
         {
             deadline = deadline.min(seal);
         }
@@ -177,7 +194,10 @@ impl EventLoop {
                 _ => self.peer_ended(socket, key),
             },
             Event::Sent { socket, key, chunks, bytes } => match split(key) {
-                (Kind::Client, index) => self.clients.sent(index, chunks),
+                (Kind::Client, index) => {
+                    self.trace.sent(index);
+                    self.clients.sent(index, chunks);
+                }
                 (Kind::PeerOut, index) => self.peers.sent(index, socket, bytes, chunks),
                 // The ring sends only refusals there.
                 (Kind::PeerIn, _) => self.ring.close(socket),
@@ -187,7 +207,10 @@ impl EventLoop {
                 self.with_peers(|peers, context| peers.connected(split(key).1, result, context));
             }
             Event::Written { key, result, buf } => {
-                self.storage.written(key, result, buf, &mut self.ring, &mut self.core)?;
+                let (ring, core) = (&mut self.ring, &mut self.core);
+                let durable = self.storage.written(key, result, buf, ring, core)?;
+                self.trace.samples.add(Stage::LogWrite, self.storage.last_write_time());
+                durable.into_iter().for_each(|batch| self.trace.durable(batch));
             }
             Event::Read { key, result, buf } => {
                 self.storage.read_done(key, result, buf, &mut self.ring, &mut self.core);
@@ -224,11 +247,12 @@ impl EventLoop {
 
     /// Executes what the engine wants done.
     fn act(&mut self, now: WallMillis) {
-        let drain = if self.storage.may_seal(Instant::now()) { Drain::All } else { Drain::Urgent };
+        let drain = if self.storage.may_seal(&self.core) { Drain::All } else { Drain::Urgent };
         let mut effects = std::mem::take(&mut self.effects);
         failpoint!("apply_before_batch");
         self.core.drain(drain, &mut self.storage, &mut effects);
         failpoint!("apply_after_batch");
+        effects.batch.into_iter().for_each(|batch| self.trace.sealed(batch, Instant::now));
         self.storage.execute(&mut effects);
         self.storage.submit(&mut self.ring);
         for (to, message) in effects.sends.drain(..) {
@@ -252,6 +276,7 @@ impl EventLoop {
         }
         for (token, reply) in effects.replies.drain(..) {
             failpoint!("reply_before_send");
+            self.trace.answered(token, Instant::now);
             self.clients.reply(token, reply);
         }
         self.storage.read(&mut effects, &mut self.ring, &mut self.core);
@@ -269,7 +294,8 @@ impl EventLoop {
         act: impl FnOnce(&mut Clients, &mut Ring, &mut clients::Context<'_>) -> T,
     ) -> T {
         let (core, peers, shared) = (&mut self.core, &self.peers, &*self.shared);
-        let mut context = clients::Context { core, me: self.me, peers, shared, now };
+        let trace = &mut self.trace;
+        let mut context = clients::Context { core, me: self.me, peers, shared, trace, now };
         act(&mut self.clients, &mut self.ring, &mut context)
     }
 
@@ -310,6 +336,7 @@ impl EventLoop {
         }
         let (clients, disk) = (self.clients.usage(), self.storage.disk_use());
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
+        self.shared.publish_times(self.me.core, &mut self.trace.samples);
         self.core.set_memory_budget(self.shared.data_budget_bytes());
     }
 

@@ -17,6 +17,7 @@ use self::overhead::{Overhead, data_budget_bytes};
 use super::admin::{AuthBackoff, ClientUse, NodeStats, ProcessUse, Surveys};
 use super::clock::wall;
 use super::storage::DiskUse;
+use super::write_trace::Samples;
 use coracle_setup::config::Config;
 use coracle_setup::logging::DroppedLines;
 use coracle_setup::password::{Password, PeerKey};
@@ -34,6 +35,7 @@ struct Published {
     stats: Mutex<(CoreStats, ClientUse, DiskUse)>,
     /// The groups that `stats` count.
     hosted: Mutex<Vec<GroupId>>,
+    times: Mutex<Samples>,
     clients: AtomicUsize,
     /// Ticks for which the core has had groups without a leader, up to the number that is too many.
     leaderless_ticks: AtomicU32,
@@ -164,6 +166,11 @@ impl Shared {
         }
     }
 
+    /// Publishes the times that a core has measured since its last tick.
+    pub(crate) fn publish_times(&self, id: CoreId, times: &mut Samples) {
+        lock(&self.cores[usize::from(id.0)].times).renew(times);
+    }
+
     /// Measures the rate of commands if a second has passed since the last time, on whichever core
     /// notices it first.
     fn measure_rate(&self) {
@@ -230,11 +237,14 @@ impl Shared {
         for (_, other) in (0..).zip(&self.cores).filter(|(number, _)| *number != id.0) {
             hosted.extend(lock(&other.hosted).iter());
         }
+        let mut times = Samples::default();
+        self.cores.iter().for_each(|core| times.merge(&lock(&core.times)));
         NodeStats {
             cores,
             hosted,
             client_uses,
             disks,
+            times,
             clients: self.clients() as u64,
             // Ids are counted from 1.
             clients_received: self.client_ids.load(Ordering::Relaxed) - 1,

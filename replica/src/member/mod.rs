@@ -165,7 +165,7 @@ impl<S: StateMachine> Member<S> {
         if raft.needs_drain(Drain::Urgent) {
             return Duration::ZERO;
         }
-        let batch_in = self.log.next_batch_in().filter(|_| raft.needs_drain(Drain::All));
+        let batch_in = self.log.next_batch_in(raft).filter(|_| raft.needs_drain(Drain::All));
         self.tick_at.saturating_duration_since(Instant::now()).min(batch_in.unwrap_or(TICK))
     }
 
@@ -367,7 +367,7 @@ impl<S: StateMachine> Member<S> {
     fn drain(&mut self) -> Result<Ready, Failure> {
         let (raft, mut ready) = (&mut self.context.raft, Ready::default());
         let batch = self.log.begin_batch();
-        if self.log.next_batch_in() != Some(Duration::ZERO) {
+        if self.log.next_batch_in(raft) != Some(Duration::ZERO) {
             raft.drain(Drain::Urgent, batch, &mut ready);
             return Ok(ready);
         }

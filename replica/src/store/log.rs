@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_driver::{Config, Event, Loaded, LogDriver};
-use coracle_raft::{BatchSeq, Entry, GroupId, HardState, LoadRange, LogPosition, Record};
+use coracle_raft::{BatchSeq, Entry, GroupId, HardState, LoadRange, LogPosition, Raft, Record};
 use coracle_ring::{AlignedBuf, FileId, Ring, Waker};
 use coracle_wal::{RealDisk, SegmentDone, SegmentId, Wal, WalError};
 
@@ -49,8 +49,11 @@ impl Log {
     }
 
     /// The time until a batch may be made; `None` while the disk is busy.
-    pub(crate) fn next_batch_in(&self) -> Option<Duration> {
-        self.driver.may_seal_at().map(|at| at.saturating_sub(self.opened.elapsed()))
+    pub(crate) fn next_batch_in(&self, raft: &Raft) -> Option<Duration> {
+        // With much under way the disk is to be kept busy, as for a large batch.
+        self.driver
+            .may_seal_at(raft.uncommitted_bytes())
+            .map(|at| at.saturating_sub(self.opened.elapsed()))
     }
 
     pub(crate) const fn begin_batch(&mut self) -> BatchSeq {
@@ -98,7 +101,7 @@ impl Log {
         result: io::Result<usize>,
         buffer: AlignedBuf,
     ) -> Result<Option<BatchSeq>, Failure> {
-        self.driver.written(id, result, buffer).map_err(failed)
+        self.driver.written(id, result, buffer, self.opened.elapsed()).map_err(failed)
     }
 
     pub(crate) fn read_done(
