@@ -74,7 +74,7 @@ configure() {
 }
 
 launch() {
-  "$bin/coracle" node --config "$data/node-$1.toml" >>"$data/node-$1.log" 2>&1 &
+  "${server:-$bin/coracle}" node --config "$data/node-$1.toml" >>"$data/node-$1.log" 2>&1 &
   pids[$1]=$!
 }
 

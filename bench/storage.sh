@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What the storage costs: the measurements of docs/benchmarks.md, "Storage".
+# What the storage costs: its rows of docs/benchmarks.md.
 #
 #   cargo build --profile dist -p coracle -p coracle-loadgen --bins
 #   bench/storage.sh                   all of them, about ten minutes
