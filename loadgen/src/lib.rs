@@ -25,6 +25,7 @@
 
 mod check;
 mod client;
+pub mod command;
 mod driver;
 mod fleet;
 mod hgrm;
@@ -36,6 +37,7 @@ mod ledger;
 mod meter;
 mod options;
 mod password;
+mod probe;
 mod progress;
 mod replies;
 mod report;
@@ -55,5 +57,6 @@ pub use ledger::Totals;
 pub use meter::{ErrorCount, Second};
 pub use options::{Arrival, Command, Options, UsageError};
 pub use password::Password;
+pub use probe::{Probe, sustainable_rate};
 pub use report::{Generator, Latency, LoadReport, Report};
 pub use run::run;

@@ -1,0 +1,111 @@
+//! The command line, for the `loadgen` binary and for `coracle load`.
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use anyhow::Context;
+use clap::{CommandFactory, FromArgMatches, Parser};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
+
+use crate::client::Unreachable;
+use crate::options::{Options, UsageError};
+use crate::password::Password;
+use crate::run::run;
+
+/// Load generator for Redis endpoints: open loop, HdrHistogram percentiles, honest about itself.
+///
+/// Ctrl-C ends the load and reports what was measured so far; a second one ends at once.
+///
+/// Exit codes: 0 well, 1 failed requests (with --fail-on-error), lost writes or an operating
+/// system error, 2 wrong usage, 3 nobody answers.
+#[derive(Parser)]
+#[command(version, no_binary_name = true)]
+struct Line {
+    #[command(flatten)]
+    options: Options,
+}
+
+/// Runs a command line, prints its result or its error, and returns the exit code.
+///
+/// `program` is what the user typed before `args`, such as `coracle load`; help and errors show
+/// it. `args` does not include it. A load installs handlers for SIGINT and SIGTERM, which stay.
+pub fn main(program: &str, args: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let line = match parse(program, args) {
+        Ok(line) => line,
+        Err(error) => {
+            // Help and the version arrive here too. A closed stream changes no exit code.
+            let _ = error.print();
+            return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
+        }
+    };
+    match load(line.options) {
+        Ok((text, code)) => match io::stdout().write_all(text.as_bytes()) {
+            Ok(()) => ExitCode::from(code),
+            Err(_) => ExitCode::from(1),
+        },
+        Err(error) => {
+            // Nothing is left to tell a closed stderr to.
+            let _ = writeln!(io::stderr(), "error: {error:#}");
+            ExitCode::from(exit_code(&error))
+        }
+    }
+}
+
+fn parse(program: &str, args: impl IntoIterator<Item = OsString>) -> Result<Line, clap::Error> {
+    let command = Line::command().bin_name(program).display_name(program);
+    Line::from_arg_matches(&command.try_get_matches_from(args)?)
+}
+
+/// The text for stdout, and the exit code.
+fn load(mut options: Options) -> anyhow::Result<(String, u8)> {
+    if options.password.is_none() {
+        options.password = std::env::var_os("CORACLE_REQUIREPASS").map(Password::new);
+    }
+    let report = run(options, stop_on_signals()?)?;
+    Ok((report.to_string(), report.exit_code()))
+}
+
+fn exit_code(error: &anyhow::Error) -> u8 {
+    if error.is::<UsageError>() {
+        2
+    } else if error.is::<Unreachable>() {
+        3
+    } else {
+        1
+    }
+}
+
+/// The first signal sets the flag; one that comes when it is set ends the process.
+fn stop_on_signals() -> anyhow::Result<Arc<AtomicBool>> {
+    let stop = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        // In this order: the first signal must find it unset.
+        flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&stop))
+            .and_then(|_| flag::register(signal, Arc::clone(&stop)))
+            .context("cannot handle signals")?;
+    }
+    Ok(stop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What `coracle load` answers to a line that starts no work.
+    fn answer(line: &str) -> String {
+        let args = line.split(' ').map(OsString::from);
+        parse("coracle load", args).err().expect("help or an error").to_string()
+    }
+
+    #[test]
+    fn help_and_errors_name_the_program_as_it_was_typed() {
+        for line in ["--help", "-h", "--rat 5"] {
+            assert!(answer(line).contains("Usage: coracle load "), "{}", answer(line));
+        }
+        assert_eq!(answer("--version"), format!("coracle load {}\n", env!("CARGO_PKG_VERSION")));
+    }
+}
