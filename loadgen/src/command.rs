@@ -2,19 +2,22 @@
 
 use std::ffi::OsString;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use anyhow::Context;
-use clap::{CommandFactory, FromArgMatches, Parser};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use crate::client::Unreachable;
 use crate::options::{Options, UsageError};
+use crate::output::Output;
 use crate::password::Password;
 use crate::run::run;
+use crate::show::{self, Comparison};
 
 /// Load generator for Redis endpoints: open loop, HdrHistogram percentiles, honest about itself.
 ///
@@ -23,10 +26,30 @@ use crate::run::run;
 /// Exit codes: 0 well, 1 failed requests (with --fail-on-error), lost writes or an operating
 /// system error, 2 wrong usage, 3 nobody answers.
 #[derive(Parser)]
-#[command(version, no_binary_name = true)]
+#[command(version, no_binary_name = true, args_conflicts_with_subcommands = true)]
 struct Line {
+    #[command(subcommand)]
+    other: Option<Other>,
     #[command(flatten)]
     options: Options,
+}
+
+/// What is done instead of a load.
+#[derive(Subcommand)]
+enum Other {
+    /// Compare two results that --json wrote.
+    ///
+    /// Exit codes: 0 compared, whichever run is better; 1 the page cannot be written; 2 wrong
+    /// usage, or a file is not the result of a load.
+    Compare {
+        /// The result to compare with, such as the run before a change.
+        a: PathBuf,
+        /// The result to judge.
+        b: PathBuf,
+        /// Also write the comparison as a self-contained web page.
+        #[arg(long, value_name = "FILE")]
+        html: Option<PathBuf>,
+    },
 }
 
 /// Runs a command line, prints its result or its error, and returns the exit code.
@@ -42,7 +65,11 @@ pub fn main(program: &str, args: impl IntoIterator<Item = OsString>) -> ExitCode
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
-    match load(line.options) {
+    let result = match line.other {
+        Some(Other::Compare { a, b, html }) => compare([a, b], html).map(|text| (text, 0)),
+        None => load(line.options),
+    };
+    match result {
         Ok((text, code)) => match io::stdout().write_all(text.as_bytes()) {
             Ok(()) => ExitCode::from(code),
             Err(_) => ExitCode::from(1),
@@ -67,6 +94,17 @@ fn load(mut options: Options) -> anyhow::Result<(String, u8)> {
     }
     let report = run(options, stop_on_signals()?)?;
     Ok((report.to_string(), report.exit_code()))
+}
+
+fn compare(paths: [PathBuf; 2], html: Option<PathBuf>) -> anyhow::Result<String> {
+    let comparison = Comparison {
+        names: paths.each_ref().map(|path| path.display().to_string()),
+        runs: [show::read(&paths[0])?, show::read(&paths[1])?],
+    };
+    if let Some(path) = html {
+        Output::open_page(&path, &paths)?.replace(show::comparison_page(&comparison).as_bytes())?;
+    }
+    Ok(comparison.to_string())
 }
 
 fn exit_code(error: &anyhow::Error) -> u8 {
@@ -103,7 +141,7 @@ mod tests {
 
     #[test]
     fn help_and_errors_name_the_program_as_it_was_typed() {
-        for line in ["--help", "-h", "--rat 5"] {
+        for line in ["--help", "-h", "--rat 5", "compare --help", "compare a.json"] {
             assert!(answer(line).contains("Usage: coracle load "), "{}", answer(line));
         }
         assert_eq!(answer("--version"), format!("coracle load {}\n", env!("CARGO_PKG_VERSION")));

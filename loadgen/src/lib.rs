@@ -11,6 +11,7 @@
 //!
 //! In: [`Options`], endpoints that speak the Redis protocol. Out: a [`Report`] with latency
 //! percentiles, counts by kind of error, a series per second, and how trustworthy they are.
+//! [`sustainable_rate`] finds a rate for a cluster, and [`command::main`] is the command line.
 //!
 //! Latency counts from the moment at which a request *should* have been sent, so a stalled server
 //! cannot hide its stall by making the generator wait ("coordinated omission"). The generator
@@ -36,6 +37,7 @@ mod layout;
 mod ledger;
 mod meter;
 mod options;
+mod output;
 mod password;
 mod probe;
 mod progress;
@@ -46,8 +48,10 @@ mod rng;
 mod run;
 mod schedule;
 mod session;
+mod show;
 mod source;
 mod stamp;
+mod words;
 
 pub use check::CheckReport;
 pub use client::Unreachable;
@@ -58,5 +62,5 @@ pub use meter::{ErrorCount, Second};
 pub use options::{Arrival, Command, Options, UsageError};
 pub use password::Password;
 pub use probe::{Probe, sustainable_rate};
-pub use report::{Generator, Latency, LoadReport, Report};
+pub use report::{Generator, Latency, LoadReport, Percentile, Report};
 pub use run::run;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::request::Op;
 
@@ -23,7 +23,7 @@ pub(crate) fn latency_histogram() -> Histogram<u64> {
 }
 
 /// One line of the series.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct Second {
     /// Seconds since the load started, at the end of this one.
     pub t: f64,
@@ -52,7 +52,7 @@ pub struct Second {
 }
 
 /// Failed requests of one kind.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct ErrorCount {
     /// How many.
     pub count: u64,

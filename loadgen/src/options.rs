@@ -109,13 +109,18 @@ pub struct Options {
     #[arg(long, value_name = "REQUESTS", default_value_t = 1_000_000)]
     pub backlog: usize,
 
-    /// Write the whole result as JSON.
+    /// Write the whole result as JSON, for programs and for `compare`.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 
     /// Write the latency distribution (ms) in the text form that HdrHistogram's plotter reads.
     #[arg(long, value_name = "FILE")]
     pub hgrm: Option<PathBuf>,
+
+    /// Write the report as a self-contained web page, with the latency distribution and the rate
+    /// over time.
+    #[arg(long, value_name = "FILE", conflicts_with = "check_acked")]
+    pub html: Option<PathBuf>,
 
     /// Record every acknowledged write in FILE, for --check-acked.
     #[arg(long, value_name = "FILE")]
@@ -193,6 +198,7 @@ impl Default for Options {
             backlog: 1_000_000,
             json: None,
             hgrm: None,
+            html: None,
             verify_acked: None,
             history: None,
             check_acked: None,
@@ -250,8 +256,24 @@ impl Options {
         range("read-ratio", self.read_ratio, 0.0, 1.0)?;
         range("timeout-ms", self.timeout_ms as f64, 1.0, 3_600_000.0)?;
         range("backlog", self.backlog as f64, 1.0, 1e8)?;
+        if self.check_acked.is_some() && self.html.is_some() {
+            return Err(UsageError("--check-acked and --html exclude each other".to_owned()));
+        }
         self.validate_history()?;
         self.validate_verify()
+    }
+
+    /// The same load, but it reads and writes no file.
+    pub(crate) fn without_files(&self) -> Self {
+        Self {
+            json: None,
+            hgrm: None,
+            html: None,
+            verify_acked: None,
+            history: None,
+            check_acked: None,
+            ..self.clone()
+        }
     }
 
     fn validate_history(&self) -> Result<(), UsageError> {

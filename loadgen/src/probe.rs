@@ -138,14 +138,9 @@ fn short(options: &Options, rate: Option<f64>) -> Options {
         seconds: PROBE_SECONDS,
         warmup: PROBE_WARMUP_SECONDS,
         preload: false,
-        json: None,
-        hgrm: None,
-        verify_acked: None,
-        history: None,
-        check_acked: None,
         progress: false,
         quiet: true,
-        ..options.clone()
+        ..options.without_files()
     }
 }
 

@@ -6,6 +6,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::meter::Second;
 use crate::options::Options;
+use crate::words::count_within;
 
 /// Lines between two headings.
 const HEADING_EVERY: u32 = 20;
@@ -46,44 +47,60 @@ impl Progress {
     }
 }
 
-const HEADING: &str = concat!(
-    "     s      ops/s    p50 ms    p99 ms  p99.9 ms    max ms",
-    "   errors    moved  in flight   waiting"
-);
+const HEADING: &str =
+    "      s   ops/s  p50 ms  p99 ms p99.9 ms  max ms errors  moved in flight waiting";
 
+/// Its cells never grow, so that it fits 80 columns whatever happens.
 fn line(second: &Second) -> String {
     let mut line = format!(
-        "{:6.1} {:10} {:9.3} {:9.3} {:9.3} {:9.3} {:8} {:8} {:10} {:9}",
-        second.t,
-        second.ops,
-        second.p50_ms,
-        second.p99_ms,
-        second.p99_9_ms,
-        second.max_ms,
-        second.errors,
-        second.moved,
-        second.in_flight,
-        second.backlog
+        "{:>7} {:>7} {:>7} {:>7} {:>8} {:>7} {:>6} {:>6} {:>9} {:>7}",
+        if second.warmup { "warm-up".to_owned() } else { format!("{:.0}", second.t) },
+        count_within(second.ops, 7),
+        millis(second.p50_ms),
+        millis(second.p99_ms),
+        millis(second.p99_9_ms),
+        millis(second.max_ms),
+        count_within(second.errors, 6),
+        count_within(second.moved, 6),
+        count_within(second.in_flight, 9),
+        count_within(second.backlog, 7)
     );
     if second.dropped > 0 {
-        line.push_str(&format!("  {} dropped: too few in flight for this rate", second.dropped));
-    }
-    if second.warmup {
-        line.push_str("  warm-up");
+        line += &format!("\n{:8}{} dropped: too few in flight for this rate", "", second.dropped);
     }
     line
+}
+
+/// At most seven columns, up to the hour at which latencies are capped.
+fn millis(ms: f64) -> String {
+    if ms < 999.0 { format!("{ms:.3}") } else { format!("{ms:.0}") }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::words::COLUMNS;
 
-    /// The numbers stand under their headings.
+    /// The numbers stand under their headings, however large they are.
     #[test]
     fn lines_are_as_wide_as_the_heading() {
-        let second = Second { t: 3.0, ops: 200_000, p50_ms: 0.512, ..Second::default() };
-        assert_eq!(line(&second).len(), HEADING.len(), "\n{HEADING}\n{}", line(&second));
-        let second = Second { warmup: true, dropped: 5, ..second };
-        assert!(line(&second).ends_with("5 dropped: too few in flight for this rate  warm-up"));
+        assert_eq!(HEADING.len(), COLUMNS);
+        let usual = Second { t: 3.0, ops: 200_000, p50_ms: 0.512, ..Second::default() };
+        let most = 100_000_000;
+        let extreme = Second {
+            t: Options::SECONDS_MAX,
+            ops: most,
+            p99_ms: 998.9999,
+            max_ms: 3.6e6,
+            errors: most,
+            moved: most,
+            backlog: most,
+            ..Second::default()
+        };
+        for second in [&usual, &extreme, &Second { warmup: true, ..usual.clone() }] {
+            assert_eq!(line(second).len(), COLUMNS, "\n{HEADING}\n{}", line(second));
+        }
+        let text = line(&Second { dropped: 5, ..usual });
+        assert!(text.ends_with("\n        5 dropped: too few in flight for this rate"), "{text}");
     }
 }

@@ -1,17 +1,11 @@
-//! The result: for people as aligned text, for programs as JSON.
+//! The result of a run. Its fields are the keys of the JSON; `show` makes text of it.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::fs::File;
-use std::io::{self, Write};
-use std::path::Path;
 
-use anyhow::Context;
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::check::CheckReport;
-use crate::hgrm;
 use crate::host::Host;
 use crate::ledger::Totals;
 use crate::meter::{ErrorCount, Second, millis};
@@ -22,6 +16,12 @@ const BUSY_SHARE_MAX: f64 = 0.9;
 
 /// A schedule kept worse than this says more about the generator than about the server.
 const LAG_P99_MS_MAX: f64 = 1.0;
+
+/// An open loop with less than this part of its rate has not reached it.
+pub(crate) const RATE_SHARE_MIN: f64 = 0.98;
+
+/// Points of the distribution per halving of the distance to 100 %.
+const POINTS_PER_HALF_DISTANCE: u32 = 4;
 
 /// What a run found.
 #[derive(Debug, Serialize)]
@@ -88,13 +88,15 @@ pub struct LoadReport {
     pub warnings: Vec<String>,
     /// Every second from the start of the load.
     pub series: Vec<Second>,
+    /// `latency` in finer steps, for plots.
+    pub distribution: Vec<Percentile>,
     /// All latencies in nanoseconds.
     #[serde(skip)]
     pub histogram: Histogram<u64>,
 }
 
 /// A latency distribution in milliseconds.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Latency {
     /// Number of values.
     pub count: u64,
@@ -120,6 +122,15 @@ pub struct Latency {
     pub max_ms: f64,
 }
 
+/// One point of a latency distribution.
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
+pub struct Percentile {
+    /// Part of the answers, from 0 to 100.
+    pub percent: f64,
+    /// They took at most this long.
+    pub ms: f64,
+}
+
 /// What the generator itself cost and how well it kept its schedule.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Generator {
@@ -137,6 +148,22 @@ pub struct Generator {
     pub lag_p99_ms: f64,
     /// Longest of that.
     pub lag_max_ms: f64,
+}
+
+impl Percentile {
+    /// From the fastest answer to the slowest, in steps that shrink towards 100 %.
+    pub(crate) fn all_of(histogram: &Histogram<u64>) -> Vec<Self> {
+        if histogram.is_empty() {
+            return Vec::new();
+        }
+        let steps = histogram.iter_quantiles(POINTS_PER_HALF_DISTANCE);
+        steps
+            .map(|step| Self {
+                percent: step.quantile_iterated_to() * 100.0,
+                ms: millis(step.value_iterated_to()),
+            })
+            .collect()
+    }
 }
 
 impl Latency {
@@ -157,7 +184,15 @@ impl Latency {
         }
     }
 
-    fn rows(&self) -> [(&'static str, f64); 9] {
+    /// The few points of the distribution that are fields.
+    pub(crate) fn percentiles(&self) -> [Percentile; 7] {
+        let percents = [50.0, 75.0, 90.0, 95.0, 99.0, 99.9, 99.99];
+        let rows = self.rows();
+        std::array::from_fn(|at| Percentile { percent: percents[at], ms: rows[at].1 })
+    }
+
+    /// Names and milliseconds: the percentiles in rising order, the longest, the mean.
+    pub(crate) const fn rows(&self) -> [(&'static str, f64); 9] {
         [
             ("50 %", self.p50_ms),
             ("75 %", self.p75_ms),
@@ -210,7 +245,7 @@ impl LoadReport {
                 options.backlog
             ));
         } else if let Some(rate) = options.rate
-            && self.answers_per_second < rate * 0.98
+            && self.answers_per_second < rate * RATE_SHARE_MIN
             && self.seconds >= 0.5
         {
             self.warnings.push(format!(
@@ -230,118 +265,4 @@ impl Report {
         let stale = self.load.as_ref().is_some_and(|load| load.reads_stale > 0);
         u8::from(lost || stale || (self.options.fail_on_error && failed))
     }
-
-    /// Writes the files that were asked for.
-    pub(crate) fn write_files(&self, json: Option<File>, hgrm: Option<File>) -> anyhow::Result<()> {
-        if let Some(file) = json {
-            let bytes = serde_json::to_vec_pretty(self)?;
-            replace(file, &bytes).context("cannot write the file of --json")?;
-        }
-        if let (Some(file), Some(load)) = (hgrm, &self.load) {
-            let mut bytes = Vec::new();
-            hgrm::write(&load.histogram, &mut bytes)?;
-            replace(file, &bytes).context("cannot write the file of --hgrm")?;
-        }
-        Ok(())
-    }
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(load) = &self.load {
-            write_load(f, &self.options, load)?;
-        }
-        if let (Some(recorded), Some(path)) = (&self.recorded, &self.options.verify_acked) {
-            writeln!(
-                f,
-                "\nRecorded {} acknowledged writes and {} of unknown outcome in {}.",
-                recorded.acked,
-                recorded.unknown,
-                path.display()
-            )?;
-        }
-        if let Some(check) = &self.check {
-            write!(f, "{check}")?;
-        }
-        Ok(())
-    }
-}
-
-fn write_load(f: &mut fmt::Formatter<'_>, options: &Options, load: &LoadReport) -> fmt::Result {
-    let mode = match options.rate {
-        Some(rate) => format!("open loop at {rate} requests/s"),
-        None => format!(
-            "closed loop with {} requests in flight",
-            options.connections * options.pipeline
-        ),
-    };
-    let sessions = if options.sessions { ", with sessions" } else { "" };
-    writeln!(f, "{mode}{sessions}, measured for {:.1} s", load.seconds)?;
-    writeln!(f, "\nlatency (ms)   from intended      from actual send")?;
-    for ((name, latency), (_, service)) in load.latency.rows().iter().zip(load.service.rows()) {
-        writeln!(f, "{name:>12} {latency:15.3} {service:21.3}")?;
-    }
-    writeln!(f)?;
-    let mut row = |name: &str, value: String| writeln!(f, "{name:<22}{value:>16}");
-    row("answers/s", format!("{:.0}", load.answers_per_second))?;
-    row("reads", load.reads.to_string())?;
-    if load.reads_missing > 0 {
-        row("  without a value", load.reads_missing.to_string())?;
-    }
-    if load.reads_stale > 0 {
-        row("  STALE", load.reads_stale.to_string())?;
-    }
-    row("writes", load.writes.to_string())?;
-    row("sent MB/s", format!("{:.1}", load.sent_bytes_per_second / 1e6))?;
-    row("received MB/s", format!("{:.1}", load.received_bytes_per_second / 1e6))?;
-    row("redirected", load.moved.to_string())?;
-    for (code, count) in &load.retried {
-        row(&format!("retried after {code}"), count.to_string())?;
-    }
-    row("dropped", load.dropped.to_string())?;
-    row("connections lost", load.connections_lost.to_string())?;
-    row("errors", load.error_count.to_string())?;
-    for (kind, error) in &load.errors {
-        writeln!(f, "  {:>12}  {kind}: {}", error.count, error.example)?;
-    }
-    let before = load.failures - load.error_count - load.dropped;
-    if before > 0 {
-        writeln!(f, "{:<22}{before:>16}", "failed beforehand")?;
-    }
-    let own = &load.generator;
-    writeln!(
-        f,
-        "\ngenerator: {:.2} CPU s ({:.2} us per answer), {:.0} % running, {:.0} % waiting \
-         for a CPU",
-        own.cpu_seconds,
-        own.cpu_micros_per_answer,
-        own.running_share * 100.0,
-        own.waiting_share * 100.0
-    )?;
-    if options.rate.is_some() {
-        writeln!(
-            f,
-            "generator's own lag (ms): 50 % {:.3}, 99 % {:.3}, max {:.3}",
-            own.lag_p50_ms, own.lag_p99_ms, own.lag_max_ms
-        )?;
-    }
-    for warning in &load.warnings {
-        writeln!(f, "\nwarning: {warning}")?;
-    }
-    Ok(())
-}
-
-/// Opens a file for a result to come. Until then it keeps what it holds.
-pub(crate) fn open_output(path: Option<&Path>) -> anyhow::Result<Option<File>> {
-    let Some(path) = path else { return Ok(None) };
-    let file = File::options().write(true).create(true).truncate(false).open(path);
-    Ok(Some(file.with_context(|| format!("cannot create {}", path.display()))?))
-}
-
-fn replace(mut file: File, bytes: &[u8]) -> io::Result<()> {
-    // Pipes and terminals have no length.
-    if file.metadata()?.is_file() {
-        file.set_len(0)?;
-    }
-    file.write_all(bytes)
 }

@@ -10,13 +10,16 @@ use anyhow::Context;
 use crate::check;
 use crate::client::{self, Unreachable};
 use crate::driver::{Driver, OwnTime};
+use crate::hgrm;
 use crate::history::History;
 use crate::host::Host;
 use crate::ledger::Ledger;
 use crate::meter::{Meter, millis};
 use crate::options::Options;
+use crate::output::Output;
 use crate::progress::Progress;
-use crate::report::{Generator, Latency, LoadReport, Report, open_output};
+use crate::report::{Generator, Latency, LoadReport, Percentile, Report};
+use crate::show::{self, Run};
 
 /// Makes the load, or the check, that the options ask for, and writes the files they name.
 ///
@@ -38,9 +41,7 @@ pub fn run(options: Options, stop: Arc<AtomicBool>) -> anyhow::Result<Report> {
         recorded: None,
         check: None,
     };
-    // Open before the load: a path that cannot be written must not cost its result.
-    let json = open_output(report.options.json.as_deref())?;
-    let hgrm = open_output(report.options.hgrm.as_deref())?;
+    let files = Files::open(&report.options)?;
     let (answering, silent) = client::greet(&report.options)?;
     report.options.endpoints = answering;
     for Unreachable(why) in silent {
@@ -58,8 +59,43 @@ pub fn run(options: Options, stop: Arc<AtomicBool>) -> anyhow::Result<Report> {
         let first_sequence = since_epoch.as_nanos() as u64;
         load(&mut report, &stop, &mut progress, first_sequence)?;
     }
-    report.write_files(json, hgrm)?;
+    files.write(&report)?;
     Ok(report)
+}
+
+/// The files that take the report.
+struct Files {
+    json: Option<Output>,
+    hgrm: Option<Output>,
+    html: Option<Output>,
+}
+
+impl Files {
+    fn open(options: &Options) -> anyhow::Result<Self> {
+        let results = [&options.json, &options.hgrm, &options.verify_acked, &options.history];
+        let page = |path| Output::open_page(path, results.into_iter().flatten());
+        Ok(Self {
+            json: options.json.as_deref().map(Output::open).transpose()?,
+            hgrm: options.hgrm.as_deref().map(Output::open).transpose()?,
+            html: options.html.as_deref().map(page).transpose()?,
+        })
+    }
+
+    fn write(self, report: &Report) -> anyhow::Result<()> {
+        if let Some(file) = self.json {
+            file.replace(&serde_json::to_vec_pretty(report)?)?;
+        }
+        let Some(load) = &report.load else { return Ok(()) };
+        if let Some(file) = self.hgrm {
+            let mut bytes = Vec::new();
+            hgrm::write(&load.histogram, &mut bytes)?;
+            file.replace(&bytes)?;
+        }
+        if let Some(file) = self.html {
+            file.replace(show::run_page(&Run::of(report, load)).as_bytes())?;
+        }
+        Ok(())
+    }
 }
 
 fn load(
@@ -136,6 +172,7 @@ fn summary(meter: &Meter, own: OwnTime, warnings: Vec<String>) -> LoadReport {
         },
         warnings,
         series: meter.series.clone(),
+        distribution: Percentile::all_of(&meter.latency),
         histogram: meter.latency.clone(),
     }
 }

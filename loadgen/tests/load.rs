@@ -321,6 +321,7 @@ fn a_wrong_path_is_an_error_before_the_load() {
     let wrong = Some("/dev/null/run".into());
     for wrong in [
         Options { json: wrong.clone(), ..options(&server) },
+        Options { html: wrong.clone(), ..options(&server) },
         Options { hgrm: wrong, ..options(&server) },
     ] {
         let error = run(wrong, Arc::new(AtomicBool::new(false))).expect_err("no such directory");
