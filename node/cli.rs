@@ -3,7 +3,10 @@
 //! Results go to stdout, errors to stderr. A value prints as it is, `OK` as `ok`, a missing key
 //! as an empty line; on a terminal as `(nil)`, and control characters are escaped.
 
+pub(crate) mod help;
+mod hints;
 mod prompt;
+pub(crate) mod style;
 mod words;
 
 use std::ffi::OsString;
@@ -16,12 +19,11 @@ use clap::{ArgAction, Args};
 use coracle_engine::Reply;
 use coracle_engine::command::{SPECS, Scope, lookup};
 
-use crate::client::{Client, ClientError, endpoint, password, refusal_fix};
+use crate::client::{Client, ClientError, endpoint, is_retryable, password, refusal_fix};
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::output::print;
 
-use prompt::complain;
-pub(crate) use prompt::{Shell, prompt};
+pub(crate) use prompt::{Label, Mood, News, Shell, prompt};
 
 /// Flags of `coracle cli`.
 #[derive(Args, Debug)]
@@ -82,7 +84,7 @@ pub(crate) fn run(args: CliArgs) -> Result<ExitCode, Fatal> {
                 Ok(ExitCode::SUCCESS)
             }
             Ok(Answer { text: Err(error) }) => {
-                complain(&error);
+                Failure::of_reply(error).explain(&words, &client.names());
                 Ok(Exit::Failed.into())
             }
             Err(error) => Err(unreachable(&error)),
@@ -106,6 +108,51 @@ fn unreachable(error: &ClientError) -> Fatal {
             Fatal::failed("the command was sent, but not answered", lost.to_string(), "")
         }
     }
+}
+
+/// Why a command has no result, with the text for the user.
+pub(crate) enum Failure {
+    /// A node has answered that it is wrong, or cannot be done.
+    Refused(String),
+    /// It has reached no leader, and was not executed.
+    Unavailable(String),
+    /// It may have been executed, or may be later.
+    Uncertain(String),
+}
+
+impl Failure {
+    fn of_reply(text: String) -> Self {
+        if is_retryable(&Reply::Error(text.clone())) {
+            Self::Unavailable(text)
+        } else if text.starts_with("UNCERTAIN ") {
+            Self::Uncertain(text)
+        } else {
+            Self::Refused(text)
+        }
+    }
+
+    /// Prints the error, and advice if there is any. `names` are the commands that could have been
+    /// meant.
+    pub(crate) fn explain(&self, words: &[Vec<u8>], names: &[String]) {
+        let (Self::Refused(text) | Self::Unavailable(text) | Self::Uncertain(text)) = self;
+        // At a terminal the user sees the arguments, which an unknown command's error repeats.
+        let short = text.split_once(", with args beginning").filter(|_| io::stderr().is_terminal());
+        style::complain(short.map_or(text, |(short, _)| short));
+        if let Some(hint) = hints::hint(text, words, names) {
+            style::say(&format!("hint: {hint}"));
+        }
+    }
+}
+
+/// Executes a command, and prints its result.
+pub(crate) fn send(client: &mut Client, words: &[Vec<u8>]) -> Result<(), Failure> {
+    let answer = execute(client, words).map_err(|error| match error {
+        ClientError::Lost(_) => Failure::Uncertain(error.to_string()),
+        ClientError::Unreachable(_) => Failure::Unavailable(error.to_string()),
+        ClientError::Refused(_) => Failure::Refused(error.to_string()),
+    })?;
+    print(&answer.text.map_err(Failure::of_reply)?);
+    Ok(())
 }
 
 /// What a command prints: text for stdout, or an error for stderr.
@@ -222,8 +269,8 @@ fn show_item(item: &Reply, depth: usize, text: &mut Vec<u8>) {
 }
 
 impl Shell for Client {
-    fn label(&self) -> String {
-        self.endpoint().to_owned()
+    fn label(&self) -> Label {
+        Label::from(self.endpoint())
     }
 
     fn names(&self) -> Vec<String> {
@@ -231,25 +278,16 @@ impl Shell for Client {
     }
 
     fn execute(&mut self, words: &[Vec<u8>]) -> bool {
-        let text = if words[0].eq_ignore_ascii_case(b"help") {
-            Ok(help(words.get(1).map(Vec::as_slice)).into_bytes())
-        } else {
-            execute(self, words).map_err(|error| error.to_string()).and_then(|answer| answer.text)
-        };
-        text.map(|text| print(&text)).map_err(|error| complain(&error)).is_ok()
-    }
-}
-
-/// All commands with their arguments, or one with what it does.
-fn help(name: Option<&[u8]>) -> String {
-    let upper = |name: &str| name.to_ascii_uppercase();
-    match name.map(lookup) {
-        Some(Some(spec)) => format!("{} {}\n  {}\n", upper(spec.name), spec.syntax, spec.summary),
-        Some(None) => "no such command; `help` lists all\n".to_owned(),
-        None => {
-            let rows = SPECS.iter().map(|spec| format!("{} {}\n", upper(spec.name), spec.syntax));
-            rows.chain(["EXIT\n".to_owned()]).collect()
+        if !words[0].eq_ignore_ascii_case(b"help") {
+            return send(self, words).map_err(|it| it.explain(words, &self.names())).is_ok();
         }
+        let text = match words.get(1) {
+            None => help::first(&help::FIRST),
+            Some(word) if word.eq_ignore_ascii_case(b"all") => help::all(),
+            Some(name) => help::one(name, &self.names()),
+        };
+        print(text.as_bytes());
+        true
     }
 }
 

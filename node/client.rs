@@ -134,6 +134,11 @@ impl Client {
         self
     }
 
+    /// Changes how long a cluster that answers "try again" is asked.
+    pub(crate) fn set_retry(&mut self, retry: Duration) {
+        self.timeouts.retry = retry;
+    }
+
     /// The endpoint that commands go to first.
     pub(crate) fn endpoint(&self) -> &str {
         &self.endpoints[self.current]
@@ -301,7 +306,7 @@ fn only_reads(args: &[&[u8]]) -> bool {
 }
 
 /// Errors that mean "certainly not applied, but it may work later".
-fn is_retryable(reply: &Reply) -> bool {
+pub(crate) fn is_retryable(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text)
         if text.starts_with("TRYAGAIN ") || text.starts_with("CLUSTERDOWN "))
 }

@@ -12,6 +12,7 @@ mod check;
 mod digest;
 mod dump;
 mod findings;
+mod health;
 mod logs;
 mod plan;
 mod query;
@@ -20,7 +21,6 @@ mod remote;
 mod shell;
 mod status;
 mod survey;
-mod text;
 mod watch;
 
 use std::process::ExitCode;
@@ -30,6 +30,7 @@ use coracle_setup::output;
 
 use args::{Command, WalCommand};
 pub(crate) use args::{CtlArgs, with_lower_case};
+pub(crate) use health::Health;
 use logs::{Log, Logs, Target, progress};
 pub(crate) use remote::Remote;
 pub(crate) use shell::Console;

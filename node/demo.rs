@@ -5,11 +5,14 @@
 
 mod cluster;
 mod files;
+mod help;
+mod load;
 mod node;
 mod ports;
+mod screen;
 mod shell;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -18,25 +21,15 @@ use clap::Args;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::{cli, ctl};
+use crate::cli::style::say;
+use crate::{cli, ctl, text};
 use coracle_setup::config::CpuList;
-use coracle_setup::fatal::{Exit, Fatal};
+use coracle_setup::fatal::Fatal;
 
-use cluster::{Cluster, Common, Supplies};
+use cluster::{Cluster, Common};
 use files::DemoDir;
+use load::LoadArgs;
 use shell::DemoShell;
-
-/// Approximate memory of a key, without its value.
-const ENTRY_BYTES: usize = 256;
-/// Approximate memory of a node for its log, the entries it keeps and its buffers.
-const LOG_MEMORY_BYTES: u64 = 96 << 20;
-/// Most memory that is touched in advance; the default budget of one core.
-const PREFAULT_BYTES_MAX: u64 = 1 << 30;
-/// Log files of a core that reuses old ones, in addition to twice the values in use: two segments
-/// less than `wal.max_size` by default.
-const LOG_BYTES: u64 = 896 << 20;
-/// Most log files that are made for a load: more would delay its start too long.
-const LOG_BYTES_MAX: u64 = 3 << 29;
 
 /// Flags of `coracle demo`.
 #[derive(Args, Clone, Debug)]
@@ -51,43 +44,14 @@ pub(crate) struct DemoArgs {
     /// Number of shards, each a Raft group
     #[arg(long, visible_alias = "shard-count", default_value_t = 64)]
     groups: u32,
-    /// Instead of the prompt: send this many requests per second, print a report and end
-    #[arg(long, value_name = "RATE", value_parser = rate)]
-    load: Option<f64>,
-    /// Length of the load
-    #[arg(long, default_value_t = 10.0, requires = "load")]
-    seconds: f64,
-    /// Bytes of each value of the load
-    #[arg(long, default_value_t = 4096, value_name = "BYTES", requires = "load")]
-    value_size: usize,
-    /// Part of the load that is GET, from 0 to 1
-    #[arg(long, default_value_t = 0.0, requires = "load")]
-    read_ratio: f64,
+    #[command(flatten)]
+    load: LoadArgs,
     /// Keep the data under this name and start from it next time
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "default")]
     keep: Option<String>,
     /// Log levels of the nodes
     #[arg(long, default_value = "info", value_name = "LEVELS")]
     log: String,
-}
-
-impl DemoArgs {
-    /// The memory and files that the load will need. Otherwise its first seconds would measure how
-    /// fast this machine provides them; both are slow on a virtual machine.
-    fn supplies(&self) -> Supplies {
-        let Some(rate) = self.load else { return Supplies::default() };
-        // Sums saturate: values out of range are refused when the load begins.
-        let value_bytes = self.value_size as f64 + ENTRY_BYTES as f64;
-        let keys = coracle_loadgen::Options::default().keys as f64;
-        let in_use = (keys.min(rate * self.seconds) * value_bytes) as u64;
-        let written = rate * self.seconds * (1.0 - self.read_ratio) * value_bytes;
-        Supplies {
-            memory_bytes: in_use.saturating_add(LOG_MEMORY_BYTES).min(PREFAULT_BYTES_MAX),
-            log_bytes: (written as u64)
-                .min(in_use.saturating_mul(2).saturating_add(LOG_BYTES))
-                .min(LOG_BYTES_MAX),
-        }
-    }
 }
 
 /// Runs `coracle demo`.
@@ -104,30 +68,26 @@ pub(crate) fn run(args: DemoArgs) -> Result<ExitCode, Fatal> {
     }
     // If nodes share CPUs, leaders on all nodes make each write more expensive and spread no load.
     let one_leads = warning.is_some();
-    let common = Common { log: args.log.clone(), one_leads, supplies: args.supplies() };
+    let common = Common { log: args.log.clone(), one_leads, supplies: args.load.supplies() };
     let stop = Arc::new(AtomicBool::new(false));
     let cluster = Arc::new(Cluster::start(dir, plan, common)?);
-    let interrupted = watch_signals(&stop, &cluster, args.load.is_some())?;
+    let interrupted = watch_signals(&stop, &cluster, args.load.is_wanted())?;
     let result = cluster.wait_until_ready(&stop).and_then(|()| {
-        show(&cluster);
-        match args.load {
-            Some(rate) => load(rate, &args, &cluster, &stop),
-            None => {
-                if io::stdin().is_terminal() {
-                    say("Try: set a 1, kill 2, status, start 2, add, remove 4, help");
-                }
-                cli::prompt(&mut DemoShell::new(&cluster))
-            }
+        screen::overview(&cluster);
+        if args.load.is_wanted() {
+            return args.load.run(cluster.core_endpoints(), &stop);
         }
+        let mut shell = DemoShell::new(Arc::clone(&cluster));
+        screen::invitation(shell.health().as_ref());
+        cli::prompt(&mut shell)
     });
-    cluster.stop();
     // Explicitly, because the thread that handles signals keeps the cluster alive.
-    cluster.remove();
+    cluster.end();
     let signal = interrupted.load(Ordering::SeqCst);
     match result {
         // A signal is not an error of the cluster, whatever it interrupted. A load that it ended
         // early still has its report.
-        _ if signal != 0 && args.load.is_none() => Ok(signal_status(signal)),
+        _ if signal != 0 && !args.load.is_wanted() => Ok(signal_status(signal)),
         Err(_) if signal != 0 => Ok(signal_status(signal)),
         other => other,
     }
@@ -188,12 +148,10 @@ fn warning(cpus: &[Vec<u16>]) -> Option<String> {
     let cores = distinct.len();
     distinct.sort_unstable();
     distinct.dedup();
+    let nodes = text::counted(cpus.len(), "node");
     (cores > distinct.len()).then(|| {
-        format!(
-            "{cores} cores of {} nodes share {} CPUs of this machine; real nodes have their own",
-            cpus.len(),
-            distinct.len()
-        )
+        let cpus = text::counted(distinct.len(), "CPU");
+        format!("{cores} cores of {nodes} share {cpus} here; real nodes have their own")
     })
 }
 
@@ -219,8 +177,7 @@ fn watch_signals(
             let first = seen.compare_exchange(0, signal, Ordering::SeqCst, Ordering::SeqCst);
             stop.store(true, Ordering::SeqCst);
             if !(first.is_ok() && reports && cluster.is_ready()) {
-                cluster.stop();
-                cluster.remove();
+                cluster.end();
                 // In the background this would suspend the process.
                 let is_ours = rustix::termios::tcgetpgrp(io::stdin())
                     .is_ok_and(|group| group == rustix::process::getpgrp());
@@ -244,76 +201,9 @@ fn signal_status(signal: i32) -> ExitCode {
     ExitCode::from(u8::try_from(128 + signal).unwrap_or(u8::MAX))
 }
 
-/// Prints the endpoints, and commands to paste.
-fn show(cluster: &Cluster) {
-    let table = cluster.table();
-    let port = |all: Vec<String>| all[0].rsplit(':').next().unwrap_or_default().to_owned();
-    let lines = format!(
-        "{table}\n\nEvery group has a leader. From another terminal:\n  \
-         redis-cli -p {}\n  redis-cli -c -p {}\n  export CORACLE_ENDPOINTS={}\n  \
-         coracle cli\n\n",
-        port(cluster.plain_endpoints()),
-        port(cluster.core_endpoints()),
-        cluster.plain_endpoints().join(","),
-    );
-    // If stdout is closed, the table is not needed.
-    let _ = io::stdout().write_all(lines.as_bytes());
-}
-
-fn load(
-    rate: f64,
-    args: &DemoArgs,
-    cluster: &Cluster,
-    stop: &Arc<AtomicBool>,
-) -> Result<ExitCode, Fatal> {
-    let options = coracle_loadgen::Options {
-        endpoints: cluster.core_endpoints(),
-        cluster: true,
-        rate: Some(rate),
-        // Room to catch up: if a shared CPU pauses for 23 ms, 460 requests are due at 20,000/s.
-        pipeline: 64,
-        seconds: args.seconds,
-        value_size: args.value_size,
-        read_ratio: args.read_ratio,
-        fail_on_error: true,
-        ..coracle_loadgen::Options::default()
-    };
-    let report = coracle_loadgen::run(options, Arc::clone(stop)).map_err(|error| {
-        let is_usage = error.is::<coracle_loadgen::UsageError>();
-        let exit = if is_usage { Exit::Usage } else { Exit::Failed };
-        Fatal::new(exit, "the load could not be made", format!("{error:#}"), "")
-    })?;
-    let _ = writeln!(io::stdout(), "{report}");
-    Ok(ExitCode::from(report.exit_code()))
-}
-
-/// A number of requests per second.
-fn rate(text: &str) -> Result<f64, &'static str> {
-    let rate = text.parse().ok().filter(|&rate: &f64| rate > 0.0 && rate.is_finite());
-    rate.ok_or("it must be a number above 0")
-}
-
-fn say(text: &str) {
-    let _ = writeln!(io::stderr(), "{text}");
-}
-
 #[cfg(test)]
 mod tests {
-    use clap::FromArgMatches;
-
     use super::*;
-
-    /// Senseless numbers are passed to the load, which refuses them.
-    #[test]
-    fn any_load_has_supplies() {
-        let args =
-            ["--load", "1e308", "--seconds", "1e308", "--value-size", "18446744073709551615"];
-        let command = DemoArgs::augment_args(clap::Command::new("t").no_binary_name(true));
-        let matches = command.try_get_matches_from(args).expect("flags");
-        let supplies = DemoArgs::from_arg_matches(&matches).expect("the same").supplies();
-        assert_eq!(supplies.memory_bytes, PREFAULT_BYTES_MAX);
-        assert_eq!(supplies.log_bytes, LOG_BYTES_MAX);
-    }
 
     /// Without a list the CPUs are dealt out in turn; a list is for every node.
     #[test]

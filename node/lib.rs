@@ -14,7 +14,9 @@ mod client;
 mod ctl;
 mod demo;
 mod run_node;
+mod text;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
@@ -44,6 +46,9 @@ enum Command {
     Ctl(ctl::CtlArgs),
     /// Start a cluster on this machine to try things out; thrown away at the end
     Demo(demo::DemoArgs),
+    /// Measure a cluster under load, check that it loses no write, or compare two runs
+    // Only for the list of commands: the load generator reads its own command line.
+    Load,
 }
 
 #[derive(Args)]
@@ -77,6 +82,13 @@ pub fn run() -> ExitCode {
     #[cfg(feature = "failpoints")]
     std::mem::forget(fail::FailScenario::setup());
     let mut words: Vec<_> = std::env::args_os().collect();
+    match words.get(1..).unwrap_or_default() {
+        [load, rest @ ..] if load == "load" => return run_load(rest.to_vec()),
+        [help, load, rest @ ..] if help == "help" && load == "load" => {
+            return run_load([rest, &["--help".into()]].concat());
+        }
+        _ => {}
+    }
     if words.get(1).is_some_and(|word| word == "ctl") {
         let rest = words.split_off(2);
         words.extend(ctl::with_lower_case(rest));
@@ -119,8 +131,13 @@ pub fn run() -> ExitCode {
         Command::Cli(args) => cli::run(args),
         Command::Ctl(args) => ctl::run(args),
         Command::Demo(args) => demo::run(args),
+        Command::Load => Ok(run_load(Vec::new())),
     };
     result.unwrap_or_else(|fatal| fatal.report())
+}
+
+fn run_load(args: Vec<OsString>) -> ExitCode {
+    coracle_loadgen::command::main("coracle load", args)
 }
 
 /// Sends this process SIGTERM once stdin ends.

@@ -67,6 +67,24 @@ fn a_demo_load_reports_and_leaves_nothing() {
     assert_eq!(std::fs::read_dir(dir.path()).expect("directory").count(), 0, "data is left");
 }
 
+/// Without a number, the demo finds a rate and runs at it.
+#[test]
+fn a_demo_load_finds_its_rate() {
+    let dir = scratch();
+    let (page, json) = (dir.path().join("run.html"), dir.path().join("run.json"));
+    let mut command = coracle(dir.path());
+    command.args(["demo", "--load", "--seconds", "1", "--value-size", "100", "--groups", "2"]);
+    command.arg("--html").arg(&page).arg("--json").arg(&json);
+    let output = with_input(command, "");
+    let (out, err) = shown(&output);
+    assert_eq!(output.status.code(), Some(0), "{out}\n{err}");
+    let result: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(json).expect("the result")).expect("JSON");
+    let rate = result["options"]["rate"].as_f64().expect("an open loop");
+    assert!(err.contains(&format!("Running at {rate} requests/s")), "{err}");
+    assert!(std::fs::read_to_string(page).expect("the page").contains("<svg"));
+}
+
 /// The prompt over a pipe, and data that is kept under a name.
 #[test]
 fn the_prompt_works_over_a_pipe_and_data_can_be_kept() {
@@ -83,6 +101,9 @@ fn the_prompt_works_over_a_pipe_and_data_can_be_kept() {
     assert_eq!(output.status.code(), Some(0), "{out}\n{err}");
     let (_, answers) = out.split_once("coracle cli\n\n").expect("the table ends so");
     assert_eq!(answers, "ok\ncoracle\n\nok\ncoracle boat\nok\n2\n1\n\n");
+
+    let kept = format!("are kept in\n  {}/coracle/demo/mine\n", dir.path().display());
+    assert!(err.contains(&kept) && err.contains("coracle demo --keep mine"), "{err}");
 
     let output = with_input(demo(), "get name\nnosuch\n");
     let (out, err) = shown(&output);
@@ -192,6 +213,60 @@ fn nodes_are_killed_added_and_removed_at_the_prompt() {
     for want in ["no node 1", "node 2 runs already", "'kill two' is not understood", "no node 9"] {
         assert!(err.contains(want), "'{want}' is not in\n{err}");
     }
+}
+
+/// Mistakes get advice on stderr, all tables fit 80 columns, and the end tells what is gone.
+#[test]
+fn the_demo_guides_a_new_user() {
+    let dir = scratch();
+    let mut command = coracle(dir.path());
+    command.args(["demo", "--cores", "0", "--groups", "4"]);
+    let input = "help\nhelp all\nhelp kill\nnodes\nstatus\nquery\nstauts\nset k two words\n";
+    let (out, err) = shown(&with_input(command, input));
+    let (_, help) = out.split_once("coracle cli\n\n").expect("the table ends so");
+    assert_eq!(help.lines().take_while(|line| !line.is_empty()).count(), 10, "{help}");
+    assert!(help.contains("\nGETEX key") && help.contains("  move 7 2 "), "{help}");
+    for line in out.lines().filter(|line| !line.contains('/')) {
+        assert!(line.chars().count() <= 80, "{line}");
+    }
+    for want in [
+        "kill a leader: `kill 1`",
+        "hint: did you mean `status`?",
+        "`set k \"two words\"`",
+        "Stopped 3 nodes and removed all data and logs (",
+        &format!("\n  {}/coracle-demo-", dir.path().display()),
+    ] {
+        assert!(err.contains(want), "'{want}' is not in\n{err}");
+    }
+    assert!(!(out + &err).contains('\x1b'), "a pipe gets no colour");
+}
+
+/// The prompt tells of a node that another program has killed, and of the lost majority.
+#[test]
+fn the_prompt_tells_of_dead_nodes() {
+    let dir = scratch();
+    let (mut terminal, mut child) =
+        with_terminal(dir.path(), &["demo", "--cores", "0", "--groups", "2"]);
+    let mut shown = String::new();
+    let screen = read_until(&mut terminal, &mut shown, "demo> ");
+    let mut step = |typed: &str, want: &str| {
+        terminal.write_all(typed.as_bytes()).expect("it takes them");
+        read_until(&mut terminal, &mut shown, want)
+    };
+    step("set a one\r", "ok\r\n");
+    step("kill 1\r", "It led 2 shards; the other nodes took over in ");
+    step("", "demo (node 1 down)> ");
+    let second = pids(&screen.replace(['│', '┆'], ""))[1];
+    kill_process(Pid::from_raw(second).expect("not zero"), Signal::KILL).expect("kill a node");
+    step("", "warning: node 2 has died");
+    let refusals = step("get a\r", "`start 1`") + &step("add\r", "to change the cluster");
+    for want in ["error: no majority is left", "demo (nodes 1,2 down, no majority)> "] {
+        assert!(refusals.contains(want), "'{want}' is not in\n{refusals}");
+    }
+    assert!(!refusals.contains("CLUSTERDOWN") && !refusals.contains("TRYAGAIN"), "{refusals}");
+    step("start 1\rstatus --wait\rget a\r", "\none\r\n");
+    step("exit\r", "Stopped 2 nodes");
+    assert_eq!(child.wait().expect("wait for a child").code(), Some(0));
 }
 
 /// A move to a node that is down stays on the screen, until Ctrl-C leads back to the prompt.

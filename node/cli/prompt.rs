@@ -1,10 +1,13 @@
 //! The prompt of `cli`, `ctl` and the demo: editing, history and completion, or lines from a pipe.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
+use console::Style;
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_text::{decoded, lookalike};
 use rustyline::completion::Completer;
@@ -14,19 +17,61 @@ use rustyline::hint::Hinter;
 use rustyline::history::FileHistory;
 use rustyline::validate::Validator;
 use rustyline::{
-    Cmd, ConditionalEventHandler, Context, Editor, Event, EventContext, EventHandler, Helper,
-    KeyEvent, Movement, RepeatCount,
+    Cmd, ConditionalEventHandler, Context, Editor, Event, EventContext, EventHandler,
+    ExternalPrinter, Helper, KeyEvent, Movement, RepeatCount,
 };
 
+use super::style::{self, complain};
 use super::words;
 
 /// Lines of history that are kept.
 const HISTORY_LINES_MAX: usize = 10_000;
+/// Pause between two looks for news while the user types.
+const NEWS_POLL: Duration = Duration::from_millis(100);
+
+/// The text before `>`.
+pub(crate) struct Label {
+    pub(crate) text: String,
+    pub(crate) mood: Mood,
+}
+
+/// Decides the colour of a label.
+pub(crate) enum Mood {
+    Well,
+    Degraded,
+    Failing,
+}
+
+impl From<&str> for Label {
+    fn from(text: &str) -> Self {
+        Self { text: text.to_owned(), mood: Mood::Well }
+    }
+}
+
+impl Label {
+    /// Without and with colour.
+    fn prompt(&self) -> (String, String) {
+        let style = match self.mood {
+            Mood::Well => Style::new().green(),
+            Mood::Degraded => Style::new().yellow(),
+            Mood::Failing => Style::new().red(),
+        };
+        let text = format!("{}>", self.text);
+        (format!("{text} "), format!("{} ", style.bold().apply_to(&text)))
+    }
+}
+
+/// Gives the next event that the user has not asked for but should know of, each once.
+pub(crate) type News = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// What gives the lines of a prompt their meaning.
 pub(crate) trait Shell {
-    /// The text before `>`.
-    fn label(&self) -> String;
+    /// Asked again for each line.
+    fn label(&self) -> Label;
+    /// Where its news come from, if it has any.
+    fn news(&self) -> Option<News> {
+        None
+    }
     /// The commands to complete, in lower case.
     fn names(&self) -> Vec<String>;
     /// Executes a line of at least one word, and prints its result or error. Whether it succeeded.
@@ -48,6 +93,7 @@ enum Step {
 }
 
 fn line(shell: &mut dyn Shell, line: &[u8]) -> Step {
+    tell_news(shell);
     let words = match words::split(line) {
         Ok(words) => words,
         Err(error) => {
@@ -65,6 +111,28 @@ fn line(shell: &mut dyn Shell, line: &[u8]) -> Step {
         _ if shell.execute(&words) => Step::Done,
         _ => Step::Refused,
     }
+}
+
+fn tell_news(shell: &dyn Shell) {
+    let Some(news) = shell.news() else { return };
+    while let Some(text) = news() {
+        style::say(&text);
+    }
+}
+
+/// Prints news above the line that is being typed, until the result is dropped.
+fn follow_news(news: News, mut printer: impl ExternalPrinter + Send + 'static) -> mpsc::Sender<()> {
+    let (open, closed) = mpsc::channel();
+    let follow = move || {
+        while closed.recv_timeout(NEWS_POLL) == Err(mpsc::RecvTimeoutError::Timeout) {
+            if news().is_some_and(|text| printer.print(style::message(&text)).is_err()) {
+                return;
+            }
+        }
+    };
+    // Without the thread, news come before the next command.
+    let _ = std::thread::Builder::new().name("news".to_owned()).spawn(follow);
+    open
 }
 
 fn piped(shell: &mut dyn Shell) -> Result<bool, Fatal> {
@@ -96,9 +164,11 @@ fn interactive(shell: &mut dyn Shell) -> Result<bool, Fatal> {
         // There is no file before the first use.
         let _ = editor.load_history(path);
     }
+    let _following = shell
+        .news()
+        .and_then(|news| Some(follow_news(news, editor.create_external_printer().ok()?)));
     'prompt: loop {
-        let prompt = format!("{}> ", shell.label());
-        match editor.readline(&prompt) {
+        match editor.readline(&shell.label().prompt()) {
             // Pasted text may have several lines.
             Ok(text) => {
                 for text in text.lines() {
@@ -134,10 +204,6 @@ fn history_path() -> Option<PathBuf> {
     let dir = state.join("coracle");
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
     Some(dir.join("history"))
-}
-
-pub(super) fn complain(text: &str) {
-    let _ = writeln!(io::stderr(), "error: {text}");
 }
 
 /// Clears the line; on an empty line the key ends the prompt.

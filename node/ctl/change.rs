@@ -10,8 +10,8 @@ use serde_json::json;
 use super::args::ChangeCommand;
 use super::plan::Plan;
 use super::remote::{PAUSE, outdated};
-use super::text::ranges;
 use super::{Remote, print, watch};
+use crate::text::ranges;
 
 /// A new node is in the configuration a moment before it opens its ports and measures its room.
 const STARTING_MAX: Duration = Duration::from_secs(2);

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::query::policy;
 use super::survey::{Survey, members};
-use super::text::{counted, ids, line, named, ranges, size, table, word};
+use crate::text::{counted, ids, line, named, ranges, size, table, word};
 
 pub(super) struct Plan<'a> {
     pub(super) change: &'a Change,

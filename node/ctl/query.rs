@@ -8,9 +8,9 @@ use coracle_control::{Configuration, Node, Policy};
 use coracle_setup::fatal::Fatal;
 use serde_json::{Value, json};
 
-use super::text::{counted, ids, line, named, ranges, table, word};
 use super::{Remote, print};
 use crate::client::endpoint;
+use crate::text::{counted, ids, line, named, ranges, table, word};
 
 pub(super) fn run(remote: &mut Remote, number: Option<i64>, json: bool) -> Result<ExitCode, Fatal> {
     let mut configuration = remote.known()?;

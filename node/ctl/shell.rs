@@ -12,7 +12,7 @@ use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
 
 use super::{CtlArgs, Remote, execute, stop_watching, with_lower_case};
-use crate::cli::{Shell, prompt};
+use crate::cli::{Label, Shell, prompt, style};
 
 /// What applies to each line that does not say otherwise.
 pub(crate) struct Console {
@@ -46,13 +46,13 @@ impl Console {
             (endpoints.is_some() || file.is_some()).then(|| self.remote.with(endpoints, file));
         let command = args.command.expect("the grammar requires one");
         let result = execute(command, own.as_mut().unwrap_or(&mut self.remote), json);
-        Ok(result.unwrap_or_else(|fatal| fatal.report()))
+        Ok(result.unwrap_or_else(|fatal| style::report(&fatal)))
     }
 }
 
 impl Shell for Console {
-    fn label(&self) -> String {
-        "ctl".to_owned()
+    fn label(&self) -> Label {
+        Label::from("ctl")
     }
 
     fn names(&self) -> Vec<String> {

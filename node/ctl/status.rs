@@ -8,8 +8,8 @@ use serde::Serialize;
 
 use super::rates::{Rates, Speed};
 use super::survey::{Shard, Survey};
-use super::text::{counted, duration, line, named, ranges, size, table, word};
 use crate::client::endpoint;
+use crate::text::{counted, duration, line, named, ranges, size, table, word};
 
 /// Its fields are those of the JSON output.
 #[derive(Serialize)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 use comfy_table::{Table, presets};
@@ -11,11 +11,12 @@ use coracle_engine::Reply;
 use coracle_setup::fatal::Fatal;
 use coracle_setup::preflight;
 
-use super::Plan;
 use super::files::DemoDir;
 use super::node::Node;
 use super::ports::Ports;
+use super::{Plan, screen};
 use crate::client::{Client, Timeouts};
+use crate::text::line;
 
 /// How long nodes may take until every group has a leader.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -40,6 +41,7 @@ pub(super) struct Cluster {
     common: Common,
     direct_io: bool,
     ready: AtomicBool,
+    ended: Once,
     dir: DemoDir,
 }
 
@@ -69,7 +71,8 @@ impl Cluster {
         let (fixed, kept) = (dir.fixed(), dir.ports()?);
         let direct_io = preflight::direct_io(dir.path()).is_ok();
         let (founders, nodes, ready) = Default::default();
-        let mut cluster = Self { founders, nodes, plan, common, direct_io, ready, dir };
+        let ended = Once::new();
+        let mut cluster = Self { founders, nodes, plan, common, direct_io, ready, ended, dir };
         let ids: BTreeSet<u32> = (1..=fixed.nodes).chain(kept.keys().copied()).collect();
         let mut nodes = Nodes::new();
         for id in ids {
@@ -155,18 +158,44 @@ impl Cluster {
         let style = if is_terminal { presets::UTF8_FULL_CONDENSED } else { presets::NOTHING };
         table.load_style(style).set_header(["node", "any client", "per core", "pid", "log"]);
         for node in self.lock().values_mut() {
-            // With whole paths, the rows would be wider than most terminals.
-            let log = if is_terminal { format!("node-{}.log", node.id).into() } else { node.log() };
             table.add_row([
                 node.id.to_string(),
                 node.plain_endpoint(),
-                node.core_endpoints().join("\n"),
+                node.core_range(),
                 node.pid().map_or_else(|| "down".to_owned(), |pid| pid.to_string()),
-                log.display().to_string(),
+                // With whole paths, the rows would be wider than 80 columns.
+                node.log().file_name().unwrap_or_default().display().to_string(),
             ]);
         }
-        let place = is_terminal.then(|| format!("\nThe logs are in {}", self.dir.path().display()));
-        format!("{table}{}", place.unwrap_or_default())
+        let lead = if self.dir.is_kept() {
+            "Data and logs are kept"
+        } else {
+            "Until the demo ends, data and logs are"
+        };
+        let place = line(&format!("{lead} in {}", self.dir.path().display()));
+        format!("{table}\n{}", place.trim_end())
+    }
+
+    pub(super) const fn dir(&self) -> &DemoDir {
+        &self.dir
+    }
+
+    /// The nodes without a process.
+    pub(super) fn down(&self) -> Vec<u32> {
+        self.lock().values_mut().filter_map(|it| it.pid().is_none().then_some(it.id)).collect()
+    }
+
+    /// A message about a node that has ended by itself or by another program, each once.
+    pub(super) fn next_death(&self) -> Option<String> {
+        self.lock().values_mut().find_map(|node| {
+            let (status, id) = (node.take_death()?, node.id);
+            let log = node.log();
+            Some(format!(
+                "warning: node {id} has died ({status}); `start {id}` brings it back.\n\
+                 Its log is {}",
+                log.display()
+            ))
+        })
     }
 
     /// One endpoint per node, for any client. Running nodes come first.
@@ -186,14 +215,15 @@ impl Cluster {
         self.lock().values_mut().any(|it| it.plain_endpoint() == endpoint && it.pid().is_some())
     }
 
-    /// Stops all nodes.
-    pub(super) fn stop(&self) {
-        stop_all(&mut self.lock(), if self.dir.is_kept() { STOP_MAX } else { LAST_STOP_MAX });
-    }
-
-    /// Removes the data, unless it is kept. The nodes must have stopped.
-    pub(super) fn remove(&self) {
-        self.dir.remove();
+    /// Stops all nodes, removes their data unless it is kept, and says so. A second call only waits
+    /// for the first.
+    pub(super) fn end(&self) {
+        self.ended.call_once(|| {
+            let mut nodes = self.lock();
+            let running = nodes.values_mut().filter_map(Node::pid).count();
+            stop_all(&mut nodes, if self.dir.is_kept() { STOP_MAX } else { LAST_STOP_MAX });
+            screen::farewell(running, &self.dir.remove(), self.dir.path());
+        });
     }
 
     fn spawn(&self, id: u32) -> Result<(), Fatal> {
@@ -275,8 +305,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.stop();
-        self.remove();
+        self.end();
     }
 }
 

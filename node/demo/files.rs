@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -35,6 +35,20 @@ impl fmt::Display for Fixed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} nodes of {} cores, {} groups", self.nodes, self.cores, self.groups)
     }
+}
+
+/// What is left of a demo's directory at the end, and how much disk space it took.
+#[derive(Debug)]
+pub(super) enum Remains {
+    Removed {
+        bytes: u64,
+    },
+    Kept {
+        name: String,
+        bytes: u64,
+    },
+    /// It could not be removed. The next demo tries again.
+    Stuck(io::Error),
 }
 
 /// The directory of a running demo.
@@ -118,15 +132,28 @@ impl DemoDir {
     }
 
     /// Removes the data, unless it is kept. A layout that no node has used is removed in any case.
-    pub(super) fn remove(&self) {
+    pub(super) fn remove(&self) -> Remains {
+        let bytes = disk_bytes(&self.path);
         if !self.is_kept {
-            // The next demo removes what cannot be removed now.
-            let _ = fs::remove_dir_all(&self.path);
-        } else if !self.path.join("node-1").exists() {
+            let removed = fs::remove_dir_all(&self.path);
+            return removed.map_or_else(Remains::Stuck, |()| Remains::Removed { bytes });
+        }
+        if !self.path.join("node-1").exists() {
             // If this fails, the next start has to ask for the same layout.
             let _ = fs::remove_file(self.path.join(LAYOUT));
         }
+        let name = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        Remains::Kept { name, bytes }
     }
+}
+
+/// The disk space of the files below `dir`, as far as they can be read.
+fn disk_bytes(dir: &Path) -> u64 {
+    let of_entry = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(meta) if meta.is_dir() => disk_bytes(&entry.path()),
+        meta => meta.map_or(0, |meta| meta.blocks() * 512),
+    };
+    fs::read_dir(dir).map_or(0, |entries| entries.flatten().map(of_entry).sum())
 }
 
 /// Takes the lock of a directory; `None` if another process has it.
@@ -213,7 +240,7 @@ mod tests {
         let tmp = tempfile::tempdir().expect("temp dir");
         let dir = DemoDir::open_in(&tmp.path().join("a"), false, FIXED).expect("new");
         fs::write(dir.path().join("x"), "x").expect("write");
-        dir.remove();
+        assert!(matches!(dir.remove(), Remains::Removed { .. }));
         assert!(!dir.path().exists());
     }
 

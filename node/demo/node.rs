@@ -21,11 +21,14 @@ pub(super) struct Node {
     pub(super) ports: Ports,
     pub(super) data_dir: PathBuf,
     child: Option<Child>,
+    /// The user knows that this process ends, or has ended.
+    is_end_known: bool,
 }
 
 impl Node {
     pub(super) fn new(id: u32, ports: Ports, dir: &Path) -> Self {
-        Self { id, ports, data_dir: dir.join(format!("node-{id}")), child: None }
+        let data_dir = dir.join(format!("node-{id}"));
+        Self { id, ports, data_dir, child: None, is_end_known: false }
     }
 
     /// For clients without support for clusters.
@@ -36,6 +39,13 @@ impl Node {
     /// For cluster clients.
     pub(super) fn core_endpoints(&self) -> Vec<String> {
         (self.ports.core..self.ports.peer).map(|port| format!("127.0.0.1:{port}")).collect()
+    }
+
+    /// Its core endpoints in one line.
+    pub(super) fn core_range(&self) -> String {
+        let (first, last) = (self.ports.core, self.ports.peer - 1);
+        format!("127.0.0.1:{first}")
+            + &if last > first { format!("-{last}") } else { String::new() }
     }
 
     /// The file with its log lines.
@@ -70,7 +80,7 @@ impl Node {
             // A Ctrl-C on the terminal is for this process; it stops the nodes in order.
             .process_group(0)
             .spawn()?;
-        self.child = Some(child);
+        (self.child, self.is_end_known) = (Some(child), false);
         Ok(())
     }
 
@@ -82,7 +92,15 @@ impl Node {
     /// An error if it has ended, unless that is because it was removed.
     pub(super) fn check(&mut self) -> Result<(), Fatal> {
         let status = self.exit_status().filter(|_| !self.is_removed());
+        self.is_end_known |= status.is_some();
         status.map_or(Ok(()), |status| Err(self.failure(&format!("it ended: {status}"))))
+    }
+
+    /// How it has ended, once, unless the demo has ended it or the cluster has removed it.
+    pub(super) fn take_death(&mut self) -> Option<ExitStatus> {
+        let status = self.exit_status().filter(|_| !self.is_end_known && !self.is_removed())?;
+        self.is_end_known = true;
+        Some(status)
     }
 
     fn exit_status(&mut self) -> Option<ExitStatus> {
@@ -95,6 +113,7 @@ impl Node {
     }
 
     pub(super) fn ask_to_stop(&mut self) {
+        self.is_end_known = true;
         if let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(pid.try_into().ok()?)) {
             // Not waited for yet, so the number still belongs to this process.
             let _ = kill_process(pid, Signal::TERM);
@@ -102,6 +121,7 @@ impl Node {
     }
 
     pub(super) fn kill(&mut self) {
+        self.is_end_known = true;
         if let Some(child) = &mut self.child {
             // It may have ended by itself.
             let _ = child.kill();

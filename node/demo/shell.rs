@@ -1,41 +1,53 @@
 //! The prompt of a demo: its own commands, those of `ctl`, and Redis commands.
 
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
 use coracle_setup::fatal::Fatal;
 use coracle_setup::output::print;
 
 use super::cluster::Cluster;
-use crate::cli::Shell;
-use crate::client::Client;
-use crate::ctl::{Console, Remote};
+use super::help;
+use crate::cli::style::{report, say};
+use crate::cli::{self, Failure, Label, Mood, News, Shell};
+use crate::client::{Client, Timeouts};
+use crate::ctl::{Console, Health, Remote};
+use crate::text::{counted, named};
 
 const OWN: [&str; 5] = ["nodes", "kill", "start", "add", "remove"];
 /// Commands of `ctl` that move nothing.
 const AT_ONCE: [&str; 5] = ["query", "status", "unpin", "policy", "digest"];
 /// Commands of `ctl` whose moves are shown until they are over.
 const WATCHED: [&str; 4] = ["move", "join", "leave", "node"];
+/// Commands that store a configuration.
+const CHANGES: [&str; 8] = ["add", "remove", "unpin", "policy", "move", "join", "leave", "node"];
 
-const HELP: &str = "
-nodes           list the nodes and their processes
-kill N          end node N at once, as a crash does
-start N         start it again
-add             start another node, and give it its share of the shards
-add spare       only start it
-remove N        move the shards of node N away, and remove it for good
-query [N]       show the set of each shard, and the nodes of each set
-move SHARD SET  move a shard, and pin it there
-status          show leaders, and unhealthy and moving shards
-join, leave, unpin, node, policy and digest work as in `coracle ctl`.
-Ctrl-C leaves the view of a move; the move goes on.
-";
+/// How long `kill` waits for new leaders.
+const ELECTION_MAX: Duration = Duration::from_secs(10);
+/// Pause between two looks at an election.
+const ELECTION_POLL: Duration = Duration::from_millis(50);
 
-pub(super) struct DemoShell<'a> {
-    cluster: &'a Cluster,
+pub(super) struct DemoShell {
+    cluster: Arc<Cluster>,
     client: Client,
+    /// The connection has an open `MULTI` or `WATCH`.
+    is_in_transaction: bool,
+    /// The nodes that were down at the last look.
+    down: Vec<u32>,
+    /// No shard had a majority at the last look.
+    is_dead: bool,
 }
 
-impl<'a> DemoShell<'a> {
-    pub(super) fn new(cluster: &'a Cluster) -> Self {
-        Self { cluster, client: Client::new(cluster.plain_endpoints(), None) }
+impl DemoShell {
+    pub(super) fn new(cluster: Arc<Cluster>) -> Self {
+        let client = Client::new(cluster.plain_endpoints(), None);
+        Self { cluster, client, is_in_transaction: false, down: Vec::new(), is_dead: false }
+    }
+
+    /// `None` if no node answers.
+    pub(super) fn health(&self) -> Option<Health> {
+        Health::of(&mut self.remote()).ok()
     }
 
     /// Whether it succeeded. Errors of `ctl` are printed already.
@@ -46,10 +58,7 @@ impl<'a> DemoShell<'a> {
         };
         let text = match words {
             ["nodes"] => self.cluster.table(),
-            ["kill", id] => {
-                self.cluster.kill(id.parse().map_err(|_| usage())?)?;
-                format!("node {id} is killed")
-            }
+            ["kill", id] => return self.kill(id.parse().map_err(|_| usage())?).map(|()| true),
             ["start", id] => {
                 self.cluster.restart(id.parse().map_err(|_| usage())?)?;
                 format!("node {id} runs again")
@@ -66,6 +75,122 @@ impl<'a> DemoShell<'a> {
         };
         print((text + "\n").as_bytes());
         Ok(true)
+    }
+
+    /// Kills a node, and tells what the others make of that.
+    fn kill(&self, id: u32) -> Result<(), Fatal> {
+        let led = self.health().and_then(|health| health.leads.get(&id).copied());
+        self.cluster.kill(id)?;
+        let killed_at = Instant::now();
+        print(format!("node {id} is killed\n").as_bytes());
+        let health = loop {
+            match self.health() {
+                Some(health) if health.is_electing && killed_at.elapsed() < ELECTION_MAX => {
+                    thread::sleep(ELECTION_POLL);
+                }
+                last => break last,
+            }
+        };
+        let back = format!("`start {id}` brings it back.");
+        say(&match (self.outage(health.as_ref()), led) {
+            (Some(Fatal { what, cause, .. }), _) => {
+                format!("warning: {what}: {cause}.\nThe data is safe on disk. {back}")
+            }
+            _ if health.is_some_and(|health| health.is_electing) => {
+                format!("The others are still electing leaders; see `status`. {back}")
+            }
+            (None, Some(led)) => format!(
+                "It led {}; the other nodes took over in {:.1} s.\nRead your keys again. {back}",
+                counted(led, "shard"),
+                killed_at.elapsed().as_secs_f64(),
+            ),
+            (None, None) => format!("It led no shard, so clients of the others carry on. {back}"),
+        });
+        Ok(())
+    }
+
+    /// The error for shards that have lost their majority, if there are any.
+    fn outage(&self, health: Option<&Health>) -> Option<Fatal> {
+        let what = match health.map(|it| (it.shards_without_majority, it.shard_count)) {
+            Some((0, _)) => return None,
+            Some((lost, all)) if lost < all => {
+                format!("no majority is left for {lost} of {all} shards")
+            }
+            _ => "no majority is left".to_owned(),
+        };
+        Some(self.without_majority(what, health))
+    }
+
+    fn without_majority(&self, what: String, health: Option<&Health>) -> Fatal {
+        let ended = self.cluster.down();
+        let cause = match health.map(|health| &health.down[..]) {
+            None => "no node answers".to_owned(),
+            Some([id]) => format!("node {id} is down"),
+            Some(ids) => format!("{} are down", named("node", ids)),
+        };
+        let fix = match ended.first() {
+            Some(id) => {
+                format!("bring a node back with `start {id}`; no acknowledged write is lost")
+            }
+            None => "`status` shows why".to_owned(),
+        };
+        Fatal::failed(what, cause, fix)
+    }
+
+    /// Refuses a change at once that would wait in vain for the controller.
+    fn check_controller(&self) -> Result<(), Fatal> {
+        if self.cluster.down().is_empty() {
+            return Ok(());
+        }
+        match self.health() {
+            Some(health) if health.controller_has_majority => Ok(()),
+            health => {
+                let what = "no majority is left to change the cluster".to_owned();
+                Err(self.without_majority(what, health.as_ref()))
+            }
+        }
+    }
+
+    /// Sends a Redis command.
+    fn send(&mut self, name: &str, words: &[Vec<u8>]) -> bool {
+        let down = self.cluster.down();
+        if down != self.down || self.is_dead {
+            let has_none = |it: Health| it.shards_without_majority == it.shard_count;
+            self.is_dead = !down.is_empty() && self.health().is_none_or(has_none);
+            self.down = down;
+        }
+        // Waiting for a leader helps only if one can be elected.
+        let retry = if self.is_dead { Duration::ZERO } else { Timeouts::default().retry };
+        self.client.set_retry(retry);
+        let outcome = cli::send(&mut self.client, words);
+        self.is_in_transaction = match name {
+            "multi" | "watch" => self.is_in_transaction || outcome.is_ok(),
+            "exec" | "discard" | "reset" => false,
+            _ => self.is_in_transaction,
+        };
+        let Err(failure) = outcome else { return true };
+        let fate = match failure {
+            Failure::Unavailable(_) => Some("the command was not executed"),
+            Failure::Uncertain(_) => Some("the command may still take effect"),
+            Failure::Refused(_) => None,
+        };
+        match fate.and_then(|fate| Some((fate, self.outage(self.health().as_ref())?))) {
+            Some((fate, outage)) => {
+                report(&Fatal { what: format!("{}; {fate}", outage.what), ..outage });
+            }
+            None => failure.explain(words, &self.names()),
+        }
+        false
+    }
+
+    /// Leaves a node that has gone: a write on its connection would have an unknown outcome.
+    fn reconnect(&mut self) {
+        if !self.cluster.serves_at(self.client.endpoint()) {
+            self.client = Client::new(self.cluster.plain_endpoints(), None);
+            if std::mem::take(&mut self.is_in_transaction) {
+                say("warning: the connection has ended with its node, and so has MULTI or WATCH");
+            }
+        }
     }
 
     fn ctl(&self, words: &[&str]) -> bool {
@@ -85,9 +210,17 @@ impl<'a> DemoShell<'a> {
     }
 }
 
-impl Shell for DemoShell<'_> {
-    fn label(&self) -> String {
-        self.client.label()
+impl Shell for DemoShell {
+    fn label(&self) -> Label {
+        let down = self.cluster.down();
+        if down.is_empty() {
+            return Label::from("demo");
+        }
+        let (majority, mood) = match self.outage(self.health().as_ref()) {
+            Some(_) => (", no majority", Mood::Failing),
+            None => ("", Mood::Degraded),
+        };
+        Label { text: format!("demo ({} down{majority})", named("node", &down)), mood }
     }
 
     fn names(&self) -> Vec<String> {
@@ -95,24 +228,31 @@ impl Shell for DemoShell<'_> {
         own.map(str::to_owned).chain(self.client.names()).collect()
     }
 
+    fn news(&self) -> Option<News> {
+        let cluster = Arc::clone(&self.cluster);
+        Some(Arc::new(move || cluster.next_death()))
+    }
+
     fn execute(&mut self, words: &[Vec<u8>]) -> bool {
         let lower: Vec<_> =
             words.iter().map(|word| String::from_utf8_lossy(word).to_ascii_lowercase()).collect();
         let lower: Vec<&str> = lower.iter().map(String::as_str).collect();
         let is_ctl = |name| AT_ONCE.contains(&name) || WATCHED.contains(&name);
-        let succeeded = match lower[..] {
-            ["help"] => return self.client.execute(words) && print(HELP.as_bytes()),
-            ["help", name] if OWN.contains(&name) => print(HELP.trim_start().as_bytes()),
-            ["help", name, ..] | [name, ..] if is_ctl(name) => self.ctl(&lower),
-            [name, ..] if OWN.contains(&name) => {
-                self.own(&lower).map_err(|error| error.report()).unwrap_or(false)
-            }
-            _ => return self.client.execute(words),
-        };
-        // A write on the connection to a node that has gone would have an unknown outcome.
-        if !self.cluster.serves_at(self.client.endpoint()) {
-            *self = Self::new(self.cluster);
+        // The next command of a transaction must not run on its own, on another connection.
+        if !self.is_in_transaction {
+            self.reconnect();
         }
-        succeeded
+        let checked = if CHANGES.contains(&lower[0]) { self.check_controller() } else { Ok(()) };
+        let outcome = checked.and_then(|()| match lower[..] {
+            ["help"] => Ok(print(help::first().as_bytes())),
+            ["help", "all"] => Ok(print(help::all().as_bytes())),
+            ["help", name, ..] if OWN.contains(&name) => Ok(print(help::one(name).as_bytes())),
+            ["help", name, ..] | [name, ..] if is_ctl(name) => Ok(self.ctl(&lower)),
+            ["help", ..] => Ok(print(cli::help::one(&words[1], &self.names()).as_bytes())),
+            [name, ..] if OWN.contains(&name) => self.own(&lower),
+            _ => Ok(self.send(lower[0], words)),
+        });
+        self.reconnect();
+        outcome.map_err(|error| report(&error)).unwrap_or(false)
     }
 }

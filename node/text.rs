@@ -3,12 +3,12 @@
 const COLUMNS: usize = 80;
 
 /// `1,2,3`.
-pub(super) fn ids(ids: &[u32]) -> String {
+pub(crate) fn ids(ids: &[u32]) -> String {
     ids.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
 }
 
 /// Ascending numbers as `0-3,7`, or `-` if there are none.
-pub(super) fn ranges(numbers: &[u32]) -> String {
+pub(crate) fn ranges(numbers: &[u32]) -> String {
     let runs = numbers.chunk_by(|a, b| a + 1 == *b).map(|run| match run {
         [first, _, .., last] => format!("{first}-{last}"),
         short => ids(short),
@@ -17,24 +17,24 @@ pub(super) fn ranges(numbers: &[u32]) -> String {
 }
 
 /// `shard 3` or `shards 0-3,7`.
-pub(super) fn named(noun: &str, numbers: &[u32]) -> String {
+pub(crate) fn named(noun: &str, numbers: &[u32]) -> String {
     format!("{noun}{} {}", if numbers.len() == 1 { "" } else { "s" }, ranges(numbers))
 }
 
 /// `1 shard` or `2 shards`.
-pub(super) fn counted(count: usize, noun: &str) -> String {
+pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// At most eight columns: `1.5 MiB`, `150 MiB`.
-pub(super) fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     let power = bytes.max(1).ilog(1024);
     let value = bytes as f64 / 1024_u64.pow(power) as f64;
     let unit = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power as usize];
     format!("{value:.*} {unit}", usize::from(power > 0 && value < 10.0))
 }
 
-pub(super) fn duration(seconds: u64) -> String {
+pub(crate) fn duration(seconds: u64) -> String {
     match seconds {
         ..120 => format!("{seconds} s"),
         120..7200 => format!("{} min", seconds / 60),
@@ -43,17 +43,17 @@ pub(super) fn duration(seconds: u64) -> String {
 }
 
 /// The name of a role or state, as in JSON.
-pub(super) fn word(variant: impl std::fmt::Debug) -> String {
+pub(crate) fn word(variant: impl std::fmt::Debug) -> String {
     format!("{variant:?}").to_lowercase()
 }
 
 /// A line with its end, broken after spaces or commas. What follows a break is indented.
-pub(super) fn line(text: &str) -> String {
+pub(crate) fn line(text: &str) -> String {
     wrapped(text, 4)
 }
 
 /// Aligned columns. The last one may take several lines.
-pub(super) fn table<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>) -> String {
+pub(crate) fn table<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>) -> String {
     rows.insert(0, header.map(str::to_owned));
     let width = |at: usize| rows.iter().map(|row| row[at].chars().count() + 2).max().unwrap_or(0);
     let widths: Vec<usize> = (0..N - 1).map(width).collect();
