@@ -1,7 +1,7 @@
 //! Repository chores. `cargo xtask test` is the one test command; `tests/README.md` explains it.
 //!
 //! In: the command line. Out: the steps' own output, a table of steps, one line of totals.
-//! Everything it makes goes below the target directory.
+//! Everything it makes, except the picture for the README, goes below the target directory.
 //!
 //! Not here: what is tested (each crate's own tests, `bench/benches`, `tests/clients`).
 
@@ -12,6 +12,8 @@ mod clients;
 mod cluster;
 mod context;
 mod environment;
+mod install;
+mod picture;
 mod process;
 mod report;
 mod steps;
@@ -31,6 +33,8 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         ["test", only @ ..] => test(only),
+        ["picture"] => chore(picture::draw),
+        ["install"] => chore(install::check),
         [unknown, ..] => {
             println!("error: unknown chore '{unknown}'\n");
             print_help();
@@ -41,11 +45,20 @@ fn main() -> ExitCode {
 
 fn print_help() {
     println!("cargo xtask test          every check of this repository; what CI runs");
-    println!("cargo xtask test STEP …   only these steps, in their usual order\n");
+    println!("cargo xtask test STEP …   only these steps, in their usual order");
+    println!("cargo xtask install       install from git and from packages, and try the result");
+    println!("cargo xtask picture       draw docs/demo.svg from a real demo; needs tmux\n");
     println!("Steps:");
     for step in STEPS {
         println!("  {:<12} {}", step.name, step.what);
     }
+}
+
+fn chore(run: fn(&Context) -> anyhow::Result<()>) -> ExitCode {
+    let result = Context::new().and_then(|context| run(&context));
+    result
+        .inspect_err(|error| println!("error: {error:#}"))
+        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 /// Runs the steps named in `only`, or all of them, up to the first that fails.

@@ -13,7 +13,7 @@ use crate::report::{Outcome, Tally};
 use crate::{clients, environment, process};
 
 /// Longest that one cargo command may take: a cold build on two slow CPUs, and then some.
-const CARGO_LIMIT: Duration = Duration::from_secs(40 * 60);
+pub(crate) const CARGO_LIMIT: Duration = Duration::from_secs(40 * 60);
 
 /// Longest that one run of the simulator may take.
 const SIM_LIMIT: Duration = Duration::from_secs(15 * 60);
@@ -68,7 +68,7 @@ fn doc(context: &Context) -> Result<Outcome> {
 }
 
 /// Compiles nothing: it finds missing versions and dependencies on crates that are not public.
-fn package(context: &Context) -> Result<Outcome> {
+pub(crate) fn package(context: &Context) -> Result<Outcome> {
     let mut args = vec!["package", "--workspace", "--locked", "--no-verify", "--allow-dirty"];
     args.extend(["sim", "coracle-bench", "xtask"].into_iter().flat_map(|name| ["--exclude", name]));
     cargo_check(context, &args)
