@@ -39,7 +39,7 @@ fn from_packages(context: &Context, unpacked: &Path) -> Result<Command> {
     }
     package(context)?;
     let version = concat!("-", env!("CARGO_PKG_VERSION"));
-    let mut install = context.cargo(&["install"]);
+    let mut install = context.cargo(&["install", "--locked"]);
     for entry in fs::read_dir(&packages)? {
         let file = entry?.file_name().to_string_lossy().into_owned();
         let Some(stem) = file.strip_suffix(".crate") else { continue };
