@@ -1,0 +1,64 @@
+# Alerting rules for Prometheus. docs/metrics.md explains the metrics.
+groups:
+  - name: coracle
+    rules:
+      - alert: CoracleNodeDown
+        expr: up{job=~"coracle.*"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Start or replace the node."
+
+      - alert: CoracleNodeUnhealthy
+        expr: coracle_healthy == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not serve. Its /health says why."
+
+      - alert: CoracleShardsWithoutLeader
+        expr: sum by (job, instance) (coracle_replicas_leaderless) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} shards on {{ $labels.instance }} have no leader. Run coracle ctl status."
+
+      - alert: CoraclePeerUnreachable
+        expr: coracle_peer_reachable == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not reach node {{ $labels.peer }}. Its log says why."
+
+      - alert: CoracleReplicasDiffer
+        expr: sum by (job, instance) (coracle_replicas_diverged + coracle_replicas_undecided) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Replicas on {{ $labels.instance }} differ from others. Run coracle ctl digest."
+
+      - alert: CoracleDamageFound
+        expr: increase(coracle_values_damaged_total[1h]) + increase(coracle_entries_fetched_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damage in its log. Check its disk."
+
+      - alert: CoracleDiskFull
+        expr: max by (job, instance) (coracle_disk_pressure) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes. Delete keys, or add disk space or nodes."
+
+      - alert: CoracleMemoryNearlyFull
+        expr: max by (job, instance) (coracle_data_memory_bytes / coracle_data_memory_limit_bytes) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will soon refuse new data. Raise maxmemory or add nodes."
+
+      - alert: CoracleClockWrong
+        expr: abs(coracle_clock_error_seconds) >= 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value }} s. Start a time service."
