@@ -13,7 +13,7 @@ RUN useradd --uid 10001 --user-group --home-dir /data --no-create-home coracle \
 COPY --from=build /usr/local/bin/coracle /usr/local/bin/coracle
 USER 10001:10001
 VOLUME /data
-# The plain port, and the client and peer ports of core 0, as in container/coracle.toml.
-EXPOSE 6379 7110 7210
+# The plain port, the client and peer ports of core 0, and the admin port (container/coracle.toml).
+EXPOSE 6379 7110 7210 7301
 ENTRYPOINT ["coracle"]
 CMD ["--help"]

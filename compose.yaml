@@ -39,17 +39,17 @@ services:
     <<: *node
     environment: [CORACLE_ID=4, CORACLE_REQUIREPASS]
     volumes: ["kv1:/data"]
-    ports: ["127.0.0.1:7001:6379"]
+    ports: ["127.0.0.1:7001:6379", "127.0.0.1:7301:7301"]
   kv2:
     <<: *node
     environment: [CORACLE_ID=5, CORACLE_REQUIREPASS]
     volumes: ["kv2:/data"]
-    ports: ["127.0.0.1:7002:6379"]
+    ports: ["127.0.0.1:7002:6379", "127.0.0.1:7302:7301"]
   kv3:
     <<: *node
     environment: [CORACLE_ID=6, CORACLE_REQUIREPASS]
     volumes: ["kv3:/data"]
-    ports: ["127.0.0.1:7003:6379"]
+    ports: ["127.0.0.1:7003:6379", "127.0.0.1:7303:7301"]
 
 configs:
   coracle:

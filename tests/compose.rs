@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use common::http::health;
 use common::{CORACLE, Cluster, Options, Ports, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -62,7 +63,8 @@ fn six_services_serve_under_the_seccomp_profile() {
     assert_eq!(services.len(), 6);
 
     // Never started: it only reserves ports and directories.
-    let places = Cluster::prepare(&Options { nodes: 6, ..Options::default() });
+    let mut places = Cluster::prepare(&Options { nodes: 6, ..Options::default() });
+    let admin_ports = [(); 6].map(|()| places.free_ports().plain);
     let mut config = read(between(&compose, "    file: ", "\n")).replace("0.0.0.0", "127.0.0.1");
     for (service, node) in services.iter().zip(&places.nodes) {
         let address = |host, Ports { plain, core, peer }| {
@@ -88,6 +90,7 @@ fn six_services_serve_under_the_seccomp_profile() {
         coracle(at)
             .args(list(&compose, "command").iter().map(|word| word.replace(mounted, &file)))
             .envs(list(service, "environment").iter().filter_map(|pair| pair.split_once('=')))
+            .args(["--admin-port", &admin_ports[at].to_string()])
             .args(["--exit-with-parent", "--log", "error", "--data-dir"])
             .arg(&places.nodes[at].data_dir)
             .stdin(Stdio::piped())
@@ -103,6 +106,7 @@ fn six_services_serve_under_the_seccomp_profile() {
         let children: Vec<Child> = (0..6).map(start).collect();
         let check = list(&compose, "test")[2..].join(" ");
         wait_until("all are healthy", || (0..6).all(|at| run(at, &check).is_some()));
+        wait_until("all serve", || admin_ports.iter().all(|&port| health(port) == "ok"));
         let status = run(3, "ctl status --wait --timeout 60 -o json").expect("it settles");
         let status: Value = serde_json::from_str(&status).expect("JSON");
         assert_eq!(status["controller"]["voters"], json!([1, 2, 3]));

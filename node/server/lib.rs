@@ -7,7 +7,7 @@
 //! imports only those before it in this order:
 //!
 //! `clock`, `keepalive`, `ring_key`, `storage` → `client_state` → `admin` → `shared` → `peers` →
-//! `clients` → `event_loop` → `start`.
+//! `clients` → `event_loop` → `monitoring` → `start`.
 
 /// A named place where tests can end or stop the process (tests/README.md): nothing without the
 /// feature `failpoints`.
@@ -27,6 +27,7 @@ mod event_loop;
 #[cfg(feature = "failpoints")]
 mod failpoints;
 mod keepalive;
+mod monitoring;
 mod peers;
 mod ring_key;
 mod shared;

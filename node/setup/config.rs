@@ -181,6 +181,8 @@ pub struct Config {
     pub cores: Vec<u16>,
     /// Addresses to listen on. Default: 127.0.0.1.
     pub bind: Vec<IpAddr>,
+    /// The port for `/metrics` and `/health`, on the addresses of `bind`. Default: none.
+    pub admin_port: Option<u16>,
     /// The client password, if there is one.
     pub password: Option<Password>,
     /// Whether other than loopback addresses may be used without a password. Default: false.
@@ -336,7 +338,8 @@ impl Config {
         let cores = self.map.core_count();
         let ports = std::iter::once((me.plain_port, "clients (plain)"))
             .chain((0..cores).map(|i| (me.core_port + i, "clients of one core")))
-            .chain((0..cores).map(|i| (me.peer_port + i, "peers")));
+            .chain((0..cores).map(|i| (me.peer_port + i, "peers")))
+            .chain(self.admin_port.map(|port| (port, "/metrics and /health")));
         ports
             .flat_map(|(port, what)| {
                 self.bind.iter().map(move |&ip| (SocketAddr::new(ip, port), what))
@@ -449,7 +452,16 @@ impl Config {
                 used.push((&node.host, first, end, name));
             }
         }
-        Ok(())
+        let Some(port) = self.admin_port.map(u32::from) else { return Ok(()) };
+        let host = &self.me().host;
+        match used.iter().find(|u| u.0 == host && (u.1..u.2).contains(&port)) {
+            Some((_, _, _, other)) => Err(Fatal::usage(
+                format!("admin_port and {other} overlap on {host}"),
+                format!("both need port {port}"),
+                "choose another admin_port (--admin-port)",
+            )),
+            None => Ok(()),
+        }
     }
 
     fn validate_exposure(&self) -> Result<(), Fatal> {

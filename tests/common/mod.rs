@@ -11,6 +11,7 @@
 pub mod cgroup;
 pub mod client;
 pub mod control;
+pub mod http;
 pub mod ledger;
 pub mod mount;
 pub mod stored;

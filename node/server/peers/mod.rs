@@ -125,6 +125,7 @@ impl Peers {
         // All cores dial the same nodes, so one of them logs outages.
         if self.me.core.0 == 0 {
             self.log_outages();
+            context.shared.publish_reach(&self.map, |core| self.reaches(core));
         }
     }
 

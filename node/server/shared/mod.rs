@@ -1,8 +1,9 @@
 //! What the cores of one node share: configuration, the phase of a stop, surveys, and numbers for
-//! `INFO`. Nothing here is on the data path.
+//! `INFO` and the admin port. Nothing here is on the data path.
 
 mod layouts;
 mod overhead;
+mod sample;
 mod stop;
 
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use coracle_engine::{ClusterMap, Core, CoreId, CoreStats, WallMillis};
 use coracle_raft::{GroupId, NodeId};
 
 use self::overhead::{Overhead, data_budget_bytes};
+use self::sample::{Neighbours, Pulse};
 use super::admin::{AuthBackoff, ClientUse, NodeStats, ProcessUse, Surveys};
 use super::clock::wall;
 use super::storage::DiskUse;
@@ -22,6 +24,7 @@ use coracle_setup::logging::DroppedLines;
 use coracle_setup::password::{Password, PeerKey};
 
 pub(crate) use self::layouts::{Layouts, News};
+pub(crate) use self::sample::{CoreSample, Leaders, Sample};
 pub(crate) use self::stop::{Phase, RESIGN_MAX, Stop};
 
 /// A group may be without a leader for this many of the shortest election timeouts before that is
@@ -37,6 +40,8 @@ struct Published {
     clients: AtomicUsize,
     /// Ticks for which the core has had groups without a leader, up to the number that is too many.
     leaderless_ticks: AtomicU32,
+    /// `None` until the first tick of the core.
+    pulse: Mutex<Option<Pulse>>,
 }
 
 /// Commands per second, measured over about one second.
@@ -60,6 +65,7 @@ pub(crate) struct Shared {
     rejected_clients: AtomicU64,
     rate: Mutex<Rate>,
     overhead: Mutex<Overhead>,
+    neighbours: Mutex<Neighbours>,
     surveys: Surveys,
     auth_backoff: AuthBackoff,
     stop: Stop,
@@ -83,6 +89,7 @@ impl Shared {
             rejected_clients: AtomicU64::new(0),
             rate: Mutex::new(Rate { since: Instant::now(), commands: 0, per_second: 0 }),
             overhead: Mutex::default(),
+            neighbours: Mutex::default(),
         }
     }
 
@@ -157,10 +164,12 @@ impl Shared {
         if before.recalling > 0 && stats.recalling == 0 {
             tracing::info!(target: "raft", core = id.0, "all replicas are built anew, and vote");
         }
-        self.watch_leaders(id, core, stats.leaderless);
+        let is_too_long = self.watch_leaders(id, core, stats.leaderless);
+        self.publish_pulse(id, stats.leaderless, is_too_long);
         self.measure_rate();
         if id.0 == 0 {
             self.measure_memory();
+            self.publish_clock(core);
         }
     }
 
@@ -197,8 +206,8 @@ impl Shared {
     }
 
     /// Logs when a core has had groups without a leader for too long, and when all of them have one
-    /// again.
-    fn watch_leaders(&self, id: CoreId, core: &Core, leaderless: u64) {
+    /// again. Returns whether it has been too long.
+    fn watch_leaders(&self, id: CoreId, core: &Core, leaderless: u64) -> bool {
         let too_many = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
         let ticks = &self.cores[usize::from(id.0)].leaderless_ticks;
         let before = ticks.load(Ordering::Relaxed);
@@ -218,6 +227,7 @@ impl Shared {
         } else if before == too_many && now == 0 {
             tracing::info!(target: "raft", core = id.0, "all groups have a leader again");
         }
+        now == too_many
     }
 
     /// Numbers of the node: the current ones of core `id`, and the last published ones of the

@@ -1,7 +1,7 @@
-//! The ports of a core.
+//! The ports of a core, and the admin port of the node.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::time::Instant;
 
@@ -12,6 +12,7 @@ use socket2::SockRef;
 use super::super::keepalive::{CLIENT_IDLE, PEER_IDLE, set_keepalive};
 use super::super::ring_key::{Kind, key};
 use super::super::shared::Shared;
+use coracle_setup::config::Config;
 use coracle_setup::fatal::Fatal;
 use coracle_setup::preflight::{PORTS_MAX, explain_bind, retry_in_use};
 
@@ -43,6 +44,18 @@ pub(super) fn listen(
     Ok(listeners)
 }
 
+/// Opens the admin port on each address of the node, if it has one.
+pub(super) fn listen_for_admin(config: &Config) -> Result<Vec<TcpListener>, Fatal> {
+    let Some(port) = config.admin_port else { return Ok(Vec::new()) };
+    let deadline = Instant::now() + PORTS_MAX;
+    let open = |address: SocketAddr| {
+        retry_in_use(deadline, || coracle_ring::listener(address, false, BACKLOG))
+            .map(TcpListener::from)
+            .map_err(|error| explain_bind(&address.to_string(), "/metrics and /health", &error))
+    };
+    config.bind.iter().map(|&ip| open(SocketAddr::new(ip, port))).collect()
+}
+
 /// Opens a port. Accepted connections inherit the options that are set here. The sizes of their
 /// buffers are not set: the system adapts them to the speed and the distance of each link, but
 /// stops doing so once a size is set, and limits that to some 0.4 MB on most machines.
@@ -57,7 +70,7 @@ fn open_port(kind: Kind, address: SocketAddr, is_shared: bool) -> io::Result<Own
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Ipv4Addr, TcpListener, TcpStream};
+    use std::net::{Ipv4Addr, TcpStream};
 
     use super::*;
 

@@ -2,6 +2,7 @@
 
 mod configurations;
 mod listeners;
+mod readiness;
 mod recovery;
 
 use std::sync::Arc;
@@ -15,10 +16,11 @@ use coracle_ring::{Ring, RingConfig};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use self::listeners::listen;
+use self::listeners::{listen, listen_for_admin};
 use self::recovery::recover;
 use super::background::Background;
 use super::event_loop::{EventLoop, Mailbox, Mailboxes};
+use super::monitoring::AdminPort;
 use super::peers::Peers;
 use super::shared::{Phase, RESIGN_MAX, Shared};
 use super::storage::Storage;
@@ -68,6 +70,7 @@ pub fn run(
     let (ending, endings) = channel();
     watch_signals(ending.clone())?;
     let shared = Arc::new(Shared::new(config, map, log_drops));
+    start_monitoring(&shared)?;
     let threads = start_cores(&shared, data_dir, &ending)?;
     follow_cluster(&shared, data_dir, announcer, &ending)?;
     let mut result = Ok(());
@@ -115,6 +118,19 @@ pub fn run(
         }
     }
     result
+}
+
+/// Starts the threads that tell how the node is doing. They start before the cores, so that a node
+/// that reads its log can say so. Nobody waits for their end, so no client can delay a stop.
+fn start_monitoring(shared: &Arc<Shared>) -> Result<(), Fatal> {
+    let listeners = listen_for_admin(shared.config())?;
+    if !listeners.is_empty() {
+        let port = AdminPort::new(listeners, Arc::clone(shared))
+            .map_err(|error| Fatal::failed("cannot serve the admin port", error.to_string(), ""))?;
+        spawn("admin-port".to_owned(), move || port.serve())?;
+    }
+    let node = Arc::clone(shared);
+    spawn("readiness".to_owned(), move || readiness::report(&node)).map(drop)
 }
 
 /// Starts the threads that save configurations and announce this node.

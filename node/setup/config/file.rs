@@ -30,6 +30,7 @@ pub(super) struct File {
     pub(super) advertise_replicas: Option<bool>,
     pub(super) follower_reads: Option<FollowerReads>,
     pub(super) bind: Option<Vec<std::net::IpAddr>>,
+    pub(super) admin_port: Option<u16>,
     pub(super) requirepass_file: Option<PathBuf>,
     pub(super) allow_insecure: Option<bool>,
     pub(super) maxclients: Option<u32>,

@@ -48,6 +48,10 @@ pub struct Flags {
     /// Address to listen on; repeat or separate by commas
     #[arg(long, env = "CORACLE_BIND", value_name = "IP", value_delimiter = ',')]
     pub(super) bind: Option<Vec<IpAddr>>,
+    /// Port for GET /metrics (Prometheus) and GET /health, on the addresses of --bind. It asks for
+    /// no password [default: 0, off]
+    #[arg(long, env = "CORACLE_ADMIN_PORT", value_name = "PORT")]
+    pub(super) admin_port: Option<u16>,
     /// A node of the cluster: 1=127.0.0.1:7001/7101/7201 (number, host, plain port, first core
     /// port, first peer port), optionally followed by /ROLE or /ROLE/ZONE; repeat for each node
     #[arg(long = "node", env = "CORACLE_NODES", value_name = "NODE", value_delimiter = ',')]

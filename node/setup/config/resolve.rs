@@ -160,6 +160,8 @@ pub(super) fn resolve(
     let show_bind =
         |v: &Vec<IpAddr>| format!("{:?}", v.iter().map(IpAddr::to_string).collect::<Vec<_>>());
     let bind = r.pick("bind", "bind", flags.bind, file.bind, loopback, show_bind)?;
+    let (key, flag) = ("admin_port", flags.admin_port);
+    let admin_port = r.pick(key, key, flag, file.admin_port, Some(0), u16::to_string)?;
     let secret = environment("CORACLE_REQUIREPASS");
     let login = r.password(flags.requirepass_file, file.requirepass_file, secret)?;
     let allow_insecure = r.pick(
@@ -368,6 +370,7 @@ pub(super) fn resolve(
         follower_reads,
         cores: cpus,
         bind,
+        admin_port: (admin_port != 0).then_some(admin_port),
         password: login.as_ref().map(|login| Password::new(&login.0)),
         login,
         allow_insecure,

@@ -198,6 +198,22 @@ fn ports_are_checked() {
     }
 }
 
+/// The admin port is off unless it is set, follows `bind`, and takes no port of a node.
+#[test]
+fn the_admin_port_is_optional() {
+    let ports = |extra: &str| -> Vec<String> {
+        let addresses = minimal(extra).expect(extra).listen_addresses().into_iter();
+        let admin = addresses.filter(|(_, what)| what.contains("/metrics"));
+        admin.map(|(address, _)| address.to_string()).collect()
+    };
+    assert_eq!(ports(""), [""; 0]);
+    assert_eq!(ports("admin_port = 0"), [""; 0]);
+    let both = "admin_port = 7301\nbind = [\"127.0.0.1\", \"::1\"]";
+    assert_eq!(ports(both), ["127.0.0.1:7301", "[::1]:7301"]);
+    let error = minimal("admin_port = 7102\ncores = [0, 0]").expect_err("the port of core 1");
+    assert!(error.what.contains("admin_port and core_port of node 1"), "{error}");
+}
+
 /// An address that others reach needs a password or an explicit "insecure".
 #[test]
 fn open_addresses_need_a_password() {

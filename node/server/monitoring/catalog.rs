@@ -1,0 +1,325 @@
+//! The names and meanings of all metrics. A name that ends in `_total` is a counter, any other a
+//! gauge. `tests/monitoring.rs` keeps docs/metrics.md and the files in deploy/ in step with this.
+
+use coracle_engine::{ClusterMap, DiskSpace, WallMillis};
+use coracle_setup::config::Config;
+
+use super::super::admin::ProcessUse;
+use super::super::shared::{CoreSample, Sample};
+use super::health::Health;
+
+/// What metrics are made from.
+pub(super) struct Node<'a> {
+    pub(super) sample: &'a Sample,
+    pub(super) config: &'a Config,
+    pub(super) map: &'a ClusterMap,
+    pub(super) process: ProcessUse,
+    pub(super) started: WallMillis,
+}
+
+/// A metric with all its series.
+#[derive(Debug)]
+pub(super) struct Family {
+    pub(super) name: &'static str,
+    pub(super) help: &'static str,
+    pub(super) series: Vec<Series>,
+}
+
+/// One value of a metric.
+#[derive(Debug)]
+pub(super) struct Series {
+    pub(super) labels: Vec<(&'static str, String)>,
+    pub(super) value: f64,
+}
+
+/// Reads a number of a core.
+type Number = fn(&CoreSample) -> u64;
+
+/// Name, help and source of the metrics that have one value for each core.
+const OF_CORES: &[(&str, &str, Number)] = &[
+    ("coracle_replicas", "Shards with a replica here.", |c| c.stats.groups),
+    ("coracle_replicas_leading", "Shards that are led here.", |c| c.stats.leaders),
+    ("coracle_replicas_leaderless", "Replicas here that know no leader.", |c| c.stats.leaderless),
+    (
+        "coracle_replicas_rebuilding",
+        "Replicas on a new or damaged disk that do not vote yet.",
+        |c| c.stats.recalling,
+    ),
+    ("coracle_replicas_diverged", "Replicas that differ from a majority of their shard.", |c| {
+        c.stats.diverged
+    }),
+    (
+        "coracle_replicas_undecided",
+        "Replicas of shards whose replicas differ without a majority.",
+        |c| c.stats.undecided,
+    ),
+    ("coracle_elections_won_total", "Times that a replica here became leader.", |c| {
+        c.stats.elections_won
+    }),
+    ("coracle_leader_changes_total", "Times that a replica here saw its leader change.", |c| {
+        c.stats.leader_changes
+    }),
+    ("coracle_entries_committed_total", "Log entries that replicas here saw committed.", |c| {
+        c.stats.committed
+    }),
+    ("coracle_entries_applied_total", "Log entries that replicas here applied.", |c| {
+        c.stats.applied
+    }),
+    ("coracle_snapshots_installed_total", "Snapshots received from leaders.", |c| {
+        c.stats.snapshots_installed
+    }),
+    ("coracle_commands_total", "Commands of clients on keys.", |c| c.stats.commands),
+    ("coracle_writes_total", "Writes that a leader here appended to its log.", |c| {
+        c.stats.proposals
+    }),
+    ("coracle_reads_total", "Reads answered here.", |c| c.stats.reads_served),
+    ("coracle_commands_forwarded_total", "Commands sent on to another core or node.", |c| {
+        c.stats.forwarded
+    }),
+    ("coracle_commands_redirected_total", "Commands answered with MOVED.", |c| c.stats.moved),
+    ("coracle_commands_uncertain_total", "Commands whose answer left the outcome open.", |c| {
+        c.stats.uncertain
+    }),
+    ("coracle_uncommitted_bytes", "Bytes of writes whose outcome is open.", |c| {
+        c.stats.uncommitted_bytes
+    }),
+    ("coracle_clients", "Open client connections.", |c| c.connections),
+    (
+        "coracle_clients_evicted_total",
+        "Connections closed because clients used too much memory.",
+        |c| c.clients.evicted,
+    ),
+    ("coracle_client_received_bytes_total", "Bytes received from clients.", |c| {
+        c.clients.received_bytes
+    }),
+    ("coracle_client_sent_bytes_total", "Bytes sent to clients.", |c| c.clients.sent_bytes),
+    ("coracle_client_memory_bytes", "Memory for commands and replies that are under way.", |c| {
+        c.clients.bytes
+    }),
+    ("coracle_keys", "Keys of all replicas here.", |c| c.stats.keys),
+    (
+        "coracle_keys_led",
+        "Keys of the shards led here. The sum over all nodes counts each key once.",
+        |c| c.stats.keys_led,
+    ),
+    ("coracle_keys_expiring", "Keys of all replicas here that have a time to live.", |c| {
+        c.stats.keys_with_expiry
+    }),
+    (
+        "coracle_sessions",
+        "Sessions here. A client counts once in each bucket that it wrote to.",
+        |c| c.stats.sessions,
+    ),
+    (
+        "coracle_data_memory_bytes",
+        "Memory for keys, short values, their index and the value cache.",
+        |c| c.stats.memory_bytes,
+    ),
+    (
+        "coracle_data_memory_limit_bytes",
+        "The data memory at which the core refuses more data.",
+        |c| c.stats.memory_budget_bytes,
+    ),
+    ("coracle_value_cache_bytes", "Memory for values that were read from the log.", |c| {
+        c.stats.value_cache_bytes
+    }),
+    ("coracle_log_bytes", "Size of the log files.", |c| c.disk.log_bytes),
+    ("coracle_log_live_bytes", "Bytes of the log that hold values in use.", |c| c.stats.live_bytes),
+    ("coracle_log_moved_bytes_total", "Bytes of values moved out of old segments.", |c| {
+        c.stats.moved_bytes
+    }),
+    ("coracle_log_batches_total", "Batches written to the log.", |c| c.stats.batches),
+    ("coracle_checkpoint_bytes", "Size of the newest checkpoint.", |c| c.disk.checkpoint_bytes),
+    ("coracle_checkpoints_total", "Checkpoints written.", |c| c.stats.checkpoints),
+    ("coracle_checkpoints_failed_total", "Checkpoints given up.", |c| c.stats.checkpoints_failed),
+    ("coracle_values_read_total", "Values read from the disk.", |c| c.stats.values_read),
+    ("coracle_values_scrubbed_total", "Values read from the disk only to check them.", |c| {
+        c.stats.values_scrubbed
+    }),
+    ("coracle_values_damaged_total", "Values found damaged.", |c| c.stats.values_damaged),
+    ("coracle_values_repaired_total", "Damaged values that another replica supplied.", |c| {
+        c.stats.values_repaired
+    }),
+    (
+        "coracle_value_repairs_failed_total",
+        "Times that no other replica could supply a value.",
+        |c| c.stats.repairs_failed,
+    ),
+    (
+        "coracle_entries_fetched_total",
+        "Unreadable log entries that another replica supplied.",
+        |c| c.stats.entries_fetched,
+    ),
+    (
+        "coracle_entry_loads_failed_total",
+        "Times that log entries could neither be read nor fetched.",
+        |c| c.stats.failed_loads,
+    ),
+    (
+        "coracle_replica_checks_total",
+        "Times that a replica here reported a digest of its data.",
+        |c| c.stats.checks,
+    ),
+];
+
+/// Why commands are refused.
+const REFUSALS: &[(&str, Number)] = &[
+    ("overload", |c| c.stats.refused_overload),
+    ("memory", |c| c.stats.refused_memory),
+    ("disk", |c| c.stats.refused_disk),
+];
+
+/// What commands wait for.
+const WAITS: &[(&str, Number)] = &[
+    ("write", |c| c.stats.proposals_open),
+    ("read", |c| c.stats.reads_open),
+    ("forward", |c| c.stats.forwards_open),
+    ("leader", |c| c.stats.parked),
+];
+
+/// All metrics. A value that is not known yet has no series.
+pub(super) fn families(node: &Node<'_>) -> Vec<Family> {
+    let mut families = of_node(node);
+    families.extend(of_cluster(node));
+    families.extend(of_cores(node.sample));
+    families
+}
+
+fn of_node(&Node { sample, config, process, started, .. }: &Node<'_>) -> Vec<Family> {
+    let labels = vec![
+        ("cluster", config.cluster.clone()),
+        ("node", config.id.get().to_string()),
+        ("version", env!("CARGO_PKG_VERSION").to_owned()),
+    ];
+    let data_bytes: u64 = sample.cores.iter().flatten().map(|core| core.stats.memory_bytes).sum();
+    let whole = |name, help, value: u64| single(name, help, Some(value as f64));
+    vec![
+        Family {
+            name: "coracle_node_info",
+            help: "Always 1. The labels identify the node.",
+            series: vec![Series { labels, value: 1.0 }],
+        },
+        whole(
+            "coracle_healthy",
+            "1 if /health answers 200, otherwise 0.",
+            u64::from(Health::of(sample) == Health::Ok),
+        ),
+        whole(
+            "coracle_memory_used_bytes",
+            "Memory that counts against maxmemory.",
+            data_bytes + sample.overhead_bytes,
+        ),
+        whole("coracle_memory_limit_bytes", "The setting maxmemory.", config.maxmemory_bytes),
+        whole("coracle_clients_limit", "The setting maxclients.", config.maxclients.into()),
+        whole("coracle_clients_accepted_total", "Connections accepted.", sample.clients_received),
+        whole(
+            "coracle_clients_rejected_total",
+            "Connections refused because of maxclients.",
+            sample.clients_rejected,
+        ),
+        whole(
+            "coracle_messages_dropped_total",
+            "Lines that the node could not log because stderr was too slow.",
+            sample.dropped_log_lines,
+        ),
+        whole("process_resident_memory_bytes", "Resident memory.", process.resident_bytes),
+        single(
+            "process_cpu_seconds_total",
+            "CPU time in user space and in the kernel.",
+            Some(process.user_seconds + process.system_seconds),
+        ),
+        single(
+            "process_start_time_seconds",
+            "When the node started, as Unix time.",
+            Some(started.0 as f64 / 1000.0),
+        ),
+    ]
+}
+
+fn of_cluster(&Node { sample, map, .. }: &Node<'_>) -> Vec<Family> {
+    let peers = sample.peers.iter().map(|&(peer, is_reached)| Series {
+        labels: vec![("peer", peer.get().to_string())],
+        value: f64::from(is_reached),
+    });
+    vec![
+        single("coracle_shards", "Shards of the cluster.", Some(map.group_count().into())),
+        single(
+            "coracle_configuration",
+            "Number of the newest configuration that this node has saved.",
+            Some(map.number() as f64),
+        ),
+        Family {
+            name: "coracle_peer_reachable",
+            help: "1 if the other node accepts messages from this one, otherwise 0.",
+            series: peers.collect(),
+        },
+        single(
+            "coracle_clock_error_seconds",
+            "How far the clock is ahead of the majority. Absent while no majority agrees.",
+            sample.clock_error_ms.map(|error_ms| error_ms as f64 / 1000.0),
+        ),
+    ]
+}
+
+fn of_cores(sample: &Sample) -> Vec<Family> {
+    let each = |name, help, value: &dyn Fn(&CoreSample) -> Option<f64>| Family {
+        name,
+        help,
+        series: per_core(sample, value),
+    };
+    let split = |name, help, label, parts: &[(&str, Number)]| {
+        let mut series = Vec::new();
+        for &(part, number) in parts {
+            for mut one in per_core(sample, &|core| Some(number(core) as f64)) {
+                one.labels.push((label, part.to_owned()));
+                series.push(one);
+            }
+        }
+        Family { name, help, series }
+    };
+    let plain = OF_CORES
+        .iter()
+        .map(|&(name, help, number)| each(name, help, &|core| Some(number(core) as f64)));
+    let others = [
+        split(
+            "coracle_commands_refused_total",
+            "Commands refused because of overload, memory or disk.",
+            "reason",
+            REFUSALS,
+        ),
+        split(
+            "coracle_commands_waiting",
+            "Commands that wait: as a write, as a read, after a forward, or for a leader.",
+            "kind",
+            WAITS,
+        ),
+        each("coracle_disk_free_bytes", "Disk space that the core may still take.", &|core| {
+            // The first measurement runs in the background.
+            let is_measured = core.disk.free_bytes > 0 || core.disk.space != DiskSpace::Ample;
+            is_measured.then_some(core.disk.free_bytes as f64)
+        }),
+        each(
+            "coracle_disk_pressure",
+            "0: enough space. 1: new data is refused. 2: all writes are. 3: replication stops too.",
+            &|core| DiskSpace::ALL.iter().position(|&it| it == core.disk.space).map(|at| at as f64),
+        ),
+        each(
+            "coracle_core_tick_age_seconds",
+            "Time since the core published its numbers. More than a tick means that it is late.",
+            &|core| Some(core.age.as_secs_f64()),
+        ),
+    ];
+    plain.chain(others).collect()
+}
+
+fn single(name: &'static str, help: &'static str, value: Option<f64>) -> Family {
+    let series = value.map(|value| Series { labels: Vec::new(), value });
+    Family { name, help, series: series.into_iter().collect() }
+}
+
+fn per_core(sample: &Sample, value: &dyn Fn(&CoreSample) -> Option<f64>) -> Vec<Series> {
+    let series = sample.cores.iter().enumerate().filter_map(|(number, core)| {
+        Some(Series { value: value(core.as_ref()?)?, labels: vec![("core", number.to_string())] })
+    });
+    series.collect()
+}

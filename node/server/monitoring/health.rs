@@ -1,0 +1,112 @@
+//! Whether clients should be sent to this node.
+
+use std::time::Duration;
+
+use super::super::shared::{Leaders, Phase, Sample};
+
+/// A core that has not ticked for this long hangs. The longest tick is 1 s.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// The state of a node, as `/health` names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Health {
+    /// It serves. A failover does not change that: commands wait for the new leader, and a load
+    /// balancer must not drop the remaining nodes because one has failed.
+    Ok,
+    /// It reads its log, or does not know its leaders yet.
+    Starting,
+    /// Some of its shards have had no leader for longer than a failover takes.
+    NoLeader,
+    /// It holds no shard, and reaches no node to which it could forward.
+    Isolated,
+    /// A core hangs.
+    Stalled,
+    /// It hands over its leaderships, and ends.
+    Stopping,
+}
+
+impl Health {
+    /// The first state that applies, the most serious first.
+    pub(crate) fn of(sample: &Sample) -> Self {
+        let cores = || sample.cores.iter().flatten();
+        let any_has = |leaders| cores().any(|core| core.leaders == leaders);
+        let only_forwards = cores().all(|core| core.stats.groups == 0);
+        if sample.phase != Phase::Serving {
+            Self::Stopping
+        } else if cores().any(|core| core.age >= SILENCE_MAX) {
+            Self::Stalled
+        } else if sample.cores.iter().any(Option::is_none) {
+            Self::Starting
+        } else if any_has(Leaders::Missing) {
+            Self::NoLeader
+        } else if any_has(Leaders::Awaited) {
+            Self::Starting
+        } else if only_forwards && !sample.peers.iter().any(|&(_, is_reached)| is_reached) {
+            Self::Isolated
+        } else {
+            Self::Ok
+        }
+    }
+
+    /// One line: a word for programs, and an explanation for people.
+    pub(super) const fn line(self) -> &'static str {
+        match self {
+            Self::Ok => "ok\n",
+            Self::Starting => "starting: the node reads its log or waits for leaders\n",
+            Self::NoLeader => {
+                "no_leader: shards of this node have no leader; a majority of their nodes must \
+                 run and reach each other\n"
+            }
+            Self::Isolated => {
+                "isolated: the node holds no shard and reaches no other node; its log says why\n"
+            }
+            Self::Stalled => "stalled: a core has not run for 5 s; check the CPUs and the disk\n",
+            Self::Stopping => "stopping: the node hands over its leaderships and ends\n",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_engine::CoreStats;
+    use coracle_raft::NodeId;
+
+    use super::super::super::shared::CoreSample;
+    use super::*;
+
+    fn core(groups: u64, leaders: Leaders, age_seconds: u64) -> Option<CoreSample> {
+        let stats = CoreStats { groups, ..CoreStats::default() };
+        let age = Duration::from_secs(age_seconds);
+        Some(CoreSample { stats, leaders, age, ..CoreSample::default() })
+    }
+
+    /// One core in trouble decides for the node, whatever the other one does.
+    #[test]
+    fn the_worst_core_decides() {
+        let cases = [
+            (core(4, Leaders::Known, 4), Health::Ok),
+            (core(0, Leaders::Known, 0), Health::Ok),
+            (None, Health::Starting),
+            (core(4, Leaders::Awaited, 0), Health::Starting),
+            (core(4, Leaders::Missing, 0), Health::NoLeader),
+            (core(4, Leaders::Known, 5), Health::Stalled),
+            (core(4, Leaders::Missing, 5), Health::Stalled),
+        ];
+        for (other, want) in cases {
+            let mut sample = Sample::of(vec![core(4, Leaders::Known, 0), other]);
+            assert_eq!(Health::of(&sample), want, "{other:?}");
+            sample.phase = Phase::Resigning;
+            assert_eq!(Health::of(&sample), Health::Stopping, "{other:?}");
+        }
+    }
+
+    /// A spare has no shards without a leader, even if the whole cluster is gone.
+    #[test]
+    fn a_node_without_shards_needs_a_peer() {
+        let mut sample = Sample::of(vec![core(0, Leaders::Known, 0)]);
+        sample.peers = vec![(NodeId::new(2), false), (NodeId::new(3), false)];
+        assert_eq!(Health::of(&sample), Health::Isolated);
+        sample.peers[1].1 = true;
+        assert_eq!(Health::of(&sample), Health::Ok);
+    }
+}

@@ -1,0 +1,136 @@
+//! The HTTP server of the admin port, with its limits. Each connection carries one request.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use prometheus_client::encoding::prometheus_text;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::{self, JoinHandle, LocalSet};
+
+use super::super::shared::Shared;
+use super::health::Health;
+use super::metrics;
+
+/// Open connections on all addresses together. Their files are among those that the node keeps
+/// for itself beside `maxclients`.
+const CONNECTIONS_MAX: usize = 32;
+/// Time in which a client must send its request and take the answer.
+const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
+/// Bytes of a request line with its headers. Bodies are never read.
+const REQUEST_BYTES_MAX: usize = 16 << 10;
+/// Pause after a failed accept: without free files, the next one fails at once.
+const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The tasks of open connections, the oldest first.
+type Connections = Rc<RefCell<VecDeque<JoinHandle<()>>>>;
+
+/// The admin port of a node, open but not served yet.
+pub(crate) struct AdminPort {
+    runtime: Runtime,
+    listeners: Vec<TcpListener>,
+    shared: Arc<Shared>,
+}
+
+impl AdminPort {
+    /// Does all that can fail, so that it fails the start of the node.
+    pub(crate) fn new(
+        listeners: Vec<std::net::TcpListener>,
+        shared: Arc<Shared>,
+    ) -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
+        let register = |listener: std::net::TcpListener| {
+            let _context = runtime.enter();
+            listener.set_nonblocking(true)?;
+            TcpListener::from_std(listener)
+        };
+        let listeners = listeners.into_iter().map(register).collect::<io::Result<_>>()?;
+        Ok(Self { runtime, listeners, shared })
+    }
+
+    /// Serves on the calling thread until the process ends.
+    pub(crate) fn serve(self) {
+        let (tasks, connections) = (LocalSet::new(), Connections::default());
+        for listener in self.listeners {
+            tasks.spawn_local(accept(listener, Rc::clone(&connections), Arc::clone(&self.shared)));
+        }
+        self.runtime.block_on(tasks);
+    }
+}
+
+async fn accept(listener: TcpListener, connections: Connections, shared: Arc<Shared>) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                make_room(&mut connections.borrow_mut());
+                let task = task::spawn_local(converse(stream, Arc::clone(&shared)));
+                connections.borrow_mut().push_back(task);
+                // A request that is here already is answered before later connections displace it.
+                task::yield_now().await;
+            }
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                tracing::warn!(target: "net", %error, "accept failed on the admin port");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Closes the oldest connection if there is no room for another. Refusing the new one instead
+/// would let a few silent clients fail all health checks.
+fn make_room(connections: &mut VecDeque<JoinHandle<()>>) {
+    connections.retain(|task| !task.is_finished());
+    if connections.len() >= CONNECTIONS_MAX
+        && let Some(oldest) = connections.pop_front()
+    {
+        oldest.abort();
+    }
+}
+
+async fn converse(stream: TcpStream, shared: Arc<Shared>) {
+    let service = service_fn(|request| {
+        let response = answer(request.method(), request.uri().path(), &shared);
+        std::future::ready(Ok::<_, Infallible>(response))
+    });
+    let connection = http1::Builder::new()
+        .keep_alive(false)
+        // `nc` and its like close their half of the connection after the request.
+        .half_close(true)
+        .max_buf_size(REQUEST_BYTES_MAX)
+        .header_read_timeout(None)
+        .serve_connection(TokioIo::new(stream), service);
+    // hyper answers malformed requests itself. They are not logged: anybody could fill the log.
+    let _ = tokio::time::timeout(CONNECTION_TIME_MAX, connection).await;
+}
+
+fn answer(method: &Method, path: &str, shared: &Shared) -> Response<String> {
+    const TEXT: &str = "text/plain; charset=utf-8";
+    const USAGE: &str = "This is the admin port of a Coracle node: GET /metrics or GET /health.\n";
+    let (status, content_type, body) = match path {
+        _ if method != Method::GET && method != Method::HEAD => {
+            (StatusCode::METHOD_NOT_ALLOWED, TEXT, USAGE.to_owned())
+        }
+        "/metrics" => (StatusCode::OK, prometheus_text::CONTENT_TYPE, metrics::render(shared)),
+        "/health" => match Health::of(&shared.sample()) {
+            health @ Health::Ok => (StatusCode::OK, TEXT, health.line().to_owned()),
+            health => (StatusCode::SERVICE_UNAVAILABLE, TEXT, health.line().to_owned()),
+        },
+        _ => (StatusCode::NOT_FOUND, TEXT, USAGE.to_owned()),
+    };
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+    response
+}

@@ -1,0 +1,65 @@
+//! Tells the log and systemd how far a start has come: first the ports open, then the node serves.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use coracle_setup::config::Config;
+use sd_notify::NotifyState;
+
+use super::super::monitoring::Health;
+use super::super::shared::{Phase, Sample, Shared};
+
+/// Pause between two looks at the cores.
+const PAUSE: Duration = Duration::from_millis(25);
+
+/// Returns when the node is ready, or stops before that.
+pub(super) fn report(shared: &Shared) {
+    let (config, start) = (shared.config(), Instant::now());
+    if !wait_until(shared, |sample| sample.cores.iter().all(Option::is_some)) {
+        return;
+    }
+    let me = config.me();
+    let last_core = config.map.core_count() - 1;
+    tracing::info!(
+        target: "node",
+        clients = %bound(config, me.plain_port),
+        core_ports = %port_range(me.core_port, last_core),
+        peer_ports = %port_range(me.peer_port, last_core),
+        admin = config.admin_port.map(|port| tracing::field::display(bound(config, port))),
+        "listening, and waiting for leaders"
+    );
+    // Not later: the first node of a cluster has no leaders until the second one is started.
+    if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
+        tracing::warn!(target: "node", %error, "cannot tell systemd that the node has started");
+    }
+    if wait_until(shared, |sample| Health::of(sample) == Health::Ok) {
+        let elapsed_ms = start.elapsed().as_millis();
+        let address = host_and_port(&me.host, me.plain_port);
+        tracing::info!(target: "node", elapsed_ms, "ready: clients connect to {address}");
+    }
+}
+
+/// Returns `false` if the node stops first.
+fn wait_until(shared: &Shared, condition: impl Fn(&Sample) -> bool) -> bool {
+    while shared.stop().phase() == Phase::Serving {
+        if condition(&shared.sample()) {
+            return true;
+        }
+        std::thread::sleep(PAUSE);
+    }
+    false
+}
+
+/// The addresses at which the node listens on `port`.
+fn bound(config: &Config, port: u16) -> String {
+    let addresses = config.bind.iter().map(|&ip| SocketAddr::new(ip, port).to_string());
+    addresses.collect::<Vec<_>>().join(",")
+}
+
+fn port_range(first: u16, more: u16) -> String {
+    if more == 0 { first.to_string() } else { format!("{first}-{}", first + more) }
+}
+
+fn host_and_port(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}

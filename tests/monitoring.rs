@@ -1,0 +1,307 @@
+//! The admin port of real nodes, what they tell of their start, and the files in deploy/.
+
+mod common;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use common::http::{connect, exchange, get, health};
+use common::{CORACLE, Cluster, Options, PATIENCE, wait_until};
+use coracle_engine::Reply;
+use coracle_setup::fatal::Exit;
+use serde_json::Value;
+
+/// The time that the admin port gives a connection (docs/metrics.md).
+const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
+
+fn read(name: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).expect(name)
+}
+
+/// A cluster that is not started yet, and the admin port of each node.
+fn prepare(options: &Options) -> (Cluster, Vec<u16>) {
+    let mut cluster = Cluster::prepare(options);
+    let ports: Vec<_> = (0..options.nodes).map(|_| cluster.free_ports().plain).collect();
+    for (node, port) in cluster.nodes.iter_mut().zip(&ports) {
+        node.set("--admin-port", &port.to_string());
+    }
+    (cluster, ports)
+}
+
+fn start(options: &Options) -> (Cluster, Vec<u16>) {
+    let (mut cluster, ports) = prepare(options);
+    cluster.nodes.iter_mut().for_each(common::Node::start);
+    wait_until("all are healthy", || ports.iter().all(|&port| health(port) == "ok"));
+    (cluster, ports)
+}
+
+fn scrape(port: u16) -> String {
+    let response = get(port, "/metrics").expect("the admin port answers");
+    assert_eq!(response.status, 200);
+    assert!(response.head.contains("text/plain; version=0.0.4"), "{}", response.head);
+    response.body
+}
+
+/// The sum of the series that `selector` names: a metric, or a metric with all its labels.
+fn sum(port: u16, selector: &str) -> f64 {
+    let text = scrape(port);
+    let rests = text.lines().filter_map(|line| line.strip_prefix(selector));
+    let values: Vec<f64> = rests
+        .filter(|rest| rest.starts_with(['{', ' ']))
+        .map(|rest| rest.rsplit(' ').next().and_then(|value| value.parse().ok()).expect(rest))
+        .collect();
+    assert!(!values.is_empty(), "no {selector} in {text}");
+    values.iter().sum()
+}
+
+/// The help text and the names of the labels, by metric.
+type Catalog = BTreeMap<String, (String, BTreeSet<String>)>;
+
+fn served(text: &str) -> Catalog {
+    let mut catalog = Catalog::new();
+    for line in text.lines() {
+        if let Some((name, help)) = line.strip_prefix("# HELP ").and_then(|it| it.split_once(' ')) {
+            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+            assert!(text.contains(&format!("# TYPE {name} {kind}\n")), "{name} is a {kind}");
+            let before = catalog.insert(name.to_owned(), (help.to_owned(), BTreeSet::new()));
+            assert_eq!(before, None, "{name} is served twice");
+        } else if let Some((name, labels)) = line.split_once('{') {
+            let names = labels.split(',').filter_map(|pair| Some(pair.split_once('=')?.0));
+            catalog.get_mut(name).expect(line).1.extend(names.map(str::to_owned));
+        }
+    }
+    catalog
+}
+
+fn documented() -> Catalog {
+    let page = read("docs/metrics.md");
+    let (_, tables) = page.split_once("## All metrics").expect("the heading");
+    let row = |line: &str| {
+        let cells: Vec<_> = line.split('|').map(str::trim).collect();
+        let ["", name, labels, help, ""] = cells[..] else { panic!("{line}") };
+        let labels = labels.split('`').skip(1).step_by(2).map(str::to_owned).collect();
+        (name.trim_matches('`').to_owned(), (help.to_owned(), labels))
+    };
+    tables.lines().filter(|line| line.starts_with("| `")).map(row).collect()
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
+}
+
+/// A query uses only metrics that are served, takes rates of counters and of nothing else, and its
+/// `legend` names only labels that those metrics have.
+fn check_query(query: &str, legend: &str, catalog: &Catalog) {
+    let mut labels = BTreeSet::from(["job", "instance"]);
+    let mut before = "";
+    for word in words(query) {
+        if word.starts_with("coracle_") || word.starts_with("process_") {
+            let (_, own) = catalog.get(word).unwrap_or_else(|| panic!("{word} is not served"));
+            assert_eq!(matches!(before, "rate" | "increase"), word.ends_with("_total"), "{query}");
+            labels.extend(own.iter().map(String::as_str));
+        }
+        before = word;
+    }
+    let grouped = query.split("by (").skip(1).filter_map(|rest| rest.split(')').next());
+    let shown = legend.split("{{").skip(1).filter_map(|rest| rest.split("}}").next());
+    for label in grouped.chain(shown).flat_map(words) {
+        assert!(labels.contains(label), "there is no label {label} in {query}");
+    }
+}
+
+#[test]
+fn docs_dashboard_and_alerts_fit_what_is_served() {
+    let (_cluster, ports) = start(&Options { nodes: 2, ..Options::default() });
+    // Some series appear a little after the start.
+    wait_until("every metric has a series", || {
+        let text = scrape(ports[0]);
+        served(&text).keys().all(|name| text.contains(&format!("\n{name}")))
+    });
+    let (catalog, page) = (served(&scrape(ports[0])), documented());
+    for name in catalog.keys().chain(page.keys()) {
+        assert_eq!(catalog.get(name), page.get(name), "{name}: served, and in docs/metrics.md");
+    }
+
+    let dashboard: Value =
+        serde_json::from_str(&read("deploy/grafana-dashboard.json")).expect("JSON");
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let panels = list(&dashboard["panels"]);
+    let targets: Vec<_> = panels.iter().flat_map(|panel| list(&panel["targets"])).collect();
+    assert!(targets.len() >= 20, "only {} queries were found", targets.len());
+    for target in targets {
+        let legend = target["legendFormat"].as_str().unwrap_or_default();
+        check_query(target["expr"].as_str().expect("a query"), legend, &catalog);
+    }
+    for variable in list(&dashboard["templating"]["list"]) {
+        check_query(variable["query"].as_str().expect("a query"), "", &catalog);
+    }
+
+    let alerts = read("deploy/alerts.yml");
+    let queries: Vec<_> =
+        alerts.lines().filter_map(|it| it.trim().strip_prefix("expr: ")).collect();
+    assert_eq!(queries.len(), alerts.matches("- alert: ").count());
+    queries.iter().for_each(|query| check_query(query, "", &catalog));
+}
+
+#[test]
+fn metrics_count_what_clients_do() {
+    let (cluster, ports) = start(&Options { cores: 2, ..Options::single() });
+    let (port, mut client) = (ports[0], cluster.nodes[0].client());
+    for key in Cluster::keys("key", 20) {
+        assert!(!matches!(client.run(&format!("SET {key} value EX 1000")), Reply::Error(_)));
+    }
+    (0..5).for_each(|_| drop(client.run("GET key:0")));
+    for (metric, want) in [
+        ("coracle_commands_total", 25.0),
+        ("coracle_keys_led", 20.0),
+        ("coracle_keys_expiring", 20.0),
+        ("coracle_clients", 1.0),
+        ("coracle_replicas_leading{core=\"1\"}", 2.0),
+        ("coracle_shards", 4.0),
+        ("coracle_healthy", 1.0),
+    ] {
+        wait_until(&format!("{metric} is {want}"), || sum(port, metric) == want);
+    }
+    assert!(sum(port, "coracle_writes_total") >= 20.0);
+    assert!(sum(port, "coracle_reads_total") >= 5.0);
+    assert!(sum(port, "process_resident_memory_bytes") > 1e6);
+}
+
+#[test]
+fn health_and_readiness_follow_the_majority() {
+    let (mut cluster, ports) = prepare(&Options::default());
+    let dir = tempfile::tempdir().expect("temp dir");
+    let path = dir.path().join("notify");
+    let systemd = UnixDatagram::bind(&path).expect("bind");
+    systemd.set_read_timeout(Some(PATIENCE)).expect("an option");
+
+    // Alone, a node has started as far as systemd is concerned, but it cannot serve.
+    cluster.nodes[0].start_with(&[("NOTIFY_SOCKET", path.to_str().expect("UTF-8"))]);
+    let mut message = [0; 64];
+    let length = systemd.recv(&mut message).expect("a notification");
+    assert_eq!(&message[..length], b"READY=1\n");
+    drop(cluster.nodes[0].client());
+    assert!(matches!(health(ports[0]).as_str(), "starting" | "no_leader"));
+    let log = cluster.nodes[0].log_with("listening");
+    assert!(log.contains(&format!("admin=127.0.0.1:{}", ports[0])), "{log}");
+    assert!(!log.contains("ready:"), "{log}");
+
+    cluster.nodes[1].start();
+    wait_until("two of three serve", || health(ports[0]) == "ok");
+    let node = &cluster.nodes[0];
+    node.log_with(&format!("ready: clients connect to {}", node.endpoint()));
+    wait_until("node 2 is reached", || sum(ports[0], "coracle_peer_reachable{peer=\"2\"}") == 1.0);
+    assert_eq!(sum(ports[0], "coracle_peer_reachable{peer=\"3\"}"), 0.0);
+
+    cluster.nodes[1].kill();
+    wait_until("the loss of the majority shows", || health(ports[0]) == "no_leader");
+    assert_eq!(sum(ports[0], "coracle_healthy"), 0.0);
+    assert_eq!(sum(ports[0], "coracle_peer_reachable"), 0.0);
+    assert!(sum(ports[0], "coracle_replicas_leaderless") > 0.0);
+    cluster.nodes[1].start();
+    wait_until("it serves again", || health(ports[0]) == "ok");
+}
+
+#[test]
+fn bad_requests_are_refused() {
+    let (_cluster, ports) = start(&Options::single());
+    let long = format!("GET /health HTTP/1.1\r\nCookie: {}\r\n\r\n", "a".repeat(40_000));
+    for (request, status) in [
+        ("GET /health?verbose HTTP/1.0\r\n\r\n", 200),
+        ("GET /health HTTP/1.1\r\nContent-Length: 999999999999\r\n\r\n", 200),
+        ("GET / HTTP/1.1\r\n\r\n", 404),
+        ("POST /metrics HTTP/1.1\r\n\r\n", 405),
+        ("*1\r\n$4\r\nPING\r\n", 400),
+        (&long, 431),
+    ] {
+        let response = exchange(ports[0], request.as_bytes()).expect("an answer");
+        assert_eq!(response.status, status, "{request:.60}");
+    }
+    let head = exchange(ports[0], b"HEAD /metrics HTTP/1.1\r\n\r\n").expect("an answer");
+    assert_eq!((head.status, head.body.as_str()), (200, ""));
+}
+
+fn is_closed(stream: &mut TcpStream) -> bool {
+    stream.set_nonblocking(true).expect("an option");
+    !matches!(stream.read(&mut [0]), Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+}
+
+#[test]
+fn silent_and_slow_clients_block_nothing() {
+    let (mut cluster, ports) = start(&Options::single());
+    let open = |count| (0..count).map(|_| connect(ports[0]).expect("connect")).collect::<Vec<_>>();
+    let mut silent = open(100);
+    assert_eq!(health(ports[0]), "ok");
+    // The check was accepted after all of them, and those beyond the limit had to go for it.
+    let closed = silent.iter_mut().map(is_closed).filter(|&closed| closed).count();
+    assert!(closed >= 100 - 32, "only {closed} connections were closed");
+
+    let (began, mut slow) = (Instant::now(), connect(ports[0]).expect("connect"));
+    slow.write_all(b"GET /health HTTP/1.1\r\nCookie: ").expect("write");
+    wait_until("a request that never ends is cut off", || {
+        slow.write_all(b"a").is_err() || is_closed(&mut slow)
+    });
+    assert!(began.elapsed() >= CONNECTION_TIME_MAX);
+    assert!(silent.iter_mut().all(is_closed));
+
+    // New connections keep coming, so a node that waited for them would never end.
+    let node = &mut cluster.nodes[0];
+    let stopped = std::thread::scope(|scope| {
+        let stop = scope.spawn(|| node.terminate());
+        wait_until("the node ends", || {
+            silent.extend(connect(ports[0]));
+            silent.remove(0);
+            stop.is_finished()
+        });
+        stop.join().expect("no panic")
+    });
+    assert!(stopped.success());
+}
+
+#[test]
+fn a_used_admin_port_ends_the_start() {
+    let (mut cluster, ports) = prepare(&Options::single());
+    let _other = TcpListener::bind(("127.0.0.1", ports[0])).expect("a free port");
+    let node = &mut cluster.nodes[0];
+    node.start();
+    assert_eq!(node.wait_for_exit().code(), Some(1));
+    node.log_with(&format!("cannot listen on 127.0.0.1:{} for /metrics", ports[0]));
+}
+
+#[test]
+fn the_unit_restarts_only_what_a_restart_may_help() {
+    let unit = read("deploy/coracle.service");
+    let listed = unit.lines().find_map(|line| line.strip_prefix("RestartPreventExitStatus="));
+    let listed: Vec<_> = listed.expect("the setting").split(' ').collect();
+    let page = read("docs/settings.md");
+    let hopeless = page.lines().filter(|line| line.ends_with("| no |"));
+    assert_eq!(listed, hopeless.filter_map(|line| words(line).next()).collect::<Vec<_>>());
+    let exits =
+        [Exit::Usage, Exit::DataDamaged, Exit::WrongIdentity, Exit::UnknownFormat, Exit::Removed];
+    assert_eq!(listed, exits.map(|exit| exit.code().to_string()));
+}
+
+/// The file for three machines is valid, gives no warning, and has the port that is scraped.
+#[test]
+fn the_documented_configuration_is_valid() {
+    let page = read("docs/operations.md");
+    let block = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
+    let dir = tempfile::tempdir().expect("temp dir");
+    let file = dir.path().join("coracle.toml");
+    fs::write(&file, block.expect("a block of TOML")).expect("write");
+    let mut command = Command::new(CORACLE);
+    command.env_clear().env("CORACLE_REQUIREPASS", "secret").env("CORACLE_DATA_DIR", dir.path());
+    let output =
+        command.args(["node", "check-config", "--config"]).arg(file).output().expect("run");
+    let shown = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && !shown.contains("warning"), "{output:?}");
+    let port = shown.lines().find_map(|line| words(line.strip_prefix("admin_port")?).next());
+    let target = format!("\"10.0.0.1:{}\"", port.expect("it is shown"));
+    assert!(read("deploy/prometheus.yml").contains(&target), "{target}");
+}
