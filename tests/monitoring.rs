@@ -158,7 +158,6 @@ fn metrics_count_what_clients_do() {
     }
     (0..5).for_each(|_| drop(client.run("GET key:0")));
     for (metric, want) in [
-        ("coracle_commands_total", 25.0),
         ("coracle_keys_led", 20.0),
         ("coracle_keys_expiring", 20.0),
         ("coracle_clients", 1.0),
@@ -168,8 +167,14 @@ fn metrics_count_what_clients_do() {
     ] {
         wait_until(&format!("{metric} is {want}"), || sum(port, metric) == want);
     }
-    assert!(sum(port, "coracle_writes_total") >= 20.0);
-    assert!(sum(port, "coracle_reads_total") >= 5.0);
+    // The node may add commands of its own, for the controller.
+    for (metric, least) in [
+        ("coracle_commands_total", 25.0),
+        ("coracle_writes_total", 20.0),
+        ("coracle_reads_total", 5.0),
+    ] {
+        wait_until(&format!("{metric} reaches {least}"), || sum(port, metric) >= least);
+    }
     assert!(sum(port, "process_resident_memory_bytes") > 1e6);
 }
 
@@ -255,8 +260,10 @@ fn silent_and_slow_clients_block_nothing() {
     let stopped = std::thread::scope(|scope| {
         let stop = scope.spawn(|| node.terminate());
         wait_until("the node ends", || {
-            silent.extend(connect(ports[0]));
-            silent.remove(0);
+            if let Ok(stream) = connect(ports[0]) {
+                silent.push(stream);
+                silent.remove(0);
+            }
             stop.is_finished()
         });
         stop.join().expect("no panic")
