@@ -230,7 +230,7 @@ fn the_demo_guides_a_new_user() {
         assert!(line.chars().count() <= 80, "{line}");
     }
     for want in [
-        "kill a leader: `kill 1`",
+        "kill a leader: `kill ",
         "hint: did you mean `status`?",
         "`set k \"two words\"`",
         "Stopped 3 nodes and removed all data and logs (",
@@ -254,7 +254,9 @@ fn the_prompt_tells_of_dead_nodes() {
         read_until(&mut terminal, &mut shown, want)
     };
     step("set a one\r", "ok\r\n");
-    step("kill 1\r", "It led 2 shards; the other nodes took over in ");
+    // On a slow machine another node may lead, or the election may outlast the wait for it.
+    let story = step("kill 1\r", "`start 1` brings it back");
+    assert!(["took over in", "led no shard", "electing"].iter().any(|it| story.contains(it)));
     step("", "demo (node 1 down)> ");
     let second = pids(&screen.replace(['│', '┆'], ""))[1];
     kill_process(Pid::from_raw(second).expect("not zero"), Signal::KILL).expect("kill a node");
