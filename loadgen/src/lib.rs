@@ -11,6 +11,7 @@
 //!
 //! In: [`Options`], endpoints that speak the Redis protocol. Out: a [`Report`] with latency
 //! percentiles, counts by kind of error, a series per second, and how trustworthy they are.
+//! [`sustainable_rate`] finds a rate for a cluster, and [`command::main`] is the command line.
 //!
 //! Latency counts from the moment at which a request *should* have been sent, so a stalled server
 //! cannot hide its stall by making the generator wait ("coordinated omission"). The generator
@@ -25,6 +26,7 @@
 
 mod check;
 mod client;
+pub mod command;
 mod driver;
 mod fleet;
 mod hgrm;
@@ -35,7 +37,9 @@ mod layout;
 mod ledger;
 mod meter;
 mod options;
+mod output;
 mod password;
+mod probe;
 mod progress;
 mod replies;
 mod report;
@@ -44,8 +48,10 @@ mod rng;
 mod run;
 mod schedule;
 mod session;
+mod show;
 mod source;
 mod stamp;
+mod words;
 
 pub use check::CheckReport;
 pub use client::Unreachable;
@@ -55,5 +61,6 @@ pub use ledger::Totals;
 pub use meter::{ErrorCount, Second};
 pub use options::{Arrival, Command, Options, UsageError};
 pub use password::Password;
-pub use report::{Generator, Latency, LoadReport, Report};
+pub use probe::{Probe, sustainable_rate};
+pub use report::{Generator, Latency, LoadReport, Percentile, Report};
 pub use run::run;
