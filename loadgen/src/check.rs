@@ -21,7 +21,6 @@ use crate::options::Options;
 use crate::password::Password;
 use crate::request::{Encoder, filler};
 use crate::stamp::{STAMP_BYTES, read_stamp};
-use crate::words::paragraph;
 
 /// Keys asked for at once.
 const BATCH: usize = 128;
@@ -122,20 +121,7 @@ enum Value<'a> {
 
 impl fmt::Display for CheckReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let conclusion = if !self.is_clean() {
-            "Acknowledged writes are lost or damaged.".to_owned()
-        } else if self.late > 0 {
-            format!(
-                "No acknowledged write is certainly lost, but {} keys have an older value whose \
-                 write had an unknown outcome: either it happened late, or the acknowledged write \
-                 after it is lost.",
-                self.late
-            )
-        } else {
-            "No acknowledged write is lost.".to_owned()
-        };
-        paragraph(f, "", &conclusion)?;
-        writeln!(f, "\nchecked {} keys with recorded writes", self.keys)?;
+        writeln!(f, "checked {} keys with recorded writes", self.keys)?;
         let rows = [
             ("last acknowledged", self.exact),
             ("newer", self.newer),
@@ -148,9 +134,21 @@ impl fmt::Display for CheckReport {
             writeln!(f, "{name:<22}{count:>16}")?;
         }
         for example in &self.examples {
-            paragraph(f, "    ", &format!("  {example}"))?;
+            writeln!(f, "  {example}")?;
         }
-        Ok(())
+        if !self.is_clean() {
+            writeln!(f, "Acknowledged writes are lost or damaged.")
+        } else if self.late > 0 {
+            writeln!(
+                f,
+                "No acknowledged write is certainly lost, but {} keys have an older value whose \
+                 write had an unknown outcome. Either it happened late, or the acknowledged write \
+                 after it is lost.",
+                self.late
+            )
+        } else {
+            writeln!(f, "No acknowledged write is lost.")
+        }
     }
 }
 
