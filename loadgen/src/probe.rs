@@ -20,6 +20,10 @@ const FIRST_SHARE: f64 = 0.6;
 /// The result is this part of the rate that was kept. A probe is too short to meet a checkpoint.
 const MARGIN_SHARE: f64 = 2.0 / 3.0;
 
+/// A closed loop below this rate has probably met a pause of the machine, and is repeated.
+const STALLED_RATE: f64 = 100.0;
+const CLOSED_PROBES_MAX: u32 = 3;
+
 /// Most open loops; each has half the rate of the one before.
 const OPEN_PROBES_MAX: u32 = 7;
 
@@ -70,7 +74,7 @@ impl fmt::Display for Probe {
 ///
 /// A closed loop measures the most that the cluster answers. Open loops follow, from 60 % of that
 /// down, until one keeps its schedule. The result is two thirds of that rate, rounded down to two
-/// digits. Each probe takes 1.3 s and really writes; usually there are two, and at most eight.
+/// digits. Each probe takes 1.3 s and really writes; usually there are two, and at most ten.
 /// `tried` is called after each. The rate, times, preload and files of `options` are ignored.
 ///
 /// Returns `None` if `stop` was set.
@@ -118,8 +122,15 @@ enum Found {
 fn search(
     mut probe: impl FnMut(Option<f64>) -> anyhow::Result<Option<Probe>>,
 ) -> anyhow::Result<Found> {
-    let Some(peak) = probe(None)? else { return Ok(Found::Stopped) };
-    let mut rate = peak.answers_per_second * FIRST_SHARE;
+    let mut peak = 0f64;
+    for _ in 0..CLOSED_PROBES_MAX {
+        let Some(closed) = probe(None)? else { return Ok(Found::Stopped) };
+        peak = peak.max(closed.answers_per_second);
+        if peak >= STALLED_RATE {
+            break;
+        }
+    }
+    let mut rate = peak * FIRST_SHARE;
     for _ in 0..OPEN_PROBES_MAX {
         let asked = round_down(rate);
         match probe(Some(asked))? {
@@ -171,6 +182,16 @@ mod tests {
         assert_eq!(searched(51_234.0, 1e6), (vec![30_000.0], Found::Rate(20_000.0)));
         let tried = vec![30_000.0, 15_000.0, 7_600.0];
         assert_eq!(searched(51_234.0, 9_000.0), (tried, Found::Rate(5_000.0)));
+    }
+
+    #[test]
+    fn a_pause_in_the_closed_loop_does_not_decide() {
+        let mut peaks = [0.0, 10_000.0].into_iter();
+        let found = search(|rate| {
+            let answers_per_second = rate.or_else(|| peaks.next()).expect("two are enough");
+            Ok(Some(Probe { rate, answers_per_second, p99_ms: 1.0, kept: rate.is_some() }))
+        });
+        assert_eq!(found.expect("no probe fails"), Found::Rate(4_000.0));
     }
 
     #[test]
