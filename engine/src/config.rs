@@ -11,6 +11,13 @@ use crate::{ClusterMap, CoreAddr};
 /// read what they have just written.
 const RECENT_BYTES: usize = 1 << 20;
 
+/// With leases: for how many milliseconds a follower promises to elect nobody. All versions must
+/// agree on it, and a process has to keep the promises of the one before it.
+pub const PROMISE_MS: u64 = 250;
+
+/// With leases: by how much each node's boot clock may run faster or slower than true time.
+pub const LEASE_DRIFT_PERCENT: u64 = 10;
+
 /// Settings of one core. Ticks are of whatever length the driver chooses; the defaults are made
 /// for 50 ms.
 #[derive(Clone, Debug)]
@@ -57,6 +64,10 @@ pub struct CoreConfig {
     pub segment_bytes: u64,
     /// How reads are confirmed. Default: by a quorum.
     pub read: ReadPolicy,
+    /// With [`ReadPolicy::Quorum`]: leaders serve reads without a round while a quorum has promised
+    /// to elect nobody, and followers give such promises. They go by [`crate::Input::Boot`]. After
+    /// a process with this, one without it must not start for [`PROMISE_MS`]. Default: false.
+    pub has_leases: bool,
     /// How often all cores are told which groups are led here. Default: 20.
     pub leads_interval_ticks: u32,
     /// How long a group's preferred leader must have been caught up before leadership is handed
@@ -124,6 +135,7 @@ impl CoreConfig {
             computed_bytes_max: 8 << 20,
             segment_bytes: 64 << 20,
             read: ReadPolicy::Quorum,
+            has_leases: false,
             leads_interval_ticks: 20,
             balance_after_ticks: 200,
             check_interval_ticks: 1200,

@@ -72,7 +72,7 @@ pub use api::{
 };
 pub use cluster_map::{ClusterMap, MapError, NodeInfo};
 pub use command::glob::matches_name;
-pub use config::{ConfigError, CoreConfig};
+pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
 pub use coracle_raft::Drain;
 pub use core::{Core, SpaceGauge};
 pub use group::clocks::WallClocks;

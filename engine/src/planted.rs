@@ -24,6 +24,32 @@ coracle_raft::planted_bugs! {
         "Commands for the leader on another node are sent without waiting for each other, and find \
          their way alone when it changes (Redis, \"Pipelining\").";
 
+    // Leases.
+    LeaseByTicks "lease-by-ticks"
+        "A lease is counted in ticks, so it does not run out while its process stands still \
+         (thesis §6.4.1).";
+    LeaseFromAnswer "lease-from-answer"
+        "A lease counts from when the promise arrived, not from when it was asked for (thesis \
+         §6.4.1).";
+    LeaseIgnoresDrift "lease-ignores-drift"
+        "A lease is as long as its promise, although clocks run apart (thesis §6.4.1).";
+    LeaseOutlivesTransfer "lease-outlives-transfer"
+        "A leader uses its lease after it has told another replica to campaign (openraft#1747).";
+    LeaseOutlivesDisk "lease-outlives-disk"
+        "A leader relies on the promise of a follower that has lost its disk (docs/decisions.md).";
+    PromiseBroken "promise-broken"
+        "A follower votes and campaigns when its election timeout is over, though its promise is \
+         not (sofa-jraft#25).";
+    PromiseForgotten "promise-forgotten"
+        "A follower votes at once after a restart (thesis §6.4.1).";
+    PromiseEndsWithTerm "promise-ends-with-term"
+        "A follower that hears of a newer term is free to vote (thesis §6.4.1).";
+    PromisedAfterVote "promised-after-vote"
+        "A core promises for a replica that has voted earlier in the same turn (thesis §6.4.1).";
+    PromisedForever "promised-forever"
+        "The leases of other groups keep a group whose leader has stepped down from electing one \
+         (cockroach#133672).";
+
     // Fates of writes.
     ReplyBeforeCommit "reply-before-commit"
         "A write is answered when it is appended, not when it is committed (Raft paper §5.3).";

@@ -41,6 +41,24 @@ impl Raft {
         }
     }
 
+    /// While this is set it neither campaigns nor votes, in any term, except in an election that a
+    /// leader has asked for by a transfer. It is for drivers that keep leases on a clock of their
+    /// own, instead of [`crate::ReadPolicy::Lease`].
+    pub const fn withhold_vote(&mut self, withholds: bool) {
+        self.withholds_vote = withholds;
+    }
+
+    /// Whether it leads, and nobody can replace it while a quorum withholds its votes. That ends
+    /// for the rest of the term when it tells the target of a transfer to campaign.
+    pub fn may_use_lease(&self) -> bool {
+        self.role == Role::Leader && !self.lease_void
+    }
+
+    /// Ticks since a follower has heard of its leader.
+    pub const fn silent_ticks(&self) -> u64 {
+        self.now - self.heard_at
+    }
+
     /// Hands leadership to another voter: it is brought up to date, then told to campaign.
     /// Proposals are refused meanwhile, for at most an election timeout.
     ///
@@ -269,7 +287,8 @@ impl Raft {
             Role::Leader => true,
             _ => {
                 let patience = u64::from(self.config.election_timeout_ticks);
-                self.now < self.sworn_until
+                self.withholds_vote
+                    || self.now < self.sworn_until
                     || (self.leader.is_some() && self.now - self.heard_at < patience)
             }
         }

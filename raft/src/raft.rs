@@ -86,6 +86,8 @@ pub struct Raft {
     pub(crate) lease_void: bool,
     /// With leases: what was promised to a leader before a restart is kept until this tick.
     pub(crate) sworn_until: u64,
+    /// See [`Self::withhold_vote`].
+    pub(crate) withholds_vote: bool,
     pub(crate) reads: Reads,
     /// Leader only: number of the newest send.
     pub(crate) round: u64,
@@ -176,6 +178,7 @@ impl Raft {
             transfer: None,
             lease_void: false,
             sworn_until,
+            withholds_vote: false,
             reads: Reads::new(config.reads_max),
             round: 0,
             heard_round: 0,

@@ -210,7 +210,7 @@ impl Raft {
         let length = u64::from(self.config.election_timeout_ticks - drift_ticks - 1);
         let reached = self.quorum_round();
         self.transfer.is_none()
-            && !self.lease_void
+            && self.may_use_lease()
             && self
                 .reads
                 .rounds

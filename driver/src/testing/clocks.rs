@@ -35,10 +35,14 @@ impl Cluster {
         self.clocks.told.retain(|(_, to), _| to.node.get() != node);
     }
 
+    /// What the boot clock of a node shows. It counts from another moment on each.
+    pub fn boot_ms(&self, node: u32) -> u64 {
+        self.wall().0 - 1_000_000_000 * u64::from(node)
+    }
+
     /// Tells a core what its node's boot clock shows.
     pub(super) fn tell_boot(&mut self, at: CoreAddr) {
-        // It counts from another moment on each node.
-        let boot = self.wall().0 - 1_000_000_000 * u64::from(at.node.get());
+        let boot = self.boot_ms(at.node.get());
         if let Some(process) = &mut self.machine(at).process {
             process.core.handle(Input::Boot(boot));
         }

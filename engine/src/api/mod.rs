@@ -62,7 +62,8 @@ pub struct Request {
 #[derive(Debug)]
 pub enum Input {
     /// What the boot clock shows, in milliseconds: it never goes back, whoever sets the time of the
-    /// machine. To be said ahead of the events that came until then.
+    /// machine. To be said ahead of the events that came until then: leases are safe only if it
+    /// was read after the requests and messages that follow it had arrived.
     Boot(u64),
     /// A tick of the clock has passed; `at` is the wall time now.
     Tick {

@@ -30,6 +30,11 @@ pub enum Signal {
     /// After an `Epoch` that the receiver does not know: the sender follows it in this group and
     /// term, throughout this epoch.
     Follows(GroupId, Term, u64),
+    /// After a `Round`: asks for a `Promise`. Has the round's number and the sender's boot clock.
+    Lease(u64, u64),
+    /// The answer to a `Lease`, with its two fields and the sender's epoch: where it follows the
+    /// receiver in that epoch, it elects nobody for [`PROMISE_MS`](crate::PROMISE_MS).
+    Promise(u64, u64, u64),
 }
 
 impl Signal {
@@ -95,12 +100,11 @@ impl Signal {
             Self::Wake(group) => put(5, group, &[]),
             Self::Ping => out.push(6),
             Self::Pong => out.push(7),
-            Self::Round(round, epoch) | Self::Epoch(round, epoch) => {
-                out.push(if matches!(self, Self::Round(..)) { 8 } else { 9 });
-                out.extend_from_slice(&round.to_le_bytes());
-                out.extend_from_slice(&epoch.to_le_bytes());
-            }
+            Self::Round(round, epoch) => put_words(out, 8, &[round, epoch]),
+            Self::Epoch(round, epoch) => put_words(out, 9, &[round, epoch]),
             Self::Follows(group, term, epoch) => put(10, group, &[term.get(), epoch]),
+            Self::Lease(round, at) => put_words(out, 11, &[round, at]),
+            Self::Promise(round, at, epoch) => put_words(out, 12, &[round, at, epoch]),
         }
     }
 
@@ -110,6 +114,8 @@ impl Signal {
             [7] => return Some(Self::Pong),
             [8] => return Some(Self::Round(word(bytes)?, word(bytes)?)),
             [9] => return Some(Self::Epoch(word(bytes)?, word(bytes)?)),
+            [11] => return Some(Self::Lease(word(bytes)?, word(bytes)?)),
+            [12] => return Some(Self::Promise(word(bytes)?, word(bytes)?, word(bytes)?)),
             [kind] => kind,
         };
         let group = GroupId::new(u32::from_le_bytes(take(bytes)?));
@@ -124,6 +130,11 @@ impl Signal {
             _ => return None,
         })
     }
+}
+
+fn put_words(out: &mut Vec<u8>, kind: u8, words: &[u64]) {
+    out.push(kind);
+    words.iter().for_each(|word| out.extend_from_slice(&word.to_le_bytes()));
 }
 
 fn word(bytes: &mut &[u8]) -> Option<u64> {
@@ -154,6 +165,8 @@ mod tests {
             Signal::Round(3, 2),
             Signal::Epoch(3, 1),
             Signal::Follows(group, term, 1),
+            Signal::Lease(3, 500),
+            Signal::Promise(3, 500, 1),
         ];
         let mut bytes = Vec::new();
         signals.iter().for_each(|signal| signal.write(&mut bytes));

@@ -65,6 +65,8 @@ pub struct CoreStats {
     pub applied_offset: u64,
     /// Reads answered here (counter).
     pub reads_served: u64,
+    /// Reads that a lease has spared their round (counter).
+    pub lease_reads: u64,
     /// Commands sent to other cores (counter).
     pub forwarded: u64,
     /// Commands of other cores received (counter).

@@ -7,6 +7,7 @@ use hashbrown::HashMap;
 use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
 use crate::core::groups::{Groups, Memo};
+use crate::core::leases::Promises;
 use crate::core::pending_reads::PendingReads;
 use crate::core::read_rounds::ReadRounds;
 use crate::group::clocks::Clocks;
@@ -89,6 +90,7 @@ pub(super) struct Context {
     pub(super) sends: Vec<(CoreAddr, PeerMessage)>,
     pub(super) signals: SignalQueue,
     pub(super) read_rounds: ReadRounds,
+    pub(super) promises: Promises,
     /// The nodes that answer pings.
     pub(super) answering: Vec<NodeId>,
     pub(super) memos: Memos,
@@ -184,7 +186,7 @@ impl Context {
         effects.loads.append(&mut self.loads);
         self.reads.issue(effects);
         effects.sends.append(&mut self.sends);
-        self.read_rounds.send(&mut self.signals);
+        self.read_rounds.send(self.lease_clock(), &mut self.signals);
         self.signals.flush(&mut effects.sends);
         let map = &self.config.map;
 

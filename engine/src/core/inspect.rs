@@ -62,6 +62,24 @@ pub struct Stored {
 pub struct View(ViewId);
 
 impl Core {
+    /// Whether it would serve a read of a group by a lease when its boot clock shows `boot_ms`.
+    pub fn has_lease(&self, group: GroupId, boot_ms: u64) -> bool {
+        let group = self.ctx.groups.get(group).filter(|_| self.ctx.config.has_leases);
+        group.is_some_and(|group| self.ctx.read_rounds.has_lease(group, boot_ms))
+    }
+
+    /// Whether its leader of a group would rely on a promise of `node` then.
+    pub fn relies_on(&self, node: NodeId, group: GroupId, boot_ms: u64) -> bool {
+        let group = self.ctx.groups.get(group).filter(|group| group.raft.may_use_lease());
+        group.is_some_and(|group| self.ctx.read_rounds.has_promise(node, group, boot_ms))
+    }
+
+    /// Whether a promise would keep its replica of a group from voting then.
+    pub fn is_bound(&self, group: GroupId, boot_ms: u64) -> bool {
+        let leader = self.ctx.groups.get(group).and_then(|group| group.seen_leadership().leader);
+        self.ctx.config.has_leases && self.ctx.promises.bind(group, leader, boot_ms)
+    }
+
     /// The values that the index has in the log, in any order.
     pub fn stored_values(&self) -> impl Iterator<Item = Stored> {
         let buckets = |group: &Group| group.store.buckets().len();

@@ -17,6 +17,7 @@ mod groups;
 pub(crate) mod inspect;
 mod keyspace;
 mod leadership;
+mod leases;
 mod log_release;
 mod lookahead;
 mod peers;
@@ -65,6 +66,7 @@ use crate::core::gc::Gc;
 use crate::core::groups::Groups;
 use crate::core::keyspace::{Keyspace, Step};
 use crate::core::leadership::Leaderships;
+use crate::core::leases::Promises;
 use crate::core::lookahead::Lookahead;
 use crate::core::pending_reads::PendingReads;
 use crate::core::pipeline::Pipelines;
@@ -171,6 +173,7 @@ impl Core {
             sends: Vec::new(),
             signals: SignalQueue::new(addr.core),
             read_rounds: ReadRounds::new(count, hasher.hash_one(seed)),
+            promises: Promises::default(),
             answering: Vec::new(),
             memos: Memos::default(),
             loads: Vec::new(),

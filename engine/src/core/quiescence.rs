@@ -132,6 +132,15 @@ impl Context {
                 self.read_rounds.on_follows(from.node, id, term, epoch);
                 None
             }
+            Signal::Lease(round, at) => self
+                .promise(from.node)
+                .then(|| Signal::Promise(round, at, self.read_rounds.epoch())),
+            Signal::Promise(round, at, epoch) => {
+                if let Some(now) = self.lease_clock() {
+                    self.read_rounds.on_promise(from.node, (round, at), epoch, now);
+                }
+                None
+            }
             Signal::Ping => Some(Signal::Pong),
             Signal::Pong => {
                 self.links.entry(from).and_modify(|link| link.pong = Some(self.ticks));

@@ -7,11 +7,14 @@
 //!
 //! The epoch changes before a new term is written to the log, and so before a vote or an
 //! acknowledgement of that term can leave the core.
+//!
+//! With [leases](super::leases) a round also asks for a promise, which stands in for later answers.
 
 use coracle_raft::{GroupId, NodeId, Term, quorum_value};
 
 use crate::api::signal::Signal;
 use crate::core::groups::Groups;
+use crate::core::leases::Lease;
 use crate::group::Group;
 use crate::group::signal_queue::SignalQueue;
 use crate::planted::{Bug, planted};
@@ -30,6 +33,14 @@ struct Follower {
     terms: Vec<Term>,
     /// A read waits for its answer to the next round.
     is_needed: bool,
+    /// What it has promised during `epoch`.
+    lease: Lease,
+}
+
+impl Follower {
+    fn follows(&self, group: &Group) -> bool {
+        self.terms.get(group.id.get() as usize) == Some(&group.raft.term())
+    }
 }
 
 /// Both sides of the shared rounds of one core.
@@ -66,16 +77,30 @@ impl ReadRounds {
         }
     }
 
+    pub(super) const fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
     /// A replica here has another term or leader, or is gone.
     pub(super) fn next_epoch(&mut self) {
         self.epoch += u64::from(!planted(Bug::EpochKept));
     }
 
-    /// Lets a read wait for the next round, unless its group needs a round of its own.
-    pub(super) fn read(&mut self, group: &mut Group, task: Task) {
+    /// Lets a read wait for the next round, unless its group needs a round of its own. `now` is
+    /// given if leases are on. Returns whether one has confirmed the read instead.
+    pub(super) fn read(&mut self, group: &mut Group, task: Task, now: Option<u64>) -> bool {
         let round = self.sent + u64::from(!planted(Bug::SharedRoundReused));
         if !group.read_in_round(task, round) {
-            return;
+            return false;
+        }
+        if let Some(now) = now {
+            other_voters(group)
+                .for_each(|node| self.followers.get_or_default(node).lease.need(now));
+            if self.has_lease(group, now) {
+                // Earlier reads too, so none is overtaken.
+                group.round_confirmed(round);
+                return true;
+            }
         }
         let before = self.wanted[group.id.get() as usize].replace(round);
         if before.is_none() {
@@ -84,11 +109,39 @@ impl ReadRounds {
         if before != Some(round) {
             self.ask_voters(group);
         }
+        false
+    }
+
+    /// Whether this core leads a group, and no other can now.
+    pub(super) fn has_lease(&self, group: &Group, now: u64) -> bool {
+        let raft = &group.raft;
+        let is_bound = |node| node == raft.node() || self.has_promise(node, group, now);
+        (raft.may_use_lease() || (planted(Bug::LeaseOutlivesTransfer) && group.leads()))
+            && quorum_value(raft.membership(), |node| is_bound(node).into()) > 0
+    }
+
+    /// Whether the leader of a group here may rely on a node to elect nobody now.
+    pub(super) fn has_promise(&self, node: NodeId, group: &Group, now: u64) -> bool {
+        self.followers.get(&node).is_some_and(|it| it.follows(group) && it.lease.holds(now))
+    }
+
+    /// Lets the next round go to the nodes whose promises are to be renewed.
+    pub(super) fn renew_leases(&mut self, now: u64) {
+        for follower in self.followers.values_mut().filter(|it| it.lease.is_due(now)) {
+            follower.is_needed = true;
+            self.is_due = true;
+        }
+    }
+
+    /// A node has forgotten what it promised.
+    pub(super) fn void_lease(&mut self, node: NodeId) {
+        if let Some(follower) = self.followers.get_mut(&node) {
+            follower.lease.void(self.sent);
+        }
     }
 
     fn ask_voters(&mut self, group: &Group) {
-        let (me, membership) = (group.raft.node(), group.raft.membership());
-        for &node in membership.voters.iter().chain(&membership.outgoing).filter(|&&it| it != me) {
+        for node in other_voters(group) {
             self.followers.get_or_default(node).is_needed = true;
         }
         self.is_due = true;
@@ -98,11 +151,17 @@ impl ReadRounds {
         self.is_due
     }
 
-    pub(super) fn send(&mut self, signals: &mut SignalQueue) {
-        self.send_with(signals, |follower| follower.epoch);
+    /// `now` is given if leases are on.
+    pub(super) fn send(&mut self, now: Option<u64>, signals: &mut SignalQueue) {
+        self.send_with(now, signals, |follower| follower.epoch);
     }
 
-    fn send_with(&mut self, signals: &mut SignalQueue, known: fn(&Follower) -> u64) {
+    fn send_with(
+        &mut self,
+        now: Option<u64>,
+        signals: &mut SignalQueue,
+        known: fn(&Follower) -> u64,
+    ) {
         if !std::mem::take(&mut self.is_due) {
             return;
         }
@@ -110,6 +169,10 @@ impl ReadRounds {
         for (&node, follower) in self.followers.iter_mut().filter(|(_, it)| it.is_needed) {
             follower.is_needed = false;
             signals.push(node, Signal::Round(self.sent, known(follower)));
+            if let Some(now) = now.filter(|&now| follower.lease.is_due(now)) {
+                follower.lease.asked(now);
+                signals.push(node, Signal::Lease(self.sent, now));
+            }
         }
     }
 
@@ -120,7 +183,7 @@ impl ReadRounds {
         for id in self.waiting.clone() {
             self.ask_voters(&groups[id]);
         }
-        self.send_with(signals, |_| UNKNOWN_EPOCH);
+        self.send_with(None, signals, |_| UNKNOWN_EPOCH);
     }
 
     /// Answers the round of another node, which has the list of epoch `known`.
@@ -147,6 +210,7 @@ impl ReadRounds {
         }
         if follower.epoch != epoch {
             follower.terms = vec![Term::default(); self.wanted.len()];
+            follower.lease.end();
         }
         (follower.round, follower.epoch) = (round, epoch);
         self.has_news = true;
@@ -157,6 +221,19 @@ impl ReadRounds {
         if let Some(known) = follower.and_then(|it| it.terms.get_mut(id.get() as usize)) {
             *known = term;
             self.has_news = true;
+        }
+    }
+
+    pub(super) fn on_promise(
+        &mut self,
+        from: NodeId,
+        (round, at): (u64, u64),
+        epoch: u64,
+        now: u64,
+    ) {
+        let follower = self.followers.get_mut(&from).filter(|it| it.epoch == epoch);
+        if let Some(follower) = follower.filter(|_| round > self.first && round <= self.sent) {
+            follower.lease.promised(round, at, now);
         }
     }
 
@@ -182,7 +259,7 @@ impl ReadRounds {
         let raft = &groups[id].raft;
         let reached = quorum_value(raft.membership(), |node| match self.followers.get(&node) {
             _ if node == raft.node() => self.sent,
-            Some(it) if it.terms.get(id.get() as usize) == Some(&raft.term()) => it.round,
+            Some(it) if it.follows(&groups[id]) => it.round,
             _ => 0,
         });
         if reached < oldest {
@@ -197,4 +274,9 @@ impl ReadRounds {
     pub(super) fn retain(&mut self, stays: impl Fn(NodeId) -> bool) {
         self.followers.retain(|&node, _| stays(node));
     }
+}
+
+fn other_voters(group: &Group) -> impl Iterator<Item = NodeId> {
+    let (me, membership) = (group.raft.node(), group.raft.membership());
+    membership.voters.iter().chain(&membership.outgoing).copied().filter(move |&node| node != me)
 }

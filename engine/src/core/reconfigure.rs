@@ -65,7 +65,7 @@ impl Core {
             self.create_replica(id, raft);
         }
         self.ctx.groups.wake(id);
-
+        self.ctx.guard_leases(id, &message);
         let raft = &mut self.ctx.groups[id].raft;
         raft.step(message);
         match raft.removed_in() {
@@ -166,6 +166,7 @@ impl Core {
         self.gc.groups_changed();
         ctx.read_rounds.next_epoch();
         let group = ctx.groups.remove(id);
+        ctx.promises.carry_over(id, group.seen_leadership().leader);
         self.keyspace.scans.replica_deleted(&group);
         group.close(&mut ctx.out, &mut ctx.tally, &mut ctx.drops);
         self.absent.removed(id, term);

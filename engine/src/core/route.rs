@@ -187,8 +187,9 @@ impl Core {
         }
         // With a configuration all nodes answer shared rounds.
         let shares = ctx.config.map.number() > 0 && ctx.config.read == ReadPolicy::Quorum;
+        let now = ctx.lease_clock();
         ctx.groups.change_reads(id, |group| match shares {
-            true => ctx.read_rounds.read(group, task),
+            true => ctx.counters.lease_reads += u64::from(ctx.read_rounds.read(group, task, now)),
             false => group.read(task),
         });
         if ctx.groups[id].has_reads_for_turn() {

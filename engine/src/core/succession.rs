@@ -93,6 +93,7 @@ impl Core {
         now: Leadership,
         effects: &mut Effects,
     ) {
+        self.ctx.promises.carry_over(id, before.leader);
         let is_first = self.ctx.hints[id.get() as usize].last.is_none();
         if let Some(leader) = now.leader.filter(|_| now.leader != before.leader) {
             self.ctx.counters.leader_changes += 1;

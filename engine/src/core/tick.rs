@@ -24,6 +24,7 @@ impl Core {
             self.ctx.tick_quiescence();
             self.ctx.read_rounds.repeat(&mut self.ctx.groups, &mut self.ctx.signals);
         }
+        self.ctx.tick_leases();
         for &id in &due {
             self.tick_group(id);
         }
@@ -53,6 +54,7 @@ impl Core {
 
     fn tick_group(&mut self, id: GroupId) {
         let ctx = &mut self.ctx;
+        ctx.keep_promise(id);
         let (now, config, drops) = (ctx.ticks, &ctx.config, &mut ctx.drops);
         let (out, tally) = (&mut ctx.out, &mut ctx.tally);
         let is_awake = ctx.groups.is_awake(id);

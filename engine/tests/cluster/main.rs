@@ -13,6 +13,7 @@ mod expiry;
 mod faults;
 mod keyspace;
 mod layout;
+mod leases;
 mod limits;
 mod lost;
 mod moves;

@@ -13,8 +13,8 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
-    Nowhere, checkpoint, divergence, faults, keyspace, moves, nemesis, pipeline, read_rounds,
-    refetch, repair, sessions, values, views,
+    Nowhere, checkpoint, divergence, faults, keyspace, leases, moves, nemesis, pipeline,
+    read_rounds, refetch, repair, sessions, values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -38,6 +38,27 @@ fn check<B: Copy + Into<&'static str>>(cases: &[(B, fn(), &str)]) {
         Some(_) => None,
     });
     assert_eq!(missed.collect::<Vec<_>>(), [] as [String; 0]);
+}
+
+#[test]
+fn leases_find_planted_bugs() {
+    let outlives = leases::a_promise_outlives_its_term_and_its_process;
+    check(&[
+        (Bug::LeaseByTicks, leases::a_leader_that_stood_still_serves_no_read as fn(), "stale"),
+        (Bug::LeaseFromAnswer, leases::promises_that_take_too_long_give_no_lease, "too long"),
+        (Bug::LeaseIgnoresDrift, leases::a_lease_leaves_room_for_drift, "too long"),
+        (Bug::LeaseOutlivesTransfer, leases::a_transfer_ends_the_leases_of_its_term, "is left"),
+        (Bug::LeaseOutlivesDisk, leases::a_lost_disk_takes_its_promise_with_it, "is left"),
+        (Bug::PromiseBroken, leases::short_election_timeouts_wait_for_the_lease, "early"),
+        (Bug::PromiseForgotten, outlives, "early"),
+        (Bug::PromiseEndsWithTerm, outlives, "early"),
+        (
+            Bug::PromisedAfterVote,
+            leases::no_promise_follows_a_vote_in_the_same_turn,
+            "false promise",
+        ),
+        (Bug::PromisedForever, leases::a_group_whose_leader_steps_down_elects_another, "election"),
+    ]);
 }
 
 #[test]
