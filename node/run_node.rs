@@ -14,6 +14,7 @@ pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<
         tracing::warn!(target: "node", "{warning}");
     }
     let Member { data_dir, map, announcer } = enter(&mut config)?;
+    data_dir.settle_promises(config.raft.has_leases)?;
     tracing::info!(
         target: "node",
         version = env!("CARGO_PKG_VERSION"),

@@ -159,6 +159,8 @@ pub struct RaftConfig {
     /// Seconds between two comparisons of what the replicas of a group hold; 0: never.
     /// Default: 60. Range: 0..=86400.
     pub check_seconds: u32,
+    /// Whether leaders serve reads by leases, and followers grant them. Default: false.
+    pub has_leases: bool,
 }
 
 impl RaftConfig {

@@ -2,12 +2,14 @@
 //!
 //! `LOCK` is locked by the running process and names it; `identity.json` says which node of
 //! which cluster wrote here and with which fixed counts; `starts.json` and `peers-0.json`, … are
-//! described in `starts`, `cluster.json` in `cluster_file`; `core-0`, `core-1`, … hold the logs.
+//! described in `starts`, `cluster.json` in `cluster_file`, `LEASES` in `promises`; `core-0`,
+//! `core-1`, … hold the logs.
 
 mod cluster_file;
 mod files;
 mod identity;
 mod offline;
+mod promises;
 mod sealed;
 mod starts;
 

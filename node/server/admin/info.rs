@@ -169,6 +169,7 @@ fn stats(w: &mut Writer<'_>) {
     w.sum("coracle_committed", |core| core.committed);
     w.sum("coracle_applied", |core| core.applied);
     w.sum("coracle_reads_served", |core| core.reads_served);
+    w.sum("coracle_lease_reads", |core| core.lease_reads);
     w.sum("coracle_forwarded", |core| core.forwarded);
     w.sum("coracle_forwards_received", |core| core.forwards_received);
     w.sum("coracle_forwards_refused", |core| core.forwards_refused);

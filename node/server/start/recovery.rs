@@ -152,6 +152,7 @@ fn core_config(shared: &Shared, map: &ClusterMap, me: CoreAddr) -> CoreConfig {
     CoreConfig {
         election_timeout_ticks: config.raft.election_ticks,
         heartbeat_ticks: config.raft.heartbeat_ticks,
+        has_leases: config.raft.has_leases,
         check_interval_ticks: config.raft.ticks(config.raft.check_seconds),
         scrub_interval_ticks: config.raft.ticks(config.wal.scrub_seconds),
         memory_budget_bytes: usize::try_from(config.memory_per_core_bytes()).unwrap_or(usize::MAX),

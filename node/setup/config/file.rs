@@ -87,6 +87,7 @@ pub(super) struct FileRaft {
     pub(super) election_ticks: Option<u32>,
     pub(super) heartbeat_ticks: Option<u32>,
     pub(super) check_interval: Option<u32>,
+    pub(super) lease_reads: Option<bool>,
     pub(super) leaders: Option<Vec<u32>>,
 }
 

@@ -158,6 +158,10 @@ pub struct Flags {
     /// [default: 60]
     #[arg(long, env = "CORACLE_RAFT_CHECK_INTERVAL", value_name = "SECONDS")]
     pub(super) raft_check_interval: Option<u32>,
+    /// Whether leaders serve reads without asking other nodes, by leases. Safe as long as no node's
+    /// clock runs more than 10 % fast or slow [default: false]
+    #[arg(long, env = "CORACLE_RAFT_LEASE_READS", value_name = "BOOL")]
+    pub(super) raft_lease_reads: Option<bool>,
     /// Nodes that lead all groups as long as they can, for example those near the clients; the same
     /// on every node [default: all, each as many]
     #[arg(long, env = "CORACLE_RAFT_LEADERS", value_name = "NODE", value_delimiter = ',')]

@@ -299,6 +299,14 @@ pub(super) fn resolve(
             Some(60),
             u32::to_string,
         )?,
+        has_leases: r.pick(
+            "raft.lease_reads",
+            "raft_lease_reads",
+            flags.raft_lease_reads,
+            file.raft.lease_reads,
+            Some(false),
+            bool::to_string,
+        )?,
     };
     let leaders = r.pick(
         "raft.leaders",
