@@ -1,10 +1,12 @@
 //! No node gives a result before another one has heard from it since the command arrived (thesis
 //! §6.4). A history shows a missing confirmation only if a new leader has written in that moment.
+//! With leases a read may instead arrive shortly after that.
 
-use coracle_engine::Reply;
+use coracle_engine::{PROMISE_MS, Reply};
 
 use crate::event::Step;
 use crate::host::Asker;
+use crate::plan::MS;
 use crate::world::World;
 
 impl World {
@@ -16,7 +18,11 @@ impl World {
         let needs_quorum = open.is_some_and(|open| !open.call.key.is_empty())
             && !self.operators.has_shrunk
             && !matches!(reply, Reply::Error(_));
-        if needs_quorum && self.nodes[self.node_of(host)].last_heard < client.arrived {
+        let node = &self.nodes[self.node_of(host)];
+        let may_be_leased = node.leases.is_some_and(|leases| leases.is_on)
+            && open.is_some_and(|open| !open.call.writes);
+        let grace = if may_be_leased { PROMISE_MS * MS } else { 0 };
+        if needs_quorum && node.last_heard + grace < client.arrived {
             let (addr, id) = (self.hosts[host].addr, client.id);
             let text =
                 format!("{addr} answers client {id} before any other node has heard from it");

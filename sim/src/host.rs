@@ -16,6 +16,7 @@ use coracle_raft::{GroupId, LogIndex, NodeId, Raft, Role, Term};
 use crate::acquaintances::Acquaintances;
 use crate::arrival::{Arrival, Commands, Death};
 use crate::disk::SimDisk;
+use crate::leases::LeaseSetup;
 use crate::orders::OPERATOR;
 use crate::queue::Micros;
 use crate::storage::Storage;
@@ -271,6 +272,8 @@ pub(crate) struct Node {
     /// Wall clock minus true time, and how its length of a second differs.
     pub(crate) clock_ms: i64,
     pub(crate) drift_ppm: i64,
+    /// Of its last process, in runs with leases.
+    pub(crate) leases: Option<LeaseSetup>,
     /// What its disk remembers of its starts; nothing before the first.
     pub(crate) incarnations: Option<Incarnations>,
     /// The newest configuration on its disk.
@@ -321,6 +324,7 @@ impl Node {
             version,
             clock_ms: 0,
             drift_ppm,
+            leases: None,
             incarnations: None,
             configuration: None,
             copy: None,
@@ -339,14 +343,21 @@ impl Node {
 
     /// What its boot clock shows, in milliseconds.
     pub(crate) fn boot(&self, now: Micros) -> u64 {
-        let drifted = now.saturating_add_signed((now / 1_000_000).cast_signed() * self.drift_ppm);
-        drifted / 1000
+        let offset = self.leases.map_or(0, |leases| leases.boot_offset_ms);
+        offset + now.saturating_add_signed(self.drift(now)) / 1000
+    }
+
+    /// How far its clocks have run ahead. They jump once a second, but for leases they must not.
+    fn drift(&self, now: Micros) -> i64 {
+        match self.leases {
+            Some(_) => now.cast_signed() * self.drift_ppm / 1_000_000,
+            None => now.cast_signed() / 1_000_000 * self.drift_ppm,
+        }
     }
 
     /// What its wall clock shows.
     pub(crate) fn wall(&self, now: Micros) -> WallMillis {
-        let now = i64::try_from(now).unwrap_or(i64::MAX);
-        let drifted = now + now / 1_000_000 * self.drift_ppm;
+        let drifted = now.cast_signed() + self.drift(now);
         let ms = 1_700_000_000_000 + drifted / 1000 + self.clock_ms;
         WallMillis(u64::try_from(ms).unwrap_or(0))
     }

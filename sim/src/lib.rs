@@ -22,6 +22,7 @@ mod host;
 pub mod invariants;
 mod io;
 mod keyspace_ops;
+mod leases;
 mod lifecycle;
 mod locks;
 mod lost_disks;

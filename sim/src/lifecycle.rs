@@ -60,6 +60,7 @@ impl World {
         self.nodes[node].generation += 1;
         self.nodes[node].paused_until = 0;
         self.nodes[node].refused_by.clear();
+        self.nodes[node].leases.iter_mut().for_each(|leases| leases.end(self.now));
         let power = how == Crash::Power;
         let event = if power { "PowerLoss" } else { "Crash" };
         self.trace.node(self.now, self.hosts[self.hosts_of(node).start].addr, event, String::new());
@@ -155,6 +156,7 @@ impl World {
             self.nodes[node].version = self.nodes[node].version.max(PROTOCOL_FIXED);
         }
         self.counters.starts += 1;
+        self.set_up_leases(node);
         let executors = self.rng.between(1, u64::from(self.plan.cores)) as usize;
         self.nodes[node].busy = vec![self.now; executors];
         for host in self.hosts_of(node) {
@@ -245,7 +247,7 @@ impl World {
             Err(error) => return Err(self.failure("recovery", format!("{addr}: {error}"))),
         };
         disk.revive();
-        let config = CoreConfig {
+        let mut config = CoreConfig {
             seed: self.rng.next(),
             cache_bytes_max: self.plan.cache_bytes,
             value_cache_bytes_max: self.plan.disk.value_cache_bytes,
@@ -257,6 +259,7 @@ impl World {
             scrub_interval_ticks: 100 + self.plan.seed % 1000,
             ..CoreConfig::new(addr, map)
         };
+        self.nodes[node].leases.iter().for_each(|leases| leases.configure(&mut config));
         let core = Core::new(config, recovery);
         let knows_nothing = |raft: &Raft| {
             HardState { term: raft.term(), vote: raft.vote() } == HardState::FORGOTTEN

@@ -5,6 +5,7 @@
 //! run that does everything (Groce et al., "Swarm Testing", ISSTA 2012).
 
 mod changes;
+mod leases;
 mod sessions;
 
 use std::fmt;
@@ -14,6 +15,7 @@ use coracle_engine::testing;
 use coracle_raft::{GroupId, NodeId};
 
 pub use self::changes::ChangePlan;
+pub use self::leases::LeasePlan;
 pub use self::sessions::SessionPlan;
 use crate::queue::Micros;
 use crate::rng::Rng;
@@ -59,6 +61,8 @@ pub enum Profile {
     Sessions,
     /// As `moves`, and clients retry their writes in sessions.
     SessionMoves,
+    /// As `moves`, and leaders serve reads by leases.
+    Leases,
 }
 
 impl Profile {
@@ -67,7 +71,7 @@ impl Profile {
     }
 
     const fn is_condensed(self) -> bool {
-        matches!(self, Self::Moves | Self::SessionMoves)
+        matches!(self, Self::Moves | Self::SessionMoves | Self::Leases)
     }
 }
 
@@ -308,6 +312,8 @@ pub struct Plan {
     pub changes: Option<ChangePlan>,
     /// Sessions; none if clients never retry.
     pub sessions: Option<SessionPlan>,
+    /// Leases; none if every read has its round.
+    pub leases: Option<LeasePlan>,
 }
 
 impl Fault {
@@ -340,18 +346,20 @@ impl Plan {
             _ if profile.is_condensed() && rng.chance(0.25) => {
                 *rng.pick(&[Profile::Rot, Profile::Amnesia])
             }
-            Profile::Mix | Profile::Moves | Profile::Sessions | Profile::SessionMoves => {
-                *rng.pick(&[
-                    Profile::Mix,
-                    Profile::Mix,
-                    Profile::Mix,
-                    Profile::Crash,
-                    Profile::Network,
-                    Profile::Disk,
-                    Profile::Rot,
-                    Profile::Amnesia,
-                ])
-            }
+            Profile::Mix
+            | Profile::Moves
+            | Profile::Sessions
+            | Profile::SessionMoves
+            | Profile::Leases => *rng.pick(&[
+                Profile::Mix,
+                Profile::Mix,
+                Profile::Mix,
+                Profile::Crash,
+                Profile::Network,
+                Profile::Disk,
+                Profile::Rot,
+                Profile::Amnesia,
+            ]),
             chosen => chosen,
         };
         let calm = profile == Profile::Calm;
@@ -484,6 +492,7 @@ impl Plan {
             load,
             changes: None,
             sessions: None,
+            leases: None,
         }
     }
 }
@@ -562,6 +571,7 @@ impl fmt::Display for Plan {
             if faults.is_empty() { "none".to_owned() } else { faults.join(" ") },
         )?;
         self.changes.iter().try_for_each(|changes| write!(f, "; {changes}"))?;
+        self.leases.iter().try_for_each(|leases| write!(f, "; {leases}"))?;
         self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))
     }
 }

@@ -61,6 +61,8 @@ counters! {
     writes,
     /// Reads answered.
     reads,
+    /// Reads that leases confirmed.
+    lease_reads,
     /// Commands that were certainly not executed.
     refused,
     /// Commands whose outcome stayed unknown to their client.
@@ -157,6 +159,7 @@ impl Counters {
     /// Takes over what a core has counted.
     pub(crate) fn add(&mut self, stats: &CoreStats) {
         self.commits += stats.committed;
+        self.lease_reads += stats.lease_reads;
         self.elections += stats.elections_won;
         self.checkpoints += stats.checkpoints;
         self.snapshots += stats.snapshots_installed;

@@ -78,7 +78,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let started = Instant::now();
     let plan = Plan::draw(seed, options.profile, options.seconds);
     let plan = if options.fixed { plan } else { plan.with_changes(options.profile) };
-    let plan = plan.with_sessions(options.profile);
+    let plan = plan.with_sessions(options.profile).with_leases(options.profile);
     let mut world = None;
     plant_named(options.bug);
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
@@ -455,6 +455,20 @@ mod tests {
         }
         assert!(all.outcomes_learned.min(all.replies_repeated) >= 16, "{all:?}");
         assert!(all.sessions_expired.min(all.sessions_full).min(all.watches_failed) > 0, "{all:?}");
+    }
+
+    #[test]
+    fn leases_serve_reads_and_a_short_promise_is_found() {
+        let options = Options { profile: Profile::Leases, ..MOVES };
+        let mut all = Counters::default();
+        for outcome in (0..8).map(|seed| run(seed, &options, None)) {
+            assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+            all.merge(&outcome.counters);
+        }
+        assert!(all.lease_reads >= 80, "{all:?}");
+        let planted = Options { bug: Some("lease-ignores-drift"), ..options };
+        let found = (0..50).find_map(|seed| run(seed, &planted, None).failure);
+        assert_eq!(found.map(|failure| failure.kind), Some("a promise outlasts its lease"));
     }
 
     #[test]

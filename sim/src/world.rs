@@ -403,6 +403,7 @@ impl World {
         }
         self.record(host);
         self.observe(host)?;
+        self.check_leases(host, &effects.sends)?;
         self.check_versions(&effects.sends)?;
         if let Some(learned) = effects.configuration.take() {
             self.save_configuration(host, learned)?;

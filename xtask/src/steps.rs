@@ -93,8 +93,8 @@ fn build(context: &Context) -> Result<Outcome> {
 const FRESH_SEEDS: u64 = 2000;
 /// The slowest machines seen take a quarter of an hour for all of them.
 const FRESH_SECONDS: &str = "120";
-/// The time for each profile with sessions.
-const SESSION_SECONDS: &str = "20";
+/// The time for each profile with sessions or leases.
+const PROFILE_SECONDS: &str = "20";
 /// Seeds that are run twice, to see that nothing but the seed decides.
 const TWICE_SEEDS: u64 = 30;
 
@@ -104,23 +104,15 @@ fn sim(context: &Context) -> Result<Outcome> {
     let twice = format!("{fresh}..{}", fresh + TWICE_SEEDS);
     // That of the tests, which is there already.
     cargo_check(context, &["test", "--workspace", "--locked", "--no-run"])?;
-    let sessions = |profile, seconds| {
-        [
-            "--seeds",
-            &seeds,
-            "--profile",
-            profile,
-            "--seconds",
-            seconds,
-            "--at-most",
-            SESSION_SECONDS,
-        ]
+    let profile = |name, seconds| {
+        ["--seeds", &seeds, "--profile", name, "--seconds", seconds, "--at-most", PROFILE_SECONDS]
     };
-    let runs: [&[&str]; 5] = [
+    let runs: [&[&str]; 6] = [
         &["regressions"],
         &["--seeds", &seeds, "--at-most", FRESH_SECONDS],
-        &sessions("sessions", "10"),
-        &sessions("session-moves", "4"),
+        &profile("sessions", "10"),
+        &profile("session-moves", "4"),
+        &profile("leases", "4"),
         &["--seeds", &twice, "--doublecheck"],
     ];
     let mut outcome = Outcome::default();

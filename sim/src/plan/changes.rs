@@ -37,7 +37,7 @@ impl Plan {
     #[must_use]
     pub fn with_changes(mut self, profile: Profile) -> Self {
         let mut rng = Rng::new(self.seed, "changes");
-        let needs_controller = profile == Profile::Moves || profile.has_sessions();
+        let needs_controller = profile.is_condensed() || profile.has_sessions();
         if profile == Profile::Calm || (rng.chance(0.25) && !needs_controller) {
             return self;
         }
