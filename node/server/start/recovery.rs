@@ -20,7 +20,7 @@ use coracle_setup::data_dir::Starts;
 use coracle_setup::fatal::{Exit, Fatal};
 
 /// Log writes in flight per core: four instead of two gave 6 % more writes/s at saturation
-/// (docs/benchmarks.md).
+/// (docs/experiments.md).
 const WRITES_IN_FLIGHT: usize = 4;
 
 /// Reads the files of a core. Returns the core, its log, and its newest checkpoint. On a disk that
