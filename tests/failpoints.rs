@@ -35,6 +35,8 @@ enum Reached {
     Leading,
     /// By a follower whose leader ends.
     Voting,
+    /// By a node whose log has more files than it may keep.
+    Shrinking,
 }
 
 /// Each place, how many times it is passed first, and when it is reached.
@@ -60,7 +62,7 @@ const FAILPOINTS: &[(&str, u32, Reached)] = &[
     ("snap_renamed", 1, Reached::Busy),
     ("snap_manifest_switched", 1, Reached::Busy),
     ("loggc_before_recycle", 1, Reached::Busy),
-    ("loggc_before_unlink", 0, Reached::Busy),
+    ("loggc_before_unlink", 0, Reached::Shrinking),
     ("snap_install_before_swap", 2, Reached::Behind),
     ("snap_install_before_log_reset", 0, Reached::Behind),
 ];
@@ -141,6 +143,17 @@ fn check_replica(cluster: &Cluster, keys: &[String], ledger: &ledger::Ledger) {
     }
 }
 
+/// Leaves the victim with surplus files. A log that keeps to its size only reuses its files.
+fn grow_log(cluster: &mut Cluster) {
+    cluster.nodes[VICTIM].set("--wal-min-size", "192MiB");
+    cluster.nodes[VICTIM].set("--wal-max-size", "192MiB");
+    cluster.nodes[VICTIM].start();
+    cluster.wait_until_ready();
+    cluster.nodes[VICTIM].kill();
+    cluster.nodes[VICTIM].unset("--wal-min-size");
+    cluster.nodes[VICTIM].set("--wal-max-size", "64MiB");
+}
+
 /// Ends the node at one place while all are busy, and looks at what is left.
 fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) {
     let keys = Cluster::keys(name, KEYS);
@@ -162,6 +175,9 @@ fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) 
             wait_until("a node forgets its log", || newest() >= before + 4);
         };
         cluster.nodes[VICTIM].kill();
+        if reached == Reached::Shrinking {
+            grow_log(cluster);
+        }
         if reached == Reached::Leading {
             cluster.nodes[VICTIM].start_with(&points);
             cluster.wait_until_ready();
@@ -202,16 +218,18 @@ fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) 
     let behind = match reached {
         Reached::Behind => VICTIM,
         Reached::Leading => FOLLOWER,
-        Reached::Busy | Reached::Start | Reached::Voting => return,
+        Reached::Busy | Reached::Start | Reached::Voting | Reached::Shrinking => return,
     };
     let snapshots = info(&mut cluster.nodes[behind].client(), "coracle_snapshots_installed");
     assert!(snapshots > 0, "{name}: node {behind} was not far enough behind");
 }
 
 #[test]
+#[expect(clippy::print_stderr, reason = "a failed wait does not name its case")]
 fn nothing_acknowledged_is_lost_wherever_a_node_ends() {
     let mut cluster = Cluster::start(&options());
     for &failpoint in FAILPOINTS {
+        eprintln!("case {}", failpoint.0);
         end_at(&mut cluster, failpoint);
     }
     let log = cluster.nodes[VICTIM].log();
