@@ -32,26 +32,21 @@ flushes() {
   awk '{ print $16 + 0 }' "$device/stat" 2>/dev/null || echo 0
 }
 
-# Ticks in which the machine's CPUs were idle, and all ticks.
-idle_ticks() {
-  awk '$1 == "cpu" { for (i = 2; i <= 9; i++) all += $i; print $5 + $6, all }' /proc/stat
-}
-
 # The median of stage $2 on node $1.
 stage() {
   ask "$1" "coracle_usec_$2" INFO latencystats | sed 's/p50=//; s/,.*//'
 }
 
-# One line: P50, P99, both over fio's, flushes and CPU per write, busy CPUs, the stages.
+# One line: P50, P99, both over fio's, flushes and CPU per write, the stages.
 measure() {
   local flags=(--rate "$1" --connections 16 --pipeline 64) before name
   [ "$1" != one ] || flags=(--connections 1 --pipeline 1)
-  before="$(flushes) $(ticks) $(idle_ticks)"
+  before="$(flushes) $(ticks)"
   load --warmup 0 --seconds "$each" "${flags[@]}"
-  echo "$before $(flushes) $(ticks) $(idle_ticks) $(tail -n 1 "$data/fio")" |
+  echo "$before $(flushes) $(ticks) $(tail -n 1 "$data/fio")" |
     awk -v p50="$(value p50_ms)" -v p99="$(value p99_ms)" -v writes="$(value writes any)" '{
-      printf "%f %f %f %f %f %f %f", p50, p99, 1000 * p50 / $9, 1000 * p99 / $10,
-        ($5 - $1) / writes, 10000 * ($6 - $2) / writes, 100 - 100 * ($7 - $3) / ($8 - $4) }'
+      printf "%f %f %f %f %f %f", p50, p99, 1000 * p50 / $5, 1000 * p99 / $6,
+        ($3 - $1) / writes, 10000 * ($4 - $2) / writes }'
   for name in "${stages[@]}"; do printf ' %s' "$(stage 1 "$name")"; done
   echo " $(stage 2 log_write)"
 }
@@ -72,14 +67,14 @@ for ((round = 0; round < ${ROUNDS:-5}; round++)); do
   for name in "${chosen[@]}"; do measure "$name" >>"$data/$name"; done
 done
 
-printf '%-8s %8s %8s %9s %9s %13s %10s %10s\n' load 'P50 ms' 'P99 ms' P50/fio P99/fio flushes/write CPU/write 'CPUs busy'
+printf '%-8s %8s %8s %9s %9s %13s %10s\n' load 'P50 ms' 'P99 ms' P50/fio P99/fio flushes/write CPU/write
 medians "$data/fio" 1 2 | xargs | awk '{ printf "%-8s %8.2f %8.2f\n", "fio", $1 / 1000, $2 / 1000 }'
 for name in "${chosen[@]}"; do
-  medians "$data/$name" 1 7 | xargs printf '%-8s %8.2f %8.2f %9.2f %9.1f %13.2f %7.0f us %8.0f %%\n' "$name"
+  medians "$data/$name" 1 6 | xargs printf '%-8s %8.2f %8.2f %9.2f %9.1f %13.2f %7.0f us\n' "$name"
 done
 echo
 echo "# Medians of the stages on node 1, in microseconds; the last is a log write on node 2."
 printf '%-8s %7s %7s %9s %7s %7s %7s %8s %9s\n' load batch disk replicas apply reply total wake-up follower
 for name in "${chosen[@]}"; do
-  medians "$data/$name" 8 15 | xargs printf '%-8s %7.0f %7.0f %9.0f %7.0f %7.0f %7.0f %8.0f %9.0f\n' "$name"
+  medians "$data/$name" 7 14 | xargs printf '%-8s %7.0f %7.0f %9.0f %7.0f %7.0f %7.0f %8.0f %9.0f\n' "$name"
 done
