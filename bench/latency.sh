@@ -6,7 +6,7 @@
 #
 # Each round runs fio with as many writers as nodes, and then each load. ROUNDS=5 rounds of
 # SECONDS_EACH=3 seconds; medians are printed. BIN, DATA, PORT and LEADERS are as in goals.sh.
-# Needs fio.
+# Needs fio. With shorter loads the stages still show samples of the load before.
 set -eu
 cd "$(dirname "$0")/.."
 
