@@ -60,6 +60,7 @@ mod store;
 pub mod testing;
 mod values;
 
+pub use api::job::{Job, JobDone};
 pub use api::peer::{
     EntriesAnswer, EntriesWanted, Forward, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage,
     ValueAnswer, ValueWanted,
@@ -75,6 +76,7 @@ pub use command::glob::matches_name;
 pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
 pub use coracle_raft::Drain;
 pub use core::{Core, SpaceGauge};
+pub use execute::workspace::{ScriptRunner, Workspace};
 pub use group::clocks::WallClocks;
 pub use ids::{BucketId, CoreAddr, CoreId, SLOT_COUNT, SlotId, WallMillis};
 pub use recovery::{Recovery, inspect};

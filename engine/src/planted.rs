@@ -164,6 +164,43 @@ coracle_raft::planted_bugs! {
     EvictionForgotten "eviction-forgotten"
         "The retry of an evicted session is taken for a new session (thesis §6.3).";
 
+    // Transactions.
+    ReadIgnoresLock "read-ignores-lock"
+        "A read returns the old value of a key that a prepared transaction has locked (Peng and \
+         Dabek, OSDI 2010, §2.2).";
+    WriteIgnoresLock "write-ignores-lock"
+        "A write on a locked key enters the log (docs/transactions.md).";
+    LockedWhenApplied "locked-when-applied"
+        "A leader knows a lock only once its prepare is applied (docs/transactions.md).";
+    NewLeaderWritesAtOnce "new-leader-writes-at-once"
+        "A new leader takes writes before it knows the locks of earlier terms \
+         (docs/transactions.md).";
+    ConditionIgnoresLog "condition-ignores-log"
+        "A leader compares versions, though writes on those keys are not applied yet \
+         (docs/transactions.md).";
+    ReadsNotVerified "reads-not-verified"
+        "Values of several shards are returned without a second look at their versions (Afek et \
+         al., JACM 1993, double collect).";
+    MissingKeyUnversioned "missing-key-unversioned"
+        "A key that is missing twice is taken to have been missing in between (the ABA problem).";
+    ParticipantAbortsAlone "participant-aborts-alone"
+        "A shard aborts a prepared transaction after a timeout, without asking (Bernstein et al. \
+         1987, §7.4).";
+    LatePrepareAccepted "late-prepare-accepted"
+        "An abort does not block a prepare that comes after it (docs/transactions.md).";
+    UnknownDecisionRetried "unknown-decision-retried"
+        "A coordinator takes a decision without an answer for an abort (Bernstein et al. 1987, \
+         §7.4).";
+    DecisionForgottenEarly "decision-forgotten-early"
+        "A decision is dropped although a participant may lack it (Mohan et al. 1986, presumed \
+         abort).";
+    LockedKeyExpires "locked-key-expires"
+        "A key is removed at its expiry while a transaction has locked it (docs/transactions.md).";
+    CheckpointLacksTransactions "checkpoint-lacks-transactions"
+        "A checkpoint leaves out prepared transactions and decisions (Raft paper §7).";
+    SnapshotLacksTransactions "snapshot-lacks-transactions"
+        "A snapshot for a follower leaves out prepared transactions and decisions (Raft paper §7).";
+
     // Moves.
     MembershipForgotten "membership-forgotten"
         "A checkpoint releases the record of the membership at the log's base (Raft paper §7).";

@@ -149,6 +149,14 @@ impl Outcome {
         Self::Unknown(why.to_owned())
     }
 
+    /// Whether the command may have been executed without that being known.
+    pub(crate) fn is_unknown(&self) -> bool {
+        match self {
+            Self::Done(Reply::Error(text)) => text.starts_with("UNCERTAIN "),
+            other => matches!(other, Self::Unknown(_)),
+        }
+    }
+
     /// What a client is told.
     pub fn into_reply(self) -> Reply {
         match self {

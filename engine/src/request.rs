@@ -1,6 +1,6 @@
 //! A command on its way: who asked, until when, and why it can be refused.
 
-use coracle_raft::GroupId;
+use coracle_raft::{GroupId, LogIndex};
 
 use crate::command::{Access, Command};
 use crate::{BucketId, ClientId, CoreAddr, Outcome, ReadMode, Reply, Token, Via, WallMillis};
@@ -20,6 +20,23 @@ pub(crate) enum Origin {
     Step { batch: u64, step: usize },
     /// This core itself, which reads or stores a configuration.
     Controller,
+    /// A command that this core coordinates, of which this is the part of its shard of this number.
+    Coordinated { id: u64, shard: usize },
+    /// A transaction whose outcome this core passes on, to the shard of this number.
+    Ending { id: u64, shard: usize },
+}
+
+impl Origin {
+    /// Whether two commands are of one client on one bucket, so that they must keep their order.
+    pub(crate) fn shares_pipeline(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Client(a), Self::Client(b)) => {
+                (a.client, a.life, a.bucket) == (b.client, b.life, b.bucket)
+            }
+            (Self::Step { batch: a, .. }, Self::Step { batch: b, .. }) => a == b,
+            _ => false,
+        }
+    }
 }
 
 /// A command of a client, as its pipeline must know it until it is answered.
@@ -49,6 +66,8 @@ pub(crate) struct Task {
     pub(crate) hops: u8,
     /// It reads all buckets, and everything that it must see is done in all of them.
     pub(crate) settled: bool,
+    /// A read that has met locks waits for those up to this entry, not for later ones.
+    pub(crate) locks_up_to: LogIndex,
     /// Tick from which it is given up where that is certain to be harmless.
     pub(crate) deadline: u64,
 }
@@ -62,8 +81,8 @@ impl Task {
         deadline: u64,
     ) -> Self {
         let (via, read_mode, follows) = (Via::Plain, ReadMode::Leader, false);
-        let (hops, settled) = (0, false);
-        Self { origin, via, read_mode, follows, at, command, hops, settled, deadline }
+        let (hops, settled, locks_up_to) = (0, false, LogIndex::ZERO);
+        Self { origin, via, read_mode, follows, at, command, hops, settled, locks_up_to, deadline }
     }
 
     /// Bytes it holds while it waits.
@@ -116,6 +135,18 @@ pub(crate) fn overloaded(what: &str, limit: usize) -> Reply {
 /// The command was certainly not appended: the slot's group has no leader.
 pub(crate) fn not_served() -> Reply {
     Reply::error("CLUSTERDOWN Hash slot not served")
+}
+
+/// The command was certainly not appended: its time was over before it had its keys.
+pub(crate) fn contended() -> Reply {
+    Reply::error(
+        "TRYAGAIN other transactions kept its keys locked for too long, the command was not \
+         executed",
+    )
+}
+
+pub(crate) fn cross_slot() -> Reply {
+    Reply::error("CROSSSLOT Keys in request don't hash to the same slot")
 }
 
 /// A value that the command needs cannot be read from this node's disk. Nothing was executed.

@@ -18,6 +18,7 @@ mod events;
 mod faults;
 mod machine;
 mod reconfigure;
+mod scripts;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -346,6 +347,11 @@ impl Cluster {
             let slot = slot.unwrap_or_else(|| panic!("{token:?} was not asked: {reply:?}"));
             assert!(slot.is_none(), "{token:?} is answered twice: {slot:?}, {reply:?}");
             *slot = Some(reply);
+        }
+        for job in effects.jobs.drain(..) {
+            let (life, done) = (self.machines[&at].life, job.run(&mut scripts::run));
+            let event = Event::Arrival { at, life, arrival: Arrival::Input(Input::JobDone(done)) };
+            self.schedule((at, at), self.options.disk_steps.clone(), event);
         }
         let learned = effects.configuration.take();
         self.machine(at).process.as_mut().expect("as before").effects = effects;

@@ -1,5 +1,6 @@
 //! The border of a core: what goes in, what comes out.
 
+pub(crate) mod job;
 pub(crate) mod peer;
 pub(crate) mod signal;
 pub(crate) mod stats;
@@ -8,6 +9,7 @@ use coracle_control::{Configuration, Start};
 use coracle_raft::{BatchSeq, Entry, GroupId, LogIndex, LogLocation, NodeId, Record, Term};
 use std::sync::Arc;
 
+use crate::api::job::{Job, JobDone};
 use crate::api::peer::PeerMessage;
 use crate::command::Command;
 use crate::snapshot::judgement::Standing;
@@ -131,6 +133,8 @@ pub enum Input {
         /// Why it was given up, if it was.
         result: Result<(), String>,
     },
+    /// Answer to a [`Job`].
+    JobDone(JobDone),
     /// Answer to a [`Load`].
     EntriesLoaded {
         /// Whose log.
@@ -300,6 +304,8 @@ pub struct Effects {
     pub sends: Vec<(CoreAddr, PeerMessage)>,
     /// Answers to clients.
     pub replies: Vec<(Token, Reply)>,
+    /// Commands to execute away from the core. Each must be answered.
+    pub jobs: Vec<Job>,
     /// Entries to read back.
     pub loads: Vec<Load>,
     /// New leaders, to be told to people.
@@ -334,6 +340,7 @@ impl Effects {
         self.batch.is_none()
             && self.sends.is_empty()
             && self.replies.is_empty()
+            && self.jobs.is_empty()
             && self.loads.is_empty()
             && self.leaders.is_empty()
             && self.divergences.is_empty()

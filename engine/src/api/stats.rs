@@ -23,6 +23,17 @@ pub struct CoreStats {
     pub sessions: u64,
     /// What they count as, with their saved replies.
     pub session_bytes: u64,
+    /// Transactions that wait for their outcome here; one counts in each bucket that it has locked
+    /// keys in.
+    pub transactions_prepared: u64,
+    /// Commits that buckets here keep for their participants.
+    pub transactions_decided: u64,
+    /// Commands and scripts coordinated here that have written (counter).
+    pub transactions_committed: u64,
+    /// Attempts at such commands that met a lock or a changed key (counter).
+    pub transaction_conflicts: u64,
+    /// Times a leader here went to end a transaction that its coordinator had not (counter).
+    pub transactions_recovered: u64,
     /// Keys that will expire, of all groups here.
     pub keys_with_expiry: u64,
     /// Those among them that are led here.

@@ -9,8 +9,9 @@ use std::ops::Range;
 
 use coracle_raft::Payload;
 
+pub(crate) use crate::command::op::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
-use crate::command::{Access, Command};
+use crate::command::{Access, Command, two_phase};
 use crate::{SlotId, WallMillis};
 
 /// Bytes before the first argument.
@@ -70,164 +71,6 @@ pub(crate) mod ttl {
     pub(crate) const MILLIS: u8 = 1;
     /// As Unix time instead of what remains.
     pub(crate) const ABSOLUTE: u8 = 2;
-}
-
-macro_rules! ops {
-    ($(
-        $(#[$doc:meta])*
-        $op:ident = $code:literal $access:ident args $min:literal..=$max:expr,
-    )*) => {
-        /// What to do. The numbers stand in logs: never reuse or renumber one.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[repr(u8)]
-        pub(crate) enum Op {
-            $( $(#[$doc])* $op = $code, )*
-        }
-
-        impl Op {
-            const fn from_code(code: u8) -> Option<Self> {
-                match code {
-                    $( $code => Some(Self::$op), )*
-                    _ => None,
-                }
-            }
-
-            /// Whether it changes anything.
-            pub(crate) const fn access(self) -> Access {
-                match self {
-                    $( Self::$op => Access::$access, )*
-                }
-            }
-
-            /// Fewest and most arguments.
-            const fn arity(self) -> (u32, u32) {
-                match self {
-                    $( Self::$op => ($min, $max), )*
-                }
-            }
-        }
-    };
-}
-
-ops! {
-    /// Value of `key`.
-    Get = 1 Read args 1..=1,
-    /// `key value`, with flags and expiry (0: none).
-    Set = 2 Write args 2..=2,
-    /// `key suffix`.
-    Append = 3 Write args 2..=2,
-    /// Length of `key`'s value.
-    StrLen = 4 Read args 1..=1,
-    /// `key…`.
-    Del = 5 Write args 1..=u32::MAX,
-    /// `key…`.
-    Exists = 6 Read args 1..=u32::MAX,
-    /// `key delta`, the delta as 8 bytes.
-    IncrBy = 7 Write args 2..=2,
-    /// `key…`.
-    MGet = 8 Read args 1..=u32::MAX,
-    /// `key value …`.
-    MSet = 9 Write args 2..=u32::MAX,
-    /// `key start end`, the numbers as 8 bytes each.
-    GetRange = 10 Read args 3..=3,
-    /// `key offset value`, the offset as 8 bytes.
-    SetRange = 11 Write args 3..=3,
-    /// `key`.
-    GetDel = 12 Write args 1..=1,
-    /// `key`, with flags and expiry.
-    Expire = 13 Write args 1..=1,
-    /// `key`, with flags.
-    Ttl = 14 Read args 1..=1,
-    /// `key`.
-    Persist = 15 Write args 1..=1,
-    /// `key`.
-    Type = 16 Read args 1..=1,
-    /// Moves a group's log clock and removes keys that are due, in place of the expiry: at most so
-    /// many from each bucket.
-    Clock = 17 Write args 0..=0,
-    /// Nothing at all: every replica tells the others what it holds right after this entry.
-    Check = 18 Write args 0..=0,
-    /// `position count [pattern]`, the numbers as 8 bytes each: keys of a group's slots from this
-    /// slot and position on.
-    Scan = 19 Read args 2..=3,
-    /// How many keys a group has.
-    Size = 20 Read args 0..=0,
-    /// `dice`, 8 bytes that choose one key of a group.
-    RandomKey = 21 Read args 1..=1,
-    /// Forgets all keys of a group.
-    Flush = 22 Write args 0..=0,
-    /// `pattern`: the keys of all groups. Only as a client's command, never in one group.
-    Keys = 23 Read args 1..=1,
-    /// `key`, with flags and expiry.
-    GetEx = 24 Write args 1..=1,
-    /// `key value …`.
-    MSetNx = 25 Write args 2..=u32::MAX,
-    /// `key increment`, the increment as text.
-    IncrByFloat = 26 Write args 2..=2,
-    /// `command…`: encoded commands on keys of one bucket, executed as one.
-    Exec = 27 Write args 1..=u32::MAX,
-    /// `key version`, the version as 8 bytes: only within [`Op::Exec`], which does nothing if the
-    /// key has another one.
-    Unchanged = 28 Read args 2..=2,
-    /// `key…`: the entry that changed each key last, 0 if there is no such key.
-    Version = 29 Read args 1..=u32::MAX,
-    /// `command…`: encoded writes on keys of one bucket for its leader, which executes each on its
-    /// own. Never in a log.
-    Writes = 30 Write args 1..=u32::MAX,
-    /// The same with reads.
-    Reads = 31 Read args 1..=u32::MAX,
-    /// Says how many milliseconds the wall clock is ahead of log time, in place of the expiry. The
-    /// first one starts log time, at its stamp.
-    Time = 32 Write args 0..=0,
-    /// As [`Op::IncrBy`], on the counter of client ids. The client gets the id for the count.
-    NewClient = 33 Write args 2..=2,
-}
-
-impl Op {
-    /// Distance from one key to the next in the arguments; 0 if only the first one is a key.
-    const fn key_step(self) -> usize {
-        match self {
-            Self::Del | Self::Exists | Self::MGet | Self::Version => 1,
-            Self::MSet | Self::MSetNx => 2,
-            _ => 0,
-        }
-    }
-
-    /// Whether it concerns a whole group, not some keys.
-    pub(crate) const fn spans_group(self) -> bool {
-        matches!(self, Self::Scan | Self::Size | Self::RandomKey | Self::Flush | Self::Keys)
-    }
-
-    /// Whether it is several commands for the leader of their bucket.
-    pub(crate) const fn is_batch(self) -> bool {
-        matches!(self, Self::Writes | Self::Reads)
-    }
-
-    /// Whether its arguments are commands.
-    const fn has_parts(self) -> bool {
-        self.is_batch() || matches!(self, Self::Exec)
-    }
-
-    /// Whether it may be a part of another command.
-    const fn is_part(self) -> bool {
-        !self.spans_group()
-            && !self.has_parts()
-            && !matches!(self, Self::Clock | Self::Check | Self::Time)
-    }
-
-    /// Whether applying it can make the store larger.
-    const fn adds_memory(self) -> bool {
-        matches!(
-            self,
-            Self::Set
-                | Self::Append
-                | Self::IncrBy
-                | Self::IncrByFloat
-                | Self::MSet
-                | Self::MSetNx
-                | Self::SetRange
-        )
-    }
 }
 
 /// What stands before the arguments.
@@ -293,7 +136,9 @@ pub(crate) fn restamped(command: &Command, at: u64) -> Command {
 pub(crate) fn with_stamp(bytes: &[u8], at: u64) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     let starts: Vec<usize> = match op_of(&bytes).filter(|op| op.has_parts()) {
-        Some(_) => View::parse(&bytes).map_or(vec![], |it| it.ranges().map(|at| at.0).collect()),
+        Some(_) => {
+            View::parse(&bytes).map_or(vec![], |it| it.part_ranges().map(|at| at.0).collect())
+        }
         None => vec![],
     };
     restamp(&mut bytes, at);
@@ -358,7 +203,7 @@ impl<'a> View<'a> {
         let view = Self::parse_one(bytes)?;
         let part = |(start, end)| Self::parse_one(&bytes[start..end]);
         let is_part = |range| part(range).is_some_and(|part| part.op.is_part());
-        (!view.op.has_parts() || view.ranges().all(is_part)).then_some(view)
+        (!view.op.has_parts() || view.part_ranges().all(is_part)).then_some(view)
     }
 
     /// The same for bytes that have passed [`View::parse`].
@@ -400,6 +245,7 @@ impl<'a> View<'a> {
             Op::SetRange | Op::Unchanged => view.arg(1).len() == 8,
             Op::Scan => view.arg(0).len() == 8 && view.arg(1).len() == 8,
             Op::RandomKey => view.arg(0).len() == 8,
+            op if op.is_two_phase() || op == Op::Fetch => two_phase::is_well_formed(&view),
             _ => true,
         };
         let tag_bytes = if view.has_tag() { TAG_BYTES } else { 0 };
@@ -468,15 +314,50 @@ impl<'a> View<'a> {
 
     /// The commands that it is made of; none if it is one itself.
     pub(crate) fn parts(&self) -> impl Iterator<Item = Self> + use<'a> {
-        let (bytes, count) = (self.bytes, if self.op.has_parts() { usize::MAX } else { 0 });
+        let bytes = self.bytes;
         let part = move |(start, end)| Self::parse_one(&bytes[start..end]);
-        self.ranges().take(count).map(move |range| part(range).expect("checked by parse"))
+        self.part_ranges().map(move |range| part(range).expect("checked by parse"))
+    }
+
+    fn part_ranges(&self) -> impl Iterator<Item = (usize, usize)> + use<'a> {
+        let count = if self.op.has_parts() { usize::MAX } else { 0 };
+        self.ranges().take(count).skip(self.op.leading_args())
+    }
+
+    /// Its parts, or itself if it has none.
+    pub(crate) fn steps(&self) -> impl Iterator<Item = Self> + use<'a> {
+        (!self.op.has_parts()).then_some(*self).into_iter().chain(self.parts())
+    }
+
+    /// All arguments.
+    pub(crate) fn args(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let bytes = self.bytes;
+        self.ranges().map(move |(start, end)| &bytes[start..end])
+    }
+
+    /// Whether it, or one of its parts, is only for a coordinator.
+    pub(crate) fn needs_coordinator(&self) -> bool {
+        self.steps().any(|step| step.op.needs_coordinator())
+    }
+
+    /// For a command without parts: whether the values of its keys matter.
+    pub(crate) fn needs_values(&self) -> bool {
+        self.op.needs_values() || self.shows_values()
+    }
+
+    /// Whether it, or one of its parts, can change a key.
+    pub(crate) fn may_write(&self) -> bool {
+        self.steps().any(|step| match step.op {
+            Op::Script => !step.script().mode.is_read_only,
+            op => op.access() == Access::Write,
+        })
     }
 
     /// Whether the reply has values of its keys in it.
     pub(crate) fn shows_values(&self) -> bool {
         match self.op {
             Op::Get | Op::MGet | Op::GetRange | Op::GetDel | Op::GetEx => true,
+            Op::Fetch => self.expires_at > 0,
             Op::Set => self.flags & set::GET != 0,
             _ => self.parts().any(|part| part.shows_values()),
         }
@@ -506,18 +387,18 @@ impl<'a> View<'a> {
 
     /// The keys among its own arguments.
     fn own_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let bytes = self.bytes;
         let (step, take) = match self.op.key_step() {
-            0 if self.op.spans_group() || self.op.has_parts() => (1, 0),
+            0 if self.op.spans_group() || self.op.has_parts() || self.op.is_two_phase() => (1, 0),
             0 => (1, 1),
+            _ if self.op == Op::Script => (1, self.counted_keys()),
             step => (step, usize::MAX),
         };
-        self.ranges().step_by(step).take(take).map(move |(start, end)| &bytes[start..end])
+        self.args().skip(self.op.leading_args()).step_by(step).take(take)
     }
 
-    /// Whether it may have more than one key.
-    pub(crate) const fn is_multi_key(&self) -> bool {
-        self.op.key_step() > 0 || self.op.has_parts()
+    /// For [`Op::Script`] and [`Op::Fetch`]: the number that stands in place of the expiry.
+    pub(crate) fn counted_keys(&self) -> usize {
+        usize::try_from(self.expires_at).unwrap_or(0)
     }
 
     /// Whether the reply is `+OK` whatever the store holds, so that it may be sent at commit,
@@ -526,7 +407,7 @@ impl<'a> View<'a> {
         match self.op {
             _ if self.has_tag() => false,
             Op::Set => self.flags & !(set::KEEP_TTL | TIMED) == 0,
-            Op::MSet => true,
+            Op::MSet | Op::Apply | Op::Prepare | Op::Finish | Op::Forget => true,
             _ => false,
         }
     }

@@ -10,9 +10,12 @@ pub(crate) mod encoding;
 pub(crate) mod glob;
 mod keyspace;
 mod once;
+mod op;
+mod script;
 mod table;
 mod tag;
 mod transaction;
+pub(crate) mod two_phase;
 
 use coracle_raft::Payload;
 
@@ -25,6 +28,7 @@ pub use decode::{
 pub(crate) use decode::{NOT_A_FLOAT, NOT_AN_INTEGER, TOO_LONG};
 pub use once::Once;
 pub(crate) use once::already_acknowledged;
+pub use script::{Script, ScriptMode, script};
 pub use table::{CommandId, SPECS, Scope, Spec, lookup};
 pub use tag::{SessionLimits, SessionTag};
 pub(crate) use tag::{client_id, is_client_id};
@@ -43,7 +47,7 @@ pub enum Access {
     Write,
 }
 
-/// A command on keys of one bucket, checked and encoded. The same bytes are forwarded between
+/// A command on keys, checked and encoded. The same bytes are forwarded between
 /// nodes, stand in the log, and are executed; they are checked once, when a `Command` is made of
 /// them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,6 +110,11 @@ impl Command {
             let payload = Payload::new(part.bytes(), crc32c::crc32c(part.bytes()));
             Self { payload, slot: part.slot, op: part.op }
         })
+    }
+
+    /// Whether only a coordinator can execute it, wherever its keys are.
+    pub(crate) fn needs_coordinator(&self) -> bool {
+        self.op.needs_coordinator() || (self.op == Op::Exec && self.view().needs_coordinator())
     }
 
     /// Whether it is a write that answers with a value.

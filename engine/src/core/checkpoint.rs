@@ -272,8 +272,9 @@ fn open_section(
     }
     let about = About { group: id, bucket: bucket_id, at, clock, values_from };
     let mut draft = SectionDraft::new(about);
-    if !planted(Bug::CheckpointLacksSessions) {
-        draft.set_sessions(group.store.buckets()[bucket].sessions());
-    }
+    let tables = group.store.buckets()[bucket].tables();
+    let lacking = tables
+        .without(planted(Bug::CheckpointLacksSessions), planted(Bug::CheckpointLacksTransactions));
+    draft.set_tables(lacking.as_ref().unwrap_or(tables));
     Some(OpenSection { view, draft })
 }

@@ -7,12 +7,14 @@ mod checkpoint;
 mod cluster;
 mod consistency_check;
 mod context;
+mod coordinator;
 mod disk_space;
 mod entry_repair;
 mod forward;
 mod forwarded_batch;
 mod gc;
 mod groups;
+mod held_commands;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod inspect;
 mod keyspace;
@@ -59,6 +61,7 @@ use crate::core::cluster::intake::Intake;
 use crate::core::cluster::moves::Moves;
 use crate::core::cluster::replicas::Absent;
 use crate::core::context::{Context, LeaderHint, Link, Memos};
+use crate::core::coordinator::Coordinator;
 use crate::core::entry_repair::EntryRepairs;
 use crate::core::forward::{Forwards, Parked};
 use crate::core::forwarded_batch::{Answered, ForwardedBatches};
@@ -98,6 +101,7 @@ pub struct Core {
     forwards: Forwards,
     parked: Parked,
     keyspace: Keyspace,
+    coordinator: Coordinator,
     leaderships: Leaderships,
     controller: Controller,
     moves: Moves,
@@ -188,6 +192,7 @@ impl Core {
         Self {
             pipelines: Pipelines::new(hasher.clone()),
             forwarded_batches: ForwardedBatches::new(hasher.clone()),
+            coordinator: Coordinator::new(hasher.hash_one(addr)),
             forwards: Forwards::new(hasher.hash_one(seed), hasher),
             parked: Parked::default(),
             keyspace: Keyspace::new(seed),
@@ -245,6 +250,7 @@ impl Core {
             Input::Checkpointed { number, result } => {
                 self.checkpoints.finished(&mut self.ctx, number, result);
             }
+            Input::JobDone(done) => self.job_done(done),
             Input::EntriesLoaded { group, first, entries } => {
                 self.entry_repairs.entries_loaded(&mut self.ctx, group, first, entries);
             }
@@ -322,6 +328,7 @@ impl Core {
             self.ctx.counters.batches += 1;
         }
         self.send_outcomes(effects);
+        effects.jobs.append(&mut self.coordinator.jobs);
         effects.checkpoint.append(&mut self.checkpoints.work);
         effects.values_from = self.checkpoints.values_from.take().or(effects.values_from);
         effects.scan = self.gc.wanted.take().or(effects.scan);
@@ -333,6 +340,7 @@ impl Core {
     pub fn has_pending(&self, mode: Drain) -> bool {
         self.pipelines.are_ready()
             || self.ctx.has_effects()
+            || !self.coordinator.jobs.is_empty()
             || !self.checkpoints.work.is_empty()
             || self.checkpoints.values_from.is_some()
             || self.gc.wanted.is_some()
@@ -456,6 +464,9 @@ impl Core {
                 ValueWait::Other(waiter, wanted) => self.ctx.reads.want(id, wanted, waiter),
             }
         }
+        if self.ctx.groups[id].has_commands_to_release() {
+            self.release_held(id);
+        }
         if has_time_now {
             // Those with times to live have waited for it.
             self.retry_parked(id);
@@ -515,6 +526,8 @@ impl Core {
                 let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
                 self.go_on(step);
             }
+            Origin::Coordinated { id, shard } => self.shard_answered(id, shard, outcome),
+            Origin::Ending { id, shard } => self.ending_answered(id, shard, outcome),
             Origin::Batch(id) => {
                 let out = &mut self.ctx.out;
                 let rest = self.forwarded_batches.answered(id, outcome, out);

@@ -268,6 +268,7 @@ impl Core {
                 || (*via == Via::Plain
                     && (access == Access::Write || *read_mode == ReadMode::Leader));
             let is_single = command.is_transaction()
+                || command.needs_coordinator()
                 || command.changes_and_shows()
                 || !is_for_leader
                 || self.ctx.session_refusal(command).is_some();
@@ -347,6 +348,9 @@ impl Core {
         }
         let mut task = Task::new(origin, command, at, self.ctx.deadline());
         (task.via, task.read_mode, task.follows) = (via, read_mode, order == Order::Follows);
+        if task.command.needs_coordinator() || bucket.is_none() {
+            return self.coordinate(task);
+        }
         self.route(task);
     }
 
@@ -363,16 +367,18 @@ impl Core {
         Origin::Client(ClientCommand { client, life: pipeline.life, token, access, bucket })
     }
 
-    /// `None` for a command that concerns all buckets.
+    /// `None` for a command that concerns several buckets, or all.
     fn bucket_of(&self, command: &Command) -> Option<BucketId> {
-        (!command.spans_groups()).then(|| self.ctx.config.map.bucket_of(command.slot()))
+        let is_in_one = !command.spans_groups() && !self.ctx.spans_buckets(command);
+        is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
     }
 
     /// The term in which this core would take the command as leader.
     fn led_term(&self, command: &Command) -> Option<Term> {
         let group = self.ctx.config.map.group_of_slot(command.slot());
         let here = self.ctx.groups.get(group)?;
-        let takes = here.raft.accepts_proposals() && here.can_stamp();
+        let takes =
+            here.raft.accepts_proposals() && here.can_stamp() && !command.needs_coordinator();
         (takes && !self.parked.holds(group)).then(|| here.raft.term())
     }
 }

@@ -6,8 +6,9 @@ use crate::command::encoding::{Op, View};
 use crate::command::{Access, Command, KEY_BYTES_MAX, is_client_id};
 use crate::core::Core;
 use crate::core::context::Context;
+use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
-use crate::request::{Origin, Task, disk_full, not_served, out_of_memory, overloaded};
+use crate::request::{Origin, Task, cross_slot, disk_full, not_served, out_of_memory, overloaded};
 use crate::{CoreAddr, Outcome, ReadMode, Reply, SlotId, Via};
 
 /// Times a command is sent on at once before it waits for a tick.
@@ -99,6 +100,12 @@ impl Core {
         if command.spans_groups() && view.op != Op::Keys {
             return None;
         }
+        if view.op.is_two_phase() || view.op == Op::Fetch {
+            let group = map.group_of_slot(view.slot);
+            let fits = |key| map.group_of_slot(SlotId::of_key(key)) == group;
+            let is_sound = view.keys().all(|key| key.len() <= KEY_BYTES_MAX && fits(key));
+            return (!is_sound).then(|| Reply::error("ERR malformed command"));
+        }
         let Some(first) = view.keys().next() else {
             return Some(Reply::error("ERR the command has no key"));
         };
@@ -108,11 +115,11 @@ impl Core {
             return Some(Reply::error("ERR malformed command"));
         }
         // Of a batch its leader checks each command.
-        if view.is_multi_key() && !view.op.is_batch() {
-            let bucket = map.bucket_of(view.slot);
-            if view.keys().skip(1).any(|key| map.bucket_of(SlotId::of_key(key)) != bucket) {
-                return Some(Reply::error("CROSSSLOT Keys in request don't hash to the same slot"));
-            }
+        if !view.op.is_batch() && self.ctx.spans_buckets(command) {
+            return Some(cross_slot());
+        }
+        if command.needs_coordinator() {
+            return Some(Reply::error("ERR malformed command"));
         }
         self.ctx.session_refusal(command)
     }
@@ -128,6 +135,11 @@ impl Core {
     }
 
     fn propose(&mut self, id: GroupId, task: Task) {
+        match self.ctx.groups[id].admit(&task, &self.ctx.clocks) {
+            Admission::Free => {}
+            Admission::Waits => return self.hold(id, task),
+            Admission::Refused(vote) => return self.ctx.refuse(&task, vote),
+        }
         let view = task.command.view();
         // A cluster that is full must still be able to grow.
         let adds_memory = view.adds_memory() && view.slot != SlotId::CONTROLLER;
@@ -170,6 +182,9 @@ impl Core {
             Ok(()) => {
                 ctx.counters.proposals += 1;
                 ctx.groups.mark_for_batch(id);
+                if ctx.groups[id].has_commands_to_release() {
+                    self.release_held(id);
+                }
             }
             Err((task, ProposeError::TooManyUncommitted { .. })) => {
                 ctx.counters.refused_overload += 1;
@@ -181,6 +196,9 @@ impl Core {
     }
 
     fn read(&mut self, id: GroupId, task: Task) {
+        if task.follows && self.ctx.groups[id].holds_command_before(&task) {
+            return self.hold(id, task);
+        }
         let ctx = &mut self.ctx;
         if let Some(reply) = ctx.admit_read() {
             return ctx.refuse(&task, reply);
@@ -219,7 +237,7 @@ impl Core {
     }
 
     /// `-MOVED slot host:port` (Redis Cluster spec, "MOVED Redirection").
-    fn redirect(&mut self, to: CoreAddr, task: &Task) {
+    pub(super) fn redirect(&mut self, to: CoreAddr, task: &Task) {
         let Some(node) = self.ctx.config.map.node(to.node) else {
             return self.ctx.refuse(task, not_served());
         };
@@ -274,6 +292,16 @@ impl Core {
 }
 
 impl Context {
+    /// Whether the keys of a command are in several buckets.
+    pub(super) fn spans_buckets(&self, command: &Command) -> bool {
+        let bucket_of = |key| self.config.map.bucket_of(SlotId::of_key(key));
+        command.op().is_multi_key() && {
+            let mut keys = command.view().keys().peekable();
+            let first = keys.next().filter(|_| keys.peek().is_some()).map(bucket_of);
+            keys.any(|key| Some(bucket_of(key)) != first)
+        }
+    }
+
     /// Why a command of a session must reach no log, and no other node.
     pub(super) fn session_refusal(&self, command: &Command) -> Option<Reply> {
         if !command.has_tag() && command.op() != Op::NewClient {
@@ -312,7 +340,9 @@ impl Context {
             return Some(out_of_memory());
         }
         let limit = self.config.inflight_bytes_max;
-        if self.tally.inflight_bytes + task.size_bytes() > limit {
+        // Locks must go, however much waits.
+        let releases = matches!(task.command.op(), Op::Decide | Op::Finish);
+        if self.tally.inflight_bytes + task.size_bytes() > limit && !releases {
             self.counters.refused_overload += 1;
             return Some(overloaded("bytes of writes in flight", limit));
         }

@@ -21,6 +21,8 @@ impl Core {
             keys_led: shards.keys_led,
             sessions: shards.sessions,
             session_bytes: shards.session_bytes,
+            transactions_prepared: ctx.groups.totals().prepared as u64,
+            transactions_decided: shards.transactions_decided,
             keys_with_expiry: shards.keys_with_expiry,
             keys_led_with_expiry: shards.keys_led_with_expiry,
             keys_expired: shards.keys_expired,
@@ -67,6 +69,7 @@ impl Core {
             for bucket in group.store.buckets() {
                 sum.sessions += bucket.sessions().len() as u64;
                 sum.session_bytes += bucket.sessions().bytes() as u64;
+                sum.transactions_decided += bucket.transactions().decided().len() as u64;
             }
             sum.keys_with_expiry += expiring;
             sum.keys_led_with_expiry += leads * expiring;

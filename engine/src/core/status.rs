@@ -184,14 +184,18 @@ impl Context {
     pub(super) fn reply_bytes(&self, command: &Command) -> usize {
         /// So many bytes are in the noise.
         const SHORT: usize = 8 << 10;
-        let group = self.config.map.group_of_slot(command.slot());
-        let Some(group) = self.groups.get(group) else { return 0 };
-        let bucket = group.store.bucket(command.slot());
-        let Some(bucket) = bucket.filter(|it| it.longest_value() > SHORT) else { return 0 };
+        let with_long_values = |slot| {
+            let group = self.groups.get(self.config.map.group_of_slot(slot))?;
+            group.store.bucket(slot).filter(|bucket| bucket.longest_value() > SHORT)
+        };
+        if !command.op().is_multi_key() && with_long_values(command.slot()).is_none() {
+            return 0;
+        }
         let view = command.view();
         if !view.shows_values() {
             return 0;
         }
-        view.keys().filter_map(|key| Some(bucket.peek(key)?.value.len())).sum()
+        let len = |key| Some(with_long_values(SlotId::of_key(key))?.peek(key)?.value.len());
+        view.keys().filter_map(len).sum()
     }
 }

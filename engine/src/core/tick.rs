@@ -49,6 +49,7 @@ impl Core {
             self.retry_parked(group);
         }
         self.expire_forwards();
+        self.tick_coordinator();
         self.tick_controller();
     }
 
@@ -83,6 +84,7 @@ impl Core {
         self.leaderships.tick(id, ctx);
         ctx.tick_shedding(id);
         ctx.tick_checks(id);
+        self.tick_locks(id);
         self.tick_membership(id);
         let ctx = &mut self.ctx;
         let group = &ctx.groups[id];

@@ -1,11 +1,15 @@
 //! What commands do to a bucket and what they answer.
 
+pub(crate) mod fetch;
+mod keys;
 pub(crate) mod log_command;
 mod once;
 pub(crate) mod read;
 pub(crate) mod scan;
 pub(crate) mod transaction;
+mod two_phase;
 pub(crate) mod values;
+pub(crate) mod workspace;
 mod write;
 
 use crate::Reply;
@@ -31,6 +35,9 @@ pub(crate) fn apply(
                 true => Reply::uncertain("a snapshot holds its result"),
                 false => Reply::OK,
             });
+        }
+        if command.view.op.is_two_phase() {
+            return Ok(two_phase::execute(bucket, values, command));
         }
         once::execute(bucket, command, |bucket, command| {
             // Before anything is changed: the command comes again when the values are there.

@@ -12,7 +12,7 @@ use crate::values::located::Wanted;
 
 /// What the reply to a command counts as beside values. Limits depend on it, so it is a part of the
 /// format of the log.
-const REPLY_BYTES: usize = 128;
+pub(super) const REPLY_BYTES: usize = 128;
 
 /// Calls `run` for a command without a session, and for the first attempt of any other.
 pub(super) fn execute(
@@ -28,7 +28,7 @@ pub(super) fn execute(
     }
     // Any replica may get the retry, so all of them compute the reply.
     let reply = run(bucket, LogCommand { asked: true, ..command })?;
-    bucket.change_sessions(|sessions| sessions.save(&attempt, &reply, command.clock.log));
+    bucket.change_tables(|tables| tables.sessions.save(&attempt, &reply, command.clock.log));
     Ok(reply)
 }
 

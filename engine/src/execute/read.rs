@@ -4,8 +4,10 @@ use std::mem;
 use std::ops::Range;
 
 use crate::command::encoding::{Op, View, ttl};
+use crate::execute::fetch;
+use crate::execute::keys::Keys;
 use crate::execute::values::{FOREIGN_SLOT, Values};
-use crate::store::{Bucket, Item, LogClock, Store};
+use crate::store::{Item, LogClock, Store};
 use crate::values::located::Wanted;
 use crate::{Reply, Slice};
 
@@ -27,6 +29,18 @@ pub(crate) struct PartialReply {
 }
 
 impl PartialReply {
+    /// A list, in which null stands for the values that are `missing`.
+    pub(super) fn of_list(
+        replies: Vec<Reply>,
+        missing: Vec<(usize, Wanted)>,
+    ) -> Result<Reply, ReadBlocked> {
+        let reply = Reply::Array(replies);
+        if missing.is_empty() {
+            return Ok(reply);
+        }
+        Err(ReadBlocked::Cold(Self { reply, part: None, missing }))
+    }
+
     /// Takes out what is to be read.
     pub(crate) fn take_missing(&mut self) -> Vec<(usize, Wanted)> {
         mem::take(&mut self.missing)
@@ -68,6 +82,9 @@ pub(crate) fn read(
     view: &View<'_>,
     now: LogClock,
 ) -> Result<Reply, ReadBlocked> {
+    if view.op == Op::Fetch {
+        return fetch::fetch(store, values, view, now);
+    }
     let Some(bucket) = store.bucket(view.slot) else {
         return Ok(Reply::error(FOREIGN_SLOT));
     };
@@ -75,18 +92,14 @@ pub(crate) fn read(
 }
 
 /// The same on one bucket, when the log clock shows `clock`.
-pub(crate) fn read_bucket(
-    bucket: &Bucket,
+pub(super) fn read_bucket(
+    bucket: &impl Keys,
     clock: LogClock,
     values: &mut Values<'_>,
     view: &View<'_>,
     now: LogClock,
 ) -> Result<Reply, ReadBlocked> {
-    let get = |key: &[u8]| match bucket.get(key, clock) {
-        Some(item) if item.is_dead(now) => Err(ReadBlocked::ClockBehind),
-        Some(item) if item.value.is_missing() => Err(ReadBlocked::ValueMissing),
-        found => Ok(found),
-    };
+    let get = |key: &[u8]| readable(bucket.get(key, clock), now);
     let cold_part = |wanted, part| {
         ReadBlocked::Cold(PartialReply { reply: Reply::Null, part, missing: vec![(0, wanted)] })
     };
@@ -112,10 +125,7 @@ pub(crate) fn read_bucket(
                 let item = get(key)?;
                 bytes += item.map_or(0, |item| item.value.len());
                 if bytes > REPLY_BYTES_MAX {
-                    return Ok(Reply::error(format!(
-                        "ERR the values of these keys are too long for one reply, which holds \
-                         {REPLY_BYTES_MAX} bytes of them; ask for fewer keys at once"
-                    )));
+                    return Ok(too_long());
                 }
                 let reply = item.map_or(Ok(Reply::Null), |item| values.reply(item));
                 replies.push(reply.unwrap_or_else(|wanted| {
@@ -123,11 +133,7 @@ pub(crate) fn read_bucket(
                     Reply::Null
                 }));
             }
-            let reply = Reply::Array(replies);
-            if !missing.is_empty() {
-                return Err(ReadBlocked::Cold(PartialReply { reply, part: None, missing }));
-            }
-            reply
+            PartialReply::of_list(replies, missing)?
         }
         Op::GetRange => match one()? {
             Some(item) => {
@@ -152,6 +158,23 @@ pub(crate) fn read_bucket(
         }
         _ => Reply::error("ERR not a read"),
     })
+}
+
+/// An item that lives by the log clock, if a read may show it `now`.
+pub(super) fn readable(item: Option<&Item>, now: LogClock) -> Result<Option<&Item>, ReadBlocked> {
+    match item {
+        Some(item) if item.is_dead(now) => Err(ReadBlocked::ClockBehind),
+        Some(item) if item.value.is_missing() => Err(ReadBlocked::ValueMissing),
+        found => Ok(found),
+    }
+}
+
+/// The values that a command needs exceed [`REPLY_BYTES_MAX`].
+pub(crate) fn too_long() -> Reply {
+    Reply::error(format!(
+        "ERR the values of these keys are too long for one reply, which holds {REPLY_BYTES_MAX} \
+         bytes of them; ask for fewer keys at once"
+    ))
 }
 
 /// The entry that changed a key last; 0 if there is no such key.

@@ -76,12 +76,13 @@ pub(crate) fn read(
 }
 
 /// Whether an item can be shown: `Err` if it is past its time now and not by the log clock.
-fn shown(item: &Item, clock: LogClock, now: LogClock) -> Result<bool, ReadBlocked> {
-    match item.is_dead(clock) {
-        true => Ok(false),
-        false if item.is_dead(now) => Err(ReadBlocked::ClockBehind),
-        false => Ok(true),
+fn shown(item: &Item, store: &Store, now: LogClock) -> Result<bool, ReadBlocked> {
+    let is_dead = item.is_dead(store.clock());
+    // Locked keys do not expire.
+    if !(is_dead || item.is_dead(now)) || store.lock(item.key.bytes()).is_some() {
+        return Ok(true);
     }
+    if is_dead { Ok(false) } else { Err(ReadBlocked::ClockBehind) }
 }
 
 /// Each key is as likely as any other, as long as few have expired and are not removed.
@@ -90,7 +91,7 @@ fn random_key(store: &Store, dice: u64, now: LogClock) -> Result<Reply, ReadBloc
     for draw in 0..DRAWS_MAX.min(count) {
         let number = dice.wrapping_add(draw.wrapping_mul(0x9E37_79B9_7F4A_7C15)) % count;
         let Some(item) = usize::try_from(number).ok().and_then(|n| store.nth(n)) else { break };
-        if shown(item, store.clock(), now)? {
+        if shown(item, store, now)? {
             return Ok(Reply::Bulk(item.key.bytes().to_vec()));
         }
     }
@@ -177,7 +178,7 @@ impl Walk<'_> {
                     self.part.next = Some(Cursor { slot, position });
                     return Ok(End::Part);
                 }
-                Some(true) if shown(item, self.store.clock(), self.now)? => {
+                Some(true) if shown(item, self.store, self.now)? => {
                     let key = item.key.bytes();
                     self.bytes += key.len();
                     self.part.keys.push(Reply::Bulk(key.to_vec()));

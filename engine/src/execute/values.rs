@@ -42,7 +42,7 @@ impl Values<'_> {
     pub(super) fn recent(&self, item: &Item, located: &Located) -> Option<Slice> {
         let raft = self.raft.filter(|_| located.arg != Located::MOVED)?;
         let entry = raft.recent_entry(item.version)?;
-        let is_one = op_of(entry.payload.bytes()) != Some(Op::Exec);
+        let is_one = op_of(entry.payload.bytes()).is_some_and(Op::is_part);
         is_one.then(|| located.slice(item.key.bytes(), &entry.payload)).flatten()
     }
 

@@ -5,6 +5,7 @@ use crate::Reply;
 use crate::command::decimal::Decimal;
 use crate::command::encoding::{Op, TIMED, expire, getex, set};
 use crate::command::{NOT_A_FLOAT, NOT_AN_INTEGER, TOO_LONG, VALUE_BYTES_MAX, parse_integer};
+use crate::execute::keys::Keys;
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::{Values, not_there};
 use crate::planted::{Bug, planted};
@@ -21,17 +22,26 @@ pub(super) fn execute(
     for key in command.view.keys() {
         bucket.remove_if_expired(key, command.clock);
     }
+    execute_on(bucket, values, command)
+}
+
+/// The same on any keys, of which those of the command are not dead.
+pub(super) fn execute_on(
+    bucket: &mut impl Keys,
+    values: &mut Values<'_>,
+    command: LogCommand<'_>,
+) -> Reply {
     Write { bucket, values, command }.execute()
 }
 
 /// One write on a bucket whose dead items among the command's keys are gone.
-struct Write<'a, 'b> {
-    bucket: &'a mut Bucket,
+struct Write<'a, 'b, K> {
+    bucket: &'a mut K,
     values: &'a mut Values<'b>,
     command: LogCommand<'a>,
 }
 
-impl<'a> Write<'a, '_> {
+impl<K: Keys> Write<'_, '_, K> {
     fn execute(mut self) -> Reply {
         let LogCommand { view, index, .. } = self.command;
         match view.op {
@@ -81,10 +91,20 @@ impl<'a> Write<'a, '_> {
             | Op::RandomKey
             | Op::Unchanged
             | Op::Reads
+            | Op::Fetch
             | Op::Version => Reply::error("ERR a read stands in the log"),
-            Op::Clock | Op::Time | Op::Check | Op::Flush | Op::Exec | Op::Writes => {
-                Reply::error("ERR not a command on one bucket")
-            }
+            Op::Clock
+            | Op::Time
+            | Op::Check
+            | Op::Flush
+            | Op::Exec
+            | Op::Writes
+            | Op::Apply
+            | Op::Prepare
+            | Op::Decide
+            | Op::Finish
+            | Op::Forget
+            | Op::Script => Reply::error("ERR not a command on one bucket"),
         }
     }
 

@@ -120,6 +120,15 @@ impl Group {
         if view.op == Op::Check {
             return self.check_applied(index, turn);
         }
+        if view.op.is_two_phase() && view.op != Op::Decide {
+            // It was answered at commit.
+            for (bucket, command) in self.shares(&command) {
+                let (location, task) = (None, None);
+                let step = BlockedStep::Write { index, command, location, before, clock, task };
+                self.execute_in_order(bucket, step, turn);
+            }
+            return;
+        }
         let Some(bucket) = self.store.index_of_slot(view.slot) else {
             if let Some(task) = task {
                 turn.out.reply(task.origin, Reply::error(FOREIGN_SLOT));
@@ -127,6 +136,12 @@ impl Group {
             return;
         };
         let step = BlockedStep::Write { index, command, location, before, clock, task };
+        self.execute_in_order(bucket, step, turn);
+    }
+
+    /// Executes a command, unless it must wait for a value, or behind one that does.
+    #[inline]
+    fn execute_in_order(&mut self, bucket: usize, step: BlockedStep, turn: &mut Turn<'_, '_>) {
         if self.blocked.holds(bucket) && !planted(Bug::StalledBucketOvertaken) {
             self.blocked.push(bucket, step);
         } else if let Some((wanted, first)) = self.execute(bucket, step, &Fetched::new(), turn) {
@@ -180,6 +195,9 @@ impl Group {
                 let mut values = Values { cache: turn.cache, raft, fetched };
                 match execute::apply(&mut self.store, bucket, &mut values, applied) {
                     Ok(reply) => {
+                        if view.op.is_two_phase() {
+                            self.locks.note_change();
+                        }
                         if let Some(task) = task {
                             self.answer(task, reply, turn);
                         }
@@ -311,6 +329,16 @@ impl Group {
         self.blocked.wanted().map(|(bucket, wanted)| (bucket, wanted.clone())).collect()
     }
 
+    /// A bucket of a read in which commands wait.
+    fn blocked_bucket(&self, read: &Command) -> Option<usize> {
+        if self.blocked.is_empty() {
+            return None;
+        }
+        let slots = std::iter::once(read.slot()).chain(read.view().keys().map(SlotId::of_key));
+        let mut buckets = slots.filter_map(|slot| self.store.index_of_slot(slot));
+        buckets.find(|&bucket| self.blocked.holds(bucket))
+    }
+
     /// Answers the reads whose entries are applied.
     pub(crate) fn serve_reads(&mut self, turn: &mut Turn<'_, '_>) {
         let may_serve = self.may_serve();
@@ -318,20 +346,22 @@ impl Group {
         self.reads.settled(settled, turn.serve);
         self.deferred_reads.extend(turn.serve.drain(..));
         while !turn.out.is_full()
-            && let Some(task) = self.deferred_reads.pop_front()
+            && let Some(mut task) = self.deferred_reads.pop_front()
         {
             if !may_serve {
                 turn.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
                 continue;
             }
-            let view = task.command.view();
-            let reads_all = matches!(view.op, Op::Size | Op::RandomKey);
+            if self.locks.has_read_before(&task) {
+                self.hold_read(task, turn);
+                continue;
+            }
+            let reads_all = matches!(task.command.op(), Op::Size | Op::RandomKey);
             if reads_all && !task.settled && settled < self.applied {
                 self.reads.settle(task, self.applied);
                 continue;
             }
-            let bucket = self.store.index_of_slot(view.slot).filter(|_| !reads_all);
-            if let Some(bucket) = bucket.filter(|&bucket| self.blocked.holds(bucket)) {
+            if let Some(bucket) = self.blocked_bucket(&task.command).filter(|_| !reads_all) {
                 self.blocked.push(bucket, BlockedStep::Read(task));
                 continue;
             }
@@ -341,6 +371,11 @@ impl Group {
                 continue;
             }
             let now = self.now(turn.clocks);
+            if self.store.totals().prepared > 0 && self.meets_lock(&mut task, now) {
+                self.hold_read(task, turn);
+                continue;
+            }
+            let view = task.command.view();
             let raft = turn.cache.is_on().then_some(&self.raft);
             let mut values = Values { cache: turn.cache, raft, fetched: &Fetched::new() };
             let read = if view.op.spans_group() {

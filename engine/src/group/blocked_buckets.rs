@@ -38,7 +38,8 @@ pub(crate) enum BlockedStep {
 impl BlockedStep {
     /// Whether it must not be skipped, see [`super::Group::skip_write`].
     pub(crate) fn must_keep_its_place(&self) -> bool {
-        matches!(self, Self::Write { command, .. } if command.is_transaction() || command.has_tag())
+        matches!(self, Self::Write { command, .. }
+            if command.is_transaction() || changes_tables(command))
     }
 
     fn bytes(&self) -> usize {
@@ -47,6 +48,11 @@ impl BlockedStep {
             Self::Sweep { .. } | Self::Check { .. } | Self::Read(_) => size_of::<Self>(),
         }
     }
+}
+
+/// Whether a command leaves something that outlasts a flush.
+fn changes_tables(command: &Command) -> bool {
+    command.has_tag() || command.op().is_two_phase()
 }
 
 /// The line of one bucket; its first command waits for a value.
@@ -94,14 +100,22 @@ impl BlockedBuckets {
         }
     }
 
-    /// Whether a client or a session waits for a reply from any line.
+    /// Whether a client, a session or a transaction waits for anything in any line.
     pub(crate) fn owe_replies(&self) -> bool {
         let waits = |step: &BlockedStep| match step {
-            BlockedStep::Write { task, command, .. } => task.is_some() || command.has_tag(),
+            BlockedStep::Write { task, command, .. } => task.is_some() || changes_tables(command),
             BlockedStep::Read(_) => true,
             BlockedStep::Sweep { .. } | BlockedStep::Check { .. } => false,
         };
         self.lines.values().any(|line| line.queue.iter().any(waits))
+    }
+
+    /// The commands of the log that wait, each bucket's in their order.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = (LogIndex, &Command)> {
+        self.lines.values().flat_map(|line| &line.queue).filter_map(|step| match step {
+            BlockedStep::Write { index, command, .. } => Some((*index, command)),
+            _ => None,
+        })
     }
 
     pub(crate) const fn is_full(&self) -> bool {

@@ -61,6 +61,8 @@ impl Group {
             out.reply(task.origin, Outcome::unknown("the shard has moved to other nodes"));
         }
         out.again.extend(reads);
+        tally.held_bytes -= self.held().1;
+        out.again.extend(self.locks.take_all());
         out.again.extend(self.deferred_reads.drain(..));
         out.again.append(&mut self.ready_reads);
         out.again.extend(self.reads.overdue(u64::MAX));

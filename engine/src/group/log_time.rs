@@ -92,7 +92,7 @@ impl Group {
     }
 
     /// Whether all entries of earlier terms are applied.
-    fn knows_the_past(&self) -> bool {
+    pub(super) fn knows_the_past(&self) -> bool {
         self.raft.term_of(self.applied) == Some(self.raft.term())
     }
 

@@ -10,12 +10,15 @@ pub(crate) mod entry_locations;
 mod footprint;
 pub(crate) mod leadership;
 mod lifecycle;
+mod locked_reads;
+pub(crate) mod locks;
 pub(crate) mod log_retention;
 pub(crate) mod log_time;
 pub(crate) mod missing_values;
 pub(crate) mod read_index;
 mod reads;
 pub(crate) mod running_time;
+mod shares;
 pub(crate) mod signal_queue;
 pub(crate) mod snapshot_resume;
 pub(crate) mod snapshot_transfer;
@@ -36,6 +39,7 @@ use crate::group::blocked_buckets::BlockedBuckets;
 use crate::group::consistency::Checks;
 use crate::group::entry_locations::EntryLocations;
 use crate::group::leadership::Leadership;
+use crate::group::locks::Locks;
 use crate::group::log_retention::LogRetention;
 use crate::group::missing_values::MissingValues;
 use crate::group::read_index::Reads;
@@ -98,6 +102,7 @@ pub(crate) struct Group {
     pub(crate) raft: Raft,
     pub(crate) store: Store,
     reads: Reads,
+    locks: Locks,
     /// Whether the replicas hold the same.
     pub(crate) checks: Checks,
     /// Ordered by (term, index), which is also the order in which they were proposed.
@@ -204,6 +209,7 @@ impl Group {
             raft,
             store,
             reads: Reads::default(),
+            locks: Locks::default(),
             pending: VecDeque::new(),
             queue: VecDeque::new(),
             queue_bytes: 0,
@@ -372,6 +378,9 @@ impl Group {
     ) -> Result<(), (Task, ProposeError)> {
         match self.raft.propose(task.command.payload().clone()) {
             Ok(position) => {
+                if task.command.op().is_two_phase() {
+                    self.locks.appended(position.index, &task.command);
+                }
                 tally.inflight_bytes += task.size_bytes();
                 tally.unbatched_bytes += task.command.payload().len();
                 self.pending.push_back(Pending { position, task, early, deadline });
@@ -421,6 +430,7 @@ impl Group {
             self.clock_read = LogIndex::ZERO;
             turn.out.again.extend(self.reads.following());
             self.reads.stop_sharing();
+            turn.out.again.extend(self.locks.leadership_changed());
         }
     }
 
@@ -441,6 +451,7 @@ impl Group {
             self.apply(turn);
         }
         self.take_over_time(turn.clocks);
+        self.update_locks();
         let reads = turn.serve.len() + self.ready_reads.len() + self.deferred_reads.len();
         if reads > 0 || self.reads.are_settling() {
             turn.serve.append(&mut self.ready_reads);

@@ -289,10 +289,13 @@ impl Group {
                     .store
                     .change(bucket_index, |bucket| SnapshotReader::new(bucket, at, clock));
                 let is_move = !self.raft.membership().learners.is_empty();
-                if planted(Bug::SnapshotLacksSessions)
-                    || (is_move && planted(Bug::MoveLosesSessions))
+                let lacks_sessions = planted(Bug::SnapshotLacksSessions)
+                    || (is_move && planted(Bug::MoveLosesSessions));
+                let tables = self.store.buckets()[bucket_index].tables();
+                if let Some(tables) =
+                    tables.without(lacks_sessions, planted(Bug::SnapshotLacksTransactions))
                 {
-                    reader.drop_sessions();
+                    reader.replace_tables(&tables);
                 }
                 if planted(Bug::SnapshotIndexTooLow) {
                     reader.begin.at.index = outgoing.base.index;
@@ -426,9 +429,9 @@ impl Group {
                 self.take_items(bucket, items, turn)?;
                 record = without_long_values(bucket, index, items).ok()?;
             }
-            Piece::Sessions { bucket, index, bytes } => {
+            Piece::Tables { bucket, index, bytes } => {
                 let builder = incoming.builder.as_mut().filter(|it| is_of(it, bucket, index))?;
-                builder.add_sessions(bytes).ok()?;
+                builder.add_tables(bytes).ok()?;
             }
             Piece::End { bucket, index, digest } => {
                 let builder = incoming.builder.take()?;

@@ -11,7 +11,7 @@ use crate::group::missing_values::MissingValues;
 impl Group {
     /// Reads that wait for their read index, or for it to be applied.
     pub(crate) fn reads_open(&self) -> usize {
-        self.reads.len()
+        self.reads.len() + self.locks.held_reads()
     }
 
     /// Whether nothing is under way in it that ticks would have to look after.
@@ -21,6 +21,7 @@ impl Group {
             && !self.needs_turn(Drain::All)
             && self.pending.is_empty()
             && self.reads.len() == 0
+            && !self.locks.holds_any()
             && self.blocked.is_empty()
             && self.missing.iter().next().is_none()
             && self.outgoing.is_empty()

@@ -27,6 +27,8 @@ pub(crate) struct Tally {
     pub(crate) buckets_spared: u64,
     /// Bytes of pending proposals of all groups.
     pub(crate) inflight_bytes: usize,
+    /// Bytes of commands that wait for locks.
+    pub(crate) held_bytes: usize,
     /// Bytes of entries that were proposed or received since the last batch.
     pub(crate) unbatched_bytes: usize,
 }

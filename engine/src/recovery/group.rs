@@ -306,9 +306,9 @@ impl GroupRecovery {
                 // Its beginning was forgotten, which means that a newer snapshot is whole.
                 _ => true,
             },
-            Ok(Piece::Sessions { bucket, index, bytes }) => match self.builder.get_mut(&bucket) {
+            Ok(Piece::Tables { bucket, index, bytes }) => match self.builder.get_mut(&bucket) {
                 Some(builder) if builder.begin.at.index == index => {
-                    builder.add_sessions(bytes).is_ok()
+                    builder.add_tables(bytes).is_ok()
                 }
                 _ => true,
             },

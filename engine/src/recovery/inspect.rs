@@ -114,7 +114,7 @@ pub fn section(
         Ok(())
     };
     section::each(bytes, take).ok()?;
-    section::sessions(bytes).ok()?;
+    section::tables(bytes).ok()?;
     let section::About { group, bucket, at, clock, .. } = about;
     Some(Section { group, bucket, at, clock: clock.log, items })
 }

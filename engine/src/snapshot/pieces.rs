@@ -1,6 +1,6 @@
 //! Bucket snapshots as bytes: what stands in `State` records and in Raft snapshots.
 //!
-//! A snapshot of a bucket is a begin, pieces with items and sessions, and an end with a digest,
+//! A snapshot of a bucket is a begin, pieces with items and tables, and an end with a digest,
 //! all naming the bucket and the index they stand for. Little-endian; each is one payload. Whoever
 //! receives one writes long values as records of their own, right before the piece they came in;
 //! the piece in its log only has their length.
@@ -14,7 +14,7 @@ use crate::BucketId;
 use crate::planted::{Bug, planted};
 use crate::snapshot::judgement::{Judgement, Standing};
 use crate::store::{
-    Bucket, DropQueue, Item, Key, LogClock, Part, SMALL_VALUE_BYTES, Sessions, Value, ViewId,
+    Bucket, DropQueue, Item, Key, LogClock, Part, SMALL_VALUE_BYTES, Tables, Value, ViewId,
     item_digest,
 };
 use crate::values::cache::Cache;
@@ -32,10 +32,10 @@ const BASE: u8 = 4;
 const STANDING: u8 = 5;
 /// A begin in a group with log time: by how much the wall clock is ahead of it comes last, i64.
 const BEGIN_WITH_LOG_TIME: u8 = 6;
-const SESSIONS: u8 = 7;
+const TABLES: u8 = 7;
 
-/// More than the sessions of one bucket can have.
-const SESSIONS_BYTES_MAX: usize = 256 << 20;
+/// More than the tables of one bucket can have.
+const TABLES_BYTES_MAX: usize = 256 << 20;
 
 /// Where and when a bucket snapshot was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,12 +60,12 @@ pub(crate) enum Piece<'a> {
         items: Items<'a>,
     },
     /// The next bytes of the bucket's session table.
-    Sessions {
+    Tables {
         bucket: BucketId,
         index: LogIndex,
         bytes: &'a [u8],
     },
-    /// The snapshot is whole if the items and sessions add up to this.
+    /// The snapshot is whole if the items and tables add up to this.
     End {
         bucket: BucketId,
         index: LogIndex,
@@ -193,9 +193,9 @@ impl<'a> Piece<'a> {
                 let (bucket, index) = (bucket(&mut cursor)?, LogIndex::new(cursor.u64()?));
                 return Some(Self::Items { bucket, index, items: Items { rest: cursor.0 } });
             }
-            SESSIONS => {
+            TABLES => {
                 let (bucket, index) = (bucket(&mut cursor)?, LogIndex::new(cursor.u64()?));
-                return Some(Self::Sessions { bucket, index, bytes: cursor.0 });
+                return Some(Self::Tables { bucket, index, bytes: cursor.0 });
             }
             END => Self::End {
                 bucket: bucket(&mut cursor)?,
@@ -264,7 +264,7 @@ pub(crate) fn encode_standing(Judgement { standing, index }: Judgement) -> Paylo
     payload(bytes)
 }
 
-/// Puts together a piece with items or sessions.
+/// Puts together a piece with items or tables.
 struct PieceWriter {
     bytes: Vec<u8>,
 }
@@ -334,8 +334,8 @@ pub(crate) struct SnapshotReader {
     view: Option<ViewId>,
     /// What comes next.
     items: VecDeque<Item>,
-    /// What is left of the session table, which follows the items.
-    sessions: VecDeque<u8>,
+    /// What is left of the tables, which follow the items.
+    tables: VecDeque<u8>,
     digest: u64,
     oldest_segment: Option<u64>,
     /// Values of the next piece that were read from the disk.
@@ -349,21 +349,13 @@ impl SnapshotReader {
         let hasher = ahash::RandomState::with_seeds(at.index.get(), 1, 2, 3);
         let fetched = HashMap::with_hasher(hasher);
         let (view, items) = (Some(bucket.begin_view(at.index)), VecDeque::new());
-        let (sessions, digest) = (bucket.sessions().encode().into(), bucket.sessions().digest());
-        Self {
-            begin,
-            view,
-            items,
-            sessions,
-            digest,
-            oldest_segment: bucket.live().oldest(),
-            fetched,
-        }
+        let (tables, digest) = (bucket.tables().encode().into(), bucket.tables().digest());
+        Self { begin, view, items, tables, digest, oldest_segment: bucket.live().oldest(), fetched }
     }
 
     /// Before the first piece; only planted bugs do that.
-    pub(crate) fn drop_sessions(&mut self) {
-        (self.sessions, self.digest) = Default::default();
+    pub(crate) fn replace_tables(&mut self, tables: &Tables) {
+        (self.tables, self.digest) = (tables.encode().into(), tables.digest());
     }
 
     /// Takes the items of a piece of about `bytes_max` from the bucket, to be called before each:
@@ -431,10 +423,10 @@ impl SnapshotReader {
     /// value of it is not there.
     pub(crate) fn next(&mut self, bytes_max: usize, cache: &Cache) -> Option<(Payload, bool)> {
         let Begin { bucket, at, .. } = self.begin;
-        if self.items.is_empty() && !self.sessions.is_empty() {
-            let len = self.sessions.len().min(bytes_max.max(1));
-            let mut writer = PieceWriter::new(SESSIONS, bucket, at.index, ITEM_BYTES + len);
-            writer.bytes.extend(self.sessions.drain(..len));
+        if self.items.is_empty() && !self.tables.is_empty() {
+            let len = self.tables.len().min(bytes_max.max(1));
+            let mut writer = PieceWriter::new(TABLES, bucket, at.index, ITEM_BYTES + len);
+            writer.bytes.extend(self.tables.drain(..len));
             return Some((payload(writer.bytes), false));
         }
         if self.items.is_empty() {
@@ -487,14 +479,14 @@ pub(crate) struct SnapshotBuilder {
     pub(crate) begin: Begin,
     bucket: Bucket,
     digest: u64,
-    sessions: Vec<u8>,
+    tables: Vec<u8>,
 }
 
 impl SnapshotBuilder {
     /// `blank` is an empty bucket of the number that `begin` names.
     pub(crate) fn new(begin: Begin, mut blank: Bucket) -> Self {
         (blank.base, blank.base_clock) = (begin.at, begin.clock);
-        Self { begin, bucket: blank, digest: 0, sessions: Vec::new() }
+        Self { begin, bucket: blank, digest: 0, tables: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, item: Item) -> Result<(), Malformed> {
@@ -503,11 +495,11 @@ impl SnapshotBuilder {
         if fits { Ok(()) } else { Err(Malformed) }
     }
 
-    pub(crate) fn add_sessions(&mut self, bytes: &[u8]) -> Result<(), Malformed> {
-        if self.sessions.len() + bytes.len() > SESSIONS_BYTES_MAX {
+    pub(crate) fn add_tables(&mut self, bytes: &[u8]) -> Result<(), Malformed> {
+        if self.tables.len() + bytes.len() > TABLES_BYTES_MAX {
             return Err(Malformed);
         }
-        self.sessions.extend_from_slice(bytes);
+        self.tables.extend_from_slice(bytes);
         Ok(())
     }
 
@@ -528,9 +520,9 @@ impl SnapshotBuilder {
 
     /// The bucket, if it is what was sent.
     pub(crate) fn finish(mut self, digest: u64) -> Result<Bucket, Malformed> {
-        let found = Sessions::decode(&self.sessions).ok_or(Malformed)?;
+        let found = Tables::decode(&self.tables).ok_or(Malformed)?;
         self.digest = self.digest.wrapping_add(found.digest());
-        self.bucket.change_sessions(|sessions| *sessions = found);
+        self.bucket.change_tables(|tables| *tables = found);
         let whole = self.digest == digest && self.bucket.totals().keys as u64 == self.begin.count;
         if whole { Ok(self.bucket) } else { Err(Malformed) }
     }
@@ -625,8 +617,8 @@ mod tests {
                         builder.add(item.with(Value::Memory(value.to_vec())))?;
                     }
                 }
-                Piece::Sessions { bytes, .. } => {
-                    builder.as_mut().ok_or(Malformed)?.add_sessions(bytes)?;
+                Piece::Tables { bytes, .. } => {
+                    builder.as_mut().ok_or(Malformed)?.add_tables(bytes)?;
                 }
                 Piece::End { digest, .. } => return builder.ok_or(Malformed)?.finish(digest),
                 Piece::Base { .. } | Piece::Standing(_) => return Err(Malformed),

@@ -9,8 +9,8 @@
 //! there are, u32; and [`SEVERAL`], u32, where a single archive has the length of its last list.
 //!
 //! In a group with log time all this is followed by how many milliseconds the wall clock was ahead
-//! of it, i64, and [`WITH_LOG_TIME`], u32. A bucket that has had sessions adds their table, its
-//! length, u64, and [`WITH_SESSIONS`], u32.
+//! of it, i64, and [`WITH_LOG_TIME`], u32. A bucket that has had sessions or transactions adds its tables, their
+//! length, u64, and [`WITH_TABLES`], u32.
 
 use std::mem;
 
@@ -21,7 +21,7 @@ use rkyv::{Archive, Serialize};
 
 use crate::BucketId;
 use crate::store::chunked_vec::Chunks;
-use crate::store::{Bucket, Item, Key, LogClock, Sessions, Value};
+use crate::store::{Bucket, Item, Key, LogClock, Tables, Value};
 use crate::values::located::Located;
 
 /// Stands for a value that is in the section itself.
@@ -31,8 +31,8 @@ const IN_SECTION: u64 = u64::MAX;
 const SEVERAL: u32 = u32::MAX;
 /// Ends a section of a group with log time.
 const WITH_LOG_TIME: u32 = u32::MAX - 1;
-/// Ends a section with sessions.
-const WITH_SESSIONS: u32 = u32::MAX - 2;
+/// Ends a section with tables.
+const WITH_TABLES: u32 = u32::MAX - 2;
 /// Bytes of an archive, about; tests meet more than one.
 const ARCHIVE_BYTES: usize = if cfg!(test) { 2 << 10 } else { 1 << 30 };
 /// Where archives may begin.
@@ -82,7 +82,7 @@ pub struct SectionDraft {
     full: Vec<Content>,
     full_bytes: usize,
     last: Content,
-    sessions: Vec<u8>,
+    tables: Vec<u8>,
 }
 
 /// What goes into one archive.
@@ -103,13 +103,13 @@ impl SectionDraft {
             full: Vec::new(),
             full_bytes: 0,
             last: Content::default(),
-            sessions: Vec::new(),
+            tables: Vec::new(),
         }
     }
 
-    /// Adds the sessions, which must be as [`About::at`] has left them.
-    pub(crate) fn set_sessions(&mut self, sessions: &Sessions) {
-        self.sessions = sessions.encode();
+    /// Adds the tables, which must be as [`About::at`] has left them.
+    pub(crate) fn set_tables(&mut self, tables: &Tables) {
+        self.tables = tables.encode();
     }
 
     pub(crate) const fn about(&self) -> &About {
@@ -146,23 +146,23 @@ impl SectionDraft {
 
     /// About how many bytes [`SectionDraft::encode`] makes of it.
     pub const fn bytes(&self) -> usize {
-        self.full_bytes + self.last.archive_bytes() + self.sessions.len()
+        self.full_bytes + self.last.archive_bytes() + self.tables.len()
     }
 
     /// The section as it stands in a file. Takes long if the bucket has many keys: not to be called
     /// where anybody waits for it.
     pub fn encode(mut self) -> Vec<u8> {
-        let sessions = mem::take(&mut self.sessions);
+        let tables = mem::take(&mut self.tables);
         let ahead = self.about.clock.ahead;
         let mut bytes = self.encode_archives();
         if let Some(ahead) = ahead {
             bytes.extend_from_slice(&ahead.to_le_bytes());
             bytes.extend_from_slice(&WITH_LOG_TIME.to_le_bytes());
         }
-        if !sessions.is_empty() {
-            bytes.extend_from_slice(&sessions);
-            bytes.extend_from_slice(&(sessions.len() as u64).to_le_bytes());
-            bytes.extend_from_slice(&WITH_SESSIONS.to_le_bytes());
+        if !tables.is_empty() {
+            bytes.extend_from_slice(&tables);
+            bytes.extend_from_slice(&(tables.len() as u64).to_le_bytes());
+            bytes.extend_from_slice(&WITH_TABLES.to_le_bytes());
         }
         bytes
     }
@@ -218,10 +218,10 @@ pub(crate) fn about(bytes: &[u8]) -> Result<About, Malformed> {
     with(first?, |section| Ok(section.about(ahead)))
 }
 
-/// Puts the items and sessions of a section into `bucket`.
+/// Puts the items and tables of a section into `bucket`.
 pub(crate) fn decode(bytes: &[u8], bucket: &mut Bucket) -> Result<(), Malformed> {
-    let found = sessions(bytes)?;
-    bucket.change_sessions(|sessions| *sessions = found);
+    let found = tables(bytes)?;
+    bucket.change_tables(|tables| *tables = found);
     for archive in archives(bytes)? {
         with(archive?, |section| {
             bucket.reserve(section.items.len());
@@ -242,13 +242,13 @@ pub(crate) fn each(
     archives(bytes)?.try_for_each(|archive| with(archive?, |section| section.each(take)))
 }
 
-pub(crate) fn sessions(bytes: &[u8]) -> Result<Sessions, Malformed> {
-    Sessions::decode(split_sessions(bytes)?.1).ok_or(Malformed)
+pub(crate) fn tables(bytes: &[u8]) -> Result<Tables, Malformed> {
+    Tables::decode(split_tables(bytes)?.1).ok_or(Malformed)
 }
 
-/// Takes the sessions off the end of a section.
-fn split_sessions(bytes: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
-    let Some(rest) = bytes.strip_suffix(&WITH_SESSIONS.to_le_bytes()) else {
+/// Takes the tables off the end of a section.
+fn split_tables(bytes: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
+    let Some(rest) = bytes.strip_suffix(&WITH_TABLES.to_le_bytes()) else {
         return Ok((bytes, &[]));
     };
     let (rest, len) = rest.split_last_chunk().ok_or(Malformed)?;
@@ -257,7 +257,7 @@ fn split_sessions(bytes: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
 
 /// Takes off the end of a section what is known of log time.
 fn split_time(bytes: &[u8]) -> Result<(&[u8], Option<i64>), Malformed> {
-    let (bytes, _) = split_sessions(bytes)?;
+    let (bytes, _) = split_tables(bytes)?;
     let (rest, mark) = bytes.split_last_chunk().ok_or(Malformed)?;
     if u32::from_le_bytes(*mark) != WITH_LOG_TIME {
         return Ok((bytes, None));

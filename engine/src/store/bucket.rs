@@ -18,7 +18,9 @@ use crate::store::item::Item;
 use crate::store::live_bytes::LiveBytes;
 use crate::store::sessions::Sessions;
 use crate::store::table::{Probe, SlotTable, Walk};
+use crate::store::tables::Tables;
 use crate::store::totals::Totals;
+use crate::store::transactions::Transactions;
 use crate::store::views::{Part, View, ViewId};
 use crate::{BucketId, ClusterMap, SLOT_COUNT, SlotId};
 
@@ -58,7 +60,9 @@ pub(crate) struct Bucket {
     longest_value: usize,
     /// Views of what was here, few at any time and none most of the time.
     views: Vec<View>,
-    sessions: Sessions,
+    tables: Tables,
+    /// The newest version that a key had when it was removed, see [`Bucket::removal`].
+    removed: LogIndex,
     /// Entries up to here are already in: the bucket came from a snapshot.
     pub(crate) base: LogPosition,
     /// What the group's log clock showed there.
@@ -81,7 +85,8 @@ impl Bucket {
             digest: 0,
             longest_value: 0,
             views: Vec::new(),
-            sessions: Sessions::default(),
+            tables: Tables::default(),
+            removed: LogIndex::ZERO,
             base: LogPosition::default(),
             base_clock: LogClock::default(),
         }
@@ -188,7 +193,20 @@ impl Bucket {
             self.dirty.remove(key);
         }
         self.expiry.change(key, item.expires_at, 0);
+        self.note_removal(item.version);
         Some(*item)
+    }
+
+    /// Keys of versions up to `index` may be gone.
+    pub(super) fn note_removal(&mut self, index: LogIndex) {
+        self.removed = self.removed.max(index);
+    }
+
+    /// The version of a key that is missing. If it is the same later, on any replica, the key has
+    /// been missing all the time: one that was written since would have had a newer version.
+    pub(crate) fn removal(&self, key: &[u8]) -> LogIndex {
+        let dead = self.peek(key).map_or(LogIndex::ZERO, |item| item.version);
+        self.removed.max(self.base.index).max(dead)
     }
 
     /// Keeps an item of a slot that is changed or gone for the views that have not come to it.
@@ -277,11 +295,19 @@ impl Bucket {
     /// Removes up to `max` keys that are due.
     pub(crate) fn sweep(&mut self, clock: LogClock, max: usize) {
         for _ in 0..max {
-            let Some(key) = self.expiry.first_due(clock) else { return };
+            let Some(key) = self.first_due(clock) else { return };
             let key: Box<[u8]> = key.into();
             self.remove(&key);
             self.totals.expired += 1;
         }
+    }
+
+    /// The next key to remove. Locked keys do not expire.
+    pub(crate) fn first_due(&self, clock: LogClock) -> Option<&[u8]> {
+        let first = self.expiry.first_due(clock)?;
+        let is_free =
+            |key: &&[u8]| self.transactions().lock(key).is_none() || planted(Bug::LockedKeyExpires);
+        Some(first).filter(is_free).or_else(|| self.expiry.all_due(clock).find(is_free))
     }
 
     /// Adds what `other` holds beyond this: only a planted bug does that.
@@ -303,14 +329,24 @@ impl Bucket {
         self.longest_value
     }
 
-    pub(crate) const fn sessions(&self) -> &Sessions {
-        &self.sessions
+    pub(crate) const fn tables(&self) -> &Tables {
+        &self.tables
     }
 
-    pub(crate) fn change_sessions(&mut self, change: impl FnOnce(&mut Sessions)) {
-        self.totals.memory -= self.sessions.bytes();
-        change(&mut self.sessions);
-        self.totals.memory += self.sessions.bytes();
+    pub(crate) const fn sessions(&self) -> &Sessions {
+        &self.tables.sessions
+    }
+
+    pub(crate) const fn transactions(&self) -> &Transactions {
+        &self.tables.transactions
+    }
+
+    pub(crate) fn change_tables<R>(&mut self, change: impl FnOnce(&mut Tables) -> R) -> R {
+        self.totals.memory -= self.tables.bytes();
+        let result = change(&mut self.tables);
+        self.totals.memory += self.tables.bytes();
+        self.totals.prepared = self.tables.transactions.prepared().len();
+        result
     }
 
     pub(crate) const fn live(&self) -> &LiveBytes {
@@ -356,15 +392,15 @@ impl Bucket {
         None
     }
 
-    /// Forgets every key, and leaves what held them in the drops. Sessions stay.
+    /// Forgets every key, and leaves what held them in the drops. The tables stay.
     pub(crate) fn flush(&mut self, drops: &mut DropQueue) {
         let expiry = if planted(Bug::FlushForgetsExpiry) {
             ExpiryIndex::default()
         } else {
             mem::take(&mut self.expiry)
         };
-        let Totals { mut memory, expired, .. } = self.totals;
-        memory -= self.sessions.bytes();
+        let Totals { mut memory, prepared, expired, .. } = self.totals;
+        memory -= self.tables.bytes();
         for view in self.views.drain(..) {
             let (saved, bytes) = view.end();
             memory -= bytes;
@@ -375,7 +411,8 @@ impl Bucket {
         self.live = LiveBytes::default();
         self.dirty = BTreeSet::new();
         self.digest = 0;
-        self.totals = Totals { memory: self.sessions.bytes(), expired, ..Totals::default() };
+        self.totals =
+            Totals { memory: self.tables.bytes(), prepared, expired, ..Totals::default() };
     }
 
     /// Begins a view of what is here now: it has the effect of `at`, and of no entry after it.
@@ -427,15 +464,15 @@ impl Bucket {
         self.slot(slot).map_or(0, SlotTable::len)
     }
 
-    /// A hash of everything that replicas must agree on. Takes time in proportion to the sessions.
+    /// A hash of everything that replicas must agree on. Takes time in proportion to the tables.
     pub(crate) fn digest(&self) -> u64 {
-        self.digest.wrapping_add(self.sessions.digest())
+        self.digest.wrapping_add(self.tables.digest())
     }
 
     /// What [`Bucket::digest`] must be, from every item.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn digest_of_items(&self) -> u64 {
-        self.items().fold(self.sessions.digest(), |sum, item| {
+        self.items().fold(self.tables.digest(), |sum, item| {
             sum.wrapping_add(item_digest(item, item.expires_at))
         })
     }

@@ -48,6 +48,15 @@ impl ExpiryIndex {
         clock.is_past(first.0).then_some(&first.1)
     }
 
+    /// All keys that are due at `clock`, in the order of [`Self::first_due`].
+    pub(crate) fn all_due(&self, clock: LogClock) -> impl Iterator<Item = &[u8]> {
+        let due = move |from: u64| {
+            let later = self.due.range((from, Box::default())..);
+            later.take_while(move |(at, _)| at & LOG_TIME == from && clock.is_past(*at))
+        };
+        due(0).chain(due(LOG_TIME)).map(|(_, key)| &**key)
+    }
+
     /// Whether any key is due at `to` that was not at `from`.
     pub(crate) fn has_due_between(&self, from: LogClock, to: LogClock) -> bool {
         let is_due = |(from, to): (u64, u64)| {

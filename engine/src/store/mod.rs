@@ -16,7 +16,9 @@ mod live_bytes;
 mod prefetch;
 mod sessions;
 mod table;
+mod tables;
 mod totals;
+mod transactions;
 mod views;
 
 use ahash::RandomState;
@@ -28,9 +30,11 @@ pub(crate) use self::deferred_drop::DropQueue;
 pub(crate) use self::digest::item_digest;
 pub(crate) use self::item::{Item, Key, SMALL_VALUE_BYTES, Value};
 pub(crate) use self::prefetch::{PREFETCHED_KEYS, prefetch};
-pub(crate) use self::sessions::{Attempt, Sessions};
+pub(crate) use self::sessions::{Attempt, decode_reply, encode_reply};
 pub(crate) use self::table::Walk;
+pub(crate) use self::tables::Tables;
 pub(crate) use self::totals::Totals;
+pub(crate) use self::transactions::Lock;
 pub(crate) use self::views::{Part, VIEW_PART_KEYS, ViewId};
 use crate::planted::{Bug, planted};
 use crate::{BucketId, ClusterMap, SlotId};
@@ -68,6 +72,11 @@ impl Store {
 
     pub(crate) fn bucket(&self, slot: SlotId) -> Option<&Bucket> {
         self.buckets.get(self.index_of_slot(slot)?)
+    }
+
+    /// The prepared transaction that has locked a key.
+    pub(crate) fn lock(&self, key: &[u8]) -> Option<Lock> {
+        self.bucket(SlotId::of_key(key))?.transactions().lock(key)
     }
 
     /// Where the bucket of a slot stands among [`Store::buckets`].
@@ -117,7 +126,7 @@ impl Store {
         self.change(bucket_index, |bucket| {
             if index > bucket.base.index {
                 bucket.sweep(clock, max);
-                bucket.change_sessions(|sessions| sessions.expire(clock.log));
+                bucket.change_tables(|tables| tables.sessions.expire(clock.log));
             }
         });
     }
@@ -131,8 +140,9 @@ impl Store {
             self.change(bucket_index, |bucket| {
                 if index > bucket.base.index || planted(Bug::FlushAppliedTwice) {
                     bucket.flush(drops);
+                    bucket.note_removal(index);
                     // A bucket that waited for a value has skipped the clock entries in its line.
-                    bucket.change_sessions(|sessions| sessions.expire(now));
+                    bucket.change_tables(|tables| tables.sessions.expire(now));
                 }
             });
         }
@@ -141,7 +151,7 @@ impl Store {
     /// Buckets with keys or sessions that are due.
     pub(crate) fn buckets_due(&self, now: LogClock) -> usize {
         let due = |bucket: &&Bucket| {
-            bucket.expiry().first_due(now).is_some() || bucket.sessions().are_due(now.log)
+            bucket.first_due(now).is_some() || bucket.sessions().are_due(now.log)
         };
         self.buckets.iter().filter(due).count()
     }

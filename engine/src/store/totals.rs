@@ -19,6 +19,8 @@ pub(crate) struct Totals {
     /// Bytes of keys and values, wherever they are: equal on all replicas.
     pub(crate) data: usize,
     pub(crate) keys: usize,
+    /// Prepared transactions; one counts in each bucket that it has locks in.
+    pub(crate) prepared: usize,
     /// Keys removed because they were due, by every way this replica has applied.
     pub(crate) expired: u64,
 }
@@ -46,6 +48,7 @@ impl Totals {
         self.dirty = self.dirty - before.dirty + after.dirty;
         self.data = self.data - before.data + after.data;
         self.keys = self.keys - before.keys + after.keys;
+        self.prepared = self.prepared - before.prepared + after.prepared;
         // A bucket that comes in place of another starts counting at zero.
         self.expired += after.expired.saturating_sub(before.expired);
     }
@@ -56,6 +59,6 @@ impl Totals {
         let (dirty, listed) =
             if value.is_dirty() { (value.memory_bytes(), DIRTY_BYTES + key) } else { (0, 0) };
         let memory = ITEM_BYTES + Key::heap_bytes(key) + value.memory_bytes() + expiry + listed;
-        Self { memory, dirty, data: key + value.len(), keys: 1, expired: 0 }
+        Self { memory, dirty, data: key + value.len(), keys: 1, ..Self::default() }
     }
 }

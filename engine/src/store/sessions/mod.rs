@@ -12,6 +12,7 @@ use hashbrown::HashTable;
 use smallvec::SmallVec;
 
 use self::saved::SavedReply;
+pub(crate) use self::saved::{decode_reply, encode_reply};
 use crate::Reply;
 use crate::command::{SessionLimits, SessionTag, already_acknowledged};
 use crate::planted::{Bug, planted};

@@ -32,11 +32,7 @@ impl SavedReply {
             Reply::Status("OK") => Self::Ok,
             Reply::Null => Self::Null,
             Reply::Integer(number) => Self::Integer(*number),
-            _ => {
-                let mut bytes = Vec::with_capacity(reply.bytes());
-                write(reply, &mut bytes);
-                Self::Encoded(Box::new(payload(&bytes)))
-            }
+            _ => Self::Encoded(Box::new(payload(&encode_reply(reply)))),
         }
     }
 
@@ -63,6 +59,18 @@ impl SavedReply {
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         Some(Self::new(&read(bytes, DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))?))
     }
+}
+
+/// The bytes of a reply that is to be saved.
+pub(crate) fn encode_reply(reply: &Reply) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(reply.bytes());
+    write(reply, &mut bytes);
+    bytes
+}
+
+/// Reads what [`encode_reply`] makes; any bytes may be given.
+pub(crate) fn decode_reply(mut bytes: &[u8]) -> Option<Reply> {
+    read(&mut bytes, DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))
 }
 
 fn payload(bytes: &[u8]) -> Payload {

@@ -1,0 +1,67 @@
+//! A script with its keys and arguments. The engine does not know its language.
+
+use crate::command::encoding::{HEADER_BYTES, Header, Op, View};
+use crate::command::{COMMAND_BYTES_MAX, Command, KEY_BYTES_MAX};
+use crate::{Reply, SlotId, WallMillis};
+
+const READ_ONLY: u8 = 1;
+const RESP3: u8 = 2;
+
+/// How a script was called.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScriptMode {
+    /// It must not write.
+    pub is_read_only: bool,
+    /// Its client speaks RESP3.
+    pub is_resp3: bool,
+}
+
+/// A call of a script, as [`script()`] got it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Script<'a> {
+    /// Its source, or whatever names it for those who run it.
+    pub body: &'a [u8],
+    /// The keys that it may use.
+    pub keys: Vec<&'a [u8]>,
+    /// Its other arguments.
+    pub args: Vec<&'a [u8]>,
+    /// How it was called.
+    pub mode: ScriptMode,
+}
+
+/// The command that runs a script, in a [`Job`](crate::Job). The error is the reply to the client.
+pub fn script(
+    body: &[u8],
+    keys: &[&[u8]],
+    args: &[&[u8]],
+    mode: ScriptMode,
+    at: WallMillis,
+) -> Result<Command, Reply> {
+    if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
+        return Err(Reply::Error(format!("ERR key is longer than {KEY_BYTES_MAX} bytes")));
+    }
+    let all = [&[body], keys, args].concat();
+    let total = HEADER_BYTES + all.iter().map(|arg| 4 + arg.len()).sum::<usize>();
+    if total > COMMAND_BYTES_MAX {
+        return Err(Reply::Error(format!(
+            "ERR command of {total} bytes is larger than {COMMAND_BYTES_MAX} bytes"
+        )));
+    }
+    let slot = SlotId::of_key(keys.first().copied().unwrap_or_default());
+    let flags = u8::from(mode.is_read_only) * READ_ONLY + u8::from(mode.is_resp3) * RESP3;
+    let header = Header::new(Op::Script, slot, at);
+    Ok(Header { flags, expires_at: keys.len() as i64, ..header }.encode(&all))
+}
+
+impl<'a> View<'a> {
+    /// What an [`Op::Script`] says.
+    pub(crate) fn script(&self) -> Script<'a> {
+        let has = |flag| self.flags & flag != 0;
+        Script {
+            body: self.arg(0),
+            keys: self.keys().collect(),
+            args: self.args().skip(1).skip(self.counted_keys()).collect(),
+            mode: ScriptMode { is_read_only: has(READ_ONLY), is_resp3: has(RESP3) },
+        }
+    }
+}

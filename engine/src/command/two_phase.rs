@@ -1,0 +1,237 @@
+//! What a coordinator asks of shards, and what they answer (`docs/transactions.md`).
+//!
+//! The parts of an [`Op::Apply`] or [`Op::Prepare`] have one key each. [`Op::Unchanged`] is a
+//! condition, which the leader checks before it appends the entry. [`Op::Exists`] only locks.
+//! [`Op::Set`], [`Op::Del`], [`Op::Expire`] and [`Op::Persist`] are final, whatever the key holds.
+
+use crate::command::encoding::{Header, Op, TIMED, View};
+use crate::command::tag::TAG_BYTES;
+use crate::command::{Command, SessionTag};
+use crate::{Reply, SlotId, WallMillis};
+
+/// Bytes of an encoded ticket.
+pub(crate) const TICKET_BYTES: usize = 18;
+
+/// Flag of [`Op::Prepare`]: it waits for locked keys, instead of being refused.
+pub(crate) const WAITS: u8 = 1;
+/// Flag of [`Op::Prepare`]: it replaces the commands of an earlier one, if that still has its locks.
+pub(crate) const AGAIN: u8 = 2;
+/// Flag of [`Op::Decide`] and [`Op::Finish`]; without it they abort.
+pub(crate) const COMMIT: u8 = 1;
+/// Flag of [`Op::Forget`]: the coordinator may not know the decisions yet.
+pub(crate) const UNACKNOWLEDGED: u8 = 1;
+
+/// Names one attempt at a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket {
+    /// Counts up, and leaps over numbers that a bucket refuses, like a Lamport clock.
+    pub(crate) number: u64,
+    /// Random for each start of each core.
+    pub(crate) coordinator: u64,
+    /// The bucket of this slot logs the decision.
+    pub(crate) decider: SlotId,
+}
+
+impl Ticket {
+    /// Little-endian, in the order of the fields.
+    pub(crate) fn encode(self) -> [u8; TICKET_BYTES] {
+        let mut bytes = [0; TICKET_BYTES];
+        bytes[..8].copy_from_slice(&self.number.to_le_bytes());
+        bytes[8..16].copy_from_slice(&self.coordinator.to_le_bytes());
+        bytes[16..].copy_from_slice(&self.decider.get().to_le_bytes());
+        bytes
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (&[number, coordinator], slot) = bytes.as_chunks() else { return None };
+        let [number, coordinator] = [number, coordinator].map(u64::from_le_bytes);
+        let decider = SlotId::new(u16::from_le_bytes(slot.try_into().ok()?))?;
+        Some(Self { number, coordinator, decider })
+    }
+}
+
+/// A slot of each shard, as u16.
+pub(crate) fn encode_slots(slots: &[SlotId]) -> Vec<u8> {
+    slots.iter().flat_map(|slot| slot.get().to_le_bytes()).collect()
+}
+
+pub(crate) fn decode_slots(bytes: &[u8]) -> Option<Vec<SlotId>> {
+    let (slots, []) = bytes.as_chunks() else { return None };
+    slots.iter().map(|&slot| SlotId::new(u16::from_le_bytes(slot))).collect()
+}
+
+/// Whether the arguments that are no keys or parts are what the operation needs.
+pub(super) fn is_well_formed(view: &View<'_>) -> bool {
+    let is_ticket = |bytes| Ticket::decode(bytes).is_some();
+    match view.op {
+        Op::Fetch | Op::Apply => view.arg(0).is_empty() || is_ticket(view.arg(0)),
+        Op::Decide => {
+            let count = view.arg_count();
+            is_ticket(view.arg(0))
+                && decode_slots(view.arg(1)).is_some()
+                && (count == 2 || (count == 4 && view.arg(2).len() == TAG_BYTES))
+        }
+        Op::Forget => view.args().all(is_ticket),
+        _ => is_ticket(view.arg(0)),
+    }
+}
+
+impl<'a> View<'a> {
+    /// The transaction that a coordinator's command belongs to.
+    pub(crate) fn ticket(&self) -> Option<Ticket> {
+        let has_one = self.op.is_two_phase() || self.op == Op::Fetch;
+        has_one.then(|| Ticket::decode(self.arg(0))).flatten()
+    }
+
+    /// For [`Op::Decide`] in a session: the tag, the fingerprint, and the encoded reply to save.
+    pub(crate) fn decided_reply(&self) -> Option<(SessionTag, u32, &'a [u8])> {
+        let (tag, fingerprint) = SessionTag::decode(self.args().nth(2)?.try_into().ok()?);
+        Some((tag, fingerprint, self.arg(3)))
+    }
+}
+
+/// The leader gives it its stamp, from which times to live count.
+fn timed(op: Op, flags: u8, slot: SlotId) -> Header {
+    Header { flags: flags | TIMED, ..Header::new(op, slot, WallMillis(0)) }
+}
+
+/// Encodes a command whose first argument is a ticket, or empty.
+fn with_ticket<'a>(
+    header: Header,
+    ticket: Option<Ticket>,
+    rest: impl Iterator<Item = &'a [u8]>,
+) -> Command {
+    let ticket = ticket.map(Ticket::encode);
+    let mut args = vec![ticket.as_ref().map_or(&[][..], |bytes| bytes)];
+    for arg in rest {
+        args.push(arg);
+    }
+    header.encode(&args)
+}
+
+/// Reads keys of one shard, with the values of the first `with_values`. It does not wait for the
+/// locks of `holder`.
+pub(crate) fn fetch(holder: Option<Ticket>, keys: &[Box<[u8]>], with_values: usize) -> Command {
+    let header = Header::new(Op::Fetch, SlotId::of_key(&keys[0]), WallMillis(0));
+    let header = Header { expires_at: with_values as i64, ..header };
+    with_ticket(header, holder, keys.iter().map(|key| &**key))
+}
+
+/// The part that asks for a version of a key, 0 for none.
+pub(crate) fn condition(key: &[u8], version: i64) -> Command {
+    Header::new(Op::Unchanged, SlotId::of_key(key), WallMillis(0))
+        .encode(&[key, &version.to_le_bytes()])
+}
+
+/// The part that locks a key, whatever it holds.
+pub(crate) fn lock(key: &[u8]) -> Command {
+    Header::new(Op::Exists, SlotId::of_key(key), WallMillis(0)).encode(&[key])
+}
+
+/// Its answer is a [`Vote`].
+pub(crate) fn apply(holder: Option<Ticket>, parts: &[Command]) -> Command {
+    let bytes = parts.iter().map(|part| part.payload().bytes());
+    with_ticket(timed(Op::Apply, 0, parts[0].slot()), holder, bytes)
+}
+
+/// Its answer is a [`Vote`].
+pub(crate) fn prepare(ticket: Ticket, flags: u8, parts: &[Command]) -> Command {
+    let bytes = parts.iter().map(|part| part.payload().bytes());
+    with_ticket(timed(Op::Prepare, flags, parts[0].slot()), Some(ticket), bytes)
+}
+
+/// Commits. `participants` names the shards that are to be told; `saved` is the tag of the
+/// transaction, its fingerprint and its encoded reply. The answer is a [`Verdict`].
+pub(crate) fn commit(
+    ticket: Ticket,
+    participants: &[SlotId],
+    saved: Option<(SessionTag, u32, &[u8])>,
+) -> Command {
+    let header = timed(Op::Decide, COMMIT, ticket.decider);
+    let (ticket, participants) = (ticket.encode(), encode_slots(participants));
+    match saved {
+        Some((tag, fingerprint, reply)) => {
+            header.encode(&[&ticket, &participants, &tag.encode(fingerprint), reply])
+        }
+        None => header.encode(&[&ticket, &participants]),
+    }
+}
+
+/// Aborts, unless the transaction is committed. The answer is a [`Verdict`].
+pub(crate) fn inquire(ticket: Ticket) -> Command {
+    timed(Op::Decide, 0, ticket.decider).encode(&[&ticket.encode(), &[]])
+}
+
+/// Tells the shard of `slot` the outcome.
+pub(crate) fn finish(ticket: Ticket, slot: SlotId, is_committed: bool) -> Command {
+    timed(Op::Finish, u8::from(is_committed) * COMMIT, slot).encode(&[&ticket.encode()])
+}
+
+/// Drops decisions of one shard.
+pub(crate) fn forget(tickets: &[Ticket], flags: u8) -> Command {
+    let header = Header { flags, ..Header::new(Op::Forget, tickets[0].decider, WallMillis(0)) };
+    let tickets: Vec<_> = tickets.iter().map(|ticket| ticket.encode()).collect();
+    header.encode(&tickets.iter().map(|ticket| &ticket[..]).collect::<Vec<_>>())
+}
+
+/// What a leader says to [`Op::Apply`] or [`Op::Prepare`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Vote {
+    /// The entry is committed.
+    Yes,
+    /// It was not appended. Another attempt may pass, with a number above `floor`.
+    No { floor: u64 },
+}
+
+impl Vote {
+    pub(crate) const fn into_reply(self) -> Reply {
+        match self {
+            Self::Yes => Reply::OK,
+            Self::No { floor } => Reply::Integer(floor.cast_signed()),
+        }
+    }
+
+    /// Gives back what is no vote.
+    pub(crate) fn parse(reply: Reply) -> Result<Self, Reply> {
+        match reply {
+            Reply::Status("OK") => Ok(Self::Yes),
+            Reply::Integer(floor) => Ok(Self::No { floor: floor.cast_unsigned() }),
+            other => Err(other),
+        }
+    }
+}
+
+/// What the deciding bucket says to [`Op::Decide`].
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Verdict {
+    Committed,
+    Aborted,
+    /// It is aborted, or all its participants have applied the commit long ago.
+    Forgotten,
+    /// It is aborted, because its session has this answer to it.
+    Answered(Reply),
+}
+
+impl Verdict {
+    pub(crate) fn into_reply(self) -> Reply {
+        match self {
+            Self::Aborted => Reply::Integer(0),
+            Self::Committed => Reply::Integer(1),
+            Self::Forgotten => Reply::Integer(2),
+            Self::Answered(reply) => Reply::Array(vec![reply]),
+        }
+    }
+
+    /// Gives back what is no verdict.
+    pub(crate) fn parse(reply: Reply) -> Result<Self, Reply> {
+        match reply {
+            Reply::Integer(0) => Ok(Self::Aborted),
+            Reply::Integer(1) => Ok(Self::Committed),
+            Reply::Integer(2) => Ok(Self::Forgotten),
+            Reply::Array(mut replies) if replies.len() == 1 => {
+                Ok(Self::Answered(replies.remove(0)))
+            }
+            other => Err(other),
+        }
+    }
+}

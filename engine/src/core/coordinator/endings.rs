@@ -1,0 +1,177 @@
+//! Outcomes on their way to participants. No client waits for these.
+//!
+//! A coordinator tells each outcome, and then has the decision forgotten. Where it fails to, the
+//! leaders do: a participant asks the deciding bucket, which aborts what it has not committed, and
+//! much later that bucket tells the participants of its commits once more.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use coracle_raft::{GroupId, LogIndex};
+
+use crate::command::Command;
+use crate::command::two_phase::{self, Ticket, UNACKNOWLEDGED, Verdict};
+use crate::core::context::Context;
+use crate::planted::{Bug, planted};
+use crate::request::{Origin, Task};
+use crate::sorted::{SortedMap, SortedSet};
+use crate::{Outcome, Reply, SlotId, WallMillis};
+
+/// A leader looks at prepared transactions so often, and asks about those that it saw the last time.
+/// That is well within the time for which commands wait. Quiescent leaders get these ticks too.
+const PREPARED_TICKS: u64 = 32;
+/// The same for decisions. Their coordinators have given up asking by then.
+const DECIDED_TICKS: u64 = 256;
+/// Transactions that are recovered at once; the others follow with the next look.
+const RECOVERED_MAX: usize = 4096;
+/// Decisions that one entry drops.
+const FORGOTTEN_MAX: usize = 1024;
+
+/// The id of commands whose answers do not matter.
+const UNANSWERED: u64 = 0;
+
+#[derive(Debug)]
+struct Ending {
+    ticket: Ticket,
+    /// `None` while the deciding bucket is asked.
+    is_committed: Option<bool>,
+    /// A slot of each shard that is to be told.
+    shards: Vec<SlotId>,
+    unanswered: usize,
+    /// The flags with which to forget the decision in the end, if these are all participants and
+    /// none has failed.
+    forgets: Option<u8>,
+    deadline: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Endings {
+    next_id: u64,
+    open: BTreeMap<u64, Ending>,
+    /// Decisions to drop with the next tick, and the flags for that.
+    finished: Vec<(Ticket, u8)>,
+    /// What each group had applied at the last look at its prepares, and at its decisions.
+    seen: SortedMap<GroupId, [LogIndex; 2]>,
+    tasks: Vec<Task>,
+}
+
+impl Endings {
+    pub(super) fn take_tasks(&mut self) -> Vec<Task> {
+        mem::take(&mut self.tasks)
+    }
+
+    /// Tells all participants of a commit.
+    pub(super) fn commit(&mut self, ctx: &Context, ticket: Ticket, shards: Vec<SlotId>) {
+        self.begin(ctx, ticket, Some(true), shards, Some(0));
+    }
+
+    pub(super) fn abort(&mut self, ctx: &Context, ticket: Ticket, shards: Vec<SlotId>) {
+        self.begin(ctx, ticket, Some(false), shards, None);
+    }
+
+    fn begin(
+        &mut self,
+        ctx: &Context,
+        ticket: Ticket,
+        is_committed: Option<bool>,
+        shards: Vec<SlotId>,
+        mut forgets: Option<u8>,
+    ) {
+        if shards.is_empty() || planted(Bug::DecisionForgottenEarly) {
+            self.finished.extend(forgets.take().map(|flags| (ticket, flags)));
+        }
+        if shards.is_empty() {
+            return;
+        }
+        self.next_id += 1;
+        let (id, unanswered, deadline) = (self.next_id, shards.len(), ctx.deadline());
+        let ending = Ending { ticket, is_committed, shards, unanswered, forgets, deadline };
+        self.tasks.extend((0..unanswered).map(|shard| ending.task(ctx, id, shard)));
+        self.open.insert(id, ending);
+    }
+
+    pub(super) fn answered(&mut self, ctx: &Context, id: u64, shard: usize, outcome: Outcome) {
+        let Some(ending) = self.open.get_mut(&id) else { return };
+        // Both may be sent any number of times.
+        let goes_on = match outcome {
+            _ if outcome.is_unknown() && ctx.ticks < ending.deadline => true,
+            Outcome::Done(reply) if ending.is_committed.is_none() => {
+                let verdict = Verdict::parse(reply).ok();
+                ending.is_committed = verdict.map(|verdict| verdict == Verdict::Committed);
+                ending.is_committed.is_some()
+            }
+            Outcome::Done(Reply::Status("OK")) => false,
+            _ => {
+                ending.forgets = None;
+                false
+            }
+        };
+        if goes_on {
+            return self.tasks.push(ending.task(ctx, id, shard));
+        }
+        ending.unanswered -= 1;
+        if ending.unanswered == 0 {
+            self.finished.extend(ending.forgets.map(|flags| (ending.ticket, flags)));
+            self.open.remove(&id);
+        }
+    }
+
+    /// Drops the decisions that are finished, with one entry for each shard.
+    pub(super) fn tick(&mut self, ctx: &Context) {
+        let mut shards: SortedMap<_, Vec<Ticket>> = SortedMap::new();
+        for (ticket, flags) in self.finished.drain(..) {
+            let group = ctx.config.map.group_of_slot(ticket.decider);
+            shards.get_or_default((group, flags)).push(ticket);
+        }
+        for (&(_, flags), tickets) in shards.iter() {
+            let commands = tickets.chunks(FORGOTTEN_MAX).map(|it| two_phase::forget(it, flags));
+            self.tasks.extend(commands.map(|command| task(ctx, UNANSWERED, 0, command)));
+        }
+    }
+
+    /// As leader: ends the transactions of a group that have been there since the last look.
+    pub(super) fn recover(&mut self, ctx: &mut Context, id: GroupId) {
+        if !ctx.ticks.is_multiple_of(PREPARED_TICKS) {
+            return;
+        }
+        let group = &ctx.groups[id];
+        // Followers keep count as well, so that a new leader need not begin again.
+        let [prepares, decisions] = self.seen.get_or_default(id);
+        let prepared_by = mem::replace(prepares, group.applied());
+        let looks_at_decisions = ctx.ticks.is_multiple_of(DECIDED_TICKS);
+        let decided_by = looks_at_decisions.then(|| mem::replace(decisions, group.applied()));
+        if !group.leads() || (group.store.totals().prepared == 0 && !looks_at_decisions) {
+            return;
+        }
+        let tables = || group.store.buckets().iter().map(|bucket| bucket.transactions());
+        let (before, room) =
+            (self.open.len(), RECOVERED_MAX.saturating_sub(self.open.len()).max(1));
+        let prepared = tables().flat_map(|table| table.prepared());
+        let overdue = prepared.filter(|(_, it)| it.index <= prepared_by).map(|(ticket, _)| *ticket);
+        let slot = SlotId::new(ctx.config.map.slots_of(id).start);
+        for &ticket in overdue.take(room).collect::<SortedSet<_>>().iter() {
+            let is_committed = planted(Bug::ParticipantAbortsAlone).then_some(false);
+            self.begin(ctx, ticket, is_committed, slot.into_iter().collect(), None);
+        }
+        let decided = tables().flat_map(|table| table.decided());
+        for (&ticket, it) in decided.filter(|(_, it)| Some(it.index) <= decided_by).take(room) {
+            self.begin(ctx, ticket, Some(true), it.participants.clone(), Some(UNACKNOWLEDGED));
+        }
+        ctx.counters.transactions_recovered += (self.open.len() - before) as u64;
+    }
+}
+
+impl Ending {
+    fn task(&self, ctx: &Context, id: u64, shard: usize) -> Task {
+        let command = match self.is_committed {
+            Some(is_committed) => two_phase::finish(self.ticket, self.shards[shard], is_committed),
+            None => two_phase::inquire(self.ticket),
+        };
+        task(ctx, id, shard, command)
+    }
+}
+
+fn task(ctx: &Context, id: u64, shard: usize, command: Command) -> Task {
+    let at = WallMillis(ctx.clocks.own());
+    Task::new(Origin::Ending { id, shard }, command, at, ctx.deadline())
+}

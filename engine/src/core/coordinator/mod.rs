@@ -1,0 +1,167 @@
+//! Commands on keys of several buckets, and scripts: the core that receives one coordinates it
+//! (`docs/transactions.md`).
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `plan` | which keys a command needs of each shard |
+//! | `run` | one command, from its first fetch to its reply |
+//! | `endings` | outcomes on their way to participants, also those of lost coordinators |
+//!
+//! Nothing here is durable, and what it asks of shards finds its way like any other command.
+
+mod endings;
+mod plan;
+mod run;
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use coracle_raft::GroupId;
+
+use self::endings::Endings;
+use self::plan::Plan;
+use self::run::{Run, Work};
+use crate::core::Core;
+use crate::request::{Task, cross_slot, overloaded};
+use crate::{CoreAddr, Job, JobDone, Outcome, PROTOCOL_DYNAMIC, ReadMode, Reply, Via};
+
+/// The commands that one core coordinates.
+#[derive(Debug)]
+pub(super) struct Coordinator {
+    /// Tells its tickets from those of other cores, and of its other lives.
+    name: u64,
+    /// The highest number of a ticket that it has used, or knows to be refused.
+    ticket_number: u64,
+    next_id: u64,
+    runs: BTreeMap<u64, Run>,
+    /// Bytes of all runs.
+    bytes: usize,
+    /// Runs that wait for the next tick.
+    resting: Vec<u64>,
+    endings: Endings,
+    pub(super) jobs: Vec<Job>,
+}
+
+impl Coordinator {
+    pub(super) fn new(name: u64) -> Self {
+        Self {
+            name,
+            ticket_number: 0,
+            next_id: 0,
+            runs: BTreeMap::new(),
+            bytes: 0,
+            resting: Vec::new(),
+            endings: Endings::default(),
+            jobs: Vec::new(),
+        }
+    }
+}
+
+impl Core {
+    /// Takes a client's command that no bucket can execute alone.
+    pub(super) fn coordinate(&mut self, task: Task) {
+        let plan = self.coordination_refusal(&task).map_or(Ok(()), Err);
+        let plan = match plan.and_then(|()| Plan::of(&task.command, &self.ctx.config.map)) {
+            Ok(plan) => plan,
+            Err(refusal) => return self.ctx.refuse(&task, refusal),
+        };
+        if let Some(to) = plan.shards.first().and_then(|it| self.redirection(it.group, &task)) {
+            return self.redirect(to, &task);
+        }
+        let coordinator = &mut self.coordinator;
+        coordinator.next_id += 1;
+        let id = coordinator.next_id;
+        let run = Run::new(id, task, plan);
+        coordinator.bytes += run.bytes();
+        coordinator.runs.insert(id, run);
+        self.advance_run(id, Run::resume);
+    }
+
+    fn coordination_refusal(&mut self, task: &Task) -> Option<Reply> {
+        let (ctx, command) = (&mut self.ctx, &task.command);
+        if task.via == Via::Core && ctx.spans_buckets(command) {
+            return Some(cross_slot());
+        }
+        // A new cluster is about to have its configuration, and the command waits for that.
+        let is_old = |version| (1..PROTOCOL_DYNAMIC).contains(&version);
+        if ctx.config.map.number() == 0 && ctx.links.values().any(|link| is_old(link.version)) {
+            return Some(if command.needs_coordinator() {
+                run::not_upgraded()
+            } else {
+                cross_slot()
+            });
+        }
+        let limit = ctx.config.inflight_bytes_max;
+        if self.coordinator.bytes > limit {
+            ctx.counters.refused_overload += 1;
+            return Some(overloaded("bytes of transactions and scripts", limit));
+        }
+        if command.has_tag() && command.view().steps().any(|step| step.op.is_slow()) {
+            return Some(Reply::error(
+                "SESSIONCOMMAND a session cannot save the reply of a script or of LCS; send the \
+                 transaction without KV.ONCE",
+            ));
+        }
+        ctx.session_refusal(command)
+    }
+
+    /// Where a cluster client is sent with a command on one bucket.
+    fn redirection(&self, group: GroupId, task: &Task) -> Option<CoreAddr> {
+        let reads_anywhere =
+            || task.read_mode == ReadMode::AnyReplica && !task.command.view().may_write();
+        if task.via == Via::Plain || reads_anywhere() {
+            return None;
+        }
+        let (node, core) = (self.ctx.current_leader(group)?, self.ctx.config.map.core_of(group));
+        Some(CoreAddr { node, core }).filter(|&to| to != self.ctx.config.addr)
+    }
+
+    pub(super) fn shard_answered(&mut self, id: u64, shard: usize, outcome: Outcome) {
+        self.advance_run(id, |run, work| run.answered(shard, outcome, work));
+    }
+
+    pub(super) fn job_done(&mut self, JobDone { id, evaluation }: JobDone) {
+        self.advance_run(id, |run, work| run.evaluated(evaluation, work));
+    }
+
+    pub(super) fn ending_answered(&mut self, id: u64, shard: usize, outcome: Outcome) {
+        self.coordinator.endings.answered(&self.ctx, id, shard, outcome);
+        self.send_endings();
+    }
+
+    /// Looks after the transactions of a group here whose coordinators may be lost.
+    pub(super) fn recover_transactions(&mut self, id: GroupId) {
+        self.coordinator.endings.recover(&mut self.ctx, id);
+    }
+
+    pub(super) fn tick_coordinator(&mut self) {
+        for id in mem::take(&mut self.coordinator.resting) {
+            self.advance_run(id, Run::resume);
+        }
+        self.coordinator.endings.tick(&self.ctx);
+        self.send_endings();
+    }
+
+    /// Lets a run take its next step, and sends what it asks of shards.
+    fn advance_run(&mut self, id: u64, step: impl FnOnce(&mut Run, &mut Work<'_>)) {
+        let Some(mut run) = self.coordinator.runs.remove(&id) else { return };
+        self.coordinator.bytes -= run.bytes();
+        let mut work =
+            Work { ctx: &mut self.ctx, shared: &mut self.coordinator, tasks: Vec::new() };
+        step(&mut run, &mut work);
+        let tasks = work.tasks;
+        if !run.is_over() {
+            self.coordinator.bytes += run.bytes();
+            self.coordinator.runs.insert(id, run);
+        }
+        // The next attempt is to find the locks of the last one released.
+        self.send_endings();
+        tasks.into_iter().for_each(|task| self.route(task));
+    }
+
+    fn send_endings(&mut self) {
+        for task in self.coordinator.endings.take_tasks() {
+            self.route(task);
+        }
+    }
+}

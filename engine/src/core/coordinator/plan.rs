@@ -1,0 +1,76 @@
+//! Which keys a command needs of each shard.
+
+use std::collections::BTreeMap;
+
+use coracle_raft::GroupId;
+
+use crate::command::Command;
+use crate::command::encoding::{Op, TIMED, View};
+use crate::sorted::SortedMap;
+use crate::{ClusterMap, Reply, SlotId};
+
+/// Keys of one command: it is executed in one turn of its core.
+const KEYS_MAX: usize = 100_000;
+
+/// The keys that a command has in one shard.
+#[derive(Debug)]
+pub(super) struct ShardKeys {
+    pub(super) group: GroupId,
+    /// Each once.
+    pub(super) keys: Vec<Box<[u8]>>,
+    /// So many of them, the first ones, are needed with their values.
+    pub(super) with_values: usize,
+}
+
+impl ShardKeys {
+    /// A slot to address the shard by.
+    pub(super) fn slot(&self) -> SlotId {
+        SlotId::of_key(&self.keys[0])
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// By ascending number, the order in which locks may be waited for.
+    pub(super) shards: Vec<ShardKeys>,
+    /// Neither reply nor changes depend on what the keys hold, so nothing is fetched.
+    pub(super) is_blind: bool,
+}
+
+impl Plan {
+    /// The error is the reply to the client.
+    pub(super) fn of(command: &Command, map: &ClusterMap) -> Result<Self, Reply> {
+        let view = command.view();
+        let mut keys: BTreeMap<&[u8], bool> = BTreeMap::new();
+        for step in view.steps() {
+            let needs_values = step.needs_values();
+            for key in step.keys() {
+                *keys.entry(key).or_default() |= needs_values;
+                if keys.len() > KEYS_MAX {
+                    return Err(Reply::Error(format!(
+                        "ERR a command on several shards may have {KEYS_MAX} keys; split it"
+                    )));
+                }
+            }
+        }
+        let mut shards = SortedMap::new();
+        let (with_values, others): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| key.1);
+        for (key, needs_value) in with_values.into_iter().chain(others) {
+            let group = map.group_of_slot(SlotId::of_key(key));
+            let new = || ShardKeys { group, keys: Vec::new(), with_values: 0 };
+            let shard = shards.get_or_insert_with(group, new);
+            shard.keys.push(key.into());
+            shard.with_values += usize::from(needs_value);
+        }
+        let shards = shards.into_iter().map(|(_, shard)| shard).collect();
+        Ok(Self { shards, is_blind: view.steps().all(is_blind) })
+    }
+}
+
+/// What a Unix time means is for the shard to say, not for this node's clock.
+fn is_blind(step: View<'_>) -> bool {
+    match step.op {
+        Op::Set => step.flags == TIMED || (step.flags, step.expires_at) == (0, 0),
+        op => op == Op::MSet,
+    }
+}

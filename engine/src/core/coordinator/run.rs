@@ -1,0 +1,463 @@
+//! One coordinated command, from its first fetch to its reply.
+//!
+//! ```text
+//!  [Locking] ─► Fetching ─► Evaluating ─┬► Verifying               nothing changes
+//!      ▲                                ├► Applying                one shard
+//!      └──────── a conflict ────────────┴► Preparing ─► Deciding   several, or a session
+//! ```
+//!
+//! The first attempt waits for no lock. Later ones lock shard by shard, in ascending order, and wait
+//! in line: so they neither deadlock nor starve. Those early locks are not needed for safety, because
+//! the conditions are checked again with the changes.
+
+use std::mem;
+
+use crate::command::two_phase::{self, AGAIN, Ticket, Verdict, Vote, WAITS};
+use crate::command::{COMMAND_BYTES_MAX, Command};
+use crate::core::context::Context;
+use crate::core::coordinator::Coordinator;
+use crate::core::coordinator::plan::Plan;
+use crate::execute::fetch::{Found, ShardState};
+use crate::execute::read::{REPLY_BYTES_MAX, too_long};
+use crate::execute::workspace::{Evaluation, Workspace};
+use crate::planted::{Bug, planted};
+use crate::request::{Origin, Task, contended, overloaded};
+use crate::store::encode_reply;
+use crate::{Job, Outcome, Reply, SlotId};
+
+/// Attempts at one command.
+const ATTEMPTS_MAX: u32 = 32;
+/// Attempts without locks for a command that has changed nothing: those need no log.
+const UNLOCKED_READS: u32 = 3;
+/// What a run costs for each key, beside two copies of it.
+const KEY_BYTES: usize = 128;
+
+/// What a run works with during one step.
+pub(super) struct Work<'a> {
+    pub(super) ctx: &'a mut Context,
+    pub(super) shared: &'a mut Coordinator,
+    /// What it asks of shards.
+    pub(super) tasks: Vec<Task>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// It waits for the cluster's first configuration.
+    New,
+    Locking,
+    Fetching,
+    Evaluating,
+    Verifying,
+    Applying,
+    Preparing,
+    Deciding,
+    /// The decision was not answered, and the deciding bucket is asked.
+    Inquiring,
+    Over,
+}
+
+/// Why an attempt fails. Nothing is executed.
+#[derive(Debug)]
+enum Failure {
+    Conflict,
+    /// With the reply to the client.
+    Refused(Reply),
+}
+
+/// What one attempt knows of one shard.
+#[derive(Debug, Default)]
+struct Shard {
+    /// In the order of its keys. The values move on to the workspace.
+    found: Vec<Found>,
+    /// Its conditions and changes.
+    parts: Vec<Command>,
+    /// It may have locks of this attempt.
+    is_involved: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Run {
+    id: u64,
+    task: Task,
+    plan: Plan,
+    stage: Stage,
+    attempts: u32,
+    /// An attempt has come to changes.
+    has_changes: bool,
+    attempt: Attempt,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    ticket: Ticket,
+    /// It takes its locks in order, and waits for them.
+    waits: bool,
+    shards: Vec<Shard>,
+    /// Shards that have not answered.
+    unanswered: usize,
+    failure: Option<Failure>,
+    /// The earliest Unix time of all shards: every fetched key lives then.
+    wall: Option<u64>,
+    /// The fetched keys need no second look.
+    is_consistent: bool,
+    fetched_bytes: usize,
+    reply: Reply,
+}
+
+impl Attempt {
+    fn new(ticket: Ticket, waits: bool, shards: usize) -> Self {
+        Self {
+            ticket,
+            waits,
+            shards: (0..shards).map(|_| Shard::default()).collect(),
+            unanswered: 0,
+            failure: None,
+            wall: None,
+            is_consistent: shards <= 1,
+            fetched_bytes: 0,
+            reply: Reply::Null,
+        }
+    }
+
+    /// The ticket, if it has locks.
+    fn holder(&self) -> Option<Ticket> {
+        self.shards.iter().any(|shard| shard.is_involved).then_some(self.ticket)
+    }
+}
+
+impl Run {
+    pub(super) fn new(id: u64, task: Task, plan: Plan) -> Self {
+        let ticket = Ticket { number: 0, coordinator: 0, decider: task.command.slot() };
+        let attempt = Attempt::new(ticket, false, 0);
+        Self { id, task, plan, stage: Stage::New, attempts: 0, has_changes: false, attempt }
+    }
+
+    /// About how much memory it takes.
+    pub(super) fn bytes(&self) -> usize {
+        let keys: usize = self.plan.shards.iter().map(|shard| shard.keys.len()).sum();
+        size_of::<Self>()
+            + 2 * self.task.size_bytes()
+            + KEY_BYTES * keys
+            + self.attempt.fetched_bytes
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.stage == Stage::Over
+    }
+
+    /// Begins, or goes on after a rest.
+    pub(super) fn resume(&mut self, work: &mut Work<'_>) {
+        let is_late = self.task.deadline <= work.ctx.ticks;
+        match self.stage {
+            Stage::Inquiring if is_late => {
+                self.leave_open("the shard that decides did not answer in time", work);
+            }
+            Stage::Inquiring => self.ask(0, two_phase::inquire(self.attempt.ticket), work),
+            // With a configuration all nodes know transactions.
+            _ if work.ctx.config.map.number() > 0 || self.plan.shards.is_empty() => {
+                self.begin(work)
+            }
+            _ if is_late => self.end(not_upgraded(), work),
+            _ => work.shared.resting.push(self.id),
+        }
+    }
+
+    fn begin(&mut self, work: &mut Work<'_>) {
+        work.shared.ticket_number += 1;
+        let (number, coordinator) = (work.shared.ticket_number, work.shared.name);
+        let ticket = Ticket { number, coordinator, ..self.attempt.ticket };
+        let waits = self.attempts >= if self.has_changes { 1 } else { UNLOCKED_READS };
+        self.attempt = Attempt::new(ticket, waits, self.plan.shards.len());
+        self.attempts += 1;
+        if self.plan.is_blind || self.plan.shards.is_empty() {
+            self.evaluate(work);
+        } else if waits {
+            self.stage = Stage::Locking;
+            self.prepare(0, work);
+        } else {
+            self.fetch(Stage::Fetching, work);
+        }
+    }
+
+    fn ask(&mut self, shard: usize, command: Command, work: &mut Work<'_>) {
+        let origin = Origin::Coordinated { id: self.id, shard };
+        self.attempt.unanswered += 1;
+        work.tasks.push(Task::new(origin, command, self.task.at, work.ctx.deadline()));
+    }
+
+    /// Reads all keys: with values while [`Stage::Fetching`], without while [`Stage::Verifying`].
+    fn fetch(&mut self, stage: Stage, work: &mut Work<'_>) {
+        self.stage = stage;
+        let holder = self.attempt.holder();
+        for number in 0..self.plan.shards.len() {
+            let shard = &self.plan.shards[number];
+            let with_values = if stage == Stage::Fetching { shard.with_values } else { 0 };
+            self.ask(number, two_phase::fetch(holder, &shard.keys, with_values), work);
+        }
+    }
+
+    /// Has one shard lock its keys: only that while [`Stage::Locking`], otherwise with the changes.
+    fn prepare(&mut self, number: usize, work: &mut Work<'_>) {
+        let (attempt, keys) = (&mut self.attempt, &self.plan.shards[number].keys);
+        let shard = &mut attempt.shards[number];
+        let flags = match mem::replace(&mut shard.is_involved, true) {
+            true => AGAIN,
+            false => u8::from(attempt.waits) * WAITS,
+        };
+        let parts = match self.stage {
+            Stage::Locking => keys.iter().map(|key| two_phase::lock(key)).collect(),
+            _ => mem::take(&mut shard.parts),
+        };
+        let prepare = two_phase::prepare(attempt.ticket, flags, &parts);
+        self.ask(number, prepare, work);
+    }
+
+    fn evaluate(&mut self, work: &mut Work<'_>) {
+        self.stage = Stage::Evaluating;
+        let shards = self.plan.shards.iter().zip(&mut self.attempt.shards);
+        let keys = shards.flat_map(|(plan, shard)| {
+            shard.found.resize_with(plan.keys.len(), Found::default);
+            let found = shard.found.iter_mut();
+            let found = found.map(|found| Found { value: mem::take(&mut found.value), ..*found });
+            plan.keys.iter().cloned().zip(found)
+        });
+        let workspace = Workspace::new(self.attempt.wall.unwrap_or(self.task.at.0), keys);
+        let job = Job { id: self.id, command: self.task.command.clone(), workspace };
+        if job.command.view().steps().any(|step| step.op.is_slow()) {
+            return work.shared.jobs.push(job);
+        }
+        let done = job.run(&mut |_, _| unreachable!("scripts are slow"));
+        self.evaluated(done.evaluation, work);
+    }
+
+    pub(super) fn evaluated(&mut self, evaluation: Evaluation, work: &mut Work<'_>) {
+        let Evaluation { reply, changes, is_certain } = evaluation;
+        self.attempt.reply = reply;
+        // A session must save its reply, whatever that is.
+        let has_tag = self.task.command.has_tag();
+        if changes.is_empty() && !has_tag {
+            let is_final = is_certain || self.attempt.is_consistent;
+            return match is_final || planted(Bug::ReadsNotVerified) {
+                true => self.succeed(work),
+                false => self.fetch(Stage::Verifying, work),
+            };
+        }
+        self.has_changes = true;
+        if let Err(refusal) = self.distribute(changes, work.ctx) {
+            return self.end(refusal, work);
+        }
+        if let ([shard], false) = (&self.attempt.shards[..], has_tag) {
+            self.stage = Stage::Applying;
+            return self.ask(0, two_phase::apply(self.attempt.holder(), &shard.parts), work);
+        }
+        self.stage = Stage::Preparing;
+        let count = if self.goes_in_order() { 1 } else { self.plan.shards.len() };
+        (0..count).for_each(|shard| self.prepare(shard, work));
+    }
+
+    /// Whether the prepares of this stage may wait for locks, and so go one after the other.
+    fn goes_in_order(&self) -> bool {
+        self.stage == Stage::Locking
+            || (self.stage == Stage::Preparing && self.attempt.waits && self.plan.is_blind)
+    }
+
+    /// Gives each shard its conditions and changes.
+    fn distribute(&mut self, changes: Vec<Command>, ctx: &Context) -> Result<(), Reply> {
+        let (plans, shards) = (&self.plan.shards, &mut self.attempt.shards);
+        for (plan, shard) in plans.iter().zip(&mut *shards).filter(|_| !self.plan.is_blind) {
+            let versions = shard.found.iter().map(|found| found.version.max(0));
+            let keys = plan.keys.iter().zip(versions);
+            shard.parts = keys.map(|(key, version)| two_phase::condition(key, version)).collect();
+        }
+        for change in changes {
+            let group = ctx.config.map.group_of_slot(change.slot());
+            shards[plans.partition_point(|plan| plan.group < group)].parts.push(change);
+        }
+        let bytes = |shard: &Shard| shard.parts.iter().map(|part| 4 + part.payload().len()).sum();
+        let saved = self.task.command.has_tag().then(|| self.attempt.reply.bytes());
+        // A blind command whose values are too long has no changes, and has this reply.
+        if self.plan.is_blind && shards.iter().any(|shard| shard.parts.is_empty()) {
+            return Err(self.attempt.reply.clone());
+        }
+        if shards.iter().map(bytes).chain(saved).all(|bytes: usize| bytes <= COMMAND_BYTES_MAX) {
+            return Ok(());
+        }
+        Err(Reply::Error(format!(
+            "ERR the transaction would write more than {COMMAND_BYTES_MAX} bytes to one shard, and \
+             was not executed; use fewer keys at once"
+        )))
+    }
+
+    /// A shard has answered what it was asked last.
+    pub(super) fn answered(&mut self, shard: usize, outcome: Outcome, work: &mut Work<'_>) {
+        self.attempt.unanswered -= 1;
+        let result = match self.stage {
+            Stage::Deciding | Stage::Inquiring => return self.decided(outcome, work),
+            Stage::Applying if outcome.is_unknown() => return self.end(outcome, work),
+            Stage::Fetching | Stage::Verifying => self.take_state(shard, outcome, work),
+            _ => self.take_vote(shard, outcome, work),
+        };
+        match (result, &self.attempt.failure) {
+            (Ok(()), _) | (Err(_), Some(Failure::Refused(_))) => {}
+            (Err(failure), _) => self.attempt.failure = Some(failure),
+        }
+        if self.attempt.unanswered > 0 {
+            return;
+        }
+        match (self.attempt.failure.take(), self.stage) {
+            (Some(Failure::Refused(refusal)), _) => self.end(refusal, work),
+            (Some(Failure::Conflict), _) => self.retry(work),
+            _ if self.goes_in_order() && shard + 1 < self.plan.shards.len() => {
+                match self.task.deadline <= work.ctx.ticks {
+                    true => self.end(contended(), work),
+                    false => self.prepare(shard + 1, work),
+                }
+            }
+            (None, Stage::Locking) => self.fetch(Stage::Fetching, work),
+            (None, Stage::Fetching) => self.evaluate(work),
+            (None, Stage::Preparing) => self.decide(work),
+            (None, Stage::Applying) => {
+                self.attempt.shards[0].is_involved = false;
+                work.ctx.counters.transactions_committed += 1;
+                self.succeed(work);
+            }
+            (None, _) => self.succeed(work),
+        }
+    }
+
+    fn take_state(
+        &mut self,
+        shard: usize,
+        outcome: Outcome,
+        work: &Work<'_>,
+    ) -> Result<(), Failure> {
+        let (reply, attempt) = (outcome.into_reply(), &mut self.attempt);
+        let state = ShardState::parse(reply, self.plan.shards[shard].keys.len());
+        let ShardState { wall, has_locks, keys } = state.map_err(Failure::Refused)?;
+        if self.stage == Stage::Verifying {
+            let mut both = keys.iter().zip(&attempt.shards[shard].found);
+            let is_same = both.all(|(new, old)| new.version == old.version);
+            return is_same.then_some(()).ok_or(Failure::Conflict);
+        }
+        let bytes = attempt.fetched_bytes + keys.iter().map(|it| it.value.len()).sum::<usize>();
+        let limit = work.ctx.config.inflight_bytes_max;
+        if bytes > REPLY_BYTES_MAX {
+            return Err(Failure::Refused(too_long()));
+        } else if work.shared.bytes > limit {
+            return Err(Failure::Refused(overloaded("bytes of transactions and scripts", limit)));
+        }
+        attempt.fetched_bytes = bytes;
+        attempt.wall = Some(attempt.wall.map_or(wall, |other| other.min(wall)));
+        attempt.is_consistent &= !has_locks;
+        attempt.shards[shard].found = keys;
+        Ok(())
+    }
+
+    fn take_vote(
+        &mut self,
+        shard: usize,
+        outcome: Outcome,
+        work: &mut Work<'_>,
+    ) -> Result<(), Failure> {
+        // A prepare without an answer does no harm: no commit will follow it.
+        if outcome.is_unknown() {
+            return Err(Failure::Conflict);
+        }
+        let failure = match Vote::parse(outcome.into_reply()) {
+            Ok(Vote::Yes) => return Ok(()),
+            Ok(Vote::No { floor }) => {
+                work.shared.ticket_number = work.shared.ticket_number.max(floor);
+                Failure::Conflict
+            }
+            Err(refusal) => Failure::Refused(refusal),
+        };
+        let is_locked_already = self.attempt.waits && !self.goes_in_order();
+        self.attempt.shards[shard].is_involved &= is_locked_already;
+        Err(failure)
+    }
+
+    /// The shards that the decision itself does not reach in full.
+    fn participants(&self, ctx: &Context) -> Vec<SlotId> {
+        let map = &ctx.config.map;
+        let decider = map.bucket_of(self.attempt.ticket.decider);
+        let is_other = |key: &[u8]| map.bucket_of(SlotId::of_key(key)) != decider;
+        let shards = self.plan.shards.iter();
+        shards.filter(|it| it.keys.iter().any(|key| is_other(key))).map(|it| it.slot()).collect()
+    }
+
+    fn decide(&mut self, work: &mut Work<'_>) {
+        self.stage = Stage::Deciding;
+        let tag = self.task.command.view().tag();
+        let saved = tag.map(|(tag, sum)| (tag, sum, encode_reply(&self.attempt.reply)));
+        let saved = saved.as_ref().map(|(tag, sum, reply)| (*tag, *sum, &reply[..]));
+        let commit = two_phase::commit(self.attempt.ticket, &self.participants(work.ctx), saved);
+        self.ask(0, commit, work);
+    }
+
+    fn decided(&mut self, outcome: Outcome, work: &mut Work<'_>) {
+        let is_unknown = outcome.is_unknown();
+        match (Verdict::parse(outcome.into_reply()), self.stage) {
+            (Ok(Verdict::Committed), _) => {
+                let participants = self.participants(work.ctx);
+                work.shared.endings.commit(work.ctx, self.attempt.ticket, participants);
+                work.ctx.counters.transactions_committed += 1;
+                self.attempt.shards.clear();
+                self.succeed(work);
+            }
+            (Ok(Verdict::Aborted), _) => self.retry(work),
+            (Ok(Verdict::Answered(reply)), _) => self.end(reply, work),
+            (Ok(Verdict::Forgotten), _) => {
+                self.leave_open("the decision is not kept so long", work)
+            }
+            (Err(_), _) if planted(Bug::UnknownDecisionRetried) => self.retry(work),
+            (Err(refusal), Stage::Deciding) if !is_unknown => self.end(refusal, work),
+            (Err(_), stage) => {
+                if stage == Stage::Deciding {
+                    (self.stage, self.task.deadline) = (Stage::Inquiring, work.ctx.deadline());
+                }
+                work.shared.resting.push(self.id);
+            }
+        }
+    }
+
+    /// Nobody here knows the outcome: the participants will ask for it themselves.
+    fn leave_open(&mut self, why: &str, work: &mut Work<'_>) {
+        self.attempt.shards.clear();
+        work.ctx.tally.uncertain += 1;
+        self.end(Outcome::unknown(why), work);
+    }
+
+    fn retry(&mut self, work: &mut Work<'_>) {
+        work.ctx.counters.transaction_conflicts += 1;
+        if self.attempts >= ATTEMPTS_MAX || self.task.deadline <= work.ctx.ticks {
+            return self.end(contended(), work);
+        }
+        self.release(work);
+        self.begin(work);
+    }
+
+    fn succeed(&mut self, work: &mut Work<'_>) {
+        let reply = mem::replace(&mut self.attempt.reply, Reply::Null);
+        self.end(reply, work);
+    }
+
+    fn end(&mut self, outcome: impl Into<Outcome>, work: &mut Work<'_>) {
+        self.release(work);
+        self.stage = Stage::Over;
+        work.ctx.out.reply(self.task.origin, outcome);
+    }
+
+    /// Aborts what the attempt has prepared, which it certainly has not committed.
+    fn release(&mut self, work: &mut Work<'_>) {
+        let shards = self.plan.shards.iter().zip(&self.attempt.shards);
+        let involved = shards.filter(|(_, shard)| shard.is_involved).map(|(plan, _)| plan.slot());
+        work.shared.endings.abort(work.ctx, self.attempt.ticket, involved.collect());
+    }
+}
+
+pub(super) fn not_upgraded() -> Reply {
+    Reply::error(
+        "TRYAGAIN scripts and commands on several shards begin once all nodes have started with \
+         this version; see 'coracle ctl status'",
+    )
+}

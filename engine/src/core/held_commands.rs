@@ -1,0 +1,53 @@
+//! Commands that wait at their leader for locked keys, see [`crate::group::locks`].
+
+use coracle_raft::GroupId;
+
+use crate::core::Core;
+use crate::request::{Origin, Task, contended, not_served, overloaded};
+
+impl Core {
+    /// Keeps a command until the locks of its group change.
+    pub(super) fn hold(&mut self, id: GroupId, mut task: Task) {
+        let ctx = &mut self.ctx;
+        if matches!(task.origin, Origin::Forwarded { .. }) {
+            // Its sender is to hear that it was not executed, before it gives up itself.
+            let time = u64::from(ctx.config.forward_timeout_ticks);
+            task.deadline = task.deadline.min(ctx.ticks + (time * 3 / 4).max(1));
+        }
+        if task.deadline <= ctx.ticks {
+            let has_locks = ctx.groups[id].store.totals().prepared > 0;
+            return ctx.refuse(&task, if has_locks { contended() } else { not_served() });
+        }
+        let (count, _) = ctx.groups[id].held();
+        let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);
+        let refusal = match () {
+            () if count >= count_max => overloaded("commands that wait for locks", count_max),
+            () if ctx.tally.held_bytes + task.size_bytes() > bytes_max => {
+                overloaded("bytes of commands that wait for locks", bytes_max)
+            }
+            () => {
+                ctx.tally.held_bytes += task.size_bytes();
+                ctx.groups[id].hold(task);
+                return ctx.groups.wake(id);
+            }
+        };
+        ctx.counters.refused_overload += 1;
+        ctx.refuse(&task, refusal);
+    }
+
+    /// Sends the held commands of a group on their way again.
+    pub(super) fn release_held(&mut self, id: GroupId) {
+        self.ctx.tally.held_bytes -= self.ctx.groups[id].held().1;
+        for task in self.ctx.groups[id].take_held() {
+            self.route(task);
+        }
+    }
+
+    /// Ends what has waited for too long: commands, and prepared transactions.
+    pub(super) fn tick_locks(&mut self, id: GroupId) {
+        if self.ctx.groups[id].recheck_held() {
+            self.ctx.groups.mark(id);
+        }
+        self.recover_transactions(id);
+    }
+}

@@ -1,0 +1,50 @@
+//! Reads of locked keys wait for the outcome: the transaction may be committed already.
+//!
+//! A read waits only for the locks that were there when it was confirmed, so it cannot starve. A
+//! later prepare was committed after the read had begun, and the read counts as before it.
+
+use coracle_raft::LogIndex;
+
+use crate::SlotId;
+use crate::group::Group;
+use crate::group::turn::Turn;
+use crate::planted::{Bug, planted};
+use crate::request::{Task, contended};
+use crate::store::{Bucket, LogClock};
+
+impl Group {
+    /// Whether a confirmed read has to wait for a transaction.
+    pub(super) fn meets_lock(&self, task: &mut Task, now: LogClock) -> bool {
+        if planted(Bug::ReadIgnoresLock) {
+            return false;
+        }
+        if task.locks_up_to == LogIndex::ZERO {
+            task.locks_up_to = self.applied;
+        }
+        let (view, up_to) = (task.command.view(), task.locks_up_to);
+        if view.op.spans_group() {
+            let prepared = |bucket: &Bucket| {
+                bucket.transactions().prepared().values().any(|prepared| prepared.index <= up_to)
+            };
+            return self.store.buckets().iter().any(prepared);
+        }
+        let holder = view.ticket();
+        view.keys().any(|key| {
+            let Some(bucket) = self.store.bucket(SlotId::of_key(key)) else { return false };
+            let lock = bucket.transactions().lock(key).filter(|lock| Some(lock.ticket) != holder);
+            // The transaction has seen the key alive, so no read before it may see it dead.
+            let is_dead = || bucket.peek(key).is_some_and(|item| item.is_dead(now));
+            lock.is_some_and(|lock| lock.index <= up_to || is_dead())
+        })
+    }
+
+    /// Keeps a confirmed read until the locks change, if it has time left.
+    pub(super) fn hold_read(&mut self, task: Task, turn: &mut Turn<'_, '_>) {
+        // One before it that looks at its bucket again would get behind it.
+        self.followed += u64::from(task.follows);
+        if task.deadline <= turn.tick {
+            return turn.out.reply(task.origin, contended());
+        }
+        self.locks.reads.push(task);
+    }
+}

@@ -1,0 +1,261 @@
+//! What a leader lets into its log while transactions have locked keys (`docs/transactions.md`).
+//!
+//! Plain writes and prepares are acknowledged at commit, before they are applied. So the leader
+//! decides about them ahead of the log, by the locks that there will be at its end: those of the
+//! store, and those that the entries on their way take and release.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use coracle_raft::{EntryKind, LogIndex, Term};
+
+use crate::command::Command;
+use crate::command::encoding::{Op, View};
+use crate::command::two_phase::{AGAIN, Ticket, Vote, WAITS};
+use crate::execute::read::version;
+use crate::group::Group;
+use crate::group::clocks::Clocks;
+use crate::planted::{Bug, planted};
+use crate::request::Task;
+use crate::store::{Lock, LogClock};
+use crate::{Reply, SlotId};
+
+/// Bytes of a bucket's transactions from which no more are prepared: they must fit in a snapshot.
+const TABLE_BYTES_MAX: usize = 64 << 20;
+
+/// What becomes of a write at its leader.
+pub(crate) enum Admission {
+    Free,
+    /// It is to be held, until the locks change.
+    Waits,
+    /// A coordinator gets this vote.
+    Refused(Reply),
+}
+
+/// The locks that are not in the store yet, and the commands that wait for any.
+#[derive(Debug, Default)]
+pub(crate) struct Locks {
+    /// This replica leads in this term, and knows all locks of earlier ones.
+    known_in: Option<Term>,
+    /// The keys of prepares that are not applied.
+    claims: BTreeMap<Box<[u8]>, Lock>,
+    /// Entries that release locks and are not applied. What is appended now finds those keys free.
+    releases: BTreeMap<Ticket, LogIndex>,
+    /// Writes, and reads behind them in their pipelines, in the order of their arrival.
+    commands: Vec<Task>,
+    /// Bytes of them.
+    bytes: usize,
+    /// Confirmed reads, in the order in which they were to be served.
+    pub(super) reads: Vec<Task>,
+    /// The store's locks have changed since the last turn.
+    has_changed: bool,
+    /// `commands` are to be looked at again.
+    is_release_due: bool,
+}
+
+impl Locks {
+    /// The leader has appended a coordinator's entry.
+    pub(super) fn appended(&mut self, index: LogIndex, command: &Command) {
+        let view = command.view();
+        match (view.op, view.ticket()) {
+            (Op::Prepare, Some(_)) if planted(Bug::LockedWhenApplied) => {}
+            (Op::Prepare, Some(ticket)) => {
+                self.claims.extend(view.keys().map(|key| (key.into(), Lock { ticket, index })));
+            }
+            (Op::Apply | Op::Finish, Some(ticket)) => {
+                self.releases.insert(ticket, index);
+                self.is_release_due = !self.commands.is_empty();
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) const fn note_change(&mut self) {
+        self.has_changed = true;
+    }
+
+    /// What this replica appended may be replaced. Returns the reads that followed it.
+    pub(super) fn leadership_changed(&mut self) -> impl Iterator<Item = Task> {
+        (self.known_in, self.has_changed) = (None, true);
+        self.claims.clear();
+        self.releases.clear();
+        self.reads.extract_if(.., |task| task.follows)
+    }
+
+    pub(super) const fn held_reads(&self) -> usize {
+        self.reads.len()
+    }
+
+    pub(super) const fn holds_any(&self) -> bool {
+        !self.commands.is_empty() || !self.reads.is_empty()
+    }
+
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Task> {
+        self.commands.drain(..).chain(self.reads.drain(..))
+    }
+
+    /// Whether a read must wait because one before it in its pipeline does.
+    pub(super) fn has_read_before(&self, task: &Task) -> bool {
+        is_behind(task, &self.reads)
+    }
+
+    fn is_released(&self, lock: Lock) -> bool {
+        self.releases.get(&lock.ticket).is_some_and(|&index| index > lock.index)
+    }
+}
+
+fn is_behind(task: &Task, held: &[Task]) -> bool {
+    task.follows && held.iter().rev().any(|other| other.origin.shares_pipeline(&task.origin))
+}
+
+impl Group {
+    /// As leader: whether a write may be appended now.
+    #[inline]
+    pub(crate) fn admit(&self, task: &Task, clocks: &Clocks) -> Admission {
+        let is_known = self.locks.known_in == Some(self.raft.term());
+        if !(is_known || planted(Bug::NewLeaderWritesAtOnce)) || self.holds_command_before(task) {
+            return Admission::Waits;
+        }
+        let is_locked = match task.command.op() {
+            Op::Apply | Op::Prepare => return self.vote(&task.command.view(), self.now(clocks)),
+            _ if self.store.totals().prepared == 0 && self.locks.claims.is_empty() => false,
+            _ if planted(Bug::WriteIgnoresLock) => false,
+            Op::Flush => true,
+            _ => task.command.view().keys().any(|key| self.holder(key).is_some()),
+        };
+        if is_locked { Admission::Waits } else { Admission::Free }
+    }
+
+    fn vote(&self, view: &View<'_>, now: LogClock) -> Admission {
+        let (own, mut floor) = (view.ticket(), 0);
+        let is_first = view.op == Op::Prepare && view.flags & AGAIN == 0;
+        let is_flush = |task: &Task| task.command.op() == Op::Flush;
+        // New locks must not keep a flush waiting for ever.
+        let mut must_wait = is_first && self.locks.commands.iter().any(is_flush);
+        for key in view.keys() {
+            must_wait |= self.holder(key).is_some_and(|holder| Some(holder) != own);
+            if let Some(bucket) = self.store.bucket(SlotId::of_key(key)).filter(|_| is_first) {
+                floor = floor.max(bucket.transactions().floor());
+                must_wait |= bucket.transactions().bytes() > TABLE_BYTES_MAX;
+            }
+        }
+        let is_late = own.is_some_and(|own| own.number <= floor);
+        let is_late = is_late && !planted(Bug::LatePrepareAccepted);
+        let may_wait = own.is_none() || (is_first && view.flags & WAITS != 0);
+        if must_wait && may_wait && !is_late {
+            Admission::Waits
+        } else if must_wait || is_late || !self.conditions_hold(view, now) {
+            Admission::Refused(Vote::No { floor }.into_reply())
+        } else {
+            Admission::Free
+        }
+    }
+
+    /// The newest lock of a key, also if an entry on its way releases it.
+    fn newest_lock(&self, key: &[u8]) -> Option<Lock> {
+        self.locks.claims.get(key).copied().or_else(|| self.store.lock(key))
+    }
+
+    /// The transaction that has a key at the end of the log.
+    fn holder(&self, key: &[u8]) -> Option<Ticket> {
+        self.newest_lock(key).filter(|&lock| !self.locks.is_released(lock)).map(|lock| lock.ticket)
+    }
+
+    /// Whether the keys of a transaction certainly have, at the end of the log, the versions that it
+    /// asks for.
+    fn conditions_hold(&self, view: &View<'_>, now: LogClock) -> bool {
+        let (own, mut exposed) = (view.ticket(), BTreeSet::new());
+        for condition in view.parts().filter(|part| part.op == Op::Unchanged) {
+            let key = condition.key();
+            let Some(index) = self.store.index_of_slot(SlotId::of_key(key)) else { return false };
+            let bucket = &self.store.buckets()[index];
+            if version(bucket.get(key, now)) != condition.number(1) {
+                return false;
+            }
+            match self.newest_lock(key) {
+                // No write on it was appended since this entry, which is applied.
+                Some(lock)
+                    if Some(lock.ticket) == own
+                        && bucket.transactions().lock(key) == Some(lock)
+                        && !self.locks.is_released(lock) => {}
+                None if !self.blocked.holds(index) => drop(exposed.insert(key)),
+                _ => return false,
+            }
+        }
+        let mut unapplied = self.applied.next().get()..=self.raft.last_index().get();
+        exposed.is_empty()
+            || planted(Bug::ConditionIgnoresLog)
+            || !unapplied.any(|index| self.may_change(LogIndex::new(index), &exposed))
+    }
+
+    /// Whether an entry may change one of these keys, none of which is locked.
+    fn may_change(&self, index: LogIndex, keys: &BTreeSet<&[u8]>) -> bool {
+        let Some(entry) = self.raft.recent_entry(index) else { return true };
+        let command = (entry.kind == EntryKind::Command).then(|| entry.payload.bytes());
+        command.and_then(View::parse).is_some_and(|view| {
+            let mut writes = view.steps().filter(View::may_write);
+            // A new distance from the wall clock may end any key.
+            matches!(view.op, Op::Flush | Op::Time)
+                || writes.any(|write| write.keys().any(|key| keys.contains(key)))
+        })
+    }
+
+    /// After entries were applied: drops what the store knows now, and lets go on what waited.
+    #[inline]
+    pub(super) fn update_locks(&mut self) {
+        if self.locks.known_in.is_none() && self.leads() && self.knows_the_past() {
+            (self.locks.known_in, self.locks.has_changed) = (Some(self.raft.term()), true);
+            let waiting = self.blocked.commands().filter(|(_, it)| it.op() == Op::Prepare);
+            waiting.for_each(|(index, prepare)| self.locks.appended(index, prepare));
+        }
+        if self.locks.has_changed {
+            self.settle_locks();
+        }
+    }
+
+    fn settle_locks(&mut self) {
+        let Self { locks, applied, blocked, store, deferred_reads, .. } = self;
+        let waits = |key: &[u8], index: LogIndex| {
+            let bucket = store.index_of_slot(SlotId::of_key(key));
+            bucket.and_then(|bucket| blocked.waits_at(bucket)).is_some_and(|(at, _)| at <= index)
+        };
+        locks.claims.retain(|key, lock| {
+            lock.index > *applied || (!blocked.is_empty() && waits(key, lock.index))
+        });
+        // In a bucket that waits, the lock then counts for longer than it must.
+        locks.releases.retain(|_, index| *index > *applied);
+        (locks.has_changed, locks.is_release_due) = (false, !locks.commands.is_empty());
+        locks.reads.drain(..).rev().for_each(|task| deferred_reads.push_front(task));
+    }
+
+    /// Has the next turn look at all that waits, if anything does. Returns whether it does.
+    pub(crate) const fn recheck_held(&mut self) -> bool {
+        self.locks.has_changed |= self.locks.holds_any();
+        self.locks.holds_any()
+    }
+
+    /// Whether a command must wait because one before it in its pipeline does.
+    pub(crate) fn holds_command_before(&self, task: &Task) -> bool {
+        is_behind(task, &self.locks.commands)
+    }
+
+    pub(crate) fn hold(&mut self, task: Task) {
+        self.locks.bytes += task.size_bytes();
+        self.locks.commands.push(task);
+    }
+
+    /// How many commands are held, and their bytes.
+    pub(crate) const fn held(&self) -> (usize, usize) {
+        (self.locks.commands.len(), self.locks.bytes)
+    }
+
+    pub(crate) const fn has_commands_to_release(&self) -> bool {
+        self.locks.is_release_due
+    }
+
+    /// Takes out all held commands. Those that must still wait come back, in the same order.
+    pub(crate) fn take_held(&mut self) -> Vec<Task> {
+        (self.locks.bytes, self.locks.is_release_due) = (0, false);
+        mem::take(&mut self.locks.commands)
+    }
+}

@@ -1,0 +1,51 @@
+//! An entry that concerns several buckets is applied in each of them on its own, because one may
+//! wait for a value, or be ahead from a checkpoint.
+
+use crate::SlotId;
+use crate::command::Command;
+use crate::command::encoding::{Header, Op, View};
+use crate::command::two_phase::Ticket;
+use crate::group::Group;
+use crate::sorted::{SortedMap, SortedSet};
+
+impl Group {
+    /// What a coordinator's entry means for each bucket, by its index in the store.
+    pub(super) fn shares(&self, entry: &Command) -> Vec<(usize, Command)> {
+        let view = entry.view();
+        let whole = |bucket| (bucket, entry.clone());
+        match (view.op, view.ticket()) {
+            (Op::Finish, Some(ticket)) => {
+                let buckets = self.store.buckets();
+                let has_it = |&bucket: &usize| {
+                    // The prepare may stand in its line.
+                    self.blocked.holds(bucket)
+                        || buckets[bucket].transactions().prepared().contains_key(&ticket)
+                };
+                (0..buckets.len()).filter(has_it).map(whole).collect()
+            }
+            (Op::Forget, _) => {
+                let tickets = view.args().filter_map(Ticket::decode);
+                let buckets = tickets.filter_map(|ticket| self.store.index_of_slot(ticket.decider));
+                buckets.collect::<SortedSet<_>>().iter().copied().map(whole).collect()
+            }
+            _ => self.split(&view),
+        }
+    }
+
+    /// The same entry for each bucket, with only the parts on its keys.
+    fn split(&self, view: &View<'_>) -> Vec<(usize, Command)> {
+        let mut shares = SortedMap::new();
+        for part in view.parts() {
+            let slot = SlotId::of_key(part.key());
+            if let Some(bucket) = self.store.index_of_slot(slot) {
+                let (_, args) = shares.get_or_insert_with(bucket, || (slot, vec![view.arg(0)]));
+                args.push(part.bytes());
+            }
+        }
+        let share = |(bucket, (slot, args)): (usize, (SlotId, Vec<&[u8]>))| {
+            let header = Header { flags: view.flags, ..Header::new(view.op, slot, view.at) };
+            (bucket, header.encode(&args))
+        };
+        shares.into_iter().map(share).collect()
+    }
+}

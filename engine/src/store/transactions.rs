@@ -1,0 +1,181 @@
+//! The transactions that are prepared in one bucket, their locks, and the commits that it decided.
+//!
+//! Aborts leave no record: what is neither prepared nor committed counts as aborted (Mohan et al.
+//! 1986, presumed abort). One number keeps that true, see [`Transactions::floor`].
+
+use std::collections::BTreeMap;
+
+use coracle_raft::{LogIndex, Payload};
+
+use crate::SlotId;
+use crate::command::Command;
+use crate::command::encoding::Op;
+use crate::command::two_phase::{TICKET_BYTES, Ticket, decode_slots, encode_slots};
+use crate::store::digest::stable_hash;
+
+/// What a record costs beside its content.
+const RECORD_BYTES: usize = 128;
+
+/// A key belongs to a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lock {
+    pub(crate) ticket: Ticket,
+    /// The entry of the prepare.
+    pub(crate) index: LogIndex,
+}
+
+/// A transaction that waits for its outcome.
+#[derive(Debug)]
+pub(crate) struct Prepared {
+    pub(crate) index: LogIndex,
+    /// An [`Op::Prepare`] with the parts of this bucket.
+    pub(crate) command: Command,
+}
+
+impl Prepared {
+    /// Locks take about as much as the parts that name them.
+    fn bytes(&self) -> usize {
+        RECORD_BYTES + 2 * self.command.payload().len()
+    }
+}
+
+/// A commit that a participant may still ask for.
+#[derive(Debug)]
+pub(crate) struct Decided {
+    pub(crate) index: LogIndex,
+    /// A slot of each shard that has to learn of it.
+    pub(crate) participants: Vec<SlotId>,
+}
+
+impl Decided {
+    const fn bytes(&self) -> usize {
+        RECORD_BYTES + size_of::<SlotId>() * self.participants.len()
+    }
+}
+
+/// The transaction table of one bucket.
+#[derive(Debug, Default)]
+pub(crate) struct Transactions {
+    prepared: BTreeMap<Ticket, Prepared>,
+    /// Follows from `prepared`.
+    locks: BTreeMap<Box<[u8]>, Lock>,
+    decided: BTreeMap<Ticket, Decided>,
+    floor: u64,
+    bytes: usize,
+}
+
+impl Transactions {
+    pub(crate) fn lock(&self, key: &[u8]) -> Option<Lock> {
+        self.locks.get(key).copied()
+    }
+
+    pub(crate) const fn prepared(&self) -> &BTreeMap<Ticket, Prepared> {
+        &self.prepared
+    }
+
+    pub(crate) const fn decided(&self) -> &BTreeMap<Ticket, Decided> {
+        &self.decided
+    }
+
+    /// Tickets up to this number may have had an outcome here that left no record. They are not
+    /// prepared any more, and a coordinator cannot conclude that they were aborted.
+    pub(crate) const fn floor(&self) -> u64 {
+        self.floor
+    }
+
+    pub(crate) fn raise_floor(&mut self, ticket: Ticket) {
+        self.floor = self.floor.max(ticket.number);
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Locks the keys of a prepare, in place of an earlier one with its ticket.
+    pub(crate) fn prepare(&mut self, ticket: Ticket, index: LogIndex, command: Command) {
+        self.release(ticket);
+        self.locks.extend(command.view().keys().map(|key| (key.into(), Lock { ticket, index })));
+        let prepared = Prepared { index, command };
+        self.bytes += prepared.bytes();
+        self.prepared.insert(ticket, prepared);
+    }
+
+    /// Unlocks the keys of a transaction. Returns its prepare, if it had one here.
+    pub(crate) fn release(&mut self, ticket: Ticket) -> Option<Command> {
+        let prepared = self.prepared.remove(&ticket)?;
+        self.bytes -= prepared.bytes();
+        for key in prepared.command.view().keys() {
+            self.locks.remove(key);
+        }
+        Some(prepared.command)
+    }
+
+    pub(crate) fn decide(&mut self, ticket: Ticket, index: LogIndex, participants: Vec<SlotId>) {
+        self.forget(ticket);
+        let decided = Decided { index, participants };
+        self.bytes += decided.bytes();
+        self.decided.insert(ticket, decided);
+    }
+
+    /// Drops a decision. Returns whether it was there.
+    pub(crate) fn forget(&mut self, ticket: Ticket) -> bool {
+        self.decided.remove(&ticket).inspect(|decided| self.bytes -= decided.bytes()).is_some()
+    }
+
+    pub(super) const fn is_unused(&self) -> bool {
+        self.bytes == 0 && self.floor == 0
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        let of = |ticket: &Ticket, index: LogIndex, content: u64| {
+            stable_hash(&ticket.encode(), index.get() ^ content.rotate_left(32))
+        };
+        let prepared = self.prepared.iter();
+        let prepared =
+            prepared.map(|(id, it)| of(id, it.index, it.command.payload().checksum().into()));
+        let decided = self.decided.iter().map(|(id, it)| of(id, it.index, u64::MAX));
+        prepared.chain(decided).fold(self.floor, u64::wrapping_add)
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let counts = [self.floor, self.prepared.len() as u64, self.decided.len() as u64];
+        out.extend(counts.map(u64::to_le_bytes).as_flattened());
+        let mut put = |ticket: &Ticket, index: LogIndex, content: &[u8]| {
+            out.extend(ticket.encode());
+            out.extend([index.get(), content.len() as u64].map(u64::to_le_bytes).as_flattened());
+            out.extend_from_slice(content);
+        };
+        for (ticket, Prepared { index, command }) in &self.prepared {
+            put(ticket, *index, command.payload().bytes());
+        }
+        for (ticket, Decided { index, participants }) in &self.decided {
+            put(ticket, *index, &encode_slots(participants));
+        }
+    }
+
+    /// Takes what [`Self::encode`] makes off any bytes.
+    pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let mut table = Self { floor: long(bytes)?, ..Self::default() };
+        let (prepared, decided) = (long(bytes)?, long(bytes)?);
+        for _ in 0..prepared {
+            let (ticket, index, content) = record(bytes)?;
+            let command = Command::parse(Payload::new(content, crc32c::crc32c(content)));
+            table.prepare(ticket, index, command.filter(|it| it.op() == Op::Prepare)?);
+        }
+        for _ in 0..decided {
+            let (ticket, index, content) = record(bytes)?;
+            table.decide(ticket, index, decode_slots(content)?);
+        }
+        Some(table)
+    }
+}
+
+fn record<'a>(bytes: &mut &'a [u8]) -> Option<(Ticket, LogIndex, &'a [u8])> {
+    let ticket = Ticket::decode(bytes.split_off(..TICKET_BYTES)?)?;
+    let (index, len) = (LogIndex::new(long(bytes)?), usize::try_from(long(bytes)?).ok()?);
+    Some((ticket, index, bytes.split_off(..len)?))
+}
+
+fn long(bytes: &mut &[u8]) -> Option<u64> {
+    bytes.split_off(..8)?.try_into().ok().map(u64::from_le_bytes)
+}
