@@ -25,6 +25,8 @@ pub(crate) enum Arrival {
         serial: u64,
     },
     Order(Order),
+    /// A script has had its time. It runs when the core takes its result.
+    Job(Box<coracle_engine::Job>),
     ConfigurationSaved(Arc<Configuration>),
     Layout(Arc<ClusterMap>),
     Frame(Frame),
@@ -74,7 +76,7 @@ pub(crate) struct Commands {
     pub(crate) count: usize,
     /// They are one transaction: what a node keeps between `MULTI` and `EXEC`.
     pub(crate) as_one: bool,
-    /// What a client with a session sends in place of `bytes`.
+    /// What a client with a session or with transactions sends in place of `bytes`.
     pub(crate) attempts: Vec<Attempt>,
 }
 

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::history::{Bytes, Op, OpKind, Outcome, Reply};
+use crate::transactions::is_in_a_set;
 
 /// One such command that was, or may have been, executed.
 #[derive(Debug)]
@@ -77,8 +78,8 @@ pub(crate) fn spread(
     for command in keyspace_ops {
         if let Some(names) = command.did.names() {
             let is_known = |name: &&Vec<u8>| {
-                // Keys with an expiry are in no history.
-                first.contains_key(&name[..]) || is_expiring(name)
+                // Keys with an expiry are in no history, those of transactions in their own.
+                first.contains_key(&name[..]) || is_expiring(name) || is_in_a_set(name)
             };
             if let Some(name) = names.iter().find(|name| !is_known(name)) {
                 let name = String::from_utf8_lossy(name);

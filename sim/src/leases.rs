@@ -39,10 +39,11 @@ impl Plan {
     /// Turns leases on, if that is the profile.
     #[must_use]
     pub fn with_leases(mut self, profile: Profile) -> Self {
-        if profile != Profile::Leases {
+        let mut rng = Rng::new(self.seed, "leases");
+        if profile != Profile::Leases && !(profile == Profile::TransactionMoves && rng.chance(0.2))
+        {
             return self;
         }
-        let mut rng = Rng::new(self.seed, "leases");
         let most = LEASE_DRIFT_PERCENT * 10_000;
         self.drift_ppm = *rng.pick(&[1000, most, most]);
         let threats = [Fault::Pause, Fault::SlowNet, Fault::OneWay, Fault::Churn, Fault::CrashLoop];

@@ -7,6 +7,7 @@
 mod changes;
 mod leases;
 mod sessions;
+mod transactions;
 
 use std::fmt;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use coracle_raft::{GroupId, NodeId};
 pub use self::changes::ChangePlan;
 pub use self::leases::LeasePlan;
 pub use self::sessions::SessionPlan;
+pub use self::transactions::TransactionPlan;
 use crate::queue::Micros;
 use crate::rng::Rng;
 
@@ -63,6 +65,10 @@ pub enum Profile {
     SessionMoves,
     /// As `moves`, and leaders serve reads by leases.
     Leases,
+    /// As `mix` with few moves, and clients send transactions and scripts on keys of any shards.
+    Transactions,
+    /// As `moves`, with such transactions and scripts, and sometimes with leases.
+    TransactionMoves,
 }
 
 impl Profile {
@@ -70,8 +76,12 @@ impl Profile {
         matches!(self, Self::Sessions | Self::SessionMoves)
     }
 
+    const fn has_transactions(self) -> bool {
+        matches!(self, Self::Transactions | Self::TransactionMoves)
+    }
+
     const fn is_condensed(self) -> bool {
-        matches!(self, Self::Moves | Self::SessionMoves | Self::Leases)
+        matches!(self, Self::Moves | Self::SessionMoves | Self::Leases | Self::TransactionMoves)
     }
 }
 
@@ -314,6 +324,8 @@ pub struct Plan {
     pub sessions: Option<SessionPlan>,
     /// Leases; none if every read has its round.
     pub leases: Option<LeasePlan>,
+    /// Transactions; none if each command stays in one bucket.
+    pub transactions: Option<TransactionPlan>,
 }
 
 impl Fault {
@@ -350,7 +362,9 @@ impl Plan {
             | Profile::Moves
             | Profile::Sessions
             | Profile::SessionMoves
-            | Profile::Leases => *rng.pick(&[
+            | Profile::Leases
+            | Profile::Transactions
+            | Profile::TransactionMoves => *rng.pick(&[
                 Profile::Mix,
                 Profile::Mix,
                 Profile::Mix,
@@ -493,6 +507,7 @@ impl Plan {
             changes: None,
             sessions: None,
             leases: None,
+            transactions: None,
         }
     }
 }
@@ -572,6 +587,7 @@ impl fmt::Display for Plan {
         )?;
         self.changes.iter().try_for_each(|changes| write!(f, "; {changes}"))?;
         self.leases.iter().try_for_each(|leases| write!(f, "; {leases}"))?;
+        self.transactions.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))
     }
 }

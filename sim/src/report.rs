@@ -79,6 +79,22 @@ counters! {
     replies_unreadable,
     /// Watched transactions that were not executed.
     watches_failed,
+    /// Watched transactions on any keys that were executed.
+    watches_held,
+    /// Answered transactions that may write, on keys of several shards.
+    cross_shard_writes,
+    /// Answered reads of keys of several shards.
+    cross_shard_reads,
+    /// Attempts of coordinators that met a lock or a changed key.
+    transaction_conflicts,
+    /// Times a leader went to end a transaction that its coordinator had not.
+    transactions_recovered,
+    /// Reads of all accounts of a bank whose total was checked.
+    totals_checked,
+    /// Times a script was run.
+    scripts_run,
+    /// Scripts that were killed after their calls.
+    scripts_killed,
     /// Attempts refused with `SESSIONEXPIRED`.
     sessions_expired,
     /// Attempts refused with `SESSIONFULL`.
@@ -160,6 +176,8 @@ impl Counters {
     pub(crate) fn add(&mut self, stats: &CoreStats) {
         self.commits += stats.committed;
         self.lease_reads += stats.lease_reads;
+        self.transaction_conflicts += stats.transaction_conflicts;
+        self.transactions_recovered += stats.transactions_recovered;
         self.elections += stats.elections_won;
         self.checkpoints += stats.checkpoints;
         self.snapshots += stats.snapshots_installed;

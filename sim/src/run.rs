@@ -79,6 +79,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let plan = Plan::draw(seed, options.profile, options.seconds);
     let plan = if options.fixed { plan } else { plan.with_changes(options.profile) };
     let plan = plan.with_sessions(options.profile).with_leases(options.profile);
+    let plan = plan.with_transactions(options.profile);
     let mut world = None;
     plant_named(options.bug);
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
@@ -155,11 +156,15 @@ fn phases(world: &mut World) -> Step {
     world.expect_refusals()?;
     world.settle()?;
     world.repeat_everything()?;
+    world.read_all_sets()?;
+    world.expect_no_leftovers()?;
     read_everything(world)?;
     read_phantom_key(world)?;
     world.deep_check()?;
     restart_all(world)?;
     world.repeat_everything()?;
+    world.read_all_sets()?;
+    world.check_transactions()?;
     let (keyspace_ops, clients) =
         (std::mem::take(&mut world.keyspace_ops), world.clients.len() as u64);
     keyspace_ops::spread(keyspace_ops, &mut world.history, clients)
@@ -469,6 +474,23 @@ mod tests {
         let planted = Options { bug: Some("lease-ignores-drift"), ..options };
         let found = (0..50).find_map(|seed| run(seed, &planted, None).failure);
         assert_eq!(found.map(|failure| failure.kind), Some("a promise outlasts its lease"));
+    }
+
+    #[test]
+    fn transactions_commit_conflict_and_recover() {
+        let options = Options { profile: Profile::TransactionMoves, ..MOVES };
+        let mut all = Counters::default();
+        for outcome in (0..8).map(|seed| run(seed, &options, None)) {
+            assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+            all.merge(&outcome.counters);
+        }
+        assert!(all.cross_shard_writes.min(all.cross_shard_reads) >= 160, "{all:?}");
+        assert!(all.transaction_conflicts >= 80 && all.transactions_recovered > 0, "{all:?}");
+        assert!(all.totals_checked.min(all.scripts_run).min(all.watches_held) >= 16, "{all:?}");
+        assert!(
+            all.watches_failed.min(all.outcomes_learned).min(all.scripts_killed) > 0,
+            "{all:?}"
+        );
     }
 
     #[test]

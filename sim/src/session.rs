@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_engine::command::{
-    Command, Once, SessionLimits, SessionTag, Watched, decode, decode_once, transaction_once,
+    Command, Once, SessionLimits, SessionTag, Watched, decode_once, transaction, transaction_once,
 };
 use coracle_engine::{Reply, WallMillis};
 
 use crate::client::{Call, Open};
 use crate::queue::Micros;
+use crate::transactions::scripts::decode;
 
 /// An id that no cluster issues, because its count is 0.
 pub(crate) const INVENTED_ID: u64 = 0xC_0DE5;
 /// No key has this version: `DISCARD` is a transaction that watches it.
-const DISCARD_VERSION: i64 = -1;
+pub(crate) const DISCARD_VERSION: i64 = -1;
 
 /// The sessions of a run.
 #[derive(Default)]
@@ -95,14 +96,17 @@ impl Session {
         let oldest = self.requests.iter().find(|(_, request)| request.id == client);
         let acknowledged = oldest.map_or(number, |(&oldest, _)| oldest) - 1;
         let request = self.requests.get_mut(&number).expect("it is not acknowledged");
-        let form = match request.form {
-            Form::Watched(_) if request.attempts > 0 => Form::Watched(DISCARD_VERSION),
-            form => form,
+        let version = match request.form {
+            Form::Watched(_) if request.attempts > 0 => Some(DISCARD_VERSION),
+            Form::Watched(version) => Some(version),
+            _ => None,
         };
+        let guard = |version| Watched { key: request.parts[0].call.key.to_vec(), version };
+        let (form, watched) = (request.form, version.map(guard).into_iter().collect());
         request.attempts += 1;
         let commands = request.parts.iter().map(|part| part.call.args.clone()).collect();
         let tag = Some(SessionTag { client, number, acknowledged, limits });
-        (Attempt { form, tag, commands }, Awaited::Request { number, acknowledged })
+        (Attempt { form, tag, commands, watched }, Awaited::Request { number, acknowledged })
     }
 
     /// Never repeats the oldest answered requests, so that `kept` are left.
@@ -119,31 +123,28 @@ impl Session {
 /// A request as a node has it after parsing. On the wire it could not carry limits.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt {
-    form: Form,
-    tag: Option<SessionTag>,
-    commands: Vec<Vec<Vec<u8>>>,
+    pub(crate) form: Form,
+    pub(crate) tag: Option<SessionTag>,
+    pub(crate) commands: Vec<Vec<Vec<u8>>>,
+    pub(crate) watched: Vec<Watched>,
 }
 
 impl Attempt {
     pub(crate) fn plain(args: &[&[u8]]) -> Self {
         let commands = vec![args.iter().map(|arg| arg.to_vec()).collect()];
-        Self { form: Form::Plain, tag: None, commands }
+        Self { form: Form::Plain, tag: None, commands, watched: Vec::new() }
     }
 
     pub(crate) fn decode(&self, at: WallMillis) -> Result<Command, Reply> {
         let commands: Vec<Vec<&[u8]>> =
             self.commands.iter().map(|args| args.iter().map(Vec::as_slice).collect()).collect();
         let command = &commands[0];
-        let (tag, version) = match (self.tag, self.form) {
-            (None, _) | (_, Form::Plain) => return decode(command, at),
-            (Some(tag), Form::Write) => {
-                return decode_once(&Once { key: command[1], tag, command }, at);
-            }
-            (Some(tag), Form::Transaction) => (tag, None),
-            (Some(tag), Form::Watched(version)) => (tag, Some(version)),
-        };
-        let watched = version.map(|version| Watched { key: command[1].to_vec(), version });
-        let parts: Result<Vec<_>, _> = commands.iter().map(|args| decode(args, at)).collect();
-        Ok(transaction_once(watched.as_slice(), &parts?, at, tag))
+        let parts = || commands.iter().map(|args| decode(args, at)).collect::<Result<Vec<_>, _>>();
+        match (self.tag, self.form) {
+            (None, Form::Write) | (_, Form::Plain) => decode(command, at),
+            (Some(tag), Form::Write) => decode_once(&Once { key: command[1], tag, command }, at),
+            (None, _) => Ok(transaction(&self.watched, &parts()?, at)),
+            (Some(tag), _) => Ok(transaction_once(&self.watched, &parts()?, at, tag)),
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 mod replies;
 
+pub(crate) use self::replies::lacks_value;
 use crate::client::{Call, Expect};
 use crate::event::{Event, Step};
 use crate::plan::{MS, SessionPlan};

@@ -31,13 +31,14 @@ impl World {
 
     /// Whether a client has commands under way.
     pub(crate) fn is_waiting(&self, client: usize) -> bool {
-        !self.clients[client].open.is_empty() || self.sessions.is_waiting(client)
+        !self.clients[client].open.is_empty()
+            || self.sessions.is_waiting(client)
+            || self.transactions.is_waiting(client)
     }
 
     /// Whether a time to live that a client sets now counts: before there is log time, it depends
     /// on the clocks of leaders.
-    fn times_count(&self, call: &Call) -> bool {
-        let group = self.group_of(&call.key);
+    pub(crate) fn times_count(&self, group: GroupId) -> bool {
         let cores = self.hosts.iter().filter_map(|host| host.core.as_ref());
         let mut replicas = cores.filter(|core| core.group_status(group).is_some());
         let is_fair = self.plan.load.flush == 0.0 && self.plan.drift_ppm <= DRIFT_PPM_MAX;
@@ -47,7 +48,8 @@ impl World {
     /// Lets a client begin something new after a while.
     pub(crate) fn client_later(&mut self, client: usize) {
         let serial = self.clients[client].serial;
-        let think = self.rng.wait(self.plan.load.think);
+        let plan = self.plan.transactions.filter(|_| self.transactions.has(client));
+        let think = self.rng.wait(plan.map_or(self.plan.load.think, |plan| plan.think));
         self.queue.push(self.now + think, Event::ClientNext { client, serial });
     }
 
@@ -73,6 +75,9 @@ impl World {
             self.reconnect(client, None);
             self.client_later(client);
             return;
+        }
+        if self.transactions.has(client) {
+            return self.transaction_next(client);
         }
         // Some write without a session beside the others.
         if self.plan.sessions.is_some() && client % 4 != 3 {
@@ -102,7 +107,8 @@ impl World {
         (0..)
             .zip(calls)
             .map(|(step, call)| Open {
-                times_count: matches!(call.expect, Expect::Lock(_)) && self.times_count(&call),
+                times_count: matches!(call.expect, Expect::Lock(_))
+                    && self.times_count(self.group_of(&call.key)),
                 call,
                 call_ns: self.moment(),
                 pipelined: step > 0,
@@ -145,6 +151,9 @@ impl World {
         }
         if self.sessions.is_waiting(client) {
             return self.session_reply(client, step, &reply);
+        }
+        if self.transactions.has(client) {
+            return self.transaction_reply(client, step, &reply);
         }
         let Open { call, call_ns, .. } = &state.open[step];
         let group = self.group_of(&call.key);
@@ -309,6 +318,7 @@ impl World {
             self.write_down(id, open, outcome);
         }
         self.session_lost(client);
+        self.transactions_lost(client);
         if by_client {
             let serial = self.clients[client].serial;
             let at = self.now + MS;

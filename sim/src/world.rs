@@ -24,6 +24,7 @@ use crate::report::{Activity, Counters, Failure};
 use crate::rng::Rng;
 use crate::session::Sessions;
 use crate::trace::{Trace, members, role_event};
+use crate::transactions::{Transactions, scripts};
 use crate::versions::first_versions;
 
 /// Arrivals of one turn, as in the node.
@@ -44,6 +45,7 @@ pub(crate) struct World {
     pub(crate) net: Network,
     pub(crate) clients: Vec<Client>,
     pub(crate) sessions: Sessions,
+    pub(crate) transactions: Transactions,
     pub(crate) operators: Operators,
     pub(crate) history: Vec<Op>,
     /// Commands on all keys, that are not in the history yet.
@@ -117,6 +119,7 @@ impl World {
             net,
             clients,
             sessions: Sessions::default(),
+            transactions: Transactions::default(),
             history: Vec::new(),
             keyspace_ops: Vec::new(),
             phantom_key: None,
@@ -140,6 +143,7 @@ impl World {
         for node in 0..world.nodes.len() {
             world.start_node(node)?;
         }
+        world.add_tellers();
         for client in 0..world.clients.len() {
             world.client_later(client);
         }
@@ -342,6 +346,11 @@ impl World {
                 taken.map_err(|text| self.failure("codec", text))?;
             }
             Arrival::ClientGone { client, serial } => state.client_gone(client, serial),
+            Arrival::Job(job) => {
+                core.handle(Input::JobDone(
+                    job.run(&mut |script, keys| scripts::run(&script, keys)),
+                ));
+            }
             Arrival::Frame(frame) => return self.take_frame(host, frame).map(Ok),
             Arrival::Order(order) => self.take_order(host, order)?,
             Arrival::ConfigurationSaved(saved) => self.configuration_saved(host, saved),
@@ -433,6 +442,9 @@ impl World {
             let way = self.client_way();
             let (client, serial, step) = (asker.client, asker.serial, asker.step);
             self.queue.push(self.now + way, Event::Reply { client, serial, step, bytes });
+        }
+        for job in effects.jobs.drain(..) {
+            self.start_job(host, job);
         }
         self.counters.loads += effects.loads.len() as u64;
         self.counters.value_reads += effects.reads.len() as u64;

@@ -93,7 +93,7 @@ fn build(context: &Context) -> Result<Outcome> {
 const FRESH_SEEDS: u64 = 2000;
 /// The slowest machines seen take a quarter of an hour for all of them.
 const FRESH_SECONDS: &str = "120";
-/// The time for each profile with sessions or leases.
+/// The time for each profile with sessions, leases or transactions.
 const PROFILE_SECONDS: &str = "20";
 /// Seeds that are run twice, to see that nothing but the seed decides.
 const TWICE_SEEDS: u64 = 30;
@@ -107,12 +107,14 @@ fn sim(context: &Context) -> Result<Outcome> {
     let profile = |name, seconds| {
         ["--seeds", &seeds, "--profile", name, "--seconds", seconds, "--at-most", PROFILE_SECONDS]
     };
-    let runs: [&[&str]; 6] = [
+    let runs: [&[&str]; 8] = [
         &["regressions"],
         &["--seeds", &seeds, "--at-most", FRESH_SECONDS],
         &profile("sessions", "10"),
         &profile("session-moves", "4"),
         &profile("leases", "4"),
+        &profile("transactions", "6"),
+        &profile("transaction-moves", "4"),
         &["--seeds", &twice, "--doublecheck"],
     ];
     let mut outcome = Outcome::default();

@@ -37,7 +37,8 @@ impl Plan {
     #[must_use]
     pub fn with_changes(mut self, profile: Profile) -> Self {
         let mut rng = Rng::new(self.seed, "changes");
-        let needs_controller = profile.is_condensed() || profile.has_sessions();
+        let needs_controller =
+            profile.is_condensed() || profile.has_sessions() || profile.has_transactions();
         if profile == Profile::Calm || (rng.chance(0.25) && !needs_controller) {
             return self;
         }

@@ -209,7 +209,7 @@ impl World {
             || self.now - asked + drift + STALE_MAX >= u64::from(plan.limits.idle_ms) * MS
     }
 
-    fn may_lack_values(&self) -> bool {
+    pub(crate) fn may_lack_values(&self) -> bool {
         use Fault::{BadSector, BitRot, LostEntry, Misdirect, OldValue, ReadError, StaleBlock};
         [BadSector, BitRot, LostEntry, Misdirect, OldValue, ReadError, StaleBlock]
             .iter()
@@ -218,7 +218,7 @@ impl World {
 }
 
 /// Whether a replica has saved this reply without the old value, which it could not read.
-fn lacks_value(reply: &Reply) -> bool {
+pub(crate) fn lacks_value(reply: &Reply) -> bool {
     match reply {
         Reply::Error(text) => {
             text.starts_with("UNCERTAIN") && text.contains("cannot be read on this replica")

@@ -1,0 +1,64 @@
+//! How clients use transactions and scripts. Only the profiles with transactions draw it.
+
+use std::fmt;
+
+use super::{MS, Plan, Profile};
+use crate::queue::Micros;
+use crate::rng::Rng;
+
+/// What the clients with transactions do. They come on top of the other clients.
+#[derive(Clone, Copy, Debug)]
+pub struct TransactionPlan {
+    /// How many there are.
+    pub clients: u32,
+    /// How many of them write in a session.
+    pub sessions: u32,
+    /// Sets of keys that are in use at once.
+    pub sets: usize,
+    /// Mean time between an answer and the next command.
+    pub think: Micros,
+    /// Mean time that a script runs.
+    pub script_time: Micros,
+    /// Share of attempts that their client may give up before the reply comes.
+    pub impatience: f64,
+}
+
+impl Plan {
+    /// Adds clients with transactions, if the profile has them.
+    #[must_use]
+    pub fn with_transactions(mut self, profile: Profile) -> Self {
+        if !profile.has_transactions() {
+            return self;
+        }
+        let mut rng = Rng::new(self.seed, "transactions");
+        if self.groups == 1 && rng.chance(0.9) {
+            self.groups = rng.between(2, 3) as u32;
+            self.buckets *= self.groups as u16;
+        }
+        // The other clients are there to fill logs, to flush and to list keys.
+        self.load.clients = self.load.clients.min(2);
+        self.load.think = self.load.think.max(10 * MS);
+        self.load.flush *= 3.0;
+        self.load.whole *= 3.0;
+        if let Some(changes) = self.changes.as_mut().filter(|_| !profile.is_condensed()) {
+            changes.every *= 20;
+        }
+        let clients = rng.between(2, 6) as u32;
+        self.transactions = Some(TransactionPlan {
+            clients,
+            sessions: *rng.pick(&[0, clients / 2, clients - 1]),
+            sets: rng.between(1, 3) as usize,
+            think: *rng.pick(&[3, 15, 40]) * MS,
+            script_time: *rng.pick(&[100, 2 * MS, 20 * MS]),
+            impatience: *rng.pick(&[0.0, 0.05, 0.3]),
+        });
+        self
+    }
+}
+
+impl fmt::Display for TransactionPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { clients, sessions, sets, .. } = self;
+        write!(f, "{clients} clients with transactions on {sets} sets, {sessions} in sessions")
+    }
+}

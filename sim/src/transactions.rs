@@ -1,0 +1,124 @@
+//! Clients that send transactions and scripts on keys of any shards, and what they remember.
+
+mod key_set;
+mod replies;
+pub(crate) mod scripts;
+mod traffic;
+mod verdict;
+mod wire;
+mod workload;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use coracle_engine::Reply;
+
+use self::key_set::KeySet;
+pub(crate) use self::key_set::is_in_a_set;
+use crate::serializability::{Command, Key, Transaction, Value};
+
+/// The transactions of a run.
+#[derive(Default)]
+pub(crate) struct Transactions {
+    /// By the index of the client.
+    clients: BTreeMap<usize, Teller>,
+    /// All that were ever in use.
+    sets: Vec<KeySet>,
+    /// Positions of those that clients write to now.
+    in_use: Vec<usize>,
+    /// Values made so far: each is written by one command only.
+    values: u32,
+}
+
+impl Transactions {
+    pub(crate) fn has(&self, client: usize) -> bool {
+        self.clients.contains_key(&client)
+    }
+
+    pub(crate) fn is_waiting(&self, client: usize) -> bool {
+        self.clients.get(&client).is_some_and(|teller| !teller.awaited.is_empty())
+    }
+
+    fn of(&mut self, client: usize) -> &mut Teller {
+        self.clients.entry(client).or_default()
+    }
+}
+
+/// One client.
+#[derive(Default)]
+struct Teller {
+    wants_session: bool,
+    session: Option<u64>,
+    last_number: u64,
+    /// By step of the pipeline under way.
+    awaited: BTreeMap<usize, Awaited>,
+    /// The request of its session that it sends until there is a result.
+    due: Option<Request>,
+    /// Answered requests of its session that it has not acknowledged, oldest first.
+    kept: VecDeque<Request>,
+    watch: Option<Watch>,
+    /// Results that it has got.
+    results: u64,
+}
+
+/// What a reply is for.
+enum Awaited {
+    SessionId,
+    Versions,
+    Request(Box<Request>),
+}
+
+/// `WATCH` and `MGET` of some keys, and their replies once they are there.
+struct Watch {
+    set: usize,
+    keys: Vec<Key>,
+    versions: Option<Vec<i64>>,
+    values: Option<Vec<Option<Value>>>,
+}
+
+/// How commands are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shape {
+    /// One, by itself.
+    Alone,
+    /// Between `MULTI` and `EXEC`.
+    Multi,
+    /// A script calls them.
+    Script,
+    /// A script calls them, and is then killed.
+    KilledScript,
+}
+
+/// Commands that take effect at once, from their first attempt until their client forgets them.
+struct Request {
+    set: usize,
+    shape: Shape,
+    transaction: Transaction,
+    /// Keys, and the versions that they must have.
+    watched: Vec<(Key, i64)>,
+    /// Its session, and its number there.
+    once: Option<(u64, u64)>,
+    attempts: u32,
+    /// Some attempt may have been executed.
+    is_uncertain: bool,
+    /// Whether a time to live that it sets is to be kept exactly.
+    times_count: bool,
+    reply: Option<Reply>,
+}
+
+impl Request {
+    const fn new(set: usize, shape: Shape, commands: Vec<Command>) -> Self {
+        let transaction =
+            Transaction { guards: Vec::new(), commands, call_ns: 0, pipeline: None, result: None };
+        Self {
+            set,
+            shape,
+            transaction,
+            watched: Vec::new(),
+            once: None,
+            attempts: 0,
+            is_uncertain: false,
+            times_count: false,
+            reply: None,
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! A few keys that transactions use together. No transaction uses two sets, so each set has a
+//! history of its own.
+
+use coracle_engine::{BucketId, ClusterMap, SlotId};
+use coracle_raft::GroupId;
+
+use crate::rng::Rng;
+use crate::serializability::{Answer, Command, KEYS_MAX, Key, Transaction, Value};
+
+/// What each account of a bank has at first.
+pub(super) const OPENING_BALANCE: i64 = 100;
+/// Each unknown outcome may double the cost of the check, so a set is given up after a few.
+const UNKNOWN_MAX: usize = 4;
+const HISTORY_MAX: usize = 300;
+const PREFIX: &str = "t";
+
+/// What the keys of a set hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Accounts, whose total never changes.
+    Bank,
+    /// Anything.
+    Registers,
+    /// Anything, for a short time or a long one.
+    Expiring,
+    /// Locks that are taken with `SET … NX PX`, and never given back.
+    Locks,
+}
+
+pub(super) struct KeySet {
+    pub(super) kind: Kind,
+    pub(super) names: Vec<Vec<u8>>,
+    /// The shard of each key.
+    pub(super) groups: Vec<GroupId>,
+    pub(super) history: Vec<Transaction>,
+    /// An `MSETNX` of all keys has been answered. A bank does nothing else before.
+    pub(super) is_open: bool,
+}
+
+impl KeySet {
+    /// Draws the set of this number: over all shards, in one shard or in one bucket.
+    pub(super) fn draw(number: usize, map: &ClusterMap, rng: &mut Rng) -> Self {
+        use Kind::{Bank, Expiring, Locks, Registers};
+        let kind = *rng.pick(&[Bank, Bank, Bank, Registers, Registers, Registers, Expiring, Locks]);
+        let bucket_of = |name: &[u8]| map.bucket_of(SlotId::of_key(name));
+        let first = bucket_of(&rng.next().to_le_bytes());
+        let spread = rng.below(10);
+        let fits = |bucket: BucketId| match spread {
+            0 => bucket == first,
+            1 | 2 => map.group_of(bucket) == map.group_of(first),
+            _ => true,
+        };
+        let mut candidates = (0..).map(|at| format!("{PREFIX}{number}.{at}").into_bytes());
+        let mut next = |_| candidates.find(|name| fits(bucket_of(name))).expect("they never end");
+        let names: Vec<_> = (0..rng.between(2, KEYS_MAX as u64)).map(&mut next).collect();
+        let groups = names.iter().map(|name| map.group_of(bucket_of(name))).collect();
+        Self { kind, names, groups, history: Vec::new(), is_open: false }
+    }
+
+    pub(super) fn all(&self) -> Vec<Key> {
+        (0..self.names.len()).collect()
+    }
+
+    /// Whether clients should write to another set from now on.
+    pub(super) fn is_used_up(&self) -> bool {
+        let unknown = self.history.iter().filter(|transaction| transaction.result.is_none());
+        self.history.len() >= HISTORY_MAX || unknown.count() >= UNKNOWN_MAX
+    }
+
+    pub(super) fn spans_shards(&self, transaction: &Transaction) -> bool {
+        let mut groups = transaction.keys().map(|key| self.groups[key]);
+        groups.next().is_some_and(|first| groups.any(|group| group != first))
+    }
+
+    /// Checks the total, if a transaction has read all accounts of a bank; whether it has.
+    pub(super) fn audit(&self, commands: &[Command], answers: &[Answer]) -> Result<bool, String> {
+        let mut balances = vec![None; self.names.len()];
+        for pair in commands.iter().zip(answers) {
+            match pair {
+                (Command::Get(key), Answer::Value(value)) => balances[*key] = Some(*value),
+                (Command::MGet(keys), Answer::Values(values)) => {
+                    keys.iter().zip(values).for_each(|(&key, &value)| balances[key] = Some(value));
+                }
+                _ => balances.fill(None),
+            }
+        }
+        let balances: Option<Vec<Option<Value>>> = balances.into_iter().collect();
+        let Some(balances) = balances.filter(|_| self.kind == Kind::Bank && self.is_open) else {
+            return Ok(false);
+        };
+        let number = |balance: &Option<Value>| match balance {
+            Some(Value::Number(number)) => Some(*number),
+            _ => None,
+        };
+        let total = OPENING_BALANCE * balances.len() as i64;
+        if balances.iter().map(number).sum::<Option<i64>>() != Some(total) {
+            return Err(format!("the accounts hold {balances:?}, which is not {total} in all"));
+        }
+        Ok(true)
+    }
+}
+
+/// Whether a key is one of some set.
+pub(crate) fn is_in_a_set(name: &[u8]) -> bool {
+    name.starts_with(PREFIX.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_audit_needs_all_accounts_and_their_total() {
+        let (names, groups) = (vec![Vec::new(); 2], Vec::new());
+        let bank = KeySet { kind: Kind::Bank, names, groups, history: Vec::new(), is_open: true };
+        let audit = |keys: &[Key], balances: &[i64]| {
+            let values = balances.iter().map(|&it| Some(Value::Number(it))).collect();
+            bank.audit(&[Command::MGet(keys.to_vec())], &[Answer::Values(values)])
+        };
+        assert_eq!(audit(&[1, 0], &[-10, 210]), Ok(true));
+        assert_eq!(audit(&[0, 0], &[90, 90]), Ok(false));
+        assert!(audit(&[0, 1], &[90, 100]).is_err());
+    }
+}

@@ -1,0 +1,181 @@
+//! What clients with transactions send, and when.
+
+use coracle_engine::command::{SessionLimits, SessionTag};
+use coracle_engine::{Job, Via};
+
+use super::key_set::{KeySet, Kind};
+use super::workload::Workload;
+use super::{Awaited, Request, Shape, Watch};
+use crate::arrival::Arrival;
+use crate::client::Client;
+use crate::event::Event;
+use crate::plan::{MS, TransactionPlan};
+use crate::serializability::Command;
+use crate::session::Attempt;
+use crate::world::World;
+
+impl World {
+    pub(crate) const fn transaction_plan(&self) -> TransactionPlan {
+        self.plan.transactions.expect("the run has transactions")
+    }
+
+    /// Adds the clients with transactions, if the run has any.
+    pub(crate) fn add_tellers(&mut self) {
+        let Some(plan) = self.plan.transactions else { return };
+        for number in 0..plan.clients {
+            let (client, host) = (self.clients.len(), *self.rng.pick(&self.open_hosts));
+            self.clients.push(Client::new(client as u64, host, &mut self.rng));
+            self.transactions.of(client).wants_session = number < plan.sessions;
+        }
+        self.transactions.in_use = (0..plan.sets).map(|_| self.new_set()).collect();
+    }
+
+    /// The turn of a client with transactions.
+    pub(crate) fn transaction_next(&mut self, client: usize) {
+        let (teller, rng) = (self.transactions.of(client), &mut self.rng);
+        if let Some(request) = teller.due.take() {
+            return self.send_requests(client, vec![request]);
+        }
+        if let Some(Watch { set, keys, versions: Some(versions), values: Some(values) }) =
+            teller.watch.take()
+        {
+            let mut request = self.workload(set).after_watch(&keys, &values);
+            request.watched = keys.iter().copied().zip(versions).collect();
+            // A key that was missing may have come and gone since, and have been read meanwhile.
+            let guard = |(&(key, version), value): (&_, Option<_>)| {
+                (key, value.filter(|_| version != 0_i64))
+            };
+            request.transaction.guards = request.watched.iter().zip(values).map(guard).collect();
+            return self.send_write(client, request);
+        }
+        if teller.wants_session && teller.session.is_none() && rng.chance(0.5) {
+            let attempt = Attempt::plain(&[b"KV.SESSION"]);
+            return self.send_all(client, vec![(attempt, Awaited::SessionId)]);
+        }
+        if !teller.kept.is_empty() && rng.chance(0.05) {
+            let repeat = teller.kept.remove(rng.below(teller.kept.len() as u64) as usize);
+            return self.send_requests(client, repeat.into_iter().collect());
+        }
+        self.begin_something(client);
+    }
+
+    /// Runs a script somewhere else, which takes a while.
+    pub(crate) fn start_job(&mut self, host: usize, job: Job) {
+        let mean = self.transaction_plan().script_time;
+        let mean = if self.faulty && self.rng.chance(0.01) { 300 * MS } else { mean };
+        let (life, arrival) = (self.hosts[host].life, Arrival::Job(Box::new(job)));
+        self.queue.push(self.now + self.rng.wait(mean), Event::Arrive { host, life, arrival });
+        self.counters.scripts_run += 1;
+    }
+
+    fn begin_something(&mut self, client: usize) {
+        let set = self.set_in_use();
+        let KeySet { kind, is_open, .. } = self.transactions.sets[set];
+        let may_watch = kind != Kind::Locks && (is_open || kind != Kind::Bank);
+        match self.rng.below(20) {
+            // The values of earlier sets have left the caches, or have been moved.
+            0 => {
+                let set = self.rng.below(self.transactions.sets.len() as u64) as usize;
+                let request = self.workload(set).read();
+                self.send_requests(client, vec![request]);
+            }
+            1..3 => {
+                let count = self.rng.between(2, 3);
+                let requests = (0..count).map(|_| self.workload(set).request()).collect();
+                self.send_requests(client, requests);
+            }
+            3..6 if may_watch => self.watch(client, set),
+            _ => {
+                let request = self.workload(set).request();
+                self.send_write(client, request);
+            }
+        }
+    }
+
+    fn watch(&mut self, client: usize, set: usize) {
+        let keys = self.workload(set).keys();
+        let args = self.transactions.sets[set].on_keys("WATCH", &keys);
+        let watch = Attempt::plain(&args.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let read = Request::new(set, Shape::Alone, vec![Command::MGet(keys.clone())]);
+        let read = self.attempt(client, read, None);
+        self.transactions.of(client).watch =
+            Some(Watch { set, keys, versions: None, values: None });
+        self.send_all(client, vec![(watch, Awaited::Versions), read]);
+    }
+
+    /// Sends a request in the client's session, if it has one. Sessions take no scripts.
+    fn send_write(&mut self, client: usize, mut request: Request) {
+        let teller = self.transactions.of(client);
+        let has_script = matches!(request.shape, Shape::Script | Shape::KilledScript)
+            || request.transaction.commands.iter().any(Command::is_script);
+        if let Some(id) = teller.session.filter(|_| request.transaction.writes() && !has_script) {
+            teller.last_number += 1;
+            request.once = Some((id, teller.last_number));
+        }
+        self.send_requests(client, vec![request]);
+    }
+
+    pub(super) fn send_requests(&mut self, client: usize, requests: Vec<Request>) {
+        let pipeline = (requests.len() > 1).then(|| self.moment());
+        let attempts = requests.into_iter().map(|it| self.attempt(client, it, pipeline)).collect();
+        self.send_all(client, attempts);
+    }
+
+    fn attempt(
+        &mut self,
+        client: usize,
+        mut request: Request,
+        pipeline: Option<u64>,
+    ) -> (Attempt, Awaited) {
+        if request.attempts == 0 {
+            (request.transaction.call_ns, request.transaction.pipeline) = (self.moment(), pipeline);
+            let set = &self.transactions.sets[request.set];
+            request.times_count =
+                set.kind == Kind::Locks && set.groups.iter().all(|&it| self.times_count(it));
+        }
+        let kept = self.transactions.of(client).kept.iter();
+        let oldest = kept.filter_map(|it| Some(it.once?.1)).min();
+        let tag = request.once.map(|(client, number)| {
+            let acknowledged = oldest.map_or(number, |oldest| oldest.min(number)) - 1;
+            SessionTag { client, number, acknowledged, limits: SessionLimits::default() }
+        });
+        let attempt = request.attempt(&self.transactions.sets[request.set], tag);
+        request.attempts += 1;
+        (attempt, Awaited::Request(Box::new(request)))
+    }
+
+    fn send_all(&mut self, client: usize, attempts: Vec<(Attempt, Awaited)>) {
+        let (attempts, awaited): (Vec<_>, Vec<_>) = attempts.into_iter().unzip();
+        // Without a session, each attempt that is given up is an unknown outcome to check.
+        let is_once = matches!(&awaited[0], Awaited::Request(request) if request.once.is_some());
+        let impatience = self.transaction_plan().impatience * if is_once { 1.0 } else { 0.1 };
+        self.transactions.of(client).awaited = awaited.into_iter().enumerate().collect();
+        let state = &mut self.clients[client];
+        (state.serial, state.via) = (state.serial + 1, Via::Plain);
+        if self.faulty && self.rng.chance(impatience) {
+            let mean = *self.rng.pick(&[3 * MS, 10 * MS, 100 * MS]);
+            let (at, serial) = (self.now + self.rng.wait(mean), state.serial);
+            self.queue.push(at, Event::ClientTimeout { client, serial });
+        }
+        self.transmit(client, Vec::new(), attempts);
+    }
+
+    fn set_in_use(&mut self) -> usize {
+        let at = self.rng.below(self.transactions.in_use.len() as u64) as usize;
+        if self.transactions.sets[self.transactions.in_use[at]].is_used_up() {
+            self.transactions.in_use[at] = self.new_set();
+        }
+        self.transactions.in_use[at]
+    }
+
+    fn new_set(&mut self) -> usize {
+        let number = self.transactions.sets.len();
+        self.transactions.sets.push(KeySet::draw(number, &self.map, &mut self.rng));
+        number
+    }
+
+    fn workload(&mut self, at: usize) -> Workload<'_> {
+        let (set, values) = (&self.transactions.sets[at], &mut self.transactions.values);
+        Workload { at, set, load: &self.plan.load, values, rng: &mut self.rng }
+    }
+}

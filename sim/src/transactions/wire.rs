@@ -1,0 +1,135 @@
+//! Requests as a node gets them, and replies as the checker needs them.
+
+use coracle_engine::Reply;
+use coracle_engine::command::{SessionTag, Watched};
+
+use super::key_set::KeySet;
+use super::{Request, Shape, scripts};
+use crate::serializability::{Answer, Command, Key, Ttl, Value};
+use crate::session::{Attempt, DISCARD_VERSION, Form};
+
+/// [`Ttl::Long`]: more than a hundred days.
+const LONG_MS: i64 = 10_000_000_000;
+
+type Args = Vec<Vec<u8>>;
+
+impl Request {
+    /// Its next attempt.
+    pub(super) fn attempt(&self, set: &KeySet, tag: Option<SessionTag>) -> Attempt {
+        let mut commands: Vec<Args> =
+            self.transaction.commands.iter().map(|command| set.args(command)).collect();
+        let names: Vec<_> = self.transaction.keys().map(|key| set.names[key].clone()).collect();
+        let is_killed = self.shape == Shape::KilledScript;
+        if is_killed || self.shape == Shape::Script {
+            let is_read_only = !self.transaction.writes();
+            commands = vec![scripts::calling(&commands, &names, is_read_only, is_killed)];
+        }
+        let guard = |&(key, version): &(Key, i64)| Watched { key: set.names[key].clone(), version };
+        let mut watched: Vec<_> = self.watched.iter().map(guard).collect();
+        if self.attempts > 0 && !watched.is_empty() {
+            watched = vec![Watched { key: names[0].clone(), version: DISCARD_VERSION }];
+        }
+        let form = if self.shape == Shape::Multi { Form::Transaction } else { Form::Write };
+        Attempt { form, tag, commands, watched }
+    }
+
+    /// What a reply says of each command, if it is of the right kind.
+    pub(super) fn answers(&self, reply: &Reply) -> Option<Vec<Answer>> {
+        let commands = &self.transaction.commands;
+        let replies = match (self.shape, reply) {
+            (Shape::Alone, _) => std::slice::from_ref(reply),
+            (_, Reply::Array(replies)) if replies.len() == commands.len() => replies,
+            _ => return None,
+        };
+        commands.iter().zip(replies).map(|(command, reply)| answer(command, reply)).collect()
+    }
+}
+
+impl KeySet {
+    /// A command whose arguments are keys.
+    pub(super) fn on_keys(&self, name: &str, keys: &[Key]) -> Args {
+        [name.into()].into_iter().chain(keys.iter().map(|&key| self.names[key].clone())).collect()
+    }
+
+    fn args(&self, command: &Command) -> Args {
+        let keys = command.keys();
+        let with = |name, rest: Args| [self.on_keys(name, &keys), rest].concat();
+        let pairs = |name: &str, pairs: &[(Key, Value)]| {
+            let pair = |&(key, value): &(Key, Value)| [self.names[key].clone(), bytes(value)];
+            [name.into()].into_iter().chain(pairs.iter().flat_map(pair)).collect()
+        };
+        let set = |value, ttl, rest: Args| {
+            let expiry = millis(ttl).map_or(Vec::new(), |ms| vec![b"PX".to_vec(), ms]);
+            with("SET", [vec![bytes(value)], expiry, rest].concat())
+        };
+        let script = |body, rest: Args| scripts::eval(body, &self.on_keys("", &keys)[1..], &rest);
+        match *command {
+            Command::Get(_) => with("GET", Vec::new()),
+            Command::Set(_, value, ttl) => set(value, ttl, Vec::new()),
+            Command::SetNx(_, value, ttl) => set(value, ttl, vec![b"NX".to_vec()]),
+            Command::Incr(_, by) => with("INCRBY", vec![decimal(by)]),
+            Command::Expire(_, ttl) => with("PEXPIRE", millis(ttl).into_iter().collect()),
+            Command::Ttl(_) => with("PTTL", Vec::new()),
+            Command::MGet(_) => with("MGET", Vec::new()),
+            Command::MSet(ref all) => pairs("MSET", all),
+            Command::MSetNx(ref all) => pairs("MSETNX", all),
+            Command::Del(_) => with("DEL", Vec::new()),
+            Command::Exists(_) => with("EXISTS", Vec::new()),
+            Command::Clear(_) => unreachable!("other clients flush"),
+            Command::Transfer { amount, .. } => script(scripts::TRANSFER, vec![decimal(amount)]),
+            Command::Mirror { .. } => script(scripts::MIRROR, Vec::new()),
+        }
+    }
+}
+
+pub(super) fn decimal(number: i64) -> Vec<u8> {
+    number.to_string().into_bytes()
+}
+
+pub(super) fn number(bytes: &[u8]) -> Option<i64> {
+    str::from_utf8(bytes).ok()?.parse().ok()
+}
+
+fn millis(ttl: Ttl) -> Option<Vec<u8>> {
+    match ttl {
+        Ttl::None => None,
+        Ttl::Long => Some(decimal(LONG_MS)),
+        Ttl::Short(ms) => Some(decimal(ms.into())),
+    }
+}
+
+/// The padding repeats the id, so that a part of another value shows.
+fn bytes(value: Value) -> Vec<u8> {
+    match value {
+        Value::Number(number) => decimal(number),
+        Value::Text { id, len } => format!("{id};").bytes().cycle().take(len as usize).collect(),
+    }
+}
+
+/// `None` for bytes that no client writes.
+fn value(found: &[u8]) -> Option<Value> {
+    let Some(end) = found.iter().position(|&byte| byte == b';') else {
+        return number(found).map(Value::Number);
+    };
+    let text = Value::Text { id: number(&found[..end])?.try_into().ok()?, len: found.len() as u32 };
+    (bytes(text) == found).then_some(text)
+}
+
+fn answer(command: &Command, reply: &Reply) -> Option<Answer> {
+    Some(match (command, reply) {
+        (_, Reply::Status("OK")) => Answer::Ok,
+        (Command::Ttl(_), Reply::Integer(ms @ 0..)) => Answer::Integer((*ms > LONG_MS / 2).into()),
+        (_, Reply::Integer(number)) => Answer::Integer(*number),
+        (_, Reply::Null) => Answer::Value(None),
+        (_, Reply::Bulk(bytes)) => Answer::Value(Some(value(bytes)?)),
+        (_, Reply::Array(replies)) => {
+            let one = |reply| match answer(command, reply)? {
+                Answer::Value(value) => Some(value),
+                _ => None,
+            };
+            Answer::Values(replies.iter().map(one).collect::<Option<_>>()?)
+        }
+        (_, Reply::Error(text)) if text.starts_with("ERR value is not") => Answer::NotANumber,
+        _ => return None,
+    })
+}
