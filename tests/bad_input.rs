@@ -174,7 +174,6 @@ fn wrong_commands_leave_the_connection_usable() {
         ("SETRANGE a -1 x", "ERR offset is out of range"),
         ("EXPIRE word x", "ERR value is not an integer or out of range"),
         ("MSET a b c", "ERR wrong number of arguments for 'mset' command"),
-        ("MGET a b c d e f", "CROSSSLOT Keys in request don't hash to the same slot"),
         ("SELECT 1", "ERR SELECT is not allowed in cluster mode"),
         ("CLUSTER FORGET x", "ERR unknown subcommand 'FORGET'. Try CLUSTER HELP."),
         ("LPUSH l x", "ERR unknown command 'LPUSH', with args beginning with: 'l' 'x' "),

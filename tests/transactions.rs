@@ -161,3 +161,102 @@ fn an_empty_transaction_looks_at_its_watched_keys() {
         assert_eq!(got, want, "{change:?} {hello}");
     }
 }
+
+/// Sends one transaction. `None` if the connection is lost.
+fn exec(client: &mut Client, commands: &[String]) -> Option<Reply> {
+    let lines = ["MULTI"].into_iter().chain(commands.iter().map(String::as_str)).chain(["EXEC"]);
+    client.send_raw(lines.flat_map(|line| [line, "\r\n"]).collect::<String>().as_bytes()).ok()?;
+    for _ in 0..=commands.len() {
+        client.reply().ok()?;
+    }
+    client.reply().ok()
+}
+
+/// The values that `MGET` answers with; missing ones are 0.
+fn numbers(reply: &Reply) -> Option<Vec<i64>> {
+    let Reply::Array(values) = reply else { return None };
+    let number = |value: &Reply| if *value == Reply::Null { Ok(0) } else { text(value).parse() };
+    Some(values.iter().map(|value| number(value).expect("a number")).collect())
+}
+
+/// Stops the clients, also when a check fails.
+struct Stop<'a>(&'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Each node in turn is killed while it coordinates transfers between shards and leads some of
+/// them. Every transfer leaves a receipt, and the receipts explain all balances.
+#[test]
+fn transfers_between_shards_survive_coordinators_and_leaders() {
+    const CLIENTS: usize = 6;
+    let mut cluster = Cluster::start(&Options { groups: 8, ..Options::default() });
+    let ports: Vec<_> = cluster.nodes.iter().map(|node| node.ports.plain).collect();
+    let accounts = Cluster::keys("account", ACCOUNTS);
+    let all = format!("MGET {}", accounts.join(" "));
+    let ends = |turn: usize| (turn / 5 % ACCOUNTS, (turn / 5 + 1 + turn % 5) % ACCOUNTS);
+    let (done, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
+    // Returns its turns, and for each whether it was executed, if that is known.
+    let work = |number: usize| {
+        let (mut outcomes, mut connection) = (Vec::new(), None);
+        for turn in (number..).step_by(CLIENTS).take_while(|_| !stop.load(Ordering::Relaxed)) {
+            // Clients come back to their own nodes, so each has some when it is killed.
+            if connection.is_none() || outcomes.len() % 4 == 0 {
+                let mut nodes = (number..number + 3).map(|node| ports[node % 3]);
+                connection = nodes.find_map(|port| Client::connect(port).ok());
+            }
+            let Some(client) = &mut connection else { continue };
+            let (from, to) = ends(turn);
+            let commands = [
+                format!("DECRBY {} {turn}", accounts[from]),
+                format!("INCRBY {} {turn}", accounts[to]),
+                format!("INCR receipt:{turn}"),
+            ];
+            let is_executed = match exec(client, &commands) {
+                Some(Reply::Array(_)) => Some(true),
+                Some(Reply::Error(text)) if !text.starts_with("UNCERTAIN") => Some(false),
+                _ => None,
+            };
+            done.fetch_add(usize::from(is_executed == Some(true)), Ordering::Relaxed);
+            outcomes.push((turn, is_executed));
+            match client.call(&all.split(' ').collect::<Vec<_>>()) {
+                Ok(reply) => assert_eq!(numbers(&reply).iter().flatten().sum::<i64>(), 0),
+                Err(_) => connection = None,
+            }
+        }
+        outcomes
+    };
+    let money_moves = |what: &str| {
+        let so_far = done.load(Ordering::Relaxed);
+        wait_until(what, || done.load(Ordering::Relaxed) >= so_far + 40);
+    };
+    let outcomes: Vec<_> = thread::scope(|scope| {
+        let stopping = Stop(&stop);
+        let clients: Vec<_> = (0..CLIENTS).map(|it| scope.spawn(move || work(it))).collect();
+        for victim in 0..3 {
+            money_moves("money moves with all nodes");
+            cluster.nodes[victim].kill();
+            money_moves("money moves without one");
+            cluster.nodes[victim].start();
+            cluster.wait_until_ready();
+        }
+        drop(stopping);
+        clients.into_iter().flat_map(|client| client.join().expect("a client")).collect()
+    });
+    for node in &cluster.nodes {
+        let info = || text(&node.client().run("INFO"));
+        wait_until("no key is locked", || info().contains("coracle_transactions_prepared:0\r\n"));
+    }
+    let (mut client, mut balances) = (cluster.nodes[0].client(), vec![0; ACCOUNTS]);
+    for (turn, is_executed) in outcomes {
+        let receipts = numbers(&client.run(&format!("MGET receipt:{turn}"))).expect("a list")[0];
+        assert!(receipts <= 1 && is_executed.is_none_or(|it| i64::from(it) == receipts), "{turn}");
+        let (from, to) = ends(turn);
+        balances[from] -= receipts * turn as i64;
+        balances[to] += receipts * turn as i64;
+    }
+    assert_eq!(numbers(&client.run(&all)), Some(balances));
+}

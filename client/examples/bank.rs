@@ -15,8 +15,7 @@ async fn main() -> Result<(), Error> {
 }
 
 pub(crate) async fn payday(client: &Client) -> Result<(i64, i64), Error> {
-    // The hash tag puts both keys into one bucket, as a transaction requires.
-    let (checking, savings) = ("{ada}:checking", "{ada}:savings");
+    let (checking, savings) = ("ada:checking", "ada:savings");
     client.incr_by(checking, 100).await?;
     let save_half = || async {
         let half = client.get::<i64>(checking).await?.unwrap_or(0) / 2;

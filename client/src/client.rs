@@ -89,8 +89,8 @@ impl Client {
         convert(self.run(&Request::single(command)?, None).await?)
     }
 
-    /// Executes commands atomically, and returns their replies as a tuple or a vector. The keys
-    /// must be in one bucket: give them the same `{hash tag}`.
+    /// Executes commands atomically, and returns their replies as a tuple or a vector. It is
+    /// fastest if all keys have the same `{hash tag}`.
     pub async fn transaction<T: FromRedisValue>(&self, commands: &[Cmd]) -> Result<T, Error> {
         convert(self.run(&Request::transaction(commands)?, None).await?)
     }

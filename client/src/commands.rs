@@ -16,7 +16,7 @@ impl Client {
         self.query(cmd("GET").arg(key)).await
     }
 
-    /// The values of keys of one bucket.
+    /// The values that keys had at one moment.
     pub async fn mget<T: FromRedisValue>(
         &self,
         keys: impl ToRedisArgs,
@@ -57,7 +57,7 @@ impl Client {
         self.query(cmd("SETNX").arg(key).arg(value)).await
     }
 
-    /// Sets keys of one bucket atomically.
+    /// Sets keys atomically.
     pub async fn mset(
         &self,
         pairs: &[(impl ToSingleRedisArg, impl ToSingleRedisArg)],
@@ -82,7 +82,7 @@ impl Client {
         self.query(cmd("GETDEL").arg(key)).await
     }
 
-    /// Deletes keys of one bucket; how many existed.
+    /// Deletes keys atomically; how many existed.
     pub async fn del(&self, keys: impl ToRedisArgs) -> Result<u64, Error> {
         self.query(cmd("DEL").arg(keys)).await
     }

@@ -49,6 +49,8 @@ pub(crate) struct Call<'a> {
     ticket: Option<Ticket>,
     /// An attempt with that ticket may have been executed.
     is_in_doubt: bool,
+    /// The last attempt went to a leader with keys of several buckets.
+    needs_plain_port: bool,
     /// What has not answered yet, and since when.
     waiting: Option<(Awaited, Instant)>,
     attempt_timeout: Duration,
@@ -74,6 +76,7 @@ impl<'a> Call<'a> {
             shared,
             ticket: None,
             is_in_doubt: false,
+            needs_plain_port: false,
             waiting: None,
             attempt_timeout: shared.options.attempt_timeout,
             failure_count: 0,
@@ -112,7 +115,9 @@ impl<'a> Call<'a> {
                 return Ok(replies.pop().expect("a request has a command"));
             }
             (watch, is_retry) = (None, true);
-            self.pause().await;
+            if !std::mem::take(&mut self.needs_plain_port) {
+                self.pause().await;
+            }
         }
     }
 
@@ -216,6 +221,10 @@ impl<'a> Call<'a> {
             self.is_in_doubt = was_in_doubt;
         }
         match code {
+            "CROSSSLOT" if connection.node().is_none() => {
+                self.needs_plain_port = true;
+                return Ok(None);
+            }
             // A saved result, or what every attempt must have been told.
             "ERR" | "WRONGTYPE" | "CROSSSLOT" | "SESSIONCOMMAND" => {
                 return Err(Error::Rejected(line));

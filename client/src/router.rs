@@ -1,8 +1,9 @@
 //! Where an attempt goes. The cluster connection of `redis` takes commands to their leaders,
 //! follows moves and reconnects.
 //!
-//! Plain ports take the rest: commands without a key, watches, and retries. The cluster connection
-//! sends nothing while it asks for the slots, which takes a timeout if a node is silent.
+//! Plain ports take the rest: commands without a key or with keys of several buckets, watches, and
+//! retries. The cluster connection sends nothing while it asks for the slots, which takes a timeout
+//! if a node is silent.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -21,7 +21,7 @@ pub struct Watch<'a> {
 }
 
 impl Client {
-    /// Watches keys of one bucket. Read them with this client, then call [`Watch::commit`].
+    /// Watches keys. Read them with this client, then call [`Watch::commit`].
     pub async fn watch(&self, keys: impl ToRedisArgs) -> Result<Watch<'_>, Error> {
         let command = redis::cmd("WATCH").arg(keys).take();
         let mut call = Call::new(&self.shared);

@@ -35,6 +35,23 @@ async fn typed_methods_and_the_example_work() -> Result<(), Error> {
     Ok(())
 }
 
+/// Leaders refuse these, so the client turns to a plain port.
+#[tokio::test]
+async fn keys_may_be_in_any_shards() -> Result<(), Error> {
+    let cluster = Cluster::start(&Options::default());
+    let client = Client::connect_with([cluster.nodes[0].endpoint()], patient()).await?;
+    for round in 1..=20 {
+        client.mset(&[("a", round), ("b", 0)]).await?;
+        assert_eq!(
+            client.transaction(&["DECR a", "INCR b"].map(command)).await,
+            Ok((round - 1, 1))
+        );
+        assert_eq!(client.mget(&["a", "b", "c"]).await?, [Some(round - 1), Some(1), None]);
+        assert_eq!(client.del(&["a", "b", "c"]).await?, 2);
+    }
+    Ok(())
+}
+
 /// The client's list of reads agrees with the server's table.
 #[tokio::test]
 async fn every_command_on_keys_can_be_sent() -> Result<(), Error> {

@@ -87,6 +87,8 @@ fn a_stale_leader_answers_no_read() {
 #[test]
 pub(super) fn a_replaced_write_is_executed_elsewhere_exactly_once() {
     let mut cluster = one_group();
+    // A leader takes writes once it has applied the entries of earlier terms.
+    cluster.run(50);
     let old = cluster.leader(0).unwrap();
     cluster.isolate(old.node.get());
     let token = cluster.submit(old, &[b"INCR", b"n"]);
@@ -134,6 +136,7 @@ fn a_write_committed_by_the_next_leader_gets_its_real_answer() {
 pub(super) fn an_unknown_outcome_is_said_to_be_unknown() {
     // With newer nodes a write whose link breaks waits until its fate is known.
     let mut cluster = one_group_of(1);
+    cluster.run(50);
     let old = cluster.leader(0).unwrap();
     let client = other_than(old);
     // At the leader itself: no majority answers.

@@ -523,6 +523,7 @@ fn failed_flushes_say_what_may_have_happened() {
     };
     assert!(cluster.run_until(20_000, some), "its groups do not come back to it");
     cluster.wait_for_leaders();
+    assert_eq!(cluster.call(at, "DBSIZE"), Reply::Integer(60), "all leaders take writes");
     let near: Vec<u32> = (0..4).filter(|&g| cluster.leader(g).unwrap().node == at.node).collect();
     assert!(!near.is_empty() && near.len() < 4, "{near:?}");
     cluster.isolate(1);

@@ -8,6 +8,7 @@
 
 mod checkpoint;
 mod commands;
+mod cross_shard;
 mod divergence;
 mod expiry;
 mod faults;
@@ -34,6 +35,7 @@ mod space;
 mod storm;
 mod succession;
 mod transaction;
+mod two_phase;
 mod values;
 mod views;
 

@@ -511,6 +511,8 @@ fn lost_ends_that_nobody_else_had_are_dropped() {
         write_alone(&mut cluster, first);
         let led = |cluster: &Cluster| cluster.leader(0).is_some_and(|at| at != first);
         assert!(cluster.run_until(4000, led), "seed {seed}");
+        // It takes writes once it has applied the entries of earlier terms.
+        cluster.run(50);
         let second = cluster.leader(0).unwrap();
         write_alone(&mut cluster, second);
         let third = nodes().into_iter().find(|&at| at != first && at != second).unwrap();

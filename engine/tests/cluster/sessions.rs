@@ -126,7 +126,6 @@ fn bad_input_is_refused_and_changes_nothing() {
         ("k @ 6 5 INCR", "ERR wrong number"),
         ("k @ 6 5 NOSUCH k", "ERR unknown command"),
         ("k @ -6 5 INCR k", "ERR 'number'"),
-        ("k @ 6 5 DEL k a b", "CROSSSLOT"),
     ] {
         let reply = session.call(&format!("KV.ONCE {}", arguments.replace('@', &client)));
         assert!(reply.starts_with(&format!("-{code}")), "{arguments}: {reply}");

@@ -172,6 +172,11 @@ fn stats(w: &mut Writer<'_>) {
     w.sum("coracle_applied", |core| core.applied);
     w.sum("coracle_reads_served", |core| core.reads_served);
     w.sum("coracle_lease_reads", |core| core.lease_reads);
+    w.sum("coracle_transactions_committed", |core| core.transactions_committed);
+    w.sum("coracle_transaction_conflicts", |core| core.transaction_conflicts);
+    w.sum("coracle_transactions_recovered", |core| core.transactions_recovered);
+    w.sum("coracle_transactions_prepared", |core| core.transactions_prepared);
+    w.sum("coracle_transactions_decided", |core| core.transactions_decided);
     w.sum("coracle_forwarded", |core| core.forwarded);
     w.sum("coracle_forwards_received", |core| core.forwards_received);
     w.sum("coracle_forwards_refused", |core| core.forwards_refused);

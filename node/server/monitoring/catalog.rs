@@ -83,6 +83,26 @@ const OF_CORES: &[(&str, &str, Number)] = &[
     ("coracle_uncommitted_bytes", "Bytes of writes whose outcome is open.", |c| {
         c.stats.uncommitted_bytes
     }),
+    (
+        "coracle_transactions_committed_total",
+        "Scripts and commands on several buckets that were coordinated here and wrote.",
+        |c| c.stats.transactions_committed,
+    ),
+    (
+        "coracle_transaction_conflicts_total",
+        "Attempts at those that met a lock or a changed key.",
+        |c| c.stats.transaction_conflicts,
+    ),
+    (
+        "coracle_transactions_recovered_total",
+        "Times that a leader here went to end a transaction for its coordinator.",
+        |c| c.stats.transactions_recovered,
+    ),
+    (
+        "coracle_transactions_prepared",
+        "Transactions that have locked keys here, once for each bucket.",
+        |c| c.stats.transactions_prepared,
+    ),
     ("coracle_clients", "Open client connections.", |c| c.connections),
     (
         "coracle_clients_evicted_total",

@@ -1,0 +1,186 @@
+//! Transactions whose coordinators, leaders and replicas fail between their steps.
+
+use coracle_driver::testing::Cluster;
+use coracle_engine::testing::{addr, show};
+use coracle_engine::{ReadMode, Via};
+
+use crate::cross_shard::{
+    A, A2, B, C, assert_nothing_is_left, call, cluster_of, command, multi, run, shard_of, submit,
+    total,
+};
+use crate::moves::{checkpoint, move_to, restart};
+
+fn leader_of(cluster: &Cluster, key: &str) -> u32 {
+    cluster.leader(shard_of(cluster, key)).unwrap().node.get()
+}
+
+/// A cluster whose node 4 holds nothing, so that it can be lost with its transactions alone.
+fn cluster_with_spare(seed: u64) -> Cluster {
+    let mut cluster = cluster_of(3, seed);
+    cluster.add_spare(1);
+    assert_eq!(call(&mut cluster, 4, &format!("MSET {A} 0 {A2} 0 {B} 0")), "+OK");
+    assert_nothing_is_left(&mut cluster);
+    cluster
+}
+
+/// Node 4 begins a transaction, and dies when the commit is decided, or just before it would be.
+fn orphan(cluster: &mut Cluster, lines: &[String], is_decided: bool) {
+    let (all, before) = (multi(cluster, &[], lines), total(cluster, |it| it.proposals));
+    submit(cluster, 4, all);
+    let entries = 2 + u64::from(is_decided);
+    assert!(cluster.run_until(100, |it| total(it, |it| it.proposals) == before + entries));
+    cluster.kill(4);
+    cluster.run(60);
+    assert!(total(cluster, |it| it.transactions_prepared) > 0);
+    assert_eq!(total(cluster, |it| it.transactions_decided), 3 * u64::from(is_decided));
+}
+
+fn increments() -> [String; 3] {
+    [A, A2, B].map(|key| format!("INCR {key}"))
+}
+
+/// Whichever node dies at whichever step, all keys change or none, as the client was told.
+#[test]
+fn a_crash_at_any_step_leaves_all_or_nothing() {
+    let mut cluster = cluster_of(3, 1);
+    let (mut count, mut outcomes) = (0, [0; 2]);
+    for (victim, steps) in (1..=3).flat_map(|victim| (0..40).step_by(3).map(move |n| (victim, n))) {
+        let all = multi(&cluster, &[], &increments());
+        let token = submit(&mut cluster, 1, all);
+        cluster.run(steps);
+        cluster.kill(victim);
+        let reply = (victim != 1).then(|| show(&cluster.wait(token)));
+        cluster.run(400);
+        let found = call(&mut cluster, victim % 3 + 1, &format!("MGET {A} {A2} {B}"));
+        let is_done = found.contains(&format!("${} ", count + 1));
+        count += u32::from(is_done);
+        outcomes[usize::from(is_done)] += 1;
+        let each = if count == 0 { "_".to_owned() } else { format!("${count}") };
+        assert_eq!(found, format!("[{each} {each} {each}]"), "node {victim} at step {steps}");
+        if let Some(reply) = reply {
+            assert_eq!(reply, format!("[:{count} :{count} :{count}]"), "{victim} at {steps}");
+        }
+        cluster.start(victim);
+        cluster.run(2500);
+    }
+    assert!(outcomes.iter().all(|&count| count > 2), "{outcomes:?}");
+    assert_nothing_is_left(&mut cluster);
+}
+
+/// Reads on every replica, scans and writes wait for the outcome, which the shards find themselves.
+#[test]
+fn locked_keys_wait_for_the_outcome_of_a_lost_coordinator() {
+    for is_decided in [false, true] {
+        let mut cluster = cluster_with_spare(2);
+        let lines = [format!("INCR {A}"), format!("INCR {B}"), format!("DEL {A2}")];
+        orphan(&mut cluster, &lines, is_decided);
+        let mut waiting = Vec::new();
+        for node in 1..=3 {
+            let get = vec![command(&cluster, &format!("GET {B}"))];
+            let at = addr(node, 0);
+            waiting.extend(cluster.submit_all(at, Via::Core, ReadMode::AnyReplica, None, get));
+        }
+        let size = command(&cluster, "DBSIZE");
+        waiting.push(submit(&mut cluster, 1, size));
+        assert_eq!(call(&mut cluster, 1, &format!("GET {{{B}}}other")), "_");
+        assert!(waiting.iter().all(|&token| cluster.answer(token).is_none()));
+        let replies: Vec<_> = waiting.into_iter().map(|it| show(&cluster.wait(it))).collect();
+        assert_eq!(replies.join(" "), if is_decided { "$1 $1 $1 :2" } else { "$0 $0 $0 :3" });
+        assert_nothing_is_left(&mut cluster);
+    }
+}
+
+#[test]
+fn commands_behind_one_that_waits_keep_their_order() {
+    for node in 1..=3 {
+        let mut cluster = cluster_with_spare(3);
+        orphan(&mut cluster, &increments(), true);
+        let other = format!("{{{B}}}other");
+        let lines =
+            [format!("APPEND {B} x"), format!("SET {other} 1"), format!("MGET {B} {other}")];
+        let commands = lines.iter().map(|line| command(&cluster, line)).collect();
+        let tokens =
+            cluster.submit_all(addr(node, 0), Via::Plain, ReadMode::Leader, None, commands);
+        cluster.run(30);
+        assert_eq!(call(&mut cluster, 1, &format!("GET {other}")), "_");
+        let replies: Vec<_> = tokens.into_iter().map(|token| show(&cluster.wait(token))).collect();
+        assert_eq!(replies.join(" "), ":2 +OK [$1x $1]");
+    }
+}
+
+#[test]
+fn a_flush_waits_for_prepared_transactions() {
+    let mut cluster = cluster_with_spare(4);
+    orphan(&mut cluster, &increments(), true);
+    assert_eq!(call(&mut cluster, 1, "FLUSHALL"), "+OK");
+    assert_nothing_is_left(&mut cluster);
+    assert_eq!(call(&mut cluster, 1, "DBSIZE"), ":0");
+}
+
+#[test]
+fn locked_keys_do_not_expire_and_new_times_to_live_begin_with_the_outcome() {
+    let mut cluster = cluster_with_spare(5);
+    call(&mut cluster, 1, &format!("PEXPIRE {B} 500"));
+    let lines = [format!("INCR {A}"), format!("PERSIST {B}"), format!("PEXPIRE {A2} 1000")];
+    orphan(&mut cluster, &lines, true);
+    assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {A2} {B}")), "[$1 $0 $0]");
+    assert_eq!(call(&mut cluster, 1, &format!("TTL {B}")), ":-1");
+    assert_eq!(call(&mut cluster, 1, &format!("TTL {A2}")), ":1");
+}
+
+#[test]
+fn a_new_leader_knows_the_locks() {
+    let mut cluster = cluster_with_spare(6);
+    orphan(&mut cluster, &increments(), true);
+    let leader = leader_of(&cluster, B);
+    cluster.kill(leader);
+    assert_eq!(call(&mut cluster, leader % 3 + 1, &format!("SET {B} 7")), "+OK");
+    cluster.start(leader);
+    assert_nothing_is_left(&mut cluster);
+    assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {B}")), "[$1 $7]");
+}
+
+#[test]
+fn checkpoints_keep_locks_and_decisions() {
+    let mut cluster = cluster_with_spare(7);
+    orphan(&mut cluster, &increments(), true);
+    for _ in 0..24 {
+        cluster.checkpoint(1 << 20);
+        cluster.run(8);
+    }
+    assert!(total(&cluster, |it| it.checkpoints) >= 6);
+    assert!(total(&cluster, |it| it.transactions_prepared) > 0);
+    restart(&mut cluster, 1..=3);
+    assert_nothing_is_left(&mut cluster);
+    assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {A2} {B}")), "[$1 $1 $1]");
+}
+
+#[test]
+fn shards_move_with_their_transactions() {
+    let mut cluster = cluster_with_spare(8);
+    (0..3).for_each(|_| cluster.add_spare(1));
+    (0..3).for_each(|_| checkpoint(&mut cluster));
+    orphan(&mut cluster, &increments(), true);
+    cluster.start(4);
+    move_to(&mut cluster, &[5, 6, 7]);
+    let again = multi(&cluster, &[], &increments());
+    assert_eq!(run(&mut cluster, 4, again), "[:2 :2 :2]");
+    assert_nothing_is_left(&mut cluster);
+}
+
+/// The coordinator stands still until its transaction is aborted, and then goes on with it.
+#[test]
+fn a_coordinator_that_comes_too_late_begins_again() {
+    for steps in (0..30).step_by(2) {
+        let mut cluster = cluster_with_spare(9);
+        let all = multi(&cluster, &[], &[format!("INCR {A}"), format!("INCR {B}")]);
+        let token = submit(&mut cluster, 4, all);
+        cluster.run(steps);
+        cluster.pause(4, true);
+        cluster.run(800);
+        assert!(call(&mut cluster, 1, &format!("MSET {A2} 1 {C} 1")).starts_with("+OK"));
+        cluster.pause(4, false);
+        assert_eq!(show(&cluster.wait(token)), "[:1 :1]", "step {steps}");
+        assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {B}")), "[$1 $1]", "step {steps}");
+    }
+}
