@@ -287,7 +287,13 @@ fn a_node_keeps_its_memory() {
     };
     let quarter = end / PIPELINE / 4 * PIPELINE;
     delete(&mut client, 0..quarter);
-    assert_eq!(client.run("SET after deletes"), Reply::OK);
+    // The first checkpoint begins about now. Its buffers can take as much as the deletes have
+    // freed, and count until the allocator returns them, a second after their use.
+    wait_until("deletes have made room", || {
+        let reply = client.run("SET after deletes");
+        assert!(reply == Reply::OK || is_out_of_memory(&reply), "{reply:?}");
+        reply == Reply::OK
+    });
 
     cluster.nodes[0].terminate();
     cluster.nodes[0].set("--maxmemory", "64MiB");

@@ -63,18 +63,18 @@ impl Overhead {
         {
             self.measured.pop();
         }
+        // Only the growth that is left counts, also if the process was larger in between.
+        if let Some(smaller) = self.measured.iter().rfind(|then| has_grown_since(then)) {
+            let growth = resident_bytes - smaller.resident_bytes;
+            now.overhead_bytes = now.overhead_bytes.min(smaller.overhead_bytes + growth);
+        }
         match self.measured.last_mut() {
             Some(last) if !has_grown_since(last) => {
                 if now.overhead_bytes < last.overhead_bytes {
                     *last = now;
                 }
             }
-            Some(last) => {
-                let growth = resident_bytes - last.resident_bytes;
-                now.overhead_bytes = now.overhead_bytes.min(last.overhead_bytes + growth);
-                self.measured.push(now);
-            }
-            None => self.measured.push(now),
+            _ => self.measured.push(now),
         }
     }
 }
@@ -134,6 +134,13 @@ mod tests {
     fn growth_that_is_over_does_not_count() {
         follows(&[(320, 280, 40), (320, 200, 40), (340, 200, 60), (325, 200, 40)]);
         follows(&[(100, 80, 20), (200, 150, 50), (300, 150, 150), (150, 90, 50), (105, 90, 15)]);
+    }
+
+    /// A checkpoint makes a full node grow, keys are deleted, and the allocator returns most of the
+    /// checkpoint's buffers. What was deleted is free, although the process is still at its limit.
+    #[test]
+    fn growth_that_is_partly_over_counts_in_part() {
+        follows(&[(305, 200, 105), (370, 200, 170), (370, 150, 170), (320, 150, 120)]);
     }
 
     /// Even a small node with the largest possible cache accepts keys.
