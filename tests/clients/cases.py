@@ -5,6 +5,7 @@ A script registers functions with @case("name") and ends with run("client").
 
 import os
 import sys
+import time
 import traceback
 
 PLAIN_PORTS = [int(port) for port in os.environ["CORACLE_PLAIN_PORTS"].split()]
@@ -48,6 +49,13 @@ def raises(kind, call, text=""):
         true(text in str(error), f"error text: got {error!s}, wanted …{text}…")
         return error
     raise AssertionError(f"got {got!r}, wanted {kind.__name__}")
+
+
+def wait_until(what, condition):
+    end = time.monotonic() + 30
+    while not condition():
+        true(time.monotonic() < end, f"not within 30 s: {what}")
+        time.sleep(0.02)
 
 
 def run(client):

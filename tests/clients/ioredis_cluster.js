@@ -3,10 +3,9 @@
 'use strict';
 const assert = require('node:assert/strict');
 const { Cluster } = require('ioredis');
+const { run, test } = require('./cases');
 
 const ports = process.env.CORACLE_CORE_PORTS.split(' ').map(Number);
-const cases = [];
-const test = (name, run) => cases.push([name, run]);
 
 /** Connects through one endpoint, hands the client over, and closes it whatever happens. */
 async function withCluster(options, use) {
@@ -93,16 +92,4 @@ test('flushall on every endpoint', () => withCluster({}, async (client) => {
   assert.deepEqual(await scanned(client, {}), []);
 }));
 
-(async () => {
-  let failed = 0;
-  for (const [name, run] of cases) {
-    try {
-      await run();
-      console.log(`ok ioredis ${name}`);
-    } catch (error) {
-      failed = 1;
-      console.log(`FAIL ioredis ${name}: ${String(error.message).replace(/\s+/g, ' ')}`);
-    }
-  }
-  process.exit(failed);
-})();
+run('ioredis');
