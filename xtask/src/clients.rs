@@ -63,10 +63,10 @@ fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
     let tools = process::exists("redis-cli") && process::exists("redis-benchmark");
     let no_tools = unless(tools, "redis-tools is not installed, see step environment");
     let python = environment::python(context);
-    let redis_py = environment::python_is_ready(context);
-    let no_python = unless(redis_py, "redis-py is not installed, see step environment");
-    let ioredis = environment::node_modules(context).join("ioredis").is_dir();
-    let no_node = unless(ioredis, "ioredis is not installed, see step environment");
+    let has_python = environment::python_is_ready(context);
+    let no_python = unless(has_python, "Python packages are missing, see step environment");
+    let has_node = environment::node_is_ready(context);
+    let no_node = unless(has_node, "Node packages are missing, see step environment");
     if kind == Kind::Changing {
         return vec![Script { name: "changes.py", program: python, missing: no_python }];
     }
@@ -77,8 +77,12 @@ fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
         Script { name: "redis_cli.sh", program: "bash".into(), missing: no_tools },
         Script { name: "redis_benchmark.sh", program: "bash".into(), missing: no_tools },
         Script { name: "redis_py.py", program: python.clone(), missing: no_python },
-        Script { name: "redis_py_cluster.py", program: python, missing: no_python },
+        Script { name: "redis_py_cluster.py", program: python.clone(), missing: no_python },
         Script { name: "ioredis_cluster.js", program: "node".into(), missing: no_node },
+        Script { name: "redis_py_any_keys.py", program: python.clone(), missing: no_python },
+        Script { name: "django_cache.py", program: python.clone(), missing: no_python },
+        Script { name: "flask_extensions.py", program: python, missing: no_python },
+        Script { name: "node_libraries.js", program: "node".into(), missing: no_node },
     ]
 }
 

@@ -35,6 +35,11 @@ pub(crate) fn node_modules(context: &Context) -> PathBuf {
     context.target().join("node-clients/node_modules")
 }
 
+/// Whether all those modules were installed.
+pub(crate) fn node_is_ready(context: &Context) -> bool {
+    context.target().join("node-clients").join(STAMP).is_file()
+}
+
 /// Says what this machine is, and sets up what is missing.
 pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     describe(context);
@@ -44,8 +49,8 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
         Err(error) => outcome.skip(what, &format!("{error:#}")),
     };
     part("redis-cli and redis-benchmark", redis_tools(context));
-    part("redis-py", python_packages(context));
-    part("ioredis", node_packages(context));
+    part("Python packages", python_packages(context));
+    part("Node packages", node_packages(context));
     Ok(outcome)
 }
 
@@ -137,6 +142,8 @@ fn once(dir: &Path, inputs: &[&Path], work: impl FnOnce() -> Result<()>) -> Resu
     if fs::read_to_string(&stamp).is_ok_and(|done| done == wanted) {
         return Ok(());
     }
+    // A stamp of older inputs would say that `dir` is ready even if the work fails.
+    let _ = fs::remove_file(&stamp);
     work()?;
     fs::write(&stamp, wanted).with_context(|| format!("cannot write {}", stamp.display()))
 }
@@ -158,12 +165,14 @@ mod tests {
                 anyhow::ensure!(!fails, "planned");
                 Ok(())
             });
+            assert_eq!(dir.join(STAMP).is_file(), result.is_ok());
             (done, result.is_ok())
         };
         assert_eq!(step("a", true), (1, false));
         assert_eq!(step("a", false), (2, true));
         assert_eq!(step("a", false), (2, true));
         assert_eq!(step("b", false), (3, true));
+        assert_eq!(step("c", true), (4, false));
         fs::remove_dir_all(&dir).unwrap();
     }
 }
