@@ -16,7 +16,7 @@ use socket2::{SockAddr, SockRef};
 
 use coracle_setup::config::{Config, FollowerReads};
 
-pub(crate) use self::transaction::{Step, Transaction};
+pub(crate) use self::transaction::{Keyless, Step, Transaction};
 
 /// Longest name a client may give itself or its library.
 const NAME_BYTES_MAX: usize = 256;

@@ -9,6 +9,8 @@ use coracle_engine::{Reply, Token, WallMillis};
 
 /// Memory that a command, an argument or a watched key takes in addition to its own bytes.
 const EACH_BYTES: usize = 48;
+/// Commands without keys in one transaction: all of them are executed in one turn of the core.
+const KEYLESS_MAX: usize = 1024;
 
 /// A command that has been checked.
 #[derive(Clone, Debug)]
@@ -25,11 +27,24 @@ impl Queued {
     }
 }
 
+/// A command of a transaction that the node executes, after the engine has executed the others.
+#[derive(Clone, Debug)]
+pub(crate) struct Keyless {
+    /// The position of its reply among those of `EXEC`.
+    pub(crate) position: usize,
+    /// Its row in the table of commands.
+    pub(crate) spec: &'static Spec,
+    /// Its name and arguments.
+    pub(crate) args: Vec<Box<[u8]>>,
+}
+
 /// The next transaction of a connection.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transaction {
-    /// The commands since `MULTI`; `None` outside of it.
+    /// The commands on keys since `MULTI`; `None` outside of it.
     queue: Option<Vec<Queued>>,
+    /// The other commands since `MULTI`. They stay until `EXEC` is answered.
+    keyless: Vec<Keyless>,
     /// Bytes of the queue and of the watched keys.
     bytes: usize,
     /// A command was refused, so `EXEC` will execute none.
@@ -37,7 +52,7 @@ pub(crate) struct Transaction {
     watched: Vec<Watched>,
     /// Keys whose versions are being asked for.
     asked: Vec<Vec<u8>>,
-    /// The command that asks for them, once it is under way.
+    /// The command that asks for them, or the `EXEC` that `keyless` waits for, once it is sent.
     token: Option<Token>,
 }
 
@@ -63,7 +78,7 @@ impl Transaction {
 
     /// How many commands `EXEC` would execute; `None` outside of `MULTI`.
     pub(crate) fn queued(&self) -> Option<usize> {
-        self.queue.as_ref().map(Vec::len)
+        self.queue.as_ref().map(|queue| queue.len() + self.keyless.len())
     }
 
     /// How many keys are watched.
@@ -110,7 +125,13 @@ impl Transaction {
                 self.queue = Some(Vec::new());
                 return Step::Answer(Reply::OK);
             }
-            CommandId::Unwatch if is_open => return Step::Answer(self.push(spec, args, now)),
+            // The reply to `HELLO` could change its protocol halfway; `KV.CONFIG` needs the engine.
+            CommandId::Hello | CommandId::KvConfig => {
+                return Step::Answer(self.push(spec, args, now));
+            }
+            id if is_open && (spec.scope == Scope::Node || id == CommandId::Unwatch) => {
+                return Step::Answer(self.push_keyless(spec, args));
+            }
             CommandId::Discard | CommandId::Unwatch => {
                 *self = Self::default();
                 return Step::Answer(Reply::OK);
@@ -137,9 +158,36 @@ impl Transaction {
             }
             Err(refusal) => {
                 (self.queue, self.bytes, self.failed) = (Some(Vec::new()), 0, true);
+                self.keyless.clear();
                 refusal
             }
         }
+    }
+
+    /// Keeps a command without keys for `EXEC`.
+    fn push_keyless(&mut self, spec: &'static Spec, args: &[&[u8]]) -> Reply {
+        let fits = (self.keyless.len() < KEYLESS_MAX).then_some(()).ok_or_else(|| {
+            Reply::Error(format!("ERR a transaction may have {KEYLESS_MAX} commands without keys"))
+        });
+        if let Err(refusal) = fits.and_then(|()| args.iter().try_for_each(|a| self.grow(a.len()))) {
+            self.failed = true;
+            return refusal;
+        }
+        let position = self.queued().unwrap_or(0);
+        let args = args.iter().map(|&arg| arg.into()).collect();
+        self.keyless.push(Keyless { position, spec, args });
+        Reply::Status("QUEUED")
+    }
+
+    /// Takes out the commands without keys if this is the answer to their `EXEC`. `token` is `None`
+    /// for an answer that the engine had no part in.
+    pub(crate) fn take_keyless(&mut self, token: Option<Token>) -> Option<Vec<Keyless>> {
+        (self.is_executing() && self.token == token).then(|| std::mem::take(self).keyless)
+    }
+
+    /// Whether commands without keys wait for the answer to their `EXEC`.
+    const fn is_executing(&self) -> bool {
+        !self.keyless.is_empty() && self.queue.is_none()
     }
 
     /// Counts the bytes of a command or a key.
@@ -152,7 +200,10 @@ impl Transaction {
 
     /// Ends the transaction. `once` has the arguments of `KV.ONCE`, if that ends it.
     fn execute(&mut self, once: Option<&[&[u8]]>, now: WallMillis) -> Step {
-        let ended = std::mem::take(self);
+        let mut ended = std::mem::take(self);
+        if !ended.failed && !ended.keyless.is_empty() {
+            (self.keyless, self.bytes) = (std::mem::take(&mut ended.keyless), ended.bytes);
+        }
         let command = ended.commands(now).and_then(|commands| match once {
             Some(args) => ended.in_session(&Once::parse(args)?, &commands, now),
             None if commands.is_empty() && ended.watched.is_empty() => {
@@ -207,12 +258,13 @@ impl Transaction {
         }
     }
 
-    /// Whether versions are being asked for.
+    /// Whether later commands must wait for the engine's answer: to `WATCH`, or to an `EXEC` whose
+    /// commands without keys may change the connection.
     pub(crate) const fn is_asking(&self) -> bool {
-        !self.asked.is_empty()
+        !self.asked.is_empty() || self.is_executing()
     }
 
-    /// A command was submitted. While versions are being asked for, it can only be that request.
+    /// A command was submitted. While the transaction is asking, it can only be that request.
     pub(crate) fn sent(&mut self, token: Token) {
         self.token = Some(token).filter(|_| self.is_asking());
     }
@@ -293,7 +345,7 @@ mod tests {
     /// If a client sends a whole transaction at once, it must not be executed in part.
     #[test]
     fn one_refused_command_stops_the_transaction() {
-        for refused in ["NOSUCH a", "GET", "INCRBY a x", "DBSIZE", "PING", "UNWATCH"] {
+        for refused in ["NOSUCH a", "GET", "INCRBY a x", "DBSIZE", "ECHO", "HELLO 3"] {
             let mut transaction = Transaction::default();
             run(&mut transaction, "MULTI");
             assert_eq!(run(&mut transaction, "SET a b"), "QUEUED");
@@ -303,6 +355,27 @@ mod tests {
             assert!(got.starts_with("EXECABORT "), "{refused}: {got}");
             assert_eq!((transaction.bytes(), transaction.queued()), (0, None));
         }
+    }
+
+    #[test]
+    fn commands_without_keys_wait_for_the_answer_to_exec() {
+        let mut transaction = Transaction::default();
+        for line in ["MULTI", "PING", "SET a b", "UNWATCH"] {
+            run(&mut transaction, line);
+            assert!(transaction.take_keyless(None).is_none(), "{line}");
+        }
+        assert_eq!(transaction.queued(), Some(3));
+        assert!(run(&mut transaction, "EXEC").starts_with("* "));
+        transaction.sent(Token(7));
+        assert!(transaction.take_keyless(Some(Token(6))).is_none() && transaction.is_asking());
+        let keyless = transaction.take_keyless(Some(Token(7))).expect("they were queued");
+        assert_eq!(keyless.iter().map(|it| it.position).collect::<Vec<_>>(), [0, 2]);
+        assert_eq!((transaction.is_asking(), transaction.bytes()), (false, 0));
+        run(&mut transaction, "MULTI");
+        (0..KEYLESS_MAX).for_each(|_| assert_eq!(run(&mut transaction, "PING"), "QUEUED"));
+        assert!(run(&mut transaction, "PING").starts_with("ERR a transaction may have 1024"));
+        assert!(run(&mut transaction, "EXEC").starts_with("EXECABORT"));
+        assert!(!transaction.is_asking());
     }
 
     /// A time to live counts from `EXEC` on, however long ago the command was queued.

@@ -4,6 +4,7 @@
 mod connection;
 mod draining;
 mod input;
+mod keyless;
 mod memory;
 mod surveys;
 mod timeouts;
@@ -21,7 +22,7 @@ use self::connection::{Connection, slot_of};
 use self::draining::Draining;
 use self::memory::ClientMemory;
 use self::timeouts::Overdue;
-use super::admin::{self, ClientUse, Outcome, View};
+use super::admin::{self, ClientUse, Outcome};
 use super::client_state::{ClientState, Step};
 use super::peers::Peers;
 use super::ring_key::{Kind, key};
@@ -197,9 +198,10 @@ impl Clients {
     }
 
     /// Delivers an answer of the engine.
-    pub(crate) fn reply(&mut self, token: Token, reply: Reply) {
+    pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &Context<'_>) {
         let index = slot_of(token);
         if let Some(connection) = self.slots[index].connection.as_mut() {
+            let reply = keyless::complete(&mut connection.state, Some(token), reply, context);
             connection.reply(token, reply);
             self.touch(index);
         }
@@ -476,30 +478,15 @@ fn execute_here(
     }
     if connection.state.authenticated && connection.state.transaction.takes(spec) {
         match connection.state.transaction.take(spec, args, context.now) {
-            Step::Answer(reply) => connection.answer(reply),
+            Step::Answer(reply) => {
+                let reply = keyless::complete(&mut connection.state, None, reply, context);
+                connection.answer(reply);
+            }
             Step::Submit(command) => submit(connection, command, context),
         }
         return;
     }
-    let core = &*context.core;
-    let view = View {
-        config: context.shared.config(),
-        map: &core.config().map,
-        me: context.me,
-        auth_backoff: context.shared.auth_backoff(),
-        now: context.now,
-        started: context.shared.started(),
-        leader_of: &|group| core.leader_of(group),
-        voters: &|group| core.voters(group),
-        report: &|| core.report(),
-        store_configuration: &|next| core.store_configuration(next, context.now),
-        wall_clocks: &|| core.wall_clocks(),
-        is_reachable: &|addr| core.is_reachable(addr) && context.peers.reaches(addr),
-        keys_in_slot: &|slot| core.keys_in_slot(slot),
-        keys_of_slot: &|slot, max| core.keys_of_slot(slot, max),
-        stats: &|| context.shared.stats(context.me.core, core),
-    };
-    let outcome = admin::execute(spec, args, &mut connection.state, &view);
+    let outcome = keyless::execute(spec, args, &mut connection.state, context);
     connection.update_limits();
     match outcome {
         Outcome::Reply(reply) => connection.answer(reply),

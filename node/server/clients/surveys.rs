@@ -30,7 +30,7 @@ impl Clients {
             surveys.answer(here, number, answer);
         }
         for (token, reply) in surveys.take_finished(here, Instant::now()) {
-            self.reply(token, reply);
+            self.reply(token, reply, context);
         }
     }
 

@@ -274,11 +274,13 @@ impl EventLoop {
         for found in effects.divergences.drain(..) {
             admin::log_divergence(self.me.core.0, &found);
         }
-        for (token, reply) in effects.replies.drain(..) {
-            failpoint!("reply_before_send");
-            self.trace.answered(token, Instant::now);
-            self.clients.reply(token, reply);
-        }
+        self.with_clients(now, |clients, _, context| {
+            for (token, reply) in effects.replies.drain(..) {
+                failpoint!("reply_before_send");
+                context.trace.answered(token, Instant::now);
+                clients.reply(token, reply, context);
+            }
+        });
         self.storage.read(&mut effects, &mut self.ring, &mut self.core);
         self.effects = effects;
         self.again |= self.storage.upkeep(&mut self.core);

@@ -1,0 +1,78 @@
+//! Commands without keys, which the node executes itself: alone, or as parts of a transaction.
+
+use coracle_engine::command::{CommandId, Spec};
+use coracle_engine::{Reply, Token};
+
+use super::super::admin::{self, Outcome, View};
+use super::super::client_state::{ClientState, Keyless};
+use super::Context;
+
+/// Bytes of the replies to the commands without keys of one transaction.
+const REPLY_BYTES_MAX: usize = 15 << 20;
+
+/// Executes a command of the node.
+pub(super) fn execute(
+    spec: &'static Spec,
+    args: &[&[u8]],
+    state: &mut ClientState,
+    context: &Context<'_>,
+) -> Outcome {
+    let core = &*context.core;
+    let view = View {
+        config: context.shared.config(),
+        map: &core.config().map,
+        me: context.me,
+        auth_backoff: context.shared.auth_backoff(),
+        now: context.now,
+        started: context.shared.started(),
+        leader_of: &|group| core.leader_of(group),
+        voters: &|group| core.voters(group),
+        report: &|| core.report(),
+        store_configuration: &|next| core.store_configuration(next, context.now),
+        wall_clocks: &|| core.wall_clocks(),
+        is_reachable: &|addr| core.is_reachable(addr) && context.peers.reaches(addr),
+        keys_in_slot: &|slot| core.keys_in_slot(slot),
+        keys_of_slot: &|slot, max| core.keys_of_slot(slot, max),
+        stats: &|| context.shared.stats(context.me.core, core),
+    };
+    admin::execute(spec, args, state, &view)
+}
+
+/// If `reply` says that a transaction was executed, executes its commands without keys and inserts
+/// their replies. `token` is that of the engine's answer, if it is one.
+pub(super) fn complete(
+    state: &mut ClientState,
+    token: Option<Token>,
+    reply: Reply,
+    context: &Context<'_>,
+) -> Reply {
+    let Some(keyless) = state.transaction.take_keyless(token) else { return reply };
+    let Reply::Array(on_keys) = reply else { return reply };
+    let (mut on_keys, mut replies, mut bytes) = (on_keys.into_iter(), Vec::new(), 0);
+    for command in keyless {
+        replies.extend(on_keys.by_ref().take(command.position - replies.len()));
+        let reply = if bytes <= REPLY_BYTES_MAX {
+            execute_part(&command, state, context)
+        } else {
+            Reply::Error(format!(
+                "ERR not executed: the transaction answers with more than {REPLY_BYTES_MAX} bytes"
+            ))
+        };
+        bytes += reply.bytes();
+        replies.push(reply);
+    }
+    replies.extend(on_keys);
+    Reply::Array(replies)
+}
+
+fn execute_part(command: &Keyless, state: &mut ClientState, context: &Context<'_>) -> Reply {
+    if command.spec.id == CommandId::Unwatch {
+        // `EXEC` has forgotten the watched keys.
+        return Reply::OK;
+    }
+    let args: Vec<&[u8]> = command.args.iter().map(|arg| &**arg).collect();
+    match execute(command.spec, &args, state, context) {
+        Outcome::Reply(reply) => reply,
+        _ => Reply::error("ERR this subcommand waits for other cores; send it outside of MULTI"),
+    }
+}
