@@ -118,6 +118,10 @@ impl Reply {
 }
 
 const NOT_EXECUTED: &str = "TRYAGAIN no leader answered in time, the command was not executed";
+const OUT_OF_ORDER: &str =
+    "TRYAGAIN the leader changed during the pipeline, the command was not executed";
+/// How the refusal of an overloaded core begins.
+pub(crate) const OVERLOADED: &str = "TRYAGAIN server is overloaded: ";
 
 /// What became of a command.
 #[derive(Clone, Debug, PartialEq)]
@@ -149,14 +153,20 @@ impl Outcome {
         Self::Unknown(why.to_owned())
     }
 
+    /// Whether it was certainly not executed, and may pass soon. Other nodes say so in words.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Done(Reply::Error(text)) => text.starts_with(OVERLOADED) || text == OUT_OF_ORDER,
+            other => matches!(other, Self::OutOfOrder),
+        }
+    }
+
     /// What a client is told.
     pub fn into_reply(self) -> Reply {
         match self {
             Self::Done(reply) => reply,
             Self::NotExecuted { .. } => Reply::error(NOT_EXECUTED),
-            Self::OutOfOrder => Reply::error(
-                "TRYAGAIN the leader changed during the pipeline, the command was not executed",
-            ),
+            Self::OutOfOrder => Reply::error(OUT_OF_ORDER),
             Self::Unknown(why) => Reply::uncertain(&why),
         }
     }

@@ -3,6 +3,7 @@
 use coracle_raft::GroupId;
 
 use crate::command::{Access, Command};
+use crate::reply::OVERLOADED;
 use crate::{BucketId, ClientId, CoreAddr, Outcome, ReadMode, Reply, Token, Via, WallMillis};
 
 /// Where the outcome goes.
@@ -32,6 +33,8 @@ pub(crate) struct ClientCommand {
     pub(crate) access: Access,
     /// `None`: it concerns all of them.
     pub(crate) bucket: Option<BucketId>,
+    /// Its place among the client's commands on that bucket.
+    pub(crate) number: u64,
 }
 
 /// A command that has not been answered.
@@ -83,6 +86,8 @@ pub(crate) struct Outbox {
     copied: usize,
     /// Commands certainly not appended that must find another way.
     pub(crate) again: Vec<Task>,
+    /// Commands of clients that were refused for now, and go back to their pipelines.
+    pub(crate) returned: Vec<(ClientCommand, Task, Outcome)>,
 }
 
 impl Outbox {
@@ -94,6 +99,16 @@ impl Outbox {
             self.copied += reply.bytes();
         }
         self.outcomes.push((origin, outcome));
+    }
+
+    /// Answers a command that was not executed here, or keeps it if it may pass later.
+    pub(crate) fn refuse(&mut self, task: &Task, outcome: Outcome) {
+        match task.origin {
+            Origin::Client(id) if outcome.is_transient() => {
+                self.returned.push((id, task.clone(), outcome));
+            }
+            origin => self.reply(origin, outcome),
+        }
     }
 
     /// Whether the answers are to be sent before more are made: many commands may ask for one long
@@ -110,7 +125,7 @@ impl Outbox {
 
 /// The command was certainly not appended: this core has too much on its hands.
 pub(crate) fn overloaded(what: &str, limit: usize) -> Reply {
-    Reply::Error(format!("TRYAGAIN server is overloaded: {what} reached {limit}"))
+    Reply::Error(format!("{OVERLOADED}{what} reached {limit}"))
 }
 
 /// The command was certainly not appended: the slot's group has no leader.

@@ -28,8 +28,8 @@ pub(crate) use once::already_acknowledged;
 pub use table::{CommandId, SPECS, Scope, Spec, lookup};
 pub use tag::{SessionLimits, SessionTag};
 pub(crate) use tag::{client_id, is_client_id};
-pub(crate) use transaction::batch;
 pub use transaction::{Watched, transaction, transaction_once};
+pub(crate) use transaction::{batch, mixed_run};
 
 use crate::SlotId;
 use crate::command::encoding::{Op, View};

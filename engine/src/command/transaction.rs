@@ -60,3 +60,25 @@ pub(crate) fn batch<'a>(commands: impl Iterator<Item = &'a Command>, at: WallMil
     let op = if commands[0].access() == Access::Write { Op::Writes } else { Op::Reads };
     Header::new(op, commands[0].slot(), at).encode(&parts)
 }
+
+/// Flag of an [`Op::Exec`] that no client has sent. It only lets the leader refuse the entry;
+/// applying ignores it in every version.
+const MIXED_RUN: u8 = 1;
+
+/// Reads and writes on one bucket as one entry; see [`crate::core::mixed_run`].
+pub(crate) fn mixed_run<'a>(
+    commands: impl Iterator<Item = &'a Command>,
+    at: WallMillis,
+) -> Command {
+    let mut commands = commands.peekable();
+    let slot = commands.peek().expect("a run has commands").slot();
+    let parts: Vec<_> = commands.map(|command| command.payload().bytes()).collect();
+    Header { flags: TIMED | MIXED_RUN, ..Header::new(Op::Exec, slot, at) }.encode(&parts)
+}
+
+impl Command {
+    /// Whether it was made by [`mixed_run`].
+    pub(crate) fn is_mixed_run(&self) -> bool {
+        self.is_transaction() && self.view().flags & MIXED_RUN != 0
+    }
+}

@@ -110,7 +110,7 @@ impl Context {
 
     /// Answers a command that is not executed here.
     pub(super) fn refuse(&mut self, task: &Task, outcome: impl Into<Outcome>) {
-        self.out.reply(task.origin, outcome);
+        self.out.refuse(task, outcome.into());
     }
 
     /// Whether the link to a core is up.
@@ -205,6 +205,7 @@ impl Context {
             || self.read_rounds.is_due()
             || !self.out.outcomes.is_empty()
             || !self.out.again.is_empty()
+            || !self.out.returned.is_empty()
             || !self.released.is_empty()
             || !self.divergences.is_empty()
             || !self.news.is_empty()

@@ -8,10 +8,10 @@
 use ahash::RandomState;
 use hashbrown::HashMap;
 
-use crate::command::{Access, Command, batch};
+use crate::command::{Access, Command, batch, mixed_run};
 use crate::core::context::Context;
-use crate::request::{Origin, Outbox, Task};
-use crate::{Outcome, Reply, WallMillis};
+use crate::request::{ClientCommand, Origin, Task};
+use crate::{Outcome, Reply, Request};
 
 /// Bytes of values that one batch is answered with, but for those of its first step.
 const REPLY_BYTES_MAX: usize = 1 << 20;
@@ -24,11 +24,12 @@ pub(super) struct ForwardedBatches {
     begun: HashMap<u64, Begun, RandomState>,
 }
 
-/// A batch of this core's clients.
+/// A batch of this core's clients, or a [mixed run](super::mixed_run).
 #[derive(Debug)]
-struct Sent {
-    at: WallMillis,
-    steps: Vec<(Origin, Command)>,
+pub(super) struct Sent {
+    pub(super) steps: Vec<(ClientCommand, Request)>,
+    pub(super) is_run: bool,
+    pub(super) deadline: u64,
 }
 
 /// A batch for whose bucket this core leads.
@@ -61,41 +62,23 @@ impl ForwardedBatches {
         self.next
     }
 
-    /// Makes one command of several, which is to be sent on its way.
+    /// Makes one command of several, which is to be sent on its way: a batch, or a mixed run.
     pub(super) fn send(
         &mut self,
-        at: WallMillis,
-        steps: Vec<(Origin, Command)>,
+        steps: Vec<(ClientCommand, Request)>,
+        is_run: bool,
         deadline: u64,
     ) -> Task {
-        let id = self.number();
-        let command = batch(steps.iter().map(|(_, command)| command), at);
-        self.sent.insert(id, Sent { at, steps });
-        Task::new(Origin::Batch(id), command, at, deadline)
+        let (id, Request { via, at, .. }) = (self.number(), steps[0].1);
+        let commands = steps.iter().map(|(_, request)| &request.command);
+        let command = if is_run { mixed_run(commands, at) } else { batch(commands, at) };
+        self.sent.insert(id, Sent { steps, is_run, deadline });
+        Task { via, ..Task::new(Origin::Batch(id), command, at, deadline) }
     }
 
-    /// A batch that was sent is answered. Returns the steps that were not executed.
-    pub(super) fn answered(
-        &mut self,
-        id: u64,
-        outcome: Outcome,
-        out: &mut Outbox,
-    ) -> Option<(WallMillis, Vec<(Origin, Command)>)> {
-        let Sent { at, mut steps } = self.sent.remove(&id)?;
-        let replies = match outcome {
-            Outcome::Done(Reply::Array(replies)) if !replies.is_empty() => replies,
-            refusal => {
-                for (origin, _) in steps {
-                    out.reply(origin, refusal.clone());
-                }
-                return None;
-            }
-        };
-        let rest = steps.split_off(replies.len().min(steps.len()));
-        for ((origin, _), reply) in steps.into_iter().zip(replies) {
-            out.reply(origin, reply);
-        }
-        (!rest.is_empty()).then_some((at, rest))
+    /// Takes out what was sent, as it is answered.
+    pub(super) fn take(&mut self, id: u64) -> Option<Sent> {
+        self.sent.remove(&id)
     }
 
     /// Executes a batch: this core leads its group. Returns its steps, to be executed in their

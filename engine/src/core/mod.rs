@@ -16,10 +16,12 @@ mod groups;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod inspect;
 mod keyspace;
+mod lanes;
 mod leadership;
 mod leases;
 mod log_release;
 mod lookahead;
+mod mixed_run;
 mod peers;
 mod pending_reads;
 mod pipeline;
@@ -65,11 +67,11 @@ use crate::core::forwarded_batch::{Answered, ForwardedBatches};
 use crate::core::gc::Gc;
 use crate::core::groups::Groups;
 use crate::core::keyspace::{Keyspace, Step};
+use crate::core::lanes::Pipelines;
 use crate::core::leadership::Leaderships;
 use crate::core::leases::Promises;
 use crate::core::lookahead::Lookahead;
 use crate::core::pending_reads::PendingReads;
-use crate::core::pipeline::Pipelines;
 use crate::core::read_rounds::ReadRounds;
 use crate::core::scrub::Scrub;
 use crate::core::value_lending::ValueLending;
@@ -506,7 +508,7 @@ impl Core {
     fn send_outcome(&mut self, origin: Origin, outcome: Outcome, effects: &mut Effects) {
         match origin {
             Origin::Client(command) => {
-                if self.pipelines.answered(&command) {
+                if self.pipelines.answered(&command, &outcome) {
                     effects.replies.push((command.token, outcome.into_reply()));
                 }
             }
@@ -515,14 +517,7 @@ impl Core {
                 let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
                 self.go_on(step);
             }
-            Origin::Batch(id) => {
-                let out = &mut self.ctx.out;
-                let rest = self.forwarded_batches.answered(id, outcome, out);
-                if let Some((at, steps)) = rest {
-                    let task = self.forwarded_batches.send(at, steps, self.ctx.deadline());
-                    self.route(task);
-                }
-            }
+            Origin::Batch(id) => self.batch_answered(id, outcome),
             Origin::Step { batch, step } => {
                 match self.forwarded_batches.step_answered(batch, step, outcome) {
                     Some(Answered::Replies(task, replies)) => {

@@ -3,211 +3,38 @@
 //! Waiting for each answer before the next command begins would be enough. Where this core leads
 //! the bucket's group, commands overlap: they are in its log in their order. That ends with its
 //! leadership, for then commands find their new way one by one: one that follows another is not
-//! executed elsewhere, but refused. To another leader, those that wait go together, see
-//! [`super::forwarded_batch`].
+//! executed elsewhere, but comes back. To another leader, those that wait go together, see
+//! [`super::forwarded_batch`]. Reads and writes that alternate become a [`mixed_run`].
+//!
+//! On the plain port, a command that comes back or meets an overloaded core begins again once
+//! nothing of its lane is in flight, unless a later one may have been executed by then.
 
-use std::collections::VecDeque;
-
-use ahash::RandomState;
 use coracle_raft::Term;
-use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
 
 use crate::command::{Access, Command};
 use crate::core::Core;
+use crate::core::forwarded_batch::Sent;
+use crate::core::lanes::{Lane, Order, Retry, Waiting};
+use crate::core::mixed_run;
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task};
-use crate::sorted::SortedMap;
-use crate::{BucketId, ClientId, ReadMode, Request, SlotId, Via};
+use crate::{BucketId, ClientId, Outcome, ReadMode, Reply, Request, SlotId, Via};
 
-/// Commands on one bucket that begin together.
+/// Commands on one bucket that go to another node together.
 const TOGETHER_MAX: usize = 128;
 /// Bytes of them, unless one alone has more.
 const TOGETHER_BYTES_MAX: usize = 256 << 10;
 
-/// The unanswered commands of a client on one bucket.
-#[derive(Clone, Copy, Debug)]
-struct InFlight {
-    count: u32,
-    reads: u32,
-    /// The term in which this core took them as leader, if it did.
-    led: Option<Term>,
-}
-
-/// When the next command of a client may begin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
-    /// Now: no unanswered command of the client concerns its bucket.
-    Free,
-    /// Now, behind others that are in the log of this core.
-    Follows,
-    /// When more of the client's commands are answered.
-    Waits,
-}
-
-/// The commands of one client that are not answered.
-#[derive(Debug)]
-struct Pipeline {
-    /// Tells apart the connections that had this number.
-    life: u32,
-    /// Not begun.
-    waiting: VecDeque<Request>,
-    /// Bytes of them.
-    waiting_bytes: usize,
-    in_flight: HashMap<BucketId, InFlight, RandomState>,
-    /// Those that concern all buckets.
-    spanning: u32,
-    /// It is in the list of pipelines to look at.
-    is_listed: bool,
-}
-
-impl Pipeline {
-    fn new(life: u32, hasher: RandomState) -> Self {
-        Self {
-            life,
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
-            in_flight: HashMap::with_hasher(hasher),
-            spanning: 0,
-            is_listed: false,
-        }
-    }
-
-    /// `bucket` is `None` for commands that concern all of them; `led` is the term in which this
-    /// core would take the command as leader.
-    fn order(&self, access: Access, bucket: Option<BucketId>, led: Option<Term>) -> Order {
-        if self.spanning > 0 || (bucket.is_none() && !self.in_flight.is_empty()) {
-            return Order::Waits;
-        }
-        let Some(before) = bucket.and_then(|bucket| self.in_flight.get(&bucket)) else {
-            return Order::Free;
-        };
-        // Reads do not go through the log: one that waits could see a later write.
-        let overtakes = before.reads > 0 && access == Access::Write;
-        let are_here = led.is_some() && before.led == led;
-        if overtakes || !are_here { Order::Waits } else { Order::Follows }
-    }
-
-    fn begin(&mut self, access: Access, bucket: Option<BucketId>, led: Option<Term>) {
-        let Some(bucket) = bucket else {
-            self.spanning += 1;
-            return;
-        };
-        let none = InFlight { count: 0, reads: 0, led };
-        let in_flight = self.in_flight.entry(bucket).or_insert(none);
-        in_flight.count += 1;
-        in_flight.reads += u32::from(access == Access::Read);
-    }
-
-    fn end(&mut self, access: Access, bucket: Option<BucketId>) {
-        let Some(bucket) = bucket else {
-            self.spanning -= 1;
-            return;
-        };
-        let Entry::Occupied(mut entry) = self.in_flight.entry(bucket) else {
-            unreachable!("the command has begun")
-        };
-        let in_flight = entry.get_mut();
-        in_flight.count -= 1;
-        in_flight.reads -= u32::from(access == Access::Read);
-        if in_flight.count == 0 {
-            entry.remove();
-        }
-    }
-}
-
-/// The commands of all clients of one core.
-#[derive(Debug)]
-pub(super) struct Pipelines {
-    /// By the client's number.
-    list: Vec<Pipeline>,
-    /// Clients with commands that may begin.
-    ready: Vec<ClientId>,
-    hasher: RandomState,
-}
-
-impl Pipelines {
-    pub(super) const fn new(hasher: RandomState) -> Self {
-        Self { list: Vec::new(), ready: Vec::new(), hasher }
-    }
-
-    fn of(&mut self, client: ClientId) -> &mut Pipeline {
-        let index = client.0 as usize;
-        if index >= self.list.len() {
-            let new = || Pipeline::new(0, self.hasher.clone());
-            self.list.resize_with(index + 1, new);
-        }
-        &mut self.list[index]
-    }
-
-    fn push(&mut self, request: Request) {
-        let client = request.client;
-        let pipeline = self.of(client);
-        pipeline.waiting_bytes += request.command.payload().len();
-        pipeline.waiting.push_back(request);
-        self.look_at(client);
-    }
-
-    fn look_at(&mut self, client: ClientId) {
-        if !std::mem::replace(&mut self.of(client).is_listed, true) {
-            self.ready.push(client);
-        }
-    }
-
-    /// A command is answered. Returns whether its client still waits for that.
-    pub(super) fn answered(&mut self, command: &ClientCommand) -> bool {
-        let pipeline = self.of(command.client);
-        if pipeline.life != command.life {
-            return false;
-        }
-        pipeline.end(command.access, command.bucket);
-        if !pipeline.waiting.is_empty() {
-            self.look_at(command.client);
-        }
-        true
-    }
-
-    /// Forgets the commands of a connection that is gone. Returns which life of the number ends.
-    pub(super) fn forget(&mut self, client: ClientId) -> u32 {
-        let hasher = self.hasher.clone();
-        let pipeline = self.of(client);
-        let (life, is_listed) = (pipeline.life, pipeline.is_listed);
-        *pipeline = Pipeline { is_listed, ..Pipeline::new(life.wrapping_add(1), hasher) };
-        life
-    }
-
-    /// Whether commands wait that may begin.
-    pub(super) fn are_ready(&self) -> bool {
-        !self.ready.is_empty()
-    }
-
-    /// Commands of a client that have not begun.
-    #[cfg(any(test, feature = "testing"))]
-    pub(super) fn waiting_commands(&self, client: ClientId) -> usize {
-        self.list.get(client.0 as usize).map_or(0, |pipeline| pipeline.waiting.len())
-    }
-
-    /// Bytes of the commands of a client that have not begun.
-    pub(super) fn waiting_bytes(&self, client: ClientId) -> usize {
-        self.list.get(client.0 as usize).map_or(0, |pipeline| pipeline.waiting_bytes)
-    }
-}
-
-/// The commands on one bucket that begin together.
-struct Together {
-    access: Access,
-    /// There is one, and must be no other.
-    is_single: bool,
-    count: usize,
-    bytes: usize,
-}
-
-/// A command that may begin.
-struct Ready {
-    request: Request,
-    order: Order,
-    /// It goes to another node, maybe with others.
-    is_forwarded: bool,
+/// What is done with the first commands that wait in a lane.
+enum Next {
+    /// One is refused: it came back, and a later one was executed.
+    Refuse,
+    /// One begins.
+    One(Order),
+    /// So many go to another node as a batch.
+    Batch(usize),
+    /// So many begin as a mixed run.
+    Run(usize, Order),
 }
 
 impl Core {
@@ -219,127 +46,150 @@ impl Core {
             // It has no slot that a client could be redirected to.
             request.via = Via::Plain;
         }
-        let command = &request.command;
-        let (bucket, led) = (self.bucket_of(command), self.led_term(command));
-        let is_forwarded = request.via == Via::Plain && bucket.is_some() && led.is_none();
-        let pipeline = self.pipelines.of(request.client);
-        if !is_forwarded && pipeline.waiting.is_empty() {
-            let order = pipeline.order(command.access(), bucket, led);
-            if order != Order::Waits {
-                return self.begin(request, order, bucket, led);
-            }
+        let (bucket, led) = (self.bucket_of(&request), self.led_term(&request.command));
+        let (client, bytes) = (request.client, request.command.payload().len());
+        let pipeline = self.pipelines.of(client);
+        let is_next = pipeline.behind.is_empty() && !pipeline.is_spanning;
+        let Some(bucket) = bucket.filter(|_| is_next) else {
+            pipeline.waiting_bytes += bytes;
+            pipeline.behind.push_back(request);
+            return self.advance_behind(client);
+        };
+        let life = pipeline.life;
+        let (lane, access) = (pipeline.lanes.entry(bucket).or_default(), request.command.access());
+        let is_forwarded = request.via == Via::Plain && led.is_none();
+        // Once in flight, the read would hold up a write that arrives with it.
+        let may_begin_run = access == Access::Read && lane.is_writing();
+        let order = lane.order(access, led);
+        if is_forwarded || may_begin_run || !lane.queue.is_empty() || order == Order::Waits {
+            pipeline.waiting_bytes += bytes;
+            return self.pipelines.push(bucket, request);
         }
-        self.pipelines.push(request);
+        let number = lane.next_number();
+        lane.begin(&request.command, led);
+        let id = ClientCommand::new(&request, life, Some(bucket), number);
+        self.begin(request, id, order);
     }
 
     /// Begins the commands that need not wait any more.
     pub(super) fn advance_clients(&mut self) {
-        for client in std::mem::take(&mut self.pipelines.ready) {
-            self.pipelines.of(client).is_listed = false;
-            loop {
-                let ready = self.take_ready(client);
-                if ready.is_empty() {
-                    break;
+        self.take_back_returned();
+        // Twice, for the lanes that commands enter from behind one without a bucket.
+        for _ in 0..2 {
+            for (client, bucket) in self.pipelines.take_ready() {
+                match bucket {
+                    Some(bucket) => self.advance_lane(client, bucket),
+                    None => self.advance_behind(client),
                 }
-                self.begin_together(ready);
             }
         }
     }
 
-    /// Takes out the first commands that wait and may begin now, all of them together.
-    fn take_ready(&mut self, client: ClientId) -> Vec<Ready> {
-        let mut orders: Vec<(Order, bool)> = Vec::new();
-        let mut buckets: SortedMap<BucketId, Together> = SortedMap::new();
-        // Not `of`, which may change the list.
-        let Some(pipeline) = self.pipelines.list.get(client.0 as usize) else {
-            return Vec::new();
-        };
-        for Request { via, read_mode, command, .. } in &pipeline.waiting {
-            let (access, led) = (command.access(), self.led_term(command));
-            let Some(bucket) = self.bucket_of(command) else {
-                let order = pipeline.order(access, None, led);
-                if orders.is_empty() && order != Order::Waits {
-                    orders.push((order, false));
+    /// Moves commands into their lanes, up to one without a bucket. That begins if it may.
+    fn advance_behind(&mut self, client: ClientId) {
+        while !self.pipelines.of(client).is_spanning
+            && let Some(request) = self.pipelines.of(client).behind.pop_front()
+        {
+            if let Some(bucket) = self.bucket_of(&request) {
+                self.pipelines.push(bucket, request);
+                continue;
+            }
+            let pipeline = self.pipelines.of(client);
+            if !pipeline.lanes.is_empty() {
+                return pipeline.behind.push_front(request);
+            }
+            pipeline.is_spanning = true;
+            pipeline.waiting_bytes -= request.command.payload().len();
+            let id = ClientCommand::new(&request, pipeline.life, None, 0);
+            self.begin(request, id, Order::Free);
+        }
+    }
+
+    fn advance_lane(&mut self, client: ClientId, bucket: BucketId) {
+        if !self.pipelines.visit(client, bucket, self.ctx.ticks) {
+            return;
+        }
+        let mut may_run = true;
+        while let Some(lane) = self.pipelines.lane(client, bucket)
+            && let Some((next, led)) = self.next(lane, &mut may_run)
+        {
+            let mut take = |led| self.pipelines.of(client).begin_first(bucket, led);
+            match next {
+                Next::Refuse => {
+                    let text = "TRYAGAIN the command was not executed, and later commands of its \
+                                pipeline have passed it";
+                    self.ctx.out.reply(Origin::Client(take(None).0), Reply::error(text));
                 }
-                break;
-            };
+                Next::One(order) => {
+                    let (id, request) = take(led);
+                    self.begin(request, id, order);
+                }
+                Next::Batch(count) => {
+                    let steps: Vec<_> = (0..count).map(|_| take(None)).collect();
+                    if planted(Bug::RunScattered) {
+                        steps.into_iter().for_each(|(id, it)| self.begin(it, id, Order::Free));
+                        continue;
+                    }
+                    let task = self.forwarded_batches.send(steps, false, self.ctx.deadline());
+                    self.route(task);
+                }
+                Next::Run(count, order) => {
+                    let steps = (0..count).map(|_| take(None)).collect();
+                    // Nothing follows it: if it is refused, its commands begin again one by one.
+                    self.pipelines.of(client).lane(bucket).led = None;
+                    let task = self.forwarded_batches.send(steps, true, self.ctx.deadline());
+                    self.route(Task { follows: order == Order::Follows, ..task });
+                }
+            }
+        }
+    }
+
+    /// What may begin in a lane, and the term in which this core would take it as leader. A run is
+    /// looked for only while `may_run` is set, so that a long queue is searched once.
+    fn next(&self, lane: &Lane, may_run: &mut bool) -> Option<(Next, Option<Term>)> {
+        let first = &lane.queue.front()?.request;
+        let (access, led) = (first.command.access(), self.led_term(&first.command));
+        let order = lane.order(access, led);
+        if lane.is_overtaken() {
+            return Some((Next::Refuse, None));
+        }
+        if order == Order::Waits {
+            return None;
+        }
+        let is_forwarded = first.via == Via::Plain && led.is_none();
+        // At the leader, writes need no run before the first read.
+        if (is_forwarded || (led.is_some() && access == Access::Read)) && std::mem::take(may_run) {
+            let order = lane.order(Access::Write, led);
+            let growth = if order == Order::Free { Default::default() } else { lane.growth };
+            let run =
+                (order != Order::Waits).then(|| mixed_run::length(&self.ctx, &lane.queue, growth));
+            if let Some(count) = run.flatten() {
+                return Some((Next::Run(count, order), led));
+            }
+        }
+        let count = if is_forwarded { self.batch_length(lane, access) } else { 1 };
+        Some((if count > 1 { Next::Batch(count) } else { Next::One(order) }, led))
+    }
+
+    /// How many of the first commands of a lane can go to their leader as a batch.
+    fn batch_length(&self, lane: &Lane, access: Access) -> usize {
+        let mut bytes = 0;
+        let joins = |waiting: &&Waiting| {
+            let Request { via, read_mode, command, .. } = &waiting.request;
+            bytes += command.payload().len();
             // Others are answered with where the leader is, or read here.
-            let is_for_leader = led.is_some()
-                || (*via == Via::Plain
-                    && (access == Access::Write || *read_mode == ReadMode::Leader));
+            let is_for_leader =
+                *via == Via::Plain && (access == Access::Write || *read_mode == ReadMode::Leader);
             let is_single = command.is_transaction()
                 || command.changes_and_shows()
-                || !is_for_leader
                 || self.ctx.session_refusal(command).is_some();
-            let is_forwarded = *via == Via::Plain && led.is_none();
-            let bytes = command.payload().len();
-            if let Some(before) = buckets.get_mut(&bucket) {
-                let joins = before.access == access && !before.is_single && !is_single;
-                (before.count, before.bytes) = (before.count + 1, before.bytes + bytes);
-                if !joins || before.count > TOGETHER_MAX || before.bytes > TOGETHER_BYTES_MAX {
-                    break;
-                }
-                orders.push((Order::Follows, is_forwarded));
-                continue;
-            }
-            let order = pipeline.order(access, Some(bucket), led);
-            if order == Order::Waits {
-                break;
-            }
-            buckets.insert(bucket, Together { access, is_single, count: 1, bytes });
-            orders.push((order, is_forwarded));
-        }
-        let pipeline = self.pipelines.of(client);
-        let ready = pipeline.waiting.drain(..orders.len()).zip(orders);
-        let ready = ready.map(|(request, (order, is_forwarded))| {
-            pipeline.waiting_bytes -= request.command.payload().len();
-            Ready { request, order, is_forwarded }
-        });
-        ready.collect()
+            command.access() == access && is_for_leader && !is_single && bytes <= TOGETHER_BYTES_MAX
+        };
+        lane.queue.iter().take(TOGETHER_MAX).take_while(joins).count()
     }
 
-    /// Those on one bucket that another node leads go there as one.
-    fn begin_together(&mut self, commands: Vec<Ready>) {
-        let is_alone = commands.len() == 1;
-        let mut batches: SortedMap<BucketId, Vec<Request>> = SortedMap::new();
-        for Ready { request, order, is_forwarded } in commands {
-            let bucket = self.bucket_of(&request.command);
-            match bucket.filter(|_| is_forwarded && !is_alone) {
-                None => self.begin_one(request, order),
-                Some(_) if planted(Bug::RunScattered) => self.begin_one(request, Order::Free),
-                Some(bucket) => batches.get_or_default(bucket).push(request),
-            }
-        }
-        for (bucket, mut batch) in batches {
-            if batch.len() == 1 {
-                self.begin_one(batch.remove(0), Order::Free);
-                continue;
-            }
-            let at = batch[0].at;
-            let steps = batch.into_iter().map(|request| {
-                let led = self.led_term(&request.command);
-                let origin = self.note_begun(&request, Some(bucket), led);
-                (origin, request.command)
-            });
-            let steps = steps.collect();
-            let task = self.forwarded_batches.send(at, steps, self.ctx.deadline());
-            self.route(task);
-        }
-    }
-
-    fn begin_one(&mut self, request: Request, order: Order) {
-        let (bucket, led) = (self.bucket_of(&request.command), self.led_term(&request.command));
-        self.begin(request, order, bucket, led);
-    }
-
-    fn begin(
-        &mut self,
-        request: Request,
-        order: Order,
-        bucket: Option<BucketId>,
-        led: Option<Term>,
-    ) {
-        let origin = self.note_begun(&request, bucket, led);
+    fn begin(&mut self, request: Request, id: ClientCommand, order: Order) {
+        let origin = Origin::Client(id);
         let Request { via, read_mode, at, command, .. } = request;
         if command.spans_groups() {
             let step = self.keyspace.take(&mut self.ctx, origin, via, at, &command);
@@ -348,23 +198,73 @@ impl Core {
         let mut task = Task::new(origin, command, at, self.ctx.deadline());
         (task.via, task.read_mode, task.follows) = (via, read_mode, order == Order::Follows);
         self.route(task);
+        // If it was refused, the next one must not pass it.
+        if !self.ctx.out.returned.is_empty() {
+            self.take_back_returned();
+        }
     }
 
-    /// A command begins: it is in flight until it is answered.
-    fn note_begun(
+    /// Puts the commands that were refused for now back into their lanes.
+    fn take_back_returned(&mut self) {
+        for (id, task, outcome) in std::mem::take(&mut self.ctx.out.returned) {
+            let Task { via, read_mode, at, command, deadline, .. } = task;
+            let (client, token) = (id.client, id.token);
+            let request = Request { client, token, via, read_mode, at, command };
+            self.retry_or_answer(id, request, outcome, deadline);
+        }
+    }
+
+    /// A batch or a mixed run of this core's clients is answered.
+    pub(super) fn batch_answered(&mut self, number: u64, outcome: Outcome) {
+        let Some(Sent { mut steps, is_run, deadline }) = self.forwarded_batches.take(number) else {
+            return;
+        };
+        if is_run && mixed_run::must_split(&outcome) {
+            for (id, request) in steps {
+                if !self.pipelines.take_back(&id, request, Retry::Alone, self.ctx.ticks) {
+                    self.ctx.out.reply(Origin::Client(id), outcome.clone());
+                }
+            }
+            return;
+        }
+        let outcomes = match outcome {
+            Outcome::Done(Reply::Array(replies)) if !replies.is_empty() => {
+                replies.into_iter().map(Outcome::Done).collect()
+            }
+            refusal => vec![refusal; steps.len()],
+        };
+        let rest = steps.split_off(outcomes.len().min(steps.len()));
+        for ((id, request), mut outcome) in steps.into_iter().zip(outcomes) {
+            if is_run {
+                outcome = mixed_run::outcome_of(&request.command, outcome);
+            }
+            self.retry_or_answer(id, request, outcome, deadline);
+        }
+        if !rest.is_empty() {
+            let task = self.forwarded_batches.send(rest, false, self.ctx.deadline());
+            self.route(task);
+        }
+    }
+
+    fn retry_or_answer(
         &mut self,
-        request: &Request,
-        bucket: Option<BucketId>,
-        led: Option<Term>,
-    ) -> Origin {
-        let (client, token, access) = (request.client, request.token, request.command.access());
-        let pipeline = self.pipelines.of(client);
-        pipeline.begin(access, bucket, led);
-        Origin::Client(ClientCommand { client, life: pipeline.life, token, access, bucket })
+        id: ClientCommand,
+        request: Request,
+        outcome: Outcome,
+        deadline: u64,
+    ) {
+        let now = self.ctx.ticks;
+        // An overloaded core needs time; a new leader is waited for on the way to it.
+        let retry = Retry::From { tick: now + u64::from(outcome != Outcome::OutOfOrder), deadline };
+        let may_pass_later = request.via == Via::Plain && outcome.is_transient();
+        if !(may_pass_later && self.pipelines.take_back(&id, request, retry, now)) {
+            self.ctx.out.reply(Origin::Client(id), outcome);
+        }
     }
 
     /// `None` for a command that concerns all buckets.
-    fn bucket_of(&self, command: &Command) -> Option<BucketId> {
+    fn bucket_of(&self, request: &Request) -> Option<BucketId> {
+        let command = &request.command;
         (!command.spans_groups()).then(|| self.ctx.config.map.bucket_of(command.slot()))
     }
 

@@ -6,6 +6,7 @@ use crate::command::encoding::{Op, View};
 use crate::command::{Access, Command, KEY_BYTES_MAX, is_client_id};
 use crate::core::Core;
 use crate::core::context::Context;
+use crate::core::mixed_run;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, disk_full, not_served, out_of_memory, overloaded};
 use crate::{CoreAddr, Outcome, ReadMode, Reply, SlotId, Via};
@@ -114,7 +115,7 @@ impl Core {
                 return Some(Reply::error("CROSSSLOT Keys in request don't hash to the same slot"));
             }
         }
-        self.ctx.session_refusal(command)
+        self.ctx.session_refusal(command).or_else(|| mixed_run::refusal(&self.ctx, command))
     }
 
     /// Whether this follower may serve the read by asking the leader for a read index.

@@ -48,6 +48,7 @@ impl Core {
         for group in self.parked.groups() {
             self.retry_parked(group);
         }
+        self.pipelines.tick();
         self.expire_forwards();
         self.tick_controller();
     }

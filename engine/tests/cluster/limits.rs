@@ -1,9 +1,12 @@
 //! What is bounded is refused beyond its bound, with a retryable answer, and recovers.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::command::decode;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreAddr, CoreConfig, Reply};
+use coracle_engine::{CoreAddr, CoreConfig, ReadMode, Reply, Via};
 use coracle_raft::{GroupId, Role};
+
+use super::pipeline::together;
 
 fn single(configure: fn(&mut CoreConfig)) -> Cluster {
     let options = ClusterOptions {
@@ -49,7 +52,7 @@ fn a_full_memory_budget_refuses_what_adds_data() {
     assert_eq!(cluster.call(at, "SET a b"), Reply::OK);
 }
 
-/// Writes in flight are bounded in bytes; the refused ones were certainly not executed.
+/// Writes in flight are bounded in bytes; those that a core port refuses were not executed.
 #[test]
 fn writes_in_flight_are_bounded() {
     let mut cluster = single(|config| config.inflight_bytes_max = 10 << 20);
@@ -57,7 +60,16 @@ fn writes_in_flight_are_bounded() {
     cluster.freeze_disk(1, true);
     let value = vec![b'v'; 1 << 20];
     let tokens: Vec<_> = (0..20)
-        .map(|i| cluster.submit(at, &[b"SET", format!("k{i}").as_bytes(), &value]))
+        .map(|i| {
+            let key = format!("k{i}");
+            cluster.submit_as(
+                at,
+                Via::Core,
+                ReadMode::Leader,
+                None,
+                &[b"SET", key.as_bytes(), &value],
+            )
+        })
         .collect();
     let refused = |cluster: &Cluster, token| {
         cluster
@@ -76,6 +88,45 @@ fn writes_in_flight_are_bounded() {
     assert_eq!(cluster.core(at).stats().uncommitted_bytes, 0);
 }
 
+/// On the plain port they wait for room in their order.
+#[test]
+fn writes_beyond_the_bound_wait() {
+    let options =
+        ClusterOptions { groups: 1, segment_bytes: 32 << 20, ..ClusterOptions::default() };
+    let mut cluster = Cluster::with_config(options, |config| config.inflight_bytes_max = 10 << 20);
+    cluster.wait_for_log_time();
+    let leader = cluster.leader(0).expect("a leader");
+    for at in [leader, addr(leader.node.get() % 3 + 1, 0)] {
+        cluster.call(leader, "DEL n");
+        let value = vec![b'v'; 3 << 20];
+        let fillers = [0, 1, 2].map(|_| cluster.submit(leader, &[b"SET", b"other", &value]));
+        let long = [&b"MSET"[..], b"n", b"10", b"{n}long", &value];
+        let commands = [&long[..], &[b"INCR", b"n"], &[b"GET", b"n"]];
+        let commands = commands.map(|args| decode(args, cluster.wall()).unwrap()).to_vec();
+        let refused = cluster.core(leader).stats().refused_overload;
+        (1..=3).for_each(|node| cluster.freeze_disk(node, true));
+        let tokens = together(&mut cluster, at, commands);
+        cluster.run(50);
+        assert!(cluster.core(leader).stats().refused_overload > refused, "{at}");
+        (1..=3).for_each(|node| cluster.freeze_disk(node, false));
+        let replies: Vec<_> = tokens.into_iter().map(|it| show(&cluster.wait(it))).collect();
+        assert_eq!(replies, ["+OK", ":11", "$11"], "{at}");
+        fillers.into_iter().for_each(|token| assert_eq!(cluster.wait(token), Reply::OK));
+    }
+}
+
+#[test]
+fn reads_beyond_the_bound_wait() {
+    let options = ClusterOptions { groups: 1, ..ClusterOptions::default() };
+    let mut cluster = Cluster::with_config(options, |config| config.reads_max = 1);
+    cluster.wait_for_log_time();
+    let leader = cluster.leader(0).expect("a leader");
+    let reads = vec![decode(&[b"GET", b"k"], cluster.wall()).unwrap(); 5];
+    for token in together(&mut cluster, leader, reads) {
+        assert_eq!(cluster.wait(token), Reply::Null, "one after the other");
+    }
+}
+
 /// What others are asked for is bounded by the bytes of their answers too.
 #[test]
 fn forwarded_reads_are_bounded() {
@@ -89,10 +140,12 @@ fn forwarded_reads_are_bounded() {
     cluster.assert_replicas_agree();
     let at = addr(leader.node.get() % 3 + 1, 0);
     for _ in 0..2 {
+        let before = cluster.core(at).stats().forwarded;
         let tokens: Vec<_> = (0..8).map(|_| cluster.submit(at, &[b"GET", b"k"])).collect();
-        let replies: Vec<_> = tokens.into_iter().map(|token| cluster.wait(token)).collect();
-        let refused = replies.iter().filter(|reply| matches!(reply, Reply::Error(_))).count();
-        assert_eq!(refused, 5, "three of 3 MiB fit in 10 MiB");
+        assert_eq!(cluster.core(at).stats().forwarded - before, 3, "three of 3 MiB fit in 10 MiB");
+        for token in tokens {
+            assert!(cluster.wait(token).bytes() > 3 << 20, "the others wait");
+        }
     }
 }
 

@@ -16,6 +16,7 @@ mod layout;
 mod leases;
 mod limits;
 mod lost;
+mod mixed_runs;
 mod moves;
 mod nemesis;
 mod pace;

@@ -79,7 +79,7 @@ pub(super) fn what_follows_sees_what_is_before_it() {
 /// Found by the simulator: the write found its way to the next leader, and the read behind it,
 /// sent on by itself, was there before it.
 #[test]
-pub(super) fn what_follows_a_write_that_lost_its_leader_is_refused() {
+pub(super) fn what_follows_a_write_that_lost_its_leader_begins_again() {
     let (mut cluster, old) = one_group();
     cluster.isolate(old.node.get());
     let first = cluster.submit(old, &[b"INCR", b"n"]);
@@ -87,15 +87,28 @@ pub(super) fn what_follows_a_write_that_lost_its_leader_is_refused() {
     assert!(cluster.run_until(1000, |c| c.leader(0).is_some_and(|at| at != old)));
     cluster.heal();
     assert_eq!(cluster.wait(first), Reply::Integer(1));
-    for token in behind {
+    assert_eq!(behind.map(|token| show(&cluster.wait(token))), [":2", "$2"]);
+    // All of them are answered: the next one follows nothing.
+    let late = follow(&mut cluster, old, first, "INCR n");
+    assert_eq!(cluster.wait(late), Reply::Integer(3));
+    cluster.assert_replicas_agree();
+}
+
+/// Clients of core ports find the next leader themselves.
+#[test]
+pub(super) fn what_follows_a_write_that_lost_its_leader_is_refused() {
+    let (mut cluster, old) = one_group();
+    cluster.isolate(old.node.get());
+    let commands = ["INCR n", "INCR n", "GET n"].map(|text| command(&cluster, text)).to_vec();
+    let tokens = cluster.submit_all(old, Via::Core, ReadMode::Leader, None, commands);
+    assert!(cluster.run_until(1000, |c| c.leader(0).is_some_and(|at| at != old)));
+    cluster.heal();
+    assert!(show(&cluster.wait(tokens[0])).starts_with("-MOVED"));
+    for &token in &tokens[1..] {
         let got = show(&cluster.wait(token));
         assert!(got.starts_with("-TRYAGAIN the leader changed during the pipeline"), "{got}");
     }
-    assert_eq!(show(&cluster.call(old, "GET n")), "$1");
-    // All of them are answered: the next one follows nothing.
-    let late = follow(&mut cluster, old, first, "INCR n");
-    assert_eq!(cluster.wait(late), Reply::Integer(2));
-    cluster.assert_replicas_agree();
+    assert_eq!(cluster.call(old, "GET n"), Reply::Null);
 }
 
 fn batch_of(cluster: &Cluster, texts: &[String]) -> Vec<Command> {
@@ -116,7 +129,9 @@ fn what_goes_to_another_node_goes_together() {
     };
     let cases: &[(&[&str], usize)] = &[
         (&["SET k 1", "APPEND k 2", "DEL k", "GET k"], 3),
-        (&["GET k", "STRLEN k", "SET k 1"], 2),
+        (&["GET k", "STRLEN k", "SET k 1"], 3),
+        (&["GET k", "STRLEN k", "GETDEL k"], 2),
+        (&["SET k 1", "GET k", "SET q 1"], 2),
         (&["SET k 1", "SET q 1", "SET k 1", "GET q"], 3),
         (&["SET {k}a 1", "SET {k}b 1", "MSET {k}c 1 {k}d 1"], 3),
         (&["DBSIZE", "DBSIZE"], 1),
