@@ -177,7 +177,11 @@ fn wrong_commands_leave_the_connection_usable() {
         ("MGET a b c d e f", "CROSSSLOT Keys in request don't hash to the same slot"),
         ("SELECT 1", "ERR SELECT is not allowed in cluster mode"),
         ("CLUSTER FORGET x", "ERR unknown subcommand 'FORGET'. Try CLUSTER HELP."),
-        ("LPUSH l x", "ERR unknown command 'LPUSH', with args beginning with: 'l' 'x' "),
+        (
+            "LPUSH l x",
+            "ERR unknown command 'LPUSH', with args beginning with: 'l' 'x' (not supported by \
+             Coracle; docs/commands.md lists what is)",
+        ),
     ];
     for (line, want) in cases {
         assert_eq!(client.run(line), Reply::error(want), "{line}");

@@ -1,4 +1,4 @@
-//! Commands without keys in transactions.
+//! Commands without keys: in transactions, and those that tell how long commands take.
 
 mod common;
 
@@ -58,4 +58,58 @@ fn commands_without_keys_are_executed_with_their_transaction_or_not_at_all() {
         let (reply, _) = transaction(&mut client, &["PING", "INCR n"], &end);
         assert_eq!(reply, Reply::Array(vec![PONG, Reply::Integer(4)]));
     }
+}
+
+fn list(reply: Reply) -> Vec<Reply> {
+    let Reply::Array(items) = reply else { panic!("{reply:?} is no list") };
+    items
+}
+
+/// Each command is sent on a new connection, which any core may take.
+#[test]
+fn a_node_tells_how_long_its_commands_take() {
+    let flags = ["--slowlog-log-slower-than", "-1", "--slowlog-max-len", "3"].map(str::to_owned);
+    let cluster = Cluster::start(&Options { cores: 2, flags: flags.into(), ..Options::single() });
+    let run = |line: &str| cluster.nodes[0].client().run(line);
+    assert_eq!(list(run("ROLE"))[0], bulk("master"));
+    run("CONFIG RESETSTAT");
+    for line in ["SET k v", "SET k v", "SET k", "INCR k", "GET k", "NOSUCH"] {
+        run(line);
+    }
+    let stats = text(&run("INFO commandstats"));
+    let line = |name: &str| stats.lines().find_map(|it| it.strip_prefix(name)).expect(&stats);
+    let (set, incr) = (line("cmdstat_set:"), line("cmdstat_incr:"));
+    assert!(set.starts_with("calls=2,usec=") && !set.contains(",usec=0,"), "{set}");
+    assert!(set.ends_with("rejected_calls=1,failed_calls=0"), "{set}");
+    assert!(incr.starts_with("calls=1,") && incr.ends_with("=0,failed_calls=1"), "{incr}");
+    assert!(!text(&run("INFO")).contains("cmdstat_"));
+    let histogram = list(run("LATENCY HISTOGRAM set nosuch"));
+    assert_eq!((histogram.len(), &histogram[0]), (2, &bulk("set")));
+    assert_eq!(list(histogram[1].clone())[..2], [bulk("calls"), Reply::Integer(2)]);
+    assert_eq!((run("SLOWLOG LEN"), list(run("LATENCY LATEST"))), (Reply::Integer(0), vec![]));
+
+    for bad in ["slowlog-max-len -1", "slowlog-log-slower-than x", "slowlog-max-len 9 port 1"] {
+        assert!(text(&run(&format!("CONFIG SET {bad}"))).starts_with("ERR CONFIG SET failed"));
+    }
+    assert_eq!(run("CONFIG SET slowlog-log-slower-than 0"), Reply::OK);
+    let mut client = cluster.nodes[0].client();
+    client.run("CLIENT SETNAME slow");
+    client.send(&["SET", "k", &"v".repeat(1000)]).expect("sent");
+    client.send_raw(b"NOSUCH\r\n\r\nAUTH secret\r\nGET k\r\n").expect("sent");
+    (0..4).for_each(|_| drop(client.reply().expect("an answer")));
+    let entries: Vec<_> = list(run("SLOWLOG GET -1")).into_iter().map(list).collect();
+    let args: Vec<Vec<_>> =
+        entries.iter().map(|entry| list(entry[3].clone()).iter().map(text).collect()).collect();
+    assert_eq!(args[..2], [["GET", "k"], ["AUTH", "(redacted)"]]);
+    assert!(args.len() == 3 && args[2][2].ends_with("vv... (771 more bytes)"), "{args:?}");
+    assert!(matches!(entries[2][2], Reply::Integer(1..)), "{:?}", entries[2]);
+    assert_eq!(entries[2][5], bulk("slow"));
+    let events: Vec<_> =
+        list(run("LATENCY LATEST")).into_iter().map(|it| list(it).remove(0)).collect();
+    assert_eq!(events, [bulk("command"), bulk("log-write")]);
+    assert!(text(&run("LATENCY DOCTOR")).contains("log-write: "));
+
+    run("CONFIG SET slowlog-log-slower-than -1");
+    assert_eq!((run("SLOWLOG RESET"), run("SLOWLOG LEN")), (Reply::OK, Reply::Integer(0)));
+    assert_eq!(run("LATENCY RESET"), Reply::Integer(2));
 }

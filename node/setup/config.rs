@@ -40,6 +40,9 @@ pub use listed::has_first_nodes;
 use resolve::resolve;
 pub use size::ByteSize;
 
+/// The most slow commands that a node can be set to keep.
+pub const SLOWLOG_LEN_MAX: u32 = 10_000;
+
 /// Where a value came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -193,6 +196,10 @@ pub struct Config {
     pub maxclients: u32,
     /// Seconds after which an idle client is closed, 0 for never. Default: 0. Range: 0..=31536000.
     pub timeout_seconds: u32,
+    /// Microseconds from which a command is slow, -1 for never. Default: 10000.
+    pub slowlog_slower_than_us: i64,
+    /// Slow commands that are kept. Default: 128. Range: 0..=[`SLOWLOG_LEN_MAX`].
+    pub slowlog_max_len: u32,
     /// Memory budget of the process, split over its cores. Default: 1 GiB per core. At least
     /// 64 MiB per core.
     pub maxmemory_bytes: u64,
@@ -387,6 +394,8 @@ impl Config {
         let raft = self.raft;
         in_range("maxclients", self.maxclients, 1, 1_000_000)?;
         in_range("timeout", self.timeout_seconds, 0, 31_536_000)?;
+        in_range("slowlog_log_slower_than", self.slowlog_slower_than_us, -1, i64::MAX)?;
+        in_range("slowlog_max_len", self.slowlog_max_len, 0, SLOWLOG_LEN_MAX)?;
         size_in_range("maxmemory", self.maxmemory_bytes, cores * (64 << 20), 1 << 50)?;
         let cache = "value_cache (at most half of maxmemory)";
         size_in_range(cache, self.value_cache_bytes, 0, self.maxmemory_bytes / 2)?;

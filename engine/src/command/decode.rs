@@ -156,6 +156,9 @@ fn decode_on_keys(
         | CommandId::Discard
         | CommandId::Unwatch
         | CommandId::Time
+        | CommandId::Role
+        | CommandId::SlowLog
+        | CommandId::Latency
         | CommandId::KvConfig
         | CommandId::KvStatus
         | CommandId::KvSession
@@ -180,6 +183,9 @@ pub fn unknown_command(args: &[&[u8]]) -> Reply {
         shown.push('\'');
         shown.push_str(&cut(arg, rest));
         shown.push_str("' ");
+    }
+    if super::unsupported::is_of_redis(name.as_bytes()) {
+        shown.push_str(super::unsupported::NOTE);
     }
     let text = format!("ERR unknown command '{name}', with args beginning with: {shown}");
     Reply::Error(text.replace(['\r', '\n'], " "))

@@ -13,6 +13,7 @@ mod once;
 mod table;
 mod tag;
 mod transaction;
+mod unsupported;
 
 use coracle_raft::Payload;
 

@@ -210,6 +210,20 @@ commands! {
         flags["loading" "stale" "fast"] acl["@fast"] tips["nondeterministic_output"]
         "server" "2.6.0" ""
         "Returns the server's time.";
+    Role "role" 1 Node keys(0, 0, 0)
+        flags["noscript" "loading" "stale" "fast"] acl["@admin" "@fast" "@dangerous"] tips[]
+        "server" "2.8.12" ""
+        "Returns the replication role, which is master on every node.";
+    SlowLog "slowlog" -2 Node keys(0, 0, 0)
+        flags["admin" "loading" "stale"] acl["@admin" "@slow" "@dangerous"]
+        tips["request_policy:all_nodes" "nondeterministic_output"]
+        "server" "2.2.12" "GET [count] | LEN | RESET"
+        "Returns or forgets the newest slow commands of this node.";
+    Latency "latency" -2 Node keys(0, 0, 0)
+        flags["admin" "noscript" "loading" "stale"] acl["@admin" "@slow" "@dangerous"]
+        tips["request_policy:all_nodes" "nondeterministic_output"]
+        "server" "2.8.13" "subcommand [arguments ...]"
+        "Returns latency spikes and histograms of this node.";
     KvConfig "kv.config" -2 Node keys(0, 0, 0)
         flags["admin" "noscript"] acl["@admin" "@slow" "@dangerous"] tips[]
         "cluster" "0.1.0" "subcommand [argument]"

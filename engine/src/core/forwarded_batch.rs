@@ -69,7 +69,7 @@ impl ForwardedBatches {
         is_run: bool,
         deadline: u64,
     ) -> Task {
-        let (id, Request { via, at, .. }) = (self.number(), steps[0].1);
+        let (id, via, at) = (self.number(), steps[0].1.via, steps[0].1.at);
         let commands = steps.iter().map(|(_, request)| &request.command);
         let command = if is_run { mixed_run(commands, at) } else { batch(commands, at) };
         self.sent.insert(id, Sent { steps, is_run, deadline });

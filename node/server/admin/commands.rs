@@ -96,6 +96,9 @@ fn answer(spec: &'static Spec, args: &[&[u8]], state: &mut ClientState, view: &V
             Reply::OK
         }
         CommandId::Asking => Reply::OK,
+        CommandId::Role => info::role(view),
+        CommandId::SlowLog => view.timings.slowlog.answer(&args[1..]),
+        CommandId::Latency => view.timings.spikes.answer(&args[1..], &view.timings.counters),
         CommandId::Time => time(view.now),
         CommandId::Wait => wait(&args[1..], view),
         _ => Reply::error(format!("ERR '{}' is not answered by a node", spec.name)),

@@ -1,19 +1,24 @@
-//! `CONFIG`: settings under the names that Redis clients ask for. Read-only: to change a setting,
-//! change the configuration file and restart the node.
+//! `CONFIG`: settings under the names that Redis clients ask for. Only those of the slow log can be
+//! set; for others, change the configuration file and restart the node.
 
+use coracle_engine::command::parse_integer;
 use coracle_engine::{Reply, matches_name};
+use coracle_setup::config::SLOWLOG_LEN_MAX;
 
 use super::replies::{bulk, help, printable, unknown_sub, wrong_sub_arity};
 use super::view::View;
+
+const SLOWER_THAN: &str = "slowlog-log-slower-than";
+const MAX_LEN: &str = "slowlog-max-len";
 
 const HELP: &[&str] = &[
     "CONFIG <subcommand> [<arg> [value] ...]. Subcommands are:",
     "GET <pattern> [<pattern> ...]",
     "    Return settings whose names match.",
     "SET <name> <value> [<name> <value> ...]",
-    "    Accepted if it changes nothing: settings are changed in the configuration file.",
+    "    Change slowlog-* until the node restarts. Other settings are accepted if nothing changes.",
     "RESETSTAT",
-    "    Accepted; what INFO counts, it counts since the start.",
+    "    Reset INFO commandstats and LATENCY HISTOGRAM. All else is counted since the start.",
     "HELP",
     "    Print this help.",
 ];
@@ -24,7 +29,10 @@ pub(super) fn answer(args: &[&[u8]], view: &View<'_>) -> Reply {
     match (&name[..], &args[1..]) {
         (b"get", patterns @ [_, ..]) => get(patterns, view),
         (b"set", pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => set(pairs, view),
-        (b"resetstat", []) => Reply::OK,
+        (b"resetstat", []) => {
+            view.timings.counters.reset();
+            Reply::OK
+        }
         (b"help", []) => help(HELP),
         (b"get" | b"set" | b"resetstat" | b"help", _) => wrong_sub_arity("config", &name),
         _ => unknown_sub("CONFIG", args[0]),
@@ -52,6 +60,8 @@ fn settings(view: &View<'_>) -> Vec<(&'static str, String)> {
         ("port", config.me().plain_port.to_string()),
         ("proto-max-bulk-len", coracle_engine::command::VALUE_BYTES_MAX.to_string()),
         ("save", String::new()),
+        (SLOWER_THAN, view.timings.slowlog.slower_than_us().to_string()),
+        (MAX_LEN, view.timings.slowlog.max_len().to_string()),
         ("timeout", config.timeout_seconds.to_string()),
     ]
 }
@@ -64,11 +74,25 @@ fn get(patterns: &[&[u8]], view: &View<'_>) -> Reply {
 
 fn set(pairs: &[&[u8]], view: &View<'_>) -> Reply {
     let settings = settings(view);
+    let (mut slower_than, mut max_len) = (None, None);
     for pair in pairs.as_chunks::<2>().0 {
         let [name, value] = pair;
         let is_meant = |setting: &&(&str, String)| setting.0.as_bytes().eq_ignore_ascii_case(name);
         let name = printable(name);
         match settings.iter().find(is_meant) {
+            Some((SLOWER_THAN, _)) => {
+                slower_than = parse_integer(value).filter(|&usec| usec >= -1);
+                if slower_than.is_none() {
+                    return out_of_range(&name, -1, i64::MAX);
+                }
+            }
+            Some((MAX_LEN, _)) => {
+                let len = parse_integer(value).and_then(|len| u32::try_from(len).ok());
+                max_len = len.filter(|&len| len <= SLOWLOG_LEN_MAX);
+                if max_len.is_none() {
+                    return out_of_range(&name, 0, SLOWLOG_LEN_MAX.into());
+                }
+            }
             Some((_, current)) if current.as_bytes().eq_ignore_ascii_case(value) => {}
             Some(_) => {
                 return Reply::error(format!(
@@ -83,5 +107,14 @@ fn set(pairs: &[&[u8]], view: &View<'_>) -> Reply {
             }
         }
     }
+    slower_than.into_iter().for_each(|usec| view.timings.slowlog.set_slower_than_us(usec));
+    max_len.into_iter().for_each(|len| view.timings.slowlog.set_max_len(len));
     Reply::OK
+}
+
+fn out_of_range(name: &str, min: i64, max: i64) -> Reply {
+    Reply::error(format!(
+        "ERR CONFIG SET failed (possibly related to argument '{name}') - it must be an integer \
+         from {min} to {max}"
+    ))
 }

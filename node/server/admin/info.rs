@@ -8,6 +8,7 @@ use coracle_engine::{CoreAddr, CoreId, CoreStats, Reply, Via, WallClocks};
 use super::super::client_state::ClientState;
 use super::super::write_trace::Stage;
 use super::cluster_view;
+use super::replies::{bulk, number};
 use super::stats::{ClientUse, NodeStats};
 use super::view::{REDIS_VERSION, View};
 
@@ -15,7 +16,7 @@ use super::view::{REDIS_VERSION, View};
 type Section = fn(&mut Writer<'_>);
 
 /// The sections in their order.
-const SECTIONS: [(&str, Section); 10] = [
+const SECTIONS: [(&str, Section); 11] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -23,22 +24,20 @@ const SECTIONS: [(&str, Section); 10] = [
     ("Stats", stats),
     ("Replication", replication),
     ("CPU", cpu),
+    ("Commandstats", command_stats),
     ("Latencystats", latencies),
     ("Cluster", cluster),
     ("Keyspace", keyspace),
 ];
 
-/// Answers `INFO`; `wanted` are the requested sections, and none means all.
+/// Answers `INFO`; `wanted` are the requested sections, and none means `default`.
 pub(super) fn answer(wanted: &[&[u8]], state: &ClientState, view: &View<'_>) -> Reply {
     let stats = (view.stats)();
     let mut writer = Writer { text: String::new(), stats: &stats, state, view };
     for (name, section) in SECTIONS {
-        let is_wanted = wanted.iter().any(|wanted| {
-            [name, "all", "default", "everything"]
-                .iter()
-                .any(|known| wanted.eq_ignore_ascii_case(known.as_bytes()))
-        });
-        if is_wanted || wanted.is_empty() {
+        let asks = |word: &str| wanted.iter().any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
+        let is_default = name != "Commandstats" && (wanted.is_empty() || asks("default"));
+        if is_default || [name, "all", "everything"].into_iter().any(asks) {
             if !writer.text.is_empty() {
                 writer.text.push_str("\r\n");
             }
@@ -49,6 +48,12 @@ pub(super) fn answer(wanted: &[&[u8]], state: &ClientState, view: &View<'_>) -> 
         }
     }
     Reply::Verbatim(writer.text)
+}
+
+/// Answers `ROLE` with what the section "Replication" says.
+pub(super) fn role(view: &View<'_>) -> Reply {
+    let offset = (view.stats)().sum(|core| core.applied_offset);
+    Reply::Array(vec![bulk("master"), number(offset), Reply::Array(Vec::new())])
 }
 
 /// Collects the lines of the sections.
@@ -222,6 +227,12 @@ fn replication(w: &mut Writer<'_>) {
 fn cpu(w: &mut Writer<'_>) {
     w.line("used_cpu_sys", format_args!("{:.6}", w.stats.process.system_seconds));
     w.line("used_cpu_user", format_args!("{:.6}", w.stats.process.user_seconds));
+}
+
+fn command_stats(w: &mut Writer<'_>) {
+    for (spec, totals) in w.view.timings.counters.used() {
+        w.line(&format!("cmdstat_{}", spec.name), totals.line());
+    }
 }
 
 fn latencies(w: &mut Writer<'_>) {

@@ -16,6 +16,7 @@ mod stats;
 mod surveys;
 #[cfg(test)]
 mod tests;
+mod timings;
 mod view;
 
 pub(crate) use self::auth_backoff::AuthBackoff;
@@ -23,4 +24,5 @@ pub(crate) use self::commands::{Outcome, allowed_before_auth, execute};
 pub(crate) use self::digests::{digest_rows, log_divergence};
 pub(crate) use self::stats::{ClientUse, NodeStats, ProcessUse};
 pub(crate) use self::surveys::{Answer, Filter, Question, Surveys};
+pub(crate) use self::timings::{Event, SlowCommand, Timings, Verdict};
 pub(crate) use self::view::View;

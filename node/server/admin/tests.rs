@@ -17,6 +17,7 @@ pub(super) struct Fixture {
     pub(super) config: Config,
     stats_asked: Cell<u32>,
     auth_backoff: AuthBackoff,
+    timings: Timings,
 }
 
 impl Fixture {
@@ -25,7 +26,8 @@ impl Fixture {
         let nodes = "--node 1=127.0.0.1:7001/7102/7202 --node 2=127.0.0.1:7011/7112/7212 \
                      --node 3=127.0.0.1:7021/7122/7222";
         let config = test_config(&format!("--id 1 --cluster t --data-dir /d {nodes} {flags}"));
-        Self { config, stats_asked: Cell::new(0), auth_backoff: AuthBackoff::default() }
+        let timings = Timings::new(&config);
+        Self { config, timings, stats_asked: Cell::new(0), auth_backoff: AuthBackoff::default() }
     }
 
     fn with_password(password: &[u8]) -> Self {
@@ -49,6 +51,7 @@ impl Fixture {
             map: &self.config.map,
             me: self.config.core_addr(0),
             auth_backoff: &self.auth_backoff,
+            timings: &self.timings,
             now: WallMillis(1_700_000_012_345),
             started: WallMillis(1_700_000_000_000),
             leader_of,
@@ -288,7 +291,7 @@ fn quit_closes_after_its_reply() {
     assert_eq!(fixture.outcome(&mut state, "QUIT"), Outcome::ReplyThenClose(Reply::OK));
 }
 
-/// `CONFIG GET` of what redis-benchmark asks; the password never shows; nothing can be set.
+/// `CONFIG GET` of what redis-benchmark asks; the password never shows; it cannot be set.
 #[test]
 fn config_shows_names_of_redis_and_changes_nothing() {
     let fixture = Fixture::with_password(b"canary-9");

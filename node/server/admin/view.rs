@@ -7,6 +7,7 @@ use coracle_raft::{GroupId, NodeId};
 
 use super::auth_backoff::AuthBackoff;
 use super::stats::NodeStats;
+use super::timings::Timings;
 use coracle_setup::config::Config;
 
 /// Version of Redis whose commands and replies are followed.
@@ -22,6 +23,8 @@ pub(crate) struct View<'a> {
     pub(crate) me: CoreAddr,
     /// Slows down guessing of the password.
     pub(crate) auth_backoff: &'a AuthBackoff,
+    /// How long commands take.
+    pub(crate) timings: &'a Timings,
     /// Wall time.
     pub(crate) now: WallMillis,
     /// When the process started.

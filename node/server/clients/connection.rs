@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Instant;
 
 use coracle_engine::command::Command;
@@ -13,6 +14,7 @@ use coracle_ring::SocketId;
 
 use super::super::client_state::ClientState;
 use super::input::{BUFFER_KEEP, InputBuffer};
+use super::meter::{Call, Calls, Meter};
 use super::timeouts::{Overdue, State, Timeouts};
 
 /// Commands of one connection that may be unanswered; beyond it nothing more is read from it.
@@ -46,6 +48,7 @@ struct Pending {
     bytes: usize,
     /// The reply is a list, or a null in place of a list.
     lists: bool,
+    call: Call,
 }
 
 /// A client connection.
@@ -83,6 +86,8 @@ pub(super) struct Connection {
     pub(super) sending: bool,
     /// Limits for how long the client may take.
     pub(super) timeouts: Timeouts,
+    /// Times its commands.
+    pub(super) calls: Calls,
     parser: RequestParser,
     pending: VecDeque<Pending>,
     /// Bytes of the replies of `pending`.
@@ -101,7 +106,13 @@ pub(super) struct Connection {
 impl Connection {
     /// A connection in table slot `slot`. `first` continues the numbers of the slot's earlier
     /// connections, so that a late reply to one of those is told apart.
-    pub(super) fn new(socket: SocketId, state: ClientState, slot: usize, first: u64) -> Self {
+    pub(super) fn new(
+        socket: SocketId,
+        state: ClientState,
+        slot: usize,
+        first: u64,
+        meter: Rc<Meter>,
+    ) -> Self {
         Self {
             socket,
             input: InputBuffer::default(),
@@ -118,6 +129,7 @@ impl Connection {
             close_at: None,
             sending: false,
             timeouts: Timeouts::default(),
+            calls: Calls::new(meter),
             parser: RequestParser::new(limits(&state)),
             state,
             pending: VecDeque::new(),
@@ -173,7 +185,11 @@ impl Connection {
     fn push(&mut self, reply: Option<Reply>, bytes: usize) {
         let protocol = self.state.protocol;
         self.awaited_bytes += bytes;
-        self.pending.push_back(Pending { reply, protocol, bytes, lists: false });
+        let mut call = self.calls.take();
+        if let Some(reply) = &reply {
+            self.calls.answered(&mut call, reply);
+        }
+        self.pending.push_back(Pending { reply, protocol, bytes, lists: false, call });
     }
 
     /// Takes a command whose reply is made from answers of all cores.
@@ -198,6 +214,9 @@ impl Connection {
     pub(super) fn answer(&mut self, reply: Reply) {
         if self.pending.is_empty() {
             self.first += 1;
+            let mut call = self.calls.take();
+            self.calls.answered(&mut call, &reply);
+            self.calls.finish(call, &self.state);
             resp::encode_reply(&reply, self.state.protocol, &mut self.output);
         } else {
             let bytes = reply.bytes();
@@ -217,13 +236,15 @@ impl Connection {
         // The command of a survey is always the last one.
         self.surveying &= offset + 1 < pending_count;
         let reply = self.state.transaction.answered(token, reply);
+        self.calls.answered(&mut pending.call, &reply);
         let bytes = reply.bytes();
         self.awaited_bytes = self.awaited_bytes - pending.bytes + bytes;
         (pending.reply, pending.bytes) = (Some(reply), bytes);
-        while let Some(Pending { reply: Some(reply), protocol, bytes, lists, .. }) =
+        while let Some(Pending { reply: Some(reply), protocol, bytes, lists, call }) =
             self.pending.front()
         {
             self.awaited_bytes -= bytes;
+            self.calls.finish(*call, &self.state);
             // A connection that is about to be closed for unread replies gets no more of them.
             if self.output.len() <= OUTPUT_HARD_MAX {
                 match reply {
@@ -274,6 +295,7 @@ impl Connection {
     /// Releases empty buffers, because the connection has been idle for a while.
     pub(super) fn release_buffers(&mut self) {
         self.input.shrink();
+        self.calls.shrink();
         for buffer in [&mut self.output, &mut self.spare] {
             if buffer.is_empty() {
                 *buffer = Vec::new();
@@ -284,7 +306,11 @@ impl Connection {
     /// Bytes of memory that the connection uses, or will use soon.
     pub(super) fn bytes(&self, core: &Core) -> usize {
         let commands = core.waiting_bytes(self.client()) + self.state.transaction.bytes();
-        self.input.len() + self.spare.capacity() + self.reply_bytes() + commands
+        self.input.len()
+            + self.spare.capacity()
+            + self.reply_bytes()
+            + commands
+            + self.calls.bytes()
     }
 
     /// Whether the client is in the middle of sending a long command.
@@ -347,9 +373,10 @@ const fn limits(state: &ClientState) -> Limits {
 mod tests {
     use std::os::unix::net::UnixStream;
 
-    use coracle_engine::Via;
+    use coracle_engine::{CoreId, Via};
     use coracle_ring::{Ring, RingConfig};
 
+    use super::super::super::admin::Timings;
     use super::super::super::client_state::tests::state;
     use super::super::timeouts::OUTPUT_SECONDS;
     use super::*;
@@ -358,7 +385,8 @@ mod tests {
     fn connection(ring: &mut Ring) -> Connection {
         let (near, _) = UnixStream::pair().expect("a pair of sockets");
         let config = test_config("--id 1 --cluster t --data-dir /d --node 1=h:1/2/3");
-        Connection::new(ring.add_socket(0, near), state(Via::Plain, &config), 0, 0)
+        let meter = Meter::new(Timings::new(&config).into(), CoreId(0));
+        Connection::new(ring.add_socket(0, near), state(Via::Plain, &config), 0, 0, meter.into())
     }
 
     /// Unread replies: how many bytes stop the reading of commands, start the clock, and close.

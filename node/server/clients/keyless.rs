@@ -23,6 +23,7 @@ pub(super) fn execute(
         map: &core.config().map,
         me: context.me,
         auth_backoff: context.shared.auth_backoff(),
+        timings: context.shared.timings(),
         now: context.now,
         started: context.shared.started(),
         leader_of: &|group| core.leader_of(group),

@@ -6,11 +6,13 @@ mod draining;
 mod input;
 mod keyless;
 mod memory;
+mod meter;
 mod surveys;
 mod timeouts;
 
 use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
 
 use coracle_engine::command::{self, Command, Scope, Spec};
 use coracle_engine::{Core, CoreAddr, Input, ReadMode, Reply, Request, Token, Via, WallMillis};
@@ -28,6 +30,8 @@ use super::peers::Peers;
 use super::ring_key::{Kind, key};
 use super::shared::Shared;
 use super::write_trace::WriteTrace;
+
+pub(crate) use self::meter::Meter;
 
 /// An incomplete command is extended by at least this many bytes before it is parsed again, so that
 /// a request that trickles in is not parsed byte by byte.
@@ -52,6 +56,7 @@ pub(crate) struct Clients {
     ticks: usize,
     draining: Draining,
     memory: ClientMemory,
+    meter: Rc<Meter>,
     /// All numbers except the memory, which `memory` counts.
     used: ClientUse,
 }
@@ -74,7 +79,7 @@ pub(crate) struct Context<'a> {
 
 impl Clients {
     /// No connections yet; together they may use `memory_max` bytes.
-    pub(crate) fn new(memory_max: usize) -> Self {
+    pub(crate) fn new(memory_max: usize, meter: Rc<Meter>) -> Self {
         Self {
             slots: Vec::new(),
             free: Vec::new(),
@@ -84,6 +89,7 @@ impl Clients {
             ticks: 0,
             draining: Draining::default(),
             memory: ClientMemory::new(memory_max),
+            meter,
             used: ClientUse::default(),
         }
     }
@@ -133,7 +139,8 @@ impl Clients {
     fn insert(&mut self, index: usize, socket: SocketId, state: ClientState) {
         let slot = &mut self.slots[index];
         assert!(slot.connection.is_none(), "connection slot {index} is taken");
-        slot.connection = Some(Connection::new(socket, state, index, slot.next_sequence));
+        let meter = Rc::clone(&self.meter);
+        slot.connection = Some(Connection::new(socket, state, index, slot.next_sequence, meter));
         self.open += 1;
     }
 
@@ -399,11 +406,13 @@ fn take_commands(
         ranges.clear();
         let consumed = match connection.parse(rest, ranges) {
             Ok(Parsed::Complete { consumed }) => {
+                connection.calls.begin(&rest[..consumed]);
                 with_args(rest, ranges, |args| execute(connection, args, context));
                 consumed
             }
             Ok(Parsed::Quoted { consumed, args }) => {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+                connection.calls.begin(&rest[..consumed]);
                 execute(connection, &args, context);
                 consumed
             }
@@ -448,6 +457,7 @@ fn execute(connection: &mut Connection, args: &[&[u8]], context: &mut Context<'_
     let decoded = spec.filter(is_data).map(|spec| command::decode_spec(spec, args, context.now));
     if let Some(spec) = spec {
         connection.state.note(spec.name, context.now);
+        connection.calls.name(spec);
     }
     match (decoded, spec) {
         (Some(Ok(command)), _) => submit(connection, command, context),
@@ -487,6 +497,9 @@ fn execute_here(
         return;
     }
     let outcome = keyless::execute(spec, args, &mut connection.state, context);
+    if !spec.has_flag("fast") {
+        connection.calls.read_clock();
+    }
     connection.update_limits();
     match outcome {
         Outcome::Reply(reply) => connection.answer(reply),

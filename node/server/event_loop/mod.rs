@@ -9,6 +9,7 @@ mod mailbox;
 mod shutdown;
 
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,7 @@ use coracle_ring::{Event, ListenerId, Ring, SocketId};
 use self::clock_warnings::ClockWarnings;
 use self::shutdown::Shutdown;
 use super::admin;
-use super::clients::{self, Clients};
+use super::clients::{self, Clients, Meter};
 use super::clock::{boot_ms, wall};
 use super::peers::{self, Peers};
 use super::ring_key::{Kind, split};
@@ -56,6 +57,7 @@ pub(crate) struct EventLoop {
     shutdown: Shutdown,
     clock_warnings: ClockWarnings,
     trace: WriteTrace,
+    meter: Rc<Meter>,
 }
 
 impl EventLoop {
@@ -70,12 +72,14 @@ impl EventLoop {
         shared: Arc<Shared>,
     ) -> Self {
         let config = shared.config();
+        let meter = Rc::new(Meter::new(Arc::clone(shared.timings()), core.config().addr.core));
         Self {
             me: core.config().addr,
             ring,
             core,
             storage,
-            clients: Clients::new(config.client_memory_per_core_bytes()),
+            clients: Clients::new(config.client_memory_per_core_bytes(), Rc::clone(&meter)),
+            meter,
             peers,
             mailboxes,
             listeners,
@@ -137,6 +141,7 @@ impl EventLoop {
         self.ring.wait(Some(timeout), events).map_err(Fatal::ring)?;
         let now = Instant::now();
         self.trace.begin_turn(now);
+        self.meter.set_time(now);
         if events.is_empty()
             && !timeout.is_zero()
             && let Some(late) = now.checked_duration_since(before + timeout)
@@ -210,6 +215,7 @@ impl EventLoop {
                 let (ring, core) = (&mut self.ring, &mut self.core);
                 let durable = self.storage.written(key, result, buf, ring, core)?;
                 self.trace.samples.add(Stage::LogWrite, self.storage.last_write_time());
+                self.meter.log_written(self.storage.last_write_time());
                 durable.into_iter().for_each(|batch| self.trace.durable(batch));
             }
             Event::Read { key, result, buf } => {
@@ -274,6 +280,10 @@ impl EventLoop {
         for found in effects.divergences.drain(..) {
             admin::log_divergence(self.me.core.0, &found);
         }
+        if !effects.replies.is_empty() {
+            // Once for all of them: what this turn has done so far is part of their time.
+            self.meter.set_time(Instant::now());
+        }
         self.with_clients(now, |clients, _, context| {
             for (token, reply) in effects.replies.drain(..) {
                 failpoint!("reply_before_send");
@@ -326,6 +336,7 @@ impl EventLoop {
         self.with_peers(Peers::tick);
         self.storage.tick(&mut self.core);
         self.with_clients(now, Clients::tick);
+        self.meter.tick(self.shared.config().raft.tick_ms);
         // This goes on while the node stops: other nodes may hand leaderships back meanwhile.
         if self.shared.stop().phase() != Phase::Serving {
             let leaderships = self.core.resign();

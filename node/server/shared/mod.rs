@@ -8,7 +8,7 @@ mod stop;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_engine::{ClusterMap, Core, CoreId, CoreStats, WallMillis};
@@ -16,7 +16,7 @@ use coracle_raft::{GroupId, NodeId};
 
 use self::overhead::{Overhead, data_budget_bytes};
 use self::sample::{Neighbours, Pulse};
-use super::admin::{AuthBackoff, ClientUse, NodeStats, ProcessUse, Surveys};
+use super::admin::{AuthBackoff, ClientUse, NodeStats, ProcessUse, Surveys, Timings};
 use super::clock::wall;
 use super::storage::DiskUse;
 use super::write_trace::Samples;
@@ -69,6 +69,7 @@ pub(crate) struct Shared {
     overhead: Mutex<Overhead>,
     neighbours: Mutex<Neighbours>,
     surveys: Surveys,
+    timings: Arc<Timings>,
     auth_backoff: AuthBackoff,
     stop: Stop,
 }
@@ -78,6 +79,7 @@ impl Shared {
         let cluster_id = config.cluster_id();
         Self {
             cores: (0..map.core_count()).map(|_| Published::default()).collect(),
+            timings: Arc::new(Timings::new(&config)),
             config,
             stop: Stop::new(map.core_count()),
             auth_backoff: AuthBackoff::default(),
@@ -274,6 +276,11 @@ impl Shared {
     /// Questions to all cores.
     pub(crate) const fn surveys(&self) -> &Surveys {
         &self.surveys
+    }
+
+    /// How long commands take.
+    pub(crate) const fn timings(&self) -> &Arc<Timings> {
+        &self.timings
     }
 
     /// Slows down guessing of the password.

@@ -35,6 +35,8 @@ pub(super) struct File {
     pub(super) allow_insecure: Option<bool>,
     pub(super) maxclients: Option<u32>,
     pub(super) timeout: Option<u32>,
+    pub(super) slowlog_log_slower_than: Option<i64>,
+    pub(super) slowlog_max_len: Option<u32>,
     pub(super) maxmemory: Option<ByteSize>,
     pub(super) value_cache: Option<ByteSize>,
     pub(super) prefault: Option<ByteSize>,

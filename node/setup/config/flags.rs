@@ -97,6 +97,17 @@ pub struct Flags {
     /// Seconds after which an idle client is closed; 0: never
     #[arg(long, env = "CORACLE_TIMEOUT", value_name = "SECONDS")]
     pub(super) timeout: Option<u32>,
+    /// Microseconds from which SLOWLOG and LATENCY record a command; -1: never
+    #[arg(
+        long,
+        env = "CORACLE_SLOWLOG_LOG_SLOWER_THAN",
+        value_name = "MICROSECONDS",
+        allow_negative_numbers = true
+    )]
+    pub(super) slowlog_log_slower_than: Option<i64>,
+    /// Commands that SLOWLOG keeps
+    #[arg(long, env = "CORACLE_SLOWLOG_MAX_LEN", value_name = "N")]
+    pub(super) slowlog_max_len: Option<u32>,
     /// Memory budget of the node: writes that add data are refused when the process has so much,
     /// for example 4GiB
     #[arg(long, env = "CORACLE_MAXMEMORY", value_name = "SIZE")]

@@ -182,6 +182,22 @@ pub(super) fn resolve(
     )?;
     let timeout =
         r.pick("timeout", "timeout", flags.timeout, file.timeout, Some(0), u32::to_string)?;
+    let slowlog_slower_than_us = r.pick(
+        "slowlog_log_slower_than",
+        "slowlog_log_slower_than",
+        flags.slowlog_log_slower_than,
+        file.slowlog_log_slower_than,
+        Some(10_000),
+        i64::to_string,
+    )?;
+    let slowlog_max_len = r.pick(
+        "slowlog_max_len",
+        "slowlog_max_len",
+        flags.slowlog_max_len,
+        file.slowlog_max_len,
+        Some(128),
+        u32::to_string,
+    )?;
     let budget = Some(ByteSize((1 << 30) * cpus.len() as u64));
     let memory = r.pick("maxmemory", "maxmemory", flags.maxmemory, file.maxmemory, budget, size)?;
     let cache = Some(ByteSize(memory.0 / 4));
@@ -384,6 +400,8 @@ pub(super) fn resolve(
         allow_insecure,
         maxclients,
         timeout_seconds: timeout,
+        slowlog_slower_than_us,
+        slowlog_max_len,
         maxmemory_bytes: memory.0,
         value_cache_bytes: cache.0,
         prefault_bytes: prefault.0,

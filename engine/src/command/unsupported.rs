@@ -1,0 +1,31 @@
+//! The commands of Redis 7.2 that a client may ask for in vain.
+
+/// Added to the error for such a command. Clients detect features by how that error begins.
+pub(super) const NOTE: &str = "(not supported by Coracle; docs/commands.md lists what is)";
+
+const NAMES: [&str; 10] = [
+    "hdel hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan hset \
+     hsetnx hstrlen hvals",
+    "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx \
+     lrange lrem lset ltrim rpop rpoplpush rpush rpushx",
+    "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove \
+     spop srandmember srem sscan sunion sunionstore",
+    "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard \
+     zinterstore zlexcount zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex \
+     zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore \
+     zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
+    "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange \
+     xsetid xtrim",
+    "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro \
+     geosearch geosearchstore pfadd pfcount pfdebug pfmerge pfselftest",
+    "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+    "fcall fcall_ro function migrate move restore-asking sort sort_ro swapdb waitaof",
+    "failover psync replconf replicaof slaveof sync",
+    "acl bgrewriteaof bgsave debug lastsave lolwut module monitor save shutdown",
+];
+
+/// Whether Redis has a command that the table lacks.
+pub(super) fn is_of_redis(name: &[u8]) -> bool {
+    let mut names = NAMES.iter().flat_map(|names| names.split(' '));
+    names.any(|known| known.as_bytes().eq_ignore_ascii_case(name))
+}

@@ -1,0 +1,162 @@
+//! Calls and times of each command. Every core writes counters of its own, without a lock; they are
+//! added up when somebody asks.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use coracle_engine::command::{SPECS, Spec};
+use coracle_engine::{CoreId, Reply};
+
+/// Positions in a row. From `TIMES` on, one count for each power of two of microseconds.
+const USEC: usize = 0;
+const REJECTED: usize = 1;
+const FAILED: usize = 2;
+const TIMES: usize = 3;
+const ROW: usize = 32;
+
+/// Errors that refuse a command before it is executed.
+const REJECTIONS: [&str; 7] = [
+    "ERR wrong number of arguments",
+    "NOAUTH ",
+    "MOVED ",
+    "CROSSSLOT ",
+    "CLUSTERDOWN ",
+    "TRYAGAIN ",
+    "OOM ",
+];
+
+/// How a command has ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Without an error.
+    #[default]
+    Done,
+    /// It was executed, and answered with an error.
+    Failed,
+    /// It was not executed, and is no call.
+    Rejected,
+}
+
+impl Verdict {
+    /// By the reply.
+    pub(crate) fn of(reply: &Reply) -> Self {
+        let Reply::Error(text) = reply else { return Self::Done };
+        let is_rejected = REJECTIONS.iter().any(|start| text.starts_with(start));
+        if is_rejected { Self::Rejected } else { Self::Failed }
+    }
+}
+
+/// One command on one core. It is aligned so that no two cores write to one cache line.
+#[derive(Default)]
+#[repr(align(128))]
+struct Row([AtomicU64; ROW]);
+
+/// One command on all cores.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) struct Totals([u64; ROW]);
+
+impl Totals {
+    pub(crate) fn calls(&self) -> u64 {
+        self.0[TIMES..].iter().sum()
+    }
+
+    /// The value of its line in `INFO commandstats`.
+    pub(crate) fn line(&self) -> String {
+        let (calls, usec) = (self.calls(), self.0[USEC]);
+        format!(
+            "calls={calls},usec={usec},usec_per_call={:.2},rejected_calls={},failed_calls={}",
+            usec as f64 / calls.max(1) as f64,
+            self.0[REJECTED],
+            self.0[FAILED],
+        )
+    }
+
+    /// Microseconds, and the calls that took at most so long, wherever that number grows.
+    pub(crate) fn histogram(&self) -> impl Iterator<Item = (u64, u64)> {
+        let counts = self.0[TIMES..].iter().enumerate().filter(|(_, count)| **count > 0);
+        counts.scan(0, |calls, (power, count)| {
+            *calls += count;
+            Some((1 << power, *calls))
+        })
+    }
+}
+
+/// The counters of a node.
+pub(crate) struct CommandCounters {
+    /// By core, then by command.
+    rows: Box<[Row]>,
+    /// The totals at the last reset: only its core may change a counter.
+    forgotten: Mutex<Vec<Totals>>,
+}
+
+impl CommandCounters {
+    pub(super) fn new(cores: u16) -> Self {
+        let rows = (0..usize::from(cores) * SPECS.len()).map(|_| Row::default()).collect();
+        Self { rows, forgotten: Mutex::new(vec![Totals::default(); SPECS.len()]) }
+    }
+
+    /// Counts a command. Only the thread of `core` may call it.
+    pub(crate) fn count(&self, core: CoreId, spec: &Spec, verdict: Verdict, usec: u64) {
+        let Row(row) = &self.rows[usize::from(core.0) * SPECS.len() + spec.id as usize];
+        let add =
+            |at: usize, n| row[at].store(row[at].load(Ordering::Relaxed) + n, Ordering::Relaxed);
+        match verdict {
+            Verdict::Rejected => return add(REJECTED, 1),
+            Verdict::Failed => add(FAILED, 1),
+            Verdict::Done => {}
+        }
+        let power = (u64::BITS - usec.saturating_sub(1).leading_zeros()) as usize;
+        add(USEC, usec);
+        add((TIMES + power).min(ROW - 1), 1);
+    }
+
+    /// The commands that were used since the last reset.
+    pub(crate) fn used(&self) -> Vec<(&'static Spec, Totals)> {
+        let forgotten = self.forgotten();
+        let since = |(spec, forgotten): (&'static Spec, &Totals)| {
+            let Totals(all) = self.total(spec);
+            (spec, Totals(std::array::from_fn(|at| all[at] - forgotten.0[at])))
+        };
+        let all = SPECS.iter().zip(forgotten.iter()).map(since);
+        all.filter(|(_, totals)| *totals != Totals::default()).collect()
+    }
+
+    /// Counts from zero again.
+    pub(crate) fn reset(&self) {
+        let mut forgotten = self.forgotten();
+        *forgotten = SPECS.iter().map(|spec| self.total(spec)).collect();
+    }
+
+    fn total(&self, spec: &Spec) -> Totals {
+        let rows = || self.rows[spec.id as usize..].iter().step_by(SPECS.len());
+        Totals(std::array::from_fn(|at| rows().map(|row| row.0[at].load(Ordering::Relaxed)).sum()))
+    }
+
+    fn forgotten(&self) -> MutexGuard<'_, Vec<Totals>> {
+        self.forgotten.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_engine::command::lookup;
+
+    use super::*;
+
+    #[test]
+    fn cores_are_added_up_since_the_last_reset() {
+        let (counters, get) = (CommandCounters::new(2), lookup(b"get").unwrap());
+        counters.count(CoreId(0), lookup(b"set").unwrap(), Verdict::Done, u64::from(u32::MAX));
+        counters.reset();
+        for (core, usec) in [(0, 0), (1, 4), (0, 3), (1, 5)] {
+            counters.count(CoreId(core), get, Verdict::Done, usec);
+        }
+        counters.count(CoreId(0), get, Verdict::of(&Reply::error("ERR syntax error")), 1);
+        counters.count(CoreId(1), get, Verdict::of(&Reply::error("MOVED 1 h:1")), 99);
+        let [(spec, totals)] = counters.used()[..] else { panic!("one command was used") };
+        assert_eq!(spec.name, "get");
+        let line = "calls=5,usec=13,usec_per_call=2.60,rejected_calls=1,failed_calls=1";
+        assert_eq!(totals.line(), line);
+        assert_eq!(totals.histogram().collect::<Vec<_>>(), [(1, 2), (4, 4), (8, 5)]);
+    }
+}

@@ -1,0 +1,123 @@
+//! `SLOWLOG`: the newest commands of the node that took long.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use coracle_engine::Reply;
+use coracle_engine::command::parse_integer;
+use crossbeam::utils::CachePadded;
+
+use super::super::replies::{bulk, help, number, unknown_sub, wrong_sub_arity};
+
+const HELP: &[&str] = &[
+    "SLOWLOG <subcommand> [<arg>]. Subcommands are:",
+    "GET [<count>]",
+    "    Return the newest slow commands of this node: 10 by default, all with -1. Each has an id,",
+    "    a Unix time, microseconds until its reply, arguments, and the client's address and name.",
+    "LEN",
+    "    Return how many there are.",
+    "RESET",
+    "    Forget them.",
+    "HELP",
+    "    Print this help.",
+];
+
+/// An entry of the log.
+pub(crate) struct SlowCommand {
+    /// When it was answered.
+    pub(crate) unix_seconds: u64,
+    /// How long it took.
+    pub(crate) usec: u64,
+    /// Its name and its first arguments.
+    pub(crate) args: Vec<Vec<u8>>,
+    /// The address of its client.
+    pub(crate) peer: String,
+    /// The name of its client.
+    pub(crate) name: String,
+}
+
+struct Entries {
+    /// The newest first.
+    list: VecDeque<SlowCommand>,
+    next_id: u64,
+    max_len: u32,
+}
+
+/// The slow log of a node.
+pub(crate) struct SlowLog {
+    /// All cores read it for every command, so it shares no cache line with what changes.
+    slower_than_us: CachePadded<AtomicI64>,
+    entries: Mutex<Entries>,
+}
+
+impl SlowLog {
+    pub(super) fn new(slower_than_us: i64, max_len: u32) -> Self {
+        let entries = Mutex::new(Entries { list: VecDeque::new(), next_id: 0, max_len });
+        Self { slower_than_us: AtomicI64::new(slower_than_us).into(), entries }
+    }
+
+    /// From how many microseconds on something is slow; negative if nothing is.
+    pub(crate) fn slower_than_us(&self) -> i64 {
+        self.slower_than_us.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_slower_than_us(&self, usec: i64) {
+        self.slower_than_us.store(usec, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_slow(&self, usec: u64) -> bool {
+        u64::try_from(self.slower_than_us()).is_ok_and(|limit| usec >= limit)
+    }
+
+    pub(crate) fn max_len(&self) -> u32 {
+        self.entries().max_len
+    }
+
+    pub(crate) fn set_max_len(&self, max_len: u32) {
+        let mut entries = self.entries();
+        entries.max_len = max_len;
+        entries.list.truncate(max_len as usize);
+    }
+
+    pub(crate) fn push(&self, command: SlowCommand) {
+        let Entries { list, next_id, max_len } = &mut *self.entries();
+        *next_id += 1;
+        list.push_front(command);
+        list.truncate(*max_len as usize);
+    }
+
+    /// Answers `SLOWLOG`; `args[0]` is the subcommand.
+    pub(crate) fn answer(&self, args: &[&[u8]]) -> Reply {
+        let name = args[0].to_ascii_lowercase();
+        match (&name[..], &args[1..]) {
+            (b"get", []) => self.newest(10),
+            (b"get", [count]) => match parse_integer(count).filter(|&count| count >= -1) {
+                Some(count) => self.newest(usize::try_from(count).unwrap_or(usize::MAX)),
+                None => Reply::error("ERR count should be greater than or equal to -1"),
+            },
+            (b"len", []) => number(self.entries().list.len() as u64),
+            (b"reset", []) => {
+                self.entries().list.clear();
+                Reply::OK
+            }
+            (b"help", []) => help(HELP),
+            (b"get" | b"len" | b"reset" | b"help", _) => wrong_sub_arity("slowlog", &name),
+            _ => unknown_sub("SLOWLOG", args[0]),
+        }
+    }
+
+    fn newest(&self, count: usize) -> Reply {
+        let entries = self.entries();
+        let row = |(id, command): (u64, &SlowCommand)| {
+            let args = Reply::Array(command.args.iter().cloned().map(Reply::Bulk).collect());
+            let [id, time, usec] = [id, command.unix_seconds, command.usec].map(number);
+            Reply::Array(vec![id, time, usec, args, bulk(&command.peer), bulk(&command.name)])
+        };
+        Reply::Array((0..entries.next_id).rev().zip(&entries.list).take(count).map(row).collect())
+    }
+
+    fn entries(&self) -> MutexGuard<'_, Entries> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,215 @@
+//! Times the commands of one core, from when they are taken until their replies are made.
+//!
+//! A command costs no reading of the clock and no allocation unless it is slow: it gets the core's
+//! latest reading, and the first bytes of its request are kept unparsed.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use coracle_engine::command::{CommandId, Spec, parse_integer};
+use coracle_engine::{CoreId, Reply};
+
+use super::super::admin::{Event, SlowCommand, Timings, Verdict};
+use super::super::client_state::ClientState;
+use super::super::clock::wall;
+use super::input::InputBuffer;
+
+/// Bytes that are kept of each request.
+const KEPT_BYTES_MAX: usize = 256;
+/// Slow commands that a core may log at once. After that it logs one per millisecond: under a heavy
+/// load all commands are slow, and logging them would make them slower.
+const BURST_MAX: u32 = 1024;
+
+/// The clock of one core, and its way to the node's [`Timings`].
+pub(crate) struct Meter {
+    timings: Arc<Timings>,
+    core: CoreId,
+    started: Instant,
+    /// The latest reading, in microseconds since `started`.
+    now_us: Cell<u64>,
+    /// How many slow commands may still be logged.
+    allowance: Cell<u32>,
+    /// The longest command since the last tick.
+    longest_us: Cell<u64>,
+}
+
+impl Meter {
+    pub(crate) fn new(timings: Arc<Timings>, core: CoreId) -> Self {
+        let (now_us, allowance, longest_us) = (Cell::new(0), Cell::new(BURST_MAX), Cell::new(0));
+        Self { timings, core, started: Instant::now(), now_us, allowance, longest_us }
+    }
+
+    /// The clock was read.
+    pub(crate) fn set_time(&self, now: Instant) {
+        self.now_us.set(micros(now.duration_since(self.started)));
+    }
+
+    /// A tick of this length has passed.
+    pub(crate) fn tick(&self, tick_ms: u32) {
+        self.allowance.set(BURST_MAX.min(self.allowance.get() + tick_ms));
+        self.longest_us.set(0);
+    }
+
+    /// A write of the log took this long.
+    pub(crate) fn log_written(&self, time: Duration) {
+        if self.timings.slowlog.is_slow(micros(time)) {
+            self.spike(Event::LogWrite, micros(time));
+        }
+    }
+
+    fn spike(&self, event: Event, usec: u64) {
+        self.timings.spikes.add(event, wall().0 / 1000, usec / 1000);
+    }
+
+    #[cold]
+    fn slow(&self, spec: &Spec, usec: u64, request: &[u8], state: &ClientState) {
+        if usec > self.longest_us.get() {
+            self.longest_us.set(usec);
+            self.spike(Event::Command, usec);
+        }
+        let Some(left) = self.allowance.get().checked_sub(1) else { return };
+        self.allowance.set(left);
+        let mut args = arguments(request);
+        if matches!(spec.id, CommandId::Auth | CommandId::Hello | CommandId::Config) {
+            // They may hold a password.
+            let shown = if spec.id == CommandId::Config { 3 } else { 1 };
+            args.iter_mut().skip(shown).for_each(|arg| *arg = b"(redacted)".to_vec());
+        }
+        let (unix_seconds, peer, name) = (wall().0 / 1000, state.peer.clone(), state.name.clone());
+        self.timings.slowlog.push(SlowCommand { unix_seconds, usec, args, peer, name });
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// One command that is being timed.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Call {
+    /// `None` if there is no such command.
+    spec: Option<&'static Spec>,
+    /// When it was taken; once it is answered, how long it took.
+    usec: u64,
+    /// Bytes of it in [`Calls::requests`].
+    kept_bytes: u16,
+    verdict: Verdict,
+}
+
+/// The commands of one connection that are being timed.
+pub(super) struct Calls {
+    meter: Rc<Meter>,
+    /// The first bytes of each, in their order.
+    requests: InputBuffer,
+    /// The one that is being taken.
+    current: Call,
+}
+
+impl Calls {
+    pub(super) fn new(meter: Rc<Meter>) -> Self {
+        Self { meter, requests: InputBuffer::default(), current: Call::default() }
+    }
+
+    /// A command is taken; these are its bytes.
+    pub(super) fn begin(&mut self, request: &[u8]) {
+        let kept = &request[..request.len().min(KEPT_BYTES_MAX)];
+        self.requests.extend(kept);
+        debug_assert_eq!(self.current.kept_bytes, 0, "each command gets a reply");
+        let (usec, kept_bytes) = (self.meter.now_us.get(), kept.len() as u16);
+        self.current = Call { usec, kept_bytes, ..Call::default() };
+    }
+
+    /// It is this command.
+    pub(super) const fn name(&mut self, spec: &'static Spec) {
+        self.current.spec = Some(spec);
+    }
+
+    /// Hands it over, to be kept with its reply.
+    pub(super) fn take(&mut self) -> Call {
+        std::mem::take(&mut self.current)
+    }
+
+    /// The core has just done work that takes a while.
+    pub(super) fn read_clock(&self) {
+        self.meter.set_time(Instant::now());
+    }
+
+    /// The reply to a command is made.
+    pub(super) fn answered(&self, call: &mut Call, reply: &Reply) {
+        call.usec = self.meter.now_us.get().saturating_sub(call.usec);
+        call.verdict = Verdict::of(reply);
+    }
+
+    /// Counts the oldest command, which is answered.
+    pub(super) fn finish(&mut self, call: Call, state: &ClientState) {
+        let (meter, Call { spec, usec, kept_bytes, verdict }) = (&*self.meter, call);
+        if let Some(spec) = spec {
+            meter.timings.counters.count(meter.core, spec, verdict, usec);
+            if meter.timings.slowlog.is_slow(usec) && state.authenticated {
+                meter.slow(spec, usec, &self.requests.rest()[..kept_bytes.into()], state);
+            }
+        }
+        self.requests.consume(kept_bytes.into());
+    }
+
+    /// Bytes that are kept.
+    pub(super) const fn bytes(&self) -> usize {
+        self.requests.len()
+    }
+
+    /// Releases the memory if no command is under way.
+    pub(super) fn shrink(&mut self) {
+        self.requests.shrink();
+    }
+}
+
+/// The arguments in the first bytes of a valid request. What is cut off is counted in words, as
+/// Redis does.
+fn arguments(request: &[u8]) -> Vec<Vec<u8>> {
+    let Some((count, mut rest)) = header(request, b'*') else {
+        let words = request.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+        return words.map(<[u8]>::to_vec).collect();
+    };
+    let mut args = Vec::new();
+    while let Some((len, bytes)) = header(rest, b'$') {
+        let mut arg = bytes[..len.min(bytes.len())].to_vec();
+        if arg.len() < len {
+            arg.extend(format!("... ({} more bytes)", len - arg.len()).bytes());
+        }
+        args.push(arg);
+        rest = bytes.get(len + 2..).unwrap_or_default();
+    }
+    if args.len() < count {
+        args.push(format!("... ({} more arguments)", count - args.len()).into_bytes());
+    }
+    args
+}
+
+/// The number in a line that starts with `kind`, and what follows the line.
+fn header(bytes: &[u8], kind: u8) -> Option<(usize, &[u8])> {
+    let bytes = bytes.strip_prefix(&[kind])?;
+    let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
+    Some((usize::try_from(parse_integer(&bytes[..end])?).ok()?, &bytes[end + 2..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_are_found_wherever_a_request_is_cut() {
+        let request = b"*3\r\n$3\r\nSET\r\n$4\r\nk\r\nk\r\n$5\r\nvalue\r\n";
+        let cases: &[(&[u8], &[&str])] = &[
+            (request, &["SET", "k\r\nk", "value"]),
+            (&request[..29], &["SET", "k\r\nk", "va... (3 more bytes)"]),
+            (&request[..15], &["SET", "... (2 more arguments)"]),
+            (b"GET  k\r\n", &["GET", "k"]),
+        ];
+        for (request, want) in cases {
+            assert_eq!(arguments(request), want.iter().map(|it| it.as_bytes()).collect::<Vec<_>>());
+        }
+        (4..request.len()).for_each(|end| assert!(!arguments(&request[..end]).is_empty()));
+    }
+}
