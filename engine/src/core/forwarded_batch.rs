@@ -70,10 +70,11 @@ impl ForwardedBatches {
         deadline: u64,
     ) -> Task {
         let (id, via, at) = (self.number(), steps[0].1.via, steps[0].1.at);
+        let ClientCommand { client, bucket, .. } = steps[0].0;
         let commands = steps.iter().map(|(_, request)| &request.command);
         let command = if is_run { mixed_run(commands, at) } else { batch(commands, at) };
         self.sent.insert(id, Sent { steps, is_run, deadline });
-        Task { via, ..Task::new(Origin::Batch(id), command, at, deadline) }
+        Task { via, ..Task::new(Origin::Batch { id, client, bucket }, command, at, deadline) }
     }
 
     /// Takes out what was sent, as it is answered.

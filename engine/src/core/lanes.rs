@@ -1,11 +1,11 @@
 //! The unanswered commands of each client, in one *lane* per bucket.
 //!
-//! Lanes do not wait for each other. A command without a bucket waits for all lanes, and all later
-//! commands wait for it.
+//! Lanes do not wait for each other. A command on several buckets has no lane: it waits until they
+//! are idle, and *claims* them until it is answered. While it waits, all later commands do.
 //!
 //! Not here: how commands begin (`pipeline`).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use ahash::RandomState;
 use coracle_raft::Term;
@@ -15,7 +15,10 @@ use hashbrown::hash_map::Entry;
 use crate::command::encoding::Op;
 use crate::command::{Access, Command, VALUE_BYTES_MAX};
 use crate::request::ClientCommand;
-use crate::{BucketId, ClientId, Outcome, Request};
+use crate::{BucketId, ClientId, Outcome, Request, Token};
+
+/// Commands on several buckets that one client may have in flight.
+const CLAIMS_MAX: usize = 32;
 
 /// When the next command of a lane may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,25 +144,79 @@ impl Lane {
     }
 }
 
+/// The buckets of a command without a lane.
+#[derive(Debug)]
+pub(super) enum Claim {
+    All,
+    Buckets(BTreeSet<BucketId>),
+}
+
 /// The commands of one client that are not answered.
 #[derive(Debug)]
 pub(super) struct Pipeline {
     /// Tells apart the connections that had this number.
     pub(super) life: u32,
-    /// A command without a bucket that has not begun, or what came after one.
+    /// A command that waits for a claim, or to make one, and all that came after it.
     pub(super) behind: VecDeque<Request>,
     /// Bytes of these, and of the queues of the lanes.
     pub(super) waiting_bytes: usize,
     /// Only those with commands.
     pub(super) lanes: HashMap<BucketId, Lane, RandomState>,
-    /// A command without a bucket is in flight.
-    pub(super) is_spanning: bool,
+    /// Of the commands without a lane that are in flight.
+    claims: Vec<(Token, Claim)>,
+    /// The first of `behind` has come back, and waits for the next tick.
+    is_delayed: bool,
+    /// As [`Lane::retries_until`], for the commands without a lane.
+    retries_until: Option<u64>,
+    /// `behind` is in the list of what to look at.
+    pub(super) is_listed: bool,
 }
 
 impl Pipeline {
     fn new(life: u32, hasher: RandomState) -> Self {
         let lanes = HashMap::with_hasher(hasher);
-        Self { life, behind: VecDeque::new(), waiting_bytes: 0, lanes, is_spanning: false }
+        let (behind, claims, is_delayed, is_listed) = (VecDeque::new(), Vec::new(), false, false);
+        Self {
+            life,
+            behind,
+            waiting_bytes: 0,
+            lanes,
+            claims,
+            is_delayed,
+            retries_until: None,
+            is_listed,
+        }
+    }
+
+    /// Takes out the first command of `behind`.
+    pub(super) fn next_behind(&mut self) -> Option<Request> {
+        self.behind.pop_front_if(|_| !self.is_delayed)
+    }
+
+    pub(super) fn is_claimed(&self, bucket: BucketId) -> bool {
+        self.claims.iter().any(|(_, claim)| match claim {
+            Claim::All => true,
+            Claim::Buckets(buckets) => buckets.contains(&bucket),
+        })
+    }
+
+    /// Whether no unanswered command before it concerns these buckets.
+    pub(super) fn may_claim(&self, claim: &Claim) -> bool {
+        let is_idle =
+            |bucket: &BucketId| !self.lanes.contains_key(bucket) && !self.is_claimed(*bucket);
+        match claim {
+            Claim::All => self.lanes.is_empty() && self.claims.is_empty(),
+            Claim::Buckets(buckets) => {
+                self.claims.len() < CLAIMS_MAX && buckets.iter().all(is_idle)
+            }
+        }
+    }
+
+    /// A command that was taken out of `behind` is in flight from now on.
+    pub(super) fn claim(&mut self, request: &Request, claim: Claim) -> ClientCommand {
+        self.claims.push((request.token, claim));
+        self.waiting_bytes -= request.command.payload().len();
+        ClientCommand::new(request, self.life, None, 0)
     }
 
     /// The lane of a bucket that has commands.
@@ -209,7 +266,7 @@ pub(super) struct Pipelines {
     list: Vec<Pipeline>,
     /// Lanes with commands that may begin; without a bucket, [`Pipeline::behind`].
     ready: Vec<(ClientId, Option<BucketId>)>,
-    /// Lanes that wait for the next tick.
+    /// Those that wait for the next tick.
     delayed: Vec<(ClientId, Option<BucketId>)>,
     hasher: RandomState,
 }
@@ -260,6 +317,9 @@ impl Pipelines {
     }
 
     pub(super) fn tick(&mut self) {
+        for &(client, _) in &self.delayed {
+            self.list[client.0 as usize].is_delayed = false;
+        }
         self.ready.append(&mut self.delayed);
     }
 
@@ -284,15 +344,16 @@ impl Pipelines {
                 self.ready.push((command.client, Some(bucket)));
             }
         } else {
-            pipeline.is_spanning = false;
+            pipeline.claims.retain(|(token, _)| *token != command.token);
+            pipeline.retries_until.take_if(|_| !outcome.is_transient());
         }
-        if !pipeline.behind.is_empty() && pipeline.lanes.is_empty() {
+        if !pipeline.behind.is_empty() && !std::mem::replace(&mut pipeline.is_listed, true) {
             self.ready.push((command.client, None));
         }
         true
     }
 
-    /// Puts a command that was certainly not executed back into its lane. Returns `false` if it is
+    /// Puts a command that was certainly not executed back where it waited. Returns `false` if it is
     /// to be answered instead: its time is over, or its client gone.
     pub(super) fn take_back(
         &mut self,
@@ -302,17 +363,30 @@ impl Pipelines {
         now: u64,
     ) -> bool {
         let pipeline = &mut self.list[command.client.0 as usize];
-        let is_here = pipeline.life == command.life;
-        let Some(bucket) = command.bucket.filter(|_| is_here) else { return false };
-        let bytes = request.command.payload().len();
-        let lane = pipeline.lane(bucket);
+        if pipeline.life != command.life {
+            return false;
+        }
+        let retries_until = match command.bucket {
+            Some(bucket) => &mut pipeline.lane(bucket).retries_until,
+            None => &mut pipeline.retries_until,
+        };
         let (from, is_alone) = match retry {
-            Retry::From { deadline, .. } if *lane.retries_until.get_or_insert(deadline) <= now => {
+            Retry::From { deadline, .. } if *retries_until.get_or_insert(deadline) <= now => {
                 return false;
             }
             Retry::From { tick, .. } => (tick, false),
             Retry::Alone => (now, true),
         };
+        pipeline.waiting_bytes += request.command.payload().len();
+        let Some(bucket) = command.bucket else {
+            // Nothing on its buckets has passed its claim.
+            pipeline.claims.retain(|(token, _)| *token != command.token);
+            pipeline.behind.push_front(request);
+            pipeline.is_delayed = true;
+            self.delayed.push((command.client, None));
+            return true;
+        };
+        let lane = pipeline.lane(bucket);
         lane.end(command.access);
         lane.held_until = lane.held_until.max(Some(from));
         let place = lane.queue.partition_point(|other| other.number < command.number);
@@ -320,7 +394,6 @@ impl Pipelines {
         if !std::mem::replace(&mut lane.is_listed, true) {
             self.ready.push((command.client, Some(bucket)));
         }
-        pipeline.waiting_bytes += bytes;
         true
     }
 

@@ -37,7 +37,7 @@ pub(super) fn length(
     let fits = |waiting: &&Waiting| {
         let command = &waiting.request.command;
         let view = command.view();
-        let count = if view.is_multi_key() { view.arg_count() } else { 1 };
+        let count = if view.op.is_multi_key() { view.arg_count() } else { 1 };
         (keys, bytes) = (keys + count, bytes + command.payload().len());
         if view.shows_values() {
             stored += ctx.reply_bytes(command);

@@ -14,7 +14,7 @@ use coracle_raft::Term;
 use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::forwarded_batch::Sent;
-use crate::core::lanes::{Lane, Order, Retry, Waiting};
+use crate::core::lanes::{Claim, Lane, Order, Retry, Waiting};
 use crate::core::mixed_run;
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task};
@@ -49,11 +49,14 @@ impl Core {
         let (bucket, led) = (self.bucket_of(&request), self.led_term(&request.command));
         let (client, bytes) = (request.client, request.command.payload().len());
         let pipeline = self.pipelines.of(client);
-        let is_next = pipeline.behind.is_empty() && !pipeline.is_spanning;
-        let Some(bucket) = bucket.filter(|_| is_next) else {
+        let is_next = pipeline.behind.is_empty();
+        let Some(bucket) = bucket.filter(|&bucket| is_next && !pipeline.is_claimed(bucket)) else {
             pipeline.waiting_bytes += bytes;
             pipeline.behind.push_back(request);
-            return self.advance_behind(client);
+            if is_next {
+                self.advance_behind(client);
+            }
+            return;
         };
         let life = pipeline.life;
         let (lane, access) = (pipeline.lanes.entry(bucket).or_default(), request.command.access());
@@ -79,29 +82,31 @@ impl Core {
             for (client, bucket) in self.pipelines.take_ready() {
                 match bucket {
                     Some(bucket) => self.advance_lane(client, bucket),
-                    None => self.advance_behind(client),
+                    None => {
+                        self.pipelines.of(client).is_listed = false;
+                        self.advance_behind(client);
+                    }
                 }
             }
         }
     }
 
-    /// Moves commands into their lanes, up to one without a bucket. That begins if it may.
+    /// Lets commands enter their lanes, or begin if they have none, until one must wait.
     fn advance_behind(&mut self, client: ClientId) {
-        while !self.pipelines.of(client).is_spanning
-            && let Some(request) = self.pipelines.of(client).behind.pop_front()
-        {
-            if let Some(bucket) = self.bucket_of(&request) {
-                self.pipelines.push(bucket, request);
-                continue;
-            }
+        while let Some(request) = self.pipelines.of(client).next_behind() {
+            let bucket = self.bucket_of(&request);
+            let claim = bucket.is_none().then(|| self.claim_of(&request.command));
             let pipeline = self.pipelines.of(client);
-            if !pipeline.lanes.is_empty() {
-                return pipeline.behind.push_front(request);
+            match (bucket, claim) {
+                (Some(bucket), _) if !pipeline.is_claimed(bucket) => {
+                    self.pipelines.push(bucket, request)
+                }
+                (_, Some(claim)) if pipeline.may_claim(&claim) => {
+                    let id = pipeline.claim(&request, claim);
+                    self.begin(request, id, Order::Free);
+                }
+                _ => return pipeline.behind.push_front(request),
             }
-            pipeline.is_spanning = true;
-            pipeline.waiting_bytes -= request.command.payload().len();
-            let id = ClientCommand::new(&request, pipeline.life, None, 0);
-            self.begin(request, id, Order::Free);
         }
     }
 
@@ -181,6 +186,7 @@ impl Core {
             let is_for_leader =
                 *via == Via::Plain && (access == Access::Write || *read_mode == ReadMode::Leader);
             let is_single = command.is_transaction()
+                || command.needs_coordinator()
                 || command.changes_and_shows()
                 || self.ctx.session_refusal(command).is_some();
             command.access() == access && is_for_leader && !is_single && bytes <= TOGETHER_BYTES_MAX
@@ -197,7 +203,11 @@ impl Core {
         }
         let mut task = Task::new(origin, command, at, self.ctx.deadline());
         (task.via, task.read_mode, task.follows) = (via, read_mode, order == Order::Follows);
-        self.route(task);
+        if id.bucket.is_none() || task.command.needs_coordinator() {
+            self.coordinate(task);
+        } else {
+            self.route(task);
+        }
         // If it was refused, the next one must not pass it.
         if !self.ctx.out.returned.is_empty() {
             self.take_back_returned();
@@ -262,17 +272,28 @@ impl Core {
         }
     }
 
-    /// `None` for a command that concerns all buckets.
+    /// `None` for a command that concerns several buckets, or all.
     fn bucket_of(&self, request: &Request) -> Option<BucketId> {
         let command = &request.command;
-        (!command.spans_groups()).then(|| self.ctx.config.map.bucket_of(command.slot()))
+        let is_in_one = !command.spans_groups() && !self.ctx.spans_buckets(command);
+        is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
+    }
+
+    /// The buckets of such a command.
+    fn claim_of(&self, command: &Command) -> Claim {
+        let bucket_of = |key| self.ctx.config.map.bucket_of(SlotId::of_key(key));
+        match command.spans_groups() {
+            true => Claim::All,
+            false => Claim::Buckets(command.view().keys().map(bucket_of).collect()),
+        }
     }
 
     /// The term in which this core would take the command as leader.
     fn led_term(&self, command: &Command) -> Option<Term> {
         let group = self.ctx.config.map.group_of_slot(command.slot());
         let here = self.ctx.groups.get(group)?;
-        let takes = here.raft.accepts_proposals() && here.can_stamp();
+        let takes =
+            here.raft.accepts_proposals() && here.can_stamp() && !command.needs_coordinator();
         (takes && !self.parked.holds(group)).then(|| here.raft.term())
     }
 }

@@ -3,7 +3,7 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::decode;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreAddr, CoreConfig, Token};
+use coracle_engine::{CoreAddr, CoreConfig, Reply, Token};
 use coracle_raft::GroupId;
 
 use super::pipeline::together;
@@ -119,4 +119,34 @@ fn reads_of_a_run_are_never_uncertain() {
     let got = replies(&mut cluster, tokens);
     let codes: Vec<_> = got.iter().filter_map(|reply| reply.split(' ').next()).collect();
     assert_eq!(codes, ["-UNCERTAIN", "-TRYAGAIN", "-UNCERTAIN", "-TRYAGAIN"]);
+}
+
+/// The writes of a pipeline wait for keys that transactions of other clients have locked.
+#[test]
+fn runs_do_not_pass_what_waits_for_a_lock() {
+    let mut cluster = Cluster::new(ClusterOptions::default());
+    cluster.wait_for_log_time();
+    let keys: Vec<_> = (0..20).map(|n| format!("{n} 1")).collect();
+    for round in 0..24 {
+        let at = addr(round % 3 + 1, 0);
+        let locks = send(&mut cluster, at, &[format!("MSET {{k}}locked 1 {}", keys.join(" "))]);
+        cluster.run(u64::from(round / 3));
+        let first = format!("MSET {{k}}locked 2 k {round}");
+        let tokens = send(&mut cluster, at, &[&first, "GET k", "INCR k"]);
+        let want = ["+OK".to_owned(), format!("${round}"), format!(":{}", round + 1)];
+        assert_eq!(replies(&mut cluster, tokens), want);
+        assert_eq!(replies(&mut cluster, locks), ["+OK"]);
+    }
+}
+
+#[test]
+fn commands_on_several_buckets_overlap_unless_they_share_one() {
+    let mut cluster = Cluster::new(ClusterOptions { buckets: 1024, ..ClusterOptions::default() });
+    cluster.wait_for_log_time();
+    let at = addr(1, 0);
+    let lines = ["MSET a 1 b 1", "MSET c 1 d 1", "SET e 1", "MSET b 2 c 2", "MGET a b c d e"];
+    let tokens = send(&mut cluster, at, &lines);
+    assert_eq!(cluster.waiting(at, tokens[0]), 2);
+    let Reply::Array(values) = cluster.wait(tokens[4]) else { panic!("MGET answers with a list") };
+    assert_eq!(values.iter().map(show).collect::<Vec<_>>(), ["$1", "$2", "$2", "$1", "$1"]);
 }
