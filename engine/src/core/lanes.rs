@@ -353,8 +353,8 @@ impl Pipelines {
         true
     }
 
-    /// Puts a command that was certainly not executed back where it waited. Returns `false` if it is
-    /// to be answered instead: its time is over, or its client gone.
+    /// Puts a command that was certainly not executed back where it waited. Returns `false` if it
+    /// is to be answered instead: its time is over, or its client gone.
     pub(super) fn take_back(
         &mut self,
         command: &ClientCommand,

@@ -3,7 +3,7 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::decode;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreAddr, CoreConfig, Reply, Token};
+use coracle_engine::{CoreAddr, CoreConfig, PROTOCOL_DYNAMIC, Reply, Token};
 use coracle_raft::GroupId;
 
 use super::pipeline::together;
@@ -121,11 +121,18 @@ fn reads_of_a_run_are_never_uncertain() {
     assert_eq!(codes, ["-UNCERTAIN", "-TRYAGAIN", "-UNCERTAIN", "-TRYAGAIN"]);
 }
 
+fn with_transactions() -> Cluster {
+    let options = ClusterOptions { buckets: 64, version: PROTOCOL_DYNAMIC, ..Default::default() };
+    let mut cluster = Cluster::new(options);
+    cluster.configuration();
+    cluster.run(100);
+    cluster
+}
+
 /// The writes of a pipeline wait for keys that transactions of other clients have locked.
 #[test]
 fn runs_do_not_pass_what_waits_for_a_lock() {
-    let mut cluster = Cluster::new(ClusterOptions::default());
-    cluster.wait_for_log_time();
+    let mut cluster = with_transactions();
     let keys: Vec<_> = (0..20).map(|n| format!("{n} 1")).collect();
     for round in 0..24 {
         let at = addr(round % 3 + 1, 0);
@@ -141,10 +148,14 @@ fn runs_do_not_pass_what_waits_for_a_lock() {
 
 #[test]
 fn commands_on_several_buckets_overlap_unless_they_share_one() {
-    let mut cluster = Cluster::new(ClusterOptions { buckets: 1024, ..ClusterOptions::default() });
-    cluster.wait_for_log_time();
+    let mut cluster = with_transactions();
     let at = addr(1, 0);
-    let lines = ["MSET a 1 b 1", "MSET c 1 d 1", "SET e 1", "MSET b 2 c 2", "MGET a b c d e"];
+    for lines in [["MSET a 0 b 0", "GET b"], ["SET b 0", "MGET a b"], ["DEL a b", "DBSIZE"]] {
+        let tokens = send(&mut cluster, at, &lines);
+        assert_eq!(cluster.waiting(at, tokens[0]), 1, "{lines:?}");
+        replies(&mut cluster, tokens);
+    }
+    let lines = ["MSET a 1 b 1", "MSET c 1 d 1", "SET f 1", "MSET b 2 c 2", "MGET a b c d f"];
     let tokens = send(&mut cluster, at, &lines);
     assert_eq!(cluster.waiting(at, tokens[0]), 2);
     let Reply::Array(values) = cluster.wait(tokens[4]) else { panic!("MGET answers with a list") };

@@ -46,9 +46,6 @@ fn commands_overlap_only_where_their_order_is_sure() {
         ("GET k", "SET k 1", false, false),
         ("MSET {k}a 1 {k}b 2", "GET {k}a", true, false),
         ("SET k 1", "SET q 1", true, true),
-        ("MSET k 1 q 1", "GET q", false, false),
-        ("SET q 1", "MGET k q", false, false),
-        ("MSET k 1 q 1", "MGET k q", false, false),
         ("SET k 1", "FLUSHALL", false, false),
         ("FLUSHALL", "SET k 1", false, false),
         ("FLUSHALL", "FLUSHALL", false, false),
@@ -207,12 +204,12 @@ fn a_batch_that_asks_for_much_is_answered_in_parts() {
 fn a_batch_goes_on_behind_a_refusal() {
     let (mut cluster, leader) = one_group();
     let at = addr(leader.node.get() % 3 + 1, 0);
-    let texts = ["SET k 1", "KV.ONCE k 1 1 0 SET k 22", "APPEND k 3"].map(str::to_owned);
+    let texts = ["SET k 1", "MSET k 2 a 2 b 2 c 2 d 2", "APPEND k 3"].map(str::to_owned);
     let commands = batch_of(&cluster, &texts);
     let tokens = together(&mut cluster, at, commands);
     let replies: Vec<_> = tokens.into_iter().map(|token| show(&cluster.wait(token))).collect();
     assert_eq!(replies[0], "+OK");
-    assert!(replies[1].starts_with("-SESSIONUNKNOWN "), "{replies:?}");
+    assert!(replies[1].starts_with("-CROSSSLOT "), "{replies:?}");
     assert_eq!(replies[2], ":2");
 }
 

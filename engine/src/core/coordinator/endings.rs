@@ -131,7 +131,7 @@ impl Endings {
 
     /// As leader: ends the transactions of a group that have been there since the last look.
     pub(super) fn recover(&mut self, ctx: &mut Context, id: GroupId) {
-        if !ctx.ticks.is_multiple_of(PREPARED_TICKS) {
+        if !ctx.ticks.is_multiple_of(PREPARED_TICKS) || id == ctx.config.map.controller() {
             return;
         }
         let group = &ctx.groups[id];

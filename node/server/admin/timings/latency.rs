@@ -21,7 +21,7 @@ const HELP: &[&str] = &[
     "RESET [<event> ...]",
     "    Forget the spikes of these events, or of all.",
     "HISTOGRAM [<command> ...]",
-    "    Return how many calls of these commands, or of all, took at most 1, 2, 4 ... microseconds.",
+    "    Return how many calls of these commands, or all, took at most 1, 2, 4 ... microseconds.",
     "DOCTOR",
     "    Describe the spikes.",
     "HELP",
