@@ -122,7 +122,7 @@ fn reads_of_a_run_are_never_uncertain() {
 }
 
 fn with_transactions() -> Cluster {
-    let options = ClusterOptions { buckets: 64, version: PROTOCOL_DYNAMIC, ..Default::default() };
+    let options = ClusterOptions { buckets: 512, version: PROTOCOL_DYNAMIC, ..Default::default() };
     let mut cluster = Cluster::new(options);
     cluster.configuration();
     cluster.run(100);
