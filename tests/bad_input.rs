@@ -176,7 +176,11 @@ fn wrong_commands_leave_the_connection_usable() {
         ("MSET a b c", "ERR wrong number of arguments for 'mset' command"),
         ("SELECT 1", "ERR SELECT is not allowed in cluster mode"),
         ("CLUSTER FORGET x", "ERR unknown subcommand 'FORGET'. Try CLUSTER HELP."),
-        ("LPUSH l x", "ERR unknown command 'LPUSH', with args beginning with: 'l' 'x' "),
+        (
+            "LPUSH l x",
+            "ERR unknown command 'LPUSH', with args beginning with: 'l' 'x' (not supported by \
+             Coracle; docs/commands.md lists what is)",
+        ),
     ];
     for (line, want) in cases {
         assert_eq!(client.run(line), Reply::error(want), "{line}");

@@ -3,6 +3,7 @@
 use coracle_raft::{GroupId, LogIndex};
 
 use crate::command::{Access, Command};
+use crate::reply::OVERLOADED;
 use crate::{BucketId, ClientId, CoreAddr, Outcome, ReadMode, Reply, Token, Via, WallMillis};
 
 /// Where the outcome goes.
@@ -15,7 +16,7 @@ pub(crate) enum Origin {
     /// A command of this core on the whole keyspace, of which this is one group's part.
     Part { id: u64, group: GroupId },
     /// Commands of one client of this core, see [`crate::core::forwarded_batch`].
-    Batch(u64),
+    Batch { id: u64, client: ClientId, bucket: Option<BucketId> },
     /// A batch that this core executes, of which this is one command.
     Step { batch: u64, step: usize },
     /// This core itself, which reads or stores a configuration.
@@ -27,11 +28,14 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
-    /// Whether two commands are of one client on one bucket, so that they must keep their order.
+    /// Whether `other` is a later command of the same client on the same bucket.
     pub(crate) fn shares_pipeline(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Client(a), Self::Client(b)) => {
                 (a.client, a.life, a.bucket) == (b.client, b.life, b.bucket)
+            }
+            (Self::Client(a), Self::Batch { client, bucket, .. }) => {
+                (a.client, a.bucket) == (*client, *bucket)
             }
             (Self::Step { batch: a, .. }, Self::Step { batch: b, .. }) => a == b,
             _ => false,
@@ -49,6 +53,8 @@ pub(crate) struct ClientCommand {
     pub(crate) access: Access,
     /// `None`: it concerns all of them.
     pub(crate) bucket: Option<BucketId>,
+    /// Its place among the client's commands on that bucket.
+    pub(crate) number: u64,
 }
 
 /// A command that has not been answered.
@@ -102,6 +108,8 @@ pub(crate) struct Outbox {
     copied: usize,
     /// Commands certainly not appended that must find another way.
     pub(crate) again: Vec<Task>,
+    /// Commands of clients that were refused for now, and go back to their pipelines.
+    pub(crate) returned: Vec<(ClientCommand, Task, Outcome)>,
 }
 
 impl Outbox {
@@ -113,6 +121,16 @@ impl Outbox {
             self.copied += reply.bytes();
         }
         self.outcomes.push((origin, outcome));
+    }
+
+    /// Answers a command that was not executed here, or keeps it if it may pass later.
+    pub(crate) fn refuse(&mut self, task: &Task, outcome: Outcome) {
+        match task.origin {
+            Origin::Client(id) if outcome.is_transient() => {
+                self.returned.push((id, task.clone(), outcome));
+            }
+            origin => self.reply(origin, outcome),
+        }
     }
 
     /// Whether the answers are to be sent before more are made: many commands may ask for one long
@@ -129,7 +147,7 @@ impl Outbox {
 
 /// The command was certainly not appended: this core has too much on its hands.
 pub(crate) fn overloaded(what: &str, limit: usize) -> Reply {
-    Reply::Error(format!("TRYAGAIN server is overloaded: {what} reached {limit}"))
+    Reply::Error(format!("{OVERLOADED}{what} reached {limit}"))
 }
 
 /// The command was certainly not appended: the slot's group has no leader.

@@ -16,6 +16,7 @@ mod table;
 mod tag;
 mod transaction;
 pub(crate) mod two_phase;
+mod unsupported;
 
 use coracle_raft::Payload;
 
@@ -32,8 +33,8 @@ pub use script::{Script, ScriptMode, script};
 pub use table::{CommandId, SPECS, Scope, Spec, lookup};
 pub use tag::{SessionLimits, SessionTag};
 pub(crate) use tag::{client_id, is_client_id};
-pub(crate) use transaction::batch;
 pub use transaction::{Watched, transaction, transaction_once};
+pub(crate) use transaction::{batch, mixed_run};
 
 use crate::SlotId;
 use crate::command::encoding::{Op, View};

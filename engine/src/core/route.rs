@@ -6,6 +6,7 @@ use crate::command::encoding::{Op, View};
 use crate::command::{Access, Command, KEY_BYTES_MAX, is_client_id};
 use crate::core::Core;
 use crate::core::context::Context;
+use crate::core::mixed_run;
 use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, cross_slot, disk_full, not_served, out_of_memory, overloaded};
@@ -121,7 +122,7 @@ impl Core {
         if command.needs_coordinator() {
             return Some(Reply::error("ERR malformed command"));
         }
-        self.ctx.session_refusal(command)
+        self.ctx.session_refusal(command).or_else(|| mixed_run::refusal(&self.ctx, command))
     }
 
     /// Whether this follower may serve the read by asking the leader for a read index.

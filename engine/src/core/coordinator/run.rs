@@ -444,7 +444,7 @@ impl Run {
     fn end(&mut self, outcome: impl Into<Outcome>, work: &mut Work<'_>) {
         self.release(work);
         self.stage = Stage::Over;
-        work.ctx.out.reply(self.task.origin, outcome);
+        work.ctx.refuse(&self.task, outcome);
     }
 
     /// Aborts what the attempt has prepared, which it certainly has not committed.
