@@ -235,6 +235,7 @@ fn show(reply: &Reply, depth: usize, text: &mut Vec<u8>) {
     match reply {
         Reply::Status("OK") => text.extend_from_slice(b"ok"),
         Reply::Status(status) => text.extend_from_slice(status.as_bytes()),
+        Reply::OwnedStatus(status) => text.extend_from_slice(status.as_bytes()),
         Reply::Error(error) => text.extend_from_slice(error.as_bytes()),
         Reply::Integer(value) => text.extend_from_slice(value.to_string().as_bytes()),
         Reply::Bulk(bytes) => text.extend_from_slice(bytes),

@@ -18,10 +18,14 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("driver", &["raft", "control", "engine", "wal"]),
     ("net", &["raft", "control", "engine"]),
     ("text", &[]),
+    ("script", &["engine"]),
     ("client", &[]),
     ("replica", &["raft", "ring", "engine", "wal", "driver", "net"]),
     ("node/setup", &["raft", "control", "ring", "engine", "wal", "net", "text"]),
-    ("node/server", &["raft", "control", "ring", "engine", "wal", "driver", "net", "setup"]),
+    (
+        "node/server",
+        &["raft", "control", "ring", "engine", "wal", "driver", "net", "script", "setup"],
+    ),
     ("loadgen", &["ring", "engine", "net", "text"]),
     ("sim", &["raft", "control", "engine", "wal", "driver", "net", "text"]),
     ("bench", &["raft", "ring", "engine", "wal", "net"]),
@@ -55,7 +59,7 @@ const IMPURE: &[&str] = &[
 /// Crates that forbid unsafe code as a whole.
 const SAFE: &[&str] = &[
     "raft", "control", "engine", "driver", "net", "text", "replica", "client", "loadgen", "bench",
-    "xtask",
+    "script", "xtask",
 ];
 
 /// A file holds one idea. Tests may be longer.

@@ -52,6 +52,8 @@ impl fmt::Debug for Slice {
 pub enum Reply {
     /// `+text`. For fixed answers such as `OK` and `PONG`.
     Status(&'static str),
+    /// `+text` that a script has made.
+    OwnedStatus(String),
     /// `-text`, starting with its code: `ERR …`, `MOVED 1 host:port`, `UNCERTAIN …`.
     Error(String),
     /// A signed number.
@@ -82,7 +84,7 @@ impl Reply {
         /// What an element costs beside its content.
         const EACH: usize = 16;
         EACH + match self {
-            Self::Error(text) | Self::Verbatim(text) => text.len(),
+            Self::OwnedStatus(text) | Self::Error(text) | Self::Verbatim(text) => text.len(),
             Self::Bulk(bytes) => bytes.len(),
             Self::Value(slice) => slice.bytes().len(),
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::bytes).sum(),

@@ -48,6 +48,7 @@ pub fn show(reply: &Reply) -> String {
     let text = |bytes: &[u8]| format!("${}", String::from_utf8_lossy(bytes));
     match reply {
         Reply::Status(status) => format!("+{status}"),
+        Reply::OwnedStatus(status) => format!("+{status}"),
         Reply::Error(error) => format!("-{error}"),
         Reply::Integer(number) => format!(":{number}"),
         Reply::Bulk(bytes) => text(bytes),

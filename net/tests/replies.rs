@@ -117,6 +117,7 @@ fn arb_reply() -> impl Strategy<Value = Reply> {
 fn kind_of(reply: &Reply) -> ReplyKind<'_> {
     match reply {
         Reply::Status(text) => ReplyKind::Status(text.as_bytes()),
+        Reply::OwnedStatus(text) => ReplyKind::Status(text.as_bytes()),
         Reply::Error(text) => ReplyKind::Error(text.as_bytes()),
         Reply::Integer(value) => ReplyKind::Integer(*value),
         Reply::Bulk(bytes) => ReplyKind::Value(bytes),

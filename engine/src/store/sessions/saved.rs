@@ -97,7 +97,8 @@ fn write(reply: &Reply, out: &mut Vec<u8>) {
             put(ARRAY, items.len(), &[]);
             items.iter().for_each(|item| write(item, out));
         }
-        Reply::Map(_)
+        Reply::OwnedStatus(_)
+        | Reply::Map(_)
         | Reply::Set(_)
         | Reply::Double(_)
         | Reply::Boolean(_)

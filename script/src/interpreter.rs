@@ -1,0 +1,274 @@
+//! Compiles scripts, keeps them compiled, and runs them.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Instant;
+
+use coracle_engine::Reply;
+use coracle_engine::command::COMMAND_BYTES_MAX;
+use mlua::chunk::ChunkMode;
+use mlua::{Error, Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
+
+use crate::budget::{Budget, Limits, Stopped};
+use crate::convert::{Converter, number, number_text, type_name};
+use crate::library::{self, Run, SCRIPT_NAME, cause};
+use crate::source::{Sha, code};
+
+/// Lines that one run may log; further ones are dropped.
+pub const LOG_LINES_MAX: usize = 16;
+/// A log line, and the text of an uncaught error, are cut to this length.
+const TEXT_BYTES_MAX: usize = 1024;
+/// Text of the scripts that stay compiled; beyond it the interpreter starts afresh.
+const COMPILED_BYTES_MAX: usize = 2 << 20;
+/// What a compiled script counts for beside its text.
+const COMPILED_EACH_BYTES: usize = 512;
+/// A run that leaves more garbage than this is followed by a full collection.
+const GARBAGE_BYTES_MAX: usize = 1 << 20;
+
+/// The level of `redis.log`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogLevel {
+    /// `LOG_DEBUG` or `LOG_VERBOSE`.
+    Debug,
+    /// `LOG_NOTICE`.
+    Notice,
+    /// `LOG_WARNING`.
+    Warning,
+}
+
+/// All that a script can reach.
+pub trait Host {
+    /// Executes a command. `args` has at least its name.
+    fn call(&mut self, args: &[&[u8]]) -> Reply;
+    /// Takes a line of `redis.log`.
+    fn log(&mut self, level: LogLevel, line: &str);
+}
+
+/// One run of a script.
+#[derive(Clone, Copy, Debug)]
+pub struct Call<'a> {
+    /// The script, which [`Flags::of`](crate::Flags::of) has accepted.
+    pub body: &'a [u8],
+    /// `KEYS`.
+    pub keys: &'a [&'a [u8]],
+    /// `ARGV`.
+    pub args: &'a [&'a [u8]],
+    /// When its time began; the scripts of one transaction share it.
+    pub started: Instant,
+}
+
+/// Runs one script at a time, on the thread that made it. That needs 8 MiB of stack.
+pub struct Interpreter {
+    limits: Limits,
+    kill: Arc<AtomicBool>,
+    /// Made when it is needed, and dropped after a run that was stopped or that panicked.
+    machine: Option<Machine>,
+}
+
+impl Interpreter {
+    /// An interpreter that stops its scripts while `kill` is set.
+    pub const fn new(limits: Limits, kill: Arc<AtomicBool>) -> Self {
+        Self { limits, kill, machine: None }
+    }
+
+    /// Compiles a script without running it.
+    pub fn compile(&mut self, body: &[u8]) -> Result<(), Stopped> {
+        self.with_machine(Instant::now(), |machine| machine.compiled(body).map(drop))
+    }
+
+    /// Runs a script. An error that it raises is a reply like any other: as in Redis, what it has
+    /// written until then stays.
+    pub fn run(&mut self, call: Call<'_>, host: &mut dyn Host) -> Result<Reply, Stopped> {
+        self.with_machine(call.started, |machine| machine.run(call, host))
+    }
+
+    fn with_machine<T>(
+        &mut self,
+        started: Instant,
+        act: impl FnOnce(&mut Machine) -> mlua::Result<T>,
+    ) -> Result<T, Stopped> {
+        let failed = |error: &Error| Stopped::Failed(cause(error).to_string());
+        let mut machine = match self.machine.take() {
+            Some(machine) => machine,
+            None => Machine::new(Budget::new(self.limits, Arc::clone(&self.kill)))
+                .map_err(|error| failed(&error))?,
+        };
+        machine.run.budget.begin(started);
+        let before = machine.lua.used_memory();
+        let result = (machine.lua.set_memory_limit(before + self.limits.memory_bytes))
+            .and_then(|_| machine.run.budget.check())
+            .and_then(|()| act(&mut machine));
+        if let Some(why) = machine.run.budget.end() {
+            return Err(why);
+        }
+        let result = match result.as_ref().map_err(cause) {
+            Ok(_) => result.map_err(|error| failed(&error)),
+            Err(Error::SyntaxError { message, .. }) => Err(Stopped::Syntax(cut(message))),
+            Err(Error::MemoryError(_)) => return Err(Stopped::Memory(self.limits.memory_bytes)),
+            Err(other) => return Err(failed(other)),
+        };
+        let is_tidy = machine.lua.used_memory() <= before + GARBAGE_BYTES_MAX;
+        if machine.compiled_bytes <= COMPILED_BYTES_MAX
+            && (is_tidy || machine.lua.gc_collect().is_ok())
+        {
+            self.machine = Some(machine);
+        }
+        result
+    }
+}
+
+/// A Lua state with the scripts that it has compiled.
+struct Machine {
+    /// Runs a compiled script in the sandbox.
+    enter: Function,
+    /// By their text. They are in the registry because `mlua` can hold only 8,000 values directly.
+    compiled: HashMap<Box<[u8]>, RegistryKey>,
+    compiled_bytes: usize,
+    run: Rc<Run>,
+    lua: Lua,
+}
+
+impl Machine {
+    fn new(budget: Budget) -> mlua::Result<Self> {
+        let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
+        let lua = Lua::new_with(libraries, LuaOptions::new().catch_rust_panics(false))?;
+        let run = Rc::new(Run::new(budget));
+        let enter = library::install(&lua, &run)?;
+        Ok(Self { enter, compiled: HashMap::new(), compiled_bytes: 0, run, lua })
+    }
+
+    fn compiled(&mut self, body: &[u8]) -> mlua::Result<Function> {
+        if let Some(key) = self.compiled.get(body) {
+            return self.lua.registry_value(key);
+        }
+        // Lua does not verify bytecode, so it must never load any.
+        let chunk = self.lua.load(code(body)).set_name(SCRIPT_NAME).set_mode(ChunkMode::Text);
+        let function = chunk.into_function()?;
+        self.compiled.insert(body.into(), self.lua.create_registry_value(&function)?);
+        self.compiled_bytes += COMPILED_EACH_BYTES + body.len();
+        Ok(function)
+    }
+
+    fn run(&mut self, call: Call<'_>, host: &mut dyn Host) -> mlua::Result<Reply> {
+        let script = self.compiled(call.body)?;
+        let (lua, run) = (&self.lua, &*self.run);
+        run.reset();
+        let (keys, args) = (list(lua, call.keys)?, list(lua, call.args)?);
+        let mut log_lines = 0;
+        let (is_ok, result): (bool, Value) = lua.scope(|scope| {
+            let host = scope.create_function_mut(|lua, (args, count, level): (Table, _, _)| {
+                run.budget.check()?;
+                let Some::<f64>(level) = level else {
+                    let reply = execute(host, &args, count)?;
+                    let converter = Converter::new(lua, &run.budget, run.is_resp3.get());
+                    return Ok((converter.value(&reply)?, matches!(reply, Reply::Error(_))));
+                };
+                log_lines += 1;
+                if log_lines <= LOG_LINES_MAX {
+                    log(host, level, &args, count)?;
+                }
+                Ok((Value::Nil, false))
+            })?;
+            self.enter.call((script, keys, args, host))
+        })?;
+        if is_ok {
+            Converter::new(lua, &run.budget, run.is_resp3.get()).reply(&result, 0)
+        } else {
+            uncaught(&result, call.body, run.error_line.get())
+        }
+    }
+}
+
+fn list(lua: &Lua, items: &[&[u8]]) -> mlua::Result<Table> {
+    let table = lua.create_table_with_capacity(items.len(), 0)?;
+    for (index, item) in items.iter().enumerate() {
+        table.raw_seti(index + 1, lua.create_string(item)?)?;
+    }
+    Ok(table)
+}
+
+/// `redis.call` and `redis.pcall`, with `count` arguments.
+fn execute(host: &mut dyn Host, args: &Table, count: usize) -> mlua::Result<Reply> {
+    let (mut bytes, mut ranges) = (Vec::new(), Vec::with_capacity(count));
+    for index in 1..=count {
+        let start = bytes.len();
+        if !push_text(&args.raw_get(index)?, &mut bytes) {
+            let text = "ERR Lua redis lib command arguments must be strings or integers";
+            return Ok(Reply::error(text));
+        }
+        if bytes.len() > COMMAND_BYTES_MAX {
+            let text = format!("ERR the command is larger than {COMMAND_BYTES_MAX} bytes");
+            return Ok(Reply::Error(text));
+        }
+        ranges.push(start..bytes.len());
+    }
+    let args: Vec<&[u8]> = ranges.into_iter().map(|range| &bytes[range]).collect();
+    Ok(match args.first() {
+        None => Reply::error("ERR Please specify at least one argument for this redis lib call"),
+        Some(name) if name.eq_ignore_ascii_case(b"time") => Reply::error(
+            "ERR TIME is not available in scripts, which have no clock; pass the time as an \
+             argument",
+        ),
+        Some(_) => host.call(&args),
+    })
+}
+
+/// `redis.log`, with `count` parts.
+fn log(host: &mut dyn Host, level: f64, parts: &Table, count: usize) -> mlua::Result<()> {
+    let mut line = Vec::new();
+    for index in 1..=count {
+        if line.len() < TEXT_BYTES_MAX && push_text(&parts.raw_get(index)?, &mut line) {
+            line.push(b' ');
+        }
+    }
+    line.pop();
+    line.truncate(TEXT_BYTES_MAX);
+    let level = match level as u8 {
+        0 | 1 => LogLevel::Debug,
+        2 => LogLevel::Notice,
+        _ => LogLevel::Warning,
+    };
+    host.log(level, &String::from_utf8_lossy(&line));
+    Ok(())
+}
+
+/// Appends a string or a number. Returns whether it is one.
+fn push_text(value: &Value, out: &mut Vec<u8>) -> bool {
+    match (value, number(value)) {
+        (Value::String(text), _) => out.extend_from_slice(&text.as_bytes()),
+        (_, Some(number)) => out.extend_from_slice(number_text(number).as_bytes()),
+        _ => return false,
+    }
+    true
+}
+
+/// The reply for an error that the script did not catch, in the form of Redis 7.
+fn uncaught(error: &Value, body: &[u8], line: Option<usize>) -> mlua::Result<Reply> {
+    let mut text = match error {
+        Value::Table(table) => match table.raw_get("err")? {
+            Value::String(text) => text.to_string_lossy(),
+            _ => "ERR unknown error".to_owned(),
+        },
+        Value::String(text) => format!("ERR {}", text.to_string_lossy()),
+        Value::Integer(_) | Value::Number(_) | Value::Boolean(_) => {
+            format!("ERR {}", error.to_string()?)
+        }
+        other => format!("ERR {}", type_name(other)),
+    };
+    // A line of the sandbox means nothing to the author of the script.
+    if let Some((_, rest)) = text.strip_prefix("ERR sandbox:").and_then(|at| at.split_once(' ')) {
+        text = format!("ERR {rest}");
+    }
+    let (text, sha) = (cut(&text), Sha::of(body));
+    Ok(Reply::Error(match line {
+        Some(line) => format!("{text} script: {sha}, on {SCRIPT_NAME}:{line}."),
+        // After `return f()`, Lua has no frame of the script any more.
+        None => format!("{text} script: {sha}, on {SCRIPT_NAME}."),
+    }))
+}
+
+fn cut(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+}

@@ -1,0 +1,26 @@
+//! Runs the Lua 5.1 scripts of Redis clients (Redis, "Scripting with Lua" and "Lua API reference").
+//!
+//! In: a script with its keys and arguments, and a [`Host`] that executes its commands. Out: a
+//! [`Reply`](coracle_engine::Reply), or the reason why the script was stopped.
+//!
+//! A script reaches nothing but its host: no file, clock or socket, and nothing that an earlier run
+//! has left. So it may be run again any number of times.
+//!
+//! Not here: threads and the cache of scripts (`node/server`), keys and transactions (`engine`).
+
+#![forbid(unsafe_code)]
+
+mod bit;
+mod budget;
+mod convert;
+mod interpreter;
+mod json;
+mod library;
+mod pack;
+mod pattern;
+mod source;
+mod strings;
+
+pub use budget::{Limits, REPLY_BYTES_MAX, REPLY_DEPTH_MAX, Stopped};
+pub use interpreter::{Call, Host, Interpreter, LOG_LINES_MAX, LogLevel};
+pub use source::{Flags, SCRIPT_BYTES_MAX, Sha};

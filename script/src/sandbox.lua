@@ -1,0 +1,219 @@
+-- What scripts see of Lua. `native` has the functions that are written in Rust. The result is the
+-- function that runs a compiled script.
+local native = ...
+
+local error, pcall, rawget, select, setmetatable, tonumber, tostring, type, unpack =
+  error, pcall, rawget, select, setmetatable, tonumber, tostring, type, unpack
+local check, caught = native.check, native.caught
+
+-- The function of the current run that executes commands and writes log lines.
+local host
+
+-- Every way to catch an error leads through here: `caught` raises it again if the run was stopped,
+-- and turns errors of Rust into strings.
+local function guard(ok, ...)
+  if ok then return ok, ... end
+  return false, caught((...))
+end
+
+-- As in Redis, `pcall(redis.call, ...)` yields the text of an error instead of its table.
+local function with_error_text(ok, ...)
+  if not ok and type((...)) == 'table' and type(rawget((...), 'err')) == 'string' then
+    return false, rawget((...), 'err')
+  end
+  return ok, ...
+end
+
+local function handle(handler, ok, ...)
+  if ok then return ok, ... end
+  return false, (select(2, guard(pcall(handler, (...)))))
+end
+
+local function raise(ok, ...)
+  if ok then return ... end
+  error((...), 0)
+end
+
+-- A new coroutine counts its instructions from zero, so many short ones would never be checked.
+local create, resume = coroutine.create, coroutine.resume
+function coroutine.resume(...)
+  check()
+  return guard(resume(...))
+end
+function coroutine.wrap(body)
+  local thread = create(body)
+  return function(...) return raise(coroutine.resume(thread, ...)) end
+end
+
+-- One call can take long, and the next check would be many calls away.
+local sort = table.sort
+function table.sort(...)
+  check()
+  return sort(...)
+end
+
+-- The C functions count in an `int`: they overflow, or loop for seconds without a check.
+local function check_index(name, index)
+  index = tonumber(index)
+  if index and not (index > -2^24 and index < 2^24) then
+    error("bad argument to '" .. name .. "' (index out of range)", 3)
+  end
+end
+local insert = table.insert
+function table.insert(list, ...)
+  if select('#', ...) > 1 then
+    check()
+    check_index('insert', (...))
+  end
+  return insert(list, ...)
+end
+
+string.dump = nil
+string.find, string.match, string.gsub, string.rep =
+  native.find, native.match, native.gsub, native.rep
+function string.gmatch(text, pattern)
+  local position = 0
+  local function advance(next_position, ...)
+    position = next_position or position
+    return ...
+  end
+  return function() return advance(native.match_from(text, pattern, position)) end
+end
+string.gfind = string.gmatch
+getmetatable('').__metatable = false
+
+math.random, math.randomseed = native.random, native.randomseed
+
+local function nothing() end
+
+local redis = {
+  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+  REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
+  REDIS_VERSION = '7.2.4', REDIS_VERSION_NUM = 0x070204,
+  debug = nothing,
+}
+
+local function fail(text) error({ err = 'ERR ' .. text }) end
+
+function redis.call(...)
+  local reply, failed = host({ ... }, select('#', ...))
+  if failed then error(reply) end
+  return reply
+end
+
+function redis.pcall(...)
+  return (host({ ... }, select('#', ...)))
+end
+
+function redis.log(level, ...)
+  if select('#', ...) == 0 then fail('redis.log() requires two arguments or more.') end
+  level = tonumber(level) or fail('First argument must be a number (log level).')
+  if not (level >= 0 and level < 4) then fail('Invalid debug level.') end
+  host({ ... }, select('#', ...), level)
+end
+
+function redis.error_reply(...)
+  local text = ...
+  if select('#', ...) ~= 1 or type(text) ~= 'string' then
+    return { err = 'ERR wrong number or type of arguments' }
+  end
+  if text:sub(1, 1) == '-' then text = text:sub(2) end
+  return { err = text:find(' ', 1, true) and text or 'ERR ' .. text }
+end
+
+function redis.status_reply(...)
+  if select('#', ...) ~= 1 or type((...)) ~= 'string' then
+    return { err = 'ERR wrong number or type of arguments' }
+  end
+  return { ok = (...) }
+end
+
+function redis.sha1hex(...)
+  if select('#', ...) ~= 1 then fail('wrong number of arguments') end
+  local kind = type((...))
+  return native.sha1hex((kind == 'string' or kind == 'number') and (...) or '')
+end
+
+function redis.setresp(...)
+  if select('#', ...) ~= 1 then fail('redis.setresp() requires one argument.') end
+  local version = tonumber((...))
+  if version ~= 2 and version ~= 3 then fail('RESP version must be 2 or 3.') end
+  native.set_resp3(version == 3)
+end
+
+function redis.set_repl(mode)
+  if mode ~= redis.REPL_ALL then fail('every write is replicated: only REPL_ALL is supported') end
+end
+
+function redis.replicate_commands() return true end
+function redis.breakpoint() return false end
+function redis.acl_check_cmd() return true end
+
+local struct = { size = native.struct_size }
+function struct.pack(format, ...) return native.struct_pack(format, { ... }) end
+function struct.unpack(...) return unpack(native.struct_unpack(...)) end
+
+local functions = {
+  _VERSION = _VERSION, assert = assert, error = error, gcinfo = gcinfo,
+  getmetatable = getmetatable, ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal,
+  rawget = rawget, rawset = rawset, select = select, setmetatable = setmetatable,
+  tonumber = tonumber, tostring = tostring, type = type,
+}
+
+function functions.pcall(...) return with_error_text(guard(pcall(...))) end
+
+-- Lua's own would call the handler inside the hook that stops a script, where no hook runs.
+function functions.xpcall(body, handler) return handle(handler, guard(pcall(body))) end
+
+function functions.unpack(list, first, last)
+  if first or last then
+    check_index('unpack', first)
+    check_index('unpack', last)
+  end
+  return unpack(list, first, last)
+end
+
+-- The settings of the collector would outlive the run.
+function functions.collectgarbage(option, ...)
+  if option == 'stop' or option == 'restart' or option == 'setpause' or option == 'setstepmul' then
+    return 0
+  end
+  check()
+  return collectgarbage(option, ...)
+end
+
+local function refuse_write() error('Attempt to modify a readonly table', 2) end
+
+local function view_of(contents)
+  return { __index = contents, __newindex = refuse_write, __metatable = false }
+end
+
+local libraries = {
+  bit = view_of(native.bit), cjson = view_of(native.cjson), coroutine = view_of(coroutine),
+  math = view_of(math), redis = view_of(redis), string = view_of(string),
+  struct = view_of(struct), table = view_of(table),
+}
+
+-- Each run gets its own empty tables in front of the libraries, because `rawset` and `table.insert`
+-- can write to any table that a script can reach.
+local on_first_use = {
+  __index = function(globals, name)
+    local value = functions[name] or libraries[name] and setmetatable({}, libraries[name])
+    if not value then
+      error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+    end
+    globals[name] = value
+    return value
+  end,
+}
+
+local no_globals = {}
+
+return function(script, keys, args, host_of_run)
+  local globals = setmetatable({ KEYS = keys, ARGV = args }, on_first_use)
+  globals._G = setmetatable({}, view_of(globals))
+  host = host_of_run
+  local ok, result = xpcall(setfenv(script, globals._G), native.note_line)
+  setfenv(script, no_globals)
+  return guard(ok, result)
+end

@@ -1,0 +1,103 @@
+//! What is known about a script without Lua: its name, and the flags of its first line.
+
+use std::fmt;
+
+use coracle_engine::Reply;
+
+/// Longest script. It bounds the time that a core spends on the digest.
+pub const SCRIPT_BYTES_MAX: usize = 1 << 20;
+
+/// The name of a script: the SHA-1 digest of its text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Sha([u8; 20]);
+
+impl Sha {
+    /// The digest of `bytes`.
+    pub fn of(bytes: &[u8]) -> Self {
+        Self(sha1_smol::Sha1::from(bytes).digest().bytes())
+    }
+
+    /// As `SCRIPT LOAD` answers it.
+    pub fn reply(self) -> Reply {
+        Reply::Bulk(self.to_string().into_bytes())
+    }
+
+    /// Reads 40 hexadecimal digits of either case.
+    pub fn parse(hex: &[u8]) -> Option<Self> {
+        let hex: &[u8; 40] = hex.try_into().ok()?;
+        let digit = |at: usize| char::from(hex[at]).to_digit(16);
+        let mut bytes = [0; 20];
+        for (index, byte) in bytes.iter_mut().enumerate() {
+            *byte = (digit(2 * index)? * 16 + digit(2 * index + 1)?) as u8;
+        }
+        Some(Self(bytes))
+    }
+}
+
+impl fmt::Display for Sha {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+/// What a first line such as `#!lua flags=no-writes` declares.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Flags {
+    /// Whether the script has such a line.
+    pub is_declared: bool,
+    /// `no-writes`: it only reads.
+    pub no_writes: bool,
+    /// `no-cluster`: it must not run in a cluster.
+    pub no_cluster: bool,
+}
+
+impl Flags {
+    /// Checks the length and the first line of a script. The error is the reply for the client.
+    pub fn of(body: &[u8]) -> Result<Self, Reply> {
+        if body.len() > SCRIPT_BYTES_MAX {
+            return Err(Reply::Error(format!(
+                "ERR the script has {} bytes, at most {SCRIPT_BYTES_MAX} are allowed; pass data \
+                 as arguments",
+                body.len()
+            )));
+        }
+        if !body.starts_with(b"#!") {
+            return Ok(Self::default());
+        }
+        let line = &body[..body.len() - code(body).len()];
+        if line.len() == body.len() {
+            return Err(Reply::error("ERR Invalid script shebang"));
+        }
+        let unexpected = |what: &str, word: &[u8]| {
+            let word = String::from_utf8_lossy(&word[..word.len().min(128)]);
+            Err(Reply::Error(format!("ERR {what}: {word}")))
+        };
+        let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+        if let Some(engine) = words.next().filter(|engine| engine != b"#!lua") {
+            return unexpected("Unexpected engine in script shebang", engine);
+        }
+        let mut flags = Self { is_declared: true, ..Self::default() };
+        for word in words {
+            let Some(list) = word.strip_prefix(b"flags=") else {
+                return unexpected("Unknown lua shebang option", word);
+            };
+            for flag in list.split(|&byte| byte == b',').filter(|_| !list.is_empty()) {
+                match flag {
+                    b"no-writes" => flags.no_writes = true,
+                    b"no-cluster" => flags.no_cluster = true,
+                    b"allow-oom" | b"allow-stale" | b"allow-cross-slot-keys" => {}
+                    _ => return unexpected("Unexpected flag in script shebang", flag),
+                }
+            }
+        }
+        Ok(flags)
+    }
+}
+
+/// The script without its `#!` line. The line end stays, so that errors name the right lines.
+pub(crate) fn code(body: &[u8]) -> &[u8] {
+    if !body.starts_with(b"#!") {
+        return body;
+    }
+    &body[body.iter().position(|&byte| byte == b'\n').unwrap_or(body.len())..]
+}
