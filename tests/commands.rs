@@ -163,6 +163,12 @@ fn script() -> Vec<(&'static str, Want)> {
         ("KV.SESSION", Want::Like(|reply| matches!(reply, Reply::Integer(1..)))),
         ("KV.ONCE {t}y {client} 1 0 INCR {t}y", int(3)),
         ("KV.ONCE {t}y {client} 1 0 INCR {t}y", int(3)),
+        // Scripts. `return(1)` has no space, and this digest.
+        ("EVAL return(KEYS[1]) 1 {t}y", Want::Like(|reply| text(reply).ends_with('y'))),
+        ("EVAL_RO return(1) 1 {t}y", int(1)),
+        ("EVALSHA 930269f31393d0be681588b6ab08dccee7d6bb67 1 {t}y", int(1)),
+        ("EVALSHA_RO 930269f31393d0be681588b6ab08dccee7d6bb67 0", int(1)),
+        ("SCRIPT FLUSH", ok()),
         // The whole keyspace, as far as this port shows it.
         ("DBSIZE", int(2)),
         ("SCAN 0 MATCH *x COUNT 10000", Want::Like(is_first_page)),

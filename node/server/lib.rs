@@ -6,8 +6,8 @@
 //! drives them. `admin` answers commands that concern the node rather than the data. A module
 //! imports only those before it in this order:
 //!
-//! `clock`, `keepalive`, `ring_key`, `storage`, `write_trace` → `client_state` → `admin` →
-//! `shared` → `peers` → `clients` → `event_loop` → `monitoring` → `start`.
+//! `clock`, `keepalive`, `ring_key`, `storage`, `write_trace` → `scripts` → `client_state` →
+//! `admin` → `shared` → `peers` → `clients` → `event_loop` → `monitoring` → `start`.
 
 /// A named place where tests can end or stop the process (tests/README.md): nothing without the
 /// feature `failpoints`.
@@ -30,6 +30,7 @@ mod keepalive;
 mod monitoring;
 mod peers;
 mod ring_key;
+mod scripts;
 mod shared;
 mod start;
 mod storage;

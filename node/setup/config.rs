@@ -40,6 +40,19 @@ pub use listed::has_first_nodes;
 use resolve::resolve;
 pub use size::ByteSize;
 
+/// Limits of Lua scripts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScriptConfig {
+    /// Longest run of a script. Default: 1000. Range: 1..=60000.
+    pub time_ms: u32,
+    /// Memory of one run. Default: 64 MiB. Range: 1 MiB to 4 GiB.
+    pub memory_bytes: u64,
+    /// Memory for the text of cached scripts. Default: 16 MiB. Range: 2 MiB to 4 GiB.
+    pub cache_bytes: u64,
+    /// Threads that run scripts. Default: one per core, at least 2. Range: 1..=256.
+    pub threads: u32,
+}
+
 /// Where a value came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -193,6 +206,8 @@ pub struct Config {
     pub maxclients: u32,
     /// Seconds after which an idle client is closed, 0 for never. Default: 0. Range: 0..=31536000.
     pub timeout_seconds: u32,
+    /// Lua scripts.
+    pub scripts: ScriptConfig,
     /// Memory budget of the process, split over its cores. Default: 1 GiB per core. At least
     /// 64 MiB per core.
     pub maxmemory_bytes: u64,
@@ -387,6 +402,10 @@ impl Config {
         let raft = self.raft;
         in_range("maxclients", self.maxclients, 1, 1_000_000)?;
         in_range("timeout", self.timeout_seconds, 0, 31_536_000)?;
+        in_range("script_time_ms", self.scripts.time_ms, 1, 60_000)?;
+        size_in_range("script_memory", self.scripts.memory_bytes, 1 << 20, 4 << 30)?;
+        size_in_range("script_cache", self.scripts.cache_bytes, 2 << 20, 4 << 30)?;
+        in_range("script_threads", self.scripts.threads, 1, 256)?;
         size_in_range("maxmemory", self.maxmemory_bytes, cores * (64 << 20), 1 << 50)?;
         let cache = "value_cache (at most half of maxmemory)";
         size_in_range(cache, self.value_cache_bytes, 0, self.maxmemory_bytes / 2)?;

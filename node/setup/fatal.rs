@@ -5,6 +5,7 @@
 
 mod storage;
 
+use std::cell::Cell;
 use std::fmt;
 use std::io::Write;
 use std::process::ExitCode;
@@ -159,6 +160,10 @@ impl std::error::Error for Fatal {}
 pub fn install_panic_hook() {
     static FIRST: AtomicBool = AtomicBool::new(true);
     std::panic::set_hook(Box::new(|info| {
+        if IS_CONTAINED.get() {
+            tracing::error!(target: "node", "bug in coracle, the node goes on: {info}");
+            return;
+        }
         if !FIRST.swap(false, Ordering::SeqCst) {
             // Another thread is already ending the process; two exits at once are not defined.
             loop {
@@ -182,6 +187,19 @@ pub fn install_panic_hook() {
         }
         std::process::exit(i32::from(Exit::Bug.code()));
     }));
+}
+
+thread_local! {
+    static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs code whose state the node can do without. If it panics, that is logged, the result is
+/// `None`, and the process goes on.
+pub fn contain_panic<T>(run: impl FnOnce() -> T) -> Option<T> {
+    let before = IS_CONTAINED.replace(true);
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
+    IS_CONTAINED.set(before);
+    result.ok()
 }
 
 #[cfg(test)]

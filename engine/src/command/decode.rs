@@ -37,6 +37,9 @@ pub fn decode_spec(spec: &Spec, args: &[&[u8]], at: WallMillis) -> Result<Comman
     if spec.scope == Scope::Node || (spec.scope == Scope::Transaction && spec.first_key == 0) {
         return Err(Reply::error(format!("ERR '{}' has no keys", spec.name)));
     }
+    if spec.scope == Scope::Script {
+        return Err(Reply::error(format!("ERR '{}' needs the scripts of a node", spec.name)));
+    }
     if spec.scope == Scope::Keyspace {
         return keyspace::decode(spec, args, at);
     }
@@ -132,6 +135,11 @@ fn decode_on_keys(
         CommandId::Watch => plain(Op::Version),
         CommandId::Ping
         | CommandId::Echo
+        | CommandId::Eval
+        | CommandId::EvalSha
+        | CommandId::EvalRo
+        | CommandId::EvalShaRo
+        | CommandId::Script
         | CommandId::Hello
         | CommandId::Auth
         | CommandId::Quit

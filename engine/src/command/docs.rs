@@ -2,7 +2,7 @@
 
 use crate::Reply;
 use crate::command::glob::matches_name;
-use crate::command::{SPECS, Spec, lookup};
+use crate::command::{SPECS, Spec, lookup, parse_integer};
 
 /// Answers `COMMAND …`. `args[0]` is the name.
 pub fn answer(args: &[&[u8]]) -> Reply {
@@ -84,7 +84,7 @@ fn list(rest: &[&[u8]]) -> Reply {
 }
 
 fn key_specs(spec: &Spec) -> Vec<Reply> {
-    if spec.first_key == 0 {
+    if spec.first_key == 0 && !spec.has_flag("movablekeys") {
         return Vec::new();
     }
     let last = if spec.last_key < 0 { spec.last_key } else { spec.last_key - spec.first_key };
@@ -92,6 +92,17 @@ fn key_specs(spec: &Spec) -> Vec<Reply> {
     let search = |kind: &str, fields: Vec<(Reply, Reply)>| {
         Reply::Map(vec![(bulk("type"), bulk(kind)), (bulk("spec"), Reply::Map(fields))])
     };
+    if spec.has_flag("movablekeys") {
+        let access: &[_] =
+            if spec.has_flag("readonly") { &["RO", "access"] } else { &["RW", "access", "update"] };
+        let counted = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)];
+        let counted = counted.map(|(name, value)| (bulk(name), number(value)));
+        return vec![Reply::Map(vec![
+            (bulk("flags"), Reply::Set(access.iter().map(|flag| Reply::Status(flag)).collect())),
+            (bulk("begin_search"), search("index", vec![(bulk("index"), number(2))])),
+            (bulk("find_keys"), search("keynum", counted.into())),
+        ])];
+    }
     let access = if spec.has_flag("write") { "RW" } else { "RO" };
     vec![Reply::Map(vec![
         (bulk("flags"), Reply::Set(vec![Reply::Status(access)])),
@@ -140,6 +151,12 @@ fn keys(call: &[&[u8]]) -> Reply {
     };
     if !spec.accepts(call.len()) {
         return Reply::error("ERR Invalid number of arguments specified for command");
+    }
+    if spec.has_flag("movablekeys") {
+        // As in Redis, a script with a wrong number of keys has none.
+        let count = parse_integer(call[2]).and_then(|count| usize::try_from(count).ok());
+        let keys = count.and_then(|count| call[3..].get(..count)).unwrap_or_default();
+        return Reply::Array(keys.iter().map(|key| Reply::Bulk(key.to_vec())).collect());
     }
     if spec.first_key == 0 {
         return Reply::error("ERR The command has no key arguments");
@@ -191,6 +208,8 @@ mod tests {
     #[test]
     fn subcommands_answer_from_the_table() {
         assert_eq!(call("COMMAND GETKEYS mset a 1 b 2"), Reply::Array(vec![bulk("a"), bulk("b")]));
+        assert_eq!(call("COMMAND GETKEYS eval s 1 a b"), Reply::Array(vec![bulk("a")]));
+        assert_eq!(call("COMMAND GETKEYS evalsha s 3 a b"), Reply::Array(Vec::new()));
         assert_eq!(call("COMMAND INFO nope"), Reply::Array(vec![Reply::Null]));
         assert_eq!(
             call("command list filterby pattern *getr?nge"),

@@ -12,6 +12,8 @@ pub enum Scope {
     Keyspace,
     /// The connection, which gathers commands for the engine.
     Transaction,
+    /// The node that received it, which keeps scripts and runs them for the engine.
+    Script,
 }
 
 /// One command: how it is called, routed and documented.
@@ -400,6 +402,32 @@ commands! {
         flags["write" "fast"] acl["@keyspace" "@write" "@fast"] tips[]
         "generic" "2.2.0" "key"
         "Removes the time to live of a key.";
+
+    // Scripts. The argument `numkeys` says how many keys follow it.
+    Eval "eval" -3 Script keys(0, 0, 0)
+        flags["noscript" "stale" "skip_monitor" "no_mandatory_keys" "movablekeys"]
+        acl["@slow" "@scripting"] tips[]
+        "scripting" "2.6.0" "script numkeys [key ...] [arg ...]"
+        "Executes a Lua script as one transaction on the given keys.";
+    EvalSha "evalsha" -3 Script keys(0, 0, 0)
+        flags["noscript" "stale" "skip_monitor" "no_mandatory_keys" "movablekeys"]
+        acl["@slow" "@scripting"] tips[]
+        "scripting" "2.6.0" "sha1 numkeys [key ...] [arg ...]"
+        "Executes a Lua script that this node has cached.";
+    EvalRo "eval_ro" -3 Script keys(0, 0, 0)
+        flags["readonly" "noscript" "stale" "skip_monitor" "no_mandatory_keys" "movablekeys"]
+        acl["@slow" "@scripting"] tips[]
+        "scripting" "7.0.0" "script numkeys [key ...] [arg ...]"
+        "Executes a Lua script that only reads.";
+    EvalShaRo "evalsha_ro" -3 Script keys(0, 0, 0)
+        flags["readonly" "noscript" "stale" "skip_monitor" "no_mandatory_keys" "movablekeys"]
+        acl["@slow" "@scripting"] tips[]
+        "scripting" "7.0.0" "sha1 numkeys [key ...] [arg ...]"
+        "Executes a cached Lua script that only reads.";
+    Script "script" -2 Script keys(0, 0, 0)
+        flags["noscript"] acl["@slow" "@scripting"] tips["request_policy:all_nodes"]
+        "scripting" "2.6.0" "LOAD script | EXISTS sha1 ... | FLUSH [ASYNC | SYNC] | KILL"
+        "Manages the cached and the running scripts of this node.";
 
     // Sessions.
     KvSession "kv.session" 1 Keyspace keys(0, 0, 0)

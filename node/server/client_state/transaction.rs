@@ -7,6 +7,8 @@ use coracle_engine::command::{
 };
 use coracle_engine::{Reply, Token, WallMillis};
 
+use super::super::scripts;
+
 /// Memory that a command, an argument or a watched key takes in addition to its own bytes.
 const EACH_BYTES: usize = 48;
 /// Commands without keys in one transaction: all of them are executed in one turn of the core.
@@ -23,7 +25,10 @@ impl Queued {
     /// The command as if it were sent now: times to live count from `now`.
     fn decode(&self, now: WallMillis) -> Result<Command, Reply> {
         let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
-        command::decode_spec(self.spec, &args, now)
+        match self.spec.scope {
+            Scope::Script => scripts::decode(self.spec, &args, now),
+            _ => command::decode_spec(self.spec, &args, now),
+        }
     }
 }
 
@@ -129,6 +134,7 @@ impl Transaction {
             CommandId::Hello | CommandId::KvConfig => {
                 return Step::Answer(self.push(spec, args, now));
             }
+            CommandId::Script => return Step::Answer(self.push_keyless(spec, args)),
             id if is_open && (spec.scope == Scope::Node || id == CommandId::Unwatch) => {
                 return Step::Answer(self.push_keyless(spec, args));
             }
@@ -148,6 +154,7 @@ impl Transaction {
                 Err(Reply::error("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only"))
             }
             Scope::Data => command::decode_spec(spec, args, now),
+            Scope::Script => scripts::decode(spec, args, now),
             _ => Err(Reply::Error(format!("ERR '{}' is not allowed in a transaction", spec.name))),
         };
         match checked.and_then(|_| args.iter().try_for_each(|arg| self.grow(arg.len()))) {
@@ -238,6 +245,9 @@ impl Transaction {
             // No key has this version: unless the reply is saved already, it becomes that of a
             // failed `WATCH`.
             self.watched = vec![Watched { key: once.key.to_vec(), version: -1 }];
+        }
+        if self.queue.iter().flatten().any(|queued| queued.spec.scope == Scope::Script) {
+            return Err(Reply::error("SESSIONCOMMAND a transaction with a script has no session"));
         }
         self.grow(once.key.len())?;
         let first = self.queue.iter().flatten().next().map(|queued| &*queued.args[1]);

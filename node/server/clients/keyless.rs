@@ -2,9 +2,11 @@
 
 use coracle_engine::command::{CommandId, Spec};
 use coracle_engine::{Reply, Token};
+use coracle_script::Sha;
 
 use super::super::admin::{self, Outcome, View};
 use super::super::client_state::{ClientState, Keyless};
+use super::super::scripts::Action;
 use super::Context;
 
 /// Bytes of the replies to the commands without keys of one transaction.
@@ -71,6 +73,14 @@ fn execute_part(command: &Keyless, state: &mut ClientState, context: &Context<'_
         return Reply::OK;
     }
     let args: Vec<&[u8]> = command.args.iter().map(|arg| &**arg).collect();
+    if command.spec.id == CommandId::Script {
+        let scripts = context.shared.scripts();
+        return match scripts.manage(command.spec, &args) {
+            Action::Answer(reply) => reply,
+            // `EXEC` cannot wait for a compiler: errors show when the script is run.
+            Action::Load(body) => scripts.keep(&body).map_or_else(|refusal| refusal, Sha::reply),
+        };
+    }
     match execute(command.spec, &args, state, context) {
         Outcome::Reply(reply) => reply,
         _ => Reply::error("ERR this subcommand waits for other cores; send it outside of MULTI"),

@@ -6,6 +6,7 @@ mod draining;
 mod input;
 mod keyless;
 mod memory;
+mod scripts;
 mod surveys;
 mod timeouts;
 
@@ -26,6 +27,7 @@ use super::admin::{self, ClientUse, Outcome};
 use super::client_state::{ClientState, Step};
 use super::peers::Peers;
 use super::ring_key::{Kind, key};
+use super::scripts::Lane;
 use super::shared::Shared;
 use super::write_trace::WriteTrace;
 
@@ -68,6 +70,8 @@ pub(crate) struct Context<'a> {
     pub(crate) shared: &'a Shared,
     /// Times some of the writes.
     pub(crate) trace: &'a mut WriteTrace,
+    /// Leads to the threads that compile scripts.
+    pub(crate) lane: &'a mut Lane,
     /// Wall time of this turn.
     pub(crate) now: WallMillis,
 }
@@ -443,8 +447,11 @@ fn execute(connection: &mut Connection, args: &[&[u8]], context: &mut Context<'_
     let Some(&name) = args.first() else { return };
     let spec = command::lookup(name);
     let ClientState { authenticated, transaction, .. } = &connection.state;
-    let is_data =
-        |spec: &&Spec| *authenticated && !transaction.takes(spec) && spec.scope != Scope::Node;
+    let is_data = |spec: &&Spec| {
+        *authenticated
+            && !transaction.takes(spec)
+            && !matches!(spec.scope, Scope::Node | Scope::Script)
+    };
     let decoded = spec.filter(is_data).map(|spec| command::decode_spec(spec, args, context.now));
     if let Some(spec) = spec {
         connection.state.note(spec.name, context.now);
@@ -476,15 +483,11 @@ fn execute_here(
         connection.answer(Reply::error("NOAUTH Authentication required."));
         return;
     }
+    if spec.scope == Scope::Script {
+        return scripts::execute(connection, spec, args, context);
+    }
     if connection.state.authenticated && connection.state.transaction.takes(spec) {
-        match connection.state.transaction.take(spec, args, context.now) {
-            Step::Answer(reply) => {
-                let reply = keyless::complete(&mut connection.state, None, reply, context);
-                connection.answer(reply);
-            }
-            Step::Submit(command) => submit(connection, command, context),
-        }
-        return;
+        return take_into_transaction(connection, spec, args, context);
     }
     let outcome = keyless::execute(spec, args, &mut connection.state, context);
     connection.update_limits();
@@ -508,6 +511,22 @@ fn execute_here(
                 connection.reply(token, Reply::error(text));
             }
         }
+    }
+}
+
+/// Gives a command to the transaction of the connection.
+fn take_into_transaction(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    context: &mut Context<'_>,
+) {
+    match connection.state.transaction.take(spec, args, context.now) {
+        Step::Answer(reply) => {
+            let reply = keyless::complete(&mut connection.state, None, reply, context);
+            connection.answer(reply);
+        }
+        Step::Submit(command) => submit(connection, command, context),
     }
 }
 

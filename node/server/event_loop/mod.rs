@@ -22,6 +22,7 @@ use super::clients::{self, Clients};
 use super::clock::{boot_ms, wall};
 use super::peers::{self, Peers};
 use super::ring_key::{Kind, split};
+use super::scripts::{Done, Lane, Task};
 use super::shared::{News, Phase, Shared};
 use super::storage::Storage;
 use super::write_trace::{Stage, WriteTrace};
@@ -34,6 +35,8 @@ pub(crate) use self::mailbox::{Mailbox, Mailboxes};
 const EVENTS_TURN_MAX: usize = 16;
 /// Messages taken from other cores of the node in one turn.
 const MAILBOX_TURN_MAX: usize = 4096;
+/// Results of scripts taken in one turn.
+const SCRIPT_RESULTS_TURN_MAX: usize = 256;
 /// Pause between turns in which nothing is to be done except dropping flushed keys: other processes
 /// on the CPU get most of it.
 const DROP_PAUSE: Duration = Duration::from_micros(400);
@@ -47,6 +50,7 @@ pub(crate) struct EventLoop {
     clients: Clients,
     peers: Peers,
     mailboxes: Mailboxes,
+    lane: Lane,
     listeners: Vec<ListenerId>,
     shared: Arc<Shared>,
     tick: Duration,
@@ -72,6 +76,7 @@ impl EventLoop {
         let config = shared.config();
         Self {
             me: core.config().addr,
+            lane: Lane::new(shared.scripts(), ring.waker()),
             ring,
             core,
             storage,
@@ -109,6 +114,7 @@ impl EventLoop {
                 self.event(event, now)?;
             }
             self.take_mail();
+            self.take_script_results(now);
             self.storage.background_done(&mut self.ring, &mut self.core)?;
             self.with_peers(Peers::take_finished)?;
             let instant = Instant::now();
@@ -264,6 +270,7 @@ impl EventLoop {
                 self.peers.push(to, message);
             }
         }
+        effects.jobs.drain(..).for_each(|job| self.lane.push(Task::Job(job)));
         if let Some(configuration) = effects.configuration.take() {
             self.shared.layouts().offer(News::Configuration(configuration));
         }
@@ -296,8 +303,8 @@ impl EventLoop {
         act: impl FnOnce(&mut Clients, &mut Ring, &mut clients::Context<'_>) -> T,
     ) -> T {
         let (core, peers, shared) = (&mut self.core, &self.peers, &*self.shared);
-        let trace = &mut self.trace;
-        let mut context = clients::Context { core, me: self.me, peers, shared, trace, now };
+        let (trace, lane) = (&mut self.trace, &mut self.lane);
+        let mut context = clients::Context { core, me: self.me, peers, shared, trace, lane, now };
         act(&mut self.clients, &mut self.ring, &mut context)
     }
 
@@ -319,6 +326,20 @@ impl EventLoop {
         for (from, message) in mail {
             self.core.handle(Input::Peer { from, message });
         }
+    }
+
+    /// Takes what the threads that run scripts have finished.
+    fn take_script_results(&mut self, now: WallMillis) {
+        for _ in 0..SCRIPT_RESULTS_TURN_MAX {
+            match self.lane.pop() {
+                Some(Done::Job(done)) => self.core.handle(Input::JobDone(done)),
+                Some(Done::Reply(token, reply)) => self.with_clients(now, |clients, _, context| {
+                    clients.reply(token, reply, context);
+                }),
+                None => return,
+            }
+        }
+        self.again = true;
     }
 
     fn on_tick(&mut self, now: WallMillis) {

@@ -18,6 +18,7 @@ use self::overhead::{Overhead, data_budget_bytes};
 use self::sample::{Neighbours, Pulse};
 use super::admin::{AuthBackoff, ClientUse, NodeStats, ProcessUse, Surveys};
 use super::clock::wall;
+use super::scripts::Scripts;
 use super::storage::DiskUse;
 use super::write_trace::Samples;
 use coracle_setup::config::Config;
@@ -69,6 +70,7 @@ pub(crate) struct Shared {
     overhead: Mutex<Overhead>,
     neighbours: Mutex<Neighbours>,
     surveys: Surveys,
+    scripts: Scripts,
     auth_backoff: AuthBackoff,
     stop: Stop,
 }
@@ -78,6 +80,7 @@ impl Shared {
         let cluster_id = config.cluster_id();
         Self {
             cores: (0..map.core_count()).map(|_| Published::default()).collect(),
+            scripts: Scripts::new(config.scripts, map.core_count()),
             config,
             stop: Stop::new(map.core_count()),
             auth_backoff: AuthBackoff::default(),
@@ -274,6 +277,11 @@ impl Shared {
     /// Questions to all cores.
     pub(crate) const fn surveys(&self) -> &Surveys {
         &self.surveys
+    }
+
+    /// The cache of scripts, and the threads that run them.
+    pub(crate) const fn scripts(&self) -> &Scripts {
+        &self.scripts
     }
 
     /// Slows down guessing of the password.

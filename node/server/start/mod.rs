@@ -22,6 +22,7 @@ use super::background::Background;
 use super::event_loop::{EventLoop, Mailbox, Mailboxes};
 use super::monitoring::AdminPort;
 use super::peers::Peers;
+use super::scripts;
 use super::shared::{Phase, RESIGN_MAX, Shared};
 use super::storage::Storage;
 use coracle_setup::config::Config;
@@ -71,6 +72,7 @@ pub fn run(
     watch_signals(ending.clone())?;
     let shared = Arc::new(Shared::new(config, map, log_drops));
     start_monitoring(&shared)?;
+    start_script_workers(&shared)?;
     let threads = start_cores(&shared, data_dir, &ending)?;
     follow_cluster(&shared, data_dir, announcer, &ending)?;
     let mut result = Ok(());
@@ -131,6 +133,21 @@ fn start_monitoring(shared: &Arc<Shared>) -> Result<(), Fatal> {
     }
     let node = Arc::clone(shared);
     spawn("readiness".to_owned(), move || readiness::report(&node)).map(drop)
+}
+
+/// Starts the threads that run scripts. They are not pinned, so they can use any idle CPU.
+fn start_script_workers(shared: &Arc<Shared>) -> Result<(), Fatal> {
+    for number in 0..shared.scripts().worker_count() {
+        let node = Arc::clone(shared);
+        let thread = std::thread::Builder::new().name(format!("script-{number}"));
+        thread
+            .stack_size(scripts::STACK_BYTES)
+            .spawn(move || node.scripts().work(number))
+            .map_err(|error| {
+                Fatal::failed("cannot start a thread for scripts", error.to_string(), "")
+            })?;
+    }
+    Ok(())
 }
 
 /// Starts the threads that save configurations and announce this node.

@@ -97,6 +97,18 @@ pub struct Flags {
     /// Seconds after which an idle client is closed; 0: never
     #[arg(long, env = "CORACLE_TIMEOUT", value_name = "SECONDS")]
     pub(super) timeout: Option<u32>,
+    /// Milliseconds after which a Lua script is stopped
+    #[arg(long, env = "CORACLE_SCRIPT_TIME_MS", value_name = "MS")]
+    pub(super) script_time_ms: Option<u32>,
+    /// Memory that one Lua script may use
+    #[arg(long, env = "CORACLE_SCRIPT_MEMORY", value_name = "SIZE")]
+    pub(super) script_memory: Option<ByteSize>,
+    /// Memory for the text of cached Lua scripts
+    #[arg(long, env = "CORACLE_SCRIPT_CACHE", value_name = "SIZE")]
+    pub(super) script_cache: Option<ByteSize>,
+    /// Threads that run Lua scripts [default: one per core, at least 2]
+    #[arg(long, env = "CORACLE_SCRIPT_THREADS", value_name = "N")]
+    pub(super) script_threads: Option<u32>,
     /// Memory budget of the node: writes that add data are refused when the process has so much,
     /// for example 4GiB
     #[arg(long, env = "CORACLE_MAXMEMORY", value_name = "SIZE")]

@@ -12,8 +12,8 @@ use coracle_raft::NodeId;
 use super::file::{File, FileNode, FollowerReads};
 use super::listed::{BUCKETS_DEFAULT, Listed, shards_default};
 use super::{
-    ByteSize, CheckpointConfig, Config, Flags, Origin, RaftConfig, Setting, WalConfig, addresses,
-    in_range, read_password,
+    ByteSize, CheckpointConfig, Config, Flags, Origin, RaftConfig, ScriptConfig, Setting,
+    WalConfig, addresses, in_range, read_password,
 };
 use crate::data_dir::{Hex, Identity};
 use crate::fatal::Fatal;
@@ -182,6 +182,16 @@ pub(super) fn resolve(
     )?;
     let timeout =
         r.pick("timeout", "timeout", flags.timeout, file.timeout, Some(0), u32::to_string)?;
+    let (key, flag) = ("script_time_ms", flags.script_time_ms);
+    let time_ms = r.pick(key, key, flag, file.script_time_ms, Some(1000), u32::to_string)?;
+    let (key, flag) = ("script_memory", flags.script_memory);
+    let memory = r.pick(key, key, flag, file.script_memory, Some(ByteSize(64 << 20)), size)?;
+    let (key, flag) = ("script_cache", flags.script_cache);
+    let cache = r.pick(key, key, flag, file.script_cache, Some(ByteSize(16 << 20)), size)?;
+    let (key, flag) = ("script_threads", flags.script_threads);
+    let threads = Some(cpus.len().clamp(2, 256) as u32);
+    let threads = r.pick(key, key, flag, file.script_threads, threads, u32::to_string)?;
+    let scripts = ScriptConfig { time_ms, memory_bytes: memory.0, cache_bytes: cache.0, threads };
     let budget = Some(ByteSize((1 << 30) * cpus.len() as u64));
     let memory = r.pick("maxmemory", "maxmemory", flags.maxmemory, file.maxmemory, budget, size)?;
     let cache = Some(ByteSize(memory.0 / 4));
@@ -384,6 +394,7 @@ pub(super) fn resolve(
         allow_insecure,
         maxclients,
         timeout_seconds: timeout,
+        scripts,
         maxmemory_bytes: memory.0,
         value_cache_bytes: cache.0,
         prefault_bytes: prefault.0,

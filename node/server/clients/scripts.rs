@@ -1,0 +1,52 @@
+//! The commands of scripts on a connection.
+
+use coracle_engine::command::{CommandId, Spec};
+
+use super::super::scripts::{self, Action, Task};
+use super::connection::Connection;
+use super::{Context, submit, take_into_transaction};
+
+/// Executes a command of [`Scope::Script`](coracle_engine::command::Scope::Script), or queues it.
+pub(super) fn execute(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    context: &mut Context<'_>,
+) {
+    let is_queued = connection.state.transaction.takes(spec);
+    if spec.id == CommandId::Script {
+        if is_queued {
+            // A queued `EVALSHA` looks for its script at once, so a queued load caches it at once.
+            if let [_, name, body] = args
+                && name.eq_ignore_ascii_case(b"load")
+            {
+                // `EXEC` reports a refusal.
+                let _ = context.shared.scripts().keep(body);
+            }
+            return take_into_transaction(connection, spec, args, context);
+        }
+        return match context.shared.scripts().manage(spec, args) {
+            Action::Answer(reply) => connection.answer(reply),
+            // As for a survey, the connection takes nothing more until the reply is there: the next
+            // command may name the script.
+            Action::Load(body) => context.lane.push(Task::Load(connection.expect_survey(), body)),
+        };
+    }
+    let cached = match context.shared.scripts().resolve(spec, args) {
+        Ok(cached) => cached,
+        Err(refusal) => {
+            connection.state.transaction.refused();
+            return connection.answer(refusal);
+        }
+    };
+    // A queued script keeps its text, so nothing that happens to the cache can fail its `EXEC`.
+    let mut args = args.to_vec();
+    args[1] = cached.as_deref().unwrap_or(args[1]);
+    if is_queued {
+        return take_into_transaction(connection, spec, &args, context);
+    }
+    match scripts::decode(spec, &args, context.now) {
+        Ok(command) => submit(connection, command, context),
+        Err(refusal) => connection.answer(refusal),
+    }
+}

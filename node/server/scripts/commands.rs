@@ -1,0 +1,133 @@
+//! `EVAL`, `EVALSHA`, their read-only forms, and `SCRIPT` (Redis, "Scripting with Lua").
+
+use std::sync::Arc;
+
+use coracle_engine::command::{self, Command, CommandId, ScriptMode, Spec};
+use coracle_engine::{Reply, WallMillis};
+use coracle_script::{Flags, Sha};
+
+use super::cache::Origin;
+use super::{Scripts, lock};
+
+const HELP: &[&str] = &[
+    "SCRIPT <subcommand> [<arg> ...]. Subcommands are:",
+    "EXISTS <sha1> [<sha1> ...]",
+    "    Return for each script whether this node has cached it.",
+    "FLUSH [ASYNC|SYNC]",
+    "    Empty the script cache of this node.",
+    "KILL",
+    "    Stop the scripts that run on this node, and drop their writes.",
+    "LOAD <script>",
+    "    Compile a script and cache it on this node, without running it.",
+    "HELP",
+    "    Print this help.",
+];
+
+/// What a connection does for `SCRIPT`.
+pub(crate) enum Action {
+    /// Send this reply.
+    Answer(Reply),
+    /// Have a worker compile and cache this script; the worker answers.
+    Load(Box<[u8]>),
+}
+
+/// The command for the engine. In `args`, the text of the script stands in place of its digest.
+pub(crate) fn decode(spec: &Spec, args: &[&[u8]], now: WallMillis) -> Result<Command, Reply> {
+    let (keys, rest) = args[3..].split_at(key_count(args)?);
+    let flags = Flags::of(args[1])?;
+    let is_read_only = matches!(spec.id, CommandId::EvalRo | CommandId::EvalShaRo);
+    if flags.no_cluster {
+        return Err(Reply::error("ERR Can not run script on cluster, 'no-cluster' flag is set."));
+    }
+    if is_read_only && flags.is_declared && !flags.no_writes {
+        let text = "ERR Can not execute a script with write flag using *_ro command.";
+        return Err(Reply::error(text));
+    }
+    // The reply of a script is the same in both protocols until it is encoded.
+    let mode = ScriptMode { is_read_only: is_read_only || flags.no_writes, is_resp3: false };
+    command::script(args[1], keys, rest, mode, now)
+}
+
+fn key_count(args: &[&[u8]]) -> Result<usize, Reply> {
+    let refusal = match command::parse_integer(args[2]).map(usize::try_from) {
+        Some(Ok(count)) if count <= args.len() - 3 => return Ok(count),
+        Some(Ok(_)) => "ERR Number of keys can't be greater than number of args",
+        Some(Err(_)) => "ERR Number of keys can't be negative",
+        None => "ERR value is not an integer or out of range",
+    };
+    Err(Reply::error(refusal))
+}
+
+impl Scripts {
+    /// The cached text for `EVALSHA`. `EVAL` has its own, which is cached here and now: the next
+    /// command of the pipeline may name it.
+    pub(crate) fn resolve(&self, spec: &Spec, args: &[&[u8]]) -> Result<Option<Arc<[u8]>>, Reply> {
+        if !spec.accepts(args.len()) {
+            return Err(command::wrong_arity(spec));
+        }
+        key_count(args)?;
+        if matches!(spec.id, CommandId::Eval | CommandId::EvalRo) {
+            return self.keep(args[1]).map(|_| None);
+        }
+        let body = Sha::parse(args[1]).and_then(|sha| lock(&self.cache).get(sha));
+        body.map(Some).ok_or_else(|| Reply::error("NOSCRIPT No matching script. Please use EVAL."))
+    }
+
+    /// Caches a script without compiling it.
+    pub(crate) fn keep(&self, body: &[u8]) -> Result<Sha, Reply> {
+        Flags::of(body)?;
+        let sha = Sha::of(body);
+        lock(&self.cache).insert(sha, body, Origin::Eval);
+        Ok(sha)
+    }
+
+    /// `SCRIPT`; `args[0]` is that name.
+    pub(crate) fn manage(&self, spec: &Spec, args: &[&[u8]]) -> Action {
+        let [_, name, rest @ ..] = args else { return Action::Answer(command::wrong_arity(spec)) };
+        let name = String::from_utf8_lossy(&name[..name.len().min(128)]);
+        let is_mode =
+            |mode: &[u8]| mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async");
+        Action::Answer(match (name.to_ascii_lowercase().as_str(), rest) {
+            ("load", [body]) => return self.load(body),
+            ("exists", [_, ..]) => Reply::Array(rest.iter().map(|sha| self.exists(sha)).collect()),
+            ("flush", []) => self.flush(),
+            ("flush", [mode]) if is_mode(mode) => self.flush(),
+            ("flush", _) => Reply::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option"),
+            ("kill", []) => match self.workers.iter().filter(|worker| worker.kill()).count() {
+                0 => Reply::error("NOTBUSY No scripts in execution right now."),
+                _ => Reply::OK,
+            },
+            ("help", []) => Reply::Array(HELP.iter().map(|line| Reply::Status(line)).collect()),
+            ("debug", _) => Reply::error("ERR SCRIPT DEBUG is not supported by Coracle"),
+            (known @ ("load" | "exists" | "kill" | "help"), _) => {
+                Reply::Error(format!("ERR wrong number of arguments for 'script|{known}' command"))
+            }
+            _ => Reply::Error(format!("ERR unknown subcommand '{name}'. Try SCRIPT HELP.")),
+        })
+    }
+
+    fn load(&self, body: &[u8]) -> Action {
+        if let Err(refusal) = Flags::of(body) {
+            return Action::Answer(refusal);
+        }
+        let sha = Sha::of(body);
+        let mut cache = lock(&self.cache);
+        if cache.origin(sha) == Some(Origin::Load) {
+            cache.insert(sha, body, Origin::Load);
+            return Action::Answer(sha.reply());
+        }
+        drop(cache);
+        Action::Load(body.into())
+    }
+
+    fn exists(&self, sha: &[u8]) -> Reply {
+        let origin = Sha::parse(sha).and_then(|sha| lock(&self.cache).origin(sha));
+        Reply::Integer(i64::from(origin.is_some()))
+    }
+
+    fn flush(&self) -> Reply {
+        let old = lock(&self.cache).take();
+        drop(old);
+        Reply::OK
+    }
+}

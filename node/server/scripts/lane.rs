@@ -1,0 +1,92 @@
+//! The way of one core's tasks to the workers, and of the results back.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use coracle_engine::{Job, JobDone, Reply, Token};
+use coracle_ring::Waker;
+use crossbeam::channel::{Receiver, Sender, bounded};
+
+use super::Scripts;
+
+/// Tasks of one core that can be with the workers; further ones wait in its [`Lane`].
+pub(super) const TASKS_AWAY_MAX: usize = 256;
+
+/// Work for a worker.
+pub(crate) enum Task {
+    /// Execute a command on the keys that the engine has fetched.
+    Job(Job),
+    /// `SCRIPT LOAD` of this script, for the command with this token.
+    Load(Token, Box<[u8]>),
+}
+
+/// The result of a [`Task`].
+pub(crate) enum Done {
+    /// For the engine.
+    Job(JobDone),
+    /// For a client.
+    Reply(Token, Reply),
+}
+
+/// A task, and where its result goes.
+pub(super) struct Order {
+    pub(super) task: Task,
+    pub(super) home: Arc<Home>,
+}
+
+/// How workers reach a core.
+pub(super) struct Home {
+    results: Sender<Done>,
+    waker: Waker,
+}
+
+impl Home {
+    pub(super) fn deliver(&self, done: Done) {
+        // There is room for the result of every task. It fails only if the core has ended.
+        if self.results.send(done).is_ok() {
+            self.waker.wake();
+        }
+    }
+}
+
+/// A core's handle on the workers. No call waits.
+pub(crate) struct Lane {
+    queue: Sender<Order>,
+    home: Arc<Home>,
+    results: Receiver<Done>,
+    away: usize,
+    /// Each belongs to a command of a client, so the limits of connections bound them.
+    waiting: VecDeque<Task>,
+}
+
+impl Lane {
+    /// For the core that `waker` wakes.
+    pub(crate) fn new(scripts: &Scripts, waker: Waker) -> Self {
+        let (sender, results) = bounded(TASKS_AWAY_MAX);
+        let home = Arc::new(Home { results: sender, waker });
+        Self { queue: scripts.queue.0.clone(), home, results, away: 0, waiting: VecDeque::new() }
+    }
+
+    /// Hands a task to the workers, now or when they have finished others.
+    pub(crate) fn push(&mut self, task: Task) {
+        if self.away == TASKS_AWAY_MAX {
+            return self.waiting.push_back(task);
+        }
+        self.away += 1;
+        let sent = self.queue.try_send(Order { task, home: Arc::clone(&self.home) });
+        assert!(sent.is_ok(), "the queue has room for the tasks of all cores");
+    }
+
+    /// The next result, if there is one.
+    pub(crate) fn pop(&mut self) -> Option<Done> {
+        if self.away == 0 {
+            return None;
+        }
+        let done = self.results.try_recv().ok()?;
+        self.away -= 1;
+        if let Some(task) = self.waiting.pop_front() {
+            self.push(task);
+        }
+        Some(done)
+    }
+}

@@ -1,0 +1,78 @@
+//! Lua scripts in a node: their cache, their commands, and the threads that run the jobs of the
+//! engine so that no core waits for one.
+//!
+//! Not here: Lua (`coracle-script`), and how a script becomes a transaction (`engine`).
+
+mod cache;
+mod commands;
+mod lane;
+mod worker;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use coracle_script::Limits;
+use coracle_setup::config::ScriptConfig;
+use crossbeam::channel::{Receiver, Sender, bounded};
+
+use self::cache::Cache;
+use self::lane::{Order, TASKS_AWAY_MAX};
+
+pub(crate) use self::commands::{Action, decode};
+pub(crate) use self::lane::{Done, Lane, Task};
+pub(crate) use self::worker::STACK_BYTES;
+
+/// What the cores and the workers of a node share.
+pub(crate) struct Scripts {
+    limits: Limits,
+    cache: Mutex<Cache>,
+    /// It has room for all tasks that the cores can have away, so no core ever waits for it.
+    queue: (Sender<Order>, Receiver<Order>),
+    workers: Vec<WorkerState>,
+}
+
+/// What `SCRIPT KILL` needs of a worker.
+#[derive(Default)]
+struct WorkerState {
+    /// Locked while `kill` changes, so that a late `SCRIPT KILL` cannot hit the next script.
+    is_running: Mutex<bool>,
+    kill: Arc<AtomicBool>,
+}
+
+impl WorkerState {
+    fn set_running(&self, is_running: bool) {
+        let mut state = lock(&self.is_running);
+        *state = is_running;
+        self.kill.store(false, Ordering::Relaxed);
+    }
+
+    /// Returns whether there was a script to stop.
+    fn kill(&self) -> bool {
+        let is_running = lock(&self.is_running);
+        self.kill.store(*is_running, Ordering::Relaxed);
+        *is_running
+    }
+}
+
+impl Scripts {
+    /// For a node with `cores` cores. Nothing runs until threads call [`Scripts::work`].
+    pub(crate) fn new(config: ScriptConfig, cores: u16) -> Self {
+        let time = Duration::from_millis(u64::from(config.time_ms));
+        Self {
+            limits: Limits { time, memory_bytes: config.memory_bytes as usize },
+            cache: Mutex::new(Cache::new(config.cache_bytes as usize)),
+            queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
+            workers: (0..config.threads).map(|_| WorkerState::default()).collect(),
+        }
+    }
+
+    /// How many threads must call [`Scripts::work`].
+    pub(crate) const fn worker_count(&self) -> usize {
+        self.workers.len()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,103 @@
+//! A thread that runs scripts, and the other jobs of the engine.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use coracle_engine::{Job, JobDone, Reply, Workspace};
+use coracle_script::{Call, Host, Interpreter, LogLevel, Sha, Stopped};
+use coracle_setup::fatal::contain_panic;
+
+use super::cache::Origin;
+use super::lane::{Done, Order, Task};
+use super::{Scripts, WorkerState, lock};
+
+/// Stack of a worker: twice what the interpreter asks for. Only the pages that are used take memory.
+pub(crate) const STACK_BYTES: usize = 16 << 20;
+/// The nice value of workers: an event loop on the same CPU runs first.
+const NICE: i32 = 5;
+
+impl Scripts {
+    /// Serves as worker `number` until the process ends. Nobody waits for that: a script that is cut
+    /// off has written nothing.
+    pub(crate) fn work(&self, number: usize) {
+        if let Err(error) = rustix::process::nice(NICE) {
+            tracing::warn!(target: "node", "the script threads are not nice: {error}");
+        }
+        let state = &self.workers[number];
+        let interpreter = Interpreter::new(self.limits, Arc::clone(&state.kill));
+        let mut worker = Worker { scripts: self, state, interpreter };
+        for Order { task, home } in &self.queue.1 {
+            home.deliver(match task {
+                Task::Job(job) => Done::Job(worker.run(job)),
+                Task::Load(token, body) => Done::Reply(token, worker.load(&body)),
+            });
+        }
+    }
+}
+
+struct Worker<'a> {
+    scripts: &'a Scripts,
+    state: &'a WorkerState,
+    interpreter: Interpreter,
+}
+
+impl Worker<'_> {
+    fn run(&mut self, job: Job) -> JobDone {
+        let mut started = None;
+        let done = job.run(&mut |script, workspace| {
+            let started = *started.get_or_insert_with(|| {
+                self.state.set_running(true);
+                Instant::now()
+            });
+            let call = Call { body: script.body, keys: &script.keys, args: &script.args, started };
+            let result = self.interpret(|lua| lua.run(call, &mut Keys(workspace)));
+            match result {
+                // As in Redis, the other commands of a transaction are executed all the same.
+                Err(why @ Stopped::Syntax(_)) => {
+                    let sha = Sha::of(script.body);
+                    lock(&self.scripts.cache).remove(sha);
+                    Ok(why.reply())
+                }
+                _ => result.map_err(|why| why.reply()),
+            }
+        });
+        self.state.set_running(false);
+        done
+    }
+
+    fn load(&mut self, body: &[u8]) -> Reply {
+        if let Err(why) = self.interpret(|lua| lua.compile(body)) {
+            return why.reply();
+        }
+        let sha = Sha::of(body);
+        lock(&self.scripts.cache).insert(sha, body, Origin::Load);
+        sha.reply()
+    }
+
+    /// No script may end the node, also if it finds a bug: all that it can damage is thrown away.
+    fn interpret<T>(
+        &mut self,
+        act: impl FnOnce(&mut Interpreter) -> Result<T, Stopped>,
+    ) -> Result<T, Stopped> {
+        contain_panic(|| act(&mut self.interpreter))
+            .unwrap_or_else(|| Err(Stopped::Failed("see the log of the node".to_owned())))
+    }
+}
+
+/// The declared keys of a script, and the log of the node.
+struct Keys<'a>(&'a mut Workspace);
+
+impl Host for Keys<'_> {
+    fn call(&mut self, args: &[&[u8]]) -> Reply {
+        self.0.call(args)
+    }
+
+    fn log(&mut self, level: LogLevel, line: &str) {
+        // As a field it is quoted, so a script cannot make up log lines of the node.
+        match level {
+            LogLevel::Debug => tracing::debug!(target: "node", line, "script says"),
+            LogLevel::Notice => tracing::info!(target: "node", line, "script says"),
+            LogLevel::Warning => tracing::warn!(target: "node", line, "script says"),
+        }
+    }
+}

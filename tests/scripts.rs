@@ -1,0 +1,253 @@
+//! Lua scripts on real nodes. What Lua itself does is tested in `script/tests`.
+
+mod common;
+
+use std::thread;
+
+use common::client::{Client, bulk, text};
+use common::{Cluster, Options, wait_until};
+use coracle_engine::{Reply, SlotId};
+
+const SET_THEN: &str = "redis.call('SET', KEYS[1], 'written') ";
+
+fn eval(client: &mut Client, body: &str, keys: &[&str], args: &[&str]) -> Reply {
+    client.call(&[&["EVAL", body, &keys.len().to_string()], keys, args].concat()).expect("a reply")
+}
+
+fn pipeline(client: &mut Client, commands: &[&[&str]]) -> Vec<Reply> {
+    let mut bytes = Vec::new();
+    for command in commands {
+        let args: Vec<_> = command.iter().map(|arg| arg.as_bytes()).collect();
+        coracle_net::resp::encode_request(&args, &mut bytes);
+    }
+    client.send_raw(&bytes).expect("the node reads");
+    commands.iter().map(|_| client.reply().expect("a reply")).collect()
+}
+
+#[track_caller]
+fn assert_error(reply: &Reply, part: &str) {
+    assert!(matches!(reply, Reply::Error(text) if text.contains(part)), "{part}: {reply:?}");
+}
+
+/// A cluster whose nodes all run scripts: that needs its first configuration.
+fn start(options: &Options) -> Cluster {
+    let cluster = Cluster::start(options);
+    for node in &cluster.nodes {
+        wait_until("scripts run", || {
+            eval(&mut node.client(), "return 1", &["a", "b"], &[]) == Reply::Integer(1)
+        });
+    }
+    cluster
+}
+
+fn single(flags: &str) -> Cluster {
+    start(&Options { flags: flags.split(' ').map(str::to_owned).collect(), ..Options::single() })
+}
+
+/// One key in each quarter of the slots, and so in each of the four shards.
+fn key_per_shard() -> Vec<String> {
+    let keys = Cluster::keys("account", 100);
+    let is_in = |key: &str, shard| SlotId::of_key(key.as_bytes()).get() / 4096 == shard;
+    (0..4).map(|shard| keys.iter().find(|key| is_in(key, shard)).expect("a key").clone()).collect()
+}
+
+/// Each script reads four keys and writes them back one higher. No two may see the same number, and
+/// none may see two numbers.
+#[test]
+fn concurrent_scripts_on_all_shards_lose_no_update() {
+    const ROUNDS: usize = 15;
+    let body = "local old = redis.call('GET', KEYS[1]) \
+                for _, key in ipairs(KEYS) do \
+                  if redis.call('GET', key) ~= old then return redis.error_reply('TORN read') end \
+                  redis.call('SET', key, (old or 0) + 1) \
+                end \
+                return (old or 0) + 1";
+    let cluster = start(&Options::default());
+    let keys = key_per_shard();
+    let keys: Vec<_> = keys.iter().map(String::as_str).collect();
+    let count_up = |mut client: Client| {
+        let (mut seen, mut unknown) = (Vec::new(), 0);
+        wait_until("every script has its turn", || {
+            match eval(&mut client, body, &keys, &[]) {
+                Reply::Integer(number) => seen.push(number),
+                Reply::Error(text) if text.starts_with("UNCERTAIN") => unknown += 1,
+                other => assert_error(&other, "TRYAGAIN"),
+            }
+            seen.len() == ROUNDS
+        });
+        (seen, unknown)
+    };
+    let (seen, unknown): (Vec<_>, Vec<i64>) = thread::scope(|scope| {
+        let clients = cluster.nodes.iter().flat_map(|node| [node.client(), node.client()]);
+        let threads: Vec<_> = clients.map(|client| scope.spawn(|| count_up(client))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("no torn read")).unzip()
+    });
+    let mut seen = seen.concat();
+    seen.sort_unstable();
+    seen.dedup();
+    assert_eq!(seen.len(), 6 * ROUNDS, "two scripts saw the same number");
+    let done = seen.len() as i64;
+    for key in &keys {
+        let last: i64 = text(&cluster.nodes[0].client().call(&["GET", key]).expect("a reply"))
+            .parse()
+            .expect("a number");
+        assert!((done..=done + unknown.iter().sum::<i64>()).contains(&last), "{key}: {last}");
+    }
+}
+
+#[test]
+fn a_lock_is_released_by_its_owner_only_and_core_ports_redirect() {
+    let release = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) \
+                   end return 0";
+    let cluster = start(&Options::default());
+    assert_eq!(cluster.nodes[0].client().run("SET lock mine NX PX 600000"), Reply::OK);
+    for (node, token, released) in [(1, "theirs", 0), (2, "mine", 1), (0, "mine", 0)] {
+        let reply = eval(&mut cluster.nodes[node].client(), release, &["lock"], &[token]);
+        assert_eq!(reply, Reply::Integer(released), "{token}");
+    }
+    let on_core = |node: usize, keys: &[&str]| {
+        eval(&mut cluster.nodes[node].core_client(), "return #KEYS", keys, &[])
+    };
+    wait_until("the leader answers and the others redirect", || {
+        let replies: Vec<_> = (0..3).map(|node| on_core(node, &["{a}1", "{a}2"])).collect();
+        let is_moved = |reply: &&Reply| matches!(reply, Reply::Error(e) if e.starts_with("MOVED "));
+        replies.contains(&Reply::Integer(2)) && replies.iter().filter(is_moved).count() == 2
+    });
+    let keys = key_per_shard();
+    for node in 0..3 {
+        assert_error(&on_core(node, &[&keys[0], &keys[3]]), "CROSSSLOT");
+        assert_eq!(on_core(node, &[]), Reply::Integer(0));
+    }
+}
+
+#[test]
+fn the_cache_keeps_the_order_of_a_pipeline_and_its_limit() {
+    const ONE: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+    let cluster = single("--script-cache 2MiB");
+    let client = &mut cluster.nodes[0].client();
+    let (by_name, flush) = (&["EVALSHA", ONE, "0"][..], &["SCRIPT", "FLUSH"][..]);
+    let (load, direct) = (&["SCRIPT", "LOAD", "return 1"][..], &["EVAL", "return 1", "0"][..]);
+    let one = || Reply::Integer(1);
+    let missing = || Reply::error("NOSCRIPT No matching script. Please use EVAL.");
+    assert_eq!(
+        pipeline(client, &[flush, by_name, direct, by_name, flush, by_name, load, by_name]),
+        [Reply::OK, missing(), one(), one(), Reply::OK, missing(), bulk(ONE), one()]
+    );
+    let large = |fill: &str| format!("return 2 --{}", fill.repeat(900_000));
+    let first = text(&client.call(&["SCRIPT", "LOAD", &large("a")]).expect("a reply"));
+    for fill in ["b", "c"] {
+        assert_eq!(client.call(by_name).expect("a reply"), one());
+        assert_eq!(
+            text(&client.call(&["SCRIPT", "LOAD", &large(fill)]).expect("a reply")).len(),
+            40
+        );
+    }
+    let exists = client.run(&format!("SCRIPT EXISTS {ONE} {first} nonsense"));
+    assert_eq!(exists, Reply::Array([1, 0, 0].map(Reply::Integer).into()));
+    let refused: [(&[&str], &str); 8] = [
+        (&["SCRIPT", "LOAD", "return ("], "ERR Error compiling script"),
+        (&["EVAL", "return (", "0"], "ERR Error compiling script"),
+        (&["SCRIPT", "LOAD", &large("xx")], "at most 1048576"),
+        (&["EVAL", "return 1", "1"], "can't be greater"),
+        (&["EVAL", "return 1", "-1"], "can't be negative"),
+        (&["EVALSHA", ONE], "wrong number of arguments"),
+        (&["SCRIPT", "NOPE"], "Try SCRIPT HELP"),
+        (&["EVAL", "#!lua flags=no-cluster\nreturn 1", "0"], "'no-cluster' flag"),
+    ];
+    for (command, want) in refused {
+        assert_error(&client.call(command).expect("a reply"), want);
+    }
+    // More than a core has with the workers at once.
+    assert_eq!(pipeline(client, &[by_name; 600]), vec![one(); 600]);
+    let (set, get) = (&["SET", "k", "1"][..], &["GET", "k"][..]);
+    let incr = &["EVAL", "return redis.call('INCR', KEYS[1])", "1", "k"][..];
+    assert_eq!(pipeline(client, &[set, incr, get]), [Reply::OK, Reply::Integer(2), bulk("2")]);
+}
+
+#[test]
+fn a_script_reaches_its_keys_only_and_keeps_its_writes_after_an_error() {
+    let cluster = single("--log info");
+    let client = &mut cluster.nodes[0].client();
+    for call in ["'GET', 'other'", "'FLUSHALL'", "'EVAL', 'return 1', 0", "'MULTI'", "'TIME'"] {
+        assert_error(&eval(client, &format!("redis.call({call})"), &["k"], &[]), "user_script:1");
+    }
+    let declared = |flags: &str| format!("#!lua flags={flags}\n{SET_THEN}");
+    let read_only = [("EVAL_RO", SET_THEN.to_owned()), ("EVAL", declared("no-writes"))];
+    for (name, body) in read_only {
+        assert_error(&client.call(&[name, &body, "1", "k"]).expect("a reply"), "read-only");
+    }
+    assert_error(&client.call(&["EVAL_RO", &declared(""), "1", "k"]).expect("a reply"), "*_ro");
+    assert_eq!(client.run("GET k"), Reply::Null);
+    assert_error(&eval(client, &format!("{SET_THEN} error('late')"), &["k"], &[]), "late");
+    assert_eq!(client.run("GET k"), bulk("written"));
+    eval(client, "redis.log(redis.LOG_WARNING, 'from', 'lua')", &[], &[]);
+    cluster.nodes[0].log_with("from lua");
+    let typed = "return {{ok = 'FINE'}, {map = {a = {double = 0.5}}}}";
+    for (hello, want) in [
+        ("HELLO 2", "*2\r\n+FINE\r\n*2\r\n$1\r\na\r\n$3\r\n0.5\r\n"),
+        ("HELLO 3", "*2\r\n+FINE\r\n%1\r\n$1\r\na\r\n,0.5\r\n"),
+    ] {
+        client.run(hello);
+        client.send(&["EVAL", typed, "0"]).expect("the node reads");
+        assert_eq!(client.read_exact(want.len()).expect("a reply"), want.as_bytes());
+    }
+}
+
+#[test]
+fn scripts_are_parts_of_transactions() {
+    let cluster = single("--script-memory 1MiB");
+    let client = &mut cluster.nodes[0].client();
+    let mut exec = |commands: &[&[&str]]| {
+        pipeline(client, &[&[&["MULTI"][..]], commands, &[&["EXEC"][..]]].concat()).pop().unwrap()
+    };
+    let copy = "return redis.call('SET', KEYS[2], redis.call('GET', KEYS[1]) .. '!')";
+    let name = coracle_script::Sha::of(copy.as_bytes()).to_string();
+    let by_name = &["EVALSHA", &name, "2", "b", "c"][..];
+    assert_error(&exec(&[&["SET", "a", "lost"], by_name]), "EXECABORT");
+    let greedy = &["EVAL", "return ('x'):rep(2^30)", "0"][..];
+    assert_error(&exec(&[&["SET", "a", "lost"], greedy]), "script_memory");
+    let replies = exec(&[
+        &["SET", "a", "x", "NX"],
+        &["SCRIPT", "LOAD", copy],
+        &["EVAL", copy, "2", "a", "b"],
+        by_name,
+        &["GET", "c"],
+    ]);
+    let want = vec![Reply::OK, bulk(&name), Reply::OK, Reply::OK, bulk("x!!")];
+    assert_eq!(replies, Reply::Array(want));
+}
+
+#[test]
+fn a_script_over_a_limit_writes_nothing() {
+    let cluster = single("--script-time-ms 500");
+    let client = &mut cluster.nodes[0].client();
+    let cases = [
+        ("while true do pcall(function() while true do end end) end", "script_time_ms"),
+        ("pcall(string.rep, 'x', 2^30)", "script_memory"),
+        ("local t = {} t[1] = t return t", "tables inside each other"),
+    ];
+    for (rest, want) in cases {
+        assert_error(&eval(client, &format!("{SET_THEN}{rest}"), &["k"], &[]), want);
+        assert_eq!(client.run("GET k"), Reply::Null);
+    }
+    let deep = "local function f() ('a'):gsub('a', f) end return (pcall(f)) or 'caught'";
+    assert_eq!(eval(client, deep, &[], &[]), bulk("caught"));
+}
+
+#[test]
+fn an_endless_script_delays_nobody_and_can_be_killed() {
+    let mut cluster = single("--script-time-ms 60000");
+    let (mut busy, mut other) = (cluster.nodes[0].client(), cluster.nodes[0].client());
+    assert_error(&other.run("SCRIPT KILL"), "NOTBUSY");
+    let endless = format!("{SET_THEN} redis.log(redis.LOG_WARNING, ARGV[1]) while true do end");
+    busy.send(&["EVAL", &endless, "1", "k", "first loop"]).expect("the node reads");
+    cluster.nodes[0].log_with("first loop");
+    assert_eq!(other.run("GET k"), Reply::Null);
+    assert_eq!(eval(&mut other, "return 1", &[], &[]), Reply::Integer(1));
+    assert_eq!(other.run("SCRIPT KILL"), Reply::OK);
+    assert_error(&busy.reply().expect("a reply"), "killed");
+    assert_eq!(other.run("GET k"), Reply::Null);
+    busy.send(&["EVAL", &endless, "1", "k", "second loop"]).expect("the node reads");
+    cluster.nodes[0].log_with("second loop");
+    assert!(cluster.nodes[0].terminate().success(), "the script does not hold up a stop");
+}
