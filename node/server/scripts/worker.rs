@@ -11,14 +11,14 @@ use super::cache::Origin;
 use super::lane::{Done, Order, Task};
 use super::{Scripts, WorkerState, lock};
 
-/// Stack of a worker: twice what the interpreter asks for. Only the pages that are used take memory.
+/// Stack of a worker: twice what the interpreter asks for. Only used pages take memory.
 pub(crate) const STACK_BYTES: usize = 16 << 20;
 /// The nice value of workers: an event loop on the same CPU runs first.
 const NICE: i32 = 5;
 
 impl Scripts {
-    /// Serves as worker `number` until the process ends. Nobody waits for that: a script that is cut
-    /// off has written nothing.
+    /// Serves as worker `number` until the process ends. Nobody waits for that: a script that is
+    /// cut off has written nothing.
     pub(crate) fn work(&self, number: usize) {
         if let Err(error) = rustix::process::nice(NICE) {
             tracing::warn!(target: "node", "the script threads are not nice: {error}");
