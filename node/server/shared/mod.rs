@@ -18,6 +18,7 @@ use self::overhead::{Overhead, data_budget_bytes};
 use self::sample::{Neighbours, Pulse};
 use super::admin::{AuthBackoff, ClientUse, NodeStats, ProcessUse, Surveys, Timings};
 use super::clock::wall;
+use super::scripts::Scripts;
 use super::storage::DiskUse;
 use super::write_trace::Samples;
 use coracle_setup::config::Config;
@@ -70,6 +71,7 @@ pub(crate) struct Shared {
     neighbours: Mutex<Neighbours>,
     surveys: Surveys,
     timings: Arc<Timings>,
+    scripts: Scripts,
     auth_backoff: AuthBackoff,
     stop: Stop,
 }
@@ -80,6 +82,7 @@ impl Shared {
         Self {
             cores: (0..map.core_count()).map(|_| Published::default()).collect(),
             timings: Arc::new(Timings::new(&config)),
+            scripts: Scripts::new(config.scripts, map.core_count()),
             config,
             stop: Stop::new(map.core_count()),
             auth_backoff: AuthBackoff::default(),
@@ -281,6 +284,11 @@ impl Shared {
     /// How long commands take.
     pub(crate) const fn timings(&self) -> &Arc<Timings> {
         &self.timings
+    }
+
+    /// The cache of scripts, and the threads that run them.
+    pub(crate) const fn scripts(&self) -> &Scripts {
+        &self.scripts
     }
 
     /// Slows down guessing of the password.
