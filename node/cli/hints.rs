@@ -4,13 +4,12 @@ use coracle_engine::command::{CommandId, Spec, lookup};
 
 /// Common commands of Redis that Coracle lacks. A similar name, such as `set` for `hset`, would be
 /// bad advice.
-const MISSING: [(&str, &str); 8] = [
+const MISSING: [(&str, &str); 7] = [
     ("hashes", "hset hget hdel hgetall hmset hmget hincrby hkeys hvals hlen hexists hsetnx hscan"),
     ("lists", "lpush rpush lpop rpop blpop brpop lrange llen lset lrem lindex ltrim lmove"),
     ("sets", "sadd srem smembers sismember scard spop sinter sunion sdiff sscan"),
     ("sorted sets", "zadd zrem zrange zrangebyscore zrevrange zscore zrank zcard zincrby zscan"),
     ("streams", "xadd xread xrange xlen xdel xgroup xreadgroup xack"),
-    ("bit operations", "setbit getbit bitcount bitop bitpos bitfield"),
     ("scripts", "eval evalsha script function fcall"),
     ("pub/sub", "publish subscribe psubscribe unsubscribe pubsub"),
 ];

@@ -44,6 +44,7 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
         Err(error) => outcome.skip(what, &format!("{error:#}")),
     };
     part("redis-cli and redis-benchmark", redis_tools(context));
+    part("redis-server", redis_server(context));
     part("redis-py", python_packages(context));
     part("ioredis", node_packages(context));
     Ok(outcome)
@@ -85,6 +86,19 @@ fn redis_tools(context: &Context) -> Result<()> {
         return Ok(());
     }
     install(context, &["redis-tools"])
+}
+
+/// For `tests/like_redis`, which starts its own. The package would also start one as a service, so
+/// that is masked first.
+fn redis_server(context: &Context) -> Result<()> {
+    if process::exists("redis-server") {
+        return Ok(());
+    }
+    if is_root() && process::exists("apt-get") && process::exists("systemctl") {
+        let mut mask = context.command("systemctl");
+        process::run(mask.args(["mask", "redis-server.service"]), INSTALL_LIMIT)?;
+    }
+    install(context, &["redis-server"])
 }
 
 fn python_packages(context: &Context) -> Result<()> {

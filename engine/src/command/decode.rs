@@ -1,9 +1,13 @@
 //! From a client's arguments to a [`Command`]: everything that can be refused without looking
 //! at the store is refused here, with Redis' own words.
 
+use crate::command::arguments::{
+    SYNTAX, absolute, integer, invalid_expire, positive_expiry, time_to_live,
+};
 use crate::command::encoding::{HEADER_BYTES, Header, Op, TIMED, expire, getex, set, ttl};
 use crate::command::tag::{SessionTag, TAG_BYTES};
-use crate::command::{Command, CommandId, Once, Scope, Spec, decimal, keyspace, lookup};
+use crate::command::{Command, CommandId, Once, Scope, Spec};
+use crate::command::{bits, decimal, dump, generic, keyspace, lookup};
 use crate::{Reply, SlotId, WallMillis};
 
 /// Longest key in bytes.
@@ -17,7 +21,6 @@ pub const COMMAND_BYTES_MAX: usize = VALUE_BYTES_MAX + 1024 * 1024;
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 pub(crate) const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 pub(crate) const NOT_A_FLOAT: &str = "ERR value is not a valid float";
-pub(super) const SYNTAX: &str = "ERR syntax error";
 
 /// Decodes a command on keys. `args[0]` is its name; `at` is the time it arrived.
 ///
@@ -62,7 +65,7 @@ pub fn decode_once(once: &Once<'_>, at: WallMillis) -> Result<Command, Reply> {
     if !spec.accepts(args.len()) {
         return Err(wrong_arity(spec));
     }
-    once.check_key(Some(args[1]))?;
+    once.check_key(first_key(spec, args))?;
     decode_on_keys(spec, args, at, Some(once.tag))
 }
 
@@ -73,7 +76,8 @@ fn decode_on_keys(
     tag: Option<SessionTag>,
 ) -> Result<Command, Reply> {
     check_sizes(spec, args, tag.map_or(0, |_| TAG_BYTES))?;
-    let key = args[1];
+    // `OBJECT HELP` and its kind have none, and are answered below.
+    let key = first_key(spec, args).unwrap_or_default();
     let header = |op| Header { tag, ..Header::new(op, SlotId::of_key(key), at) };
     let plain = |op| Ok(header(op).encode(&args[1..]));
     match spec.id {
@@ -129,6 +133,24 @@ fn decode_on_keys(
             Ok(with_flags(header(Op::Ttl), ttl::ABSOLUTE | ttl::MILLIS).encode(&[key]))
         }
         CommandId::Persist => plain(Op::Persist),
+        CommandId::GetBit => bits::decode_bit(args, header(Op::BitFieldRead)),
+        CommandId::SetBit => bits::decode_bit(args, header(Op::BitField)),
+        CommandId::BitField => bits::decode_bitfield(args, header(Op::BitField)),
+        CommandId::BitFieldRo => bits::decode_bitfield(args, header(Op::BitFieldRead)),
+        CommandId::BitCount => bits::decode_bitcount(args, header(Op::BitCount)),
+        CommandId::BitPos => bits::decode_bitpos(args, header(Op::BitPos)),
+        CommandId::BitOp => bits::decode_bitop(args, header(Op::BitOp)),
+        CommandId::Dump => plain(Op::Dump),
+        CommandId::Restore => generic::decode_restore(spec, args, header(Op::Set)),
+        CommandId::Object | CommandId::Memory => {
+            Ok(with_flags(header(Op::Describe), generic::description(spec, args)?).encode(&[key]))
+        }
+        CommandId::Rename => plain(Op::Rename),
+        CommandId::RenameNx => {
+            Ok(with_flags(header(Op::Rename), generic::IF_ABSENT).encode(&args[1..]))
+        }
+        CommandId::Copy => generic::decode_copy(args, header(Op::Copy)),
+        CommandId::Lcs => generic::decode_lcs(args, header(Op::Lcs)),
         CommandId::Watch => plain(Op::Version),
         CommandId::Ping
         | CommandId::Echo
@@ -211,15 +233,20 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
     if negative { 0i64.checked_sub_unsigned(magnitude) } else { i64::try_from(magnitude).ok() }
 }
 
+fn first_key<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    args.get(usize::try_from(spec.first_key).ok()?).copied()
+}
+
 fn check_sizes(spec: &Spec, args: &[&[u8]], tag_bytes: usize) -> Result<(), Reply> {
-    let step = if spec.last_key < 0 { usize::try_from(spec.step).unwrap_or(1) } else { 0 };
+    let mut keys = spec.key_positions(args.len()).peekable();
+    // A payload is a little longer than its value.
+    let slack = if spec.id == CommandId::Restore { dump::OVERHEAD_BYTES } else { 0 };
     let mut total = HEADER_BYTES + tag_bytes;
     for (i, arg) in args.iter().enumerate().skip(1) {
-        let is_key = i == 1 || (step > 0 && (i - 1) % step == 0);
-        if is_key && arg.len() > KEY_BYTES_MAX {
+        if keys.next_if_eq(&i).is_some() && arg.len() > KEY_BYTES_MAX {
             return Err(Reply::Error(format!("ERR key is longer than {KEY_BYTES_MAX} bytes")));
         }
-        if arg.len() > VALUE_BYTES_MAX {
+        if arg.len() > VALUE_BYTES_MAX + slack {
             return Err(Reply::error(TOO_LONG));
         }
         total += 4 + arg.len();
@@ -234,41 +261,6 @@ fn check_sizes(spec: &Spec, args: &[&[u8]], tag_bytes: usize) -> Result<(), Repl
 
 fn with_flags(header: Header, flags: u8) -> Header {
     Header { flags, ..header }
-}
-
-fn integer(text: &[u8]) -> Result<i64, Reply> {
-    parse_integer(text).ok_or_else(|| Reply::error(NOT_AN_INTEGER))
-}
-
-fn invalid_expire(spec: &Spec) -> Reply {
-    Reply::Error(format!("ERR invalid expire time in '{}' command", spec.name))
-}
-
-/// The flag of a command whose expiry was given as a time to live.
-const fn time_to_live(relative_to: Option<WallMillis>) -> u8 {
-    if relative_to.is_some() { TIMED } else { 0 }
-}
-
-/// Absolute expiry in milliseconds of `text` units of `unit_ms`; must be positive.
-fn positive_expiry(
-    spec: &Spec,
-    text: &[u8],
-    unit_ms: i64,
-    relative_to: Option<WallMillis>,
-) -> Result<i64, Reply> {
-    let number = integer(text)?;
-    if number <= 0 {
-        return Err(invalid_expire(spec));
-    }
-    absolute(number, unit_ms, relative_to).ok_or_else(|| invalid_expire(spec))
-}
-
-fn absolute(number: i64, unit_ms: i64, relative_to: Option<WallMillis>) -> Option<i64> {
-    let millis = number.checked_mul(unit_ms)?;
-    match relative_to {
-        Some(now) => millis.checked_add(i64::try_from(now.0).ok()?),
-        None => Some(millis),
-    }
 }
 
 /// `SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
@@ -313,21 +305,29 @@ fn decode_set(spec: &Spec, args: &[&[u8]], mut header: Header) -> Result<Command
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`.
 fn decode_getex(spec: &Spec, args: &[&[u8]], getex: Header) -> Result<Command, Reply> {
     let (at, header) = (getex.at, |op| Header { op, ..getex });
-    let is = |name: &[u8]| args[2].eq_ignore_ascii_case(name);
-    let (unit_ms, relative_to) = match args.len() {
-        2 if getex.tag.is_some() => return Ok(with_flags(getex, getex::KEEP).encode(&args[1..2])),
-        // Nothing is changed.
-        2 => return Ok(header(Op::Get).encode(&args[1..2])),
-        3 if is(b"persist") => {
+    let Some(&option) = args.get(2) else {
+        // Nothing is changed, but a session saves the reply.
+        let header =
+            if getex.tag.is_some() { with_flags(getex, getex::KEEP) } else { header(Op::Get) };
+        return Ok(header.encode(&args[1..2]));
+    };
+    let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
+    // The same option again replaces the first, as in Redis.
+    let words = if is(b"persist") { 1 } else { 2 };
+    if !args[2..].chunks(words).all(|again| again.len() == words && is(again[0])) {
+        return Err(Reply::error(SYNTAX));
+    }
+    let (unit_ms, relative_to) = match () {
+        () if is(b"persist") => {
             return Ok(with_flags(header(Op::GetEx), getex::PERSIST).encode(&args[1..2]));
         }
-        4 if is(b"ex") => (1000, Some(at)),
-        4 if is(b"px") => (1, Some(at)),
-        4 if is(b"exat") => (1000, None),
-        4 if is(b"pxat") => (1, None),
-        _ => return Err(Reply::error(SYNTAX)),
+        () if is(b"ex") => (1000, Some(at)),
+        () if is(b"px") => (1, Some(at)),
+        () if is(b"exat") => (1000, None),
+        () if is(b"pxat") => (1, None),
+        () => return Err(Reply::error(SYNTAX)),
     };
-    let expires_at = positive_expiry(spec, args[3], unit_ms, relative_to)?;
+    let expires_at = positive_expiry(spec, args[args.len() - 1], unit_ms, relative_to)?;
     let header = Header { expires_at, ..header(Op::GetEx) };
     Ok(with_flags(header, time_to_live(relative_to)).encode(&args[1..2]))
 }

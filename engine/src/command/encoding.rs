@@ -9,9 +9,10 @@ use std::ops::Range;
 
 use coracle_raft::Payload;
 
+use crate::command::field::{self, Action};
 pub(crate) use crate::command::op::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
-use crate::command::{Access, Command, two_phase};
+use crate::command::{Access, Command, VALUE_BYTES_MAX, two_phase};
 use crate::{SlotId, WallMillis};
 
 /// Bytes before the first argument.
@@ -37,6 +38,8 @@ pub(crate) mod set {
     pub(crate) const KEEP_TTL: u8 = 8;
     /// Reply with 1 or 0 (`SETNX`).
     pub(crate) const COUNT: u8 = 16;
+    /// Reply with `BUSYKEY` if the key exists (`RESTORE`).
+    pub(crate) const BUSY: u8 = 32;
 }
 
 /// Flags of [`Op::Expire`].
@@ -241,7 +244,11 @@ impl<'a> View<'a> {
         }
         let numbers_fit = match view.op {
             Op::IncrBy | Op::NewClient => view.arg(1).len() == 8,
-            Op::GetRange => view.arg(1).len() == 8 && view.arg(2).len() == 8,
+            Op::GetRange | Op::BitCount | Op::BitPos => {
+                view.arg(1).len() == 8 && view.arg(2).len() == 8
+            }
+            Op::BitField | Op::BitFieldRead => field::are_fields(view.arg(1), VALUE_BYTES_MAX),
+            Op::Lcs => view.arg(2).len() == 8,
             Op::SetRange | Op::Unchanged => view.arg(1).len() == 8,
             Op::Scan => view.arg(0).len() == 8 && view.arg(1).len() == 8,
             Op::RandomKey => view.arg(0).len() == 8,
@@ -356,7 +363,7 @@ impl<'a> View<'a> {
     /// Whether the reply has values of its keys in it.
     pub(crate) fn shows_values(&self) -> bool {
         match self.op {
-            Op::Get | Op::MGet | Op::GetRange | Op::GetDel | Op::GetEx => true,
+            Op::Get | Op::MGet | Op::GetRange | Op::GetDel | Op::GetEx | Op::Dump => true,
             Op::Fetch => self.expires_at > 0,
             Op::Set => self.flags & set::GET != 0,
             _ => self.parts().any(|part| part.shows_values()),
@@ -366,6 +373,27 @@ impl<'a> View<'a> {
     /// Whether applying it can make the store larger.
     pub(crate) fn adds_memory(&self) -> bool {
         self.op.adds_memory() || self.parts().any(|part| part.op.adds_memory())
+    }
+
+    /// How long a value must be for a command that writes at fixed places; 0 for any other.
+    pub(crate) fn written_end(&self) -> usize {
+        match self.op {
+            Op::SetRange => usize::try_from(self.number(1)).unwrap_or(0) + self.arg(2).len(),
+            Op::BitField => {
+                let writes = field::fields(self.arg(1)).filter(|field| field.action != Action::Get);
+                writes.map(|field| field.end_bytes()).max().unwrap_or(0)
+            }
+            _ => 0,
+        }
+    }
+
+    /// Whether nodes of a cluster without a configuration may not know it, or a part of it.
+    pub(crate) fn needs_configuration(&self) -> bool {
+        match self.op {
+            Op::Set => self.flags & set::BUSY != 0,
+            Op::BitField | Op::Describe => true,
+            op => op.is_derived() || self.parts().any(|part| part.needs_configuration()),
+        }
     }
 
     /// Milliseconds that a key is to live, if the expiry was given like that.
@@ -391,6 +419,7 @@ impl<'a> View<'a> {
             0 if self.op.spans_group() || self.op.has_parts() || self.op.is_two_phase() => (1, 0),
             0 => (1, 1),
             _ if self.op == Op::Script => (1, self.counted_keys()),
+            _ if self.op == Op::Lcs => (1, 2),
             step => (step, usize::MAX),
         };
         self.args().skip(self.op.leading_args()).step_by(step).take(take)

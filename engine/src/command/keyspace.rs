@@ -1,7 +1,8 @@
 //! From a client's arguments to commands on the whole keyspace.
 
+use crate::command::arguments::SYNTAX;
 use crate::command::cursor::Cursor;
-use crate::command::decode::{NOT_AN_INTEGER, SYNTAX, parse_integer};
+use crate::command::decode::{NOT_AN_INTEGER, parse_integer};
 use crate::command::encoding::{Header, Op, scan};
 use crate::command::{Command, CommandId, Spec};
 use crate::{Reply, SlotId, WallMillis};

@@ -1,12 +1,17 @@
 //! Commands: one static table for dispatch, arity, key positions and documentation; the decoder
 //! from client arguments; the encoding that goes through the log.
 
+mod arguments;
+pub(crate) mod bits;
 mod controller;
 pub(crate) mod cursor;
 pub(crate) mod decimal;
 mod decode;
 pub mod docs;
+pub(crate) mod dump;
 pub(crate) mod encoding;
+pub(crate) mod field;
+pub(crate) mod generic;
 pub(crate) mod glob;
 mod keyspace;
 mod once;

@@ -111,6 +111,18 @@ ops! {
     Time = 32 Write args 0..=0,
     /// As [`Op::IncrBy`], on the counter of client ids. The client gets the id for the count.
     NewClient = 33 Write args 2..=2,
+    /// `key fields`, see [`crate::command::field::Field`].
+    BitField = 50 Write args 2..=2,
+    /// The same with fields that are only read.
+    BitFieldRead = 51 Read args 2..=2,
+    /// `key start end`, the numbers as 8 bytes each, with flags.
+    BitCount = 52 Read args 3..=3,
+    /// `key start end`, the numbers as 8 bytes each, with flags.
+    BitPos = 53 Read args 3..=3,
+    /// `key`.
+    Dump = 54 Read args 1..=1,
+    /// `key`, with a flag for what is asked about it.
+    Describe = 55 Read args 1..=1,
 
     // From a coordinator to the leader of a shard, see `two_phase`.
     /// `[ticket] key…`: versions and expiries of keys of one shard, and the values of as many as
@@ -130,6 +142,14 @@ ops! {
     // Only for a coordinator, see `Op::needs_coordinator`.
     /// `body key… argument…`, with the number of keys in place of the expiry.
     Script = 40 Write args 1..=u32::MAX,
+    /// `source destination`, with flags.
+    Rename = 56 Write args 2..=2,
+    /// `source destination`, with flags.
+    Copy = 57 Write args 2..=2,
+    /// `destination source…`, with a flag for the operation.
+    BitOp = 58 Write args 2..=u32::MAX,
+    /// `key key length`, with flags; the length of the shortest match to show as 8 bytes.
+    Lcs = 59 Read args 3..=3,
 }
 
 impl Op {
@@ -137,6 +157,7 @@ impl Op {
     pub(super) const fn key_step(self) -> usize {
         match self {
             Self::Del | Self::Exists | Self::MGet | Self::Version | Self::Fetch | Self::Script => 1,
+            Self::Rename | Self::Copy | Self::BitOp | Self::Lcs => 1,
             Self::MSet | Self::MSetNx => 2,
             _ => 0,
         }
@@ -145,6 +166,16 @@ impl Op {
     /// Whether it concerns a whole group, not some keys.
     pub(crate) const fn spans_group(self) -> bool {
         matches!(self, Self::Scan | Self::Size | Self::RandomKey | Self::Flush | Self::Keys)
+    }
+
+    /// Whether it is a read whose reply is computed from the bytes of one value.
+    pub(crate) const fn is_derived(self) -> bool {
+        matches!(self, Self::BitFieldRead | Self::BitCount | Self::BitPos | Self::Dump)
+    }
+
+    /// Whether it changes a part of a value, and so needs the old bytes.
+    pub(crate) const fn edits_value(self) -> bool {
+        matches!(self, Self::Append | Self::SetRange | Self::BitField)
     }
 
     /// Whether it is several commands for the leader of their bucket.
@@ -175,12 +206,12 @@ impl Op {
     /// Whether only a [`Workspace`](crate::Workspace) executes it, wherever its keys are. It
     /// reaches no log and no other node.
     pub(crate) const fn needs_coordinator(self) -> bool {
-        matches!(self, Self::Script)
+        matches!(self, Self::Script | Self::Rename | Self::Copy | Self::BitOp | Self::Lcs)
     }
 
     /// Whether it may take too long for a core, so that it is handed out as a [`Job`](crate::Job).
     pub(crate) const fn is_slow(self) -> bool {
-        matches!(self, Self::Script)
+        matches!(self, Self::Script | Self::Lcs)
     }
 
     /// Whether what it does or answers depends on the bytes or the lengths of its keys' values.
@@ -220,6 +251,7 @@ impl Op {
                 | Self::MSet
                 | Self::MSetNx
                 | Self::SetRange
+                | Self::BitField
         )
     }
 }

@@ -338,6 +338,41 @@ commands! {
         flags["write" "denyoom"] acl["@write" "@string" "@slow"] tips[]
         "string" "2.6.0" "key milliseconds value"
         "Sets the string value and the time to live in milliseconds of a key.";
+    Lcs "lcs" -3 Data keys(1, 2, 1)
+        flags["readonly"] acl["@read" "@string" "@slow"] tips[]
+        "string" "7.0.0" "key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]"
+        "Finds the longest common subsequence of two values.";
+
+    // Bits.
+    GetBit "getbit" 3 Data keys(1, 1, 1)
+        flags["readonly" "fast"] acl["@read" "@bitmap" "@fast"] tips[]
+        "bitmap" "2.2.0" "key offset"
+        "Returns one bit of a value.";
+    SetBit "setbit" 4 Data keys(1, 1, 1)
+        flags["write" "denyoom"] acl["@write" "@bitmap" "@slow"] tips[]
+        "bitmap" "2.2.0" "key offset value"
+        "Sets or clears one bit of a value and returns the old bit. The value grows as needed.";
+    BitCount "bitcount" -2 Data keys(1, 1, 1)
+        flags["readonly"] acl["@read" "@bitmap" "@slow"] tips[]
+        "bitmap" "2.6.0" "key [start end [BYTE | BIT]]"
+        "Counts the set bits of a value.";
+    BitPos "bitpos" -3 Data keys(1, 1, 1)
+        flags["readonly"] acl["@read" "@bitmap" "@slow"] tips[]
+        "bitmap" "2.8.7" "key bit [start [end [BYTE | BIT]]]"
+        "Finds the first set or clear bit of a value.";
+    BitField "bitfield" -2 Data keys(1, 1, 1)
+        flags["write" "denyoom"] acl["@write" "@bitmap" "@slow"] tips[]
+        "bitmap" "3.2.0"
+        "key [GET type offset | SET type offset n | INCRBY type offset n | OVERFLOW mode ...]"
+        "Reads and changes integers of any width within a value.";
+    BitFieldRo "bitfield_ro" -2 Data keys(1, 1, 1)
+        flags["readonly" "fast"] acl["@read" "@bitmap" "@fast"] tips[]
+        "bitmap" "6.0.0" "key [GET type offset ...]"
+        "Reads integers of any width within a value.";
+    BitOp "bitop" -4 Data keys(2, -1, 1)
+        flags["write" "denyoom"] acl["@write" "@bitmap" "@slow"] tips[]
+        "bitmap" "2.6.0" "AND | OR | XOR | NOT destination key [key ...]"
+        "Combines values bit by bit and stores the result.";
 
     // Keys.
     Del "del" -2 Data keys(1, -1, 1)
@@ -400,6 +435,34 @@ commands! {
         flags["write" "fast"] acl["@keyspace" "@write" "@fast"] tips[]
         "generic" "2.2.0" "key"
         "Removes the time to live of a key.";
+    Rename "rename" 3 Data keys(1, 2, 1)
+        flags["write"] acl["@keyspace" "@write" "@slow"] tips[]
+        "generic" "1.0.0" "key newkey"
+        "Moves a value and its time to live to another key, which it overwrites.";
+    RenameNx "renamenx" 3 Data keys(1, 2, 1)
+        flags["write" "fast"] acl["@keyspace" "@write" "@fast"] tips[]
+        "generic" "1.0.0" "key newkey"
+        "Renames a key only when the new one does not exist.";
+    Copy "copy" -3 Data keys(1, 2, 1)
+        flags["write" "denyoom"] acl["@keyspace" "@write" "@slow"] tips[]
+        "generic" "6.2.0" "source destination [DB 0] [REPLACE]"
+        "Copies a value and its time to live to another key.";
+    Dump "dump" 2 Data keys(1, 1, 1)
+        flags["readonly"] acl["@keyspace" "@read" "@slow"] tips["nondeterministic_output"]
+        "generic" "2.6.0" "key"
+        "Returns a value in the format that RESTORE takes, here or in Redis.";
+    Restore "restore" -4 Data keys(1, 1, 1)
+        flags["write" "denyoom"] acl["@keyspace" "@write" "@slow" "@dangerous"] tips[]
+        "generic" "2.6.0" "key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"
+        "Creates a key from what DUMP returned for a string, here or in Redis.";
+    Object "object" -2 Data keys(2, 2, 1)
+        flags["readonly"] acl["@keyspace" "@read" "@slow"] tips["nondeterministic_output"]
+        "generic" "2.2.3" "ENCODING key | REFCOUNT key | HELP"
+        "Describes the value of a key.";
+    Memory "memory" -2 Data keys(2, 2, 1)
+        flags["readonly"] acl["@read" "@slow"] tips[]
+        "server" "4.0.0" "USAGE key [SAMPLES count] | HELP"
+        "Returns the bytes that a key and its value take.";
 
     // Sessions.
     KvSession "kv.session" 1 Keyspace keys(0, 0, 0)
@@ -500,7 +563,7 @@ mod tests {
         }
     }
 
-    /// Key positions of the three shapes that exist.
+    /// Key positions of the shapes that exist.
     #[test]
     fn key_positions_follow_first_last_and_step() {
         let cases: &[(&str, usize, &[usize])] = &[
@@ -508,6 +571,10 @@ mod tests {
             ("set", 7, &[1]),
             ("mget", 4, &[1, 2, 3]),
             ("mset", 5, &[1, 3]),
+            ("copy", 4, &[1, 2]),
+            ("bitop", 5, &[2, 3, 4]),
+            ("object", 3, &[2]),
+            ("object", 2, &[]),
             ("ping", 2, &[]),
             ("get", 1, &[]),
         ];

@@ -271,7 +271,7 @@ impl Core {
                 || command.needs_coordinator()
                 || command.changes_and_shows()
                 || !is_for_leader
-                || self.ctx.session_refusal(command).is_some();
+                || self.ctx.version_refusal(command).is_some();
             let is_forwarded = *via == Via::Plain && led.is_none();
             let bytes = command.payload().len();
             if let Some(before) = buckets.get_mut(&bucket) {

@@ -121,7 +121,7 @@ impl Core {
         if command.needs_coordinator() {
             return Some(Reply::error("ERR malformed command"));
         }
-        self.ctx.session_refusal(command)
+        self.ctx.version_refusal(command)
     }
 
     /// Whether this follower may serve the read by asking the leader for a read index.
@@ -302,7 +302,19 @@ impl Context {
         }
     }
 
-    /// Why a command of a session must reach no log, and no other node.
+    /// Why a command must reach no log, and no other node.
+    pub(super) fn version_refusal(&self, command: &Command) -> Option<Reply> {
+        // An old node would pass over the entry, and hold something else from then on.
+        if self.config.map.number() == 0 && command.view().needs_configuration() {
+            return Some(Reply::error(
+                "TRYAGAIN this command works once all nodes have started with this version; see \
+                 'coracle ctl status'",
+            ));
+        }
+        self.session_refusal(command)
+    }
+
+    /// The same for a command of a session.
     pub(super) fn session_refusal(&self, command: &Command) -> Option<Reply> {
         if !command.has_tag() && command.op() != Op::NewClient {
             return None;

@@ -25,10 +25,9 @@ impl LogCommand<'_> {
     /// Whether the command needs the bytes of a value that are not in memory.
     pub(super) fn missing(&self, bucket: &Bucket, values: &mut Values<'_>) -> Result<(), Wanted> {
         let needed = match self.view.op {
-            Op::Append | Op::SetRange => true,
             Op::GetDel | Op::GetEx => self.asked,
             Op::Set => self.asked && self.view.flags & set::GET != 0,
-            _ => false,
+            op => op.edits_value(),
         };
         if !needed {
             return Ok(());

@@ -1,7 +1,11 @@
 //! What commands do to a bucket and what they answer.
 
+mod bits;
+mod derived;
+mod effort;
 pub(crate) mod fetch;
 mod keys;
+mod lcs;
 pub(crate) mod log_command;
 mod once;
 pub(crate) mod read;
@@ -9,6 +13,7 @@ pub(crate) mod scan;
 pub(crate) mod transaction;
 mod two_phase;
 pub(crate) mod values;
+mod whole_values;
 pub(crate) mod workspace;
 mod write;
 

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use crate::Reply;
-use crate::command::VALUE_BYTES_MAX;
-use crate::command::encoding::Op;
+use crate::command::encoding::{Op, View};
+use crate::command::{VALUE_BYTES_MAX, field};
 use crate::execute::log_command::LogCommand;
 use crate::execute::read::REPLY_BYTES_MAX;
-use crate::store::{Attempt, Bucket};
+use crate::store::{Attempt, Bucket, REPLY_BYTES};
 use crate::values::located::Wanted;
 
-/// What the reply to a command counts as beside values. Limits depend on it, so it is a part of the
-/// format of the log.
-pub(super) const REPLY_BYTES: usize = 128;
+/// What each number in the reply to a `BITFIELD` counts as: a part of the format of the log.
+const FIELD_BYTES: usize = 9;
 
 /// Calls `run` for a command without a session, and for the first attempt of any other.
 pub(super) fn execute(
@@ -37,12 +36,18 @@ fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
     let view = &command.view;
     let old = |key| bucket.get(key, command.clock).map_or(0, |item| item.value.len());
     if view.op != Op::Exec {
-        return REPLY_BYTES + if view.shows_values() { old(view.key()) } else { 0 };
+        return REPLY_BYTES
+            + field_bytes(view)
+            + if view.shows_values() { old(view.key()) } else { 0 };
     }
     let (mut lengths, mut values) = (BTreeMap::new(), 0);
     for part in view.parts() {
-        let offset = if part.op == Op::SetRange { part.number(1).unsigned_abs() } else { 0 };
-        let growth = if part.adds_memory() { offset as usize + part.bytes().len() } else { 0 };
+        let offset = match part.op {
+            Op::SetRange => part.number(1).unsigned_abs() as usize,
+            _ => part.written_end(),
+        };
+        let growth = if part.adds_memory() { offset + part.bytes().len() } else { 0 };
+        values += field_bytes(&part);
         for key in part.keys() {
             let len = lengths.entry(key).or_insert_with(|| old(key));
             values += if part.shows_values() { *len } else { 0 };
@@ -51,4 +56,11 @@ fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
     }
     let overhead = REPLY_BYTES * view.parts().count();
     overhead + (values + 8 * view.keys().count()).min(REPLY_BYTES_MAX)
+}
+
+fn field_bytes(view: &View<'_>) -> usize {
+    match view.op {
+        Op::BitField | Op::BitFieldRead => FIELD_BYTES * field::fields(view.arg(1)).len(),
+        _ => 0,
+    }
 }

@@ -4,6 +4,7 @@ use std::mem;
 use std::ops::Range;
 
 use crate::command::encoding::{Op, View, ttl};
+use crate::execute::derived;
 use crate::execute::fetch;
 use crate::execute::keys::Keys;
 use crate::execute::values::{FOREIGN_SLOT, Values};
@@ -24,6 +25,8 @@ pub(crate) struct PartialReply {
     reply: Reply,
     /// Only this much of the value is wanted.
     part: Option<Range<usize>>,
+    /// The encoded read, if its reply is computed from the value.
+    derived: Option<Box<[u8]>>,
     /// The indexes in a list of what is missing; a single value is at 0.
     missing: Vec<(usize, Wanted)>,
 }
@@ -38,7 +41,7 @@ impl PartialReply {
         if missing.is_empty() {
             return Ok(reply);
         }
-        Err(ReadBlocked::Cold(Self { reply, part: None, missing }))
+        Err(ReadBlocked::Cold(Self { reply, part: None, derived: None, missing }))
     }
 
     /// Takes out what is to be read.
@@ -48,6 +51,11 @@ impl PartialReply {
 
     /// A value has been read.
     pub(crate) fn put(&mut self, at: usize, value: Slice) {
+        if let Some(command) = self.derived.take() {
+            let view = View::parse(&command).expect("it was checked before");
+            self.reply = derived::answer(&view, Some(value.bytes()));
+            return;
+        }
         let value = match self.part.take() {
             Some(part) => value.part(part),
             None => value,
@@ -101,7 +109,9 @@ pub(super) fn read_bucket(
 ) -> Result<Reply, ReadBlocked> {
     let get = |key: &[u8]| readable(bucket.get(key, clock), now);
     let cold_part = |wanted, part| {
-        ReadBlocked::Cold(PartialReply { reply: Reply::Null, part, missing: vec![(0, wanted)] })
+        let (derived, missing) =
+            (view.op.is_derived().then(|| view.bytes().into()), vec![(0, wanted)]);
+        ReadBlocked::Cold(PartialReply { reply: Reply::Null, part, derived, missing })
     };
     let cold = |wanted| cold_part(wanted, None);
     let one = || get(view.key());
@@ -147,6 +157,13 @@ pub(super) fn read_bucket(
             }
             None => Reply::Bulk(Vec::new()),
         },
+        op if op.is_derived() => match one()? {
+            Some(item) => {
+                values.derive(item, |value| derived::answer(view, Some(value))).map_err(cold)?
+            }
+            None => derived::answer(view, None),
+        },
+        Op::Describe => one()?.map_or(Reply::Null, |item| derived::description(view.flags, item)),
         Op::Ttl => match one()? {
             None => Reply::Integer(-2),
             Some(item) if item.expires_at == 0 => Reply::Integer(-1),

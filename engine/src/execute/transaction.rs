@@ -11,6 +11,7 @@ use coracle_raft::Payload;
 use crate::Reply;
 use crate::command::encoding::{Op, View};
 use crate::command::{Access, VALUE_BYTES_MAX};
+use crate::execute::effort::Effort;
 use crate::execute::log_command::LogCommand;
 use crate::execute::read::REPLY_BYTES_MAX;
 use crate::execute::values::Values;
@@ -18,8 +19,8 @@ use crate::execute::{read, write};
 use crate::store::Bucket;
 use crate::values::located::{Fetched, Wanted};
 
-/// Bytes of old values that one transaction may need, with what `SETRANGE` adds to them: all of
-/// them are in memory at once.
+/// Bytes of old values that one transaction may need, with what `SETRANGE` and `BITFIELD` add to
+/// them: all of them are in memory at once.
 pub(crate) const OLD_BYTES_MAX: usize = REPLY_BYTES_MAX;
 
 /// Executes the parts of an [`Op::Exec`], or changes nothing if values must be read first.
@@ -42,7 +43,7 @@ pub(super) fn execute(
         )));
     };
     let mut values = Values { cache: values.cache, raft: values.raft, fetched: &old };
-    let (mut replies, mut bytes) = (Vec::new(), 0);
+    let (mut replies, mut bytes, mut effort) = (Vec::new(), 0, Effort::default());
     for part in command.view.parts().filter(|part| part.op != Op::Unchanged) {
         let asked = command.asked && bytes <= REPLY_BYTES_MAX;
         let reply = match part.op.access() {
@@ -51,8 +52,11 @@ pub(super) fn execute(
             }
             Access::Read if asked => {
                 let clock = command.clock;
-                read::read_bucket(bucket, clock, &mut values, &part, clock)
-                    .unwrap_or_else(|_| Reply::uncertain("a value cannot be read on this replica"))
+                effort.spend(bucket, clock, &part).err().unwrap_or_else(|| {
+                    read::read_bucket(bucket, clock, &mut values, &part, clock).unwrap_or_else(
+                        |_| Reply::uncertain("a value cannot be read on this replica"),
+                    )
+                })
             }
             Access::Read => Reply::Null,
         };
@@ -89,8 +93,8 @@ fn gather(
     // How long the values are, as far as it matters.
     let (mut lengths, mut bytes) = (BTreeMap::new(), 0);
     for part in command.view.parts() {
-        let changes = matches!(part.op, Op::Append | Op::SetRange);
-        if !changes && !part.shows_values() {
+        let changes = part.op.edits_value();
+        if !changes && !part.shows_values() && !part.op.is_derived() {
             continue;
         }
         for key in part.keys() {
@@ -100,12 +104,9 @@ fn gather(
                 bytes += old_len;
                 old_len
             });
-            if part.op == Op::SetRange {
-                let end = usize::try_from(part.number(1)).unwrap_or(0) + part.arg(2).len();
-                let grown = end.min(VALUE_BYTES_MAX).max(*len);
-                bytes += grown - *len;
-                *len = grown;
-            }
+            let grown = part.written_end().min(VALUE_BYTES_MAX).max(*len);
+            bytes += grown - *len;
+            *len = grown;
             let Some(item) = item else { continue };
             let located = item.value.located().filter(|_| changes || command.asked);
             let Some(located) = located else { continue };

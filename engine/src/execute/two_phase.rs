@@ -8,10 +8,9 @@ use crate::command::Command;
 use crate::command::encoding::{Op, View, set};
 use crate::command::two_phase::{AGAIN, COMMIT, Ticket, UNACKNOWLEDGED, Verdict, decode_slots};
 use crate::execute::log_command::LogCommand;
-use crate::execute::once::REPLY_BYTES;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
-use crate::store::{Attempt, Bucket, Item, Key, Value, decode_reply};
+use crate::store::{Attempt, Bucket, Item, Key, REPLY_BYTES, Value, decode_reply};
 
 /// Executes an entry, or the share that this bucket has in it.
 pub(super) fn execute(

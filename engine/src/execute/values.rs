@@ -53,7 +53,22 @@ impl Values<'_> {
                 Some(slice) => Reply::Value(slice),
                 None => not_there(),
             },
-            Value::Missing(_) => Reply::uncertain("its old value cannot be read on this replica"),
+            Value::Missing(_) => unknown_here(),
+        })
+    }
+
+    /// A reply that is computed from the bytes of a value, without a copy of them.
+    pub(super) fn derive(
+        &mut self,
+        item: &Item,
+        answer: impl FnOnce(&[u8]) -> Reply,
+    ) -> Result<Reply, Wanted> {
+        if let Value::Memory(bytes) = &item.value {
+            return Ok(answer(bytes));
+        }
+        Ok(match self.reply(item)? {
+            Reply::Value(slice) => answer(slice.bytes()),
+            error => error,
         })
     }
 
@@ -78,6 +93,11 @@ impl Values<'_> {
             self.cache.remove(located.location);
         }
     }
+}
+
+/// The reply of a write that tells of a [`Value::Missing`].
+pub(super) fn unknown_here() -> Reply {
+    Reply::uncertain("its old value cannot be read on this replica")
 }
 
 pub(super) fn not_there() -> Reply {

@@ -9,12 +9,13 @@ use coracle_raft::{LogIndex, Payload};
 
 use crate::command::encoding::{Header, Op, TIMED, View, set};
 use crate::command::{Access, Command, Scope, Script, decode_spec, lookup, unknown_command};
+use crate::execute::effort::Effort;
 use crate::execute::fetch::Found;
 use crate::execute::keys::Keys;
 use crate::execute::log_command::LogCommand;
 use crate::execute::read::{REPLY_BYTES_MAX, read_bucket, too_long, version};
 use crate::execute::values::Values;
-use crate::execute::write;
+use crate::execute::{whole_values, write};
 use crate::store::{Item, Key, LOG_TIME, LogClock, Value};
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
@@ -64,6 +65,7 @@ pub struct Workspace {
     cache: Cache,
     /// The script that runs must not write.
     is_read_only: bool,
+    effort: Effort,
 }
 
 impl fmt::Debug for Workspace {
@@ -90,7 +92,7 @@ impl Workspace {
         }
         let clock = LogClock { log: 0, ahead: Some(wall.cast_signed()) };
         let cache = Cache::new(0, RandomState::with_seeds(1, 2, 3, 4));
-        Self { copies, clock, cache, is_read_only: false }
+        Self { copies, clock, cache, is_read_only: false, effort: Effort::default() }
     }
 
     /// Executes a command of a script. `args[0]` is its name.
@@ -174,7 +176,13 @@ impl Workspace {
 
     /// Executes one command that has no parts and is no script.
     fn execute(&mut self, view: &View<'_>) -> Reply {
-        let Self { copies, clock, cache, .. } = self;
+        let Self { copies, clock, cache, effort, .. } = self;
+        if let Err(refusal) = effort.spend(copies, *clock, view) {
+            return refusal;
+        }
+        if view.op.needs_coordinator() {
+            return whole_values::execute(copies, *clock, view, WRITTEN);
+        }
         let mut values = Values { cache, raft: None, fetched: &Fetched::new() };
         if view.op.access() == Access::Read {
             let reply = read_bucket(copies, *clock, &mut values, view, *clock);

@@ -5,9 +5,10 @@ use crate::Reply;
 use crate::command::decimal::Decimal;
 use crate::command::encoding::{Op, TIMED, expire, getex, set};
 use crate::command::{NOT_A_FLOAT, NOT_AN_INTEGER, TOO_LONG, VALUE_BYTES_MAX, parse_integer};
+use crate::execute::bits;
 use crate::execute::keys::Keys;
 use crate::execute::log_command::LogCommand;
-use crate::execute::values::{Values, not_there};
+use crate::execute::values::{Values, not_there, unknown_here};
 use crate::planted::{Bug, planted};
 use crate::store::{Bucket, Item, Key, SMALL_VALUE_BYTES, Value};
 use crate::values::located::Located;
@@ -50,6 +51,7 @@ impl<K: Keys> Write<'_, '_, K> {
             Op::Append => self.append(),
             Op::IncrBy | Op::NewClient => self.incr_by(),
             Op::SetRange => self.set_range(),
+            Op::BitField => self.bit_field(),
             Op::Del if planted(Bug::UnaskedDeleteSkipped) && !self.command.asked => Reply::OK,
             Op::Del => Reply::count(view.keys().filter(|key| self.remove(key)).count()),
             Op::GetDel => {
@@ -92,6 +94,11 @@ impl<K: Keys> Write<'_, '_, K> {
             | Op::Unchanged
             | Op::Reads
             | Op::Fetch
+            | Op::BitFieldRead
+            | Op::BitCount
+            | Op::BitPos
+            | Op::Dump
+            | Op::Describe
             | Op::Version => Reply::error("ERR a read stands in the log"),
             Op::Clock
             | Op::Time
@@ -104,6 +111,10 @@ impl<K: Keys> Write<'_, '_, K> {
             | Op::Decide
             | Op::Finish
             | Op::Forget
+            | Op::Rename
+            | Op::Copy
+            | Op::BitOp
+            | Op::Lcs
             | Op::Script => Reply::error("ERR not a command on one bucket"),
         }
     }
@@ -191,6 +202,9 @@ impl<K: Keys> Write<'_, '_, K> {
         let reply = match () {
             () if has(set::GET) => self.old(key),
             () if has(set::COUNT) => Reply::Integer(i64::from(!refused)),
+            () if refused && has(set::BUSY) => {
+                Reply::error("BUSYKEY Target key name already exists.")
+            }
             () if refused => Reply::Null,
             () => Reply::OK,
         };
@@ -316,25 +330,41 @@ impl<K: Keys> Write<'_, '_, K> {
             return Reply::error(TOO_LONG);
         }
         let len = len.max(range.end);
-        if old.is_some_and(|old| old.value.is_missing()) {
-            self.put_missing(key, len);
-            return Reply::count(len);
+        self.edit(key, len, |value| value[range].copy_from_slice(bytes));
+        Reply::count(len)
+    }
+
+    /// Whatever the bits are, the key gets a new version: a replica may not know them.
+    fn bit_field(&mut self) -> Reply {
+        let LogCommand { view, clock, .. } = self.command;
+        let (key, end) = (view.key(), view.written_end());
+        let read = |value: &[u8]| bits::read_fields(&view, value);
+        match self.bucket.get(key, clock) {
+            None if end == 0 => read(&[]),
+            Some(old) if end == 0 => self.values.derive(old, read).unwrap_or_else(|_| not_there()),
+            old => {
+                let len = old.map_or(0, |old| old.value.len()).max(end);
+                let mut reply = None;
+                self.edit(key, len, |value| reply = Some(bits::write_fields(&view, value)));
+                reply.unwrap_or_else(unknown_here)
+            }
         }
-        if old.is_some_and(|old| matches!(old.value, Value::Memory(_))) {
-            self.change(key, |value| {
-                value.resize(len, 0);
-                value[range].copy_from_slice(bytes);
-            });
-            return Reply::count(len);
-        }
-        let mut value = match old {
+    }
+
+    /// Fills a value up to `len` with zeros, and changes it if this replica knows its bytes.
+    fn edit(&mut self, key: &[u8], len: usize, change: impl FnOnce(&mut [u8])) {
+        let change = |value: &mut Vec<u8>| {
+            value.resize(len, 0);
+            change(value);
+        };
+        let mut value = match self.bucket.get(key, self.command.clock) {
+            Some(old) if old.value.is_missing() => return self.put_missing(key, len),
+            Some(Item { value: Value::Memory(_), .. }) => return self.change(key, change),
             Some(old) => self.values.copy(old, len),
             None => Vec::with_capacity(len),
         };
-        value.resize(len, 0);
-        value[range].copy_from_slice(bytes);
+        change(&mut value);
         self.put_computed(key, value);
-        Reply::count(len)
     }
 
     fn expire(&mut self) -> Reply {

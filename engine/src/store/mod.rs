@@ -30,7 +30,7 @@ pub(crate) use self::deferred_drop::DropQueue;
 pub(crate) use self::digest::item_digest;
 pub(crate) use self::item::{Item, Key, SMALL_VALUE_BYTES, Value};
 pub(crate) use self::prefetch::{PREFETCHED_KEYS, prefetch};
-pub(crate) use self::sessions::{Attempt, decode_reply, encode_reply};
+pub(crate) use self::sessions::{Attempt, REPLY_BYTES, decode_reply, encode_reply};
 pub(crate) use self::table::Walk;
 pub(crate) use self::tables::Tables;
 pub(crate) use self::totals::Totals;

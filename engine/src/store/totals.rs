@@ -55,10 +55,16 @@ impl Totals {
 
     pub(crate) fn of(item: &Item) -> Self {
         let (key, value) = (item.key.bytes().len(), &item.value);
-        let expiry = if item.expires_at == 0 { 0 } else { EXPIRY_BYTES + key };
         let (dirty, listed) =
             if value.is_dirty() { (value.memory_bytes(), DIRTY_BYTES + key) } else { (0, 0) };
-        let memory = ITEM_BYTES + Key::heap_bytes(key) + value.memory_bytes() + expiry + listed;
+        let memory = Self::index_bytes(item) + value.memory_bytes() + listed;
         Self { memory, dirty, data: key + value.len(), keys: 1, ..Self::default() }
+    }
+
+    /// Bytes of memory that an item takes without its value.
+    pub(crate) fn index_bytes(item: &Item) -> usize {
+        let key = item.key.bytes().len();
+        let expiry = if item.expires_at == 0 { 0 } else { EXPIRY_BYTES + key };
+        ITEM_BYTES + Key::heap_bytes(key) + expiry
     }
 }

@@ -43,7 +43,7 @@ impl Session {
     }
 
     fn submit(&mut self, node: u32, number: u64, command: &str) -> Token {
-        let key = command.split(' ').nth(1).unwrap();
+        let key = command.split(' ').nth(if command.starts_with("BITOP") { 2 } else { 1 }).unwrap();
         let line = format!("KV.ONCE {key} {} {number} 0 {command}", self.client);
         let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
         let mut once = Once::parse(&args).unwrap();
@@ -82,10 +82,14 @@ fn every_write_answers_as_without_a_session_and_its_retry_changes_nothing() {
     let writes = "SET @ v,SET @ v GET PX 9000,SET @ v NX,PUT @ v,GETSET @ v,SETNX @ v,SETEX @ 9 v,\
         PSETEX @ 9000 v,APPEND @ v,SETRANGE @ 1 v,INCR @,DECR @,INCRBY @ 2,DECRBY @ 2,\
         INCRBYFLOAT @ 0.5,MSET @ v {@}2 w,MSETNX @ v,GETDEL @,GETEX @,GETEX @ EX 9,GETEX @ PERSIST,\
-        DEL @ {@}2,UNLINK @,EXPIRE @ 9,PEXPIRE @ 0,EXPIREAT @ 1,PEXPIREAT @ 1,PERSIST @";
+        DEL @ {@}2,UNLINK @,EXPIRE @ 9,PEXPIRE @ 0,EXPIREAT @ 1,PEXPIREAT @ 1,PERSIST @,\
+        SETBIT @ 9 1,BITFIELD @ INCRBY u8 3 1 GET i4 0,BITFIELD @ GET u8 0,BITOP XOR @ @ @ @,\
+        COPY {@}0 @,RENAME @ @,RENAMENX @ @";
     for spec in SPECS.iter().filter(|it| it.scope == Scope::Data && it.has_flag("write")) {
         let name = format!("{} ", spec.name.to_uppercase());
-        assert!(name == "KV.ONCE " || writes.split(',').any(|it| it.starts_with(&name)), "{name}");
+        // The payload of `RESTORE` is no text; `tests/like_redis` sends it in sessions.
+        let is_apart = name == "KV.ONCE " || name == "RESTORE ";
+        assert!(is_apart || writes.split(',').any(|it| it.starts_with(&name)), "{name}");
     }
     let (mut session, mut number) = (Session::new(), 0);
     for old in ["5".to_owned(), "x".repeat(200)] {
@@ -229,6 +233,24 @@ fn a_replica_that_lost_the_old_value_still_agrees() {
     session.cluster.run(300);
     assert_eq!(session.cluster.core(addr(3, 0)).stats().values_damaged, 1);
     session.cluster.assert_replicas_agree();
+}
+
+/// The old bit is a number, and saved numbers used to be a part of what replicas compare.
+#[test]
+fn a_replica_that_lost_the_old_bits_still_agrees() {
+    let mut session = Session::new();
+    session.call(&format!("SET k {}", long()));
+    session.cluster.run(100);
+    session.cluster.damage_values(addr(3, 0), b"oldoldold");
+    assert_eq!(session.once(1, 1, "SETBIT k 1 0"), ":1");
+    assert_eq!(
+        session.once(1, 2, "BITFIELD k OVERFLOW FAIL INCRBY u1 2400000 2 GET u8 0"),
+        "[_ :47]"
+    );
+    session.cluster.run(300);
+    assert_eq!(session.cluster.core(addr(3, 0)).stats().values_damaged, 1);
+    session.cluster.assert_replicas_agree();
+    assert_eq!(session.call("STRLEN k"), ":300001");
 }
 
 /// The write was skipped and its retry executed, but a restart executed the first attempt.

@@ -129,7 +129,9 @@ impl Transaction {
             Scope::Data => command::decode_spec(spec, args, now),
             _ => Err(Reply::Error(format!("ERR '{}' is not allowed in a transaction", spec.name))),
         };
-        match checked.and_then(|_| args.iter().try_for_each(|arg| self.grow(arg.len()))) {
+        // The payload of `RESTORE` may be compressed, so that its command is longer.
+        let sent: usize = args.iter().map(|arg| EACH_BYTES + arg.len()).sum();
+        match checked.and_then(|it| self.grow((sent - EACH_BYTES).max(it.payload().len()))) {
             Ok(()) => {
                 let args = args.iter().map(|&arg| arg.into()).collect();
                 self.queue.get_or_insert_default().push(Queued { spec, args });
@@ -189,7 +191,9 @@ impl Transaction {
             self.watched = vec![Watched { key: once.key.to_vec(), version: -1 }];
         }
         self.grow(once.key.len())?;
-        let first = self.queue.iter().flatten().next().map(|queued| &*queued.args[1]);
+        let first = self.queue.iter().flatten().next();
+        let first =
+            first.map(|queued| &*queued.args[queued.spec.first_key.unsigned_abs() as usize]);
         once.check_key(first.or_else(|| Some(&self.watched.first()?.key)))?;
         Ok(transaction_once(&self.watched, commands, now, once.tag))
     }

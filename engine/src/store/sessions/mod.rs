@@ -57,6 +57,8 @@ impl Session {
         let own = mix(0, [self.client, self.acknowledged, self.expires_at]);
         self.replies.iter().fold(own, |digest, saved| {
             let reply = match saved.reply {
+                // It was read from a value, whose bytes a replica may have lacked then.
+                SavedReply::Integer(_) if saved.bytes as usize > REPLY_BYTES => saved.bytes.into(),
                 SavedReply::Integer(number) => number.cast_unsigned(),
                 SavedReply::Ok => u64::MAX,
                 SavedReply::Null => u64::MAX - 1,
@@ -70,6 +72,10 @@ impl Session {
         SESSION_BYTES + self.replies.iter().map(|saved| saved.bytes as usize).sum::<usize>()
     }
 }
+
+/// What the reply to a command counts as beside what it tells of values. Limits depend on it, so it
+/// is a part of the format of the log.
+pub(crate) const REPLY_BYTES: usize = 128;
 
 /// A command of a session, before it is executed.
 #[derive(Clone, Copy, Debug)]

@@ -1,0 +1,40 @@
+//! A limit on the work of commands that go through whole values. A short transaction could
+//! otherwise name one long value often enough to keep its core busy for minutes.
+
+use crate::Reply;
+use crate::command::encoding::{Op, View};
+use crate::execute::keys::Keys;
+use crate::execute::lcs::PAIRS_MAX;
+use crate::store::LogClock;
+
+/// Bytes that one command, transaction or script may go through. Sessions save the refusal on every
+/// replica, so this is a part of the format of the log.
+const BYTES_MAX: usize = 512 << 20;
+
+/// The bytes that were gone through so far.
+#[derive(Debug, Default)]
+pub(super) struct Effort(usize);
+
+impl Effort {
+    /// Counts a command before it is executed. With an error, which is its reply, it must not be.
+    pub(super) fn spend(
+        &mut self,
+        keys: &impl Keys,
+        clock: LogClock,
+        view: &View<'_>,
+    ) -> Result<(), Reply> {
+        let lengths = view.keys().map(|key| keys.get(key, clock).map_or(0, |it| it.value.len()));
+        self.0 += match view.op {
+            Op::BitCount | Op::BitPos | Op::Dump | Op::Copy | Op::BitOp => lengths.sum(),
+            Op::Lcs => lengths.product::<usize>().min(PAIRS_MAX),
+            _ => return Ok(()),
+        };
+        if self.0 <= BYTES_MAX {
+            return Ok(());
+        }
+        Err(Reply::Error(format!(
+            "ERR not executed: one command, transaction or script may go through {BYTES_MAX} bytes \
+             of values; split it"
+        )))
+    }
+}

@@ -1,0 +1,128 @@
+//! Coracle against a real Redis server: the same commands get the same replies, byte for byte, but
+//! for the differences that `differences.rs` names.
+
+#[path = "../common/mod.rs"]
+mod common;
+mod differences;
+mod episode;
+mod generate;
+mod redis;
+mod wire;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use common::client::{Client, text};
+use common::{Cluster, Options, wait_until};
+use coracle_engine::Reply;
+use coracle_engine::command::{CommandId, SPECS, Scope, VALUE_BYTES_MAX, lookup};
+use episode::{End, Episode};
+use generate::Generator;
+use redis::Redis;
+
+/// The seeds that are run, unless `LIKE_REDIS_SEEDS` gives others in the same notation.
+const SEEDS: Range<u64> = 0..48;
+
+/// Keys of one bucket, and keys of all shards.
+const KEYS: [&[&str]; 3] = [
+    &["{a}1", "{a}2", "{a}3", "{a}4"],
+    &["a", "b", "c", "d"],
+    &["{a}1", "{a}2", "b", "c", "d", "e", "f"],
+];
+
+/// One node, so that no election can leave the outcome of a command open. Its shards are on two
+/// cores.
+fn servers(test: &str) -> Option<(Cluster, Redis)> {
+    let mut cluster = Cluster::start(&Options { cores: 2, ..Options::single() });
+    let redis = Redis::start(test, cluster.free_ports().plain)?;
+    let mut client = cluster.nodes[0].client();
+    wait_until("there is a configuration", || {
+        matches!(client.run("KV.SESSION"), Reply::Integer(_))
+    });
+    Some((cluster, redis))
+}
+
+/// The payload that a server makes of a value.
+fn dump(server: &mut Client, value: &[u8]) -> Vec<u8> {
+    assert_eq!(server.call(&[b"SET", &b"dumped"[..], value]).expect("a reply"), Reply::OK);
+    let Reply::Bulk(payload) = server.run("DUMP dumped") else { panic!("no payload") };
+    payload
+}
+
+#[test]
+fn random_commands_are_answered_as_by_redis() {
+    let Some((cluster, redis)) = servers("random_commands_are_answered_as_by_redis") else {
+        return;
+    };
+    let mut client = Client::connect(redis.port).expect("it serves");
+    let mut values = Generator::new(0, KEYS[0], &[]);
+    let payloads: Vec<_> = (0..40).map(|_| dump(&mut client, &values.value())).collect();
+    assert_eq!(client.run("CONFIG SET rdbcompression no"), Reply::OK);
+
+    let seeds = std::env::var("LIKE_REDIS_SEEDS").map_or(SEEDS, |range| {
+        let (first, end) = range.split_once("..").expect("a range such as 0..100");
+        first.parse().expect("a number")..end.parse().expect("a number")
+    });
+    let count = seeds.end - seeds.start;
+    let (mut compared, mut differences, mut parted) = (BTreeSet::new(), Vec::new(), 0);
+    for seed in seeds {
+        let generator = Generator::new(seed, KEYS[seed as usize % KEYS.len()], &payloads);
+        let (servers, protocol) = ((cluster.nodes[0].ports.plain, &redis), 2 + seed % 2);
+        match Episode::new(generator, servers, protocol, &mut compared).run() {
+            Ok(()) => {}
+            Err(End::Parted) => parted += 1,
+            Err(End::Differs(how)) => differences.push(format!("seed {seed}: {how}")),
+        }
+    }
+    assert!(differences.is_empty(), "Redis {:?}\n{}", redis.version, differences.join("\n"));
+    assert!(parted <= count / 4, "{parted} of {count} seeds ended before the final comparison");
+    let on_keys = SPECS.iter().filter(|it| matches!(it.scope, Scope::Data | Scope::Transaction));
+    let left: Vec<_> = on_keys.filter(|it| !compared.contains(&it.id)).map(|it| it.name).collect();
+    assert!(left.is_empty(), "never executed without an error: {left:?}");
+}
+
+/// Holds a new command to the comparison also on a machine without Redis.
+#[test]
+fn every_data_command_is_generated() {
+    let mut generator = Generator::new(0, KEYS[0], &[Vec::new()]);
+    let names = (0..5000).map(|_| generator.call().remove(0));
+    let mut generated: BTreeSet<_> = names.map(|name| lookup(&name).expect("known").id).collect();
+    generated.insert(CommandId::KvOnce);
+    for spec in SPECS.iter().filter(|spec| spec.scope == Scope::Data) {
+        assert!(generated.contains(&spec.id), "add {} to FORMS in generate.rs", spec.name);
+    }
+}
+
+/// Redis compresses most of these, and has three encodings each for integers and for lengths.
+#[test]
+fn each_server_restores_what_the_other_dumps() {
+    let Some((cluster, redis)) = servers("each_server_restores_what_the_other_dumps") else {
+        return;
+    };
+    let mut rng = fastrand::Rng::with_seed(0);
+    let numbers = ["0", "-128", "128", "-32769", "2147483647", "2147483648", "007"];
+    let mut values = numbers.map(Vec::from).to_vec();
+    for len in [0, 1, 63, 64, 16383, 16384] {
+        values.push((0..len).map(|_| rng.u8(..)).collect());
+        values.push((0..len).map(|_| rng.u8(b'a'..b'd')).collect());
+    }
+    values.push(vec![0; VALUE_BYTES_MAX]);
+    let mut servers = [cluster.nodes[0].client(), Client::connect(redis.port).expect("it serves")];
+    for value in values {
+        let payloads = servers.each_mut().map(|server| dump(server, &value));
+        for (server, payload) in servers.iter_mut().zip(payloads.iter().rev()) {
+            let reply = server.call(&[&b"RESTORE"[..], b"k", b"0", payload, b"REPLACE"]);
+            assert_eq!(reply.expect("a reply"), Reply::OK, "{} bytes", value.len());
+            assert!(server.run("GET k") == Reply::Bulk(value.clone()), "{} bytes", value.len());
+        }
+    }
+
+    // The last payload of Redis is short, and counts with the length of its value.
+    let [coracle, redis] = &mut servers;
+    let Reply::Bulk(payload) = redis.run("DUMP dumped") else { panic!("no payload") };
+    assert!(payload.len() < VALUE_BYTES_MAX / 50);
+    assert_eq!(coracle.run("MULTI"), Reply::OK);
+    let mut restore = || coracle.call(&[&b"RESTORE"[..], b"k", b"0", &payload]).expect("a reply");
+    assert_eq!(restore(), Reply::Status("QUEUED"));
+    assert!(text(&restore()).starts_with("ERR the transaction is larger"));
+}

@@ -1,0 +1,88 @@
+//! A connection that keeps the bytes of replies: a parsed one does not tell the kinds of null
+//! apart, nor a status from a string.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+
+use coracle_engine::Reply;
+use coracle_net::resp::{encode_request, parse_reply};
+
+use crate::common::PATIENCE;
+
+/// The name and the arguments of a command.
+pub(crate) type Call = Vec<Vec<u8>>;
+
+pub(crate) struct Answer {
+    pub(crate) reply: Reply,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Answer {
+    /// The replies in that of an `EXEC`.
+    pub(crate) fn items(&self) -> Vec<Self> {
+        let head = self.bytes.iter().position(|&byte| byte == b'\n').expect("a whole reply");
+        let mut rest = self.bytes[head + 1..].to_vec();
+        std::iter::from_fn(|| Self::take(&mut rest)).collect()
+    }
+
+    fn take(input: &mut Vec<u8>) -> Option<Self> {
+        let (reply, len) = parse_reply(input).expect("a well-formed reply")?;
+        Some(Self { reply, bytes: input.drain(..len).collect() })
+    }
+}
+
+pub(crate) struct Wire {
+    stream: TcpStream,
+    input: Vec<u8>,
+}
+
+impl Wire {
+    /// Connects to a port on loopback, and chooses RESP2 or RESP3.
+    pub(crate) fn connect(port: u16, protocol: u64) -> Self {
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("connect");
+        stream.set_nodelay(true).expect("set an option");
+        stream.set_read_timeout(Some(PATIENCE)).expect("set a timeout");
+        let mut wire = Self { stream, input: Vec::new() };
+        let hello = wire.call(&call(&format!("HELLO {protocol}"))).reply;
+        assert!(!matches!(hello, Reply::Error(_)), "{hello:?}");
+        wire
+    }
+
+    pub(crate) fn call(&mut self, call: &Call) -> Answer {
+        self.pipeline(std::slice::from_ref(call)).remove(0)
+    }
+
+    /// Sends all commands at once, and waits for their replies.
+    pub(crate) fn pipeline(&mut self, calls: &[Call]) -> Vec<Answer> {
+        let mut request = Vec::new();
+        for call in calls {
+            encode_request(&call.iter().map(Vec::as_slice).collect::<Vec<_>>(), &mut request);
+        }
+        self.stream.write_all(&request).expect("send");
+        calls.iter().map(|call| self.answer(call)).collect()
+    }
+
+    fn answer(&mut self, call: &Call) -> Answer {
+        let mut piece = [0; 16 << 10];
+        loop {
+            if let Some(answer) = Answer::take(&mut self.input) {
+                return answer;
+            }
+            match self.stream.read(&mut piece) {
+                Ok(count @ 1..) => self.input.extend_from_slice(&piece[..count]),
+                other => panic!("no reply to {}: {other:?}", show(call)),
+            }
+        }
+    }
+}
+
+/// A command without spaces in its arguments.
+pub(crate) fn call(line: &str) -> Call {
+    line.split(' ').map(Vec::from).collect()
+}
+
+/// A command as `redis-cli` takes it.
+pub(crate) fn show(call: &Call) -> String {
+    let words: Vec<_> = call.iter().map(|word| format!("\"{}\"", word.escape_ascii())).collect();
+    words.join(" ")
+}
