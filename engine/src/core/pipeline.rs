@@ -188,7 +188,7 @@ impl Core {
             let is_single = command.is_transaction()
                 || command.needs_coordinator()
                 || command.changes_and_shows()
-                || self.ctx.session_refusal(command).is_some();
+                || self.ctx.version_refusal(command).is_some();
             command.access() == access && is_for_leader && !is_single && bytes <= TOGETHER_BYTES_MAX
         };
         lane.queue.iter().take(TOGETHER_MAX).take_while(joins).count()
