@@ -24,6 +24,10 @@ class SessionLost(redis.RedisError):
     """The write may have been executed, and its session is gone. Read the data to find out."""
 
 
+def _first_key(command: tuple[Any, ...]) -> Any:
+    return command[2 if os.fsdecode(command[0]).upper() in {"BITOP", "OBJECT", "MEMORY"} else 1]
+
+
 class Client:
     def __init__(self, nodes: list[tuple[str, int]], timeout: float = 30, **options: Any):
         """Takes the hosts and plain ports of the nodes, and options of `redis.Connection`."""
@@ -37,13 +41,13 @@ class Client:
         return self._send([command], time.monotonic() + self.timeout)
 
     def write(self, *command: Any) -> Any:
-        return self._once(command[1], [], command)
+        return self._once(_first_key(command), [], command)
 
     def transaction(self, *commands: tuple[Any, ...]) -> Any:
         for name, *_ in commands:
             if os.fsdecode(name).upper() in RESERVED:
                 raise redis.DataError(f"{name!r} cannot be part of a transaction; leave it out")
-        return self._once(commands[0][1], [("MULTI",), *commands], ("EXEC",))
+        return self._once(_first_key(commands[0]), [("MULTI",), *commands], ("EXEC",))
 
     def _check_fork(self) -> None:
         if self.pid != os.getpid():  # The session and the sockets belong to the parent.

@@ -7,8 +7,11 @@ use crate::session::Ticket;
 
 /// Reads of keys. Any other command with an argument goes into `KV.ONCE`, where the cluster
 /// refuses what it cannot repeat. So a gap in these lists never executes anything twice.
-const READS: &str =
-    "GET MGET STRLEN GETRANGE SUBSTR EXISTS TOUCH TYPE TTL PTTL EXPIRETIME PEXPIRETIME";
+const READS: &str = "GET MGET STRLEN GETRANGE SUBSTR EXISTS TOUCH TYPE TTL PTTL EXPIRETIME \
+                     PEXPIRETIME GETBIT BITCOUNT BITPOS BITFIELD_RO DUMP LCS OBJECT MEMORY";
+
+/// Commands with another word before their first key.
+const WITH_SUBCOMMAND: &str = "BITOP OBJECT MEMORY";
 
 /// Commands without a key that change nothing.
 const QUESTIONS: &str = "SCAN KEYS DBSIZE RANDOMKEY PING ECHO TIME INFO COMMAND CLUSTER KV.STATUS";
@@ -73,7 +76,8 @@ impl<'a> Request<'a> {
             return Err(Error::Invalid("a transaction needs at least one command".to_owned()));
         };
         let needs_session = form == Form::Watched || !commands.iter().all(is_read);
-        Ok(Self { commands, form, key: words(first).nth(1), needs_session })
+        let key = words(first).nth(1 + usize::from(is_among(first, WITH_SUBCOMMAND)));
+        Ok(Self { commands, form, key, needs_session })
     }
 
     /// What one attempt sends. The last reply is the result.
