@@ -67,6 +67,15 @@ pub(crate) fn overflows_in_redis(call: &Call) -> bool {
         && call.windows(4).any(|it| is(&it[0], "set") && it[1].starts_with(b"i") && is_low(&it[3]))
 }
 
+/// Whether a script has returned a number that Lua has rounded to 2^63. What Redis makes of that
+/// depends on the processor.
+pub(crate) fn is_beyond_lua(reply: &Reply) -> bool {
+    match reply {
+        Reply::Array(items) => items.iter().any(is_beyond_lua),
+        reply => *reply == Reply::Integer(i64::MAX),
+    }
+}
+
 /// Whether Coracle may count `call` as a change of a watched key though its value stays the same.
 pub(crate) fn always_changes(call: &Call) -> bool {
     [&b"setbit"[..], b"bitfield"].iter().any(|name| call[0].eq_ignore_ascii_case(name))

@@ -6,12 +6,12 @@ use coracle_engine::command::{self, CommandId, Scope};
 use coracle_engine::{Reply, WallMillis};
 
 use crate::common::client::text;
-use crate::differences::{Known, always_changes, known, overflows_in_redis};
+use crate::differences::{Known, always_changes, is_beyond_lua, known, overflows_in_redis};
 use crate::generate::Generator;
 use crate::redis::Redis;
 use crate::wire::{Answer, Call, Wire, call, show};
 
-/// Pipelines, transactions and writes of a session in one episode.
+/// Pipelines, transactions, scripts and writes of a session in one episode.
 const STEPS: usize = 24;
 
 /// Why an episode ends early.
@@ -52,9 +52,10 @@ impl<'a> Episode<'a> {
         let fill = self.generator.fill("MSET $key $value $key $value $key $value $key $value");
         self.both(&[call("FLUSHALL"), fill])?;
         for _ in 0..STEPS {
-            match self.generator.rng.u8(..8) {
+            match self.generator.rng.u8(..9) {
                 0 => self.write_in_session()?,
                 1 => self.transaction(false)?,
+                3 => self.scripts()?,
                 2 => self.watched_transaction()?,
                 _ => {
                     let count = self.generator.rng.usize(1..12);
@@ -126,6 +127,33 @@ impl<'a> Episode<'a> {
         }
         self.compared.insert(CommandId::KvOnce);
         Ok(())
+    }
+
+    /// A script that passes any command on, and one of those that libraries use.
+    fn scripts(&mut self) -> Result<(), End> {
+        let inner = self.valid_call();
+        let spec = command::lookup(&inner[0]).expect("it is valid");
+        let keys: Vec<_> = spec.key_positions(inner.len()).map(|at| inner[at].clone()).collect();
+        let body = b"return redis.pcall(unpack(ARGV))".to_vec();
+        let load = vec![b"SCRIPT".to_vec(), b"LOAD".to_vec(), body.clone()];
+        self.both(std::slice::from_ref(&load))?;
+        let digest = text(&self.ours.call(&load).reply).into_bytes();
+        let (name, script) = match self.generator.rng.bool() {
+            true => ("EVAL", body),
+            false => ("EVALSHA", digest),
+        };
+        let name = if spec.has_flag("write") { name.to_owned() } else { format!("{name}_RO") };
+        let head = vec![name.clone().into(), script, keys.len().to_string().into()];
+        let eval = [head, keys, for_redis(&inner)].concat();
+        let (ours, theirs) = (self.ours.call(&eval), self.theirs.call(&eval));
+        if !is_beyond_lua(&ours.reply) {
+            self.compare(&inner, &ours, &theirs)?;
+        }
+        if !matches!(ours.reply, Reply::Error(_)) {
+            self.compared.insert(command::lookup(name.as_bytes()).expect("it exists").id);
+        }
+        let script = self.generator.script();
+        self.both(&[script])
     }
 
     fn watched_transaction(&mut self) -> Result<(), End> {

@@ -47,6 +47,21 @@ const FORMS: &[(&str, &[&str])] = &[
     ("MEMORY USAGE $key", &["SAMPLES 0|5"]),
 ];
 
+/// Scripts on two keys, with a value and a time to live in milliseconds.
+const SCRIPTS: &[&str] = &[
+    "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0",
+    "return {redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]), redis.call('GET', KEYS[2])}",
+    "local old = redis.call('MGET', KEYS[1], KEYS[2]) \
+     redis.call('MSET', KEYS[1], old[2] or ARGV[1], KEYS[2], old[1] or #ARGV[1] / 4) return old",
+    "local n = redis.pcall('INCRBY', KEYS[1], #ARGV[1]) \
+     if type(n) == 'number' then return redis.call('PEXPIRE', KEYS[1], ARGV[2]) end return n",
+    "redis.setresp(3) return {redis.call('GET', KEYS[1]) == nil, {double = #ARGV[1] / 8}}",
+    "return {#ARGV[1] / -3, true, false, redis.status_reply('FINE'), {map = {a = 1}}, nil, 1}",
+    "redis.call('APPEND', KEYS[1], redis.sha1hex(ARGV[1])) return redis.error_reply('MINE no')",
+    "local text = cjson.encode({ARGV[1], #ARGV[1] / 7}) return {text, cjson.decode(text)[1]}",
+    "return {bit.tohex(bit.rol(#ARGV[1], 29)), struct.pack('>I2<i4s', #ARGV[1], -2, KEYS[1])}",
+];
+
 /// What replaces an argument or is added. None is a short time to live, which would end during the
 /// test, nor an offset between the limits of both servers.
 const JUNK: &[&str] = &[
@@ -97,6 +112,12 @@ impl Generator {
             _ => {}
         }
         call
+    }
+
+    /// An `EVAL` of one of [`SCRIPTS`].
+    pub(crate) fn script(&mut self) -> Call {
+        let head = vec![b"EVAL".to_vec(), self.pick(SCRIPTS).into()];
+        [head, self.fill("2 $key $key $value $ms")].concat()
     }
 
     /// The words of a form.

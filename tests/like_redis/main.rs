@@ -76,7 +76,9 @@ fn random_commands_are_answered_as_by_redis() {
     }
     assert!(differences.is_empty(), "Redis {:?}\n{}", redis.version, differences.join("\n"));
     assert!(parted <= count / 4, "{parted} of {count} seeds ended before the final comparison");
-    let on_keys = SPECS.iter().filter(|it| matches!(it.scope, Scope::Data | Scope::Transaction));
+    let on_keys = SPECS
+        .iter()
+        .filter(|it| matches!(it.scope, Scope::Data | Scope::Transaction | Scope::Script));
     let left: Vec<_> = on_keys.filter(|it| !compared.contains(&it.id)).map(|it| it.name).collect();
     assert!(left.is_empty(), "never executed without an error: {left:?}");
 }
