@@ -10,7 +10,7 @@ const MISSING: [(&str, &str); 7] = [
     ("sets", "sadd srem smembers sismember scard spop sinter sunion sdiff sscan"),
     ("sorted sets", "zadd zrem zrange zrangebyscore zrevrange zscore zrank zcard zincrby zscan"),
     ("streams", "xadd xread xrange xlen xdel xgroup xreadgroup xack"),
-    ("scripts", "eval evalsha script function fcall"),
+    ("functions", "function fcall fcall_ro"),
     ("pub/sub", "publish subscribe psubscribe unsubscribe pubsub"),
 ];
 
