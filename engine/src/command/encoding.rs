@@ -12,7 +12,8 @@ use coracle_raft::Payload;
 use crate::command::field::{self, Action};
 pub(crate) use crate::command::op::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
-use crate::command::{Access, Command, VALUE_BYTES_MAX, two_phase};
+use crate::command::ticket::{Ticket, decode_slots};
+use crate::command::{Access, Command, VALUE_BYTES_MAX};
 use crate::{SlotId, WallMillis};
 
 /// Bytes before the first argument.
@@ -167,6 +168,22 @@ pub(crate) fn op_of(bytes: &[u8]) -> Option<Op> {
     Op::from_code(*bytes.first()?)
 }
 
+/// Whether a coordinator's command has the ticket and the other arguments that it needs.
+fn has_ticket_args(view: &View<'_>) -> bool {
+    let is_ticket = |bytes| Ticket::decode(bytes).is_some();
+    match view.op {
+        Op::Fetch | Op::Apply => view.arg(0).is_empty() || is_ticket(view.arg(0)),
+        Op::Decide => {
+            let count = view.arg_count();
+            is_ticket(view.arg(0))
+                && decode_slots(view.arg(1)).is_some()
+                && (count == 2 || (count == 4 && view.arg(2).len() == TAG_BYTES))
+        }
+        Op::Forget => view.args().all(is_ticket),
+        _ => is_ticket(view.arg(0)),
+    }
+}
+
 fn narrow(n: usize) -> u32 {
     u32::try_from(n).expect("commands are limited to far below 4 GiB")
 }
@@ -252,7 +269,7 @@ impl<'a> View<'a> {
             Op::SetRange | Op::Unchanged => view.arg(1).len() == 8,
             Op::Scan => view.arg(0).len() == 8 && view.arg(1).len() == 8,
             Op::RandomKey => view.arg(0).len() == 8,
-            op if op.is_two_phase() || op == Op::Fetch => two_phase::is_well_formed(&view),
+            op if op.is_two_phase() || op == Op::Fetch => has_ticket_args(&view),
             _ => true,
         };
         let tag_bytes = if view.has_tag() { TAG_BYTES } else { 0 };

@@ -19,6 +19,7 @@ mod op;
 mod script;
 mod table;
 mod tag;
+pub(crate) mod ticket;
 mod transaction;
 pub(crate) mod two_phase;
 mod unsupported;
@@ -34,6 +35,7 @@ pub use decode::{
 pub(crate) use decode::{NOT_A_FLOAT, NOT_AN_INTEGER, TOO_LONG};
 pub use once::Once;
 pub(crate) use once::already_acknowledged;
+pub use op::Access;
 pub use script::{Script, ScriptMode, script};
 pub use table::{CommandId, SPECS, Scope, Spec, lookup};
 pub use tag::{SessionLimits, SessionTag};
@@ -43,15 +45,6 @@ pub(crate) use transaction::{batch, mixed_run};
 
 use crate::SlotId;
 use crate::command::encoding::{Op, View};
-
-/// Whether a command changes anything.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
-    /// Goes through ReadIndex.
-    Read,
-    /// Goes through the log.
-    Write,
-}
 
 /// A command on keys, checked and encoded. The same bytes are forwarded between
 /// nodes, stand in the log, and are executed; they are checked once, when a `Command` is made of

@@ -1,6 +1,13 @@
 //! The operations that commands are decoded to, and their kinds.
 
-use crate::command::Access;
+/// Whether a command changes anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// Goes through ReadIndex.
+    Read,
+    /// Goes through the log.
+    Write,
+}
 
 macro_rules! ops {
     ($(

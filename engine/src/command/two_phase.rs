@@ -5,76 +5,18 @@
 //! [`Op::Set`], [`Op::Del`], [`Op::Expire`] and [`Op::Persist`] are final, whatever the key holds.
 
 use crate::command::encoding::{Header, Op, TIMED, View};
-use crate::command::tag::TAG_BYTES;
+use crate::command::ticket::{Ticket, encode_slots};
 use crate::command::{Command, SessionTag};
 use crate::{Reply, SlotId, WallMillis};
 
-/// Bytes of an encoded ticket.
-pub(crate) const TICKET_BYTES: usize = 18;
-
 /// Flag of [`Op::Prepare`]: it waits for locked keys, instead of being refused.
 pub(crate) const WAITS: u8 = 1;
-/// Flag of [`Op::Prepare`]: it replaces the commands of an earlier one, if that still has its locks.
+/// Flag of [`Op::Prepare`]: it replaces the commands of an earlier one that still has its locks.
 pub(crate) const AGAIN: u8 = 2;
 /// Flag of [`Op::Decide`] and [`Op::Finish`]; without it they abort.
 pub(crate) const COMMIT: u8 = 1;
 /// Flag of [`Op::Forget`]: the coordinator may not know the decisions yet.
 pub(crate) const UNACKNOWLEDGED: u8 = 1;
-
-/// Names one attempt at a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Ticket {
-    /// Counts up, and leaps over numbers that a bucket refuses, like a Lamport clock.
-    pub(crate) number: u64,
-    /// Random for each start of each core.
-    pub(crate) coordinator: u64,
-    /// The bucket of this slot logs the decision.
-    pub(crate) decider: SlotId,
-}
-
-impl Ticket {
-    /// Little-endian, in the order of the fields.
-    pub(crate) fn encode(self) -> [u8; TICKET_BYTES] {
-        let mut bytes = [0; TICKET_BYTES];
-        bytes[..8].copy_from_slice(&self.number.to_le_bytes());
-        bytes[8..16].copy_from_slice(&self.coordinator.to_le_bytes());
-        bytes[16..].copy_from_slice(&self.decider.get().to_le_bytes());
-        bytes
-    }
-
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (&[number, coordinator], slot) = bytes.as_chunks() else { return None };
-        let [number, coordinator] = [number, coordinator].map(u64::from_le_bytes);
-        let decider = SlotId::new(u16::from_le_bytes(slot.try_into().ok()?))?;
-        Some(Self { number, coordinator, decider })
-    }
-}
-
-/// A slot of each shard, as u16.
-pub(crate) fn encode_slots(slots: &[SlotId]) -> Vec<u8> {
-    slots.iter().flat_map(|slot| slot.get().to_le_bytes()).collect()
-}
-
-pub(crate) fn decode_slots(bytes: &[u8]) -> Option<Vec<SlotId>> {
-    let (slots, []) = bytes.as_chunks() else { return None };
-    slots.iter().map(|&slot| SlotId::new(u16::from_le_bytes(slot))).collect()
-}
-
-/// Whether the arguments that are no keys or parts are what the operation needs.
-pub(super) fn is_well_formed(view: &View<'_>) -> bool {
-    let is_ticket = |bytes| Ticket::decode(bytes).is_some();
-    match view.op {
-        Op::Fetch | Op::Apply => view.arg(0).is_empty() || is_ticket(view.arg(0)),
-        Op::Decide => {
-            let count = view.arg_count();
-            is_ticket(view.arg(0))
-                && decode_slots(view.arg(1)).is_some()
-                && (count == 2 || (count == 4 && view.arg(2).len() == TAG_BYTES))
-        }
-        Op::Forget => view.args().all(is_ticket),
-        _ => is_ticket(view.arg(0)),
-    }
-}
 
 impl<'a> View<'a> {
     /// The transaction that a coordinator's command belongs to.

@@ -6,7 +6,8 @@
 use crate::Reply;
 use crate::command::Command;
 use crate::command::encoding::{Op, View, set};
-use crate::command::two_phase::{AGAIN, COMMIT, Ticket, UNACKNOWLEDGED, Verdict, decode_slots};
+use crate::command::ticket::{Ticket, decode_slots};
+use crate::command::two_phase::{AGAIN, COMMIT, UNACKNOWLEDGED, Verdict};
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
@@ -53,7 +54,7 @@ impl Entry<'_, '_> {
             0 => self.bucket.slot(ticket.decider).is_some() && ticket.number <= table.floor(),
             _ => !table.prepared().contains_key(&ticket),
         };
-        if !is_late || planted(Bug::LatePrepareAccepted) {
+        if !is_late {
             let command = Command::parse(payload.clone()).expect("it was checked");
             self.bucket.change_tables(|tables| tables.transactions.prepare(ticket, index, command));
         }
@@ -71,6 +72,7 @@ impl Entry<'_, '_> {
             (None, false) if ticket.number <= self.bucket.transactions().floor() => {
                 return Verdict::Forgotten;
             }
+            (None, false) if planted(Bug::LatePrepareAccepted) => return Verdict::Aborted,
             (None, false) => {
                 self.bucket.change_tables(|tables| tables.transactions.raise_floor(ticket));
                 return Verdict::Aborted;

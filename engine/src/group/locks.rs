@@ -11,7 +11,8 @@ use coracle_raft::{EntryKind, LogIndex, Term};
 
 use crate::command::Command;
 use crate::command::encoding::{Op, View};
-use crate::command::two_phase::{AGAIN, Ticket, Vote, WAITS};
+use crate::command::ticket::Ticket;
+use crate::command::two_phase::{AGAIN, Vote, WAITS};
 use crate::execute::read::version;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
@@ -140,7 +141,6 @@ impl Group {
             }
         }
         let is_late = own.is_some_and(|own| own.number <= floor);
-        let is_late = is_late && !planted(Bug::LatePrepareAccepted);
         let may_wait = own.is_none() || (is_first && view.flags & WAITS != 0);
         if must_wait && may_wait && !is_late {
             Admission::Waits
@@ -161,8 +161,8 @@ impl Group {
         self.newest_lock(key).filter(|&lock| !self.locks.is_released(lock)).map(|lock| lock.ticket)
     }
 
-    /// Whether the keys of a transaction certainly have, at the end of the log, the versions that it
-    /// asks for.
+    /// Whether the keys of a transaction certainly have, at the end of the log, the versions that
+    /// it asks for.
     fn conditions_hold(&self, view: &View<'_>, now: LogClock) -> bool {
         let (own, mut exposed) = (view.ticket(), BTreeSet::new());
         for condition in view.parts().filter(|part| part.op == Op::Unchanged) {

@@ -4,7 +4,7 @@
 use crate::SlotId;
 use crate::command::Command;
 use crate::command::encoding::{Header, Op, View};
-use crate::command::two_phase::Ticket;
+use crate::command::ticket::Ticket;
 use crate::group::Group;
 use crate::sorted::{SortedMap, SortedSet};
 

@@ -9,8 +9,8 @@
 //! there are, u32; and [`SEVERAL`], u32, where a single archive has the length of its last list.
 //!
 //! In a group with log time all this is followed by how many milliseconds the wall clock was ahead
-//! of it, i64, and [`WITH_LOG_TIME`], u32. A bucket that has had sessions or transactions adds its tables, their
-//! length, u64, and [`WITH_TABLES`], u32.
+//! of it, i64, and [`WITH_LOG_TIME`], u32. A bucket that has had sessions or transactions adds its
+//! tables, their length, u64, and [`WITH_TABLES`], u32.
 
 use std::mem;
 

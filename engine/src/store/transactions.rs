@@ -10,7 +10,7 @@ use coracle_raft::{LogIndex, Payload};
 use crate::SlotId;
 use crate::command::Command;
 use crate::command::encoding::Op;
-use crate::command::two_phase::{TICKET_BYTES, Ticket, decode_slots, encode_slots};
+use crate::command::ticket::{TICKET_BYTES, Ticket, decode_slots, encode_slots};
 use crate::store::digest::stable_hash;
 
 /// What a record costs beside its content.

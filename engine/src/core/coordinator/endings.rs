@@ -10,14 +10,15 @@ use std::mem;
 use coracle_raft::{GroupId, LogIndex};
 
 use crate::command::Command;
-use crate::command::two_phase::{self, Ticket, UNACKNOWLEDGED, Verdict};
+use crate::command::ticket::Ticket;
+use crate::command::two_phase::{self, UNACKNOWLEDGED, Verdict};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::{Outcome, Reply, SlotId, WallMillis};
 
-/// A leader looks at prepared transactions so often, and asks about those that it saw the last time.
+/// A leader looks at prepared transactions so often, and asks about those that it saw last time.
 /// That is well within the time for which commands wait. Quiescent leaders get these ticks too.
 const PREPARED_TICKS: u64 = 32;
 /// The same for decisions. Their coordinators have given up asking by then.

@@ -6,13 +6,14 @@
 //!      └──────── a conflict ────────────┴► Preparing ─► Deciding   several, or a session
 //! ```
 //!
-//! The first attempt waits for no lock. Later ones lock shard by shard, in ascending order, and wait
-//! in line: so they neither deadlock nor starve. Those early locks are not needed for safety, because
-//! the conditions are checked again with the changes.
+//! The first attempt waits for no lock. Later ones lock shard by shard, in ascending order, and
+//! wait in line: so they neither deadlock nor starve. Those early locks are not needed for safety,
+//! because the conditions are checked again with the changes.
 
 use std::mem;
 
-use crate::command::two_phase::{self, AGAIN, Ticket, Verdict, Vote, WAITS};
+use crate::command::ticket::Ticket;
+use crate::command::two_phase::{self, AGAIN, Verdict, Vote, WAITS};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::Coordinator;

@@ -1,0 +1,45 @@
+//! How a transaction and its participants are named in logs and checkpoints.
+
+use crate::SlotId;
+
+/// Bytes of an encoded ticket.
+pub(crate) const TICKET_BYTES: usize = 18;
+
+/// Names one attempt at a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket {
+    /// Counts up, and leaps over numbers that a bucket refuses, like a Lamport clock.
+    pub(crate) number: u64,
+    /// Random for each start of each core.
+    pub(crate) coordinator: u64,
+    /// The bucket of this slot logs the decision.
+    pub(crate) decider: SlotId,
+}
+
+impl Ticket {
+    /// Little-endian, in the order of the fields.
+    pub(crate) fn encode(self) -> [u8; TICKET_BYTES] {
+        let mut bytes = [0; TICKET_BYTES];
+        bytes[..8].copy_from_slice(&self.number.to_le_bytes());
+        bytes[8..16].copy_from_slice(&self.coordinator.to_le_bytes());
+        bytes[16..].copy_from_slice(&self.decider.get().to_le_bytes());
+        bytes
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (&[number, coordinator], slot) = bytes.as_chunks() else { return None };
+        let [number, coordinator] = [number, coordinator].map(u64::from_le_bytes);
+        let decider = SlotId::new(u16::from_le_bytes(slot.try_into().ok()?))?;
+        Some(Self { number, coordinator, decider })
+    }
+}
+
+/// A slot of each shard, as u16.
+pub(crate) fn encode_slots(slots: &[SlotId]) -> Vec<u8> {
+    slots.iter().flat_map(|slot| slot.get().to_le_bytes()).collect()
+}
+
+pub(crate) fn decode_slots(bytes: &[u8]) -> Option<Vec<SlotId>> {
+    let (slots, []) = bytes.as_chunks() else { return None };
+    slots.iter().map(|&slot| SlotId::new(u16::from_le_bytes(slot))).collect()
+}
