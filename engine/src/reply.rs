@@ -122,6 +122,9 @@ impl Reply {
 const NOT_EXECUTED: &str = "TRYAGAIN no leader answered in time, the command was not executed";
 const OUT_OF_ORDER: &str =
     "TRYAGAIN the leader changed during the pipeline, the command was not executed";
+/// For a command that needs the first configuration, which a new cluster is about to have.
+pub(crate) const NOT_CONFIGURED: &str =
+    "TRYAGAIN this command works once all nodes have started; see 'coracle ctl status'";
 /// How the refusal of an overloaded core begins.
 pub(crate) const OVERLOADED: &str = "TRYAGAIN server is overloaded: ";
 
@@ -158,7 +161,9 @@ impl Outcome {
     /// Whether it was certainly not executed, and may pass soon. Other nodes say so in words.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
-            Self::Done(Reply::Error(text)) => text.starts_with(OVERLOADED) || text == OUT_OF_ORDER,
+            Self::Done(Reply::Error(text)) => {
+                text.starts_with(OVERLOADED) || text == OUT_OF_ORDER || text == NOT_CONFIGURED
+            }
             other => matches!(other, Self::OutOfOrder),
         }
     }

@@ -81,7 +81,7 @@ impl Growth {
         let bytes = command.payload().len();
         match command.op() {
             Op::Append | Op::Exec => self.added_bytes += bytes,
-            Op::SetRange => self.replaced_bytes = VALUE_BYTES_MAX,
+            Op::SetRange | Op::BitField => self.replaced_bytes = VALUE_BYTES_MAX,
             _ => self.replaced_bytes = self.replaced_bytes.max(bytes),
         }
     }

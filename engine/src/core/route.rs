@@ -9,8 +9,9 @@ use crate::core::context::Context;
 use crate::core::mixed_run;
 use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
+use crate::reply::NOT_CONFIGURED;
 use crate::request::{Origin, Task, cross_slot, disk_full, not_served, out_of_memory, overloaded};
-use crate::{CoreAddr, Outcome, ReadMode, Reply, SlotId, Via};
+use crate::{CoreAddr, Outcome, PROTOCOL_DYNAMIC, ReadMode, Reply, SlotId, Via};
 
 /// Times a command is sent on at once before it waits for a tick.
 const HOPS_AT_ONCE_MAX: u8 = 3;
@@ -307,6 +308,10 @@ impl Context {
     pub(super) fn version_refusal(&self, command: &Command) -> Option<Reply> {
         // An old node would pass over the entry, and hold something else from then on.
         if self.config.map.number() == 0 && command.view().needs_configuration() {
+            let is_old = |version| (1..PROTOCOL_DYNAMIC).contains(&version);
+            if !self.links.values().any(|link| is_old(link.version)) {
+                return Some(Reply::error(NOT_CONFIGURED));
+            }
             return Some(Reply::error(
                 "TRYAGAIN this command works once all nodes have started with this version; see \
                  'coracle ctl status'",

@@ -127,6 +127,15 @@ fn work_on_whole_values_is_limited() {
     assert!(replies.ends_with("split it :1]"), "{replies}");
 }
 
+/// A new cluster serves `SET` a moment before it has its configuration.
+#[test]
+fn new_operations_wait_for_the_first_configuration() {
+    let mut cluster = Cluster::new(options(PROTOCOL_DYNAMIC));
+    let commands = ["SETBIT k 1 1", "GET k"].map(|line| decode(&cluster, line)).to_vec();
+    let replies: Vec<_> = run(&mut cluster, 1, commands).iter().map(show).collect();
+    assert_eq!(replies, [":0", "$@"]);
+}
+
 /// An old node would pass over their entries, and refuse a whole batch that holds one.
 #[test]
 fn new_operations_wait_for_old_nodes() {
