@@ -276,7 +276,7 @@ impl EventLoop {
                 self.peers.push(to, message);
             }
         }
-        effects.jobs.drain(..).for_each(|job| self.lane.push(Task::Job(job)));
+        effects.jobs.drain(..).for_each(|job| self.lane.push(Task::Job(job.into())));
         if let Some(configuration) = effects.configuration.take() {
             self.shared.layouts().offer(News::Configuration(configuration));
         }

@@ -15,7 +15,7 @@ pub(super) const TASKS_AWAY_MAX: usize = 256;
 /// Work for a worker.
 pub(crate) enum Task {
     /// Execute a command on the keys that the engine has fetched.
-    Job(Job),
+    Job(Box<Job>),
     /// `SCRIPT LOAD` of this script, for the command with this token.
     Load(Token, Box<[u8]>),
 }

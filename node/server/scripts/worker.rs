@@ -28,7 +28,7 @@ impl Scripts {
         let mut worker = Worker { scripts: self, state, interpreter };
         for Order { task, home } in &self.queue.1 {
             home.deliver(match task {
-                Task::Job(job) => Done::Job(worker.run(job)),
+                Task::Job(job) => Done::Job(worker.run(*job)),
                 Task::Load(token, body) => Done::Reply(token, worker.load(&body)),
             });
         }
