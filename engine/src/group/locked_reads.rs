@@ -1,11 +1,13 @@
 //! Reads of locked keys wait for the outcome: the transaction may be committed already.
 //!
 //! A read waits only for the locks that were there when it was confirmed, so it cannot starve. A
-//! later prepare was committed after the read had begun, and the read counts as before it.
+//! later prepare was committed after the read had begun, and the read counts as before it. That
+//! holds only while the read sees nothing newer: otherwise it waits for the later lock as well.
 
 use coracle_raft::LogIndex;
 
 use crate::SlotId;
+use crate::command::encoding::Op;
 use crate::group::Group;
 use crate::group::turn::Turn;
 use crate::planted::{Bug, planted};
@@ -21,12 +23,17 @@ impl Group {
         if task.locks_up_to == LogIndex::ZERO {
             task.locks_up_to = self.applied;
         }
-        let (view, up_to) = (task.command.view(), task.locks_up_to);
+        let (view, mut up_to) = (task.command.view(), task.locks_up_to);
         if view.op.spans_group() {
             let prepared = |bucket: &Bucket| {
                 bucket.transactions().prepared().values().any(|prepared| prepared.index <= up_to)
             };
             return self.store.buckets().iter().any(prepared);
+        }
+        // A write on another key may have followed the commit. A coordinator looks again by itself.
+        if view.op.is_multi_key() && view.op != Op::Fetch && up_to < self.applied {
+            let changed = |key| Some(self.store.bucket(SlotId::of_key(key))?.removal(key));
+            up_to = view.keys().filter_map(changed).fold(up_to, LogIndex::max);
         }
         let holder = view.ticket();
         view.keys().any(|key| {

@@ -16,6 +16,7 @@ mod keyspace;
 mod layout;
 mod leases;
 mod limits;
+mod locked_reads;
 mod lost;
 mod moves;
 mod nemesis;

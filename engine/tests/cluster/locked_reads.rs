@@ -1,0 +1,52 @@
+//! Reads that wait for one lock while other transactions come and go.
+
+use coracle_driver::testing::Cluster;
+use coracle_engine::Token;
+use coracle_engine::testing::show;
+
+use crate::cross_shard::{
+    A, B, C, assert_nothing_is_left, call, cluster_of, command, multi, submit, total,
+};
+
+/// Nodes 4 and 5 hold nothing, so each can stand still with its transaction alone.
+fn cluster() -> Cluster {
+    let mut cluster = cluster_of(3, 1);
+    (0..2).for_each(|_| cluster.add_spare(1));
+    for node in [4, 5] {
+        assert_eq!(call(&mut cluster, node, &format!("MSET {A} 0 {B} 0 {C} 0")), "+OK");
+    }
+    assert_nothing_is_left(&mut cluster);
+    cluster
+}
+
+/// A node begins a transaction on two shards, and stands still once so many entries are proposed.
+fn stall(cluster: &mut Cluster, node: u32, lines: &[String], entries: u64) {
+    let (all, before) = (multi(cluster, &[], lines), total(cluster, |it| it.proposals));
+    submit(cluster, node, all);
+    assert!(cluster.run_until(100, |it| total(it, |it| it.proposals) == before + entries));
+    cluster.pause(node, true);
+    cluster.run(20);
+}
+
+/// A read that waits for a transaction of node 4. Meanwhile node 5 commits `INCR A` and `second`,
+/// of which the shard of `B` does not hear.
+fn overtaken(cluster: &mut Cluster, read: &str, second: String) -> Token {
+    stall(cluster, 4, &[format!("INCR {C}"), format!("INCR {{{B}}}first")], 2);
+    let read = command(cluster, read);
+    let token = submit(cluster, 1, read);
+    cluster.run(20);
+    stall(cluster, 5, &[format!("INCR {A}"), second], 3);
+    assert_eq!(call(cluster, 1, &format!("GET {A}")), "$1");
+    assert!(cluster.answer(token).is_none());
+    token
+}
+
+#[test]
+fn a_read_that_sees_a_write_after_a_commit_sees_the_commit() {
+    let mut cluster = cluster();
+    let read = format!("MGET {{{B}}}first {B} {{{B}}}later");
+    let token = overtaken(&mut cluster, &read, format!("INCR {B}"));
+    assert_eq!(call(&mut cluster, 1, &format!("SET {{{B}}}later 7")), "+OK");
+    cluster.pause(4, false);
+    assert_eq!(show(&cluster.wait(token)), "[$1 $1 $7]");
+}
