@@ -64,6 +64,8 @@ pub(crate) enum Event {
     Fault,
     /// A fault at a node that has just taken a step of a move.
     AimedFault(usize),
+    /// A fault at a node that may be in the middle of a transaction.
+    Threat(usize),
     Operate,
     Undo(Undo),
     DeepCheck,

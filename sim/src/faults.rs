@@ -34,6 +34,11 @@ impl World {
     /// One more fault beside the regular ones.
     pub(crate) fn aimed_fault(&mut self, node: usize) {
         let fault = *self.operators.rng.pick(&self.plan.faults);
+        self.strike(fault, node);
+    }
+
+    /// A fault outside of the plan's pace.
+    pub(crate) fn strike(&mut self, fault: Fault, node: usize) {
         if self.faulty && self.inject(fault, node) {
             self.counters.count_fault(fault);
         }

@@ -203,6 +203,7 @@ impl World {
             Event::Start { .. } => {}
             Event::Fault => self.fault()?,
             Event::AimedFault(node) => self.aimed_fault(node),
+            Event::Threat(node) => self.strike(self.transaction_plan().threat, node),
             Event::Operate => self.operate()?,
             Event::Undo(undo) => self.undo(undo)?,
             Event::CheckQuorum => {

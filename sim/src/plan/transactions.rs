@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{MS, Plan, Profile};
+use super::{Fault, MS, Plan, Profile};
 use crate::queue::Micros;
 use crate::rng::Rng;
 
@@ -21,6 +21,10 @@ pub struct TransactionPlan {
     pub script_time: Micros,
     /// Share of attempts that their client may give up before the reply comes.
     pub impatience: f64,
+    /// What is aimed at the steps of transactions, whatever the other faults are.
+    pub threat: Fault,
+    /// Share of the writes on several shards that meet it.
+    pub threatened: f64,
 }
 
 impl Plan {
@@ -43,6 +47,15 @@ impl Plan {
         if let Some(changes) = self.changes.as_mut().filter(|_| !profile.is_condensed()) {
             changes.every *= 20;
         }
+        // Those that keep nothing down can come often.
+        let (threat, threatened) = *Rng::new(self.seed, "threats").pick(&[
+            (Fault::Reset, 0.0),
+            (Fault::Reset, 0.3),
+            (Fault::Transfer, 0.3),
+            (Fault::Kill, 0.03),
+            (Fault::Pause, 0.03),
+            (Fault::Cut, 0.05),
+        ]);
         let clients = rng.between(2, 6) as u32;
         self.transactions = Some(TransactionPlan {
             clients,
@@ -51,6 +64,8 @@ impl Plan {
             think: *rng.pick(&[3, 15, 40]) * MS,
             script_time: *rng.pick(&[100, 2 * MS, 20 * MS]),
             impatience: *rng.pick(&[0.0, 0.05, 0.3]),
+            threat,
+            threatened,
         });
         self
     }

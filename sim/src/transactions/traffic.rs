@@ -112,6 +112,14 @@ impl World {
             teller.last_number += 1;
             request.once = Some((id, teller.last_number));
         }
+        let spans = self.transactions.sets[request.set].spans_shards(&request.transaction);
+        let is_target = spans && request.transaction.writes();
+        if is_target && self.rng.chance(self.transaction_plan().threatened) {
+            let hosts = [self.clients[client].host, *self.rng.pick(&self.open_hosts)];
+            let host = *self.rng.pick(&hosts);
+            let at = self.now + self.rng.below(20 * MS);
+            self.queue.push(at, Event::Threat(self.node_of(host)));
+        }
         self.send_requests(client, vec![request]);
     }
 
