@@ -1,12 +1,17 @@
 //! Commands: one static table for dispatch, arity, key positions and documentation; the decoder
 //! from client arguments; the encoding that goes through the log.
 
+mod arguments;
+pub(crate) mod bits;
 mod controller;
 pub(crate) mod cursor;
 pub(crate) mod decimal;
 mod decode;
 pub mod docs;
+pub(crate) mod dump;
 pub(crate) mod encoding;
+pub(crate) mod field;
+pub(crate) mod generic;
 pub(crate) mod glob;
 mod keyspace;
 mod once;
@@ -16,6 +21,7 @@ mod table;
 mod tag;
 mod transaction;
 pub(crate) mod two_phase;
+mod unsupported;
 
 use coracle_raft::Payload;
 
@@ -32,8 +38,8 @@ pub use script::{Script, ScriptMode, script};
 pub use table::{CommandId, SPECS, Scope, Spec, lookup};
 pub use tag::{SessionLimits, SessionTag};
 pub(crate) use tag::{client_id, is_client_id};
-pub(crate) use transaction::batch;
 pub use transaction::{Watched, transaction, transaction_once};
+pub(crate) use transaction::{batch, mixed_run};
 
 use crate::SlotId;
 use crate::command::encoding::{Op, View};

@@ -6,6 +6,7 @@ use crate::command::encoding::{Op, View};
 use crate::command::{Access, Command, KEY_BYTES_MAX, is_client_id};
 use crate::core::Core;
 use crate::core::context::Context;
+use crate::core::mixed_run;
 use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, cross_slot, disk_full, not_served, out_of_memory, overloaded};
@@ -121,7 +122,7 @@ impl Core {
         if command.needs_coordinator() {
             return Some(Reply::error("ERR malformed command"));
         }
-        self.ctx.session_refusal(command)
+        self.ctx.version_refusal(command).or_else(|| mixed_run::refusal(&self.ctx, command))
     }
 
     /// Whether this follower may serve the read by asking the leader for a read index.
@@ -302,7 +303,19 @@ impl Context {
         }
     }
 
-    /// Why a command of a session must reach no log, and no other node.
+    /// Why a command must reach no log, and no other node.
+    pub(super) fn version_refusal(&self, command: &Command) -> Option<Reply> {
+        // An old node would pass over the entry, and hold something else from then on.
+        if self.config.map.number() == 0 && command.view().needs_configuration() {
+            return Some(Reply::error(
+                "TRYAGAIN this command works once all nodes have started with this version; see \
+                 'coracle ctl status'",
+            ));
+        }
+        self.session_refusal(command)
+    }
+
+    /// The same for a command of a session.
     pub(super) fn session_refusal(&self, command: &Command) -> Option<Reply> {
         if !command.has_tag() && command.op() != Op::NewClient {
             return None;

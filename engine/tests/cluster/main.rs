@@ -6,6 +6,7 @@
 // All of this is test code, also what is in no function marked as a test.
 #![allow(clippy::unwrap_used)]
 
+mod bits;
 mod checkpoint;
 mod commands;
 mod cross_shard;
@@ -18,6 +19,7 @@ mod leases;
 mod limits;
 mod locked_reads;
 mod lost;
+mod mixed_runs;
 mod moves;
 mod nemesis;
 mod pace;

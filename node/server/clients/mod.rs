@@ -4,12 +4,16 @@
 mod connection;
 mod draining;
 mod input;
+mod keyless;
 mod memory;
+mod meter;
+mod scripts;
 mod surveys;
 mod timeouts;
 
 use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
 
 use coracle_engine::command::{self, Command, Scope, Spec};
 use coracle_engine::{Core, CoreAddr, Input, ReadMode, Reply, Request, Token, Via, WallMillis};
@@ -21,12 +25,15 @@ use self::connection::{Connection, slot_of};
 use self::draining::Draining;
 use self::memory::ClientMemory;
 use self::timeouts::Overdue;
-use super::admin::{self, ClientUse, Outcome, View};
+use super::admin::{self, ClientUse, Outcome};
 use super::client_state::{ClientState, Step};
 use super::peers::Peers;
 use super::ring_key::{Kind, key};
+use super::scripts::Lane;
 use super::shared::Shared;
 use super::write_trace::WriteTrace;
+
+pub(crate) use self::meter::Meter;
 
 /// An incomplete command is extended by at least this many bytes before it is parsed again, so that
 /// a request that trickles in is not parsed byte by byte.
@@ -51,6 +58,7 @@ pub(crate) struct Clients {
     ticks: usize,
     draining: Draining,
     memory: ClientMemory,
+    meter: Rc<Meter>,
     /// All numbers except the memory, which `memory` counts.
     used: ClientUse,
 }
@@ -67,13 +75,15 @@ pub(crate) struct Context<'a> {
     pub(crate) shared: &'a Shared,
     /// Times some of the writes.
     pub(crate) trace: &'a mut WriteTrace,
+    /// Leads to the threads that compile scripts.
+    pub(crate) lane: &'a mut Lane,
     /// Wall time of this turn.
     pub(crate) now: WallMillis,
 }
 
 impl Clients {
     /// No connections yet; together they may use `memory_max` bytes.
-    pub(crate) fn new(memory_max: usize) -> Self {
+    pub(crate) fn new(memory_max: usize, meter: Rc<Meter>) -> Self {
         Self {
             slots: Vec::new(),
             free: Vec::new(),
@@ -83,6 +93,7 @@ impl Clients {
             ticks: 0,
             draining: Draining::default(),
             memory: ClientMemory::new(memory_max),
+            meter,
             used: ClientUse::default(),
         }
     }
@@ -132,7 +143,8 @@ impl Clients {
     fn insert(&mut self, index: usize, socket: SocketId, state: ClientState) {
         let slot = &mut self.slots[index];
         assert!(slot.connection.is_none(), "connection slot {index} is taken");
-        slot.connection = Some(Connection::new(socket, state, index, slot.next_sequence));
+        let meter = Rc::clone(&self.meter);
+        slot.connection = Some(Connection::new(socket, state, index, slot.next_sequence, meter));
         self.open += 1;
     }
 
@@ -197,9 +209,10 @@ impl Clients {
     }
 
     /// Delivers an answer of the engine.
-    pub(crate) fn reply(&mut self, token: Token, reply: Reply) {
+    pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &Context<'_>) {
         let index = slot_of(token);
         if let Some(connection) = self.slots[index].connection.as_mut() {
+            let reply = keyless::complete(&mut connection.state, Some(token), reply, context);
             connection.reply(token, reply);
             self.touch(index);
         }
@@ -397,11 +410,13 @@ fn take_commands(
         ranges.clear();
         let consumed = match connection.parse(rest, ranges) {
             Ok(Parsed::Complete { consumed }) => {
+                connection.calls.begin(&rest[..consumed]);
                 with_args(rest, ranges, |args| execute(connection, args, context));
                 consumed
             }
             Ok(Parsed::Quoted { consumed, args }) => {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+                connection.calls.begin(&rest[..consumed]);
                 execute(connection, &args, context);
                 consumed
             }
@@ -441,11 +456,15 @@ fn execute(connection: &mut Connection, args: &[&[u8]], context: &mut Context<'_
     let Some(&name) = args.first() else { return };
     let spec = command::lookup(name);
     let ClientState { authenticated, transaction, .. } = &connection.state;
-    let is_data =
-        |spec: &&Spec| *authenticated && !transaction.takes(spec) && spec.scope != Scope::Node;
+    let is_data = |spec: &&Spec| {
+        *authenticated
+            && !transaction.takes(spec)
+            && !matches!(spec.scope, Scope::Node | Scope::Script)
+    };
     let decoded = spec.filter(is_data).map(|spec| command::decode_spec(spec, args, context.now));
     if let Some(spec) = spec {
         connection.state.note(spec.name, context.now);
+        connection.calls.name(spec);
     }
     match (decoded, spec) {
         (Some(Ok(command)), _) => submit(connection, command, context),
@@ -474,32 +493,16 @@ fn execute_here(
         connection.answer(Reply::error("NOAUTH Authentication required."));
         return;
     }
-    if connection.state.authenticated && connection.state.transaction.takes(spec) {
-        match connection.state.transaction.take(spec, args, context.now) {
-            Step::Answer(reply) => connection.answer(reply),
-            Step::Submit(command) => submit(connection, command, context),
-        }
-        return;
+    if spec.scope == Scope::Script {
+        return scripts::execute(connection, spec, args, context);
     }
-    let core = &*context.core;
-    let view = View {
-        config: context.shared.config(),
-        map: &core.config().map,
-        me: context.me,
-        auth_backoff: context.shared.auth_backoff(),
-        now: context.now,
-        started: context.shared.started(),
-        leader_of: &|group| core.leader_of(group),
-        voters: &|group| core.voters(group),
-        report: &|| core.report(),
-        store_configuration: &|next| core.store_configuration(next, context.now),
-        wall_clocks: &|| core.wall_clocks(),
-        is_reachable: &|addr| core.is_reachable(addr) && context.peers.reaches(addr),
-        keys_in_slot: &|slot| core.keys_in_slot(slot),
-        keys_of_slot: &|slot, max| core.keys_of_slot(slot, max),
-        stats: &|| context.shared.stats(context.me.core, core),
-    };
-    let outcome = admin::execute(spec, args, &mut connection.state, &view);
+    if connection.state.authenticated && connection.state.transaction.takes(spec) {
+        return take_into_transaction(connection, spec, args, context);
+    }
+    let outcome = keyless::execute(spec, args, &mut connection.state, context);
+    if !spec.has_flag("fast") {
+        connection.calls.read_clock();
+    }
     connection.update_limits();
     match outcome {
         Outcome::Reply(reply) => connection.answer(reply),
@@ -521,6 +524,22 @@ fn execute_here(
                 connection.reply(token, Reply::error(text));
             }
         }
+    }
+}
+
+/// Gives a command to the transaction of the connection.
+fn take_into_transaction(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    context: &mut Context<'_>,
+) {
+    match connection.state.transaction.take(spec, args, context.now) {
+        Step::Answer(reply) => {
+            let reply = keyless::complete(&mut connection.state, None, reply, context);
+            connection.answer(reply);
+        }
+        Step::Submit(command) => submit(connection, command, context),
     }
 }
 

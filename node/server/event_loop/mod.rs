@@ -9,6 +9,7 @@ mod mailbox;
 mod shutdown;
 
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,10 +19,11 @@ use coracle_ring::{Event, ListenerId, Ring, SocketId};
 use self::clock_warnings::ClockWarnings;
 use self::shutdown::Shutdown;
 use super::admin;
-use super::clients::{self, Clients};
+use super::clients::{self, Clients, Meter};
 use super::clock::{boot_ms, wall};
 use super::peers::{self, Peers};
 use super::ring_key::{Kind, split};
+use super::scripts::{Done, Lane, Task};
 use super::shared::{News, Phase, Shared};
 use super::storage::Storage;
 use super::write_trace::{Stage, WriteTrace};
@@ -34,6 +36,8 @@ pub(crate) use self::mailbox::{Mailbox, Mailboxes};
 const EVENTS_TURN_MAX: usize = 16;
 /// Messages taken from other cores of the node in one turn.
 const MAILBOX_TURN_MAX: usize = 4096;
+/// Results of scripts taken in one turn.
+const SCRIPT_RESULTS_TURN_MAX: usize = 256;
 /// Pause between turns in which nothing is to be done except dropping flushed keys: other processes
 /// on the CPU get most of it.
 const DROP_PAUSE: Duration = Duration::from_micros(400);
@@ -47,6 +51,7 @@ pub(crate) struct EventLoop {
     clients: Clients,
     peers: Peers,
     mailboxes: Mailboxes,
+    lane: Lane,
     listeners: Vec<ListenerId>,
     shared: Arc<Shared>,
     tick: Duration,
@@ -56,6 +61,7 @@ pub(crate) struct EventLoop {
     shutdown: Shutdown,
     clock_warnings: ClockWarnings,
     trace: WriteTrace,
+    meter: Rc<Meter>,
 }
 
 impl EventLoop {
@@ -70,12 +76,15 @@ impl EventLoop {
         shared: Arc<Shared>,
     ) -> Self {
         let config = shared.config();
+        let meter = Rc::new(Meter::new(Arc::clone(shared.timings()), core.config().addr.core));
         Self {
             me: core.config().addr,
+            lane: Lane::new(shared.scripts(), ring.waker()),
             ring,
             core,
             storage,
-            clients: Clients::new(config.client_memory_per_core_bytes()),
+            clients: Clients::new(config.client_memory_per_core_bytes(), Rc::clone(&meter)),
+            meter,
             peers,
             mailboxes,
             listeners,
@@ -109,6 +118,7 @@ impl EventLoop {
                 self.event(event, now)?;
             }
             self.take_mail();
+            self.take_script_results(now);
             self.storage.background_done(&mut self.ring, &mut self.core)?;
             self.with_peers(Peers::take_finished)?;
             let instant = Instant::now();
@@ -137,6 +147,7 @@ impl EventLoop {
         self.ring.wait(Some(timeout), events).map_err(Fatal::ring)?;
         let now = Instant::now();
         self.trace.begin_turn(now);
+        self.meter.set_time(now);
         if events.is_empty()
             && !timeout.is_zero()
             && let Some(late) = now.checked_duration_since(before + timeout)
@@ -210,6 +221,7 @@ impl EventLoop {
                 let (ring, core) = (&mut self.ring, &mut self.core);
                 let durable = self.storage.written(key, result, buf, ring, core)?;
                 self.trace.samples.add(Stage::LogWrite, self.storage.last_write_time());
+                self.meter.log_written(self.storage.last_write_time());
                 durable.into_iter().for_each(|batch| self.trace.durable(batch));
             }
             Event::Read { key, result, buf } => {
@@ -264,6 +276,7 @@ impl EventLoop {
                 self.peers.push(to, message);
             }
         }
+        effects.jobs.drain(..).for_each(|job| self.lane.push(Task::Job(job)));
         if let Some(configuration) = effects.configuration.take() {
             self.shared.layouts().offer(News::Configuration(configuration));
         }
@@ -274,11 +287,17 @@ impl EventLoop {
         for found in effects.divergences.drain(..) {
             admin::log_divergence(self.me.core.0, &found);
         }
-        for (token, reply) in effects.replies.drain(..) {
-            failpoint!("reply_before_send");
-            self.trace.answered(token, Instant::now);
-            self.clients.reply(token, reply);
+        if !effects.replies.is_empty() {
+            // Once for all of them: what this turn has done so far is part of their time.
+            self.meter.set_time(Instant::now());
         }
+        self.with_clients(now, |clients, _, context| {
+            for (token, reply) in effects.replies.drain(..) {
+                failpoint!("reply_before_send");
+                context.trace.answered(token, Instant::now);
+                clients.reply(token, reply, context);
+            }
+        });
         self.storage.read(&mut effects, &mut self.ring, &mut self.core);
         self.effects = effects;
         self.again |= self.storage.upkeep(&mut self.core);
@@ -294,8 +313,8 @@ impl EventLoop {
         act: impl FnOnce(&mut Clients, &mut Ring, &mut clients::Context<'_>) -> T,
     ) -> T {
         let (core, peers, shared) = (&mut self.core, &self.peers, &*self.shared);
-        let trace = &mut self.trace;
-        let mut context = clients::Context { core, me: self.me, peers, shared, trace, now };
+        let (trace, lane) = (&mut self.trace, &mut self.lane);
+        let mut context = clients::Context { core, me: self.me, peers, shared, trace, lane, now };
         act(&mut self.clients, &mut self.ring, &mut context)
     }
 
@@ -319,11 +338,26 @@ impl EventLoop {
         }
     }
 
+    /// Takes what the threads that run scripts have finished.
+    fn take_script_results(&mut self, now: WallMillis) {
+        for _ in 0..SCRIPT_RESULTS_TURN_MAX {
+            match self.lane.pop() {
+                Some(Done::Job(done)) => self.core.handle(Input::JobDone(done)),
+                Some(Done::Reply(token, reply)) => self.with_clients(now, |clients, _, context| {
+                    clients.reply(token, reply, context);
+                }),
+                None => return,
+            }
+        }
+        self.again = true;
+    }
+
     fn on_tick(&mut self, now: WallMillis) {
         self.core.handle(Input::Tick { at: now });
         self.with_peers(Peers::tick);
         self.storage.tick(&mut self.core);
         self.with_clients(now, Clients::tick);
+        self.meter.tick(self.shared.config().raft.tick_ms);
         // This goes on while the node stops: other nodes may hand leaderships back meanwhile.
         if self.shared.stop().phase() != Phase::Serving {
             let leaderships = self.core.resign();

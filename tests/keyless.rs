@@ -1,0 +1,115 @@
+//! Commands without keys: in transactions, and those that tell how long commands take.
+
+mod common;
+
+use common::client::{Client, bulk, text};
+use common::{Cluster, Options};
+use coracle_engine::Reply;
+
+const PONG: Reply = Reply::Status("PONG");
+
+/// Sends `MULTI`, `commands`, `end` and `CLIENT GETNAME` at once. Returns the last two replies.
+fn transaction(client: &mut Client, commands: &[&str], end: &str) -> (Reply, Reply) {
+    let lines = [&["MULTI"], commands, &[end, "CLIENT GETNAME\r\n"]].concat();
+    client.send_raw(lines.join("\r\n").as_bytes()).expect("sent");
+    let mut reply = || client.reply().expect("an answer");
+    (0..=commands.len()).for_each(|_| drop(reply()));
+    (reply(), reply())
+}
+
+#[test]
+fn commands_without_keys_are_executed_with_their_transaction_or_not_at_all() {
+    let cluster = Cluster::start(&Options::single());
+    let mut client = cluster.nodes[0].client();
+    let mixed = ["PING", "INCR n", "SELECT 0", "CLIENT SETNAME a", "GET n", "UNWATCH", "ECHO e"];
+    let replies =
+        vec![PONG, Reply::Integer(1), Reply::OK, Reply::OK, bulk("1"), Reply::OK, bulk("e")];
+    assert_eq!(transaction(&mut client, &mixed, "EXEC"), (Reply::Array(replies), bulk("a")));
+
+    let alone = transaction(&mut client, &["CLIENT SETNAME b", "PING"], "EXEC");
+    assert_eq!(alone, (Reply::Array(vec![Reply::OK, PONG]), bulk("b")));
+
+    let rename = "CLIENT SETNAME c";
+    for commands in [&[rename][..], &[rename, "INCR n"]] {
+        assert_eq!(client.run("WATCH n"), Reply::OK);
+        client.run("INCR n");
+        assert_eq!(transaction(&mut client, commands, "EXEC"), (Reply::Null, bulk("b")));
+    }
+    assert_eq!(transaction(&mut client, &[rename], "DISCARD"), (Reply::OK, bulk("b")));
+    for refused in ["NOSUCH", "ECHO", "HELLO 3"] {
+        let (reply, name) = transaction(&mut client, &[rename, refused], "EXEC");
+        assert!(text(&reply).starts_with("EXECABORT"), "{refused}: {reply:?}");
+        assert_eq!(name, bulk("b"));
+    }
+
+    let (reply, _) = transaction(&mut client, &["SELECT 1", "CLIENT LIST", "GET n"], "EXEC");
+    let Reply::Array(replies) = reply else { panic!("{reply:?}") };
+    assert!(matches!(replies[..], [Reply::Error(_), Reply::Error(_), _]), "{replies:?}");
+    assert_eq!(replies[2], bulk("3"));
+
+    let mut id = Reply::Null;
+    common::wait_until("sessions begin", || {
+        id = client.run("KV.SESSION");
+        matches!(id, Reply::Integer(_))
+    });
+    let Reply::Integer(id) = id else { unreachable!() };
+    for _attempt in 0..2 {
+        let end = format!("KV.ONCE n {id} 1 0 EXEC");
+        let (reply, _) = transaction(&mut client, &["PING", "INCR n"], &end);
+        assert_eq!(reply, Reply::Array(vec![PONG, Reply::Integer(4)]));
+    }
+}
+
+fn list(reply: Reply) -> Vec<Reply> {
+    let Reply::Array(items) = reply else { panic!("{reply:?} is no list") };
+    items
+}
+
+/// Each command is sent on a new connection, which any core may take.
+#[test]
+fn a_node_tells_how_long_its_commands_take() {
+    let flags = ["--slowlog-log-slower-than", "-1", "--slowlog-max-len", "3"].map(str::to_owned);
+    let cluster = Cluster::start(&Options { cores: 2, flags: flags.into(), ..Options::single() });
+    let run = |line: &str| cluster.nodes[0].client().run(line);
+    assert_eq!(list(run("ROLE"))[0], bulk("master"));
+    run("CONFIG RESETSTAT");
+    for line in ["SET k v", "SET k v", "SET k", "INCR k", "GET k", "NOSUCH"] {
+        run(line);
+    }
+    let stats = text(&run("INFO commandstats"));
+    let line = |name: &str| stats.lines().find_map(|it| it.strip_prefix(name)).expect(&stats);
+    let (set, incr) = (line("cmdstat_set:"), line("cmdstat_incr:"));
+    assert!(set.starts_with("calls=2,usec=") && !set.contains(",usec=0,"), "{set}");
+    assert!(set.ends_with("rejected_calls=1,failed_calls=0"), "{set}");
+    assert!(incr.starts_with("calls=1,") && incr.ends_with("=0,failed_calls=1"), "{incr}");
+    assert!(!text(&run("INFO")).contains("cmdstat_"));
+    let histogram = list(run("LATENCY HISTOGRAM set nosuch"));
+    assert_eq!((histogram.len(), &histogram[0]), (2, &bulk("set")));
+    assert_eq!(list(histogram[1].clone())[..2], [bulk("calls"), Reply::Integer(2)]);
+    assert_eq!((run("SLOWLOG LEN"), list(run("LATENCY LATEST"))), (Reply::Integer(0), vec![]));
+
+    for bad in ["slowlog-max-len -1", "slowlog-log-slower-than x", "slowlog-max-len 9 port 1"] {
+        assert!(text(&run(&format!("CONFIG SET {bad}"))).starts_with("ERR CONFIG SET failed"));
+    }
+    assert_eq!(run("CONFIG SET slowlog-log-slower-than 0"), Reply::OK);
+    let mut client = cluster.nodes[0].client();
+    client.run("CLIENT SETNAME slow");
+    client.send(&["SET", "k", &"v".repeat(1000)]).expect("sent");
+    client.send_raw(b"NOSUCH\r\n\r\nAUTH secret\r\nGET k\r\n").expect("sent");
+    (0..4).for_each(|_| drop(client.reply().expect("an answer")));
+    let entries: Vec<_> = list(run("SLOWLOG GET -1")).into_iter().map(list).collect();
+    let args: Vec<Vec<_>> =
+        entries.iter().map(|entry| list(entry[3].clone()).iter().map(text).collect()).collect();
+    assert_eq!(args[..2], [["GET", "k"], ["AUTH", "(redacted)"]]);
+    assert!(args.len() == 3 && args[2][2].ends_with("vv... (771 more bytes)"), "{args:?}");
+    assert!(matches!(entries[2][2], Reply::Integer(1..)), "{:?}", entries[2]);
+    assert_eq!(entries[2][5], bulk("slow"));
+    let events: Vec<_> =
+        list(run("LATENCY LATEST")).into_iter().map(|it| list(it).remove(0)).collect();
+    assert_eq!(events, [bulk("command"), bulk("log-write")]);
+    assert!(text(&run("LATENCY DOCTOR")).contains("log-write: "));
+
+    run("CONFIG SET slowlog-log-slower-than -1");
+    assert_eq!((run("SLOWLOG RESET"), run("SLOWLOG LEN")), (Reply::OK, Reply::Integer(0)));
+    assert_eq!(run("LATENCY RESET"), Reply::Integer(2));
+}
