@@ -17,6 +17,7 @@ mod keyspace;
 mod layout;
 mod leases;
 mod limits;
+mod locked_reads;
 mod lost;
 mod mixed_runs;
 mod moves;
