@@ -372,7 +372,7 @@ impl<'a> View<'a> {
     /// Whether it, or one of its parts, can change a key.
     pub(crate) fn may_write(&self) -> bool {
         self.steps().any(|step| match step.op {
-            Op::Script => !step.script().mode.is_read_only,
+            Op::Script => !step.script().is_read_only,
             op => op.access() == Access::Write,
         })
     }

@@ -36,7 +36,7 @@ pub(crate) use decode::{NOT_A_FLOAT, NOT_AN_INTEGER, TOO_LONG};
 pub use once::Once;
 pub(crate) use once::already_acknowledged;
 pub use op::Access;
-pub use script::{Script, ScriptMode, script};
+pub use script::{Script, script};
 pub use table::{CommandId, SPECS, Scope, Spec, lookup};
 pub use tag::{SessionLimits, SessionTag};
 pub(crate) use tag::{client_id, is_client_id};

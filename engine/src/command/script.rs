@@ -5,16 +5,6 @@ use crate::command::{COMMAND_BYTES_MAX, Command, KEY_BYTES_MAX};
 use crate::{Reply, SlotId, WallMillis};
 
 const READ_ONLY: u8 = 1;
-const RESP3: u8 = 2;
-
-/// How a script was called.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ScriptMode {
-    /// It must not write.
-    pub is_read_only: bool,
-    /// Its client speaks RESP3.
-    pub is_resp3: bool,
-}
 
 /// A call of a script, as [`script()`] got it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,8 +15,8 @@ pub struct Script<'a> {
     pub keys: Vec<&'a [u8]>,
     /// Its other arguments.
     pub args: Vec<&'a [u8]>,
-    /// How it was called.
-    pub mode: ScriptMode,
+    /// It must not write.
+    pub is_read_only: bool,
 }
 
 /// The command that runs a script, in a [`Job`](crate::Job). The error is the reply to the client.
@@ -34,7 +24,7 @@ pub fn script(
     body: &[u8],
     keys: &[&[u8]],
     args: &[&[u8]],
-    mode: ScriptMode,
+    is_read_only: bool,
     at: WallMillis,
 ) -> Result<Command, Reply> {
     if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
@@ -48,7 +38,7 @@ pub fn script(
         )));
     }
     let slot = SlotId::of_key(keys.first().copied().unwrap_or_default());
-    let flags = u8::from(mode.is_read_only) * READ_ONLY + u8::from(mode.is_resp3) * RESP3;
+    let flags = u8::from(is_read_only) * READ_ONLY;
     let header = Header::new(Op::Script, slot, at);
     Ok(Header { flags, expires_at: keys.len() as i64, ..header }.encode(&all))
 }
@@ -56,12 +46,11 @@ pub fn script(
 impl<'a> View<'a> {
     /// What an [`Op::Script`] says.
     pub(crate) fn script(&self) -> Script<'a> {
-        let has = |flag| self.flags & flag != 0;
         Script {
             body: self.arg(0),
             keys: self.keys().collect(),
             args: self.args().skip(1).skip(self.counted_keys()).collect(),
-            mode: ScriptMode { is_read_only: has(READ_ONLY), is_resp3: has(RESP3) },
+            is_read_only: self.flags & READ_ONLY != 0,
         }
     }
 }

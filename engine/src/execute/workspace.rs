@@ -146,7 +146,7 @@ impl Workspace {
             let reply = match step.op {
                 Op::Script => {
                     let script = step.script();
-                    self.is_read_only = script.mode.is_read_only;
+                    self.is_read_only = script.is_read_only;
                     run(script, self)?
                 }
                 _ => self.execute(&step),

@@ -30,10 +30,12 @@ impl Group {
             };
             return self.store.buckets().iter().any(prepared);
         }
-        // A write on another key may have followed the commit. A coordinator looks again by itself.
+        // Another key may have been written after the commit, or have expired. A coordinator looks
+        // again by itself.
         if view.op.is_multi_key() && view.op != Op::Fetch && up_to < self.applied {
-            let changed = |key| Some(self.store.bucket(SlotId::of_key(key))?.removal(key));
-            up_to = view.keys().filter_map(changed).fold(up_to, LogIndex::max);
+            let item = |key| self.store.bucket(SlotId::of_key(key))?.get(key, now);
+            let changed = |key| item(key).map_or(self.applied, |item| item.version);
+            up_to = view.keys().map(changed).fold(up_to, LogIndex::max);
         }
         let holder = view.ticket();
         view.keys().any(|key| {

@@ -2,8 +2,7 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{
-    Command, ScriptMode, SessionLimits, SessionTag, Watched, decode, script, transaction,
-    transaction_once,
+    Command, SessionLimits, SessionTag, Watched, decode, script, transaction, transaction_once,
 };
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{CoreAddr, CoreStats, PROTOCOL_DYNAMIC, ReadMode, Reply, SlotId, Token, Via};
@@ -71,8 +70,7 @@ pub(super) fn assert_nothing_is_left(cluster: &mut Cluster) {
 
 fn eval(cluster: &Cluster, body: &str, keys: &[&str], is_read_only: bool) -> Command {
     let keys: Vec<_> = keys.iter().map(|key| key.as_bytes()).collect();
-    let mode = ScriptMode { is_read_only, ..ScriptMode::default() };
-    script(body.as_bytes(), &keys, &[], mode, cluster.wall()).unwrap()
+    script(body.as_bytes(), &keys, &[], is_read_only, cluster.wall()).unwrap()
 }
 
 fn watch(cluster: &mut Cluster, keys: &[&str]) -> Vec<Watched> {

@@ -50,3 +50,15 @@ fn a_read_that_sees_a_write_after_a_commit_sees_the_commit() {
     cluster.pause(4, false);
     assert_eq!(show(&cluster.wait(token)), "[$1 $1 $7]");
 }
+
+#[test]
+fn a_read_that_sees_an_expiry_after_a_commit_sees_the_commit() {
+    let mut cluster = cluster();
+    assert_eq!(call(&mut cluster, 1, &format!("SET {{{B}}}brief 7 PX 1000")), "+OK");
+    let read = format!("MGET {{{B}}}first {B} {{{B}}}brief");
+    let token = overtaken(&mut cluster, &read, format!("INCR {B}"));
+    assert_eq!(call(&mut cluster, 1, &format!("GET {{{B}}}brief")), "$7");
+    cluster.advance_wall(1000);
+    cluster.pause(4, false);
+    assert_eq!(show(&cluster.wait(token)), "[$1 $1 _]");
+}

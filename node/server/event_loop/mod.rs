@@ -79,7 +79,7 @@ impl EventLoop {
         let meter = Rc::new(Meter::new(Arc::clone(shared.timings()), core.config().addr.core));
         Self {
             me: core.config().addr,
-            lane: Lane::new(shared.scripts(), ring.waker()),
+            lane: shared.scripts().lane(ring.waker()),
             ring,
             core,
             storage,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coracle_engine::command::{self, Command, CommandId, ScriptMode, Spec};
+use coracle_engine::command::{self, Command, CommandId, Spec};
 use coracle_engine::{Reply, WallMillis};
 use coracle_script::{Flags, Sha};
 
@@ -43,9 +43,7 @@ pub(crate) fn decode(spec: &Spec, args: &[&[u8]], now: WallMillis) -> Result<Com
         let text = "ERR Can not execute a script with write flag using *_ro command.";
         return Err(Reply::error(text));
     }
-    // The reply of a script is the same in both protocols until it is encoded.
-    let mode = ScriptMode { is_read_only: is_read_only || flags.no_writes, is_resp3: false };
-    command::script(args[1], keys, rest, mode, now)
+    command::script(args[1], keys, rest, is_read_only || flags.no_writes, now)
 }
 
 fn key_count(args: &[&[u8]]) -> Result<usize, Reply> {

@@ -7,8 +7,6 @@ use coracle_engine::{Job, JobDone, Reply, Token};
 use coracle_ring::Waker;
 use crossbeam::channel::{Receiver, Sender, bounded};
 
-use super::Scripts;
-
 /// Tasks of one core that can be with the workers; further ones wait in its [`Lane`].
 pub(super) const TASKS_AWAY_MAX: usize = 256;
 
@@ -61,10 +59,10 @@ pub(crate) struct Lane {
 
 impl Lane {
     /// For the core that `waker` wakes.
-    pub(crate) fn new(scripts: &Scripts, waker: Waker) -> Self {
+    pub(super) fn new(queue: Sender<Order>, waker: Waker) -> Self {
         let (sender, results) = bounded(TASKS_AWAY_MAX);
         let home = Arc::new(Home { results: sender, waker });
-        Self { queue: scripts.queue.0.clone(), home, results, away: 0, waiting: VecDeque::new() }
+        Self { queue, home, results, away: 0, waiting: VecDeque::new() }
     }
 
     /// Hands a task to the workers, now or when they have finished others.

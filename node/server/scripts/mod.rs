@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use coracle_ring::Waker;
 use coracle_script::Limits;
 use coracle_setup::config::ScriptConfig;
 use crossbeam::channel::{Receiver, Sender, bounded};
@@ -65,6 +66,11 @@ impl Scripts {
             queue: bounded(usize::from(cores) * TASKS_AWAY_MAX),
             workers: (0..config.threads).map(|_| WorkerState::default()).collect(),
         }
+    }
+
+    /// The way to the workers for the core that `waker` wakes.
+    pub(crate) fn lane(&self, waker: Waker) -> Lane {
+        Lane::new(self.queue.0.clone(), waker)
     }
 
     /// How many threads must call [`Scripts::work`].

@@ -1,6 +1,6 @@
 //! The scripts of the simulator, in place of Lua: a body is the name of a Rust function.
 
-use coracle_engine::command::{self, Command, Script, ScriptMode};
+use coracle_engine::command::{self, Command, Script};
 use coracle_engine::{Reply, WallMillis, Workspace};
 
 use super::wire::{decimal, number};
@@ -40,8 +40,8 @@ pub(crate) fn decode(args: &[&[u8]], at: WallMillis) -> Result<Command, Reply> {
         return command::decode(args, at);
     };
     let (keys, args) = rest.split_at(length(count));
-    let mode = ScriptMode { is_read_only: *name == b"EVAL_RO", is_resp3: false };
-    command::script(body, keys, args, mode, at)
+    let is_read_only = *name == b"EVAL_RO";
+    command::script(body, keys, args, is_read_only, at)
 }
 
 /// Runs a script. An error drops its writes.
