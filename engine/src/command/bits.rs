@@ -21,7 +21,7 @@ pub(crate) mod search {
     pub(crate) const HAS_END: u8 = 4;
 }
 
-/// Flags of [`Op::BitOp`]: exactly one of them.
+/// Flags of [`Op::Bitwise`]: exactly one of them.
 pub(crate) mod combine {
     /// Bits that are set in all sources.
     pub(crate) const AND: u8 = 1;

@@ -142,7 +142,7 @@ fn decode_on_keys(
         CommandId::BitFieldRo => bits::decode_bitfield(args, header(Op::BitFieldRead)),
         CommandId::BitCount => bits::decode_bitcount(args, header(Op::BitCount)),
         CommandId::BitPos => bits::decode_bitpos(args, header(Op::BitPos)),
-        CommandId::BitOp => bits::decode_bitop(args, header(Op::BitOp)),
+        CommandId::BitOp => bits::decode_bitop(args, header(Op::Bitwise)),
         CommandId::Dump => plain(Op::Dump),
         CommandId::Restore => generic::decode_restore(spec, args, header(Op::Set)),
         CommandId::Object | CommandId::Memory => {

@@ -154,7 +154,7 @@ ops! {
     /// `source destination`, with flags.
     Copy = 57 Write args 2..=2,
     /// `destination source…`, with a flag for the operation.
-    BitOp = 58 Write args 2..=u32::MAX,
+    Bitwise = 58 Write args 2..=u32::MAX,
     /// `key key length`, with flags; the length of the shortest match to show as 8 bytes.
     Lcs = 59 Read args 3..=3,
 }
@@ -164,7 +164,7 @@ impl Op {
     pub(super) const fn key_step(self) -> usize {
         match self {
             Self::Del | Self::Exists | Self::MGet | Self::Version | Self::Fetch | Self::Script => 1,
-            Self::Rename | Self::Copy | Self::BitOp | Self::Lcs => 1,
+            Self::Rename | Self::Copy | Self::Bitwise | Self::Lcs => 1,
             Self::MSet | Self::MSetNx => 2,
             _ => 0,
         }
@@ -213,7 +213,7 @@ impl Op {
     /// Whether only a [`Workspace`](crate::Workspace) executes it, wherever its keys are. It
     /// reaches no log and no other node.
     pub(crate) const fn needs_coordinator(self) -> bool {
-        matches!(self, Self::Script | Self::Rename | Self::Copy | Self::BitOp | Self::Lcs)
+        matches!(self, Self::Script | Self::Rename | Self::Copy | Self::Bitwise | Self::Lcs)
     }
 
     /// Whether it may take too long for a core, so that it is handed out as a [`Job`](crate::Job).

@@ -99,7 +99,7 @@ impl Core {
             let pipeline = self.pipelines.of(client);
             match (bucket, claim) {
                 (Some(bucket), _) if !pipeline.is_claimed(bucket) => {
-                    self.pipelines.push(bucket, request)
+                    self.pipelines.push(bucket, request);
                 }
                 (_, Some(claim)) if pipeline.may_claim(&claim) => {
                     let id = pipeline.claim(&request, claim);

@@ -25,7 +25,7 @@ impl Effort {
     ) -> Result<(), Reply> {
         let lengths = view.keys().map(|key| keys.get(key, clock).map_or(0, |it| it.value.len()));
         self.0 += match view.op {
-            Op::BitCount | Op::BitPos | Op::Dump | Op::Copy | Op::BitOp => lengths.sum(),
+            Op::BitCount | Op::BitPos | Op::Dump | Op::Copy | Op::Bitwise => lengths.sum(),
             Op::Lcs => lengths.product::<usize>().min(PAIRS_MAX),
             _ => return Ok(()),
         };

@@ -24,7 +24,7 @@ pub(super) fn execute(
     };
     match view.op {
         Op::Lcs => lcs::answer(view, bytes(view.arg(0)), bytes(view.arg(1))),
-        Op::BitOp => {
+        Op::Bitwise => {
             let sources: Vec<_> = view.keys().skip(1).map(bytes).collect();
             let result = bits::combined(view.flags, &sources);
             let (len, key, value) = (result.len(), Key::new(view.key()), Value::Memory(result));

@@ -113,7 +113,7 @@ impl<K: Keys> Write<'_, '_, K> {
             | Op::Forget
             | Op::Rename
             | Op::Copy
-            | Op::BitOp
+            | Op::Bitwise
             | Op::Lcs
             | Op::Script => Reply::error("ERR not a command on one bucket"),
         }

@@ -156,7 +156,7 @@ impl Run {
             Stage::Inquiring => self.ask(0, two_phase::inquire(self.attempt.ticket), work),
             // With a configuration all nodes know transactions.
             _ if work.ctx.config.map.number() > 0 || self.plan.shards.is_empty() => {
-                self.begin(work)
+                self.begin(work);
             }
             _ if is_late => self.end(not_upgraded(), work),
             _ => work.shared.resting.push(self.id),
@@ -408,7 +408,7 @@ impl Run {
             (Ok(Verdict::Aborted), _) => self.retry(work),
             (Ok(Verdict::Answered(reply)), _) => self.end(reply, work),
             (Ok(Verdict::Forgotten), _) => {
-                self.leave_open("the decision is not kept so long", work)
+                self.leave_open("the decision is not kept so long", work);
             }
             (Err(_), _) if planted(Bug::UnknownDecisionRetried) => self.retry(work),
             (Err(refusal), Stage::Deciding) if !is_unknown => self.end(refusal, work),
