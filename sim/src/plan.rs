@@ -5,6 +5,7 @@
 //! run that does everything (Groce et al., "Swarm Testing", ISSTA 2012).
 
 mod changes;
+mod draw_sessions;
 mod leases;
 mod sessions;
 mod transactions;

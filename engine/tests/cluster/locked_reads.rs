@@ -9,7 +9,7 @@ use crate::cross_shard::{
 };
 
 /// Nodes 4 and 5 hold nothing, so each can stand still with its transaction alone.
-fn cluster() -> Cluster {
+pub(super) fn cluster() -> Cluster {
     let mut cluster = cluster_of(3, 1);
     (0..2).for_each(|_| cluster.add_spare(1));
     for node in [4, 5] {
@@ -20,7 +20,7 @@ fn cluster() -> Cluster {
 }
 
 /// A node begins a transaction on two shards, and stands still once so many entries are proposed.
-fn stall(cluster: &mut Cluster, node: u32, lines: &[String], entries: u64) {
+pub(super) fn stall(cluster: &mut Cluster, node: u32, lines: &[String], entries: u64) {
     let (all, before) = (multi(cluster, &[], lines), total(cluster, |it| it.proposals));
     submit(cluster, node, all);
     assert!(cluster.run_until(100, |it| total(it, |it| it.proposals) == before + entries));

@@ -14,6 +14,7 @@ mod divergence;
 mod expiry;
 mod faults;
 mod keyspace;
+mod late_steps;
 mod layout;
 mod leases;
 mod limits;

@@ -13,8 +13,8 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
-    Nowhere, checkpoint, divergence, faults, keyspace, leases, moves, nemesis, pipeline,
-    read_rounds, refetch, repair, sessions, values, views,
+    Nowhere, checkpoint, divergence, faults, keyspace, late_steps, leases, moves, nemesis,
+    pipeline, read_rounds, refetch, repair, sessions, two_phase, values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -58,6 +58,22 @@ fn leases_find_planted_bugs() {
             "false promise",
         ),
         (Bug::PromisedForever, leases::a_group_whose_leader_steps_down_elects_another, "election"),
+    ]);
+}
+
+/// Those that the simulator finds rarely or never.
+#[test]
+fn transactions_find_planted_bugs() {
+    check(&[
+        (Bug::NewLeaderWritesAtOnce, late_steps::a_prepare_of_the_last_term_locks as fn(), "lost"),
+        (Bug::LatePrepareAccepted, late_steps::an_abort_blocks_a_late_prepare, "half"),
+        (Bug::DecisionForgottenEarly, late_steps::a_decision_waits_for_its_participants, "half"),
+        (Bug::MissingKeyUnversioned, late_steps::a_key_that_came_and_went_is_noticed, "unnoticed"),
+        (
+            Bug::LockedKeyExpires,
+            two_phase::locked_keys_do_not_expire_and_new_times_to_live_begin_with_the_outcome,
+            "[$1 $0 _]",
+        ),
     ]);
 }
 

@@ -10,7 +10,7 @@ use crate::cross_shard::{
 };
 use crate::moves::{checkpoint, move_to, restart};
 
-fn leader_of(cluster: &Cluster, key: &str) -> u32 {
+pub(super) fn leader_of(cluster: &Cluster, key: &str) -> u32 {
     cluster.leader(shard_of(cluster, key)).unwrap().node.get()
 }
 
@@ -118,7 +118,7 @@ fn a_flush_waits_for_prepared_transactions() {
 }
 
 #[test]
-fn locked_keys_do_not_expire_and_new_times_to_live_begin_with_the_outcome() {
+pub(super) fn locked_keys_do_not_expire_and_new_times_to_live_begin_with_the_outcome() {
     let mut cluster = cluster_with_spare(5);
     call(&mut cluster, 1, &format!("PEXPIRE {B} 500"));
     let lines = [format!("INCR {A}"), format!("PERSIST {B}"), format!("PEXPIRE {A2} 1000")];

@@ -3,8 +3,6 @@
 use coracle_engine::command::{self, Command, Script};
 use coracle_engine::{Reply, WallMillis, Workspace};
 
-use super::wire::{decimal, number};
-
 pub(super) const TRANSFER: &str = "transfer";
 pub(super) const MIRROR: &str = "mirror";
 /// Calls the commands in its arguments, each after its length, and returns their replies.
@@ -85,6 +83,14 @@ fn value(keys: &mut Workspace, key: &[u8]) -> Option<Vec<u8>> {
         Reply::Null => None,
         other => panic!("GET in a script is answered {other:?}"),
     }
+}
+
+pub(super) fn decimal(number: i64) -> Vec<u8> {
+    number.to_string().into_bytes()
+}
+
+pub(super) fn number(bytes: &[u8]) -> Option<i64> {
+    str::from_utf8(bytes).ok()?.parse().ok()
 }
 
 fn length(bytes: &[u8]) -> usize {

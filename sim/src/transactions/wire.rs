@@ -4,7 +4,8 @@ use coracle_engine::Reply;
 use coracle_engine::command::{SessionTag, Watched};
 
 use super::key_set::KeySet;
-use super::{Request, Shape, scripts};
+use super::scripts::{self, decimal, number};
+use super::{Request, Shape};
 use crate::serializability::{Answer, Command, Key, Ttl, Value};
 use crate::session::{Attempt, DISCARD_VERSION, Form};
 
@@ -80,14 +81,6 @@ impl KeySet {
             Command::Mirror { .. } => script(scripts::MIRROR, Vec::new()),
         }
     }
-}
-
-pub(super) fn decimal(number: i64) -> Vec<u8> {
-    number.to_string().into_bytes()
-}
-
-pub(super) fn number(bytes: &[u8]) -> Option<i64> {
-    str::from_utf8(bytes).ok()?.parse().ok()
 }
 
 fn millis(ttl: Ttl) -> Option<Vec<u8>> {
