@@ -251,3 +251,14 @@ fn an_endless_script_delays_nobody_and_can_be_killed() {
     cluster.nodes[0].log_with("second loop");
     assert!(cluster.nodes[0].terminate().success(), "the script does not hold up a stop");
 }
+
+/// The plain port retries what an overloaded core refuses, which it knows by these words.
+#[test]
+fn a_script_that_answers_like_an_overloaded_core_runs_once() {
+    let cluster = start(&Options::single());
+    let mut client = cluster.nodes[0].client();
+    let body = "redis.call('INCR', KEYS[1]) \
+                return redis.error_reply('TRYAGAIN server is overloaded: so it says')";
+    assert_error(&eval(&mut client, body, &["runs"], &[]), "so it says");
+    assert_eq!(client.run("GET runs"), bulk("1"));
+}

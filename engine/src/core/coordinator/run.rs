@@ -438,8 +438,10 @@ impl Run {
     }
 
     fn succeed(&mut self, work: &mut Work<'_>) {
-        let reply = mem::replace(&mut self.attempt.reply, Reply::Null);
-        self.end(reply, work);
+        self.release(work);
+        self.stage = Stage::Over;
+        // No refusal, which may be tried again: a script can answer with any text.
+        work.ctx.out.reply(self.task.origin, mem::replace(&mut self.attempt.reply, Reply::Null));
     }
 
     fn end(&mut self, outcome: impl Into<Outcome>, work: &mut Work<'_>) {
