@@ -28,6 +28,10 @@ const ANSWER_TICKS_MAX: u64 = 220;
 /// How many times as long a command on the whole keyspace may take.
 const ANSWER_PARTS: u64 = 10;
 
+/// The same for a coordinated command. No attempt begins after its deadline, but the last one may
+/// still fetch, prepare, decide and inquire, each with a deadline of its own.
+const COORDINATED_PARTS: u64 = 5;
+
 /// A client's connection as its node keeps it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Connection {
@@ -133,7 +137,12 @@ impl Host {
     }
 
     /// Takes commands of a connection. An error is the text of what went wrong.
-    pub(crate) fn take(&mut self, commands: &Commands, at: WallMillis) -> Result<(), String> {
+    pub(crate) fn take(
+        &mut self,
+        commands: &Commands,
+        may_coordinate: bool,
+        at: WallMillis,
+    ) -> Result<(), String> {
         let mut parser = RequestParser::new(Limits::DEFAULT);
         let mut ranges = Vec::new();
         let mut input = commands.bytes.as_slice();
@@ -154,14 +163,15 @@ impl Host {
             parsed.push(attempt.decode(at).map_err(|reply| format!("refused: {reply:?}"))?);
         }
         let Commands { client, serial, via, read_mode, protocol, .. } = *commands;
-        self.submit((client, serial), (via, read_mode, protocol), parsed, at);
+        let parts_each = if may_coordinate { COORDINATED_PARTS } else { 1 };
+        self.submit((client, serial), (via, read_mode, protocol), parsed, parts_each, at);
         Ok(())
     }
 
     /// Takes the command of an operator.
     pub(crate) fn take_order(&mut self, serial: u64, command: Command, at: WallMillis) {
         let manner = (Via::Plain, ReadMode::Leader, Protocol::default());
-        self.submit((OPERATOR, serial), manner, vec![command], at);
+        self.submit((OPERATOR, serial), manner, vec![command], 1, at);
     }
 
     /// The layout that its running core follows.
@@ -174,6 +184,7 @@ impl Host {
         (client, serial): (usize, u64),
         (via, read_mode, protocol): (Via, ReadMode, Protocol),
         parsed: Vec<Command>,
+        parts_each: u64,
         at: WallMillis,
     ) {
         let connection = self.connect(client, serial);
@@ -184,7 +195,7 @@ impl Host {
             let token = Token(self.life << 40 | self.next_token);
             // Each may wait for those before it. What asks many groups, one after the other, asks
             // each with a deadline of its own.
-            parts += if command.spans_groups() { ANSWER_PARTS } else { 1 };
+            parts += if command.spans_groups() { ANSWER_PARTS } else { parts_each };
             let due = self.ticks + parts * ANSWER_TICKS_MAX;
             self.askers.insert(token, Asker { connection, client, serial, step, protocol, due });
             self.connections[connection.0 as usize].unanswered += 1;

@@ -8,7 +8,7 @@ mod verdict;
 mod wire;
 mod workload;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coracle_engine::Reply;
 
@@ -21,6 +21,8 @@ use crate::serializability::{Command, Key, Transaction, Value};
 pub(crate) struct Transactions {
     /// By the index of the client.
     clients: BTreeMap<usize, Teller>,
+    /// Those that sent their last commands while a core had no configuration.
+    early: BTreeSet<usize>,
     /// All that were ever in use.
     sets: Vec<KeySet>,
     /// Positions of those that clients write to now.

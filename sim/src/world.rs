@@ -343,7 +343,7 @@ impl World {
                 if client.serial == commands.serial {
                     client.arrived = self.now;
                 }
-                let taken = state.take(&commands, wall);
+                let taken = state.take(&commands, self.transactions.has(commands.client), wall);
                 taken.map_err(|text| self.failure("codec", text))?;
             }
             Arrival::ClientGone { client, serial } => state.client_gone(client, serial),

@@ -153,7 +153,7 @@ fn what_goes_to_another_node_goes_together() {
 pub(super) fn batches_keep_their_order_while_leaders_change() {
     let (mut cluster, _) = one_group();
     let mut appended = String::new();
-    for round in 0..120u32 {
+    for round in 0..420u32 {
         let leader = cluster.leader(0).expect("it leads");
         let at = addr(leader.node.get() % 3 + 1, 0);
         let digits: Vec<u32> = (0..5).map(|i| (round * 5 + i) % 10).collect();

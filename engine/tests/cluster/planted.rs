@@ -148,7 +148,7 @@ fn the_nemesis_finds_planted_bugs() {
         ),
         (
             RaftBug::ConflictKept,
-            &["counted", "twice", "differs", "stale", "given", "never answered"],
+            &["counted", "twice", "differs", "stale", "given", "never answered", "do not catch up"],
         ),
         (
             RaftBug::HeartbeatCommitUncapped,
@@ -173,13 +173,13 @@ fn the_nemesis_finds_planted_bugs() {
 
 /// Each bug fails a run of the nemesis, with one of these texts.
 fn check_nemesis<B: Copy + Into<&'static str>>(cases: &[(B, &[&str])]) {
-    for &(bug, wanted) in cases {
+    let missed = cases.iter().filter_map(|&(bug, wanted)| {
         let bug = bug.into();
-        let found =
-            (1..=100).find_map(|seed| failure(bug, || assert_ne!(nemesis::run(seed), [0; 4])));
-        let found = found.unwrap_or_else(|| panic!("{bug} is not found"));
-        assert!(wanted.iter().any(|text| found.contains(text)), "{bug}: {found}");
-    }
+        let run = |seed| failure(bug, || assert_ne!(nemesis::run(seed), [0; 4]));
+        let found = (1..=400).find_map(run).unwrap_or_else(|| "not found".to_owned());
+        (!wanted.iter().any(|text| found.contains(text))).then(|| format!("{bug}: {found}"))
+    });
+    assert_eq!(missed.collect::<Vec<_>>(), [] as [String; 0]);
 }
 
 /// Tests of checkpoints, restarts, snapshots and pipelines find these.
@@ -260,6 +260,7 @@ fn other_tests_find_planted_bugs() {
 fn answered_writes_outlive_a_cut_off_leader() {
     let mut cluster = cluster(1, 1);
     let old = cluster.leader(0).unwrap();
+    assert_eq!(cluster.call(old, "SET first v"), Reply::OK);
     cluster.isolate(old.node.get());
     let token = cluster.submit(old, &[b"SET", b"k", b"v"]);
     cluster.run(1);

@@ -508,7 +508,8 @@ fn lost_ends_that_nobody_else_had_are_dropped() {
         let first = cluster.leader(0).unwrap();
         assert_eq!(cluster.call(first, "SET k0 old"), Reply::OK);
         cluster.assert_replicas_agree();
-        write_alone(&mut cluster, first);
+        // Twice, to stay ahead of the entries that the next leader begins with.
+        (0..2).for_each(|_| write_alone(&mut cluster, first));
         let led = |cluster: &Cluster| cluster.leader(0).is_some_and(|at| at != first);
         assert!(cluster.run_until(4000, led), "seed {seed}");
         // It takes writes once it has applied the entries of earlier terms.

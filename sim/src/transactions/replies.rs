@@ -22,7 +22,7 @@ impl World {
         let teller = self.transactions.of(client);
         match (teller.awaited.remove(&step).expect("one reply per step"), reply) {
             (Awaited::Request(request), _) => self.take_reply(client, *request, reply)?,
-            (_, Reply::Error(text)) => drop(self.is_refusal(text)?),
+            (_, Reply::Error(text)) => drop(self.is_refusal(client, text)?),
             (Awaited::SessionId, Reply::Integer(id)) => {
                 teller.session = Some(id.cast_unsigned());
                 self.counters.sessions += 1;
@@ -78,18 +78,22 @@ impl World {
         } else if error.is_empty() || error.starts_with("ERR value is not") {
             self.take_transaction_result(client, request, reply)?;
         } else {
-            request.is_uncertain |= is_excused || !self.is_refusal(error)?;
+            request.is_uncertain |= is_excused || !self.is_refusal(client, error)?;
             self.without_result(client, request);
         }
         Ok(())
     }
 
+    /// Whether a core may have no configuration.
+    pub(super) fn lacks_configuration(&self) -> bool {
+        let mut cores = self.hosts.iter().map(|host| host.core.as_ref());
+        cores.any(|core| core.is_none_or(|core| core.config().map.number() == 0))
+    }
+
     /// Takes an error that any command may get; whether it was certainly not executed.
-    fn is_refusal(&mut self, error: &str) -> Result<bool, crate::report::Failure> {
-        let is_early = |host: &crate::host::Host| {
-            host.core.as_ref().is_none_or(|core| core.config().map.number() == 0)
-        };
-        let is_too_early = error.starts_with("CROSSSLOT") && self.hosts.iter().any(is_early);
+    fn is_refusal(&mut self, client: usize, error: &str) -> Result<bool, crate::report::Failure> {
+        let is_early = self.transactions.early.contains(&client) || self.lacks_configuration();
+        let is_too_early = error.starts_with("CROSSSLOT") && is_early;
         match client::judge_error(error) {
             Verdict::Unknown => return Ok(false),
             Verdict::Refused(None) => {}

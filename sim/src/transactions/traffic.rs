@@ -158,6 +158,10 @@ impl World {
         let is_once = matches!(&awaited[0], Awaited::Request(request) if request.once.is_some());
         let impatience = self.transaction_plan().impatience * if is_once { 1.0 } else { 0.1 };
         self.transactions.of(client).awaited = awaited.into_iter().enumerate().collect();
+        self.transactions.early.remove(&client);
+        if self.lacks_configuration() {
+            self.transactions.early.insert(client);
+        }
         let state = &mut self.clients[client];
         (state.serial, state.via) = (state.serial + 1, Via::Plain);
         if self.faulty && self.rng.chance(impatience) {
