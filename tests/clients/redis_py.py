@@ -120,9 +120,9 @@ def _():
     equal(pipe.get("{py:tx}a").execute(), [True, 70, 30, "70"])
     pipe = r.pipeline().incr("{py:tx}a").dbsize()
     raises(ResponseError, pipe.execute, "not allowed in a transaction")
-    pipe = r.pipeline().incr("{py:tx}a").incr("{py:other}")
-    raises(ResponseError, pipe.execute, "same slot")
-    equal(r.mget("{py:tx}a", "{py:tx}b"), ["70", "30"], "nothing of those was executed")
+    equal(r.mget("{py:tx}a", "{py:tx}b"), ["70", "30"], "nothing of that was executed")
+    r.delete("{py:other}")
+    equal(r.pipeline().incr("{py:tx}a").incr("{py:other}").execute(), [71, 1], "any keys")
 
 
 @case("optimistic locking with watch")
