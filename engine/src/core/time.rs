@@ -86,6 +86,10 @@ impl Context {
 
     /// Whether all members of a group understand log time.
     fn all_read_log_time(&self, id: GroupId) -> bool {
+        // With a configuration all nodes do, also those that have had no link since the start.
+        if self.config.map.number() > 0 {
+            return true;
+        }
         let me = self.config.addr.node;
         self.groups[id].members().into_iter().all(|node| {
             let link = self.links.get(&self.twin_on(node));
