@@ -51,7 +51,7 @@ pub(crate) struct ClientCommand {
     pub(crate) life: u32,
     pub(crate) token: Token,
     pub(crate) access: Access,
-    /// `None`: it concerns all of them.
+    /// `None`: it concerns several, or all.
     pub(crate) bucket: Option<BucketId>,
     /// Its place among the client's commands on that bucket.
     pub(crate) number: u64,
