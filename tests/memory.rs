@@ -226,6 +226,33 @@ fn long_commands_take_turns() {
     assert!(text(&client.run("INFO")).contains("evicted_clients:0\r\n"));
 }
 
+/// Long commands that an overloaded core tries again count as memory of their clients. It keeps
+/// only a few of them and refuses the others, instead of closing connections.
+#[test]
+fn long_commands_that_find_no_room_are_refused() {
+    /// Twice as many as may be in flight and in the clients' memory together.
+    const CLIENTS: usize = 32;
+    let _alone = alone();
+    // The leader stays, and keeps its writes, for longer than the followers are away.
+    let flags = ["--maxmemory", "64MiB", "--raft-election-ticks", "100"];
+    let flags = flags.map(str::to_owned).to_vec();
+    let cluster = Cluster::start(&Options { flags, groups: 1, ..Options::default() });
+    let leader = cluster.leader_of("long", 0).expect("a leader");
+    let followers = || cluster.nodes.iter().filter(|node| node.id != cluster.nodes[leader].id);
+    let value = vec![b'l'; 8 << 20];
+    followers().for_each(common::Node::pause);
+    let mut clients: Vec<_> = (0..CLIENTS).map(|_| cluster.nodes[leader].client()).collect();
+    for client in &mut clients {
+        client.reply_within(PATIENCE);
+        client.send(&[&b"SET"[..], b"long", &value]).expect("it is not closed");
+    }
+    followers().for_each(common::Node::resume);
+    for client in &mut clients {
+        let reply = client.reply().expect("it is not closed");
+        assert!(reply == Reply::OK || is_overload(&reply), "{reply:?}");
+    }
+}
+
 /// Keys that one command sets or deletes; they share a slot.
 const KEYS_TOGETHER: usize = 100;
 

@@ -19,6 +19,9 @@ use crate::{BucketId, ClientId, Outcome, Request, Token};
 
 /// Commands on several buckets that one client may have in flight.
 const CLAIMS_MAX: usize = 32;
+/// Bytes of refused commands that all clients may have waiting for the next tick. They count as
+/// their clients' memory, and a driver can stop only what has not arrived yet.
+const RETURNED_BYTES_MAX: usize = 16 << 20;
 
 /// When the next command of a lane may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -268,12 +271,14 @@ pub(super) struct Pipelines {
     ready: Vec<(ClientId, Option<BucketId>)>,
     /// Those that wait for the next tick.
     delayed: Vec<(ClientId, Option<BucketId>)>,
+    /// Bytes of the commands that came back in this tick, and wait for the next.
+    returned_bytes: usize,
     hasher: RandomState,
 }
 
 impl Pipelines {
     pub(super) const fn new(hasher: RandomState) -> Self {
-        Self { list: Vec::new(), ready: Vec::new(), delayed: Vec::new(), hasher }
+        Self { list: Vec::new(), ready: Vec::new(), delayed: Vec::new(), returned_bytes: 0, hasher }
     }
 
     pub(super) fn of(&mut self, client: ClientId) -> &mut Pipeline {
@@ -321,6 +326,7 @@ impl Pipelines {
             self.list[client.0 as usize].is_delayed = false;
         }
         self.ready.append(&mut self.delayed);
+        self.returned_bytes = 0;
     }
 
     /// A command is answered. Returns whether its client still waits for that.
@@ -354,7 +360,7 @@ impl Pipelines {
     }
 
     /// Puts a command that was certainly not executed back where it waited. Returns `false` if it
-    /// is to be answered instead: its time is over, or its client gone.
+    /// is to be answered instead: its time is over, its client is gone, or too much has come back.
     pub(super) fn take_back(
         &mut self,
         command: &ClientCommand,
@@ -377,7 +383,14 @@ impl Pipelines {
             Retry::From { tick, .. } => (tick, false),
             Retry::Alone => (now, true),
         };
-        pipeline.waiting_bytes += request.command.payload().len();
+        let bytes = request.command.payload().len();
+        if from > now {
+            if self.returned_bytes + bytes > RETURNED_BYTES_MAX {
+                return false;
+            }
+            self.returned_bytes += bytes;
+        }
+        pipeline.waiting_bytes += bytes;
         let Some(bucket) = command.bucket else {
             // Nothing on its buckets has passed its claim.
             pipeline.claims.retain(|(token, _)| *token != command.token);

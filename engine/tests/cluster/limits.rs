@@ -115,6 +115,24 @@ fn writes_beyond_the_bound_wait() {
     }
 }
 
+/// Not all of them: what waits is memory of the clients, who would be closed for it.
+#[test]
+fn writes_that_wait_for_room_are_bounded() {
+    let mut cluster = single(|config| config.inflight_bytes_max = 10 << 20);
+    cluster.freeze_disk(1, true);
+    let value = vec![b'v'; 3 << 20];
+    let tokens: Vec<_> =
+        (0..12).map(|_| cluster.submit(addr(1, 0), &[b"SET", b"k", &value])).collect();
+    cluster.freeze_disk(1, false);
+    let replies: Vec<_> = tokens.into_iter().map(|token| show(&cluster.wait(token))).collect();
+    let (done, refused) = replies.split_at(8);
+    assert_eq!(done, ["+OK"; 8], "three are in flight, and five fit in 16 MiB");
+    assert!(
+        refused.iter().all(|it| it.starts_with("-TRYAGAIN server is overloaded")),
+        "{refused:?}"
+    );
+}
+
 #[test]
 fn reads_beyond_the_bound_wait() {
     let options = ClusterOptions { groups: 1, ..ClusterOptions::default() };
