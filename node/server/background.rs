@@ -52,9 +52,9 @@ const FILLING_LOOK: Duration = Duration::from_millis(1);
 /// running jobs.
 pub(super) struct Background {
     /// Segments are prepared here.
-    pub(super) segments: Lane<SegmentJob<RealDisk>, SegmentDone<Arc<File>>>,
+    pub(super) segments: JobQueue<SegmentJob<RealDisk>, SegmentDone<Arc<File>>>,
     /// Checkpoints are written here.
-    pub(super) checkpoints: Lane<CheckpointJob<RealDisk>, CheckpointDone<RealDisk>>,
+    pub(super) checkpoints: JobQueue<CheckpointJob<RealDisk>, CheckpointDone<RealDisk>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -66,8 +66,8 @@ impl Background {
         cpu: usize,
         wake: impl Fn() + Send + 'static,
     ) -> anyhow::Result<Self> {
-        let (segments, segment_jobs) = lane();
-        let (checkpoints, checkpoint_jobs) = lane();
+        let (segments, segment_jobs) = job_queue();
+        let (checkpoints, checkpoint_jobs) = job_queue();
         let (started, starting) = bounded(1);
         let thread = std::thread::Builder::new()
             .name(format!("background-{core}"))
@@ -131,14 +131,14 @@ type Parked = Arc<Mutex<Option<TaskWaker>>>;
 
 /// The way of one kind of jobs to the executor, and of their results back. The driver has one job
 /// of a kind under way, and gets its result before it hands out the next: there is room for one.
-pub(super) struct Lane<J, R> {
+pub(super) struct JobQueue<J, R> {
     jobs: Option<Sender<J>>,
     results: Receiver<R>,
     parked: Parked,
     is_open: bool,
 }
 
-impl<J, R> Lane<J, R> {
+impl<J, R> JobQueue<J, R> {
     /// Hands a job over.
     ///
     /// # Panics
@@ -165,23 +165,23 @@ impl<J, R> Lane<J, R> {
     }
 }
 
-/// The executor's end of a [`Lane`].
+/// The executor's end of a [`JobQueue`].
 struct Jobs<J, R> {
     jobs: Receiver<J>,
     results: Sender<R>,
     parked: Parked,
 }
 
-fn lane<J, R>() -> (Lane<J, R>, Jobs<J, R>) {
+fn job_queue<J, R>() -> (JobQueue<J, R>, Jobs<J, R>) {
     let ((job_sender, jobs), (results, result_receiver)) = (bounded(1), bounded(1));
     let parked = Parked::default();
-    let lane = Lane {
+    let queue = JobQueue {
         jobs: Some(job_sender),
         results: result_receiver,
         parked: Arc::clone(&parked),
         is_open: false,
     };
-    (lane, Jobs { jobs, results, parked })
+    (queue, Jobs { jobs, results, parked })
 }
 
 fn wake_parked(slot: &Mutex<Option<TaskWaker>>) {
@@ -191,7 +191,7 @@ fn wake_parked(slot: &Mutex<Option<TaskWaker>>) {
     }
 }
 
-/// Runs the jobs of both lanes until the event loop hangs up.
+/// Runs the jobs of both queues until the event loop hangs up.
 async fn serve_both(
     segments: Jobs<SegmentJob<RealDisk>, SegmentDone<Arc<File>>>,
     checkpoints: Jobs<CheckpointJob<RealDisk>, CheckpointDone<RealDisk>>,
@@ -293,7 +293,7 @@ mod tests {
             }
             for round in 0..50 {
                 let (wake, woken) = bounded(1);
-                let (mut numbers, jobs) = lane::<u32, u32>();
+                let (mut numbers, jobs) = job_queue::<u32, u32>();
                 let told = move || wake.send(()).expect("the test waits for it");
                 let thread = std::thread::spawn(move || {
                     let made = make_executor(0, 0).expect("there is io_uring");
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn each_job_gets_its_result_and_a_wake() {
-        let (mut numbers, jobs) = lane::<u32, u32>();
+        let (mut numbers, jobs) = job_queue::<u32, u32>();
         let (wake, woken) = bounded(1);
         let thread = std::thread::spawn(move || {
             let told = Rc::new(move || wake.send(()).expect("the test waits for it"));

@@ -29,7 +29,7 @@ use super::admin::{self, ClientUse, Outcome};
 use super::client_state::{ClientState, Step};
 use super::peers::Peers;
 use super::ring_key::{Kind, key};
-use super::scripts::Lane;
+use super::scripts::TaskQueue;
 use super::shared::Shared;
 use super::write_trace::WriteTrace;
 
@@ -76,7 +76,7 @@ pub(crate) struct Context<'a> {
     /// Times some of the writes.
     pub(crate) trace: &'a mut WriteTrace,
     /// Leads to the threads that compile scripts.
-    pub(crate) lane: &'a mut Lane,
+    pub(crate) script_tasks: &'a mut TaskQueue,
     /// Wall time of this turn.
     pub(crate) now: WallMillis,
 }

@@ -29,7 +29,9 @@ pub(super) fn execute(
             Action::Answer(reply) => connection.answer(reply),
             // As for a survey, the connection takes nothing more until the reply is there: the next
             // command may name the script.
-            Action::Load(body) => context.lane.push(Task::Load(connection.expect_survey(), body)),
+            Action::Load(body) => {
+                context.script_tasks.push(Task::Load(connection.expect_survey(), body))
+            }
         };
     }
     let cached = match context.shared.scripts().resolve(spec, args) {

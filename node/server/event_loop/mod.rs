@@ -23,7 +23,7 @@ use super::clients::{self, Clients, Meter};
 use super::clock::{boot_ms, wall};
 use super::peers::{self, Peers};
 use super::ring_key::{Kind, split};
-use super::scripts::{Done, Lane, Task};
+use super::scripts::{Done, Task, TaskQueue};
 use super::shared::{News, Phase, Shared};
 use super::storage::Storage;
 use super::write_trace::{Stage, WriteTrace};
@@ -51,7 +51,7 @@ pub(crate) struct EventLoop {
     clients: Clients,
     peers: Peers,
     mailboxes: Mailboxes,
-    lane: Lane,
+    script_tasks: TaskQueue,
     listeners: Vec<ListenerId>,
     shared: Arc<Shared>,
     tick: Duration,
@@ -79,7 +79,7 @@ impl EventLoop {
         let meter = Rc::new(Meter::new(Arc::clone(shared.timings()), core.config().addr.core));
         Self {
             me: core.config().addr,
-            lane: shared.scripts().lane(ring.waker()),
+            script_tasks: shared.scripts().task_queue(ring.waker()),
             ring,
             core,
             storage,
@@ -276,7 +276,7 @@ impl EventLoop {
                 self.peers.push(to, message);
             }
         }
-        effects.jobs.drain(..).for_each(|job| self.lane.push(Task::Job(job.into())));
+        effects.jobs.drain(..).for_each(|job| self.script_tasks.push(Task::Job(job.into())));
         if let Some(configuration) = effects.configuration.take() {
             self.shared.layouts().offer(News::Configuration(configuration));
         }
@@ -313,8 +313,9 @@ impl EventLoop {
         act: impl FnOnce(&mut Clients, &mut Ring, &mut clients::Context<'_>) -> T,
     ) -> T {
         let (core, peers, shared) = (&mut self.core, &self.peers, &*self.shared);
-        let (trace, lane) = (&mut self.trace, &mut self.lane);
-        let mut context = clients::Context { core, me: self.me, peers, shared, trace, lane, now };
+        let (trace, script_tasks) = (&mut self.trace, &mut self.script_tasks);
+        let mut context =
+            clients::Context { core, me: self.me, peers, shared, trace, script_tasks, now };
         act(&mut self.clients, &mut self.ring, &mut context)
     }
 
@@ -341,7 +342,7 @@ impl EventLoop {
     /// Takes what the threads that run scripts have finished.
     fn take_script_results(&mut self, now: WallMillis) {
         for _ in 0..SCRIPT_RESULTS_TURN_MAX {
-            match self.lane.pop() {
+            match self.script_tasks.pop() {
                 Some(Done::Job(done)) => self.core.handle(Input::JobDone(done)),
                 Some(Done::Reply(token, reply)) => self.with_clients(now, |clients, _, context| {
                     clients.reply(token, reply, context);

@@ -5,7 +5,7 @@
 
 mod cache;
 mod commands;
-mod lane;
+mod task_queue;
 mod worker;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,10 +18,10 @@ use coracle_setup::config::ScriptConfig;
 use crossbeam::channel::{Receiver, Sender, bounded};
 
 use self::cache::Cache;
-use self::lane::{Order, TASKS_AWAY_MAX};
+use self::task_queue::{Order, TASKS_AWAY_MAX};
 
 pub(crate) use self::commands::{Action, decode};
-pub(crate) use self::lane::{Done, Lane, Task};
+pub(crate) use self::task_queue::{Done, Task, TaskQueue};
 pub(crate) use self::worker::STACK_BYTES;
 
 /// What the cores and the workers of a node share.
@@ -69,8 +69,8 @@ impl Scripts {
     }
 
     /// The way to the workers for the core that `waker` wakes.
-    pub(crate) fn lane(&self, waker: Waker) -> Lane {
-        Lane::new(self.queue.0.clone(), waker)
+    pub(crate) fn task_queue(&self, waker: Waker) -> TaskQueue {
+        TaskQueue::new(self.queue.0.clone(), waker)
     }
 
     /// How many threads must call [`Scripts::work`].

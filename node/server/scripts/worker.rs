@@ -8,7 +8,7 @@ use coracle_script::{Call, Host, Interpreter, LogLevel, Sha, Stopped};
 use coracle_setup::fatal::contain_panic;
 
 use super::cache::Origin;
-use super::lane::{Done, Order, Task};
+use super::task_queue::{Done, Order, Task};
 use super::{Scripts, WorkerState, lock};
 
 /// Stack of a worker: twice what the interpreter asks for. Only used pages take memory.

@@ -7,7 +7,7 @@ use coracle_engine::{Job, JobDone, Reply, Token};
 use coracle_ring::Waker;
 use crossbeam::channel::{Receiver, Sender, bounded};
 
-/// Tasks of one core that can be with the workers; further ones wait in its [`Lane`].
+/// Tasks of one core that can be with the workers; further ones wait in its [`TaskQueue`].
 pub(super) const TASKS_AWAY_MAX: usize = 256;
 
 /// Work for a worker.
@@ -48,7 +48,7 @@ impl Home {
 }
 
 /// A core's handle on the workers. No call waits.
-pub(crate) struct Lane {
+pub(crate) struct TaskQueue {
     queue: Sender<Order>,
     home: Arc<Home>,
     results: Receiver<Done>,
@@ -57,7 +57,7 @@ pub(crate) struct Lane {
     waiting: VecDeque<Task>,
 }
 
-impl Lane {
+impl TaskQueue {
     /// For the core that `waker` wakes.
     pub(super) fn new(queue: Sender<Order>, waker: Waker) -> Self {
         let (sender, results) = bounded(TASKS_AWAY_MAX);
