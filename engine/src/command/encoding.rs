@@ -430,6 +430,15 @@ impl<'a> View<'a> {
         self.own_keys().chain(self.parts().flat_map(|part| part.own_keys()))
     }
 
+    /// The first of [`View::keys`]. Most commands have one key, and need no search for it.
+    #[inline]
+    pub(crate) fn first_key(&self) -> Option<&'a [u8]> {
+        if self.op.is_multi_key() || self.op.spans_group() || self.op.is_two_phase() {
+            return self.keys().next();
+        }
+        self.args().next()
+    }
+
     /// The keys among its own arguments.
     fn own_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let (step, take) = match self.op.key_step() {
@@ -512,6 +521,7 @@ mod tests {
                 if let Some(view) = View::parse(input) {
                     prop_assert!(view.ranges().all(|(start, end)| start <= end));
                     prop_assert!(view.keys().count() <= input.len());
+                    prop_assert_eq!(view.first_key(), view.keys().next());
                 }
             }
         }

@@ -49,7 +49,7 @@ fn encode(
     let parts: Vec<_> = parts.map(|command| command.payload().bytes()).collect();
     let mut all = commands.iter().chain(&guards);
     // A script may have none.
-    let with_key = all.clone().find(|command| command.view().keys().next().is_some());
+    let with_key = all.clone().find(|command| command.view().first_key().is_some());
     let first = with_key.or(all.next()).expect("it has a part");
     // Its parts may set a time to live, or ask for one.
     Header { flags: TIMED, tag, ..Header::new(Op::Exec, first.slot(), at) }.encode(&parts)

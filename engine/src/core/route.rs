@@ -108,7 +108,7 @@ impl Core {
             let is_sound = view.keys().all(|key| key.len() <= KEY_BYTES_MAX && fits(key));
             return (!is_sound).then(|| Reply::error("ERR malformed command"));
         }
-        let Some(first) = view.keys().next() else {
+        let Some(first) = view.first_key() else {
             return Some(Reply::error("ERR the command has no key"));
         };
         let is_ours = matches!(task.origin, Origin::Client(_));

@@ -42,7 +42,7 @@ fn look(commands: &[Option<(&Store, &Command)>; PREFETCHED_KEYS]) {
     for (key, command) in keys.iter_mut().zip(commands) {
         *key = command.and_then(|(store, command)| {
             let view = command.view();
-            Some((store.bucket(view.slot)?, view.slot, view.keys().next()?))
+            Some((store.bucket(view.slot)?, view.slot, view.first_key()?))
         });
     }
     for (bucket, ..) in keys.iter().flatten() {
