@@ -30,7 +30,7 @@ pub(super) fn execute(
             // As for a survey, the connection takes nothing more until the reply is there: the next
             // command may name the script.
             Action::Load(body) => {
-                context.script_tasks.push(Task::Load(connection.expect_survey(), body))
+                context.script_tasks.push(Task::Load(connection.expect_survey(), body));
             }
         };
     }
