@@ -78,8 +78,7 @@ pub(crate) fn read(
 /// Whether an item can be shown: `Err` if it is past its time now and not by the log clock.
 fn shown(item: &Item, store: &Store, now: LogClock) -> Result<bool, ReadBlocked> {
     let is_dead = item.is_dead(store.clock());
-    // Locked keys do not expire.
-    if !(is_dead || item.is_dead(now)) || store.lock(item.key.bytes()).is_some() {
+    if !(is_dead || item.is_dead(now)) {
         return Ok(true);
     }
     if is_dead { Ok(false) } else { Err(ReadBlocked::ClockBehind) }

@@ -25,10 +25,11 @@ impl Group {
         }
         let (view, mut up_to) = (task.command.view(), task.locks_up_to);
         if view.op.spans_group() {
-            let prepared = |bucket: &Bucket| {
-                bucket.transactions().prepared().values().any(|prepared| prepared.index <= up_to)
+            let has_lock = |bucket: &Bucket| {
+                let mut locks = bucket.transactions().locks();
+                locks.any(|(key, lock)| lock.index <= up_to || is_dead(bucket, key, now))
             };
-            return self.store.buckets().iter().any(prepared);
+            return self.store.buckets().iter().any(has_lock);
         }
         // Another key may have been written after the commit, or have expired. A coordinator looks
         // again by itself.
@@ -41,9 +42,7 @@ impl Group {
         view.keys().any(|key| {
             let Some(bucket) = self.store.bucket(SlotId::of_key(key)) else { return false };
             let lock = bucket.transactions().lock(key).filter(|lock| Some(lock.ticket) != holder);
-            // The transaction has seen the key alive, so no read before it may see it dead.
-            let is_dead = || bucket.peek(key).is_some_and(|item| item.is_dead(now));
-            lock.is_some_and(|lock| lock.index <= up_to || is_dead())
+            lock.is_some_and(|lock| lock.index <= up_to || is_dead(bucket, key, now))
         })
     }
 
@@ -56,4 +55,10 @@ impl Group {
         }
         self.locks.reads.push(task);
     }
+}
+
+/// Whether a locked key is past its time. No read can come before the transaction then: that may
+/// have seen the key alive or missing, and the store does not know which.
+fn is_dead(bucket: &Bucket, key: &[u8], now: LogClock) -> bool {
+    bucket.peek(key).is_some_and(|item| item.is_dead(now))
 }

@@ -69,6 +69,10 @@ impl Transactions {
         self.locks.get(key).copied()
     }
 
+    pub(crate) fn locks(&self) -> impl Iterator<Item = (&[u8], Lock)> {
+        self.locks.iter().map(|(key, lock)| (&**key, *lock))
+    }
+
     pub(crate) const fn prepared(&self) -> &BTreeMap<Ticket, Prepared> {
         &self.prepared
     }

@@ -1,11 +1,11 @@
 //! Reads that wait for one lock while other transactions come and go.
 
 use coracle_driver::testing::Cluster;
-use coracle_engine::Token;
 use coracle_engine::testing::show;
+use coracle_engine::{SlotId, Token};
 
 use crate::cross_shard::{
-    A, B, C, assert_nothing_is_left, call, cluster_of, command, multi, submit, total,
+    A, B, C, assert_nothing_is_left, call, cluster_of, command, multi, shard_of, submit, total,
 };
 
 /// Nodes 4 and 5 hold nothing, so each can stand still with its transaction alone.
@@ -61,4 +61,33 @@ fn a_read_that_sees_an_expiry_after_a_commit_sees_the_commit() {
     cluster.advance_wall(1000);
     cluster.pause(4, false);
     assert_eq!(show(&cluster.wait(token)), "[$1 $1 _]");
+}
+
+/// A transaction locks its keys that are missing too, and one that has expired may not be removed
+/// yet.
+#[test]
+fn a_lock_does_not_bring_an_expired_key_back_into_a_scan() {
+    // The leader looks for expired keys every 40 steps: the lock must come before it does.
+    (0..40).step_by(10).for_each(scan_behind_a_lock);
+}
+
+fn scan_behind_a_lock(delay: u64) {
+    let mut cluster = cluster();
+    cluster.run(delay);
+    let bucket_of = |key: &str| cluster.map().bucket_of(SlotId::of_key(key.as_bytes()));
+    let is_apart = |key: &String| {
+        shard_of(&cluster, key) == shard_of(&cluster, B) && bucket_of(key) != bucket_of(B)
+    };
+    let brief = (0..).map(|number| format!("brief{number}")).find(is_apart).expect("a key");
+    assert_eq!(call(&mut cluster, 1, &format!("SET {brief} 7 PX 1000")), "+OK");
+    stall(&mut cluster, 4, &[format!("INCR {C}"), format!("INCR {B}")], 2);
+    cluster.advance_wall(1000);
+    // This moves the log clock, and removes no key of another bucket.
+    assert_eq!(call(&mut cluster, 1, &format!("SET {{{B}}}timed 1 PX 100000")), "+OK");
+    assert_eq!(call(&mut cluster, 1, &format!("EXISTS {brief}")), ":0");
+    let scan = command(&cluster, "KEYS brief*");
+    let token = submit(&mut cluster, 1, scan);
+    stall(&mut cluster, 5, &[format!("INCR {A}"), format!("DEL {brief}")], 3);
+    cluster.pause(4, false);
+    assert_eq!(show(&cluster.wait(token)), "[]");
 }
