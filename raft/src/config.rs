@@ -45,7 +45,8 @@ pub struct Config {
     pub reads_max: usize,
     /// How reads are confirmed. Default: by quorum.
     pub read: ReadPolicy,
-    /// Spreads election timeouts.
+    /// Spreads election timeouts, and names the replica's questions. It must differ from the seeds
+    /// of this node's earlier replicas of the group, or a late answer to one of them would count.
     pub seed: u64,
 }
 

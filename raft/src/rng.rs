@@ -1,4 +1,4 @@
-//! A small seeded generator (SplitMix64, Steele et al. 2014): only spreads election timeouts.
+//! A small seeded generator (SplitMix64, Steele et al. 2014), for timeouts and question numbers.
 
 /// Same seed, same numbers.
 #[derive(Clone, Debug)]

@@ -1,7 +1,10 @@
 //! The groups without a replica on a core, and what it takes for each to get one.
 
-use coracle_raft::{BatchSeq, Body, GroupId, HardState, Message, Raft, Record, Recovered, Term};
+use coracle_raft::{
+    BatchSeq, Body, Config, GroupId, HardState, Message, Raft, Record, Recovered, Term,
+};
 
+use crate::CoreConfig;
 use crate::core::context::Context;
 use crate::group::turn::OpenBatch;
 use crate::planted::{Bug, planted};
@@ -16,6 +19,8 @@ pub(in crate::core) struct Absent {
     unwritten: Vec<(GroupId, HardState)>,
     /// Groups whose resets are not durable yet, and the batches that hold them.
     writing: Vec<(GroupId, BatchSeq)>,
+    /// Replicas that this process has deleted.
+    deleted: u64,
 }
 
 impl Absent {
@@ -26,6 +31,7 @@ impl Absent {
     /// A replica was deleted. Its log will hold nothing but the term.
     pub(in crate::core) fn removed(&mut self, id: GroupId, term: Term) {
         let term = if planted(Bug::RemovalTermForgotten) { Term::new(1) } else { term };
+        self.deleted += 1;
         self.groups.insert(id, Absence::Since(term));
         self.unwritten.push((id, HardState { term, ..HardState::FORGOTTEN }));
     }
@@ -49,7 +55,15 @@ impl Absent {
         // After a failed campaign the kept term is above the leader's. The replica does not follow
         // that leader, but has to tell it, or it would wait for ever.
         let term = term.max(Term::new(1));
-        Some(Raft::joining(ctx.config.raft(id), ctx.config.map.first_membership(id), term))
+        Some(Raft::joining(self.config(&ctx.config, id), ctx.config.map.first_membership(id), term))
+    }
+
+    /// Settings for a replica that may have had a predecessor here. It must draw other random
+    /// numbers: they name its questions, and a late answer to the predecessor would delete it.
+    fn config(&self, core: &CoreConfig, id: GroupId) -> Config {
+        let mut config = core.raft(id);
+        config.seed ^= self.deleted.wrapping_mul(0xD6E8_FEB8_6659_FD93);
+        config
     }
 
     /// Once shards can move, a disk that has forgotten may have held any of them. Each gets a
@@ -118,4 +132,36 @@ impl Absent {
 fn first_replica(ctx: &Context, id: GroupId, has_forgotten: bool) -> Raft {
     let membership = ctx.config.map.first_membership(id);
     Raft::new(ctx.config.raft(id), Recovered { has_forgotten, membership, ..Recovered::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_raft::NodeId;
+
+    use super::*;
+    use crate::testing::{addr, map_of};
+
+    #[test]
+    fn an_answer_to_a_deleted_replica_does_not_delete_the_next() {
+        let core = CoreConfig::new(addr(1, 0), map_of(3, 1, 8, 1));
+        let (id, leader, term) = (GroupId::new(0), NodeId::new(2), Term::new(2));
+        let asking = |absent: &Absent| {
+            let mut raft =
+                Raft::joining(absent.config(&core, id), core.map.first_membership(id), term);
+            raft.ask_membership(leader);
+            raft
+        };
+        let mut absent = Absent::default();
+        let mut first = asking(&absent);
+        let question = first.take_messages().next().expect("it has asked");
+        let Body::MembershipQuery { context, .. } = question.body else { panic!("{question:?}") };
+        let body = Body::MembershipAnswer { context, is_member: false };
+        let answer = Message { from: leader, to: question.from, term, body };
+        first.step(answer.clone());
+        assert_eq!(first.removed_in(), Some(term));
+        absent.removed(id, term);
+        let mut next = asking(&absent);
+        next.step(answer);
+        assert_eq!(next.removed_in(), None);
+    }
 }
