@@ -102,7 +102,8 @@ impl Header {
         let (command, end) = bytes.split_at_mut(size - tag_bytes);
         self.write(args, command);
         if let Some(tag) = self.tag {
-            end.copy_from_slice(&tag.encode(View::of_checked(command).fingerprint(0)));
+            let fingerprint = View::of_checked(command, self.op, self.slot).fingerprint(0);
+            end.copy_from_slice(&tag.encode(fingerprint));
             command[1] |= TAGGED;
         }
         let checksum = crc32c::crc32c(bytes);
@@ -226,29 +227,31 @@ impl<'a> View<'a> {
         (!view.op.has_parts() || view.part_ranges().all(is_part)).then_some(view)
     }
 
-    /// The same for bytes that have passed [`View::parse`].
-    pub(super) fn of_checked(bytes: &'a [u8]) -> Self {
-        Self::header(bytes).expect("the bytes were checked before")
+    /// The same for bytes that have passed [`View::parse`], which found this operation and slot.
+    /// Every command is looked at many times on its way, so nothing is checked again.
+    #[inline]
+    pub(super) fn of_checked(bytes: &'a [u8], op: Op, slot: SlotId) -> Self {
+        let header = bytes.first_chunk::<HEADER_BYTES>().expect("the bytes were checked before");
+        let word = |number: usize| u64::from_le_bytes(header.as_chunks().0[number]);
+        Self {
+            op,
+            flags: header[1] & !TAGGED,
+            slot,
+            at: WallMillis(word(1)),
+            expires_at: word(2).cast_signed(),
+            count: u32::from_le_bytes(header.as_chunks().0[1]),
+            bytes,
+        }
     }
 
     fn header(bytes: &'a [u8]) -> Option<Self> {
         let header = bytes.first_chunk::<HEADER_BYTES>()?;
         let op = Op::from_code(header[0])?;
-        let word = |at: usize| header[at..at + 8].try_into().map(u64::from_le_bytes).ok();
-        let count = u32::from_le_bytes(header[4..8].try_into().ok()?);
-        let (min, max) = op.arity();
-        if count < min || count > max || (op.key_step() == 2 && count % 2 != 0) {
-            return None;
-        }
-        Some(Self {
-            op,
-            flags: header[1] & !TAGGED,
-            slot: SlotId::of_command(u16::from_le_bytes([header[2], header[3]]))?,
-            at: WallMillis(word(8)?),
-            expires_at: i64::from_le_bytes(header[16..24].try_into().ok()?),
-            count,
-            bytes,
-        })
+        let slot = SlotId::of_command(u16::from_le_bytes([header[2], header[3]]))?;
+        let view = Self::of_checked(bytes, op, slot);
+        let ((min, max), count) = (op.arity(), view.count);
+        let has_pairs = op.key_step() != 2 || count.is_multiple_of(2);
+        ((min..=max).contains(&count) && has_pairs).then_some(view)
     }
 
     /// As [`View::parse`], but takes arguments that are commands as they are.

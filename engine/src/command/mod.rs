@@ -84,8 +84,9 @@ impl Command {
     }
 
     /// Its arguments.
+    #[inline]
     pub(crate) fn view(&self) -> View<'_> {
-        View::of_checked(self.payload.bytes())
+        View::of_checked(self.payload.bytes(), self.op, self.slot)
     }
 
     /// Whether it concerns all keys of all groups, wherever they are, instead of some.

@@ -22,6 +22,7 @@ macro_rules! ops {
         }
 
         impl Op {
+            #[inline]
             pub(super) const fn from_code(code: u8) -> Option<Self> {
                 match code {
                     $( $code => Some(Self::$op), )*

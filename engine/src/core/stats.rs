@@ -59,14 +59,15 @@ impl Core {
         let (ctx, mut sum) = (&self.ctx, CoreStats::default());
         for group in ctx.groups.shards() {
             let (leader, leads) = (ctx.current_leader(group.id), u64::from(group.leads()));
-            let (keys, expiring) = (group.store.keys(), group.store.keys_with_expiry());
+            let (keys, expiring) = (group.store.keys(), group.store.totals().expiring as u64);
             sum.groups += 1;
             sum.leaders += leads;
             sum.leaderless += u64::from(leader.is_none());
             sum.placed += u64::from(leader == Some(ctx.config.map.preferred_leader(group.id)));
             sum.keys += keys;
             sum.keys_led += leads * keys;
-            for bucket in group.store.buckets() {
+            let has_tables = group.store.totals().tables > 0;
+            for bucket in group.store.buckets().iter().take_while(|_| has_tables) {
                 sum.sessions += bucket.sessions().len() as u64;
                 sum.session_bytes += bucket.sessions().bytes() as u64;
                 sum.transactions_decided += bucket.transactions().decided().len() as u64;

@@ -344,7 +344,8 @@ impl Bucket {
     pub(crate) fn change_tables<R>(&mut self, change: impl FnOnce(&mut Tables) -> R) -> R {
         self.totals.memory -= self.tables.bytes();
         let result = change(&mut self.tables);
-        self.totals.memory += self.tables.bytes();
+        self.totals.tables = self.tables.bytes();
+        self.totals.memory += self.totals.tables;
         self.totals.prepared = self.tables.transactions.prepared().len();
         result
     }
@@ -399,8 +400,8 @@ impl Bucket {
         } else {
             mem::take(&mut self.expiry)
         };
-        let Totals { mut memory, prepared, expired, .. } = self.totals;
-        memory -= self.tables.bytes();
+        let Totals { mut memory, tables, prepared, expired, .. } = self.totals;
+        memory -= tables;
         for view in self.views.drain(..) {
             let (saved, bytes) = view.end();
             memory -= bytes;
@@ -411,8 +412,7 @@ impl Bucket {
         self.live = LiveBytes::default();
         self.dirty = BTreeSet::new();
         self.digest = 0;
-        self.totals =
-            Totals { memory: self.tables.bytes(), prepared, expired, ..Totals::default() };
+        self.totals = Totals { memory: tables, tables, prepared, expired, ..Totals::default() };
     }
 
     /// Begins a view of what is here now: it has the effect of `at`, and of no entry after it.

@@ -150,6 +150,10 @@ impl Store {
 
     /// Buckets with keys or sessions that are due.
     pub(crate) fn buckets_due(&self, now: LogClock) -> usize {
+        // Leaders ask every few ticks, and each bucket that is looked at is a cache miss.
+        if self.totals.expiring == 0 && self.totals.tables == 0 {
+            return 0;
+        }
         let due = |bucket: &&Bucket| {
             bucket.first_due(now).is_some() || bucket.sessions().are_due(now.log)
         };
@@ -183,6 +187,8 @@ impl Store {
         self.totals.keys as u64
     }
 
+    /// From the expiry indexes, which must agree with [`Totals::expiring`].
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn keys_with_expiry(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.expiry().len() as u64).sum()
     }
@@ -269,6 +275,7 @@ mod tests {
         assert!(bucket.get(b"k", 69.into()).is_some());
         assert!(bucket.get(b"k", 70.into()).is_none(), "dead from its time on");
         assert_eq!((store.keys_in_slot(slot), store.keys_with_expiry()), (1, 1));
+        assert_eq!(store.totals().expiring, 1);
         let located = Located { location: coracle_raft::LogLocation::new(4, 64), len: 100, arg: 1 };
         store.change(bucket_index, |bucket| {
             bucket.update(b"k", |item| item.value = Value::Log(located));

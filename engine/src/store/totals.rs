@@ -19,6 +19,10 @@ pub(crate) struct Totals {
     /// Bytes of keys and values, wherever they are: equal on all replicas.
     pub(crate) data: usize,
     pub(crate) keys: usize,
+    /// Those with an expiry.
+    pub(crate) expiring: usize,
+    /// Bytes of sessions and transactions; they are a part of `memory`.
+    pub(crate) tables: usize,
     /// Prepared transactions; one counts in each bucket that it has locks in.
     pub(crate) prepared: usize,
     /// Keys removed because they were due, by every way this replica has applied.
@@ -32,6 +36,7 @@ impl Totals {
         self.dirty += cost.dirty;
         self.data += cost.data;
         self.keys += 1;
+        self.expiring += cost.expiring;
     }
 
     pub(super) fn subtract(&mut self, item: &Item) {
@@ -40,6 +45,7 @@ impl Totals {
         self.dirty -= cost.dirty;
         self.data -= cost.data;
         self.keys -= 1;
+        self.expiring -= cost.expiring;
     }
 
     /// In a sum over buckets: one had `before`, and has `after` now.
@@ -48,6 +54,8 @@ impl Totals {
         self.dirty = self.dirty - before.dirty + after.dirty;
         self.data = self.data - before.data + after.data;
         self.keys = self.keys - before.keys + after.keys;
+        self.expiring = self.expiring - before.expiring + after.expiring;
+        self.tables = self.tables - before.tables + after.tables;
         self.prepared = self.prepared - before.prepared + after.prepared;
         // A bucket that comes in place of another starts counting at zero.
         self.expired += after.expired.saturating_sub(before.expired);
@@ -58,7 +66,8 @@ impl Totals {
         let (dirty, listed) =
             if value.is_dirty() { (value.memory_bytes(), DIRTY_BYTES + key) } else { (0, 0) };
         let memory = Self::index_bytes(item) + value.memory_bytes() + listed;
-        Self { memory, dirty, data: key + value.len(), keys: 1, ..Self::default() }
+        let expiring = usize::from(item.expires_at != 0);
+        Self { memory, dirty, data: key + value.len(), keys: 1, expiring, ..Self::default() }
     }
 
     /// Bytes of memory that an item takes without its value.
