@@ -219,19 +219,20 @@ fn scripts_are_parts_of_transactions() {
 
 #[test]
 fn a_script_over_a_limit_writes_nothing() {
-    let cluster = single("--script-time-ms 500");
-    let client = &mut cluster.nodes[0].client();
+    // A busy machine must not make the other scripts meet the time limit first.
+    let (hasty, patient) = (single("--script-time-ms 500"), single("--script-time-ms 60000"));
     let cases = [
-        ("while true do pcall(function() while true do end end) end", "script_time_ms"),
-        ("pcall(string.rep, 'x', 2^30)", "script_memory"),
-        ("local t = {} t[1] = t return t", "tables inside each other"),
+        (&hasty, "while true do pcall(function() while true do end end) end", "script_time_ms"),
+        (&patient, "pcall(string.rep, 'x', 2^30)", "script_memory"),
+        (&patient, "local t = {} t[1] = t return t", "tables inside each other"),
     ];
-    for (rest, want) in cases {
+    for (cluster, rest, want) in cases {
+        let client = &mut cluster.nodes[0].client();
         assert_error(&eval(client, &format!("{SET_THEN}{rest}"), &["k"], &[]), want);
         assert_eq!(client.run("GET k"), Reply::Null);
     }
     let deep = "local function f() ('a'):gsub('a', f) end return (pcall(f)) or 'caught'";
-    assert_eq!(eval(client, deep, &[], &[]), bulk("caught"));
+    assert_eq!(eval(&mut patient.nodes[0].client(), deep, &[], &[]), bulk("caught"));
 }
 
 #[test]

@@ -346,8 +346,10 @@ pub(super) fn a_flush_leaves_nothing() {
             let core = cluster.core(addr(node, 0));
             assert_eq!((core.keys_hosted(), core.live_bytes()), (0, 0), "node {node}");
             assert_eq!(core.memory_bytes(), idle, "node {node} keeps memory");
-            let with_expiry = core.stats().keys_with_expiry;
-            assert_eq!(with_expiry, 0, "node {node} keeps expiries");
+            let contents = core.rafts().filter_map(|(group, _)| core.content(group));
+            let indexed: u64 = contents.map(|(_, content)| content.keys_with_expiry).sum();
+            let counted = core.stats().keys_with_expiry;
+            assert_eq!((indexed, counted), (0, 0), "node {node} keeps expiries");
         }
         // The keys come back with another life.
         for n in 0..50 {
