@@ -13,7 +13,7 @@ use crate::report::{Outcome, Tally};
 use crate::{clients, environment, process};
 
 /// Longest that one cargo command may take: a cold build on two slow CPUs, and then some.
-pub(crate) const CARGO_LIMIT: Duration = Duration::from_secs(40 * 60);
+pub(crate) const CARGO_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// Longest that one run of the simulator may take.
 const SIM_LIMIT: Duration = Duration::from_secs(15 * 60);
