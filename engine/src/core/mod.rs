@@ -178,7 +178,7 @@ impl Core {
             out: Outbox::default(),
             sends: Vec::new(),
             signals: SignalQueue::new(addr.core),
-            read_rounds: ReadRounds::new(count, hasher.hash_one(seed)),
+            read_rounds: ReadRounds::new(count, config.random("read rounds")),
             promises: Promises::default(),
             answering: Vec::new(),
             memos: Memos::default(),
@@ -195,7 +195,7 @@ impl Core {
             pipelines: Pipelines::new(hasher.clone()),
             forwarded_batches: ForwardedBatches::new(hasher.clone()),
             coordinator: Coordinator::new(hasher.hash_one(addr)),
-            forwards: Forwards::new(hasher.hash_one(seed), hasher),
+            forwards: Forwards::new(ctx.config.random("forwards"), hasher),
             parked: Parked::default(),
             keyspace: Keyspace::new(seed),
             leaderships: Leaderships::new(count),
@@ -612,5 +612,19 @@ mod tests {
             Core::new(config, Recovery::new(map.clone(), addr(1, 0))).read_context()
         };
         assert_ne!(first_context(11 << 32), first_context(12 << 32));
+    }
+
+    /// Otherwise a leader takes the groups in which an earlier life followed it for those of this
+    /// one, and counts answers that confirm nothing.
+    #[test]
+    fn two_lives_of_a_core_number_their_epochs_apart() {
+        let map = map_of(3, 1, 8, 1);
+        let first_epoch = |seed| {
+            let config = CoreConfig { seed, ..CoreConfig::new(addr(1, 0), map.clone()) };
+            Core::new(config, Recovery::new(map.clone(), addr(1, 0))).ctx.read_rounds.epoch()
+        };
+        let mut epochs: Vec<u64> = (0..50).map(first_epoch).collect();
+        epochs.sort_unstable();
+        assert!(epochs.windows(2).all(|pair| pair[1] - pair[0] > 1 << 32), "{epochs:?}");
     }
 }

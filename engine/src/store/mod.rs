@@ -27,7 +27,7 @@ use coracle_raft::{GroupId, LogIndex};
 pub(crate) use self::bucket::Bucket;
 pub(crate) use self::clock::{LOG_TIME, LogClock};
 pub(crate) use self::deferred_drop::DropQueue;
-pub(crate) use self::digest::item_digest;
+pub(crate) use self::digest::{item_digest, stable_hash};
 pub(crate) use self::item::{Item, Key, SMALL_VALUE_BYTES, Value};
 pub(crate) use self::prefetch::{PREFETCHED_KEYS, prefetch};
 pub(crate) use self::sessions::{Attempt, REPLY_BYTES, decode_reply, encode_reply};
