@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use coracle_raft::{GroupId, ReadPolicy};
 
-use crate::store::stable_hash;
 use crate::{ClusterMap, CoreAddr};
 
 /// Applied entries kept in memory though no follower lacks them, over all groups: for clients that
@@ -161,12 +160,6 @@ impl CoreConfig {
         let slower = u64::from(self.heartbeat_ticks) + 1;
         at_least("election_timeout_ticks", u64::from(self.election_timeout_ticks), slower)?;
         at_least("leads_interval_ticks", u64::from(self.leads_interval_ticks), 1)
-    }
-
-    /// A number that differs between starts, and between purposes. The core's hasher is no source
-    /// of one: its key is the seed, and `ahash` maps its own key to a constant.
-    pub(crate) fn random(&self, purpose: &str) -> u64 {
-        stable_hash(purpose.as_bytes(), self.seed)
     }
 
     /// Settings for the consensus of one of its groups.

@@ -15,12 +15,20 @@ use crate::group::signal_queue::SignalQueue;
 use crate::group::turn::Tally;
 use crate::request::{Outbox, Task};
 use crate::snapshot::state_queue::StateQueue;
-use crate::store::DropQueue;
+use crate::store::{DropQueue, stable_hash};
 use crate::values::cache::Cache;
 use crate::{CoreAddr, CoreConfig, DiskSpace, Divergence, Effects, Load, Outcome, RepairNews};
 
 /// Flushed keys dropped by one turn: about a hundred microseconds of it.
 const DROPPED_PER_TURN: usize = 512;
+
+impl CoreConfig {
+    /// A number that differs between starts, and between purposes. The core's hasher is no source
+    /// of one: its key is the seed, and `ahash` maps its own key to a constant.
+    pub(super) fn random(&self, purpose: &str) -> u64 {
+        stable_hash(purpose.as_bytes(), self.seed)
+    }
+}
 
 /// What is known about the leader of a group.
 #[derive(Clone, Copy, Debug, Default)]
