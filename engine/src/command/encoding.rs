@@ -494,6 +494,7 @@ mod tests {
             prop_assert_eq!((view.op, view.flags, view.slot), (Op::Set, flags, slot()));
             prop_assert_eq!((view.at.0, view.expires_at), (at, exp));
             prop_assert_eq!(view.key(), &key[..]);
+            prop_assert_eq!(view.first_key(), Some(&key[..]));
             prop_assert_eq!(view.arg(1), &value[..]);
             let later = restamped(&command, 9);
             prop_assert_eq!(View::parse(later.payload().bytes()).unwrap().at.0, 9);
@@ -506,7 +507,7 @@ mod tests {
             let command = Header::new(Op::Scan, slot(), WallMillis(1)).encode(&args);
             prop_assert!(command.spans_groups());
             let view = View::parse(command.payload().bytes()).unwrap();
-            prop_assert_eq!(view.keys().count(), 0);
+            prop_assert_eq!((view.keys().count(), view.first_key()), (0, None));
             prop_assert_eq!((view.number(0), view.number(1)), (position, count));
             prop_assert_eq!((view.arg_count(), view.arg(2)), (3, &pattern[..]));
         }
