@@ -17,8 +17,12 @@ const COMPARED_MAX: Micros = 20 * SECOND;
 
 impl World {
     /// Lets the phantom key appear at a node, once per run.
+    ///
+    /// A diverged replica gives no snapshot, so it is the one loss that its group can bear. It
+    /// cannot be chosen to be the victim's: snapshots copy the key until it is found, and may leave
+    /// any other replica in the minority.
     pub(crate) fn insert_phantom_key(&mut self, node: usize) -> bool {
-        if self.phantom_key.is_some() {
+        if self.phantom_key.is_some() || self.plan.hits_victim() {
             return false;
         }
         for host in self.hosts_of(node) {
@@ -84,7 +88,7 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{Plan, Profile};
+    use crate::plan::{Fault, Plan, Profile};
     use crate::trace::Trace;
 
     fn world() -> World {
@@ -101,6 +105,14 @@ mod tests {
         assert!(world.insert_phantom_key(1));
         assert!(!world.insert_phantom_key(2), "once");
         assert_eq!(world.lone_holder().expect("found"), Some(1));
+    }
+
+    #[test]
+    fn no_key_appears_where_a_node_may_be_lost() {
+        let mut world = world();
+        world.run_until(3 * SECOND).expect("nothing is wrong");
+        world.plan.faults.push(Fault::Destroy);
+        assert!(!world.insert_phantom_key(1));
     }
 
     /// The same check without leave to differ.

@@ -225,8 +225,10 @@ fn leave_in_peace(world: &mut World) -> Vec<usize> {
     });
     whole.sort_by_key(|_| world.rng.next());
     whole.sort_by_key(|node| !world.keepers.contains(node));
-    // Any two nodes may be the majority of a group of three, and a smaller group needs all.
-    whole.truncate(nodes - usize::from(!world.operators.has_shrunk));
+    // Any two nodes may be the majority of a group of three, and a smaller group needs all. So does
+    // one with a diverged replica, which cannot help another one to catch up.
+    let needs_all = world.operators.has_shrunk || world.phantom_key.is_some();
+    whole.truncate(nodes - usize::from(!needs_all));
     whole.sort_unstable();
     world.net.spared = whole.iter().copied().collect();
     // No fault begins any more, one that was armed included.

@@ -3,9 +3,9 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{CoreAddr, Divergence, ReadMode, SlotId, Standing, Token, Via};
-use coracle_raft::NodeId;
+use coracle_raft::{GroupId, NodeId};
 
-use crate::checkpoint::full_checkpoint;
+use crate::checkpoint::{base, full_checkpoint};
 
 /// Ticks between two checks.
 const INTERVAL_TICKS: u64 = 40;
@@ -194,6 +194,38 @@ pub(super) fn a_replica_that_has_diverged_is_silent_after_a_restart() {
     cluster.kill(bad.node.get());
     cluster.start(bad.node.get());
     assert_eq!(cluster.core(bad).stats().diverged, 0, "that is remembered, too");
+}
+
+/// The shard rather stops than overwrites a right replica with what is known to be wrong.
+#[test]
+fn a_diverged_leader_gives_no_snapshot_though_nobody_else_can() {
+    let mut cluster = cluster(3, 7);
+    write_some(&mut cluster, 30);
+    let good = cluster.leader(0).unwrap();
+    let [bad, behind] = followers(&cluster)[..] else { panic!("three replicas") };
+    assert!(cluster.core_mut(bad).corrupt(b"k29"));
+    assert!(cluster.run_until(2 * PERIOD_STEPS, |c| c.core(bad).stats().diverged == 1));
+    cluster.isolate(behind.node.get());
+    for round in 1..4 {
+        for n in 0..6 {
+            cluster.call(good, &format!("SET long{n} {round}{}", "v".repeat(30_000)));
+        }
+        full_checkpoint(&mut cluster, 1 << 20, 2);
+    }
+    let last = |c: &Cluster| c.core(behind).group_status(GroupId::new(0)).unwrap().last;
+    let held = last(&cluster);
+    assert!(base(&cluster, bad, 0) > held, "only a snapshot helps");
+    cluster.kill(good.node.get());
+    cluster.heal();
+    assert!(cluster.run_until(10 * PERIOD_STEPS, |c| c.leader(0) == Some(bad)));
+    cluster.run(4 * PERIOD_STEPS);
+    assert_eq!(last(&cluster), held);
+
+    cluster.start(good.node.get());
+    assert!(cluster.run_until(20 * PERIOD_STEPS, |c| last(c) > held), "it stays behind");
+    assert!(show(&cluster.call(behind, "GET k29")).starts_with("$29-"));
+    cluster.run(2 * PERIOD_STEPS);
+    assert_eq!([good, behind, bad].map(|at| cluster.core(at).stats().diverged), [0, 0, 1]);
 }
 
 /// Two that differ while the third is away: nobody knows who is right. Followers leave all to the
