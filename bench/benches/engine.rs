@@ -1,18 +1,22 @@
 //! One core's brain: slots, decoding, and commands through one core and through three.
 //!
 //! Disks and links cost nothing here. `one_node` is a group of one replica: propose, log, apply,
-//! reply. `three_nodes` adds replication; it is measured as a whole and per role.
+//! reply. `three_nodes` adds replication; it is measured as a whole and per role. `shards` has the
+//! work that many shards add while their state stays in the cache.
 
 use std::collections::{HashMap, VecDeque};
 use std::hint::black_box;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coracle_control::{Configuration, Node};
 use coracle_engine::command::{Command, decode};
 use coracle_engine::{
     CheckpointWork, ClientId, ClusterMap, Core, CoreAddr, CoreConfig, CoreId, Drain, Effects,
-    Input, LogWriter, NodeInfo, ReadMode, Recovery, Reply, Request, SlotId, Token, Via, WallMillis,
+    Input, LogWriter, NodeInfo, PROTOCOL_DYNAMIC, ReadMode, Recovery, Reply, Request, SlotId,
+    Token, Via, WallMillis,
 };
-use coracle_raft::{BatchSeq, GroupId, LogLocation, NodeId, Record};
+use coracle_raft::{BatchSeq, LogLocation, NodeId, Record};
 use criterion::{BenchmarkId, Criterion, Throughput};
 
 const KEYS: usize = 1024;
@@ -87,11 +91,27 @@ impl Cluster {
             peer_port: 3,
         };
         let map = ClusterMap::new((1..=nodes).map(node).collect(), 1, 16, 1);
-        let map = map.expect("a possible layout");
+        Self::with_layout(&map.expect("a possible layout"))
+    }
+
+    /// Three nodes with a configuration, of which the first leads all shards.
+    fn with_shards(shards: u32) -> Self {
+        let nodes = (1..=3).map(|id| (id, Node::default())).collect();
+        let mut configuration = Configuration::first(nodes, 1, 1024, shards);
+        configuration.leaders.fill(1);
+        Self::with_layout(&ClusterMap::of(Arc::new(configuration)))
+    }
+
+    /// Returns when one node leads all shards.
+    fn with_layout(map: &ClusterMap) -> Self {
         let core = |addr: CoreAddr| {
             let mut config = CoreConfig::new(addr, map.clone());
             config.seed = u64::from(addr.node.get());
-            Core::new(config, Recovery::new(map.clone(), addr))
+            let mut core = Core::new(config, Recovery::new(map.clone(), addr));
+            for to in map.cores().filter(|&to| to != addr && map.number() > 0) {
+                core.handle(Input::PeerVersion { to, version: PROTOCOL_DYNAMIC });
+            }
+            core
         };
         let cores: Vec<Core> = map.cores().map(core).collect();
         let mut cluster = Self {
@@ -104,11 +124,11 @@ impl Cluster {
             log: Log::default(),
             leader: 0,
         };
-        let group = GroupId::new(0);
+        let shards = u64::from(map.group_count());
+        let leads_all = |core: &Core| core.stats().leaders == shards && core.stats().applied > 0;
         for _ in 0..10_000 {
-            let leader = cluster.cores[0].leader_of(group);
-            if let Some(leader) = leader.filter(|_| cluster.cores[0].stats().applied > 0) {
-                cluster.leader = leader.get() as usize - 1;
+            if let Some(leader) = cluster.cores.iter().position(leads_all) {
+                cluster.leader = leader;
                 return cluster;
             }
             for inputs in &mut cluster.inputs {
@@ -267,6 +287,22 @@ fn through(criterion: &mut Criterion, name: &str, nodes: u32, cases: &[(&str, Wh
     group.finish();
 }
 
+/// Batches of about the sizes that the two loads of `bench/shards.sh` make.
+fn shards(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("shards");
+    let commands = set_commands(KEYS, 16);
+    for (batch, shards) in [(16, 8), (16, 64), (64, 8), (64, 64)] {
+        let mut cluster = None;
+        let mut turns = commands.chunks(batch).cycle();
+        group.throughput(Throughput::Elements(batch as u64));
+        group.bench_function(BenchmarkId::new(format!("batch_of_{batch}"), shards), |bencher| {
+            let cluster = cluster.get_or_insert_with(|| Cluster::with_shards(shards));
+            bencher.iter(|| cluster.execute(turns.next().expect("a cycle does not end")));
+        });
+    }
+    group.finish();
+}
+
 fn slots(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("slot_of_key");
     let cases = [("plain_12", "key:00000042"), ("tag_5", "{user1}:profile:00000042")];
@@ -320,6 +356,7 @@ fn main() {
     through(&mut criterion, "one_node", 1, &[("all", Who::All)]);
     let roles = [("all", Who::All), ("leader", Who::Leader), ("follower", Who::OneFollower)];
     through(&mut criterion, "three_nodes", 3, &roles);
+    shards(&mut criterion);
     checkpoint(&mut criterion);
     criterion.final_summary();
 }
