@@ -83,7 +83,7 @@ impl Raft {
     /// Tells the target of a transfer to campaign once it has everything.
     pub(crate) fn finish_transfer(&mut self) {
         let Some((to, _)) = self.transfer else { return };
-        if self.progress.get(&to).is_some_and(|p| p.matched == self.log.last()) {
+        if self.progress.get(to).is_some_and(|p| p.matched == self.log.last()) {
             // It may arrive at any later time, so there is no lease for the rest of the term.
             self.lease_void = true;
             self.send(to, Body::TimeoutNow);
@@ -263,8 +263,7 @@ impl Raft {
         self.queries.asked = None;
         let (commit, last) = (self.log.commit(), self.log.last());
         self.uncommitted_bytes = self.log.bytes_between(commit.next(), last);
-        let others = self.membership().members().into_iter().filter(|&n| n != self.config.id);
-        self.progress = others.map(|node| (node, Progress::new(last.next(), self.now))).collect();
+        self.track_followers(&Progress::new(last.next(), self.now));
         self.heartbeat_at = self.now + u64::from(self.config.heartbeat_ticks);
         self.expect_quorum();
         // Raft paper §8: commits what earlier terms left, and lets reads know the commit index.

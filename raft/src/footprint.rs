@@ -4,19 +4,22 @@
 
 use crate::Raft;
 
+const CACHE_LINE_BYTES: usize = 64;
+
 impl Raft {
     /// Names the memory outside this struct that a step or a drain will probably touch. The
     /// addresses are hints for a prefetch: they need not point to a value.
     #[inline]
     pub fn footprint(&self, mut visit: impl FnMut(*const u8)) {
         self.log.footprint(&mut visit);
-        visit(self.out.messages.as_ptr_range().end.cast());
-        if self.progress.is_empty() {
-            return self.held_footprint(&mut visit);
+        let mut followers = self.progress.footprint();
+        if followers.is_empty() {
+            visit(self.out.messages.as_ptr().cast());
+            self.held_footprint(&mut visit);
         }
-        visit(self.membership().voters.as_ptr().cast());
-        for progress in self.progress.values() {
-            progress.footprint(&mut visit);
+        while !followers.is_empty() {
+            visit(followers.start);
+            followers.start = followers.start.wrapping_add(CACHE_LINE_BYTES);
         }
     }
 
@@ -24,9 +27,9 @@ impl Raft {
     /// committed entries will probably touch. It reads some of the memory that the other names.
     #[inline]
     pub fn payload_footprint(&self, mut visit: impl FnMut(*const u8)) {
-        for entry in self.log.next_touched() {
+        self.log.next_touched(|entry| {
             // An `Arc` keeps its two counts in front of its content.
             visit(entry.payload.bytes().as_ptr().wrapping_sub(2 * size_of::<usize>()));
-        }
+        });
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use crate::followers::Followers;
 use crate::raft::{Raft, Role};
 use crate::{Config, Entry, LogIndex, LogPosition, Membership, SendState};
 
@@ -60,15 +61,17 @@ impl Raft {
         assert!(self.membership_index() <= self.log.last(), "a membership past the end");
         match self.role {
             Role::Leader => self.check_leader(),
-            _ => assert!(self.progress.is_empty(), "a {:?} tracks followers", self.role),
+            _ => assert!(self.progress.len() == 0, "a {:?} tracks followers", self.role),
         }
     }
 
     fn check_leader(&self) {
         assert!(self.leader == Some(self.config.id), "a leader follows {:?}", self.leader);
-        assert!(!self.progress.contains_key(&self.config.id), "a leader follows itself");
+        assert!(self.progress.get(self.config.id).is_none(), "a leader follows itself");
+        let all_vote = Followers::would_all_vote(self.membership(), self.config.id);
+        assert_eq!(self.progress.all_vote(), all_vote, "the followers of another membership");
         let last: LogIndex = self.log.last();
-        for (node, progress) in &self.progress {
+        for (node, progress) in self.progress.iter() {
             assert!(progress.matched <= last, "{node} matches {} of {last}", progress.matched);
             assert!(progress.next > progress.matched, "{node} is sent what it has");
             assert!(progress.echoed <= self.round, "{node} echoed the future");

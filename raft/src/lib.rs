@@ -33,6 +33,7 @@ mod config;
 mod crc;
 mod election;
 mod error;
+mod followers;
 mod footprint;
 mod invariants;
 mod loads;
@@ -54,6 +55,7 @@ mod recovered;
 mod recovery;
 mod replication;
 mod rng;
+mod short_list;
 mod snapshot;
 mod types;
 

@@ -137,7 +137,7 @@ impl Raft {
             }
         }
         let waiting = self.progress.iter().filter(|(_, progress)| progress.loading == Some(first));
-        let waiting: Vec<_> = waiting.map(|(&to, _)| to).collect();
+        let waiting: Vec<_> = waiting.map(|(to, _)| to).collect();
         if waiting.is_empty() {
             return;
         }

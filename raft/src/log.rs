@@ -5,7 +5,8 @@
 
 use std::collections::VecDeque;
 
-use crate::{BatchSeq, Config, Entry, LogIndex, LogPosition, Recovered, Term, queue_ends};
+use crate::short_list::ShortList;
+use crate::{BatchSeq, Config, Entry, LogIndex, LogPosition, Recovered, Term};
 
 /// The log of one replica. Always
 /// `base <= applied <= delivered <= commit <= last` and `durable <= handed <= last`.
@@ -13,7 +14,7 @@ use crate::{BatchSeq, Config, Entry, LogIndex, LogPosition, Recovered, Term, que
 pub(crate) struct Log {
     base: LogPosition,
     /// First entry of each run of equal terms after `base`, ascending.
-    runs: Vec<LogPosition>,
+    runs: ShortList<LogPosition, 2>,
     last: LogIndex,
     /// The entries up to `last`; older ones are on disk only.
     cache: VecDeque<Entry>,
@@ -26,7 +27,7 @@ pub(crate) struct Log {
     durable: LogIndex,
     /// What was handed out and is not durable: the batch, and the last of its entries that is
     /// still part of the log.
-    writing: VecDeque<(BatchSeq, LogIndex)>,
+    writing: ShortList<(BatchSeq, LogIndex), 4>,
     commit: LogIndex,
     delivered: LogIndex,
     applied: LogIndex,
@@ -39,7 +40,7 @@ impl Log {
         let applied = base.index.max(recovered.applied);
         let log = Self {
             base,
-            runs: std::mem::take(&mut recovered.runs),
+            runs: recovered.runs.drain(..).collect(),
             last: recovered.last,
             cache_bytes: cache.iter().map(Entry::size_bytes).sum(),
             cache,
@@ -47,7 +48,7 @@ impl Log {
             recent_bytes_max: config.recent_bytes_max.min(config.cache_bytes_max),
             handed: recovered.last,
             durable: recovered.last,
-            writing: VecDeque::new(),
+            writing: ShortList::default(),
             commit: applied.max(recovered.commit),
             delivered: applied,
             applied,
@@ -136,12 +137,10 @@ impl Log {
             self.cache_bytes -= entry.size_bytes();
         }
         self.last = self.last.min(from.prev());
-        while self.runs.last().is_some_and(|run| run.index >= from) {
-            self.runs.pop();
-        }
+        self.runs = self.runs.iter().copied().take_while(|run| run.index < from).collect();
         self.handed = self.handed.min(self.last);
         self.durable = self.durable.min(self.last);
-        for (_, last) in &mut self.writing {
+        for (_, last) in self.writing.iter_mut() {
             *last = (*last).min(from.prev());
         }
     }
@@ -168,7 +167,7 @@ impl Log {
         let count = (last.next().since(first) as usize).min(count_max);
         let mut entries = Vec::with_capacity(count.min(256));
         let mut bytes = 0;
-        for entry in self.cache.iter().skip(start).take(count) {
+        for entry in self.cached(start, count) {
             bytes += entry.size_bytes();
             if bytes > bytes_max && !entries.is_empty() {
                 break;
@@ -198,7 +197,14 @@ impl Log {
     pub(crate) fn bytes_between(&self, first: LogIndex, last: LogIndex) -> usize {
         let start = first.since(self.cache_first()) as usize;
         let count = last.next().since(first.max(self.cache_first())) as usize;
-        self.cache.iter().skip(start).take(count).map(Entry::size_bytes).sum()
+        self.cached(start, count).map(Entry::size_bytes).sum()
+    }
+
+    /// Up to `count` entries in memory, after the first `start` ones. For the usual one or two this
+    /// is cheaper than the iterators of the queue.
+    #[inline]
+    fn cached(&self, start: usize, count: usize) -> impl Iterator<Item = &Entry> {
+        (start..self.cache.len().min(start + count)).map(|at| &self.cache[at])
     }
 
     /// Last entry that is on disk only, when `first` is one of those.
@@ -219,18 +225,14 @@ impl Log {
         let first = self.handed.next();
         assert!(first >= self.cache_first(), "unwritten entries are never evicted");
         let start = first.since(self.cache_first()) as usize;
-        into.extend(self.cache.iter().skip(start).cloned());
+        into.extend(self.cached(start, self.cache.len()).cloned());
         self.handed = self.last;
-        self.writing.push_back((batch, self.last));
+        self.writing.push((batch, self.last));
     }
 
     /// Everything handed out up to and including `batch` is on disk.
     pub(crate) fn persisted(&mut self, batch: BatchSeq) {
-        while let Some(&(written, last)) = self.writing.front() {
-            if written > batch {
-                break;
-            }
-            self.writing.pop_front();
+        while let Some((_, last)) = self.writing.pop_front_if(|&(written, _)| written <= batch) {
             self.durable = self.durable.max(last.min(self.handed));
         }
     }
@@ -299,10 +301,9 @@ impl Log {
         // The run that `base` cuts goes on after it.
         let cut = kept_from.checked_sub(1).map_or(self.base.term, |run| self.runs[run].term);
         let next_run = self.runs.get(kept_from).map_or(self.last.next(), |run| run.index);
-        self.runs.drain(..kept_from);
-        if next_run > base.index.next() && self.last > base.index {
-            self.runs.insert(0, LogPosition { term: cut, index: base.index.next() });
-        }
+        let goes_on = next_run > base.index.next() && self.last > base.index;
+        let rest = goes_on.then_some(LogPosition { term: cut, index: base.index.next() });
+        self.runs = rest.into_iter().chain(self.runs[kept_from..].iter().copied()).collect();
         while self.cache.front().is_some_and(|entry| entry.index <= base.index) {
             let entry = self.cache.pop_front().expect("just seen");
             self.cache_bytes -= entry.size_bytes();
@@ -341,24 +342,21 @@ impl Log {
     /// See [`crate::Raft::footprint`].
     #[inline]
     pub(crate) fn footprint(&self, visit: &mut impl FnMut(*const u8)) {
-        let [oldest, next] = queue_ends(&self.cache);
-        let newest = next.wrapping_sub(size_of::<Entry>());
-        let [writing, _] = queue_ends(&self.writing);
-        [oldest, newest, next, writing, self.runs.as_ptr().cast()].into_iter().for_each(visit);
+        if let (Some(oldest), Some(newest)) = (self.cache.front(), self.cache.back()) {
+            let (oldest, newest) = (std::ptr::from_ref(oldest), std::ptr::from_ref(newest));
+            [oldest, newest, newest.wrapping_add(1)].into_iter().for_each(|it| visit(it.cast()));
+        }
     }
 
-    /// The entries that are next to be evicted, delivered and handed out.
+    /// Visits the entries that are next to be evicted, delivered and handed out.
     #[inline]
-    pub(crate) fn next_touched(&self) -> impl Iterator<Item = &Entry> {
-        const EACH: usize = 2;
-        let (first, cache) = (self.cache_first(), &self.cache);
-        let after = move |index: LogIndex, last: LogIndex| {
-            let count = EACH.min(last.since(index) as usize);
-            cache.iter().skip(index.next().since(first) as usize).take(count)
-        };
-        let delivers = after(self.delivered, self.commit);
-        let evicts = cache.iter().take(delivers.len());
-        evicts.chain(delivers).chain(after(self.handed, self.last))
+    pub(crate) fn next_touched(&self, mut visit: impl FnMut(&Entry)) {
+        const EACH: u64 = 2;
+        let after = |index: LogIndex| index.next().since(self.cache_first()) as usize;
+        let delivers = self.commit.since(self.delivered).min(EACH) as usize;
+        self.cached(0, delivers).for_each(&mut visit);
+        self.cached(after(self.delivered), delivers).for_each(&mut visit);
+        self.cached(after(self.handed), EACH as usize).for_each(visit);
     }
 
     /// Every relation between the parts; O(n) over the cache and runs.
@@ -371,7 +369,7 @@ impl Log {
         assert!(self.handed <= self.last, "{} > {}", self.handed, self.last);
         assert!(self.handed >= self.last_on_disk_only(), "an unwritten entry left memory");
         let mut before = self.base;
-        for run in &self.runs {
+        for run in self.runs.iter() {
             assert!(run.index > before.index, "run at {} after {}", run.index, before.index);
             assert!(run.term >= before.term, "run of {} after {}", run.term, before.term);
             before = *run;

@@ -1,8 +1,7 @@
 //! What a leader knows of one follower, and how much it may send it.
 
-use std::collections::VecDeque;
-
-use crate::{LogIndex, LogPosition, queue_ends};
+use crate::short_list::ShortList;
+use crate::{LogIndex, LogPosition};
 
 /// How a leader sends to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,12 +41,13 @@ pub struct Progress {
     pub(crate) moved_at: u64,
     /// What it answers to earlier rounds was said before it forgot everything.
     pub(crate) since: u64,
-    inflight: VecDeque<(LogIndex, usize)>,
+    /// The last entry and the bytes of each message under way, oldest first.
+    inflight: ShortList<(LogIndex, usize), 4>,
     inflight_bytes: usize,
 }
 
 impl Progress {
-    pub(crate) const fn new(next: LogIndex, now: u64) -> Self {
+    pub(crate) fn new(next: LogIndex, now: u64) -> Self {
         Self {
             matched: LogIndex::ZERO,
             next,
@@ -59,16 +59,14 @@ impl Progress {
             load_after: 0,
             moved_at: now,
             since: 0,
-            inflight: VecDeque::new(),
+            inflight: ShortList::default(),
             inflight_bytes: 0,
         }
     }
 
     /// A follower that has forgotten everything, and answers from this round on.
-    pub(crate) const fn restarted(round: u64, next: LogIndex, now: u64) -> Self {
-        let mut progress = Self::new(next, now);
-        progress.since = round;
-        progress
+    pub(crate) fn restarted(round: u64, next: LogIndex, now: u64) -> Self {
+        Self { since: round, ..Self::new(next, now) }
     }
 
     /// Back to probing from `next`.
@@ -87,8 +85,7 @@ impl Progress {
     /// news.
     pub(crate) fn accept(&mut self, matched: LogIndex, round: u64, now: u64) -> bool {
         self.moved_at = now;
-        while self.inflight.front().is_some_and(|&(last, _)| last <= matched) {
-            let (_, bytes) = self.inflight.pop_front().expect("just seen");
+        while let Some((_, bytes)) = self.inflight.pop_front_if(|&(last, _)| last <= matched) {
             self.inflight_bytes -= bytes;
         }
         let news = matched > self.matched;
@@ -120,7 +117,7 @@ impl Progress {
                 if self.inflight.is_empty() {
                     self.moved_at = now;
                 }
-                self.inflight.push_back((last, bytes));
+                self.inflight.push((last, bytes));
                 self.inflight_bytes += bytes;
                 self.next = last.next();
             }
@@ -136,14 +133,6 @@ impl Progress {
             }
             SendState::Snapshot { .. } => false,
         }
-    }
-
-    /// See [`crate::Raft::footprint`].
-    #[inline]
-    pub(crate) fn footprint(&self, visit: &mut impl FnMut(*const u8)) {
-        visit(std::ptr::from_ref(&self.matched).cast());
-        visit(std::ptr::from_ref(&self.state).cast());
-        visit(queue_ends(&self.inflight)[0]);
     }
 
     /// Whether acknowledgements are awaited.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::followers::Followers;
 use crate::log::Log;
 use crate::planted::{Bug, planted};
 use crate::progress::Progress;
@@ -30,6 +31,9 @@ pub enum Role {
 
 /// Terms and indexes beyond this are not reached by counting: whoever names one is no replica.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX / 2;
+
+/// Stands for the batch of the next full drain, which has no number yet.
+const NEXT_BATCH: BatchSeq = BatchSeq::new(u64::MAX);
 
 /// What must be durable before something is said.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +82,7 @@ pub struct Raft {
     /// Memberships by the entry that made them; the first is that of the base or older.
     pub(crate) memberships: VecDeque<(LogIndex, Membership)>,
     /// Leader only: all other members.
-    pub(crate) progress: BTreeMap<NodeId, Progress>,
+    pub(crate) progress: Followers,
     pub(crate) uncommitted_bytes: usize,
     /// Leader only: the target of a transfer, and when it started.
     pub(crate) transfer: Option<(NodeId, u64)>,
@@ -112,10 +116,10 @@ pub struct Raft {
     persisted: BatchSeq,
     /// Tick at which a write last completed, or none was under way.
     disk_moved_at: u64,
-    /// What waits for a batch that has been drained.
+    /// What waits for a batch, in their order.
     held: VecDeque<(BatchSeq, Held)>,
-    /// What waits for the next full drain, and then for its batch.
-    unbatched: Vec<Held>,
+    /// So many at its end wait for the next full drain to get their batch.
+    unbatched: usize,
     pub(crate) out: Ready,
     /// The state machine needs entries that are on disk only, and is waiting for this one.
     pub(crate) apply_load: Option<LogIndex>,
@@ -173,7 +177,7 @@ impl Raft {
             rng,
             votes: BTreeMap::new(),
             memberships,
-            progress: BTreeMap::new(),
+            progress: Followers::default(),
             uncommitted_bytes: 0,
             transfer: None,
             lease_void: false,
@@ -195,7 +199,7 @@ impl Raft {
             persisted: BatchSeq::default(),
             disk_moved_at: 0,
             held: VecDeque::new(),
-            unbatched: Vec::new(),
+            unbatched: 0,
             out: Ready::default(),
             apply_load: None,
             apply_load_after: 0,
@@ -320,7 +324,7 @@ impl Raft {
         self.persisted = self.persisted.max(batch);
         self.disk_moved_at = self.now;
         self.log.persisted(batch);
-        while self.held.front().is_some_and(|(waits_for, _)| *waits_for <= batch) {
+        while self.held.len() > self.unbatched && self.held[0].0 <= batch {
             let (_, held) = self.held.pop_front().expect("just seen");
             self.release(held);
         }
@@ -338,19 +342,19 @@ impl Raft {
         let urgent = self.heartbeat_due
             || self.reads.wants_round()
             || !self.out.messages.is_empty()
-            || !self.out.reads.is_empty()
-            || !self.out.loads.is_empty()
-            || !self.out.snapshots_wanted.is_empty()
-            || !self.out.snapshot_acks.is_empty()
-            || !self.out.snapshot_pieces.is_empty();
-        let full = self.has_unwritten() || self.send_due || !self.unbatched.is_empty();
+            || self.out.has_other_work();
+        let full = self.has_unwritten() || self.send_due || self.unbatched > 0;
         urgent || (mode == Drain::All && full)
     }
 
     /// Hands out what is pending; `batch` numbers what is to be written. Batches must ascend.
     pub fn drain(&mut self, mode: Drain, batch: BatchSeq, ready: &mut Ready) {
         if self.role == Role::Leader {
+            // With many groups the driver's list is in the cache, and the own one is not.
+            ready.take_messages_from(&mut self.out);
+            std::mem::swap(&mut self.out.messages, &mut ready.messages);
             self.send_round(mode);
+            std::mem::swap(&mut self.out.messages, &mut ready.messages);
         }
         if mode == Drain::All {
             self.hand_out(batch, ready);
@@ -452,7 +456,7 @@ impl Raft {
 
     /// What it knows of each other member while it leads.
     pub fn progress(&self) -> impl Iterator<Item = (NodeId, &Progress)> {
-        self.progress.iter().map(|(&node, progress)| (node, progress))
+        self.progress.iter()
     }
 
     /// The membership in effect: that of the newest entry that sets one, committed or not.
@@ -509,7 +513,8 @@ impl Raft {
             Needs::Log => self.hard_state_batch.max(self.log_batch),
         };
         if dirty {
-            self.unbatched.push(held);
+            self.held.push_back((NEXT_BATCH, held));
+            self.unbatched += 1;
         } else if batch > self.persisted {
             // Batches complete in order, and so must what waits for them.
             let at = self.held.partition_point(|(waits_for, _)| *waits_for <= batch);
@@ -538,11 +543,8 @@ impl Raft {
     /// See [`Self::footprint`].
     #[inline]
     pub(crate) fn held_footprint(&self, visit: &mut impl FnMut(*const u8)) {
-        let [held, _] = queue_ends(&self.held);
-        for start in [held, self.unbatched.as_ptr().cast()] {
-            visit(start);
-            visit(start.wrapping_add(size_of::<Held>()));
-        }
+        let [oldest, next] = queue_ends(&self.held);
+        [oldest, next, next.wrapping_add(size_of::<Held>())].into_iter().for_each(visit);
     }
 
     fn has_unwritten(&self) -> bool {
@@ -562,16 +564,11 @@ impl Raft {
         }
         // What waits may have been truncated away: then it waits for what was written before.
         let batch = self.hard_state_batch.max(self.log_batch);
-        let mut unbatched = std::mem::take(&mut self.unbatched);
-        for held in unbatched.drain(..) {
-            if batch > self.persisted {
-                self.held.push_back((batch, held));
-            } else {
-                self.release(held);
-            }
-        }
-        if self.unbatched.is_empty() {
-            self.unbatched = unbatched;
+        let first = self.held.len() - std::mem::take(&mut self.unbatched);
+        if batch > self.persisted {
+            (first..self.held.len()).for_each(|at| self.held[at].0 = batch);
+        } else if first < self.held.len() {
+            self.held.split_off(first).into_iter().for_each(|(_, held)| self.release(held));
         }
     }
 

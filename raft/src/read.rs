@@ -52,9 +52,11 @@ impl Reads {
     }
 
     /// A round goes out now: it will confirm what has arrived until now.
-    pub(crate) fn round_sent(&mut self, round: u64, now: u64) {
-        self.sent.extend(self.unsent.drain(..).map(|(asker, index)| (round, asker, index)));
-        if self.rounds.back().is_none_or(|&(_, at)| at < now) {
+    pub(crate) fn round_sent(&mut self, round: u64, now: u64, policy: ReadPolicy) {
+        if self.wants_round() {
+            self.sent.extend(self.unsent.drain(..).map(|(asker, index)| (round, asker, index)));
+        }
+        if policy != ReadPolicy::Quorum && self.rounds.back().is_none_or(|&(_, at)| at < now) {
             self.rounds.push_back((round, now));
         }
     }
@@ -96,7 +98,7 @@ impl Raft {
 
     pub(crate) fn handle_read_index(&mut self, from: NodeId, context: u64) {
         let asker = Asker { node: Some(from), context };
-        if self.role == Role::Leader && self.progress.contains_key(&from) {
+        if self.role == Role::Leader && self.progress.get(from).is_some() {
             self.read_as_leader(asker);
         } else {
             self.answer(asker, None);

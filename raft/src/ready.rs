@@ -26,20 +26,39 @@ pub struct Ready {
 }
 
 impl Ready {
+    /// Whether it has anything beside what is to be written and the messages.
+    #[inline]
+    pub const fn has_other_work(&self) -> bool {
+        self.reads.len()
+            | self.loads.len()
+            | self.snapshots_wanted.len()
+            | self.snapshot_acks.len()
+            | self.snapshot_pieces.len()
+            != 0
+    }
+
     /// Takes over what is not to be written.
     pub(crate) fn take_from(&mut self, other: &mut Self) {
-        /// Most lists are empty most of the time, and appending one would still call `memcpy`.
-        fn append<T>(to: &mut Vec<T>, from: &mut Vec<T>) {
-            if !from.is_empty() {
-                to.append(from);
-            }
+        self.take_messages_from(other);
+        if !other.has_other_work() {
+            return;
         }
-        append(&mut self.messages, &mut other.messages);
         append(&mut self.reads, &mut other.reads);
         append(&mut self.loads, &mut other.loads);
         append(&mut self.snapshots_wanted, &mut other.snapshots_wanted);
         append(&mut self.snapshot_acks, &mut other.snapshot_acks);
         append(&mut self.snapshot_pieces, &mut other.snapshot_pieces);
+    }
+
+    pub(crate) fn take_messages_from(&mut self, other: &mut Self) {
+        append(&mut self.messages, &mut other.messages);
+    }
+}
+
+/// Most lists are empty most of the time, and appending one would still call `memcpy`.
+fn append<T>(to: &mut Vec<T>, from: &mut Vec<T>) {
+    if !from.is_empty() {
+        to.append(from);
     }
 }
 

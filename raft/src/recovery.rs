@@ -135,7 +135,7 @@ impl Raft {
 
     /// What a follower said before stands for nothing that it has now.
     pub(crate) fn forget_progress(&mut self, of: NodeId) {
-        if let Some(progress) = self.progress.get_mut(&of) {
+        if let Some(progress) = self.progress.get_mut(of) {
             *progress = Progress::restarted(self.round + 1, self.log.last().next(), self.now);
             self.send_due = true;
         }

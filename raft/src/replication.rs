@@ -104,16 +104,20 @@ impl Raft {
         if self.role != Role::Leader {
             return;
         }
-        let members = self.membership().members();
-        self.progress.retain(|node, _| members.contains(node));
-        let next = self.log.last().next();
-        for node in members.into_iter().filter(|&node| node != self.config.id) {
-            // It may have been a member before, and have deleted what it acknowledged then.
-            let (round, now) = (self.round + 1, self.now);
-            self.progress.entry(node).or_insert_with(|| Progress::restarted(round, next, now));
-        }
+        // A new one may have been a member before, and have deleted what it acknowledged then.
+        self.track_followers(&Progress::restarted(
+            self.round + 1,
+            self.log.last().next(),
+            self.now,
+        ));
         // New voters have echoed nothing yet.
         self.expect_quorum();
+    }
+
+    /// Tracks the other members, of which those that were not tracked begin as `new`.
+    pub(crate) fn track_followers(&mut self, new: &Progress) {
+        let (_, membership) = self.memberships.back().expect("the base's one is never dropped");
+        self.progress.follow(membership, self.config.id, new);
     }
 
     pub(crate) fn handle_append(
@@ -214,7 +218,7 @@ impl Raft {
         }
         self.echo(from, round);
         let (last, now) = (self.log.last(), self.now);
-        let Some(progress) = self.progress.get_mut(&from) else { return };
+        let Some(progress) = self.progress.get_mut(from) else { return };
         match outcome {
             AppendOutcome::Accepted { matched } if matched <= last => {
                 let is_news = progress.accept(matched, round, now);
@@ -248,7 +252,7 @@ impl Raft {
     /// Whether a follower answers to what this leader has sent to it, and not to what it has
     /// forgotten since.
     pub(crate) fn is_answer(&self, from: NodeId, round: u64) -> bool {
-        self.role == Role::Leader && self.progress.get(&from).is_none_or(|p| round >= p.since)
+        self.role == Role::Leader && self.progress.get(from).is_none_or(|p| round >= p.since)
     }
 
     pub(crate) fn handle_heartbeat_response(&mut self, from: NodeId, round: u64) {
@@ -257,7 +261,7 @@ impl Raft {
         }
         self.echo(from, round);
         let last = self.log.last();
-        let Some(progress) = self.progress.get_mut(&from) else { return };
+        let Some(progress) = self.progress.get_mut(from) else { return };
         if progress.state == SendState::Probe {
             // The probe or its answer was lost.
             progress.paused = false;
@@ -272,7 +276,7 @@ impl Raft {
         if round > self.round {
             return;
         }
-        match self.progress.get_mut(&from) {
+        match self.progress.get_mut(from) {
             Some(progress) if round > progress.echoed => progress.echoed = round,
             _ => return,
         }
@@ -281,13 +285,17 @@ impl Raft {
 
     /// The newest round that a quorum has echoed.
     pub(crate) fn quorum_round(&self) -> u64 {
-        let round = self.round;
-        quorum_value(self.membership(), |node| {
-            if node == self.config.id {
-                round
-            } else {
-                self.progress.get(&node).map_or(0, |progress| progress.echoed)
-            }
+        self.reached_by_quorum(self.round, |progress| progress.echoed)
+    }
+
+    /// The largest value that a quorum has reached, of the leader's own and those of its followers.
+    fn reached_by_quorum(&self, own: u64, value_of: impl Fn(&Progress) -> u64 + Copy) -> u64 {
+        if let Some([first, second]) = self.progress.of_three_voters().map(|it| it.map(value_of)) {
+            return own.clamp(first.min(second), first.max(second));
+        }
+        quorum_value(self.membership(), |node| match node == self.config.id {
+            true => own,
+            false => self.progress.get(node).map_or(0, value_of),
         })
     }
 
@@ -295,13 +303,7 @@ impl Raft {
     pub(crate) fn advance_commit(&mut self) {
         let unwritten = planted(Bug::UnwrittenCounted);
         let durable = if unwritten { self.log.last() } else { self.log.durable() };
-        let reached = LogIndex::new(quorum_value(self.membership(), |node| {
-            if node == self.config.id {
-                durable.get()
-            } else {
-                self.progress.get(&node).map_or(0, |progress| progress.matched.get())
-            }
-        }));
+        let reached = LogIndex::new(self.reached_by_quorum(durable.get(), |it| it.matched.get()));
         let own_term = self.log.term_of(reached) == Some(self.term);
         if reached > self.log.commit() && (own_term || planted(Bug::OldTermCounted)) {
             self.commit_to(reached);
@@ -381,13 +383,14 @@ impl Raft {
             return;
         }
         self.round += 1;
-        self.reads.round_sent(self.round, self.now);
+        self.reads.round_sent(self.round, self.now, self.config.read);
         for at in 0..self.progress.len() {
-            let node = *self.progress.keys().nth(at).expect("sending removes no follower");
+            let node = self.progress.node_at(at);
             let sent = append && self.send_appends(node);
             if pulse && !sent {
                 let capped = !planted(Bug::HeartbeatCommitUncapped);
-                let limit = if capped { self.progress[&node].matched } else { self.log.last() };
+                let progress = self.progress.get(node).filter(|_| capped);
+                let limit = progress.map_or(self.log.last(), |progress| progress.matched);
                 let commit = self.log.commit().min(limit);
                 self.send(node, Body::Heartbeat { commit, round: self.round });
             }
@@ -404,7 +407,7 @@ impl Raft {
         let mut sent = false;
         loop {
             let config = &self.config;
-            let progress = self.progress.get_mut(&to).expect("only called for members");
+            let progress = self.progress.get_mut(to).expect("only called for members");
             let probing = progress.state == SendState::Probe;
             if !progress.has_room(config.inflight_messages_max, config.inflight_bytes_max)
                 || progress.loading.is_some()
@@ -442,14 +445,14 @@ impl Raft {
         let prev = LogPosition { term, index: first.prev() };
         let bytes = entries.iter().map(Entry::size_bytes).sum();
         let last = prev.index.plus(entries.len() as u64);
-        let progress = self.progress.get_mut(&to).expect("only called for members");
+        let progress = self.progress.get_mut(to).expect("only called for members");
         progress.sent(last, bytes, self.now);
         let commit = self.log.commit();
         self.send(to, Body::Append { prev, entries, commit, round: self.round });
     }
 
     fn load_for(&mut self, to: NodeId, first: LogIndex) {
-        let progress = self.progress.get_mut(&to).expect("only called for members");
+        let progress = self.progress.get_mut(to).expect("only called for members");
         if self.now < progress.load_after {
             return;
         }
@@ -465,10 +468,10 @@ impl Raft {
             .progress
             .iter()
             .filter(|(_, progress)| progress.loading == Some(first))
-            .map(|(&node, _)| node)
+            .map(|(node, _)| node)
             .collect();
         for node in waiting {
-            let progress = self.progress.get_mut(&node).expect("just listed");
+            let progress = self.progress.get_mut(node).expect("just listed");
             progress.loading = None;
             self.send_due = true;
             if progress.next == first && first > self.log.base().index {
@@ -480,7 +483,8 @@ impl Raft {
 
     /// The state machine has caught up: a change of members may go on.
     pub(crate) fn after_apply(&mut self) {
-        if self.role != Role::Leader || self.membership_index() > self.log.applied() {
+        let may_go_on = self.role == Role::Leader && !self.progress.all_vote();
+        if !may_go_on || self.membership_index() > self.log.applied() {
             return;
         }
         if self.membership().is_joint() {

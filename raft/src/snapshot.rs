@@ -20,7 +20,7 @@ impl Raft {
         done: bool,
         payload: Payload,
     ) {
-        let Some(progress) = self.progress.get_mut(&to) else { return };
+        let Some(progress) = self.progress.get_mut(to) else { return };
         if !matches!(progress.state, SendState::Snapshot { .. }) {
             return;
         }
@@ -32,7 +32,7 @@ impl Raft {
 
     /// Whether a follower still needs a snapshot from this leader.
     pub fn wants_snapshot(&self, to: NodeId) -> bool {
-        let progress = self.progress.get(&to);
+        let progress = self.progress.get(to);
         progress.is_some_and(|progress| matches!(progress.state, SendState::Snapshot { .. }))
     }
 
@@ -48,7 +48,7 @@ impl Raft {
     /// Only a snapshot helps this follower.
     pub(crate) fn begin_snapshot(&mut self, to: NodeId) {
         let base = self.log.base();
-        let progress = self.progress.get_mut(&to).expect("only called for members");
+        let progress = self.progress.get_mut(to).expect("only called for members");
         progress.state = SendState::Snapshot { base };
         progress.loading = None;
         progress.moved_at = self.now;
@@ -58,7 +58,7 @@ impl Raft {
     /// A follower cannot apply an entry. Its log is whole but for the content: what it has
     /// acknowledged counts as before.
     pub(crate) fn handle_snapshot_wanted(&mut self, from: NodeId, first: LogIndex) {
-        let Some(progress) = self.progress.get_mut(&from) else { return };
+        let Some(progress) = self.progress.get_mut(from) else { return };
         let has_begun = matches!(progress.state, SendState::Snapshot { .. });
         if has_begun || first > self.log.applied() {
             return;
@@ -163,7 +163,7 @@ impl Raft {
         }
         self.echo(from, round);
         let now = self.now;
-        let Some(progress) = self.progress.get_mut(&from) else { return };
+        let Some(progress) = self.progress.get_mut(from) else { return };
         if progress.state == (SendState::Snapshot { base }) {
             progress.moved_at = now;
             self.out.snapshot_acks.push(SnapshotAck { from, base, next_piece });

@@ -80,6 +80,8 @@ pub(super) struct Context {
     pub(super) links: HashMap<CoreAddr, Link, RandomState>,
     /// How full the disk is.
     pub(super) space: DiskSpace,
+    /// The tick in which another core last said that its disk is filling up.
+    pub(super) short_of_space_at: Option<u64>,
     /// The next batch of the log.
     pub(super) next_batch: BatchSeq,
     /// The newest batch that is on disk.

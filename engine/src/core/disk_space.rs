@@ -93,13 +93,20 @@ impl Context {
         if let Some(link) = self.links.get_mut(&from) {
             link.space = (space, tick);
         }
+        if space != DiskSpace::Ample {
+            self.short_of_space_at = Some(tick);
+        }
+    }
+
+    /// Whether a report of this tick still counts.
+    fn is_recent(&self, tick: u64) -> bool {
+        self.ticks - tick <= REPORTS_MISSED_MAX * u64::from(self.config.leads_interval_ticks)
     }
 
     /// How full the disk of another core is, as far as is known.
     fn space_of(&self, addr: CoreAddr) -> DiskSpace {
-        let holds = REPORTS_MISSED_MAX * u64::from(self.config.leads_interval_ticks);
         match self.links.get(&addr).map(|link| link.space) {
-            Some((space, tick)) if self.ticks - tick <= holds => space,
+            Some((space, tick)) if self.is_recent(tick) => space,
             _ => DiskSpace::Ample,
         }
     }
@@ -118,6 +125,10 @@ impl Context {
 
     /// Whether the disks have room for a write.
     pub(super) fn has_disk_for(&self, id: GroupId, adds_data: bool) -> bool {
+        let others_have = self.short_of_space_at.is_none_or(|tick| !self.is_recent(tick));
+        if others_have && self.space == DiskSpace::Ample {
+            return true;
+        }
         let (here, majority) = match adds_data {
             true => (DiskSpace::Ample, DiskSpace::Ample),
             false if id == self.config.map.controller() => (DiskSpace::Scarce, DiskSpace::Scarce),

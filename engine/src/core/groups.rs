@@ -169,13 +169,18 @@ impl Groups {
     }
 
     /// Gives a group ticks again, if it is here and quiescent.
+    #[inline]
     pub(super) fn wake(&mut self, id: GroupId) {
+        match self.activities.get(id.get() as usize) {
+            None | Some(Activity::Awake { .. }) => {}
+            Some(Activity::Leads { .. }) => self.resume(id, 0),
+            Some(Activity::Follows { heard, .. }) => self.resume(id, self.ticks - heard),
+        }
+    }
+
+    #[cold]
+    fn resume(&mut self, id: GroupId, silent_ticks: u64) {
         let now = self.ticks;
-        let silent_ticks = match self.activities.get(id.get() as usize) {
-            None | Some(Activity::Awake { .. }) => return,
-            Some(Activity::Leads { .. }) => 0,
-            Some(Activity::Follows { heard, .. }) => now - heard,
-        };
         self.activities[id.get() as usize] = Activity::Awake { since: now };
         self[id].raft.resume(silent_ticks);
         self[id].note_leading(now);

@@ -168,6 +168,7 @@ impl Core {
             hints: vec![LeaderHint::default(); count as usize],
             links,
             space: DiskSpace::Ample,
+            short_of_space_at: None,
             next_batch: BatchSeq::new(1),
             persisted_batch: BatchSeq::default(),
             newest_segment: recovery.newest_segment(),
@@ -458,13 +459,8 @@ impl Core {
         };
         groups.change(id, |group| group.turn(&mut turn));
         let has_time_now = !could_stamp && groups[id].can_stamp();
-        for wait in self.scratch.values_wanted.drain(..) {
-            match wait {
-                ValueWait::Task(task, partial, followed) => {
-                    self.ctx.reads.want_for(id, task, partial, followed);
-                }
-                ValueWait::Other(waiter, wanted) => self.ctx.reads.want(id, wanted, waiter),
-            }
+        if !values_wanted.is_empty() {
+            self.ctx.reads.want_all(id, values_wanted);
         }
         if self.ctx.groups[id].has_commands_to_release() {
             self.release_held(id);
@@ -473,9 +469,10 @@ impl Core {
             // Those with times to live have waited for it.
             self.retry_parked(id);
         }
-        if self.ctx.groups[id].needs_turn(Drain::Urgent) {
+        let group = &self.ctx.groups[id];
+        if group.needs_turn(Drain::Urgent) {
             self.ctx.groups.mark(id);
-        } else if self.ctx.groups[id].raft.needs_drain(Drain::All) {
+        } else if group.raft.needs_drain(Drain::All) {
             self.ctx.groups.mark_for_batch(id);
         }
         batch.count > records_before

@@ -11,7 +11,7 @@ use coracle_raft::{GroupId, LogLocation};
 use hashbrown::HashMap;
 
 use crate::execute::read::PartialReply;
-use crate::group::turn::Waiter;
+use crate::group::turn::{ValueWait, Waiter};
 use crate::request::Task;
 use crate::values::located::Wanted;
 use crate::{Effects, ReadValue, Reply, Slice};
@@ -94,6 +94,18 @@ impl PendingReads {
         let open = id.and_then(|id| self.open.get(id)).filter(|open| open.group == group);
         if open.is_none_or(|open| !open.waiters.contains(&waiter)) {
             self.want(group, wanted, waiter);
+        }
+    }
+
+    /// Takes what the turn of a group waits for.
+    pub(super) fn want_all(&mut self, group: GroupId, waits: &mut Vec<ValueWait>) {
+        for wait in waits.drain(..) {
+            match wait {
+                ValueWait::Task(task, partial, followed) => {
+                    self.want_for(group, task, partial, followed);
+                }
+                ValueWait::Other(waiter, wanted) => self.want(group, wanted, waiter),
+            }
         }
     }
 

@@ -25,7 +25,10 @@ impl Core {
             self.ctx.read_rounds.repeat(&mut self.ctx.groups, &mut self.ctx.signals);
         }
         self.ctx.tick_leases();
-        for &id in &due {
+        for (i, &id) in due.iter().enumerate() {
+            if let Some(&later) = due.get(i + 2) {
+                self.ctx.groups[later].prefetch_for_turn();
+            }
             self.tick_group(id);
         }
         let ctx = &mut self.ctx;

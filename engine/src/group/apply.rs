@@ -65,10 +65,9 @@ impl Group {
 
     /// The next commands for the store, for [`prefetch`].
     pub(crate) fn coming(&self) -> impl Iterator<Item = (&Store, &Command)> {
-        let count = if self.can_apply() { PREFETCHED_KEYS } else { 0 };
-        let next = self.queue.iter().take(count);
+        let next = first_of(&self.queue);
         let writes = next.filter_map(|next| next.command.as_ref().ok()?.as_ref());
-        let reads = self.deferred_reads.iter().take(PREFETCHED_KEYS).map(|task| &task.command);
+        let reads = first_of(&self.deferred_reads).map(|task| &task.command);
         writes.chain(reads).map(|command| (&self.store, command))
     }
 
@@ -410,6 +409,11 @@ impl Group {
         }
         rewind(&mut self.deferred_reads);
     }
+}
+
+/// As many as are prefetched. For the usual few this is cheaper than the queue's iterator.
+fn first_of<T>(queue: &VecDeque<T>) -> impl Iterator<Item = &T> {
+    (0..queue.len().min(PREFETCHED_KEYS)).map(|at| &queue[at])
 }
 
 /// An empty queue begins again at the start of its memory. Otherwise it wanders through all of it,

@@ -6,7 +6,7 @@
 
 use coracle_raft::queue_ends;
 
-use crate::group::{Committed, Group, Pending};
+use crate::group::{Committed, Group};
 
 const CACHE_LINE_BYTES: usize = 64;
 
@@ -20,6 +20,7 @@ impl Group {
     }
 
     /// The second stage before a step.
+    #[inline]
     pub(crate) fn prefetch_raft_queues(&self) {
         self.raft.footprint(prefetch);
     }
@@ -35,9 +36,10 @@ impl Group {
             return;
         }
         self.prefetch_raft_queues();
-        let ([oldest, _], [_, next]) = (queue_ends(&self.pending), queue_ends(&self.queue));
-        prefetch_value(oldest.cast::<Pending>());
-        prefetch_value(next.cast::<Committed>());
+        if self.has_unapplied() {
+            self.pending.front().into_iter().for_each(|oldest| prefetch_value(oldest));
+            prefetch_value(queue_ends(&self.queue)[1].cast::<Committed>());
+        }
         self.entry_locations.ends().into_iter().for_each(prefetch);
     }
 
@@ -49,8 +51,8 @@ impl Group {
 
 fn prefetch_value<T>(value: *const T) {
     let start = value.cast::<u8>();
-    for offset in (0..size_of::<T>()).step_by(CACHE_LINE_BYTES) {
-        prefetch(start.wrapping_add(offset));
+    for line in 0..size_of::<T>().div_ceil(CACHE_LINE_BYTES) {
+        prefetch(start.wrapping_add(line * CACHE_LINE_BYTES));
     }
     prefetch(start.wrapping_add(size_of::<T>() - 1));
 }

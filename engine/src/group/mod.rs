@@ -138,7 +138,8 @@ pub(crate) struct Group {
     /// The log on disk starts after this, or will; consensus follows once it is applied.
     purged: LogIndex,
     outgoing: SortedMap<NodeId, Outgoing>,
-    incoming: Option<Incoming>,
+    /// Boxed, because it holds a whole bucket, and each turn prefetches the group.
+    incoming: Option<Box<Incoming>>,
     /// The leader has been told what is held here, and no snapshot has gone on since.
     has_told_held: bool,
     /// Followers whose snapshots can go on.
@@ -471,14 +472,27 @@ impl Group {
                 false => Record::HardState { group, hard_state },
             });
         }
-        for entry in ready.entries.drain(..) {
-            let position = entry.position();
-            let location = turn.log.append(&Record::Entry { group, entry });
-            self.entry_locations.put(position, location);
+        if !ready.entries.is_empty() {
+            for entry in ready.entries.drain(..) {
+                let position = entry.position();
+                let location = turn.log.append(&Record::Entry { group, entry });
+                self.entry_locations.put(position, location);
+            }
         }
-        for message in ready.messages.drain(..) {
-            turn.signals.send(group, message, &mut turn.effects.sends);
+        if !ready.messages.is_empty() {
+            for message in ready.messages.drain(..) {
+                turn.signals.send(group, message, &mut turn.effects.sends);
+            }
         }
+        if ready.has_other_work() || !self.resumable_snapshots.is_empty() {
+            self.hand_out_rest(turn);
+        }
+    }
+
+    /// Loads, reads and snapshots, which turns for writes do not have.
+    #[inline(never)]
+    fn hand_out_rest(&mut self, turn: &mut Turn<'_, '_>) {
+        let (group, ready) = (self.id, &mut *turn.ready);
         for load in ready.loads.drain(..) {
             let load =
                 Load { group, first: load.first, last: load.last, bytes_max: load.bytes_max };
@@ -492,12 +506,6 @@ impl Group {
                 None => turn.out.again.extend(self.reads.refused(read.context)),
             }
         }
-        self.move_snapshots(turn);
-        self.resume_snapshots(turn);
-    }
-
-    /// Snapshots to and from other replicas.
-    fn move_snapshots(&mut self, turn: &mut Turn<'_, '_>) {
         for to in std::mem::take(&mut turn.ready.snapshots_wanted) {
             self.send_snapshot(to, turn);
         }
@@ -507,6 +515,7 @@ impl Group {
         for piece in std::mem::take(&mut turn.ready.snapshot_pieces) {
             self.snapshot_piece(piece, turn);
         }
+        self.resume_snapshots(turn);
     }
 
     /// Takes committed entries in order; answers what is known at commit.

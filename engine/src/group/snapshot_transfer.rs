@@ -187,7 +187,7 @@ impl Group {
     pub(crate) fn tick_snapshots(&mut self, now: u64, config: &CoreConfig, drops: &mut DropQueue) {
         let (leader, ticks) = (self.raft.leader(), INCOMING_TICKS_MAX);
         let is_over = |i: &Incoming| leader != Some(i.from) || now - i.moved_at >= ticks;
-        if self.incoming.as_ref().is_some_and(is_over) {
+        if self.incoming.as_deref().is_some_and(is_over) {
             self.drop_incoming(drops);
         }
         self.forget_caught_up(config);
@@ -328,7 +328,7 @@ impl Group {
         }
         if piece.piece == 0 && !self.is_receiving(from, base) {
             self.drop_incoming(turn.drops);
-            self.incoming = Some(Incoming {
+            self.incoming = Some(Box::new(Incoming {
                 from,
                 base,
                 next_piece: 0,
@@ -336,7 +336,7 @@ impl Group {
                 builder: None,
                 buckets_done: 0,
                 moved_at: now,
-            });
+            }));
         }
         let Some(incoming) = self.incoming.as_mut().filter(|i| i.from == from && i.base == base)
         else {

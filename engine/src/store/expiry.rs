@@ -73,6 +73,7 @@ impl ExpiryIndex {
         self.due.is_empty()
     }
 
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn len(&self) -> usize {
         self.due.len()
     }
