@@ -78,9 +78,11 @@ fn test(context: &Context) -> Result<Outcome> {
     cargo_tests(context, &["test", "--workspace", "--locked", "--no-fail-fast"])
 }
 
-/// A build of its own: nothing else may have the feature.
+/// A build of its own: nothing else may have the feature. With `--workspace`, dependencies have the
+/// same features as in the other tests, so the engine is not compiled again.
 fn failpoints(context: &Context) -> Result<Outcome> {
-    cargo_tests(context, &["test", "--features", "failpoints", "--test", "failpoints", "--locked"])
+    let only = ["--features", "coracle/failpoints", "--test", "failpoints"];
+    cargo_tests(context, &[&["test", "--workspace", "--locked"][..], &only].concat())
 }
 
 fn build(context: &Context) -> Result<Outcome> {

@@ -15,9 +15,6 @@ use crate::testing::machine::Machine;
 /// All bits of a damaged byte are inverted.
 const MASK: u8 = 0xFF;
 
-/// Bytes are searched for in parts of this length.
-const SEARCH_BYTES: usize = 512;
-
 /// A damaged byte: a segment, and an offset in it.
 pub(super) type Flip = (u64, usize);
 
@@ -211,20 +208,15 @@ impl Cluster {
     /// Damages these bytes wherever they are in the segments of a core, for those who look for a
     /// value: entries stay whole, and a restart mends what recovery reads.
     pub fn damage_values(&mut self, at: CoreAddr, bytes: &[u8]) {
-        let machine = self.machine(at);
+        let (machine, finder) = (self.machine(at), memchr::memmem::Finder::new(bytes));
         for name in machine.disk.list().expect("the disk can be read") {
             let Some(segment) = SegmentId::of_file_name(&name) else { continue };
             let content = machine.disk.contents(&name).unwrap_or_default();
-            for start in (0..content.len()).step_by(SEARCH_BYTES) {
-                let part = start..content.len().min(start + SEARCH_BYTES);
-                // Most of a segment is empty.
-                if !content[part.clone()].contains(&bytes[0]) {
-                    continue;
-                }
-                for offset in part.filter(|&offset| content[offset..].starts_with(bytes)) {
-                    machine.disk.flip(&name, offset, MASK);
-                    machine.bad_values.insert((segment.number(), offset));
-                }
+            // Occurrences may overlap.
+            let find = |from: usize| Some(from + finder.find(&content[from..])?);
+            for offset in std::iter::successors(find(0), |offset| find(offset + 1)) {
+                machine.disk.flip(&name, offset, MASK);
+                machine.bad_values.insert((segment.number(), offset));
             }
         }
     }

@@ -171,12 +171,20 @@ fn the_nemesis_finds_planted_bugs() {
     ]);
 }
 
+/// Seeds that are tried first, for bugs that few runs find. When the engine changes, one may stop
+/// finding its bug: the test then takes minutes, and prints the new seed with `--nocapture`.
+const LATE_SEEDS: &[(&str, u64)] = &[("vote-twice-in-term", 201)];
+
 /// Each bug fails a run of the nemesis, with one of these texts.
+#[expect(clippy::print_stdout, reason = "for LATE_SEEDS")]
 fn check_nemesis<B: Copy + Into<&'static str>>(cases: &[(B, &[&str])]) {
     let missed = cases.iter().filter_map(|&(bug, wanted)| {
         let bug = bug.into();
         let run = |seed| failure(bug, || assert_ne!(nemesis::run(seed), [0; 4]));
-        let found = (1..=400).find_map(run).unwrap_or_else(|| "not found".to_owned());
+        let known = LATE_SEEDS.iter().filter(|(name, _)| *name == bug).map(|(_, seed)| *seed);
+        let found = known.chain(1..=400).find_map(|seed| Some((seed, run(seed)?)));
+        let (seed, found) = found.unwrap_or((0, "not found".to_owned()));
+        println!("{bug} is found by seed {seed}");
         (!wanted.iter().any(|text| found.contains(text))).then(|| format!("{bug}: {found}"))
     });
     assert_eq!(missed.collect::<Vec<_>>(), [] as [String; 0]);
