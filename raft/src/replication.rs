@@ -389,8 +389,8 @@ impl Raft {
             let sent = append && self.send_appends(node);
             if pulse && !sent {
                 let capped = !planted(Bug::HeartbeatCommitUncapped);
-                let progress = self.progress.get(node).filter(|_| capped);
-                let limit = progress.map_or(self.log.last(), |progress| progress.matched);
+                let progress = self.progress.get(node).expect("sending removes no follower");
+                let limit = if capped { progress.matched } else { self.log.last() };
                 let commit = self.log.commit().min(limit);
                 self.send(node, Body::Heartbeat { commit, round: self.round });
             }
@@ -483,6 +483,7 @@ impl Raft {
 
     /// The state machine has caught up: a change of members may go on.
     pub(crate) fn after_apply(&mut self) {
+        // Where all vote, no change is under way and this leader stays.
         let may_go_on = self.role == Role::Leader && !self.progress.all_vote();
         if !may_go_on || self.membership_index() > self.log.applied() {
             return;
