@@ -196,7 +196,7 @@ pub(super) fn a_replica_that_has_diverged_is_silent_after_a_restart() {
     assert_eq!(cluster.core(bad).stats().diverged, 0, "that is remembered, too");
 }
 
-/// The shard rather stops than overwrites a right replica with what is known to be wrong.
+/// The shard stops rather than overwrite a correct replica with data that is known to be wrong.
 #[test]
 fn a_diverged_leader_gives_no_snapshot_though_nobody_else_can() {
     let mut cluster = cluster(3, 7);
