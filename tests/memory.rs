@@ -151,6 +151,51 @@ fn writes_faster_than_disks() {
     });
 }
 
+/// Runs `client` on so many connections to one node at once. None may be closed.
+fn crowd(cluster: &Cluster, count: usize, client: impl Fn(&mut Client) + Sync) {
+    let clients: Vec<_> = (0..count).map(|_| cluster.nodes[0].client()).collect();
+    thread::scope(|scope| {
+        for mut connection in clients {
+            connection.reply_within(PATIENCE);
+            let client = &client;
+            scope.spawn(move || client(&mut connection));
+        }
+    });
+    assert!(text(&cluster.nodes[0].client().run("INFO")).contains("evicted_clients:0\r\n"));
+}
+
+/// Each of these crowds wants twice the clients' budget or more. The writers were closed because a
+/// pause of the ring took effect only after each had filled all its buffers, 2 MiB.
+#[test]
+fn clients_that_send_and_read_are_never_closed() {
+    let _alone = alone();
+    let flags = ["--maxmemory", "256MiB"].map(str::to_owned).to_vec();
+    let cluster = Cluster::start(&Options { flags, ..Options::single() });
+    let set = |client: &mut Client| {
+        client.send(&[&b"SET"[..], b"big", &value(0)]).expect("it is not closed");
+    };
+    let expect = |client: &mut Client, is_right: &dyn Fn(&Reply) -> bool| {
+        let reply = client.reply().expect("it is not closed");
+        assert!(is_right(&reply) || is_overload(&reply), "{:.80}", format!("{reply:?}"));
+    };
+    crowd(&cluster, 100, |client| {
+        (0..3).for_each(|_| set(client));
+        (0..3).for_each(|_| expect(client, &|reply| *reply == Reply::OK));
+    });
+    crowd(&cluster, 32, |client| {
+        client.send_raw(b"MGET big big big big big big big big\r\n").expect("it is not closed");
+        expect(client, &|reply| matches!(reply, Reply::Array(values) if values.len() == 8));
+    });
+    crowd(&cluster, 32, |client| {
+        assert_eq!(client.run("MULTI"), Reply::OK);
+        for _ in 0..6 {
+            set(client);
+            expect(client, &|reply| text(reply) == "QUEUED");
+        }
+        assert_eq!(client.run("DISCARD"), Reply::OK);
+    });
+}
+
 /// What a cluster says that has more to do than it can.
 fn is_overload(reply: &Reply) -> bool {
     const CODES: [&str; 4] = ["OOM ", "TRYAGAIN ", "UNCERTAIN ", "CLUSTERDOWN "];

@@ -40,8 +40,12 @@ pub(crate) struct Socket {
 struct Receive {
     /// The caller wants data.
     wanted: bool,
-    /// The multishot receive in flight.
+    /// Bytes that the caller still wants; `None` without a limit.
+    allowance: Option<usize>,
+    /// The receive in flight.
     op: Option<SlotId>,
+    /// `op` takes all that arrives.
+    is_multishot: bool,
     /// `op` has been told to end.
     cancelled: bool,
     /// Waits in `Ring::starving`.
@@ -83,7 +87,20 @@ impl Ring {
     /// number of [`Event::Received`], then at most one [`Event::ReceiveClosed`].
     pub fn receive(&mut self, socket: SocketId) {
         if let Some(slot) = self.sockets.get_mut(socket.0) {
-            slot.receive.wanted = true;
+            (slot.receive.wanted, slot.receive.allowance) = (true, None);
+            self.arm_receive(socket.0);
+        }
+    }
+
+    /// Like [`Ring::receive`], but pauses after `bytes` more. A pause alone limits little: until it
+    /// takes effect, one socket can fill all receive buffers. What the kernel has already taken out
+    /// of the socket is still delivered.
+    pub fn receive_at_most(&mut self, socket: SocketId, bytes: usize) {
+        if self.sockets.get(socket.0).is_some_and(|slot| slot.receive.is_multishot) {
+            self.pause_receive(socket);
+        }
+        if let Some(slot) = self.sockets.get_mut(socket.0) {
+            (slot.receive.wanted, slot.receive.allowance) = (true, Some(bytes));
             self.arm_receive(socket.0);
         }
     }
@@ -221,6 +238,9 @@ impl Ring {
         match completion.result {
             1.. => {
                 let data = data.expect("received bytes are in a buffer");
+                if let Some(allowance) = &mut slot.receive.allowance {
+                    *allowance = allowance.saturating_sub(data.len());
+                }
                 events.push(Event::Received { socket: id, key, data });
             }
             0 => {
@@ -303,12 +323,21 @@ impl Ring {
         let Some(slot) = self.sockets.get_mut(socket) else { return };
         let receive = &mut slot.receive;
         let blocked = receive.op.is_some() || receive.starving || receive.ended;
-        if !receive.wanted || blocked || slot.closing || slot.connecting.is_some() {
+        let is_wanted = receive.wanted && receive.allowance != Some(0);
+        if !is_wanted || blocked || slot.closing || slot.connecting.is_some() {
             return;
         }
         let op = self.ops.insert(Op::Receive { socket });
-        receive.op = Some(op);
-        let entry = opcode::RecvMulti::new(Fd(slot.fd.as_raw_fd()), BUFFER_GROUP).build();
+        (receive.op, receive.is_multishot) = (Some(op), receive.allowance.is_none());
+        let fd = Fd(slot.fd.as_raw_fd());
+        let entry = match receive.allowance {
+            None => opcode::RecvMulti::new(fd, BUFFER_GROUP).build(),
+            // The kernel takes the smaller of this length and that of the buffer.
+            Some(bytes) => opcode::Recv::new(fd, std::ptr::null_mut(), bytes.min(1 << 30) as u32)
+                .buf_group(BUFFER_GROUP)
+                .build()
+                .flags(squeue::Flags::BUFFER_SELECT),
+        };
         // SAFETY: the socket's slot keeps the descriptor open until the last completion. The
         // memory is picked by the kernel from the pool, which lives until all receives are done.
         unsafe { self.queue.push(entry.user_data(op.to_bits())) };

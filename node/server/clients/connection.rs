@@ -10,7 +10,7 @@ use std::time::Instant;
 use coracle_engine::command::Command;
 use coracle_engine::{ClientId, Core, Reply, Token, WallMillis};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, ProtocolError, RequestParser};
-use coracle_ring::SocketId;
+use coracle_ring::{Ring, SocketId};
 
 use super::super::client_state::ClientState;
 use super::input::{BUFFER_KEEP, InputBuffer};
@@ -30,8 +30,6 @@ pub(super) const OUTPUT_SOFT_MAX: usize = 8 << 20;
 const OUTPUT_HARD_MAX: usize = 32 << 20;
 /// Bytes that are received from a client that does not read its replies meanwhile.
 const INPUT_MAX: usize = 32 << 20;
-/// Input of an incomplete command; beyond that the connection is paused when memory is short.
-const LONG_INPUT: usize = 64 << 10;
 /// Bits of a token that number the commands of a connection slot; the rest name the slot.
 const SEQUENCE_BITS: u32 = 40;
 
@@ -51,6 +49,14 @@ struct Pending {
     call: Call,
 }
 
+/// How much the ring receives from a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Receive {
+    Nothing,
+    AtMost(usize),
+    All,
+}
+
 /// A client connection.
 pub(super) struct Connection {
     /// Its socket.
@@ -67,8 +73,8 @@ pub(super) struct Connection {
     pub(super) memory_paused: bool,
     /// The last value of [`Self::bytes`] that was counted.
     pub(super) counted_bytes: usize,
-    /// Whether the ring receives for this socket.
-    pub(super) receiving: bool,
+    /// The client has been silent for a second while it was its turn to send or to read.
+    pub(super) is_stalled: bool,
     /// Whether the connection is on the list of those to process at the end of the turn.
     pub(super) touched: bool,
     /// Whether it will be closed once all commands that were taken are answered.
@@ -88,6 +94,7 @@ pub(super) struct Connection {
     pub(super) timeouts: Timeouts,
     /// Times its commands.
     pub(super) calls: Calls,
+    receive: Receive,
     parser: RequestParser,
     pending: VecDeque<Pending>,
     /// Bytes of the replies of `pending`.
@@ -120,7 +127,8 @@ impl Connection {
             paused: false,
             memory_paused: false,
             counted_bytes: 0,
-            receiving: true,
+            is_stalled: false,
+            receive: Receive::Nothing,
             touched: false,
             closing: false,
             half_closed: false,
@@ -174,10 +182,10 @@ impl Connection {
         self.parser.set_limits(limits(&self.state));
     }
 
-    /// Takes a command that `core` answers later; the token names it.
-    pub(super) fn expect(&mut self, command: &Command, core: &Core) -> Token {
+    /// Takes a command that the engine answers later, with about `reply_bytes`; the token names it.
+    pub(super) fn expect(&mut self, command: &Command, reply_bytes: usize) -> Token {
         let token = self.token(self.next_sequence());
-        self.push(None, core.reply_bytes(command));
+        self.push(None, reply_bytes);
         self.pending.back_mut().expect("it was pushed").lists = command.is_transaction();
         token
     }
@@ -282,14 +290,41 @@ impl Connection {
     /// Whether more is received although no command is taken: many clients read no reply until they
     /// have sent their whole pipeline, and would wait for ever.
     pub(super) fn may_buffer_input(&self, short: bool) -> bool {
-        let unread = self.output.len() + self.sent_bytes;
+        let unread = self.unread_bytes();
         let is_open = !self.closing && !self.half_closed && !self.memory_paused;
         is_open && !short && unread >= OUTPUT_SOFT_MAX / 2 && self.input.len() < INPUT_MAX
     }
 
     /// Bytes of replies that are not sent yet, and of those that are expected.
     fn reply_bytes(&self) -> usize {
-        self.output.len() + self.sent_bytes + self.awaited_bytes
+        self.unread_bytes() + self.awaited_bytes
+    }
+
+    /// Bytes of replies that wait for the client.
+    pub(super) const fn unread_bytes(&self) -> usize {
+        self.output.len() + self.sent_bytes
+    }
+
+    /// Tells the ring how much to receive from now on.
+    pub(super) fn set_receive(&mut self, receive: Receive, ring: &mut Ring) {
+        match receive {
+            Receive::AtMost(bytes) => ring.receive_at_most(self.socket, bytes),
+            _ if receive == self.receive => {}
+            Receive::Nothing => ring.pause_receive(self.socket),
+            Receive::All => ring.receive(self.socket),
+        }
+        self.receive = receive;
+    }
+
+    /// The client has sent or read something.
+    pub(super) const fn note_activity(&mut self) {
+        (self.timeouts.active, self.is_stalled) = (true, false);
+    }
+
+    /// The client has done neither for a second.
+    pub(super) fn note_silence(&mut self) {
+        let may_send = self.receive != Receive::Nothing && self.pending.is_empty();
+        self.is_stalled |= may_send || self.sending;
     }
 
     /// Releases empty buffers, because the connection has been idle for a while.
@@ -313,9 +348,10 @@ impl Connection {
             + self.calls.bytes()
     }
 
-    /// Whether the client is in the middle of sending a long command.
-    pub(super) const fn is_in_long_command(&self) -> bool {
-        !self.paused && !self.closing && self.input.len() > LONG_INPUT
+    /// The least size of the command that the client is in the middle of sending; 0 without one.
+    pub(super) const fn arriving_bytes(&self) -> usize {
+        let is_arriving = !self.paused && !self.closing && !self.input.is_empty();
+        if is_arriving { self.input.len() + self.missing_bytes } else { 0 }
     }
 
     /// Whether the client reads so slowly that it must be closed.
@@ -345,7 +381,8 @@ impl Connection {
         if self.sending || self.output.is_empty() {
             return None;
         }
-        self.sending = true;
+        // The client has a second from now on to read it.
+        (self.sending, self.timeouts.active) = (true, true);
         self.sent_bytes = self.output.len();
         Some(std::mem::replace(&mut self.output, std::mem::take(&mut self.spare)))
     }

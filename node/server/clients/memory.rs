@@ -1,16 +1,24 @@
 //! The memory that the clients of a core may use together: bytes of incomplete commands, unread
 //! replies, and replies that are expected.
 //!
-//! While memory is *short*, from half of the budget on, a client gets its replies one by one, and
-//! only one of the long commands that have begun to arrive is received further. Beyond the budget
-//! the client that uses most is closed, repeatedly if necessary: next come those that leave their
-//! replies unread.
+//! | used | what happens |
+//! |---|---|
+//! | half: *short* | Clients get their replies one by one. Input is received in small steps, and only one long command is received further |
+//! | three quarters: *scarce* | Commands that would need much more are refused. Clients that have stalled with memory in use are closed |
+//! | all: *exceeded* | The clients with the most unread replies are closed |
+//!
+//! So a client that keeps sending and reading is slowed down or refused, but not closed.
 
 use std::collections::VecDeque;
 
-use coracle_engine::Core;
+use coracle_engine::{Core, Reply};
 
-use super::connection::Connection;
+use super::connection::{Connection, Receive};
+
+/// What is received from a client at once while memory is short. No client is closed for so little.
+const STEP_BYTES: usize = 8 << 10;
+/// Commands, transactions and replies with more bytes are long.
+const LONG_BYTES: usize = 64 << 10;
 
 /// The budget of one core.
 #[derive(Debug)]
@@ -40,28 +48,79 @@ impl ClientMemory {
         self.used >= self.max / 2
     }
 
-    /// Whether more than the budget is used.
-    pub(super) const fn is_exceeded(&self) -> bool {
-        self.used > self.max
+    /// Whether three quarters of the budget are used.
+    pub(super) const fn is_scarce(&self) -> bool {
+        self.used >= self.max / 4 * 3
     }
 
-    /// Counts what a connection uses now. Returns whether it is paused from now on.
-    pub(super) fn count(&mut self, index: usize, connection: &mut Connection, core: &Core) -> bool {
+    /// Sets memory aside for a reply of this size.
+    ///
+    /// # Errors
+    /// The reply to give instead, if it is long and memory is scarce.
+    pub(super) fn reserve(
+        &mut self,
+        connection: &mut Connection,
+        bytes: usize,
+    ) -> Result<(), Reply> {
+        self.check_room(bytes)?;
+        self.used += bytes;
+        connection.counted_bytes += bytes;
+        Ok(())
+    }
+
+    /// Whether a reply or a transaction of this size may be kept.
+    ///
+    /// # Errors
+    /// The reply to give instead, if it is long and memory is scarce.
+    pub(super) fn check_room(&self, bytes: usize) -> Result<(), Reply> {
+        if bytes <= LONG_BYTES || !self.is_scarce() {
+            return Ok(());
+        }
+        Err(Reply::Error(format!(
+            "TRYAGAIN the clients of this core use {} of their {} bytes of memory, so the command \
+             was not executed",
+            self.used, self.max
+        )))
+    }
+
+    /// The bytes for which a connection may be closed while memory is scarce, if it may.
+    pub(super) fn evictable_bytes(&self, connection: &Connection) -> Option<usize> {
+        let bytes = match connection.is_stalled {
+            true => connection.counted_bytes,
+            false if self.used > self.max => connection.unread_bytes(),
+            false => 0,
+        };
+        (bytes > LONG_BYTES).then_some(bytes)
+    }
+
+    /// How much may be received from a connection now.
+    pub(super) fn receive(&self, index: usize, connection: &Connection) -> Receive {
+        let short = self.is_short();
+        if connection.memory_paused || (connection.paused && !connection.may_buffer_input(short)) {
+            Receive::Nothing
+        } else if !short || connection.closing {
+            Receive::All
+        } else if self.admitted == Some(index) {
+            Receive::AtMost(connection.missing_bytes.max(STEP_BYTES))
+        } else {
+            Receive::AtMost(STEP_BYTES)
+        }
+    }
+
+    /// Counts what a connection uses now. Pauses its long command if it is not its turn.
+    pub(super) fn count(&mut self, index: usize, connection: &mut Connection, core: &Core) {
         let bytes = connection.bytes(core);
         self.used = self.used - connection.counted_bytes + bytes;
         connection.counted_bytes = bytes;
-        if !connection.is_in_long_command() {
+        let long_bytes = if self.is_scarce() { STEP_BYTES } else { LONG_BYTES };
+        if connection.arriving_bytes() <= long_bytes {
             self.admitted.take_if(|admitted| *admitted == index);
-            return false;
+        } else if !connection.memory_paused
+            && self.is_short()
+            && *self.admitted.get_or_insert(index) != index
+        {
+            self.pause(index, connection);
         }
-        if connection.memory_paused || !self.is_short() {
-            return false;
-        }
-        if *self.admitted.get_or_insert(index) == index {
-            return false;
-        }
-        self.pause(index, connection);
-        true
     }
 
     fn pause(&mut self, index: usize, connection: &mut Connection) {
@@ -70,13 +129,11 @@ impl ClientMemory {
     }
 
     /// A connection has sent nothing for a while. If it is the admitted one and others are paused,
-    /// it is paused behind them. Returns whether that has happened.
-    pub(super) fn pass_on(&mut self, index: usize, connection: &mut Connection) -> bool {
-        if self.paused.is_empty() || self.admitted.take_if(|at| *at == index).is_none() {
-            return false;
+    /// it is paused behind them.
+    pub(super) fn pass_on(&mut self, index: usize, connection: &mut Connection) {
+        if !self.paused.is_empty() && self.admitted.take_if(|at| *at == index).is_some() {
+            self.pause(index, connection);
         }
-        self.pause(index, connection);
-        true
     }
 
     /// The next paused connection, if one may continue now.
@@ -87,9 +144,13 @@ impl ClientMemory {
         self.paused.pop_front()
     }
 
-    /// The long command of this connection is received further.
-    pub(super) fn admit(&mut self, index: usize) {
-        self.admitted = self.is_short().then_some(index);
+    /// It is the turn of a connection that [`Self::next`] has named.
+    pub(super) fn resume(&mut self, index: usize, connection: &mut Connection) {
+        // It was not the client that was silent.
+        (connection.memory_paused, connection.timeouts.active) = (false, true);
+        if connection.arriving_bytes() > 0 {
+            self.admitted = self.is_short().then_some(index);
+        }
     }
 
     /// A connection is closed.

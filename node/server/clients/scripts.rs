@@ -3,8 +3,9 @@
 use coracle_engine::command::{CommandId, Spec};
 
 use super::super::scripts::{self, Action, Task};
+use super::Context;
 use super::connection::Connection;
-use super::{Context, submit, take_into_transaction};
+use super::dispatch::{submit, take_into_transaction};
 
 /// Executes a command of [`Scope::Script`](coracle_engine::command::Scope::Script), or queues it.
 pub(super) fn execute(
@@ -48,7 +49,7 @@ pub(super) fn execute(
         return take_into_transaction(connection, spec, &args, context);
     }
     match scripts::decode(spec, &args, context.now) {
-        Ok(command) => submit(connection, command, context),
+        Ok(command) => submit(connection, command, 0, context),
         Err(refusal) => connection.answer(refusal),
     }
 }

@@ -445,3 +445,23 @@ fn a_changed_key_comes_with_later_events() {
     peer.write_all(b"b").expect("connected");
     assert!(matches!(server.next(), Event::Received { key: 2, .. }));
 }
+
+/// The limit is exact, also across buffers, and replaces a receive without one.
+#[test]
+fn a_limited_receive_leaves_the_rest_in_the_socket() {
+    let mut ring = Loop::new();
+    let (socket, mut peer) = ring.accepted(1);
+    ring.ring.receive(socket);
+    assert!(ring.settle().is_empty());
+    ring.ring.receive_at_most(socket, 100);
+    assert!(ring.settle().is_empty());
+    let bytes = pattern(30_000);
+    peer.write_all(&bytes).expect("the socket has room");
+    assert_eq!(ring.receive_exactly(100), bytes[..100]);
+    assert!(ring.settle().is_empty());
+    ring.ring.receive_at_most(socket, 9_900);
+    assert_eq!(ring.receive_exactly(9_900), bytes[100..10_000]);
+    assert!(ring.settle().is_empty());
+    ring.ring.receive(socket);
+    assert_eq!(ring.receive_exactly(20_000), bytes[10_000..]);
+}

@@ -1,0 +1,237 @@
+//! Takes commands off a connection's bytes, and hands each to the engine, to the transaction of the
+//! connection, or to the commands of the node itself.
+
+use std::ops::Range;
+
+use coracle_engine::command::{self, Command, CommandId, Scope, Spec};
+use coracle_engine::{Input, ReadMode, Reply, Request, Via};
+use coracle_net::resp::Parsed;
+
+use super::super::admin::{self, Outcome};
+use super::super::client_state::{ClientState, Step};
+use super::connection::{Connection, slot_of};
+use super::memory::ClientMemory;
+use super::{Context, keyless, scripts};
+
+/// Commands with at most this many arguments need no allocation for their argument list.
+const ARGS_INLINE: usize = 8;
+
+/// Takes the commands that `connection.input` holds.
+pub(super) fn take_buffered(
+    connection: &mut Connection,
+    ranges: &mut Vec<Range<usize>>,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
+    let mut input = std::mem::take(&mut connection.input);
+    let consumed = take_commands(connection, input.rest(), ranges, memory, context);
+    input.consume(consumed);
+    connection.input = input;
+}
+
+/// Takes commands off the front of `input` until it ends or the connection is full; returns how
+/// many bytes they took.
+pub(super) fn take_commands(
+    connection: &mut Connection,
+    input: &[u8],
+    ranges: &mut Vec<Range<usize>>,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) -> usize {
+    let mut taken = 0;
+    while taken < input.len() && !connection.closing {
+        if connection.is_full(memory.is_short(), context.core) {
+            connection.paused = true;
+            break;
+        }
+        let rest = &input[taken..];
+        ranges.clear();
+        let consumed = match connection.parse(rest, ranges) {
+            Ok(Parsed::Complete { consumed }) => {
+                connection.calls.begin(&rest[..consumed]);
+                with_args(rest, ranges, |args| execute(connection, args, memory, context));
+                consumed
+            }
+            Ok(Parsed::Quoted { consumed, args }) => {
+                let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+                connection.calls.begin(&rest[..consumed]);
+                execute(connection, &args, memory, context);
+                consumed
+            }
+            Ok(Parsed::Empty { consumed }) => consumed,
+            Ok(Parsed::Incomplete { needed_bytes }) => {
+                connection.missing_bytes = needed_bytes;
+                break;
+            }
+            Err(error) => {
+                connection.answer(error.reply());
+                connection.refuse();
+                0
+            }
+        };
+        connection.timeouts.progressed = true;
+        taken += consumed;
+    }
+    taken
+}
+
+/// Calls `then` with the arguments as slices.
+fn with_args<T>(input: &[u8], ranges: &[Range<usize>], then: impl FnOnce(&[&[u8]]) -> T) -> T {
+    let mut inline = [&[][..]; ARGS_INLINE];
+    if ranges.len() <= ARGS_INLINE {
+        for (slot, range) in inline.iter_mut().zip(ranges) {
+            *slot = &input[range.clone()];
+        }
+        then(&inline[..ranges.len()])
+    } else {
+        let args: Vec<&[u8]> = ranges.iter().map(|range| &input[range.clone()]).collect();
+        then(&args)
+    }
+}
+
+/// Executes a command, or hands it to the engine.
+fn execute(
+    connection: &mut Connection,
+    args: &[&[u8]],
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
+    let Some(&name) = args.first() else { return };
+    let spec = command::lookup(name);
+    let ClientState { authenticated, transaction, .. } = &connection.state;
+    let is_data = |spec: &&Spec| {
+        *authenticated
+            && !transaction.takes(spec)
+            && !matches!(spec.scope, Scope::Node | Scope::Script)
+    };
+    let decoded = spec.filter(is_data).map(|spec| command::decode_spec(spec, args, context.now));
+    if let Some(spec) = spec {
+        connection.state.note(spec.name, context.now);
+        connection.calls.name(spec);
+    }
+    match (decoded, spec) {
+        (Some(Ok(command)), _) => {
+            let reply_bytes = context.core.reply_bytes(&command);
+            match memory.reserve(connection, reply_bytes) {
+                Ok(()) => submit(connection, command, reply_bytes, context),
+                Err(refusal) => connection.answer(refusal),
+            }
+        }
+        (Some(Err(reply)), _) => connection.answer(reply),
+        (None, Some(spec)) => match memory.check_room(queued_bytes(connection, spec, args)) {
+            Ok(()) => execute_here(connection, spec, args, context),
+            Err(refusal) => {
+                connection.state.transaction.refused();
+                connection.answer(refusal);
+            }
+        },
+        (None, None) if is_http(name) => {
+            let (core, client) = (context.me.core.0, &connection.state.peer);
+            tracing::warn!(target: "net", core, client, "client closed: it speaks HTTP");
+            connection.closing = true;
+        }
+        (None, None) => {
+            connection.state.transaction.refused();
+            connection.answer(command::unknown_command(args));
+        }
+    }
+}
+
+/// The size of the connection's transaction once a command on keys is queued; 0 for any other.
+fn queued_bytes(connection: &Connection, spec: &Spec, args: &[&[u8]]) -> usize {
+    let transaction = &connection.state.transaction;
+    let is_queued = transaction.queued().is_some()
+        && matches!(spec.scope, Scope::Data | Scope::Script)
+        && !matches!(spec.id, CommandId::KvOnce | CommandId::Exec | CommandId::Discard);
+    let bytes = || transaction.bytes() + args.iter().map(|arg| arg.len()).sum::<usize>();
+    if is_queued { bytes() } else { 0 }
+}
+
+/// Executes a command of transactions or of the node itself.
+fn execute_here(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    context: &mut Context<'_>,
+) {
+    if !connection.state.authenticated && !admin::allowed_before_auth(spec) {
+        connection.answer(Reply::error("NOAUTH Authentication required."));
+        return;
+    }
+    if spec.scope == Scope::Script {
+        return scripts::execute(connection, spec, args, context);
+    }
+    if connection.state.authenticated && connection.state.transaction.takes(spec) {
+        return take_into_transaction(connection, spec, args, context);
+    }
+    let outcome = keyless::execute(spec, args, &mut connection.state, context);
+    if !spec.has_flag("fast") {
+        connection.calls.read_clock();
+    }
+    connection.update_limits();
+    match outcome {
+        Outcome::Reply(reply) => connection.answer(reply),
+        Outcome::ReplyThenClose(reply) => {
+            connection.answer(reply);
+            connection.closing = true;
+        }
+        Outcome::Controller(command) => {
+            let (client, token) = (connection.client(), connection.expect(&command, 0));
+            // The controller has no slot that a client could be redirected to.
+            let (via, read_mode, at) = (Via::Plain, ReadMode::Leader, context.now);
+            let request = Request { client, token, via, read_mode, at, command };
+            context.core.handle(Input::Request(request));
+        }
+        Outcome::Survey(question) => {
+            let token = connection.expect_survey();
+            if !context.shared.surveys().ask(question, context.me.core, token) {
+                let text = "ERR too many CLIENT LIST and KILL commands at once, try again";
+                connection.reply(token, Reply::error(text));
+            }
+        }
+    }
+}
+
+/// Gives a command to the transaction of the connection.
+pub(super) fn take_into_transaction(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    context: &mut Context<'_>,
+) {
+    match connection.state.transaction.take(spec, args, context.now) {
+        Step::Answer(reply) => {
+            let reply = keyless::complete(&mut connection.state, None, reply, context);
+            connection.answer(reply);
+        }
+        Step::Submit(command) => {
+            let reply_bytes = context.core.reply_bytes(&command);
+            submit(connection, command, reply_bytes, context);
+        }
+    }
+}
+
+/// Whether a line is one that every HTTP request has, or one with a body begins with. A web page
+/// can make a browser send commands in a body: nothing after such a line may be executed.
+fn is_http(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"host:") || name.eq_ignore_ascii_case(b"post")
+}
+
+/// Hands a command to the engine, which will answer with about `reply_bytes`.
+pub(super) fn submit(
+    connection: &mut Connection,
+    command: Command,
+    reply_bytes: usize,
+    context: &mut Context<'_>,
+) {
+    let token = connection.expect(&command, reply_bytes);
+    connection.state.transaction.sent(token);
+    let (client, ClientState { via, read_mode, .. }) = (connection.client(), &connection.state);
+    let request =
+        Request { client, token, via: *via, read_mode: *read_mode, at: context.now, command };
+    let proposals = context.core.proposals();
+    context.core.handle(Input::Request(request));
+    if context.core.proposals() > proposals {
+        context.trace.proposed(token, slot_of(token));
+    }
+}
