@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::FeatureLevel;
+
 /// Replicas of a shard when there are enough nodes.
 pub(crate) const REPLICAS: usize = 3;
 /// Nodes of a cluster at most.
@@ -16,7 +18,8 @@ pub const ALIVE_SECONDS: u32 = 3;
 pub struct Configuration {
     /// One more than the number of the configuration that it was computed from.
     pub number: u64,
-    /// A random number that client ids depend on. Never changes.
+    /// A random number that tells clusters of one name apart. Client ids depend on it. Never
+    /// changes.
     #[serde(default)]
     pub cluster_id: u32,
     /// Cores of each node. Never changes.
@@ -43,6 +46,9 @@ pub struct Configuration {
     pub has_manual_sets: bool,
     /// What the cluster changes by itself.
     pub policy: Policy,
+    /// What all nodes understand. Only the cluster itself raises it.
+    #[serde(default, skip_serializing_if = "FeatureLevel::is_implied")]
+    pub level: FeatureLevel,
 }
 
 /// The nodes of the first start. They are the members of each group before its first entry.
@@ -220,6 +226,7 @@ impl Configuration {
             return require(*self == Self::default(), "number 0 must be empty");
         }
         let shards = self.shards.len();
+        require(self.level >= FeatureLevel::V1, "its feature level is 0")?;
         require((1..=256).contains(&self.cores), "it needs 1 to 256 cores")?;
         require((1..=16384).contains(&self.buckets), "it needs 1 to 16384 buckets")?;
         require((1..=self.buckets.into()).contains(&shards), "each shard needs a bucket")?;
@@ -251,6 +258,12 @@ impl Configuration {
         let fixed = |it: &Self| (it.cores, it.buckets, it.shards.len(), it.founders.clone());
         require(fixed(self) == fixed(before), "cores, buckets, shards and founders are fixed")?;
         require(self.cluster_id == before.cluster_id, "it is from another cluster")?;
+        // A program drops the fields that it does not know, the level among them.
+        let upgrade = "is older than the cluster, and would erase what it does not know; use the \
+                       version that the nodes run";
+        let is_understood = before.level <= FeatureLevel::NEWEST && self.level >= before.level;
+        require(is_understood, &format!("the program that made it {upgrade}"))?;
+        require(self.level == before.level, "only the cluster raises its feature level")?;
         let are_kept = before.nodes.keys().all(|id| self.nodes.contains_key(id));
         require(are_kept && self.removed == before.removed, "nodes go by the state 'leaving'")?;
         // Hosts appear in lines of the Redis protocol, such as `-MOVED`.

@@ -26,6 +26,7 @@ mod assignment;
 mod balance;
 mod change;
 mod configuration;
+mod level;
 mod policy;
 mod report;
 mod sets;
@@ -35,4 +36,5 @@ pub use configuration::{
     ALIVE_SECONDS, Configuration, Founders, InvalidConfiguration, Node, NodeState, Policy, Role,
     Start,
 };
+pub use level::FeatureLevel;
 pub use report::{CoreReport, Obstacle, Resources, ShardReport};

@@ -1,6 +1,6 @@
 //! The stored form of a configuration, and the rules that each one must keep.
 
-use coracle_control::Configuration;
+use coracle_control::{Configuration, FeatureLevel};
 use serde_json::{Value, json};
 
 /// Logs and files hold this form, so every later version has to read it.
@@ -82,5 +82,25 @@ fn a_client_cannot_change_what_is_fixed_or_undo_a_removal() {
     ] {
         let error = edited(path, value).expect(path).may_follow(&before).expect_err(path);
         assert!(error.to_string().contains(want), "{path}: {error}");
+    }
+}
+
+#[test]
+fn a_client_cannot_change_the_feature_level() {
+    let at = |number, level| {
+        let stored = Configuration::decode(STORED.as_bytes()).expect("valid");
+        let json = Configuration { number, level: FeatureLevel::new(level), ..stored }.encode();
+        assert_eq!(json.ends_with(format!(",\"level\":{level}}}").as_bytes()), level > 1);
+        Configuration::decode(&json).expect("valid")
+    };
+    let later = FeatureLevel::NEWEST.get() + 1;
+    assert_eq!(at(8, 2).may_follow(&at(7, 2)), Ok(()));
+    for (before, next, want) in [
+        (2, 1, "older than the cluster"),
+        (1, 2, "only the cluster raises"),
+        (later, later, "older than the cluster"),
+    ] {
+        let error = at(8, next).may_follow(&at(7, before)).expect_err(want);
+        assert!(error.to_string().contains(want), "{before} to {next}: {error}");
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use coracle_control::{Configuration, Founders, Node, Role};
+use coracle_control::{Configuration, FeatureLevel, Founders, Node, Role};
 use coracle_raft::{GroupId, Membership, NodeId};
 
 use crate::{BucketId, CoreAddr, CoreId, SlotId};
@@ -204,6 +204,11 @@ impl ClusterMap {
     /// The number of its configuration; 0 for the layout of the first start.
     pub fn number(&self) -> u64 {
         self.configuration.number
+    }
+
+    /// What all nodes of the cluster understand.
+    pub fn level(&self) -> FeatureLevel {
+        if self.number() == 0 { FeatureLevel::V0 } else { self.configuration.level }
     }
 
     /// Its configuration; the empty one for the layout of the first start.

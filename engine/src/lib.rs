@@ -63,7 +63,7 @@ mod values;
 pub use api::job::{Job, JobDone};
 pub use api::peer::{
     EntriesAnswer, EntriesWanted, Forward, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage,
-    ValueAnswer, ValueWanted,
+    ValueAnswer, ValueWanted, feature_level,
 };
 pub use api::signal::Signal;
 pub use api::stats::{CoreStats, GroupDigest, GroupStatus};
@@ -74,6 +74,7 @@ pub use api::{
 pub use cluster_map::{ClusterMap, MapError, NodeInfo};
 pub use command::glob::matches_name;
 pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
+pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
 pub use core::{Core, SpaceGauge};
 pub use execute::workspace::{ScriptRunner, Workspace};

@@ -1,5 +1,6 @@
 //! What cores say to each other.
 
+use coracle_control::FeatureLevel;
 use coracle_raft::{Entry, GroupId, LogIndex, LogPosition, Message, Payload, Term};
 
 use crate::command::{Access, Command};
@@ -9,6 +10,12 @@ use crate::{DiskSpace, Outcome, SlotId, WallMillis};
 pub const PROTOCOL_FIRST: u16 = 1;
 /// The first version with a controller, and with shards that move.
 pub const PROTOCOL_DYNAMIC: u16 = 3;
+
+/// The feature level that a node reports with its version of the protocol. From
+/// [`PROTOCOL_DYNAMIC`] on, each version is one level.
+pub const fn feature_level(protocol: u16) -> FeatureLevel {
+    FeatureLevel::new(protocol.saturating_sub(PROTOCOL_DYNAMIC - 1))
+}
 
 /// A command passed on to the core that owns its slot.
 #[derive(Clone, Debug, PartialEq, Eq)]

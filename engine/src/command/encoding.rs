@@ -14,7 +14,7 @@ pub(crate) use crate::command::op::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::ticket::{Ticket, decode_slots};
 use crate::command::{Access, Command, VALUE_BYTES_MAX};
-use crate::{SlotId, WallMillis};
+use crate::{FeatureLevel, SlotId, WallMillis};
 
 /// Bytes before the first argument.
 pub(crate) const HEADER_BYTES: usize = 24;
@@ -407,12 +407,14 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether nodes of a cluster without a configuration may not know it, or a part of it.
-    pub(crate) fn needs_configuration(&self) -> bool {
+    /// The feature level from which all nodes know it and its parts.
+    pub(crate) fn level(&self) -> FeatureLevel {
         match self.op {
-            Op::Set => self.flags & set::BUSY != 0,
-            Op::BitField | Op::Describe => true,
-            op => op.is_derived() || self.parts().any(|part| part.needs_configuration()),
+            _ if self.has_tag() => FeatureLevel::V1,
+            Op::Set if self.flags & set::BUSY != 0 => FeatureLevel::V1,
+            Op::BitField | Op::Describe | Op::NewClient => FeatureLevel::V1,
+            op if op.is_derived() => FeatureLevel::V1,
+            _ => self.parts().map(|part| part.level()).max().unwrap_or(FeatureLevel::V0),
         }
     }
 

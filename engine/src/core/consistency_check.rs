@@ -44,7 +44,7 @@ impl Context {
             let interval = if interval > 0 { interval } else { u64::MAX >> 1 };
             group.tick_checks(self.ticks, interval, &self.clocks);
         }
-        if group.leads() && group.checks.is_diverged() {
+        if group.leads() && (group.checks.is_diverged() || group.unknown_entry().is_some()) {
             self.shed_leadership(id);
         }
     }

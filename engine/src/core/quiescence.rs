@@ -9,6 +9,7 @@
 use coracle_raft::{GroupId, LogIndex, NodeId, Term};
 
 use crate::CoreAddr;
+use crate::FeatureLevel;
 use crate::api::signal::Signal;
 use crate::core::Core;
 use crate::core::context::Context;
@@ -40,10 +41,11 @@ impl Core {
 }
 
 impl Context {
-    /// Signals are used once there is a configuration: then no node has an older version.
+    /// Signals are used once all nodes know them.
     pub(super) fn update_signal_readers(&mut self) {
         let nodes = self.twins().into_iter().map(|twin| twin.node);
-        let readers = nodes.filter(|&node| self.config.map.number() > 0 && self.is_dynamic(node));
+        let are_known = self.config.map.level() >= FeatureLevel::V1;
+        let readers = nodes.filter(|&node| are_known && self.is_dynamic(node));
         self.signals.set_readers(&readers.collect::<Vec<_>>());
     }
 
@@ -96,7 +98,7 @@ impl Context {
     fn may_quiesce(&self, group: &Group) -> bool {
         let raft = &group.raft;
         let answering = || raft.progress().filter(|(node, _)| self.answering.contains(node));
-        self.config.map.number() > 0
+        self.config.map.level() >= FeatureLevel::V1
             && group.shared_time(&self.clocks).is_some()
             && group.is_idle()
             && self.has_desired_members(group)

@@ -1,7 +1,7 @@
 //! A core follows its configuration: replicas come and go, see [`super::cluster`].
 
 use coracle_control::{Configuration, CoreReport};
-use coracle_raft::{GroupId, Message, NodeId, Raft, Term};
+use coracle_raft::{GroupId, LogIndex, Message, NodeId, Raft, Term};
 
 use crate::command::Command;
 use crate::core::Core;
@@ -39,6 +39,12 @@ impl Core {
             led: led.map(|group| self.moves.report(ctx, group)).collect(),
             ..CoreReport::default()
         }
+    }
+
+    /// The replicas here that have stopped before an entry that this version does not know, and the
+    /// index of that entry. They store and vote, but apply and serve nothing.
+    pub fn unknown_entries(&self) -> impl Iterator<Item = (GroupId, LogIndex)> {
+        self.ctx.groups.iter().filter_map(|group| Some((group.id, group.unknown_entry()?)))
     }
 
     /// Whether shards are being copied to this core.

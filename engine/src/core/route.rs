@@ -11,7 +11,7 @@ use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
 use crate::reply::NOT_CONFIGURED;
 use crate::request::{Origin, Task, cross_slot, disk_full, not_served, out_of_memory, overloaded};
-use crate::{CoreAddr, Outcome, PROTOCOL_DYNAMIC, ReadMode, Reply, SlotId, Via};
+use crate::{CoreAddr, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via, feature_level};
 
 /// Times a command is sent on at once before it waits for a tick.
 const HOPS_AT_ONCE_MAX: u8 = 3;
@@ -205,8 +205,8 @@ impl Core {
         if let Some(reply) = ctx.admit_read() {
             return ctx.refuse(&task, reply);
         }
-        // With a configuration all nodes answer shared rounds.
-        let shares = ctx.config.map.number() > 0 && ctx.config.read == ReadPolicy::Quorum;
+        let shares =
+            ctx.config.map.level() >= FeatureLevel::V1 && ctx.config.read == ReadPolicy::Quorum;
         let now = ctx.lease_clock();
         ctx.groups.change_reads(id, |group| match shares {
             true => ctx.counters.lease_reads += u64::from(ctx.read_rounds.read(group, task, now)),
@@ -306,31 +306,42 @@ impl Context {
 
     /// Why a command must reach no log, and no other node.
     pub(super) fn version_refusal(&self, command: &Command) -> Option<Reply> {
-        // An old node would pass over the entry, and hold something else from then on.
-        if self.config.map.number() == 0 && command.view().needs_configuration() {
-            let is_old = |version| (1..PROTOCOL_DYNAMIC).contains(&version);
-            if !self.links.values().any(|link| is_old(link.version)) {
-                return Some(Reply::error(NOT_CONFIGURED));
-            }
-            return Some(Reply::error(
-                "TRYAGAIN this command works once all nodes have started with this version; see \
-                 'coracle ctl status'",
-            ));
-        }
-        self.session_refusal(command)
+        self.level_refusal(command).or_else(|| self.unknown_session(command))
     }
 
-    /// The same for a command of a session.
+    /// The same for a coordinator, which waits for the first configuration if it is no session's.
     pub(super) fn session_refusal(&self, command: &Command) -> Option<Reply> {
-        if !command.has_tag() && command.op() != Op::NewClient {
+        command.has_tag().then(|| self.version_refusal(command))?
+    }
+
+    /// Refuses a command that some node may not know: that node could not apply its entry.
+    fn level_refusal(&self, command: &Command) -> Option<Reply> {
+        let level = self.config.map.level();
+        if level >= FeatureLevel::NEWEST {
             return None;
         }
-        // With a configuration all nodes know sessions.
-        if self.config.map.number() == 0 {
-            return Some(Reply::error(
-                "TRYAGAIN sessions begin once all nodes have started with this version; see \
-                 'coracle ctl status'",
-            ));
+        let needed = Some(command.view().level()).filter(|&needed| needed > level)?;
+        let what = if command.has_tag() || command.op() == Op::NewClient {
+            "sessions begin"
+        } else if self.has_node_below(needed) {
+            "this command works"
+        } else {
+            return Some(Reply::error(NOT_CONFIGURED));
+        };
+        Some(Reply::Error(format!(
+            "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl status'"
+        )))
+    }
+
+    /// Whether some node has reported a lower feature level.
+    pub(super) fn has_node_below(&self, level: FeatureLevel) -> bool {
+        self.links.values().any(|link| link.version > 0 && feature_level(link.version) < level)
+    }
+
+    /// Refuses a client id that this cluster has not issued.
+    fn unknown_session(&self, command: &Command) -> Option<Reply> {
+        if !command.has_tag() {
+            return None;
         }
         let client = command.view().tag()?.0.client;
         (!is_client_id(self.config.map.configuration().cluster_id, client)).then(|| {

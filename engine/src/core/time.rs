@@ -86,8 +86,8 @@ impl Context {
 
     /// Whether all members of a group understand log time.
     fn all_read_log_time(&self, id: GroupId) -> bool {
-        // With a configuration all nodes do, also those that have had no link since the start.
-        if self.config.map.number() > 0 {
+        // Then all nodes do, also those that have had no link since the start.
+        if self.config.map.level() >= crate::FeatureLevel::V1 {
             return true;
         }
         let me = self.config.addr.node;

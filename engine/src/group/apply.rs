@@ -15,7 +15,7 @@ use crate::group::blocked_buckets::BlockedStep;
 use crate::group::log_time::{clock_with, is_stamped};
 use crate::group::missing_values::MissingValue;
 use crate::group::turn::{Tally, Turn, ValueWait, Waiter};
-use crate::group::{Committed, Group, Malformed};
+use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task};
 use crate::store::{LogClock, PREFETCHED_KEYS, Store, prefetch};
@@ -74,15 +74,8 @@ impl Group {
     fn apply_entry(&mut self, entry: Committed, turn: &mut Turn<'_, '_>) {
         let Committed { position, command, task, is_fetched, .. } = entry;
         let LogPosition { term, index } = position;
-        let command = match command {
-            Ok(Some(command)) => command,
-            Ok(None) => return,
-            Err(Malformed) => {
-                if let Some(task) = task {
-                    turn.out.reply(task.origin, Reply::error("ERR malformed log entry"));
-                }
-                return;
-            }
+        let Some(command) = command.expect("a replica stops before an unknown entry") else {
+            return;
         };
         let location = self.entry_locations.get(position).filter(|_| !is_fetched);
         let view = command.view();

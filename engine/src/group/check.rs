@@ -27,6 +27,7 @@ impl Group {
     /// Whether what this replica holds may be shown to a client.
     pub(crate) fn may_serve(&self) -> bool {
         match self.checks.standing() {
+            _ if self.unknown_entry().is_some() => false,
             Standing::Agreed => true,
             Standing::Undecided => self.leads(),
             Standing::Diverged => planted(Bug::DivergedReplicaServes),

@@ -71,16 +71,17 @@ struct Pending {
 pub(crate) struct Committed {
     position: LogPosition,
     size_bytes: usize,
-    /// `Ok(None)` for an entry of consensus itself; `Err` if the command is malformed.
-    command: Result<Option<Command>, Malformed>,
+    /// `Ok(None)` for an entry of consensus itself; `Err` if the command is unknown.
+    command: Result<Option<Command>, UnknownEntry>,
     task: Option<Task>,
     /// It came from another replica, and may not be readable at its location.
     is_fetched: bool,
 }
 
-/// An entry of the log is no command that this version understands.
+/// An entry of the log is no command that this version understands. The replica stops before it:
+/// the others may have applied it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Malformed;
+pub(crate) struct UnknownEntry;
 
 /// What recovery found of a group beside its consensus.
 pub(crate) struct GroupState {
@@ -353,7 +354,9 @@ impl Group {
     pub(crate) fn can_apply(&self) -> bool {
         let is_written = |next: &Committed| self.entry_locations.get(next.position).is_some();
         !self.blocked.is_full()
-            && self.queue.front().is_some_and(|next| is_written(next) && !self.must_wait(next))
+            && self.queue.front().is_some_and(|next| {
+                next.command.is_ok() && is_written(next) && !self.must_wait(next)
+            })
     }
 
     /// Whether an entry concerns all buckets, and clients wait for what comes before it in some.
@@ -548,7 +551,7 @@ impl Group {
         self.queue_bytes += size_bytes;
         self.retention.committed(&entry);
         let command = match entry.kind {
-            EntryKind::Command => Command::parse(entry.payload).map(Some).ok_or(Malformed),
+            EntryKind::Command => Command::parse(entry.payload).map(Some).ok_or(UnknownEntry),
             _ => Ok(None),
         };
         self.queue.push_back(Committed { position, size_bytes, command, task, is_fetched });

@@ -1,7 +1,7 @@
 //! What the core may read of a group's state.
 
 use ahash::RandomState;
-use coracle_raft::Drain;
+use coracle_raft::{Drain, LogIndex};
 
 use crate::group::Group;
 use crate::group::blocked_buckets::BlockedBuckets;
@@ -27,6 +27,11 @@ impl Group {
             && self.outgoing.is_empty()
             && self.incoming.is_none()
             && !self.is_behind_expiry
+    }
+
+    /// The entry before which the replica has stopped, because this version does not know it.
+    pub(crate) fn unknown_entry(&self) -> Option<LogIndex> {
+        self.queue.front().filter(|next| next.command.is_err()).map(|next| next.position.index)
     }
 
     pub(crate) fn has_unapplied(&self) -> bool {

@@ -66,7 +66,12 @@ pub const VERSION: u16 = 1;
 
 /// The newest version of the protocol between nodes that this build speaks: which kinds of frames
 /// and messages it knows. The format of frames stays the same.
-pub const PROTOCOL: u16 = 3;
+pub const PROTOCOL: u16 = 4;
+
+const _: () = assert!(
+    coracle_engine::feature_level(PROTOCOL).get() == coracle_engine::FeatureLevel::NEWEST.get(),
+    "nodes report their feature level by their version of the protocol"
+);
 
 /// Longest frame that is sent or accepted, with everything.
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;

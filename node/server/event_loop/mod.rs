@@ -7,6 +7,7 @@
 mod clock_warnings;
 mod mailbox;
 mod shutdown;
+mod unknown_entries;
 
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -18,6 +19,7 @@ use coracle_ring::{Event, ListenerId, Ring, SocketId};
 
 use self::clock_warnings::ClockWarnings;
 use self::shutdown::Shutdown;
+use self::unknown_entries::UnknownEntries;
 use super::admin;
 use super::clients::{self, Clients, Meter};
 use super::clock::{boot_ms, wall};
@@ -60,6 +62,7 @@ pub(crate) struct EventLoop {
     again: bool,
     shutdown: Shutdown,
     clock_warnings: ClockWarnings,
+    unknown_entries: UnknownEntries,
     trace: WriteTrace,
     meter: Rc<Meter>,
 }
@@ -94,6 +97,7 @@ impl EventLoop {
             again: false,
             shutdown: Shutdown::default(),
             clock_warnings: ClockWarnings::default(),
+            unknown_entries: UnknownEntries::default(),
             trace: WriteTrace::new(Instant::now()),
         }
     }
@@ -369,6 +373,7 @@ impl EventLoop {
         if self.me.core.0 == 0 {
             self.clock_warnings.update(&self.core.wall_clocks(), Instant::now());
         }
+        self.unknown_entries.tick(&self.core);
         let (clients, disk) = (self.clients.usage(), self.storage.disk_use());
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
         self.shared.publish_times(self.me.core, &mut self.trace.samples);

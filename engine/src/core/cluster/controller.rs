@@ -3,12 +3,13 @@
 //! One core of each node does this: the one that would hold the controller. It tells the other
 //! nodes which configuration it follows, and sends it to those that are behind. A configuration is
 //! used only once the driver has saved it. The controller's leader also stores those that need no
-//! operator: the first one, the removal of nodes that hold nothing, and what the policy wants.
+//! operator: the first one, a higher feature level, the removal of nodes that hold nothing, and
+//! what the policy wants.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_control::{ALIVE_SECONDS, Configuration, Start};
+use coracle_control::{ALIVE_SECONDS, Configuration, FeatureLevel, Start};
 use coracle_raft::{GroupId, NodeId, Term};
 
 use crate::command::{
@@ -18,7 +19,7 @@ use crate::core::cluster::message::Control;
 use crate::core::context::Context;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Store;
-use crate::{ClusterMap, CoreAddr, Outcome, Reply, WallMillis};
+use crate::{ClusterMap, CoreAddr, Outcome, Reply, WallMillis, feature_level};
 
 /// Ticks between two reports that groups have left the leaving nodes.
 const VACATED_TICKS: u64 = 4;
@@ -231,7 +232,19 @@ impl Controller {
         let map = &ctx.config.map;
         if map.number() == 0 {
             let cluster_id = crc32c::crc32c(&ctx.config.seed.to_le_bytes());
-            return Some(Configuration { cluster_id, ..map.first_configuration() });
+            // The controller is founded only when all nodes know it.
+            let level = lowest_level(ctx).max(FeatureLevel::V1);
+            return Some(Configuration { cluster_id, level, ..map.first_configuration() });
+        }
+        // A node that is down may come back with an earlier version than it has reported.
+        let are_all_up = || ctx.twins().into_iter().all(|to| ctx.is_linked(to));
+        if is_interval && lowest_level(ctx) > map.level() && are_all_up() {
+            let (number, level) = (map.number() + 1, lowest_level(ctx));
+            return Some(Configuration {
+                number,
+                level,
+                ..Configuration::clone(map.configuration())
+            });
         }
         if !map.leaving().is_empty() && self.vacated.len() > map.group_count() as usize {
             return Some(map.configuration().without_leaving());
@@ -273,6 +286,12 @@ impl Controller {
         }
         next
     }
+}
+
+/// The lowest feature level that the nodes have reported to this process.
+fn lowest_level(ctx: &Context) -> FeatureLevel {
+    let of = |to| feature_level(ctx.links.get(&to).map_or(0, |link| link.version));
+    ctx.twins().into_iter().map(of).fold(FeatureLevel::NEWEST, Ord::min)
 }
 
 fn configuration(ctx: &Context) -> Control {

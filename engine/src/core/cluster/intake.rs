@@ -33,6 +33,7 @@ impl Intake {
         let can_vote = ctx.groups.get(group).is_some_and(|here| {
             here.raft.remembers()
                 && !here.raft.fails_to_apply()
+                && here.unknown_entry().is_none()
                 && here.raft.leader() == Some(leader)
                 && here.raft.commit().since(here.applied()) <= UNAPPLIED_MAX
         });

@@ -1,0 +1,53 @@
+//! Feature levels: what all nodes of a cluster understand.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The log entries, messages and fields of configurations that a version understands.
+///
+/// Each node reports its level. The controller stores the lowest one in the configuration, and
+/// nothing of a higher level is used before that. The stored level never falls, and nodes below it
+/// are refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct FeatureLevel(u16);
+
+impl FeatureLevel {
+    /// The first release: strings on a fixed cluster, which has no configuration.
+    pub const V0: Self = Self(0);
+    /// Configurations, moves, log time, sessions, transactions over shards, and commands on bits.
+    pub const V1: Self = Self(1);
+    /// Configurations state their level, and a replica stops at a log entry that it does not know.
+    pub const V2: Self = Self(2);
+    /// The level of this version.
+    pub const NEWEST: Self = Self::V2;
+
+    /// The level with this number, which may be one of a later version.
+    pub const fn new(number: u16) -> Self {
+        Self(number)
+    }
+
+    /// Its number.
+    pub const fn get(self) -> u16 {
+        self.0
+    }
+
+    /// Whether a configuration leaves the level out.
+    pub(crate) fn is_implied(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The level of a configuration that states none.
+impl Default for FeatureLevel {
+    fn default() -> Self {
+        Self::V1
+    }
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
