@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coracle_control::Configuration;
+use coracle_control::{Configuration, FeatureLevel};
 use coracle_engine::{ClusterMap, Core};
 use coracle_raft::{GroupId, Membership, NodeId};
 
@@ -11,15 +11,18 @@ use crate::event::Step;
 use crate::plan::{MS, SECOND};
 use crate::queue::Micros;
 use crate::roster::{id_of, index_of};
+use crate::run::overwrite_phantom_key;
 use crate::world::World;
 
 /// Most time that healed replicas may need to agree.
 const CONVERGENCE_MAX: Micros = 120 * SECOND;
+/// When an operator looks at a move that does not end.
+const REPAIR_AFTER: Micros = 20 * SECOND;
 
 impl World {
     /// Runs until nothing is open and all replicas have applied the same.
     pub(crate) fn settle(&mut self) -> Step {
-        let end = self.now + CONVERGENCE_MAX;
+        let (end, repair_at) = (self.now + CONVERGENCE_MAX, self.now + REPAIR_AFTER);
         while let Some(what) = self.unfinished_change().or_else(|| self.disagreement()) {
             if self.now > end {
                 let all: String = self
@@ -30,6 +33,9 @@ impl World {
             }
             self.start_spares()?;
             self.remove_lost_node();
+            if self.now > repair_at && self.is_move_undecided() {
+                overwrite_phantom_key(self)?;
+            }
             self.run_until(self.now + 50 * MS)?;
         }
         self.deep_check()
@@ -131,7 +137,8 @@ impl World {
             .find_map(|group| self.misplacement(group, &map))
             .or_else(|| self.unsettled_node(newest))
             .or_else(|| {
-                let is_due = newest.by_policy(&|_| Duration::ZERO).is_some();
+                let is_due = newest.by_policy(&|_| Duration::ZERO).is_some()
+                    || newest.level < FeatureLevel::NEWEST;
                 (is_ordered || is_due || stored.max() != Some(newest.number))
                     .then(|| format!("configuration {} is not the last", newest.number))
             })

@@ -193,6 +193,9 @@ impl World {
             Fault::Wipe | Fault::OldCopy if !self.is_in_service(self.plan.victim as usize) => {
                 return false;
             }
+            Fault::Wipe | Fault::OldCopy | Fault::Destroy if !self.may_lose_victim() => {
+                return false;
+            }
             Fault::Destroy => return self.destroy(),
             Fault::Reconfigure => unreachable!("operators have events of their own"),
             Fault::Wipe => return self.wipe(long),

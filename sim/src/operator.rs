@@ -5,7 +5,7 @@ mod choice;
 
 use std::sync::Arc;
 
-use coracle_control::{Change, Configuration};
+use coracle_control::{Change, Configuration, FeatureLevel};
 use coracle_engine::{Reply, command};
 
 use crate::arrival::Arrival;
@@ -28,9 +28,12 @@ impl World {
         let newest = Arc::clone(self.invariants.configuration());
         let registered = (newest.nodes.len() + newest.removed.len()) as u32;
         let is_early = registered < self.plan.nodes + plan.early_spares;
-        if newest.number == 0 {
+        if newest.level < FeatureLevel::NEWEST {
             self.upgrade_one();
-        } else if let Some(host) = self.any_host() {
+        }
+        if newest.number > 0
+            && let Some(host) = self.any_host()
+        {
             let known = Arc::clone(self.hosts[host].layout().configuration());
             let change = match is_early {
                 true => self.registration(&known),

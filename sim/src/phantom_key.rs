@@ -1,6 +1,7 @@
 //! A key in the memory of one replica that no entry of the log has put there: what a bug or bad
 //! memory would do. The replicas' comparison must find it, and who holds it must not show it.
 
+use coracle_engine::Core;
 use coracle_raft::GroupId;
 
 use crate::plan::{MS, SECOND};
@@ -18,11 +19,10 @@ const COMPARED_MAX: Micros = 20 * SECOND;
 impl World {
     /// Lets the phantom key appear at a node, once per run.
     ///
-    /// A diverged replica gives no snapshot, so it is the one loss that its group can bear. It
-    /// cannot be chosen to be the victim's: snapshots copy the key until it is found, and may leave
-    /// any other replica in the minority.
+    /// Damage of the victim's log shows at a time that nobody chooses, so it cannot wait for
+    /// [`Self::may_lose_victim`], and such runs get no key.
     pub(crate) fn insert_phantom_key(&mut self, node: usize) -> bool {
-        if self.phantom_key.is_some() || self.plan.hits_victim() {
+        if self.phantom_key.is_some() || self.plan.damages_victims_log() {
             return false;
         }
         for host in self.hosts_of(node) {
@@ -34,6 +34,25 @@ impl World {
             }
         }
         false
+    }
+
+    /// A diverged replica gives no snapshot, so its group cannot bear the loss of another one. The
+    /// victim may be lost if it alone has the key, which may also come after the loss.
+    pub(crate) fn may_lose_victim(&self) -> bool {
+        let Some(group) = self.phantom_key else { return true };
+        let is_clean =
+            |core: &Core| core.version_of(group, KEY).is_none() && !core.has_diverged(group);
+        let mut others = self.nodes_in_service();
+        others.retain(|&node| node != self.plan.victim as usize);
+        others.into_iter().all(|node| self.core_with(node, group).is_some_and(is_clean))
+    }
+
+    /// Whether a move waits because replicas differ and no majority says who is right.
+    pub(crate) fn is_move_undecided(&self) -> bool {
+        let Some(group) = self.phantom_key else { return false };
+        let differs = |core: &Core| core.stats().undecided + core.stats().diverged > 0;
+        let mut cores = self.members(group).into_iter().filter_map(|it| self.core_with(it, group));
+        cores.any(differs)
     }
 
     /// The node that holds the phantom key while all other replicas of its group do not, after all
@@ -108,10 +127,22 @@ mod tests {
     }
 
     #[test]
-    fn no_key_appears_where_a_node_may_be_lost() {
+    fn a_node_is_lost_only_if_no_other_has_the_key() {
+        for (holder, may_lose) in [(0, true), (1, false)] {
+            let mut world = world();
+            world.run_until(3 * SECOND).expect("nothing is wrong");
+            world.plan.victim = 0;
+            world.plan.faults.push(Fault::Destroy);
+            assert!(world.insert_phantom_key(holder));
+            assert_eq!(world.may_lose_victim(), may_lose);
+        }
+    }
+
+    #[test]
+    fn no_key_appears_where_a_log_may_be_damaged() {
         let mut world = world();
         world.run_until(3 * SECOND).expect("nothing is wrong");
-        world.plan.faults.push(Fault::Destroy);
+        world.plan.faults.push(Fault::BitRot);
         assert!(!world.insert_phantom_key(1));
     }
 

@@ -516,19 +516,14 @@ impl Plan {
 impl Plan {
     /// Whether some fault may damage the victim for good.
     pub(crate) fn hits_victim(&self) -> bool {
-        let permanent = |fault: &Fault| {
-            matches!(
-                fault,
-                Fault::BitRot
-                    | Fault::Misdirect
-                    | Fault::StaleBlock
-                    | Fault::BadSector
-                    | Fault::Wipe
-                    | Fault::OldCopy
-                    | Fault::Destroy
-            )
-        };
-        self.faults.iter().any(permanent)
+        let loses = |fault: &Fault| matches!(fault, Fault::Wipe | Fault::OldCopy | Fault::Destroy);
+        self.damages_victims_log() || self.faults.iter().any(loses)
+    }
+
+    /// Whether some fault may damage the victim's log.
+    pub(crate) fn damages_victims_log(&self) -> bool {
+        let all = [Fault::BitRot, Fault::Misdirect, Fault::StaleBlock, Fault::BadSector];
+        all.iter().any(|fault| self.faults.contains(fault))
     }
 }
 

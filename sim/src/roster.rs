@@ -63,6 +63,7 @@ impl World {
             );
             self.trace.cluster(self.now, "Configuration", detail);
         }
+        self.check_level(seen)?;
         let checked = self.invariants.configured(self.hosts[host].addr, seen);
         checked.map_err(|violation| self.violation(&violation))
     }

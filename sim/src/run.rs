@@ -394,6 +394,14 @@ fn read_phantom_key(world: &mut World) -> Step {
     read_all(world, prober, &[Bytes::from(phantom_key::KEY)])
 }
 
+/// What the manual tells operators to do about replicas that differ.
+pub(crate) fn overwrite_phantom_key(world: &mut World) -> Step {
+    let write = op(phantom_key::KEY, OpKind::Set(b"repaired".as_slice().into()));
+    let prober = world.clients.len() - 1;
+    ask(world, prober, vec![write])?;
+    world.run_until(world.now + SECOND)
+}
+
 /// What a disk has forgotten shows only at a start.
 fn restart_all(world: &mut World) -> Step {
     for node in 0..world.nodes.len() {

@@ -1,7 +1,8 @@
 //! Versions of the protocol between nodes. An old node runs the same code as a new one, but learns
 //! of no version that can move shards.
 
-use coracle_engine::{CoreAddr, Input, PROTOCOL_DYNAMIC, PeerMessage};
+use coracle_control::Configuration;
+use coracle_engine::{CoreAddr, Input, PROTOCOL_DYNAMIC, PeerMessage, feature_level};
 use coracle_net::frame::PROTOCOL;
 use coracle_raft::{Body, Payload};
 
@@ -41,9 +42,10 @@ impl World {
             return;
         }
         self.nodes.iter_mut().for_each(|node| node.version = version);
-        let count = self.hosts_of(self.plan.nodes as usize).start;
+        let count = self.hosts.len();
         for (sender, host) in (0..count).flat_map(|a| (0..count).map(move |b| (a, b))) {
-            if self.node_of(sender) != self.node_of(host) {
+            let is_known = self.hosts[sender].layout().node(self.hosts[host].addr.node).is_some();
+            if self.node_of(sender) != self.node_of(host) && is_known {
                 self.tell_version(sender, host);
             }
         }
@@ -57,6 +59,16 @@ impl World {
         let arrival =
             Arrival::PeerSpeaks(Input::PeerVersion { to: self.hosts[host].addr, version });
         self.queue.push(soon, Event::Arrive { host: sender, life, arrival });
+    }
+
+    /// No configuration has a higher feature level than one of its nodes.
+    pub(crate) fn check_level(&self, configuration: &Configuration) -> Step {
+        let is_below =
+            |id: &&u32| feature_level(self.nodes[**id as usize - 1].version) < configuration.level;
+        configuration.nodes.keys().find(is_below).map_or(Ok(()), |id| {
+            let text = format!("node {id} is below feature level {}", configuration.level);
+            Err(self.failure("codec", text))
+        })
     }
 
     /// An old node is sent nothing that it could not read.

@@ -77,6 +77,11 @@ impl DigestReport {
         self.buckets.iter().flatten().fold(0, |sum, digest| sum.wrapping_add(*digest))
     }
 
+    /// Whether every part is known.
+    fn is_complete(&self) -> bool {
+        self.clock.is_some() && self.buckets.iter().all(Option::is_some)
+    }
+
     /// What is compared: the buckets, then the log clock.
     fn part(&self, at: usize) -> Option<u64> {
         if at == self.buckets.len() { self.clock } else { *self.buckets.get(at)? }
@@ -223,6 +228,34 @@ impl Checks {
     /// What `node` said, oldest first.
     pub(crate) fn reports_of(&self, node: NodeId) -> impl Iterator<Item = &DigestReport> {
         self.said.get(&node).into_iter().flatten()
+    }
+
+    /// The replicas that held the same as `me` at its newest check from `since` on that shows `me`
+    /// to be right, `me` included, and those that held something else.
+    ///
+    /// A check shows that if a majority of `voters` agrees. Voters that are known to have diverged
+    /// count towards it, as long as no other voter disagrees.
+    pub(crate) fn confirmation(
+        &self,
+        me: NodeId,
+        voters: &[NodeId],
+        since: LogIndex,
+    ) -> Option<(Vec<NodeId>, Vec<NodeId>)> {
+        let mine = self.said.get(&me).filter(|_| !self.is_diverged())?;
+        mine.iter().rev().filter(|own| own.index >= since && own.is_complete()).find_map(|own| {
+            let (mut same, mut other) = (Vec::new(), Vec::new());
+            for (&node, said) in self.said.iter() {
+                match said.iter().find(|said| said.index == own.index && said.is_complete()) {
+                    Some(said) if said == own => same.push(node),
+                    Some(_) => other.push(node),
+                    None => {}
+                }
+            }
+            let votes = |nodes: &[NodeId]| nodes.iter().filter(|it| voters.contains(it)).count();
+            let is_disputed = other.iter().any(|it| voters.contains(it) && !self.has_diverged(*it));
+            let support = votes(&same) + if is_disputed { 0 } else { votes(&other) };
+            (2 * support > voters.len()).then_some((same, other))
+        })
     }
 
     /// Compares what is known about the entry at `index`. Returns what has to be reported.

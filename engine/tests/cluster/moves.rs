@@ -12,7 +12,7 @@ use coracle_raft::{Body, GroupId, LogIndex, Message, NodeId, Term};
 const SHARD: GroupId = GroupId::new(0);
 const KEYS: usize = 40;
 
-fn options() -> ClusterOptions {
+pub(crate) fn options() -> ClusterOptions {
     ClusterOptions { groups: 2, buckets: 4, version: PROTOCOL_DYNAMIC, ..ClusterOptions::default() }
 }
 
@@ -21,7 +21,7 @@ fn value(key: usize) -> String {
 }
 
 /// A cluster with some keys and so many spares.
-fn cluster_of(options: ClusterOptions, spares: u32) -> Cluster {
+pub(crate) fn cluster_of(options: ClusterOptions, spares: u32) -> Cluster {
     let mut cluster = Cluster::new(options);
     cluster.wait_for_leaders();
     write_keys(&mut cluster, 1);
@@ -35,7 +35,7 @@ fn write_keys(cluster: &mut Cluster, node: u32) {
     }
 }
 
-fn assert_keys(cluster: &mut Cluster, node: u32) {
+pub(crate) fn assert_keys(cluster: &mut Cluster, node: u32) {
     for key in 0..KEYS {
         let found = show(&cluster.call(addr(node, 0), &format!("GET k{key}")));
         assert_eq!(found, format!("${}", value(key)));
@@ -43,7 +43,7 @@ fn assert_keys(cluster: &mut Cluster, node: u32) {
 }
 
 /// Begins to move all shards to these nodes.
-fn place(cluster: &mut Cluster, via: u32, nodes: &[u32]) {
+pub(crate) fn place(cluster: &mut Cluster, via: u32, nodes: &[u32]) {
     let mut next = Configuration::clone(&cluster.configuration());
     next.number += 1;
     next.nodes.values_mut().for_each(|node| node.state = coracle_control::NodeState::Active);
@@ -60,7 +60,7 @@ pub(crate) fn move_to(cluster: &mut Cluster, nodes: &[u32]) {
     cluster.wait_for_moves();
 }
 
-fn voters(cluster: &Cluster, node: u32) -> Vec<u32> {
+pub(crate) fn voters(cluster: &Cluster, node: u32) -> Vec<u32> {
     let raft = cluster.core(addr(node, 0)).raft(SHARD).expect("the replica is gone");
     raft.membership().voters.iter().map(|node| node.get()).collect()
 }

@@ -88,7 +88,8 @@ fn sessions_find_planted_bugs() {
             sessions::a_snapshot_brings_the_sessions_and_the_log_keeps_them,
             "differs",
         ),
-        (Bug::MoveLosesSessions, sessions::sessions_move_with_their_shard, "twice"),
+        // The copies differ from the leader, so they never vote.
+        (Bug::MoveLosesSessions, sessions::sessions_move_with_their_shard, "moves do not end"),
         (Bug::ReplySavedBeforeCommit, sessions::a_retry_waits_for_the_commit, "early"),
         (
             Bug::EvictionForgotten,

@@ -1,5 +1,9 @@
 //! A leader brings the members of its group to where the configuration wants them: it polls the
 //! nodes concerned, and takes the next of the [`super::steps`] when they are ready.
+//!
+//! New replicas are copies of the leader's, so a difference that no check has found yet would
+//! become the majority. The leader therefore compares digests before it copies, and again before a
+//! copy votes.
 
 use coracle_control::{Obstacle, ShardReport};
 use coracle_raft::{GroupId, LogIndex, MembershipChange, NodeId, Raft, SendState, Term};
@@ -9,7 +13,7 @@ use crate::core::cluster::steps::{Step, Survey, next_step};
 use crate::core::context::Context;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 
 /// Ticks between the polls of a move that has no learner yet. Most moves wait like that.
 const WAITING_POLL_TICKS: u64 = 4;
@@ -17,6 +21,11 @@ const WAITING_POLL_TICKS: u64 = 4;
 const UNFIT_TIMEOUTS: u64 = 30;
 /// How often that pause doubles: a shard that does not fit is copied about twice an hour.
 const UNFIT_DOUBLINGS_MAX: u32 = 6;
+/// Election timeouts until a learner that held something else is filled again. It has deleted its
+/// replica by then.
+const REFILL_TIMEOUTS: u64 = 5;
+/// How often the pause between checks doubles. Each one that finds a difference is logged.
+const CHECK_DOUBLINGS_MAX: u32 = 4;
 /// Election timeouts between attempts to hand over. One that fails holds up writes.
 const TRANSFER_TIMEOUTS: u64 = 3;
 
@@ -29,17 +38,67 @@ struct Move {
     goal_until: u64,
     /// The last answer of each node, and until which tick it counts.
     answers: SortedMap<NodeId, (Fitness, u64)>,
-    /// Learners that ran out of room, and until which tick they are left alone.
+    /// Learners that ran out of room or hold something else, and until which tick they are left alone.
     unfit: SortedMap<NodeId, (Obstacle, u64)>,
     /// How often a pause of these has ended.
     retries: u32,
     transfer_after: u64,
+    /// Checks from this entry on count for the members as they are now.
+    checked_since: LogIndex,
+    /// The learners at that entry.
+    learners: Vec<NodeId>,
+    /// Members that such a check has found right. The leader is among them, unless there are none.
+    verified: SortedSet<NodeId>,
+    /// The members for which the last check was asked.
+    asked_for: Vec<NodeId>,
+    /// The tick at which that is repeated, and how often it has been.
+    ask_again: (u64, u32),
 }
 
 impl Move {
     fn obstacle(&self, node: NodeId) -> Option<Obstacle> {
         let told = self.answers.get(&node).map_or(Some(Obstacle::Unreachable), |it| it.0.obstacle);
         self.unfit.get(&node).map(|&(obstacle, _)| obstacle).or(told)
+    }
+
+    /// Takes the result of the newest check. Returns the learners that hold something else.
+    fn verify(&mut self, group: &Group) -> Vec<NodeId> {
+        let (raft, membership) = (&group.raft, group.raft.membership());
+        // What an earlier replica on the node of a new learner has reported does not count.
+        if membership.learners.iter().any(|node| !self.learners.contains(node)) {
+            self.checked_since = self.checked_since.max(raft.membership_index());
+        }
+        self.learners.clone_from(&membership.learners);
+        self.verified.retain(|&node| membership.has(node) && !group.checks.has_diverged(node));
+        if group.checks.is_diverged() {
+            self.verified = SortedSet::new();
+        }
+        let found = group.checks.confirmation(raft.node(), &membership.voters, self.checked_since);
+        let Some((same, mut other)) = found else { return Vec::new() };
+        self.verified.retain(|node| !other.contains(node));
+        for node in same.into_iter().filter(|&node| membership.has(node)) {
+            self.verified.insert(node);
+        }
+        other.retain(|node| membership.learners.contains(node));
+        other
+    }
+
+    /// Leaves only verified members ready, and starts no copy of a leader that is not verified.
+    /// Returns whether a check is due for the others.
+    fn require_checks(&mut self, survey: &mut Survey, now: u64, timeout: u64) -> bool {
+        let unverified: Vec<_> =
+            survey.ready.extract_if(.., |node| !self.verified.contains(node)).collect();
+        if self.verified.is_empty() {
+            survey.willing.clear();
+        }
+        let is_new = unverified.iter().any(|node| !self.asked_for.contains(node));
+        if !is_new && (unverified.is_empty() || now < self.ask_again.0) {
+            return false;
+        }
+        let repeats = if is_new { 0 } else { (self.ask_again.1 + 1).min(CHECK_DOUBLINGS_MAX) };
+        (self.asked_for, self.ask_again) =
+            (unverified, (now + ((timeout / 2) << repeats), repeats));
+        true
     }
 
     fn survey(&self, raft: &Raft) -> Survey {
@@ -77,13 +136,19 @@ impl Moves {
         let (now, timeout) = (ctx.ticks, u64::from(ctx.config.election_timeout_ticks));
         let (raft, open) = (&group.raft, self.open.get_or_default(id));
         if open.term != raft.term() {
-            *open = Move { term: raft.term(), ..Move::default() };
+            let checked_since = raft.last_index().next();
+            *open = Move { term: raft.term(), checked_since, ..Move::default() };
         }
         open.answers.retain(|_, (_, until)| *until > now);
         let was_paused = !open.unfit.is_empty();
         open.unfit.retain(|_, (_, until)| *until > now);
         open.retries += u32::from(was_paused && open.unfit.is_empty());
-        let survey = open.survey(raft);
+        for node in open.verify(group) {
+            let pause = (REFILL_TIMEOUTS * timeout) << open.retries.min(UNFIT_DOUBLINGS_MAX);
+            open.unfit.insert(node, (Obstacle::Busy, now + pause));
+        }
+        let mut survey = open.survey(raft);
+        let wants_check = open.require_checks(&mut survey, now, timeout);
         if now >= open.goal_until {
             (open.goal, open.goal_until) = (raft.commit(), now + timeout);
         }
@@ -97,6 +162,9 @@ impl Moves {
             let (voters, learners) = (membership.voters.clone(), membership.learners.clone());
             ctx.must_confirm(group).then_some(Step::Change(MembershipChange { voters, learners }))
         });
+        if wants_check {
+            ctx.groups[id].checks.due = Some(now);
+        }
         let raft = &mut ctx.groups[id].raft;
         // What consensus refuses now, because a change is under way, comes again with a later tick.
         match step.filter(|_| raft.is_membership_settled()) {

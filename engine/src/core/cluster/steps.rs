@@ -10,11 +10,11 @@ use coracle_raft::{Membership, MembershipChange, NodeId};
 /// What a leader knows of the nodes that a move concerns.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
-    /// Members that have caught up and can vote, the leader included.
+    /// Members that have caught up, hold the right content and can vote, the leader included.
     pub(super) ready: Vec<NodeId>,
     /// Nodes that would take a replica now.
     pub(super) willing: Vec<NodeId>,
-    /// Nodes that lack the memory or the disk for one.
+    /// Nodes that lack the memory or the disk for one, or have got a wrong copy.
     pub(super) unfit: Vec<NodeId>,
 }
 

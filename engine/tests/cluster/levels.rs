@@ -1,0 +1,80 @@
+//! Nothing is used before all nodes know it, and no replica passes over what it does not know.
+
+use coracle_control::{Change, Configuration, Policy};
+use coracle_driver::testing::ClusterOptions;
+use coracle_engine::testing::{addr, show};
+use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, Reply};
+use coracle_raft::GroupId;
+
+use crate::moves::{checkpoint, cluster_of, options, restart};
+
+const PROTOCOL_V2: u16 = PROTOCOL_DYNAMIC + 1;
+
+#[test]
+fn a_new_cluster_begins_with_the_level_of_its_nodes() {
+    let cases = [(0, FeatureLevel::V1), (1, FeatureLevel::V2), (9, FeatureLevel::NEWEST)];
+    for (later, level) in cases {
+        let options = ClusterOptions { version: PROTOCOL_DYNAMIC + later, ..options() };
+        let mut cluster = cluster_of(options, 0);
+        cluster.run(1000);
+        assert_eq!((cluster.configuration().number, cluster.map().level()), (1, level));
+    }
+}
+
+#[test]
+fn the_level_rises_when_every_node_runs_it_and_never_falls() {
+    let mut cluster = cluster_of(options(), 1);
+    (1..=3).for_each(|node| cluster.speak(node, PROTOCOL_V2));
+    cluster.run(1000);
+    assert_eq!(cluster.map().level(), FeatureLevel::V1, "a spare counts too");
+
+    cluster.speak(3, PROTOCOL_DYNAMIC);
+    cluster.speak(4, PROTOCOL_V2);
+    cluster.run(200);
+    cluster.kill(4);
+    cluster.run(200);
+    cluster.speak(3, PROTOCOL_V2);
+    cluster.run(1000);
+    assert_eq!(cluster.map().level(), FeatureLevel::V1, "one that is down may come back older");
+
+    cluster.start(4);
+    assert!(cluster.run_until(2000, |it| it.map().level() == FeatureLevel::V2));
+    cluster.run(100);
+    let change = Change::Policy(Policy::Auto { timeout_seconds: 60 });
+    let next = cluster.configuration().changed(&change).unwrap();
+    let erased = Configuration { level: FeatureLevel::default(), ..next.clone() };
+    assert!(show(&cluster.store(1, erased)).contains("older than the cluster"));
+    assert_eq!(cluster.store(1, next), Reply::OK);
+}
+
+#[test]
+fn a_replica_stops_before_an_entry_that_it_does_not_know() {
+    let shard = GroupId::new(0);
+    let mut cluster = cluster_of(options(), 0);
+    let in_shard = |cluster: &coracle_driver::testing::Cluster, group| {
+        let is_in = |key: &String| {
+            cluster.map().group_of_slot(coracle_engine::SlotId::of_key(key.as_bytes())).get()
+                == group
+        };
+        (0..).map(|number| format!("key{number}")).find(is_in).unwrap()
+    };
+    let (stopped, other) = (in_shard(&cluster, 0), in_shard(&cluster, 1));
+    let leader = cluster.leader(0).unwrap();
+    let index = cluster.core_mut(leader).propose_bytes(shard, &[200; 24]).unwrap();
+    for _ in 0..2 {
+        cluster.run(1000);
+        for node in 1..=3 {
+            let core = cluster.core(addr(node, 0));
+            assert_eq!(core.unknown_entries().collect::<Vec<_>>(), [(shard, index)]);
+            assert_eq!(core.group_status(shard).unwrap().applied, index.prev());
+        }
+        for command in [format!("GET {stopped}"), format!("INCR {stopped}")] {
+            let reply = show(&cluster.call(addr(1, 0), &command));
+            assert!(reply.starts_with("-CLUSTERDOWN") || reply.starts_with("-TRYAGAIN"), "{reply}");
+        }
+        assert_eq!(cluster.call(addr(1, 0), &format!("SET {other} v")), Reply::OK);
+        // The entry must outlast checkpoints, for the version that knows it.
+        checkpoint(&mut cluster);
+        restart(&mut cluster, 1..=3);
+    }
+}
