@@ -1,5 +1,5 @@
 //! Bytes on the wire, as pure codecs: the Redis protocol ([`resp`]) and peer frames ([`frame`]);
-//! and which peers must not be listened to ([`admission`], [`peers`], [`layout`]).
+//! and which peers must not be listened to ([`admission`], [`peers`], [`layout`], [`provenance`]).
 //!
 //! ```
 //! use coracle_net::frame::{Decoder, FrameBuf, Incoming, encode_challenge};
@@ -34,4 +34,5 @@ pub mod frame;
 pub mod layout;
 pub mod peers;
 pub mod planted;
+pub mod provenance;
 pub mod resp;

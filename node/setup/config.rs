@@ -205,6 +205,8 @@ pub struct Config {
     pub password: Option<Password>,
     /// Whether other than loopback addresses may be used without a password. Default: false.
     pub allow_insecure: bool,
+    /// Whether it may found a new cluster on an empty directory.
+    pub allow_founding: bool,
     /// Most client connections at once. Default: 10000. Range: 1..=1000000.
     pub maxclients: u32,
     /// Seconds after which an idle client is closed, 0 for never. Default: 0. Range: 0..=31536000.

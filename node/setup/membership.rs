@@ -8,18 +8,20 @@
 
 mod announcer;
 mod contact;
+mod founding;
 mod join;
 
 use std::sync::Arc;
 
-use coracle_control::Configuration;
+use coracle_control::{Configuration, FeatureLevel};
 use coracle_engine::ClusterMap;
 
 pub use self::announcer::{Announcer, Progress};
 use self::contact::Contacts;
+pub use self::founding::REDIAL_TICKS_MAX;
 use crate::config::{Config, has_first_nodes};
 use crate::data_dir::{ClusterFile, DataDir, Identity, is_used};
-use crate::fatal::Fatal;
+use crate::fatal::{Exit, Fatal};
 use crate::preflight;
 
 /// A node that may start its cores.
@@ -44,6 +46,10 @@ pub fn enter(config: &mut Config) -> Result<Member, Fatal> {
         Some(_) => None,
         None => join::fetch(config, found.as_ref(), &contacts)?,
     };
+    match saved.as_ref().or(fetched.as_ref()) {
+        Some(configuration) => check_level(configuration)?,
+        None => founding::check(config, found.as_ref())?,
+    }
     let mut identity = config.identity();
     let outgrows_list = |saved: &Configuration| !config.join.is_empty() || !has_first_nodes(saved);
     identity.has_joined = fetched.is_some() || saved.as_ref().is_some_and(outgrows_list);
@@ -51,7 +57,8 @@ pub fn enter(config: &mut Config) -> Result<Member, Fatal> {
     preflight::check_directory_and_ports(config)?;
     if let Some(mut fetched) = fetched {
         if !config.join.is_empty() {
-            fetched = join::register(config, &*data_dir.starts().count()?, &contacts)?;
+            let starts = data_dir.starts().count()?;
+            fetched = join::register(config, fetched.cluster_id, &starts, &contacts)?;
         }
         data_dir.cluster_file().write(&fetched)?;
     } else if let Some(saved) = &saved {
@@ -71,6 +78,23 @@ pub fn enter(config: &mut Config) -> Result<Member, Fatal> {
         );
     }
     Ok(Member { data_dir, map, announcer: Announcer::new(contacts) })
+}
+
+/// Checks that this version may follow a configuration.
+///
+/// # Errors
+/// The cluster uses a higher feature level.
+pub fn check_level(configuration: &Configuration) -> Result<(), Fatal> {
+    let (level, newest) = (configuration.level, FeatureLevel::NEWEST);
+    if level <= newest {
+        return Ok(());
+    }
+    Err(Fatal::new(
+        Exit::UnknownFormat,
+        "this version of coracle is too old for the cluster",
+        format!("the cluster uses feature level {level}, and this version has level {newest}"),
+        "start this node with the version that the other nodes run",
+    ))
 }
 
 /// The saved configuration of a node that was not removed.

@@ -171,7 +171,7 @@ fn raised(resource: Resource) -> Option<u64> {
 
 /// Whether every port is free, or becomes so within `patience`. Another process could still be
 /// faster before the node listens.
-fn ports(config: &Config, patience: Duration) -> Result<(), Fatal> {
+pub(crate) fn ports(config: &Config, patience: Duration) -> Result<(), Fatal> {
     let deadline = Instant::now() + patience;
     for (address, what) in config.listen_addresses() {
         retry_in_use(deadline, || TcpListener::bind(address))

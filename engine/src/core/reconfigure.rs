@@ -47,6 +47,13 @@ impl Core {
         self.ctx.groups.iter().filter_map(|group| Some((group.id, group.unknown_entry()?)))
     }
 
+    /// Whether no known node has led the controller for some election timeouts. Only then does a
+    /// node believe strangers about the cluster's members: a controller with a majority has every
+    /// true configuration, and a stranger's may be from before a restore.
+    pub fn has_lost_controller(&self) -> bool {
+        self.ctx.has_lost_controller()
+    }
+
     /// Whether shards are being copied to this core.
     pub fn is_filling_replicas(&self) -> bool {
         self.intake.is_busy(self.ctx.ticks)
@@ -83,8 +90,11 @@ impl Core {
     pub(super) fn control(&mut self, from: CoreAddr, bytes: &[u8]) {
         let ctx = &mut self.ctx;
         match Control::parse(bytes) {
-            // Also from a node that is not known here: that is how it becomes known.
-            Some(Control::Configuration(json)) => self.controller.learn(ctx, &json),
+            Some(Control::Configuration(json))
+                if ctx.config.map.node(from.node).is_some() || ctx.has_lost_controller() =>
+            {
+                self.controller.learn(ctx, &json);
+            }
             _ if !ctx.links.contains_key(&from) => ctx.counters.ignored_messages += 1,
             Some(Control::Status { number, is_unborn }) => {
                 self.controller.on_status(ctx, from, number, is_unborn);

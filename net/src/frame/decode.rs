@@ -9,14 +9,15 @@ use rkyv::rancor::Failure;
 use rkyv::util::AlignedVec;
 
 use super::fixed::{FIXED_BYTES, Fixed, Kind, check_len, check_magic, read_fixed};
-use super::hello::{read_greeting, read_hello, read_layout, read_refusal_kind};
+use super::hello::{read_greeting, read_hello, read_layout, read_provenance, read_refusal_kind};
 use super::read::read_messages;
 use super::wire::{ArchivedHelloV1, ArchivedMessagesV1, ArchivedRefusalV1, BlobV1, MessagesV1};
-use super::wire_handshake::{ArchivedGreetingV2, ArchivedLayoutV2};
+use super::wire_handshake::{ArchivedGreetingV2, ArchivedLayoutV2, ArchivedProvenanceV4};
 use super::{
     Challenge, FrameError, Greeting, Hello, Proof, REFUSAL_BYTES_MAX, Refusal, RefusalKind,
 };
 use crate::layout::Layout;
+use crate::provenance::Provenance;
 
 /// A received frame.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,6 +32,8 @@ pub enum Incoming {
     Proof(Proof),
     /// How the other side believes the cluster to be laid out.
     Layout(Layout),
+    /// Which cluster the other side belongs to, and how it knows us.
+    Provenance(Provenance),
     /// The other side takes our messages.
     Admission,
     /// The other side does not want to talk, and says why.
@@ -259,6 +262,10 @@ fn read_greetings(kind: Kind, header: &[u8]) -> Result<Incoming, FrameError> {
         Kind::Layout => {
             let wire = rkyv::access::<ArchivedLayoutV2, _>(header).map_err(invalid)?;
             Incoming::Layout(read_layout(wire)?)
+        }
+        Kind::Provenance => {
+            let wire = rkyv::access::<ArchivedProvenanceV4, _>(header).map_err(invalid)?;
+            Incoming::Provenance(read_provenance(wire))
         }
         Kind::Challenge => Incoming::Challenge(header.try_into().map_err(wrong_length)?),
         Kind::Proof => Incoming::Proof(header.try_into().map_err(wrong_length)?),

@@ -29,6 +29,7 @@ pub(crate) enum Kind {
     Greeting,
     Layout,
     Admission,
+    Provenance,
 }
 
 impl Kind {
@@ -42,6 +43,7 @@ impl Kind {
             Self::Greeting => 6,
             Self::Layout => 7,
             Self::Admission => 8,
+            Self::Provenance => 9,
         }
     }
 
@@ -55,6 +57,7 @@ impl Kind {
             6 => Some(Self::Greeting),
             7 => Some(Self::Layout),
             8 => Some(Self::Admission),
+            9 => Some(Self::Provenance),
             _ => None,
         }
     }

@@ -7,11 +7,13 @@ use super::encode::to_rkyv;
 use super::fixed::{Kind, push_headers};
 use super::wire::{ArchivedHelloV1, BlobV1, HelloV1, RefusalV1, refusal_kind};
 use super::wire_handshake::{
-    ArchivedGreetingV2, ArchivedLayoutV2, GreetingV2, LayoutV2, NodeV2, REFUSAL_REMOVED,
+    ArchivedGreetingV2, ArchivedLayoutV2, ArchivedProvenanceV4, GreetingV2, LayoutV2, NodeV2,
+    ProvenanceV4, REFUSAL_REMOVED,
 };
 use super::{FrameBuf, FrameError, REFUSAL_BYTES_MAX};
 use crate::layout::Layout;
 use crate::peers::{Incarnations, REPLACED_MAX, STARTS_MAX, Start};
+use crate::provenance::Provenance;
 
 /// The first frame on a link. The dialling core names itself and the core that it wants to reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,6 +123,21 @@ pub fn encode_layout(layout: &Layout, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Layout, &header, 0, out));
 }
 
+/// Appends a frame with `provenance`. Only for those who read version 4.
+pub fn encode_provenance(provenance: &Provenance, frame: &mut FrameBuf) {
+    let Start { disk, count, nonce } =
+        provenance.start.unwrap_or(Start { disk: 0, count: 0, nonce: 0 });
+    let wire = ProvenanceV4 {
+        disk,
+        starts: count,
+        nonce,
+        cluster_id: provenance.cluster_id.unwrap_or(0),
+        has_configuration: provenance.cluster_id.is_some().into(),
+    };
+    let header = to_rkyv(&wire, rkyv::util::AlignedVec::new());
+    frame.append(|out| push_headers(Kind::Provenance, &header, 0, out));
+}
+
 /// Appends a frame that says that messages are taken. Only for those who read version 2.
 pub fn encode_admission(frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Admission, &[], 0, out));
@@ -223,6 +240,15 @@ pub(super) fn read_layout(wire: &ArchivedLayoutV2) -> Result<Layout, FrameError>
         replicas: wire.replicas.to_native(),
         nodes,
     })
+}
+
+/// Reads a provenance whose header has passed rkyv's checks.
+pub(super) fn read_provenance(wire: &ArchivedProvenanceV4) -> Provenance {
+    let (disk, count) = (wire.disk.to_native(), wire.starts.to_native());
+    Provenance {
+        cluster_id: (wire.has_configuration != 0).then_some(wire.cluster_id.to_native()),
+        start: (count > 0).then_some(Start { disk, count, nonce: wire.nonce.to_native() }),
+    }
 }
 
 /// The kind of a refusal; one that this build does not know is like any other.

@@ -13,9 +13,9 @@
 //! | 16 | 12 | zeros |
 //! | 28 | 4 | CRC32C of bytes 0..28 and of the padded rkyv header |
 //!
-//! Kinds are 1 hello, 2 refusal, 3 messages, 4 challenge, 5 proof, 6 greeting, 7 layout and
-//! 8 admission. In place of the rkyv header a challenge has 16 bytes, a proof 32, and an admission
-//! none.
+//! Kinds are 1 hello, 2 refusal, 3 messages, 4 challenge, 5 proof, 6 greeting, 7 layout,
+//! 8 admission and 9 provenance. In place of the rkyv header a challenge has 16 bytes, a proof 32, and
+//! an admission none.
 //!
 //! The one who dials sends, the other one only answers. A link begins like this:
 //!
@@ -25,6 +25,7 @@
 //! | | greeting: who is here | 2 |
 //! | | challenge | 1 |
 //! | proof | | 1 |
+//! | provenance | | 4 |
 //! | layout | | 2 |
 //! | messages, without waiting | | 1 |
 //! | | admission: they are taken | 2 |
@@ -58,7 +59,7 @@ pub use encode::encode;
 pub use error::{FrameError, TooLong};
 pub use hello::{
     Challenge, Greeting, Hello, Proof, Refusal, RefusalKind, encode_admission, encode_challenge,
-    encode_greeting, encode_hello, encode_layout, encode_proof, encode_refusal,
+    encode_greeting, encode_hello, encode_layout, encode_proof, encode_provenance, encode_refusal,
 };
 
 /// The format version that this build writes, and the newest it reads.
@@ -67,6 +68,9 @@ pub const VERSION: u16 = 1;
 /// The newest version of the protocol between nodes that this build speaks: which kinds of frames
 /// and messages it knows. The format of frames stays the same.
 pub const PROTOCOL: u16 = 4;
+
+/// The first version of the protocol with a provenance in the handshake.
+pub const PROTOCOL_PROVENANCE: u16 = 4;
 
 const _: () = assert!(
     coracle_engine::feature_level(PROTOCOL).get() == coracle_engine::FeatureLevel::NEWEST.get(),

@@ -1,5 +1,5 @@
-//! The rkyv structs of the frames that version 2 of the protocol has added to the handshake. They
-//! never change; a new version gets new structs.
+//! The rkyv structs of the frames that later versions of the protocol have added to the handshake.
+//! They never change; a new version gets new structs.
 
 use rkyv::{Archive, Serialize};
 
@@ -45,9 +45,25 @@ pub(crate) struct NodeV2 {
     pub(crate) peer_port: u16,
 }
 
+/// Header of a `provenance` frame.
+#[derive(Archive, Serialize, Clone, Debug, Default)]
+#[repr(C)]
+pub(crate) struct ProvenanceV4 {
+    /// The listed disk of the receiver.
+    pub(crate) disk: u64,
+    /// The count of its listed start; 0 if none is listed.
+    pub(crate) starts: u64,
+    /// The random number of that start.
+    pub(crate) nonce: u64,
+    pub(crate) cluster_id: u32,
+    /// 1 if the sender has a configuration, and so a `cluster_id`; otherwise 0.
+    pub(crate) has_configuration: u32,
+}
+
 const _: () = assert!(
     size_of::<ArchivedGreetingV2>() == 40
         && size_of::<ArchivedLayoutV2>() == 32
-        && size_of::<ArchivedNodeV2>() == 12,
+        && size_of::<ArchivedNodeV2>() == 12
+        && size_of::<ArchivedProvenanceV4>() == 32,
     "the features of rkyv have changed, and the wire format with them"
 );

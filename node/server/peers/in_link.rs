@@ -3,9 +3,12 @@
 //! Not here: the frames of the handshake (`inbound`), and which disk a node must have
 //! (`net::peers`).
 
-use coracle_engine::{ClusterMap, CoreAddr, PROTOCOL_DYNAMIC, PeerMessage};
+use coracle_engine::{
+    ClusterMap, CoreAddr, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage, feature_level,
+};
 use coracle_net::frame::{Challenge, Decoder, Hello};
 use coracle_net::layout::{Difference, Layout, has_roles};
+use coracle_net::provenance::{Foreign, Provenance};
 use coracle_raft::NodeId;
 use coracle_ring::SocketId;
 use coracle_setup::config::Config;
@@ -20,6 +23,8 @@ pub(super) struct InLink {
     pub(super) stage: Stage,
     /// Ticks left to be admitted.
     pub(super) deadline_ticks: u32,
+    /// What the peer's configuration says about this node; older versions do not tell.
+    pub(super) provenance: Provenance,
     /// Messages of a newcomer, which are processed when it is admitted.
     pub(super) held: Vec<PeerMessage>,
 }
@@ -97,20 +102,42 @@ impl LocalCore<'_> {
     }
 }
 
-/// Nodes of version 1 show no layout. Refuses one whose layout is probably not that of this node.
-pub(super) fn check_first_version(
+/// Refuses a node below the feature level of the cluster. Nodes of version 1 show no layout, so one
+/// is also refused if its layout is probably not that of this node.
+pub(super) fn check_version(
     peer: NodeId,
+    version: u16,
     config: &Config,
     map: &ClusterMap,
 ) -> Result<(), String> {
-    let why = if map.number() > 0 || has_roles(map.founders()) {
-        "knows neither configurations nor roles: upgrade it"
-    } else if config.has_default_shards() {
-        "has another default for `groups`: set `groups` on all nodes"
+    let (is_first, level, needed) =
+        (version <= PROTOCOL_FIRST, feature_level(version), map.level());
+    let why = if is_first && (map.number() > 0 || has_roles(map.founders())) {
+        "knows neither configurations nor roles: upgrade it".to_owned()
+    } else if is_first && config.has_default_shards() {
+        "has another default for `groups`: set `groups` on all nodes".to_owned()
+    } else if level < needed {
+        format!("has feature level {level}, while the cluster uses level {needed}: upgrade it")
     } else {
         return Ok(());
     };
     Err(format!("node {} runs an earlier version, which {why}", peer.get()))
+}
+
+/// The refusal of a peer that is not of this node's cluster, or of its present history.
+pub(super) fn foreign(me: NodeId, peer: NodeId, foreign: Foreign) -> String {
+    let (me, peer) = (me.get(), peer.get());
+    match foreign {
+        Foreign::Cluster { .. } => format!(
+            "nodes {peer} and {me} belong to different clusters of the same name ({foreign}): stop \
+             the one that is left over, or correct the addresses of the nodes"
+        ),
+        Foreign::History(_) => format!(
+            "node {peer} may be left over from an earlier cluster of this name, or from before a \
+             restore: then stop it. Otherwise node {me} has lost data, for node {peer} finds: \
+             {foreign}"
+        ),
+    }
 }
 
 /// The refusal when `found` answers at the address of `wanted`.
@@ -191,7 +218,7 @@ mod tests {
         for (flags, is_admitted) in cases {
             let node = "--id 1 --cluster t --data-dir /d --node 1=h1:1/2/3 --node 2=h2:1/2/3";
             let config = coracle_setup::config::test_config(&format!("{node} {flags}"));
-            let checked = check_first_version(NodeId::new(2), &config, &config.map);
+            let checked = check_version(NodeId::new(2), PROTOCOL_FIRST, &config, &config.map);
             assert_eq!(checked.is_ok(), is_admitted, "{flags}: {checked:?}");
         }
     }

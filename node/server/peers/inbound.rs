@@ -20,13 +20,14 @@ use coracle_net::frame::{
 };
 use coracle_net::layout::Layout;
 use coracle_net::peers::Verdict;
+use coracle_net::provenance::Provenance;
 use coracle_raft::NodeId;
 use coracle_ring::{Chunk, SocketId};
 use rustix::rand::GetRandomFlags;
 use socket2::SockRef;
 
 use super::super::ring_key::{Kind, key};
-use super::in_link::{InLink, LocalCore, Stage, check_first_version};
+use super::in_link::{InLink, LocalCore, Stage, check_version, foreign};
 use super::{Context, Peers};
 use coracle_setup::config::has_first_nodes;
 use coracle_setup::fatal::Fatal;
@@ -68,6 +69,7 @@ impl Peers {
             decoder: Decoder::new(),
             stage: Stage::Connected,
             deadline_ticks: HANDSHAKE_TICKS,
+            provenance: Provenance::default(),
             held: Vec::new(),
         });
         context.ring.receive(socket);
@@ -155,6 +157,9 @@ impl Peers {
                         self.check_hello(index, hello, None, context)?;
                     }
                 }
+                (stage @ Stage::Proven(_), Incoming::Provenance(provenance)) => {
+                    (link.stage, link.provenance) = (stage, provenance);
+                }
                 (Stage::Proven(hello), Incoming::Layout(layout)) => {
                     self.check_hello(index, hello, Some(&layout), context)?;
                 }
@@ -219,9 +224,8 @@ impl Peers {
             cluster_id: shared.cluster_id(),
             cluster: &shared.config().cluster,
         };
-        let checked = local.check(&hello, layout).and_then(|()| match layout {
-            Some(_) => Ok(()),
-            None => check_first_version(hello.from.node, shared.config(), &self.map),
+        let checked = local.check(&hello, layout).and_then(|()| {
+            check_version(hello.from.node, hello.version, shared.config(), &self.map)
         });
         if let Err(text) = checked {
             self.refuse(index, &text, context);
@@ -275,6 +279,12 @@ impl Peers {
             if let Some(link) = &mut self.in_links[index] {
                 link.stage = stage;
             }
+            return Ok(());
+        }
+        // Ahead of all else: a node of another cluster must not be told that it was removed.
+        let own = self.map.configuration();
+        if let Err(why) = link.provenance.check(self.me.node, &self.incarnations, own) {
+            self.refuse(index, &foreign(self.me.node, node, why), context);
             return Ok(());
         }
         // A removed node has no address to answer at.

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_control::Configuration;
+use coracle_control::{Configuration, NodeState};
 use coracle_engine::{ClusterMap, CoreAddr, Input, PeerMessage};
 use coracle_net::admission::Refused;
 use coracle_net::frame::{self, FrameBuf};
+use coracle_net::peers::StaleDisk;
+use coracle_net::provenance::{Foreign, Provenance};
 use coracle_setup::fatal::Fatal;
 
-use super::in_link::Stage;
+use super::in_link::{Stage, foreign};
 use super::{Context, Peers};
 
 /// How long a removed node gets answers to the last commands of its clients.
@@ -48,8 +50,8 @@ impl Peers {
         self.retry_waiting(|_| true, context)
     }
 
-    /// Messages of a node that the configuration does not list. It may bring one that does, unless
-    /// that knows this node by another disk: name and layout do not tell two clusters apart.
+    /// Messages of a node that the configuration does not list. It may bring one that does, if that
+    /// is of this node's cluster and history.
     pub(super) fn read_newcomer(
         &mut self,
         index: usize,
@@ -59,16 +61,16 @@ impl Peers {
     ) -> Result<(), Fatal> {
         for message in messages {
             if let Some(theirs) = configuration_in(&message)
-                && let Some(refusal) = self.incarnations.other_disk_in(self.me.node, &theirs)
+                && let Err(why) = self.check_configuration(&theirs)
             {
-                let (me, node) = (self.me.node.get(), from.node.get());
-                let text = format!(
-                    "node {node} may be left over from an earlier cluster of this name: then stop \
-                     it. Otherwise node {me} has lost its data, for node {node} finds: {refusal}"
-                );
-                self.refuse(index, &text, context);
-                let theirs = ClusterMap::of(Arc::new(theirs));
-                return self.refused_for_disk(from.node, refusal.to_string(), &theirs);
+                self.refuse(index, &foreign(self.me.node, from.node, why), context);
+                return match why {
+                    Foreign::History(stale) if self.yields_to_newcomers(stale, context) => {
+                        let theirs = ClusterMap::of(Arc::new(theirs));
+                        self.refused_for_disk(from.node, stale.to_string(), &theirs)
+                    }
+                    _ => Ok(()),
+                };
             }
             if matches!(message, PeerMessage::Control(_)) {
                 context.core.handle(Input::Peer { from, message });
@@ -79,6 +81,28 @@ impl Peers {
             }
         }
         Ok(())
+    }
+
+    fn check_configuration(&self, theirs: &Configuration) -> Result<(), Foreign> {
+        let me = self.me.node;
+        // A newcomer has no other credentials, so it gets no benefit of the doubt about disks.
+        if let Some(stale) = self.incarnations.other_disk_in(me, theirs) {
+            return Err(Foreign::History(stale));
+        }
+        Provenance::of(theirs, me).check(me, &self.incarnations, self.map.configuration())
+    }
+
+    /// Whether this node ends if most nodes of a newcomer's configuration find its disk stale.
+    fn yields_to_newcomers(&self, stale: StaleDisk, context: &Context<'_>) -> bool {
+        let own = self.map.configuration().nodes.get(&self.me.node.get());
+        match stale {
+            // Nodes that were restored look like this, and wait for each other.
+            StaleDisk::OldCopy { .. } => own.is_none_or(|own| own.state == NodeState::Spare),
+            // A node that is alone has nobody to vouch for it.
+            StaleDisk::OtherDisk { .. } => {
+                self.map.nodes().len() == 1 || context.core.has_lost_controller()
+            }
+        }
     }
 
     /// Closes the links of removed nodes whose time is over.
@@ -102,5 +126,5 @@ impl Peers {
 /// The engine sends a configuration as a control message of kind 0.
 fn configuration_in(message: &PeerMessage) -> Option<Configuration> {
     let PeerMessage::Control(payload) = message else { return None };
-    Configuration::decode(payload.bytes().strip_prefix(&[0])?).ok()
+    Configuration::decode(payload.bytes().strip_prefix(&[0])?).ok().filter(|it| it.number > 0)
 }

@@ -53,6 +53,8 @@ pub(crate) struct Peers {
     stale_nodes: HashSet<NodeId>,
     /// Nodes that refuse this one because of its disk.
     refusing_nodes: Refusals,
+    /// Nodes that say that this one was removed.
+    removed_by: HashSet<NodeId>,
     /// Other reasons for refusals, sent and received, that were logged lately.
     refusals_sent: Notices,
     refusals_received: Notices,
@@ -91,6 +93,7 @@ impl Peers {
             outages: Outages::default(),
             stale_nodes: HashSet::new(),
             refusing_nodes: Refusals::default(),
+            removed_by: HashSet::new(),
             refusals_sent: Notices::default(),
             refusals_received: Notices::default(),
         })

@@ -10,8 +10,10 @@ use coracle_engine::{ClusterMap, CoreAddr, Outcome, PROTOCOL_FIRST, PeerMessage}
 use coracle_net::frame::{self, Decoder, FrameBuf, Greeting, Hello, Part, Proof};
 use coracle_net::layout::Layout;
 use coracle_net::peers::{Incarnations, Start};
+use coracle_net::provenance::Provenance;
 use coracle_raft::{Body, NodeId};
 use coracle_ring::{Chunk, SocketId};
+use coracle_setup::membership::REDIAL_TICKS_MAX;
 
 use super::addresses::Addresses;
 
@@ -20,7 +22,7 @@ use super::addresses::Addresses;
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Ticks between attempts to dial a node that does not answer: doubled from the first value to the
 /// second.
-const BACKOFF_TICKS: (u32, u32) = (2, 40);
+const BACKOFF_TICKS: (u32, u32) = (2, REDIAL_TICKS_MAX);
 
 /// Ticks that dialling may take at most.
 const DIAL_TICKS: u32 = 80;
@@ -342,27 +344,29 @@ impl OutLinks {
         self.links[index].greeting = Some(greeting);
     }
 
-    /// Whether the other end has named itself, as all but version 1 do.
-    pub(super) fn is_greeted(&self, index: usize) -> bool {
-        self.links[index].greeting.is_some()
+    /// The newest version of the protocol that the other end reads. All but the first name it.
+    pub(super) fn version(&self, index: usize) -> u16 {
+        self.links[index].greeting.map_or(PROTOCOL_FIRST, |greeting| greeting.version)
     }
 
-    /// The other end has asked for this proof. Messages are sent after it. Returns the newest
-    /// version of the protocol that the other end reads.
-    pub(super) fn prove(&mut self, index: usize, proof: &Proof, map: &ClusterMap) -> u16 {
+    /// The other end has asked for this proof. Messages are sent after it.
+    pub(super) fn prove(&mut self, index: usize, proof: &Proof, map: &ClusterMap) {
+        let version = self.version(index);
         let link = &mut self.links[index];
-        let version = link.greeting.map_or(PROTOCOL_FIRST, |greeting| greeting.version);
         if let State::Up { handshake: handshake @ Handshake::Unproven { .. }, .. } = &mut link.state
         {
             *handshake = Handshake::Proven;
             frame::encode_proof(proof, &mut link.frame);
+            if version >= frame::PROTOCOL_PROVENANCE {
+                let provenance = Provenance::of(map.configuration(), link.to.node);
+                frame::encode_provenance(&provenance, &mut link.frame);
+            }
             if link.greeting.is_some() {
                 frame::encode_layout(&Layout::of(map), &mut link.frame);
             }
             link.queued_bytes += link.frame.total_len();
             link.queued.extend(link.frame.take_parts().map(chunk));
         }
-        version
     }
 
     /// The other end accepts messages.

@@ -15,7 +15,7 @@ use socket2::SockRef;
 use super::super::keepalive::{PEER_IDLE, set_keepalive};
 use super::super::ring_key::{Kind, key};
 use super::super::shared::News;
-use super::in_link::{check_first_version, misdirected};
+use super::in_link::{check_version, misdirected};
 use super::out_links::LinkAction;
 use super::{Context, Peers};
 use coracle_setup::fatal::{Exit, Fatal};
@@ -155,25 +155,25 @@ impl Peers {
                     self.retry_waiting(|from| from == to, context)?;
                 }
                 Ok(Some(Incoming::Challenge(challenge))) => {
-                    if !self.out_links.is_greeted(index)
-                        && let Err(text) =
-                            check_first_version(to.node, context.shared.config(), &self.map)
-                    {
+                    let (version, config) =
+                        (self.out_links.version(index), context.shared.config());
+                    if let Err(text) = check_version(to.node, version, config, &self.map) {
                         self.refused(index, &text);
                         self.disconnect(index, &text, context);
                         return Ok(());
                     }
                     let proof = context.shared.peer_key().prove(&challenge);
-                    let version = self.out_links.prove(index, &proof, &self.map);
+                    self.out_links.prove(index, &proof, &self.map);
                     context.core.handle(Input::PeerVersion { to, version });
                 }
                 Ok(Some(Incoming::Admission)) => {
                     self.out_links.admitted(index);
                     self.refusing_nodes.admitted_by(to.node);
+                    self.removed_by.remove(&to.node);
                     context.shared.admitted();
                 }
-                Ok(Some(Incoming::Refusal(Refusal { kind: RefusalKind::Removed, .. }))) => {
-                    context.shared.layouts().offer(News::Removed);
+                Ok(Some(Incoming::Refusal(Refusal { kind: RefusalKind::Removed, text }))) => {
+                    self.refused_as_removed(index, &text, context);
                 }
                 Ok(Some(Incoming::Refusal(Refusal { kind, text }))) => {
                     self.refused(index, &text);
@@ -199,6 +199,21 @@ impl Peers {
             tracing::error!(target: "net", %to, text, "the peer refused our link");
         } else {
             tracing::debug!(target: "net", %to, text, "the peer refused our link again");
+        }
+    }
+
+    /// A peer says that this node was removed. It may be left over from before a restore, so it is
+    /// not believed against a controller that works.
+    fn refused_as_removed(&mut self, index: usize, text: &str, context: &Context<'_>) {
+        self.removed_by.insert(self.out_links.target(index).node);
+        let controllers: Vec<_> = self.map.replicas(self.map.controller()).collect();
+        let agreeing = controllers.iter().filter(|node| self.removed_by.contains(node)).count();
+        let is_certain = 2 * agreeing > controllers.len();
+        let is_leaving = self.map.configuration().leaving().any(|id| id == self.me.node.get());
+        if is_certain || is_leaving || context.core.has_lost_controller() {
+            context.shared.layouts().offer(News::Removed { is_certain });
+        } else {
+            self.refused(index, text);
         }
     }
 

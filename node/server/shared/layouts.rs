@@ -10,8 +10,8 @@ use coracle_engine::ClusterMap;
 pub(crate) enum News {
     /// A newer configuration.
     Configuration(Arc<Configuration>),
-    /// A peer says that this node was removed.
-    Removed,
+    /// Peers say that this node was removed. `is_certain`: they are most of its controller.
+    Removed { is_certain: bool },
 }
 
 /// Cores offer configurations here, and take layouts once those are durable.
@@ -48,7 +48,7 @@ impl Layouts {
     pub(crate) fn offer(&self, news: News) {
         let rank = |news: &News| match news {
             News::Configuration(configuration) => configuration.number,
-            News::Removed => u64::MAX,
+            News::Removed { .. } => u64::MAX,
         };
         let mut waiting = self.news.lock().unwrap_or_else(PoisonError::into_inner);
         if rank(&news) > waiting.as_ref().map_or(self.number(), rank) {

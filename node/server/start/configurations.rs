@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use coracle_net::provenance::Provenance;
 use coracle_setup::data_dir::{ClusterFile, Starts};
 use coracle_setup::fatal::Fatal;
-use coracle_setup::membership::{Announcer, Progress};
+use coracle_setup::membership::{Announcer, Progress, check_level};
 
 use super::super::shared::{News, Shared};
 
@@ -13,12 +14,29 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Saves each configuration that is offered, then lets the cores follow it. Returns when the node
 /// was removed, or its disk fails.
-pub(super) fn save(shared: &Shared, file: &ClusterFile) -> Fatal {
+pub(super) fn save(shared: &Shared, file: &ClusterFile, starts: &Starts) -> Fatal {
     let (layouts, me) = (shared.layouts(), shared.node().get());
-    let mut was_full = false;
-    while let News::Configuration(next) = layouts.take_news() {
+    let (mut was_full, mut has_ignored) = (false, false);
+    let is_certain = loop {
+        let next = match layouts.take_news() {
+            News::Configuration(next) => next,
+            News::Removed { is_certain } => break is_certain,
+        };
+        // A peer may have taken it from a node of another history.
+        let (provenance, own) = (Provenance::of(&next, shared.node()), layouts.current());
+        let check = |starts| provenance.check(shared.node(), starts, own.configuration()).err();
+        if let Some(why) = starts.counted().and_then(check) {
+            if !std::mem::replace(&mut has_ignored, true) {
+                let number = next.number;
+                tracing::error!(target: "node", number, "a configuration is ignored: {why}");
+            }
+            continue;
+        }
+        if let Err(too_new) = check_level(&next) {
+            return too_new;
+        }
         if next.removed.contains(&me) {
-            break;
+            break false;
         }
         if next.number <= layouts.number() || !next.nodes.contains_key(&me) {
             continue;
@@ -39,8 +57,13 @@ pub(super) fn save(shared: &Shared, file: &ClusterFile) -> Fatal {
             }
             Err(error) => return error,
         }
-    }
-    if let Err(error) = file.mark_removed() {
+    };
+    // This cannot be undone, so one peer's word is not enough unless the node's own configuration
+    // has it leaving. Otherwise it just ends, and asks again at its next start.
+    let is_leaving = layouts.current().configuration().leaving().any(|id| id == me);
+    if (is_certain || is_leaving)
+        && let Err(error) = file.mark_removed()
+    {
         // Its peers tell it again at the next start.
         tracing::warn!(target: "node", %error, "the removal of this node is not recorded");
     }

@@ -159,8 +159,9 @@ fn follow_cluster(
 ) -> Result<(), Fatal> {
     // The receiver of `ending` may be gone when the process is ending anyway.
     let (node, file, end) = (Arc::clone(shared), data_dir.cluster_file(), ending.clone());
+    let starts = Arc::clone(data_dir.starts());
     spawn("configuration".to_owned(), move || {
-        let _ = end.send(Ending::Membership(configurations::save(&node, &file)));
+        let _ = end.send(Ending::Membership(configurations::save(&node, &file, &starts)));
     })?;
     let (node, starts, end) = (Arc::clone(shared), Arc::clone(data_dir.starts()), ending.clone());
     spawn("announcer".to_owned(), move || {

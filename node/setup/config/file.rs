@@ -33,6 +33,7 @@ pub(super) struct File {
     pub(super) admin_port: Option<u16>,
     pub(super) requirepass_file: Option<PathBuf>,
     pub(super) allow_insecure: Option<bool>,
+    pub(super) allow_founding: Option<bool>,
     pub(super) maxclients: Option<u32>,
     pub(super) timeout: Option<u32>,
     pub(super) slowlog_log_slower_than: Option<i64>,

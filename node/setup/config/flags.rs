@@ -91,6 +91,9 @@ pub struct Flags {
         require_equals = true
     )]
     pub(super) allow_insecure: Option<bool>,
+    /// With false, an empty directory never founds a new cluster
+    #[arg(long, env = "CORACLE_ALLOW_FOUNDING", value_name = "BOOL")]
+    pub(super) allow_founding: Option<bool>,
     /// Most client connections at once
     #[arg(long, env = "CORACLE_MAXCLIENTS", value_name = "N")]
     pub(super) maxclients: Option<u32>,

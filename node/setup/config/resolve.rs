@@ -172,6 +172,9 @@ pub(super) fn resolve(
         Some(false),
         bool::to_string,
     )?;
+    let (key, flag) = ("allow_founding", flags.allow_founding);
+    let allow_founding =
+        r.pick(key, key, flag, file.allow_founding, Some(true), bool::to_string)?;
     let maxclients = r.pick(
         "maxclients",
         "maxclients",
@@ -408,6 +411,7 @@ pub(super) fn resolve(
         password: login.as_ref().map(|login| Password::new(&login.0)),
         login,
         allow_insecure,
+        allow_founding,
         maxclients,
         timeout_seconds: timeout,
         slowlog_slower_than_us,

@@ -48,6 +48,7 @@ impl ClusterFile {
             .map_err(|error| unusable(&error.to_string()))?;
         let counts = (identity.cores, identity.shards, identity.groups as usize);
         if stored.cluster_id != identity.cluster_id
+            || identity.random_cluster_id.is_some_and(|id| id != found.cluster_id)
             || (found.cores, found.buckets, found.shards.len()) != counts
         {
             return Err(unusable("it belongs to another cluster"));
@@ -67,8 +68,13 @@ impl ClusterFile {
             configuration: serde_json::to_value(configuration).expect("plain fields become JSON"),
         };
         sealed::write(&self.dir, CLUSTER, &stored)?;
-        if !std::mem::replace(&mut identity.has_configuration, true) {
-            identity.write(&self.dir)?;
+        let is_first = !std::mem::replace(&mut identity.has_configuration, true);
+        if identity.random_cluster_id.replace(configuration.cluster_id).is_none() || is_first {
+            match identity.write(&self.dir) {
+                // No space was kept for this. The next configuration tries again.
+                Err(error) if error.is_full_disk && !is_first => {}
+                written => written?,
+            }
         }
         let longer = vec![b' '; sealed::text_of(&stored).len() + GROWTH_BYTES];
         if let Err(error) = write_beside(&self.dir, CLUSTER, &longer) {

@@ -49,6 +49,9 @@ pub struct Identity {
     /// A configuration has been saved.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) has_configuration: bool,
+    /// The random id in that configuration; earlier versions have not recorded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) random_cluster_id: Option<u32>,
     /// The node was removed from the cluster.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_removed: bool,
@@ -69,6 +72,7 @@ impl Identity {
             founders: has_roles(map.founders()).then(|| map.founders().clone()),
             has_joined: false,
             has_configuration: false,
+            random_cluster_id: None,
             is_removed: false,
         }
     }

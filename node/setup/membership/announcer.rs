@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use coracle_control::{Change, Configuration, Node};
 use coracle_engine::ClusterMap;
 use coracle_net::peers::Incarnations;
+use coracle_net::provenance::{Foreign, Provenance};
 use coracle_raft::NodeId;
 
 use super::contact::{Contact, Contacts, Failure, endpoint, others};
@@ -132,7 +133,14 @@ fn check_origin(
     } else if starts.other_disk_in(me, theirs).is_some() {
         "the one that answers has a node with this id and another disk"
     } else {
-        return Ok(());
+        match Provenance::of(theirs, me).check(me, starts, map.configuration()) {
+            Ok(()) => return Ok(()),
+            Err(Foreign::Cluster { .. }) => "the two have different ids",
+            Err(Foreign::History(_)) => {
+                "the one that answers knows a start of this node that the directory has not had: \
+                 one of the two was restored from a backup"
+            }
+        }
     };
     Err(Fatal::new(
         Exit::WrongIdentity,

@@ -43,20 +43,30 @@ pub(super) fn fetch(
     let buckets = fetched.as_ref().map_or(config.map.bucket_count(), |fetched| fetched.buckets);
     let shards = config.listed.shards.or(shards).unwrap_or(config.map.group_count());
     config.map = config.listed.first_map(buckets, shards)?;
-    Ok(fetched)
+    // Any other node has lost its disk, or has asked a node of an earlier cluster. Whether it may
+    // take part is for most of its peers to say.
+    let is_expected = |fetched: &Configuration| {
+        joins || fetched.nodes.get(&config.id.get()).is_some_and(|it| replaces_disk_of(config, it))
+    };
+    Ok(fetched.filter(is_expected))
 }
 
-/// Makes this node a spare, unless the cluster knows it with this disk already. Returns a
-/// configuration that lists it.
+/// Makes this node a spare of the cluster with this id, unless that knows it with this disk
+/// already. Returns a configuration that lists it.
 pub(super) fn register(
     config: &Config,
+    cluster_id: u32,
     incarnations: &Incarnations,
     contacts: &Contacts,
 ) -> Result<Configuration, Fatal> {
     let id = config.id.get();
     contacts.insist(&config.join, |contact| {
         let cluster = contact.configuration()?;
-        check_counts(config, &cluster)?;
+        if cluster.cluster_id != cluster_id {
+            let what = "`join` names nodes of two clusters of the same name";
+            let cause = format!("they have the ids {cluster_id} and {}", cluster.cluster_id);
+            return Err(Fatal::new(Exit::WrongIdentity, what, cause, "correct `join`").into());
+        }
         check_id(config, &cluster, false)?;
         if let Some(known) = cluster.nodes.get(&id) {
             let is_own = |start| incarnations.check(config.id, start).is_ok();
@@ -96,8 +106,13 @@ pub(super) fn check_not_running(
     let Some(known) = configuration.nodes.get(&id) else { return Ok(()) };
     let stored = format!("{}:{}", known.host, known.plain_port);
     let has_moved = (&known.host, known.plain_port) != (&me.host, me.plain_port);
-    let answers =
-        || contacts.connect(&stored).is_ok_and(|it| it.number("coracle_node") == Some(id));
+    // The address may have gone to another cluster of the same name.
+    let is_ours = |theirs: Configuration| theirs.cluster_id == configuration.cluster_id;
+    let answers = || {
+        contacts.connect(&stored).is_ok_and(|mut it| {
+            it.number("coracle_node") == Some(id) && it.configuration().is_ok_and(is_ours)
+        })
+    };
     if !has_moved || has_first_nodes(configuration) || !answers() {
         return Ok(());
     }
@@ -135,8 +150,6 @@ fn check_id(config: &Config, cluster: &Configuration, is_empty: bool) -> Result<
     let unknown = |cause, fix| {
         Err(Fatal::new(Exit::WrongIdentity, format!("the cluster has no node {id}"), cause, fix))
     };
-    let replaces =
-        |known: &Node| known.start.map_or(!lost.is_empty(), |it| lost.contains(&it.disk));
     match cluster.nodes.get(&id) {
         None if cluster.removed.contains(&id) => Err(Fatal::removed(id)),
         None if !lost.is_empty() => unknown(
@@ -147,11 +160,16 @@ fn check_id(config: &Config, cluster: &Configuration, is_empty: bool) -> Result<
             "the list of nodes counts only at the first start of a cluster",
             "add this node with `join` (--join HOST:PORT)",
         ),
-        Some(known) if is_empty && !config.join.is_empty() && !replaces(known) => {
+        Some(known) if is_empty && !config.join.is_empty() && !replaces_disk_of(config, known) => {
             Err(id_in_use(id, known))
         }
         _ => Ok(()),
     }
+}
+
+fn replaces_disk_of(config: &Config, known: &Node) -> bool {
+    let lost = &config.replaces_disk;
+    known.start.map_or(!lost.is_empty(), |start| lost.contains(&start.disk))
 }
 
 fn id_in_use(id: u32, known: &Node) -> Fatal {

@@ -23,6 +23,8 @@ use crate::{ClusterMap, CoreAddr, Outcome, Reply, WallMillis, feature_level};
 
 /// Ticks between two reports that groups have left the leaving nodes.
 const VACATED_TICKS: u64 = 4;
+/// Election timeouts without a leader after which the controller counts as lost.
+const LOST_AFTER_TIMEOUTS: u64 = 3;
 /// From this silence on, the policy does not count a node as alive.
 const NOT_ALIVE_MS: u64 = ALIVE_SECONDS as u64 * 1000;
 
@@ -45,6 +47,17 @@ pub(in crate::core) struct Controller {
     alive_at: SortedMap<NodeId, u64>,
 }
 
+impl Context {
+    /// Whether no node that this core knows has led the controller lately, counted from its start.
+    pub(in crate::core) fn has_lost_controller(&self) -> bool {
+        let (config, id) = (&self.config, self.config.map.controller());
+        let led_at = self.groups.get(id).and_then(|group| group.led_at()).unwrap_or(0);
+        let silence = self.ticks - led_at.max(self.hints[id.get() as usize].told_at);
+        let period = config.election_timeout_ticks.max(config.leads_interval_ticks);
+        silence > LOST_AFTER_TIMEOUTS * u64::from(period)
+    }
+}
+
 impl Controller {
     /// Once per tick. Returns a command for the controller; its outcome goes to [`Self::answered`].
     pub(in crate::core) fn tick(&mut self, ctx: &mut Context) -> Option<Command> {
@@ -57,6 +70,7 @@ impl Controller {
         let is_interval = ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks));
         if is_interval {
             self.tell_status(ctx);
+            tell_silent_nodes(ctx);
             // The driver may have failed to save it.
             self.is_due = self.learned.is_some();
         }
@@ -118,7 +132,9 @@ impl Controller {
     pub(in crate::core) fn learn(&mut self, ctx: &mut Context, json: &[u8]) {
         let read = Configuration::decode(json).ok().filter(|it| it.number > self.newest(ctx));
         let Some(next) = read.map(Arc::new) else { return };
-        if !ClusterMap::of(Arc::clone(&next)).has_counts_of(&ctx.config.map) {
+        let (map, theirs) = (&ctx.config.map, ClusterMap::of(Arc::clone(&next)));
+        let is_ours = map.number() == 0 || next.cluster_id == map.configuration().cluster_id;
+        if !is_ours || !theirs.has_counts_of(map) {
             ctx.counters.ignored_messages += 1;
             return;
         }
@@ -285,6 +301,19 @@ impl Controller {
             }
         }
         next
+    }
+}
+
+/// A silent node may be too far behind to know this one, and may have declined the configuration
+/// when their link was made.
+fn tell_silent_nodes(ctx: &mut Context) {
+    let patience = 2 * u64::from(ctx.config.leads_interval_ticks);
+    let is_silent =
+        |to: &CoreAddr| ctx.links.get(to).is_some_and(|it| ctx.ticks - it.heard > patience);
+    let silent: Vec<_> = ctx.twins().into_iter().filter(is_silent).collect();
+    if ctx.config.map.number() > 0 && !silent.is_empty() {
+        let message = configuration(ctx);
+        silent.into_iter().for_each(|to| ctx.send_control(to, &message));
     }
 }
 

@@ -1,0 +1,188 @@
+//! A node acts only on evidence from its own cluster's present history.
+
+use std::fs;
+use std::io::Write as _;
+use std::net::TcpStream;
+
+use coracle_control::Change;
+use coracle_engine::testing::addr;
+use coracle_engine::{PROTOCOL_DYNAMIC, Reply};
+use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
+use coracle_net::layout::Layout;
+use coracle_net::peers::Incarnations;
+
+use crate::common::client::{Client, bulk};
+use crate::common::stored::copy;
+use crate::common::{Cluster, Node, Options, PATIENCE, alone, wait_until};
+use crate::{DAMAGED, WRONG_IDENTITY, expect_exit, lose_disk};
+
+const LEFT_OVER: &str = "may be left over from an earlier cluster of this name, or from before";
+
+fn wait_for_value(node: &Node, key: &str, value: &str) {
+    wait_until(&format!("node {} has {key}", node.id), || {
+        let reply = Client::connect(node.ports.plain).and_then(|mut it| it.call(&["GET", key]));
+        reply.is_ok_and(|reply| reply == bulk(value))
+    });
+}
+
+/// Nodes 4 and 5 have replaced 2 and 3 after the backup, and are a majority of their history.
+#[test]
+fn later_nodes_change_nothing_in_a_restored_cluster() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::default());
+    let backed_up = cluster.settle();
+    assert_eq!(cluster.nodes[0].client().run("SET key backed-up"), Reply::OK);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    for node in &mut cluster.nodes {
+        copy(&node.data_dir, &node.data_dir.with_extension("backup"));
+        node.start();
+    }
+    cluster.wait_until_ready();
+    assert_eq!(cluster.nodes[0].client().run("SET key later"), Reply::OK);
+    cluster.join(2);
+    cluster.change(&Change::Replace { old: 2, new: 4 });
+    cluster.change(&Change::Replace { old: 3, new: 5 });
+    cluster.settle();
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    for node in &cluster.nodes[..3] {
+        fs::remove_dir_all(&node.data_dir).expect("remove");
+        fs::rename(node.data_dir.with_extension("backup"), &node.data_dir).expect("rename");
+    }
+
+    // Node 1 meets both while it has none of its own peers.
+    [3, 4, 0].into_iter().for_each(|index| cluster.nodes[index].start());
+    for later in [4, 5] {
+        cluster.nodes[0].log_with(&format!("node {later} {LEFT_OVER}"));
+    }
+    cluster.nodes[1..3].iter_mut().for_each(Node::start);
+    for node in &mut cluster.nodes[..3] {
+        wait_for_value(node, "key", "backed-up");
+        assert_eq!(node.configuration(), backed_up);
+    }
+}
+
+#[test]
+fn a_node_returns_after_all_its_peers_were_replaced() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::default());
+    cluster.settle();
+    cluster.nodes[0].kill();
+    cluster.join(2);
+    cluster.change(&Change::Add(vec![4, 5]));
+    cluster.settle();
+    cluster.join(2);
+    for (old, new) in [(2, 6), (3, 7)] {
+        cluster.change(&Change::Replace { old, new });
+        wait_until("it is removed", || cluster.configuration().removed.contains(&old));
+    }
+    wait_until("it is written", || cluster.nodes[3].client().run("SET key value") == Reply::OK);
+    cluster.nodes[1..3].iter_mut().for_each(Node::kill);
+    cluster.nodes[0].start();
+    wait_for_value(&cluster.nodes[0], "key", "value");
+    assert_eq!(cluster.settle().removed, [2, 3].into());
+}
+
+/// The other cluster has the same name and founders, and has removed its node 2. Its node 1 has
+/// taken over the address of this cluster's node 1, which is all of node 2's controller.
+#[test]
+fn another_cluster_at_a_known_address_removes_nobody() {
+    let _alone = alone();
+    let [mut own, mut other] = [(); 2].map(|()| Cluster::start(&Options::single()));
+    own.join(1);
+    let before = own.settle();
+    other.join(1);
+    other.change(&Change::Remove(vec![2]));
+    other.settle();
+    other.nodes.iter_mut().for_each(Node::kill);
+    own.nodes.iter_mut().for_each(Node::kill);
+    let (founder, spare) = own.nodes.split_at_mut(1);
+    let (founder, spare) = (&mut founder[0], &mut spare[0]);
+    founder.set("--data-dir", &other.nodes[0].data_dir.display().to_string());
+    founder.start();
+    spare.start();
+    spare.log_with(&format!("node 2 {LEFT_OVER}"));
+    assert!(spare.is_running());
+    assert_eq!(spare.configuration(), before);
+
+    // Nor is the other cluster's file taken for its own.
+    founder.kill();
+    founder.set("--data-dir", &founder.data_dir.display().to_string());
+    let file = |node: &Node| node.data_dir.join("cluster.json");
+    fs::copy(file(&other.nodes[0]), file(founder)).expect("copy");
+    expect_exit(founder, DAMAGED, "it belongs to another cluster");
+}
+
+#[test]
+fn a_grown_founder_without_its_disk_founds_nothing() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::single());
+    cluster.nodes[0].set("--allow-founding", "false");
+    cluster.join(2);
+    cluster.change(&Change::Add(vec![2, 3]));
+    cluster.settle();
+    assert_eq!(cluster.nodes[0].client().run("SET key value"), Reply::OK);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes[0].start();
+    cluster.nodes[0].wait_for_configuration(2);
+
+    let join = cluster.nodes[1].endpoint();
+    let lost = lose_disk(&mut cluster.nodes[0]);
+    expect_exit(&mut cluster.nodes[0], WRONG_IDENTITY, "`allow_founding` is false");
+    // One former peer is enough, also without the setting.
+    cluster.nodes[1].start();
+    cluster.nodes[1].wait_for_configuration(2);
+    cluster.nodes[0].unset("--allow-founding");
+    expect_exit(&mut cluster.nodes[0], WRONG_IDENTITY, "node 2 of a cluster of this name");
+    assert!(!cluster.nodes[0].data_dir.exists());
+
+    cluster.nodes[2].start();
+    let founder = &mut cluster.nodes[0];
+    for (flag, value) in
+        [("--allow-founding", "false"), ("--join", &join), ("--replaces-disk", &lost)]
+    {
+        founder.set(flag, value);
+    }
+    founder.start();
+    wait_for_value(founder, "key", "value");
+}
+
+#[test]
+fn a_node_below_the_feature_level_is_refused() {
+    let _alone = alone();
+    let cluster = Cluster::start(&Options::single());
+    let configuration = cluster.settle();
+    let identity = fs::read(cluster.nodes[0].data_dir.join("identity.json")).expect("it has run");
+    let identity: serde_json::Value = serde_json::from_slice(&identity).expect("JSON");
+    let name_id = identity["cluster_id"].as_str().expect("a text");
+    let hello = Hello {
+        version: PROTOCOL_DYNAMIC,
+        cluster_id: u128::from_str_radix(name_id, 16).expect("hexadecimal"),
+        from: addr(2, 0),
+        to: addr(1, 0),
+        incarnations: Incarnations::new(1, Vec::new(), 1),
+    };
+    let mut stream =
+        TcpStream::connect(("127.0.0.1", cluster.nodes[0].ports.peer)).expect("listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("an option");
+    let (mut frames, mut decoder, mut buffer) = (FrameBuf::new(), Decoder::new(), [0; 4096]);
+    frame::encode_hello(&hello, &mut frames);
+    let refusal = loop {
+        frames.take_parts().for_each(|part| stream.write_all(part.bytes()).expect("open"));
+        match decoder.next().expect("frames") {
+            Some(Incoming::Refusal(refusal)) => break refusal.text,
+            Some(Incoming::Challenge(challenge)) => {
+                let key = coracle_setup::password::PeerKey::default();
+                frame::encode_proof(&key.prove(&challenge), &mut frames);
+                let map = coracle_engine::ClusterMap::of(configuration.clone().into());
+                frame::encode_layout(&Layout::of(&map), &mut frames);
+            }
+            Some(_) => {}
+            None => {
+                let count = std::io::Read::read(&mut stream, &mut buffer).expect("an answer");
+                assert!(count > 0, "closed without a reason");
+                decoder.push(&buffer[..count]);
+            }
+        }
+    };
+    assert!(refusal.contains("has feature level 1, while the cluster uses level 2"), "{refusal}");
+}
