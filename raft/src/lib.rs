@@ -29,6 +29,7 @@
 
 #![forbid(unsafe_code)]
 
+mod catch_up;
 mod config;
 mod crc;
 mod election;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::catch_up::CatchUp;
 use crate::followers::Followers;
 use crate::log::Log;
 use crate::planted::{Bug, planted};
@@ -128,6 +129,7 @@ pub struct Raft {
     pub(crate) lacking: bool,
     pub(crate) durable_state: DurableState,
     pub(crate) queries: MembershipQueries,
+    pub(crate) catch_up: CatchUp,
 }
 
 impl Raft {
@@ -206,6 +208,7 @@ impl Raft {
             lacking: false,
             durable_state,
             queries: MembershipQueries::default(),
+            catch_up: CatchUp::Unknown,
             config,
         })
     }

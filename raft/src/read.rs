@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use crate::catch_up::CatchUp;
 use crate::planted::{Bug, planted};
 use crate::raft::{Raft, Role};
 use crate::{Body, LogIndex, NodeId, ReadPolicy, ReadState};
@@ -94,6 +95,25 @@ impl Raft {
             }
             _ => self.answer(asker, None),
         }
+    }
+
+    /// Whether this replica, at some time since the first call, had on disk and applied all that
+    /// its group had committed an election timeout before. Until then, call it every few ticks and
+    /// drain afterwards: it may ask the leader.
+    pub fn poll_caught_up(&mut self) -> bool {
+        let reached = self.log.applied().min(self.log.durable());
+        if let CatchUp::Round { since, goal: Some(goal), .. } = self.catch_up
+            && reached >= goal
+        {
+            let is_recent = self.now - since <= u64::from(self.config.election_timeout_ticks);
+            self.catch_up = if is_recent { CatchUp::Done } else { CatchUp::Unknown };
+        }
+        if matches!(self.catch_up, CatchUp::Unknown) && self.leader.is_some() && self.remembers() {
+            let context = self.own_read_context();
+            self.catch_up = CatchUp::Round { context, since: self.now, goal: None };
+            self.read_index(context);
+        }
+        matches!(self.catch_up, CatchUp::Done)
     }
 
     pub(crate) fn handle_read_index(&mut self, from: NodeId, context: u64) {

@@ -112,7 +112,7 @@ impl Raft {
                 }
             }
             DurableState::Recovering { asked: None, filled_at: None } if self.leader.is_some() => {
-                let context = OWN_READS | u64::from(self.rng.below(u32::MAX));
+                let context = self.own_read_context();
                 self.durable_state =
                     DurableState::Recovering { asked: Some(context), filled_at: None };
                 self.read_index(context);
@@ -168,7 +168,12 @@ impl Raft {
         self.heard_at = self.now;
     }
 
-    /// The leader has answered the question of how far there may be gaps, or a read of the driver.
+    /// A context for a read that this replica makes for itself.
+    pub(crate) fn own_read_context(&mut self) -> u64 {
+        OWN_READS | u64::from(self.rng.below(u32::MAX))
+    }
+
+    /// The leader has answered a read of this replica itself, or one of the driver.
     /// Returns whether it was the former.
     pub(crate) fn take_own_read(&mut self, context: u64, index: Option<LogIndex>) -> bool {
         if context < OWN_READS {
@@ -179,6 +184,7 @@ impl Raft {
         {
             *filled_at = index;
         }
+        self.catch_up.answered(context, index);
         true
     }
 

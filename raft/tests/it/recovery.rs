@@ -1,8 +1,8 @@
 //! A replica that comes back with an empty disk: what it may do when. Random runs are in
 //! `random.rs`.
 
-use crate::common::{Cluster, HEARTBEAT, TIMEOUT, position};
-use coracle_raft::Role;
+use crate::common::{Cluster, HEARTBEAT, TIMEOUT, node, position};
+use coracle_raft::{Raft, Role};
 
 fn remembers(cluster: &Cluster, id: u32) -> bool {
     cluster.raft(id).remembers()
@@ -128,4 +128,32 @@ fn who_has_forgotten_denies_nothing() {
     cluster.wipe(3);
     assert_eq!((cluster.raft(3).denies(held), cluster.raft(3).denies(unheld)), (None, None));
     cluster.run_until(10 * TIMEOUT, |cluster| cluster.raft(3).denies(unheld).is_some());
+}
+
+/// A follower that hears heartbeats but gets no entries knows of no commit that it lacks. And what
+/// it reaches only after an election timeout says nothing about where the group is by then.
+#[test]
+fn a_replica_has_caught_up_when_it_reaches_a_recent_commit_index() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.crash(3);
+    cluster.propose(1, "a");
+    cluster.run(HEARTBEAT);
+    cluster.start(3);
+    let poll = |cluster: &mut Cluster| cluster.with_raft(3, Raft::poll_caught_up);
+    for _ in 0..2 * TIMEOUT {
+        assert!(!poll(&mut cluster));
+        cluster.ids().into_iter().for_each(|id| cluster.tick(id, 1));
+        cluster.ids().into_iter().for_each(|id| cluster.settle_alone(id));
+        cluster.take_messages(1, 3, "Append");
+        for message in std::mem::take(&mut cluster.network) {
+            cluster.hand_over(message);
+        }
+    }
+    assert_eq!(cluster.raft(3).leader(), Some(node(1)));
+    let at = cluster.propose(1, "b");
+    cluster.run_until(4 * TIMEOUT, |cluster| cluster.raft(3).applied_index() == at.index);
+    assert!(!poll(&mut cluster), "that took too long");
+    cluster.run(1);
+    assert!(poll(&mut cluster));
 }
