@@ -1,7 +1,9 @@
-//! What commands print on stdout.
+//! What commands print on stdout, and how text from users is escaped for printing.
 
 use std::io::{self, Write as _};
 use std::process;
+
+pub use coracle_text::{one_line, printable};
 
 use crate::fatal::{Exit, Fatal};
 

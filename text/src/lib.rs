@@ -6,12 +6,13 @@
 //! ```
 //!
 //! In: files and streams in UTF-8, or in UTF-16 with a byte-order mark. Out: UTF-8 without the
-//! mark, or what is wrong with a file and what helps.
+//! mark, or what is wrong with a file and what helps. Also any bytes as text that is safe to print.
 //!
 //! Not here: what a text means.
 
 #![forbid(unsafe_code)]
 
+mod escape;
 mod secret;
 
 use std::fmt;
@@ -21,6 +22,7 @@ use std::path::Path;
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
+pub use escape::{has_unprintable_input, one_line, printable, printable_json};
 pub use secret::read_secret;
 
 /// Longest file that is read as a whole.
