@@ -1,5 +1,7 @@
 //! What a core tells about itself: leaders, keys, sizes, digests.
 
+use std::sync::Arc;
+
 use coracle_raft::{GroupId, LogLocation, NodeId};
 
 use crate::api::stats::GroupDigest;
@@ -15,6 +17,9 @@ use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, SlotId};
 /// may stand: it is stopped, or cut off.
 const SILENT_INTERVALS_MAX: u64 = 10;
 
+/// A leader that has left a group out of so many of its regular messages has stepped down.
+const UNANNOUNCED_INTERVALS_MAX: u64 = 3;
+
 impl Core {
     /// Whether another core is there, as far as this one knows. Those of one node live together.
     pub fn is_reachable(&self, addr: CoreAddr) -> bool {
@@ -27,6 +32,47 @@ impl Core {
     /// The leader to send commands to now, `None` while it is not known.
     pub fn current_leader(&self, group: GroupId) -> Option<NodeId> {
         self.ctx.current_leader(group)
+    }
+
+    /// How many shards of the cluster this core cannot serve now, with or without a replica here:
+    /// they have no leader, or one that it does not reach. `accepts` says whether another core
+    /// takes messages from this one.
+    pub fn shards_unavailable(&self, accepts: impl Fn(CoreAddr) -> bool) -> u64 {
+        let (ctx, map) = (&self.ctx, &self.ctx.config.map);
+        let patience = UNANNOUNCED_INTERVALS_MAX * u64::from(ctx.config.leads_interval_ticks);
+        let is_served_elsewhere = |id: GroupId| {
+            let is_announced = ctx.ticks - ctx.hints[id.get() as usize].told_at <= patience;
+            let leader =
+                ctx.current_leader(id).map(|node| CoreAddr { node, core: map.core_of(id) });
+            let is_reached = |at| at != ctx.config.addr && self.is_reachable(at) && accepts(at);
+            is_announced && leader.is_some_and(is_reached)
+        };
+        let shards = (0..map.group_count()).map(GroupId::new);
+        shards.filter(|&id| !ctx.groups.are_led(id) && !is_served_elsewhere(id)).count() as u64
+    }
+
+    /// Whether this core can stand in for another node: each replica here has caught up with its
+    /// group, and votes wherever the configuration wants a replica. The controller counts too.
+    /// After a start, call it every few ticks until it says so: it may ask the leaders.
+    pub fn poll_caught_up(&mut self) -> bool {
+        let ctx = &mut self.ctx;
+        let map = Arc::clone(&ctx.config.map);
+        let mut is_done = true;
+        for id in map.groups_of(ctx.config.addr.core) {
+            let is_desired = ctx.is_desired(id);
+            let Some(group) = ctx.groups.get_mut(id) else {
+                // A cluster serves before all its founders have come and started the controller.
+                is_done &= !is_desired || (id == map.controller() && map.number() == 0);
+                continue;
+            };
+            if group.raft.poll_caught_up() {
+                is_done &= group.votes() || !is_desired;
+            } else {
+                is_done = false;
+                ctx.groups.mark(id);
+            }
+        }
+        is_done
     }
 
     /// The last known leader of a group, also of one without a replica here.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use coracle_engine::{CoreAddr, CoreId, CoreStats, Reply, Via, WallClocks};
+use coracle_setup::output::one_line;
 
 use super::super::client_state::ClientState;
 use super::super::write_trace::Stage;
@@ -66,8 +67,10 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn line(&mut self, name: &str, value: impl std::fmt::Display) {
+        // Some values are settings, which must not begin a line of their own.
+        let value = value.to_string();
         // Writing to a string cannot fail.
-        let _ = write!(self.text, "{name}:{value}\r\n");
+        let _ = write!(self.text, "{name}:{}\r\n", one_line(value.as_bytes()));
     }
 
     fn sum(&mut self, name: &str, number: impl Fn(&CoreStats) -> u64) {
@@ -250,6 +253,7 @@ fn latencies(w: &mut Writer<'_>) {
 
 fn cluster(w: &mut Writer<'_>) {
     w.line("cluster_enabled", 1);
+    w.line("coracle_health", w.stats.health);
     w.line("coracle_configuration", w.view.map.number());
     w.line("coracle_groups", w.view.map.group_count());
     w.sum("coracle_groups_hosted", |core| core.groups);

@@ -36,6 +36,8 @@ pub(crate) struct NodeStats {
     pub(crate) overhead_bytes: u64,
     /// Memory and time of the process.
     pub(crate) process: ProcessUse,
+    /// The state that `/health` names.
+    pub(crate) health: &'static str,
 }
 
 /// Memory and time of this process as the kernel counts them.

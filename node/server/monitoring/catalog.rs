@@ -3,10 +3,10 @@
 
 use coracle_engine::{ClusterMap, DiskSpace, WallMillis};
 use coracle_setup::config::Config;
+use coracle_setup::output::printable;
 
 use super::super::admin::ProcessUse;
-use super::super::shared::{CoreSample, Sample};
-use super::health::Health;
+use super::super::shared::{CoreSample, Health, Sample};
 
 /// What metrics are made from.
 pub(super) struct Node<'a> {
@@ -37,6 +37,11 @@ type Number = fn(&CoreSample) -> u64;
 
 /// Name, help and source of the metrics that have one value for each core.
 const OF_CORES: &[(&str, &str, Number)] = &[
+    (
+        "coracle_shards_unavailable",
+        "Shards of the cluster that have no leader that this core reaches.",
+        |c| c.service.shards_unavailable,
+    ),
     ("coracle_replicas", "Shards with a replica here.", |c| c.stats.groups),
     ("coracle_replicas_leading", "Shards that are led here.", |c| c.stats.leaders),
     ("coracle_replicas_leaderless", "Replicas here that know no leader.", |c| c.stats.leaderless),
@@ -207,7 +212,7 @@ pub(super) fn families(node: &Node<'_>) -> Vec<Family> {
 
 fn of_node(&Node { sample, config, process, started, .. }: &Node<'_>) -> Vec<Family> {
     let labels = vec![
-        ("cluster", config.cluster.clone()),
+        ("cluster", printable(config.cluster.as_bytes()).into_owned()),
         ("node", config.id.get().to_string()),
         ("version", env!("CARGO_PKG_VERSION").to_owned()),
     ];
@@ -223,6 +228,11 @@ fn of_node(&Node { sample, config, process, started, .. }: &Node<'_>) -> Vec<Fam
             "coracle_healthy",
             "1 if /health answers 200, otherwise 0.",
             u64::from(Health::of(sample) == Health::Ok),
+        ),
+        whole(
+            "coracle_damaged_at_start",
+            "1 if the node found damage in its logs or checkpoints when it started, otherwise 0.",
+            sample.was_damaged.into(),
         ),
         whole(
             "coracle_memory_used_bytes",
@@ -270,9 +280,14 @@ fn of_cluster(&Node { sample, map, .. }: &Node<'_>) -> Vec<Family> {
         ),
         Family {
             name: "coracle_peer_reachable",
-            help: "1 if the other node accepts messages from this one, otherwise 0.",
+            help: "1 if this node and the other one reach each other, otherwise 0.",
             series: peers.collect(),
         },
+        single(
+            "coracle_clocks_agree",
+            "1 if a majority of the clocks agrees, otherwise 0. Absent while most are unknown.",
+            sample.clocks_agree.map(f64::from),
+        ),
         single(
             "coracle_clock_error_seconds",
             "How far the clock is ahead of the majority. Absent while no majority agrees.",

@@ -18,8 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{self, JoinHandle, LocalSet};
 
-use super::super::shared::Shared;
-use super::health::Health;
+use super::super::shared::{Health, Shared};
 use super::metrics;
 
 /// Open connections on all addresses together. Their files are among those that the node keeps
@@ -116,7 +115,8 @@ async fn converse(stream: TcpStream, shared: Arc<Shared>) {
 
 fn answer(method: &Method, path: &str, shared: &Shared) -> Response<String> {
     const TEXT: &str = "text/plain; charset=utf-8";
-    const USAGE: &str = "This is the admin port of a Coracle node: GET /metrics or GET /health.\n";
+    const USAGE: &str =
+        "This is the admin port of a Coracle node: GET /metrics, /health or /live.\n";
     let (status, content_type, body) = match path {
         _ if method != Method::GET && method != Method::HEAD => {
             (StatusCode::METHOD_NOT_ALLOWED, TEXT, USAGE.to_owned())
@@ -126,6 +126,8 @@ fn answer(method: &Method, path: &str, shared: &Shared) -> Response<String> {
             health @ Health::Ok => (StatusCode::OK, TEXT, health.line().to_owned()),
             health => (StatusCode::SERVICE_UNAVAILABLE, TEXT, health.line().to_owned()),
         },
+        // Whoever asks this restarts the process, which helps neither a long start nor a peer.
+        "/live" => (StatusCode::OK, TEXT, "ok\n".to_owned()),
         _ => (StatusCode::NOT_FOUND, TEXT, USAGE.to_owned()),
     };
     let mut response = Response::new(body);

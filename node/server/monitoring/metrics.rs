@@ -102,13 +102,13 @@ mod tests {
     #[test]
     fn odd_values_keep_the_format() {
         let mut config = config();
-        config.cluster = "a\"b\\c\nd".to_owned();
+        config.cluster = "a\"b\\c\nd\x1b".to_owned();
         let mut core = CoreSample::default();
         core.disk.free_bytes = u64::MAX;
         let mut sample = Sample::of(vec![Some(core); 2]);
         sample.clock_error_ms = Some(-2000);
         let text = text(&config, &sample);
-        assert!(text.contains(r#"cluster="a\"b\\c\nd""#), "{text}");
+        assert!(text.contains(r#"cluster="a\"b\\c\nd\\x1b""#), "{text}");
         let value = |series: &str| {
             let found = text.lines().find_map(|line| line.strip_prefix(series));
             found.expect(series).parse::<f64>().expect(series)

@@ -1,4 +1,4 @@
-//! The admin port: `GET /metrics` for Prometheus, and `GET /health` (docs/metrics.md).
+//! The admin port: `GET /metrics` for Prometheus, `GET /health` and `GET /live` (docs/metrics.md).
 //!
 //! In: HTTP requests, and what the cores publish at each tick. Out: text. It runs on a thread of
 //! its own and asks no core for anything, so it answers while a core starts or hangs.
@@ -6,9 +6,7 @@
 //! Not here: anything that shows a key or changes the node. The port has no password.
 
 mod catalog;
-mod health;
 mod http;
 mod metrics;
 
-pub(crate) use self::health::Health;
 pub(crate) use self::http::AdminPort;

@@ -1,9 +1,11 @@
 //! What the cores of one node share: configuration, the phase of a stop, surveys, and numbers for
 //! `INFO` and the admin port. Nothing here is on the data path.
 
+mod health;
 mod layouts;
 mod overhead;
 mod sample;
+mod service;
 mod stop;
 
 use std::collections::BTreeSet;
@@ -15,7 +17,8 @@ use coracle_engine::{ClusterMap, Core, CoreId, CoreStats, WallMillis};
 use coracle_raft::{GroupId, NodeId};
 
 use self::overhead::{Overhead, data_budget_bytes};
-use self::sample::{Neighbours, Pulse};
+use self::sample::Neighbours;
+use self::service::Pulse;
 use super::admin::{AuthBackoff, ClientUse, NodeStats, ProcessUse, Surveys, Timings};
 use super::clock::wall;
 use super::scripts::Scripts;
@@ -25,12 +28,13 @@ use coracle_setup::config::Config;
 use coracle_setup::logging::DroppedLines;
 use coracle_setup::password::{Password, PeerKey};
 
+pub(crate) use self::health::Health;
 pub(crate) use self::layouts::{Layouts, News};
-pub(crate) use self::sample::{CoreSample, Leaders, Sample};
+pub(crate) use self::sample::{CoreSample, Sample};
 pub(crate) use self::stop::{Phase, RESIGN_MAX, Stop};
 
 /// A group may be without a leader for this many of the shortest election timeouts before that is
-/// logged: no start and no failover takes as long.
+/// logged and reported: no start and no failover takes as long.
 const LEADERLESS_TIMEOUTS_MAX: u32 = 10;
 
 /// One core's published numbers.
@@ -60,6 +64,7 @@ pub(crate) struct Shared {
     config: Config,
     layouts: Layouts,
     has_peer: AtomicBool,
+    was_damaged: AtomicBool,
     cluster_id: u128,
     cores: Vec<Published>,
     started: WallMillis,
@@ -89,6 +94,7 @@ impl Shared {
             surveys: Surveys::new(map.core_count()),
             layouts: Layouts::new(map),
             has_peer: AtomicBool::new(false),
+            was_damaged: AtomicBool::new(false),
             cluster_id,
             started: wall(),
             log_drops,
@@ -171,12 +177,11 @@ impl Shared {
         if before.recalling > 0 && stats.recalling == 0 {
             tracing::info!(target: "raft", core = id.0, "all replicas are built anew, and vote");
         }
-        let is_too_long = self.watch_leaders(id, core, stats.leaderless);
-        self.publish_pulse(id, stats.leaderless, is_too_long);
+        self.watch_leaders(id, core, stats.leaderless);
         self.measure_rate();
         if id.0 == 0 {
             self.measure_memory();
-            self.publish_clock(core);
+            self.publish_neighbours(core);
         }
     }
 
@@ -218,8 +223,8 @@ impl Shared {
     }
 
     /// Logs when a core has had groups without a leader for too long, and when all of them have one
-    /// again. Returns whether it has been too long.
-    fn watch_leaders(&self, id: CoreId, core: &Core, leaderless: u64) -> bool {
+    /// again.
+    fn watch_leaders(&self, id: CoreId, core: &Core, leaderless: u64) {
         let too_many = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
         let ticks = &self.cores[usize::from(id.0)].leaderless_ticks;
         let before = ticks.load(Ordering::Relaxed);
@@ -239,7 +244,6 @@ impl Shared {
         } else if before == too_many && now == 0 {
             tracing::info!(target: "raft", core = id.0, "all groups have a leader again");
         }
-        now == too_many
     }
 
     /// Numbers of the node: the current ones of core `id`, and the last published ones of the
@@ -254,6 +258,8 @@ impl Shared {
         }
         let mut times = Samples::default();
         self.cores.iter().for_each(|core| times.merge(&lock(&core.times)));
+        // Not below: the locks that are taken there are held until the value is complete.
+        let health = Health::of(&self.sample()).word();
         NodeStats {
             cores,
             hosted,
@@ -268,6 +274,7 @@ impl Shared {
             dropped_log_lines: self.log_drops.count(),
             overhead_bytes: lock(&self.overhead).bytes(),
             process: ProcessUse::now(),
+            health,
         }
     }
 

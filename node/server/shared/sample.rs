@@ -2,24 +2,29 @@
 //! taking a sample never waits for a core's turn, and a core that hangs shows by its silence.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_engine::{ClusterMap, Core, CoreAddr, CoreId, CoreStats, WallClocks};
 use coracle_raft::NodeId;
 
 use super::super::admin::ClientUse;
 use super::super::storage::DiskUse;
-use super::{Phase, Published, Shared, lock};
+use super::service::{Pulse, Service};
+use super::{LEADERLESS_TIMEOUTS_MAX, Phase, Published, Shared, lock};
 
 /// The node at one moment.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
     /// By core number; `None` while the core reads its log.
     pub(crate) cores: Vec<Option<CoreSample>>,
-    /// The other nodes, and whether they accept messages of this one.
+    /// The other nodes, and whether they accept messages of this one and are heard.
     pub(crate) peers: Vec<(NodeId, bool)>,
+    /// Whether a majority of the wall clocks agrees; `None` while most are not known.
+    pub(crate) clocks_agree: Option<bool>,
     /// How far the wall clock is ahead of the majority, if a majority agrees.
     pub(crate) clock_error_ms: Option<i64>,
+    /// The start has found damage in logs or checkpoints.
+    pub(crate) was_damaged: bool,
     /// How far the node is with a stop.
     pub(crate) phase: Phase,
     /// Client connections that were accepted.
@@ -43,35 +48,19 @@ pub(crate) struct CoreSample {
     pub(crate) connections: u64,
     /// What its log uses of the disk.
     pub(crate) disk: DiskUse,
-    /// Whether its shards have leaders.
-    pub(crate) leaders: Leaders,
+    /// Whether it serves.
+    pub(crate) service: Service,
     /// Time since that tick.
     pub(crate) age: Duration,
-}
-
-/// Whether the shards of a core have leaders.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Leaders {
-    /// The core has just started, and does not know all of them yet.
-    #[default]
-    Awaited,
-    /// All are known, or were less than a failover ago.
-    Known,
-    /// Some have been missing for longer than a failover takes.
-    Missing,
-}
-
-/// The last tick of a core.
-#[derive(Clone, Copy)]
-pub(super) struct Pulse {
-    at: Instant,
-    leaders: Leaders,
 }
 
 /// What core 0 knows about the other nodes.
 #[derive(Clone, Default)]
 pub(super) struct Neighbours {
     reached: Vec<(NodeId, bool)>,
+    /// A link stays open when its other end hangs, or when packets are dropped.
+    silent: Vec<NodeId>,
+    clocks_agree: Option<bool>,
     clock_error_ms: Option<i64>,
 }
 
@@ -79,11 +68,15 @@ impl Shared {
     /// Copies what the cores have published.
     pub(crate) fn sample(&self) -> Sample {
         let cores = self.cores.iter().map(Published::sample).collect();
-        let Neighbours { reached, clock_error_ms } = lock(&self.neighbours).clone();
+        let Neighbours { mut reached, silent, clocks_agree, clock_error_ms } =
+            lock(&self.neighbours).clone();
+        reached.iter_mut().for_each(|(node, is_reached)| *is_reached &= !silent.contains(node));
         Sample {
             cores,
             peers: reached,
+            clocks_agree,
             clock_error_ms,
+            was_damaged: self.was_damaged.load(Ordering::Relaxed),
             phase: self.stop.phase(),
             // Ids are counted from 1.
             clients_received: self.client_ids.load(Ordering::Relaxed) - 1,
@@ -103,36 +96,48 @@ impl Shared {
         reached.extend(others.map(|node| (node, is_reached(node))));
     }
 
-    /// Publishes the error of this node's wall clock, which only the admin port shows.
-    pub(super) fn publish_clock(&self, core: &Core) {
-        if self.config.admin_port.is_none() {
-            return;
-        }
-        let own = match core.wall_clocks() {
-            WallClocks::Agree(errors) => errors.into_iter().find(|(node, _)| *node == self.node()),
-            WallClocks::Unknown | WallClocks::Disagree => None,
-        };
-        lock(&self.neighbours).clock_error_ms = own.map(|(_, error_ms)| error_ms);
+    /// Publishes that a core has ticked, and whether it serves. `accepts` says whether another core
+    /// takes its messages.
+    pub(crate) fn publish_service(&self, core: &mut Core, accepts: impl Fn(CoreAddr) -> bool) {
+        let published = &self.cores[usize::from(core.config().addr.core.0)].pulse;
+        let failover_ticks = LEADERLESS_TIMEOUTS_MAX * self.config.raft.election_ticks;
+        let before = *lock(published);
+        let pulse = Pulse::after(before, core, accepts, failover_ticks);
+        *lock(published) = Some(pulse);
     }
 
-    /// A core has ticked with `leaderless` shards, which may have lasted too long.
-    pub(super) fn publish_pulse(&self, id: CoreId, leaderless: u64, is_too_long: bool) {
-        let mut pulse = lock(&self.cores[usize::from(id.0)].pulse);
-        let leaders = match leaderless {
-            0 => Leaders::Known,
-            _ if is_too_long => Leaders::Missing,
-            _ => pulse.map_or(Leaders::Awaited, |before| before.leaders),
+    /// Publishes that a core has found damage in its files while it started.
+    pub(crate) fn publish_damage(&self) {
+        self.was_damaged.store(true, Ordering::Relaxed);
+    }
+
+    /// Publishes which nodes have fallen silent, and how the wall clocks compare.
+    pub(super) fn publish_neighbours(&self, core: &Core) {
+        // Only the admin port shows the clocks.
+        let clocks = self.config.admin_port.map(|_| core.wall_clocks());
+        let (clocks_agree, own) = match clocks {
+            Some(WallClocks::Agree(errors)) => {
+                (Some(true), errors.into_iter().find(|(node, _)| *node == self.node()))
+            }
+            Some(WallClocks::Disagree) => (Some(false), None),
+            Some(WallClocks::Unknown) | None => (None, None),
         };
-        *pulse = Some(Pulse { at: Instant::now(), leaders });
+        let nodes = core.config().map.nodes().iter().map(|node| node.id);
+        let silent = nodes.filter(|&node| !core.is_reachable(CoreAddr { node, core: CoreId(0) }));
+        let silent = silent.collect();
+        let mut neighbours = lock(&self.neighbours);
+        neighbours.silent = silent;
+        neighbours.clocks_agree = clocks_agree;
+        neighbours.clock_error_ms = own.map(|(_, error_ms)| error_ms);
     }
 }
 
 impl Published {
     fn sample(&self) -> Option<CoreSample> {
-        let Pulse { at, leaders } = (*lock(&self.pulse))?;
+        let Pulse { at, service, .. } = (*lock(&self.pulse))?;
         let (stats, clients, disk) = *lock(&self.stats);
         let connections = self.clients.load(Ordering::Relaxed) as u64;
-        Some(CoreSample { stats, clients, connections, disk, leaders, age: at.elapsed() })
+        Some(CoreSample { stats, clients, connections, disk, service, age: at.elapsed() })
     }
 }
 
@@ -143,7 +148,9 @@ impl Sample {
         Self {
             cores,
             peers: Vec::new(),
+            clocks_agree: None,
             clock_error_ms: None,
+            was_damaged: false,
             phase: Phase::Serving,
             clients_received: 0,
             clients_rejected: 0,

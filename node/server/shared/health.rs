@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::super::shared::{Leaders, Phase, Sample};
+use super::sample::Sample;
+use super::service::Leaders;
+use super::stop::Phase;
 
 /// A core that has not ticked for this long hangs. The longest tick is 1 s.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -13,9 +15,12 @@ pub(crate) enum Health {
     /// It serves. A failover does not change that: commands wait for the new leader, and a load
     /// balancer must not drop the remaining nodes because one has failed.
     Ok,
-    /// It reads its log, or does not know its leaders yet.
+    /// It reads its log, or does not know the leaders yet.
     Starting,
-    /// Some of its shards have had no leader for longer than a failover takes.
+    /// It cannot stand in for another node yet: since its start, replicas are behind or do not
+    /// vote.
+    CatchingUp,
+    /// For longer than a failover takes, some shards have had no leader that it reaches.
     NoLeader,
     /// It holds no shard, and reaches no node to which it could forward.
     Isolated,
@@ -29,7 +34,7 @@ impl Health {
     /// The first state that applies, the most serious first.
     pub(crate) fn of(sample: &Sample) -> Self {
         let cores = || sample.cores.iter().flatten();
-        let any_has = |leaders| cores().any(|core| core.leaders == leaders);
+        let any_has = |leaders| cores().any(|core| core.service.leaders == leaders);
         let only_forwards = cores().all(|core| core.stats.groups == 0);
         if sample.phase != Phase::Serving {
             Self::Stopping
@@ -37,25 +42,36 @@ impl Health {
             Self::Stalled
         } else if sample.cores.iter().any(Option::is_none) {
             Self::Starting
+        } else if only_forwards && !sample.peers.iter().any(|&(_, is_reached)| is_reached) {
+            Self::Isolated
         } else if any_has(Leaders::Missing) {
             Self::NoLeader
         } else if any_has(Leaders::Awaited) {
             Self::Starting
-        } else if only_forwards && !sample.peers.iter().any(|&(_, is_reached)| is_reached) {
-            Self::Isolated
+        } else if cores().any(|core| !core.service.has_caught_up) {
+            Self::CatchingUp
         } else {
             Self::Ok
         }
     }
 
+    /// The word for programs.
+    pub(crate) fn word(self) -> &'static str {
+        self.line().split([':', '\n']).next().expect("split yields one part")
+    }
+
     /// One line: a word for programs, and an explanation for people.
-    pub(super) const fn line(self) -> &'static str {
+    pub(crate) const fn line(self) -> &'static str {
         match self {
             Self::Ok => "ok\n",
             Self::Starting => "starting: the node reads its log or waits for leaders\n",
+            Self::CatchingUp => {
+                "catching_up: replicas of this node are behind or do not vote yet; stop no other \
+                 node until it is ok\n"
+            }
             Self::NoLeader => {
-                "no_leader: shards of this node have no leader; a majority of their nodes must \
-                 run and reach each other\n"
+                "no_leader: shards have no leader that this node reaches; `coracle ctl status` \
+                 shows nodes that are down and broken links\n"
             }
             Self::Isolated => {
                 "isolated: the node holds no shard and reaches no other node; its log says why\n"
@@ -71,19 +87,24 @@ mod tests {
     use coracle_engine::CoreStats;
     use coracle_raft::NodeId;
 
-    use super::super::super::shared::CoreSample;
+    use super::super::sample::CoreSample;
+    use super::super::service::Service;
     use super::*;
 
     fn core(groups: u64, leaders: Leaders, age_seconds: u64) -> Option<CoreSample> {
         let stats = CoreStats { groups, ..CoreStats::default() };
         let age = Duration::from_secs(age_seconds);
-        Some(CoreSample { stats, leaders, age, ..CoreSample::default() })
+        let service = Service { leaders, has_caught_up: true, ..Service::default() };
+        Some(CoreSample { stats, service, age, ..CoreSample::default() })
     }
 
     /// One core in trouble decides for the node, whatever the other one does.
     #[test]
     fn the_worst_core_decides() {
+        let service = Service { leaders: Leaders::Known, ..Service::default() };
         let cases = [
+            (core(4, Leaders::Known, 0).map(|it| CoreSample { service, ..it }), Health::CatchingUp),
+            (core(0, Leaders::Missing, 0), Health::NoLeader),
             (core(4, Leaders::Known, 4), Health::Ok),
             (core(0, Leaders::Known, 0), Health::Ok),
             (None, Health::Starting),
@@ -100,7 +121,7 @@ mod tests {
         }
     }
 
-    /// A spare has no shards without a leader, even if the whole cluster is gone.
+    /// A spare that has lost all other nodes need not wait for a failover.
     #[test]
     fn a_node_without_shards_needs_a_peer() {
         let mut sample = Sample::of(vec![core(0, Leaders::Known, 0)]);
