@@ -376,6 +376,7 @@ impl EventLoop {
         self.unknown_entries.tick(&self.core);
         let (clients, disk) = (self.clients.usage(), self.storage.disk_use());
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
+        self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
         self.shared.publish_times(self.me.core, &mut self.trace.samples);
         self.core.set_memory_budget(self.shared.data_budget_bytes());
     }

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 use coracle_setup::config::Config;
 use sd_notify::NotifyState;
 
-use super::super::monitoring::Health;
-use super::super::shared::{Phase, Sample, Shared};
+use super::super::shared::{Health, Phase, Sample, Shared};
 
 /// Pause between two looks at the cores.
 const PAUSE: Duration = Duration::from_millis(25);

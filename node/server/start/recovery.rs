@@ -42,11 +42,14 @@ pub(super) fn recover(
     let options = Options { inflight_max: WRITES_IN_FLIGHT, groups_max, ..usual };
     let mut recovery = Recovery::new(map.clone(), me).on_replacement(starts.is_replacement());
     let began = Instant::now();
-    let newest = read_checkpoints(&disk, identity, me, &mut recovery)?;
+    let newest = read_checkpoints(shared, &disk, identity, me, &mut recovery)?;
     let log_began = Instant::now();
     let visitor = &mut Collect(&mut recovery);
     let (wal, report) = coracle_wal::recover_into(disk, options, visitor)?;
     log_recovery(me, &report, seconds(log_began));
+    if !report.is_clean() || !report.values_damaged.is_empty() {
+        shared.publish_damage();
+    }
     starts.check_log(report.records)?;
     complete(map, me, &report, &mut recovery);
     refuse_damage(map, me, &recovery, &report)?;
@@ -98,6 +101,7 @@ fn complete(map: &ClusterMap, me: CoreAddr, report: &RecoveryReport, recovery: &
 /// Gives all readable sections to the recovery, those of the newest file first. Returns the newest
 /// file.
 fn read_checkpoints(
+    shared: &Shared,
     disk: &RealDisk,
     identity: Identity,
     me: CoreAddr,
@@ -108,6 +112,9 @@ fn read_checkpoints(
         recovery.section(section.checkpoint, section.bytes);
     })?;
     let CheckpointReport { newest_number, damaged_files, damaged_sections } = report;
+    if !damaged_files.is_empty() || !damaged_sections.is_empty() {
+        shared.publish_damage();
+    }
     for damaged in damaged_files {
         tracing::warn!(target: "wal", core = me.core.0, "checkpoint not used: {damaged}");
     }
