@@ -17,11 +17,11 @@ groups:
           summary: "{{ $labels.instance }} does not serve. Its /health says why."
 
       - alert: CoracleShardsWithoutLeader
-        expr: sum by (job, instance) (coracle_replicas_leaderless) > 0
+        expr: max by (job, instance) (coracle_shards_unavailable) > 0 or sum by (job, instance) (coracle_replicas_leaderless) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} shards on {{ $labels.instance }} have no leader. Run coracle ctl status."
+          summary: "{{ $value }} shards have no leader that {{ $labels.instance }} reaches. Run coracle ctl status."
 
       - alert: CoraclePeerUnreachable
         expr: coracle_peer_reachable == 0
@@ -37,10 +37,10 @@ groups:
           summary: "Replicas on {{ $labels.instance }} differ from others. Run coracle ctl digest."
 
       - alert: CoracleDamageFound
-        expr: increase(coracle_values_damaged_total[1h]) + increase(coracle_entries_fetched_total[1h]) > 0
+        expr: increase(coracle_values_damaged_total[1h]) + increase(coracle_entries_fetched_total[1h]) + increase(coracle_entry_loads_failed_total[1h]) > 0 or (coracle_damaged_at_start == 1 and time() - process_start_time_seconds < 3600)
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has found damage in its log. Check its disk."
+          summary: "{{ $labels.instance }} has found damage in its files. Check its disk."
 
       - alert: CoracleDiskFull
         expr: max by (job, instance) (coracle_disk_pressure) > 0
@@ -57,8 +57,8 @@ groups:
           summary: "{{ $labels.instance }} will soon refuse new data. Raise maxmemory or add nodes."
 
       - alert: CoracleClockWrong
-        expr: abs(coracle_clock_error_seconds) >= 0.5
+        expr: abs(coracle_clock_error_seconds) >= 0.5 or coracle_clocks_agree == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of {{ $labels.instance }} is off by {{ $value }} s. Start a time service."
+          summary: "The clock of {{ $labels.instance }} differs from those of other nodes. Start a time service."

@@ -1,6 +1,8 @@
 //! Wall clocks that are wrong, or set while nodes run: a time to live lasts as it was given.
 
 mod common;
+#[path = "monitoring/prometheus.rs"]
+mod prometheus;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,6 +12,7 @@ use std::time::{Duration, Instant};
 use common::client::text;
 use common::{Cluster, Options, wait_until};
 use coracle_engine::Reply;
+use prometheus::Prometheus;
 
 /// A wall clock that nodes can be started with.
 struct Clock {
@@ -73,6 +76,30 @@ fn a_node_whose_clock_is_wrong_gives_no_lock_away() {
         });
     }
     cluster.nodes[1].log_with("the clock of the node is wrong");
+}
+
+/// With one wrong clock a majority names it. With two there is no majority to measure against.
+#[test]
+fn the_alert_fires_for_one_wrong_clock_and_for_several() {
+    if !Prometheus::is_installed("the_alert_fires_for_one_wrong_clock_and_for_several") {
+        return;
+    }
+    let (mut cluster, ports) = prometheus::prepare(&Options::default());
+    let dirs =
+        [(); 2].map(|()| tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir"));
+    let clocks = dirs.each_ref().map(|dir| Clock::new(dir.path(), 0));
+    for (node, clock) in cluster.nodes.iter_mut().zip(&clocks) {
+        node.start_with(&clock.environment());
+    }
+    cluster.nodes[2].start();
+    prometheus::wait_until_healthy(&ports);
+    let prometheus = Prometheus::watch(&ports);
+    prometheus.expect(&[]);
+    clocks[0].set(30);
+    prometheus.expect(&["CoracleClockWrong"]);
+    clocks[1].set(60);
+    cluster.nodes.iter().for_each(|node| drop(node.log_with("no majority agrees")));
+    prometheus.expect(&["CoracleClockWrong"]);
 }
 
 /// A clock that was an hour ahead is put right: what is written then lives as long as it should,

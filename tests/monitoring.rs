@@ -1,6 +1,10 @@
 //! The admin port of real nodes, what they tell of their start, and the files in deploy/.
 
+#[path = "monitoring/alerts.rs"]
+mod alerts;
 mod common;
+#[path = "monitoring/prometheus.rs"]
+mod prometheus;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,8 +17,10 @@ use std::time::{Duration, Instant};
 
 use common::http::{connect, exchange, get, health};
 use common::{CORACLE, Cluster, Options, PATIENCE, wait_until};
+use coracle_control::Change;
 use coracle_engine::Reply;
 use coracle_setup::fatal::Exit;
+use prometheus::{prepare, wait_until_healthy};
 use serde_json::Value;
 
 /// The time that the admin port gives a connection (docs/metrics.md).
@@ -24,21 +30,20 @@ fn read(name: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).expect(name)
 }
 
-/// A cluster that is not started yet, and the admin port of each node.
-fn prepare(options: &Options) -> (Cluster, Vec<u16>) {
-    let mut cluster = Cluster::prepare(options);
-    let ports: Vec<_> = (0..options.nodes).map(|_| cluster.free_ports().plain).collect();
-    for (node, port) in cluster.nodes.iter_mut().zip(&ports) {
-        node.set("--admin-port", &port.to_string());
-    }
-    (cluster, ports)
-}
-
 fn start(options: &Options) -> (Cluster, Vec<u16>) {
     let (mut cluster, ports) = prepare(options);
     cluster.nodes.iter_mut().for_each(common::Node::start);
-    wait_until("all are healthy", || ports.iter().all(|&port| health(port) == "ok"));
+    wait_until_healthy(&ports);
     (cluster, ports)
+}
+
+/// Starts a node that joins. Returns its admin port.
+fn add_spare(cluster: &mut Cluster) -> u16 {
+    let (at, port) = (cluster.add_node(), cluster.free_ports().plain);
+    cluster.nodes[at].set("--admin-port", &port.to_string());
+    cluster.nodes[at].start();
+    cluster.nodes[at].wait_for_configuration(2);
+    port
 }
 
 fn scrape(port: u16) -> String {
@@ -193,6 +198,7 @@ fn health_and_readiness_follow_the_majority() {
     assert_eq!(&message[..length], b"READY=1\n");
     drop(cluster.nodes[0].client());
     assert!(matches!(health(ports[0]).as_str(), "starting" | "no_leader"));
+    assert_eq!(get(ports[0], "/live").expect("an answer").status, 200);
     let log = cluster.nodes[0].log_with("listening");
     assert!(log.contains(&format!("admin=127.0.0.1:{}", ports[0])), "{log}");
     assert!(!log.contains("ready:"), "{log}");
@@ -211,6 +217,62 @@ fn health_and_readiness_follow_the_majority() {
     assert!(sum(ports[0], "coracle_replicas_leaderless") > 0.0);
     cluster.nodes[1].start();
     wait_until("it serves again", || health(ports[0]) == "ok");
+}
+
+/// The step of a rolling upgrade: when a node says `ok`, the next one may be stopped.
+#[test]
+fn a_node_is_healthy_only_when_it_has_caught_up() {
+    let (mut cluster, ports) = start(&Options::default());
+    assert!(cluster.nodes[2].terminate().success());
+    let keys = Cluster::keys("key", 600);
+    common::stored::write(&mut cluster.nodes[0].client(), &keys, 1, 100_000);
+    cluster.nodes[2].start();
+    wait_until_healthy(&ports[2..]);
+    assert_eq!(sum(ports[2], "coracle_keys"), keys.len() as f64);
+}
+
+/// A move to two nodes, of which one is down, cannot end.
+#[test]
+fn a_learner_is_healthy_after_a_start_only_when_it_votes() {
+    let (mut cluster, _) = start(&Options::single());
+    let port = add_spare(&mut cluster);
+    add_spare(&mut cluster);
+    wait_until_healthy(&[port]);
+    cluster.nodes[2].kill();
+    cluster.change(&Change::Join([(2, vec![2, 3])].into()));
+    let number = cluster.configuration().number;
+    cluster.nodes[1].wait_for_configuration(number);
+    assert_eq!(health(port), "ok", "a node that receives shards goes on serving");
+    assert!(cluster.nodes[1].terminate().success());
+    cluster.nodes[1].start();
+    wait_until("it waits for its shards", || health(port) == "catching_up");
+    cluster.nodes[2].start();
+    wait_until_healthy(&[port]);
+    let reports = cluster.reports();
+    let own = reports.iter().find(|report| report.node == 2).expect("it answers");
+    assert!(own.replicas.len() >= 2 && own.filling.is_empty(), "{own:?}");
+}
+
+/// A spare knows of leaders only what they announce.
+#[test]
+fn a_spare_is_healthy_through_a_failover_but_not_without_a_majority() {
+    let (mut cluster, mut ports) = start(&Options::default());
+    ports.push(add_spare(&mut cluster));
+    wait_until_healthy(&ports);
+    cluster.nodes[0].kill();
+    let mut client = cluster.nodes[3].client();
+    for key in Cluster::keys("key", 16) {
+        wait_until("a new leader serves", || {
+            ports[1..].iter().for_each(|&port| assert_eq!(health(port), "ok"));
+            client.run(&format!("SET {key} value")) == Reply::OK
+        });
+    }
+    cluster.nodes[1].kill();
+    wait_until("the spare notices", || health(ports[3]) == "no_leader");
+    wait_until("all shards count", || sum(ports[3], "coracle_shards_unavailable") == 4.0);
+    assert_eq!(get(ports[3], "/live").expect("an answer").status, 200);
+    cluster.nodes[1].start();
+    wait_until_healthy(&ports[1..]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tools that the client tests use. What cannot be had on this machine is skipped, loudly.
+//! Tools that tests use. What cannot be had on this machine is skipped, loudly.
 //!
 //! As root, Debian packages are installed. Python and Node packages go below the target
 //! directory, pinned by `tests/clients/requirements.txt` and `tests/clients/package-lock.json`.
@@ -50,6 +50,7 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     };
     part("redis-cli and redis-benchmark", redis_tools(context));
     part("redis-server", redis_server(context));
+    part("promtool", promtool(context));
     part("Python packages", python_packages(context));
     part("Node packages", node_packages(context));
     Ok(outcome)
@@ -93,17 +94,29 @@ fn redis_tools(context: &Context) -> Result<()> {
     install(context, &["redis-tools"])
 }
 
-/// For `tests/like_redis`, which starts its own. The package would also start one as a service, so
-/// that is masked first.
+/// For `tests/like_redis`, which starts its own.
 fn redis_server(context: &Context) -> Result<()> {
     if process::exists("redis-server") {
         return Ok(());
     }
+    install_without_service(context, "redis-server")
+}
+
+/// For the tests of `deploy/alerts.yml`.
+fn promtool(context: &Context) -> Result<()> {
+    if process::exists("promtool") {
+        return Ok(());
+    }
+    install_without_service(context, "prometheus")
+}
+
+/// Installs a package that would start a service of its name, which is masked first.
+fn install_without_service(context: &Context, package: &str) -> Result<()> {
     if is_root() && process::exists("apt-get") && process::exists("systemctl") {
         let mut mask = context.command("systemctl");
-        process::run(mask.args(["mask", "redis-server.service"]), INSTALL_LIMIT)?;
+        process::run(mask.args(["mask", &format!("{package}.service")]), INSTALL_LIMIT)?;
     }
-    install(context, &["redis-server"])
+    install(context, &[package])
 }
 
 fn python_packages(context: &Context) -> Result<()> {

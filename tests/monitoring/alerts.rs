@@ -1,0 +1,180 @@
+//! Each alert of deploy/alerts.yml in the situation that it is for. Clocks are in `clocks.rs`.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+
+use coracle_control::Change;
+use coracle_engine::Reply;
+
+use crate::common::client::{bulk, text};
+use crate::common::stored::{files, flip};
+use crate::common::{Cluster, Node, Options, wait_until};
+use crate::prometheus::{Prometheus, skip, wait_until_healthy};
+use crate::{add_spare, read, start};
+
+/// A healthy cluster, on which no alert fires. `None` if the test is skipped.
+fn watched(test: &str, nodes: u32, flags: &str) -> Option<(Cluster, Prometheus)> {
+    Prometheus::is_installed(test).then(|| {
+        let flags = flags.split_whitespace().map(str::to_owned).collect();
+        let (cluster, ports) = start(&Options { nodes, flags, ..Options::default() });
+        let prometheus = Prometheus::watch(&ports);
+        prometheus.expect(&[]);
+        (cluster, prometheus)
+    })
+}
+
+#[test]
+fn every_alert_has_a_test() {
+    let tests = read("tests/monitoring/alerts.rs") + &read("tests/clocks.rs");
+    for line in read("deploy/alerts.yml").lines() {
+        let Some(name) = line.trim().strip_prefix("- alert: ") else { continue };
+        assert!(tests.contains(&format!("\"{name}\"")), "{name} is not tested");
+    }
+}
+
+#[test]
+fn nodes_that_are_down() {
+    let Some((mut cluster, prometheus)) = watched("nodes_that_are_down", 3, "") else { return };
+    let one = ["CoracleNodeDown", "CoraclePeerUnreachable"];
+    cluster.nodes[2].kill();
+    prometheus.expect(&one);
+    cluster.nodes[1].kill();
+    prometheus.expect(&[one, ["CoracleNodeUnhealthy", "CoracleShardsWithoutLeader"]].concat());
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    prometheus.expect(&[]);
+}
+
+/// Its links stay open, and no replica of its shards is left to miss a leader.
+#[test]
+fn a_whole_set_that_hangs() {
+    let Some((mut cluster, _)) = watched("a_whole_set_that_hangs", 1, "") else { return };
+    let port = add_spare(&mut cluster);
+    cluster.change(&Change::Join([(2, vec![2])].into()));
+    cluster.settle();
+    wait_until_healthy(&[port]);
+    let prometheus = Prometheus::watch(&[port]);
+    prometheus.expect(&[]);
+    cluster.nodes[0].pause();
+    prometheus.expect(&[
+        "CoracleNodeUnhealthy",
+        "CoraclePeerUnreachable",
+        "CoracleShardsWithoutLeader",
+    ]);
+}
+
+/// Writes long keys or long values until the node refuses one.
+fn fill(node: &Node, key_bytes: usize, value_bytes: usize) {
+    let (mut client, value) = (node.client(), "v".repeat(value_bytes));
+    let is_refused = |number: usize| {
+        let reply =
+            client.call(&["SET", &format!("{number:key_bytes$}"), &value]).expect("a reply");
+        text(&reply).starts_with("OOM ")
+    };
+    assert!((0..10_000).any(is_refused), "it never fills up");
+}
+
+#[test]
+fn full_memory() {
+    let Some((cluster, prometheus)) = watched("full_memory", 1, "--maxmemory 64MiB") else {
+        return;
+    };
+    fill(&cluster.nodes[0], 60_000, 1);
+    prometheus.expect(&["CoracleMemoryNearlyFull"]);
+}
+
+#[test]
+fn a_full_disk() {
+    let Some((cluster, prometheus)) = watched("a_full_disk", 1, "--maxdisk 192MiB") else { return };
+    fill(&cluster.nodes[0], 8, 512 << 10);
+    prometheus.expect(&["CoracleDiskFull"]);
+}
+
+fn position(bytes: &[u8], part: &[u8]) -> Option<usize> {
+    bytes.windows(part.len()).position(|window| window == part)
+}
+
+#[test]
+fn a_damaged_value() {
+    let Some((cluster, prometheus)) = watched("a_damaged_value", 3, "--value-cache 0") else {
+        return;
+    };
+    let (node, value) = (&cluster.nodes[0], "rots".repeat(4 << 10));
+    let mut client = node.client();
+    wait_until("it is written", || {
+        client.call(&["SET", "key", &value]).expect("reply") == Reply::OK
+    });
+    assert_eq!(client.run("READONLY"), Reply::OK);
+    assert_eq!(client.run("GET key"), bulk(&value));
+    let segment = &files(node, ".seg")[0];
+    let mut at = None;
+    wait_until("it is on disk", || {
+        at = position(&fs::read(segment).expect("read")[..1 << 20], &value.as_bytes()[..64]);
+        at.is_some()
+    });
+    flip(segment, at.expect("just seen") as u64 + 100);
+    wait_until("the damage is found", || {
+        assert_eq!(client.run("GET key"), bulk(&value));
+        node.log().contains("a value is damaged")
+    });
+    prometheus.expect(&["CoracleDamageFound"]);
+}
+
+/// What a start finds is in no counter.
+#[test]
+fn a_damaged_checkpoint() {
+    let (test, flags) = ("a_damaged_checkpoint", "--checkpoint-period 1");
+    let Some((mut cluster, prometheus)) = watched(test, 3, flags) else { return };
+    let node = &mut cluster.nodes[0];
+    wait_until("there is a checkpoint", || {
+        node.client().run("SET key value");
+        !files(node, ".ckp").is_empty()
+    });
+    node.kill();
+    // In the first section (docs/checkpoint-format.md).
+    flip(&files(node, ".ckp").pop().expect("just seen"), 4096 + 8);
+    node.start();
+    prometheus.expect(&["CoracleDamageFound"]);
+}
+
+/// Flips a bit in each copy of `value` in the heap of a node, as faulty memory would.
+fn flip_in_memory(node: &Node, value: &[u8]) -> io::Result<()> {
+    const PAGE_BYTES: usize = 4096;
+    let file = |name: &str| format!("/proc/{}/{name}", node.pid());
+    let memory = File::options().read(true).write(true).open(file("mem"))?;
+    let mut page = [0; PAGE_BYTES];
+    // Writable mappings without a file (proc_pid_maps(5)).
+    for line in
+        fs::read_to_string(file("maps"))?.lines().filter(|it| it.contains(" rw-p 00000000 00:00 "))
+    {
+        let mut ends = line.split([' ', '-']).map(|it| u64::from_str_radix(it, 16).expect(line));
+        let (first, end) = (ends.next().expect(line), ends.next().expect(line));
+        for start in (first..end).step_by(PAGE_BYTES) {
+            if memory.read_exact_at(&mut page, start).is_err() || page == [0; PAGE_BYTES] {
+                continue;
+            }
+            let mut from = 0;
+            while let Some(at) = position(&page[from..], value) {
+                memory.write_all_at(&[value[0] ^ 1], start + (from + at) as u64)?;
+                from += at + value.len();
+            }
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_replica_that_differs() {
+    let (test, flags) = ("a_replica_that_differs", "--raft-check-interval 1 --raft-leaders 1");
+    let Some((cluster, prometheus)) = watched(test, 3, flags) else { return };
+    let (mut client, value) = (cluster.nodes[2].client(), "flipped-in-memory");
+    wait_until("it is written", || client.run(&format!("SET key {value}")) == Reply::OK);
+    assert_eq!(client.run("READONLY"), Reply::OK);
+    assert_eq!(client.run("GET key"), bulk(value));
+    if let Err(error) = flip_in_memory(&cluster.nodes[2], value.as_bytes()) {
+        return skip(test, &format!("cannot write to the memory of a child: {error}"));
+    }
+    // A digest covers a value as it was written.
+    client.run("APPEND key !");
+    prometheus.expect(&["CoracleReplicasDiffer"]);
+}

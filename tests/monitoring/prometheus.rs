@@ -1,0 +1,113 @@
+//! Which alerts of deploy/alerts.yml fire on what real nodes serve. `promtool` evaluates them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, Write as _};
+use std::process::Command;
+use std::time::Instant;
+
+use serde_json::{Value, json};
+
+use crate::common::http::{get, health};
+use crate::common::{Cluster, Options, PATIENCE, wait_until};
+
+/// A cluster that is not started yet, and the admin port of each node.
+pub(crate) fn prepare(options: &Options) -> (Cluster, Vec<u16>) {
+    let mut cluster = Cluster::prepare(options);
+    let ports: Vec<_> = (0..options.nodes).map(|_| cluster.free_ports().plain).collect();
+    for (node, port) in cluster.nodes.iter_mut().zip(&ports) {
+        node.set("--admin-port", &port.to_string());
+    }
+    (cluster, ports)
+}
+
+pub(crate) fn wait_until_healthy(ports: &[u16]) {
+    wait_until("all are healthy", || ports.iter().all(|&port| health(port) == "ok"));
+}
+
+/// The value of each series, with the labels that Prometheus adds.
+type Scrape = BTreeMap<String, String>;
+
+/// A Prometheus that has scraped some nodes once.
+pub(crate) struct Prometheus {
+    ports: Vec<u16>,
+    first: Scrape,
+}
+
+impl Prometheus {
+    /// Reports `test` as skipped if there is no `promtool`.
+    pub(crate) fn is_installed(test: &str) -> bool {
+        let is_installed = Command::new("promtool").arg("--version").output().is_ok();
+        if !is_installed {
+            skip(test, "promtool is not installed");
+        }
+        is_installed
+    }
+
+    pub(crate) fn watch(ports: &[u16]) -> Self {
+        Self { ports: ports.to_vec(), first: scrape(ports) }
+    }
+
+    /// Waits until exactly these alerts would fire if the nodes stayed as they are.
+    pub(crate) fn expect(&self, alerts: &[&str]) {
+        let start = Instant::now();
+        while let Err(difference) = self.evaluate(alerts) {
+            assert!(start.elapsed() < PATIENCE, "{difference}");
+        }
+    }
+
+    /// The first scrape stands for two minutes, and a new one for the six after them.
+    fn evaluate(&self, alerts: &[&str]) -> Result<(), String> {
+        let now = scrape(&self.ports);
+        let names: BTreeSet<_> = self.first.keys().chain(now.keys()).collect();
+        let series = names.into_iter().map(|name| {
+            let before = self.first.get(name).map_or("_", String::as_str);
+            let after = now.get(name).map_or_else(|| "stale".to_owned(), |it| [&**it; 7].join(" "));
+            json!({"series": name, "values": format!("{before} {before} {after}")})
+        });
+        let firing = |name| json!({"labels": format!("{{alertname=\"{name}\"}}"), "value": 1});
+        let test = json!({
+            "rule_files": [concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/alerts.yml")],
+            "tests": [{
+                "interval": "1m",
+                "input_series": series.collect::<Value>(),
+                "promql_expr_test": [{
+                    "expr": "group by (alertname) (ALERTS{alertstate=\"firing\"})",
+                    "eval_time": "8m",
+                    "exp_samples": alerts.iter().map(firing).collect::<Value>(),
+                }],
+            }],
+        });
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        // JSON is YAML too.
+        fs::write(&file, test.to_string()).expect("write");
+        let output = Command::new("promtool").args(["test", "rules"]).arg(file.path()).output();
+        let output = output.expect("run promtool");
+        let told = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(()) } else { Err(told) }
+    }
+}
+
+/// Past the capture of the test harness; the test command counts the second line.
+pub(crate) fn skip(test: &str, why: &str) {
+    let lines = format!("\n!! SKIPPED {test}: {why}\nskip {test}: {why}\n");
+    io::stdout().write_all(lines.as_bytes()).expect("write to the standard output");
+}
+
+fn scrape(ports: &[u16]) -> Scrape {
+    let mut all = Scrape::new();
+    for port in ports {
+        let target = format!("job=\"coracle\",instance=\"{port}\"");
+        let body = get(*port, "/metrics").ok().map(|response| response.body);
+        all.insert(format!("up{{{target}}}"), u8::from(body.is_some()).to_string());
+        for line in body.iter().flat_map(|it| it.lines()).filter(|line| !line.starts_with('#')) {
+            let (series, value) = line.rsplit_once(' ').expect(line);
+            let series = match series.split_once('{') {
+                Some((name, labels)) => format!("{name}{{{target},{labels}"),
+                None => format!("{series}{{{target}}}"),
+            };
+            all.insert(series, value.to_owned());
+        }
+    }
+    all
+}
