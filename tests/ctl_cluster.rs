@@ -3,10 +3,12 @@
 mod common;
 
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
 use common::client::{Client, bulk};
 use common::{CORACLE, Cluster, Options, wait_until};
+use coracle_control::{Change, Policy};
 use coracle_engine::Reply;
 use serde_json::{Value, json};
 
@@ -224,6 +226,66 @@ fn a_node_that_is_cut_off_does_not_hide_the_controller() {
     cluster.nodes[0].wait_for_configuration(1);
     ctl.run("status --wait --timeout 30", 0);
     ctl.says("node drain 1", 0, "configuration 2 is stored");
+}
+
+/// Node 1 looks for node 2 at a port where nobody listens. Both reach node 3.
+#[test]
+fn status_shows_a_broken_link() {
+    let (mut cluster, ctl) = with_spares(&Options::default(), 0);
+    cluster.nodes.iter_mut().for_each(|node| node.wait_for_configuration(1));
+    wait_until("all is well", || ctl.json("status")["unhealthy"] == 0);
+    assert_eq!(ctl.json("status")["broken_links"], json!([]));
+    cluster.nodes[0].kill();
+    let ports = [cluster.nodes[0].ports, cluster.free_ports(), cluster.nodes[2].ports];
+    cluster.nodes[0].set_node_addresses(&[ports[0].of(1), ports[1].of(2), ports[2].of(3)]);
+    cluster.nodes[0].start();
+    let ctl = Ctl(cluster.nodes[2].ports.plain);
+    wait_until("it shows", || {
+        let status = ctl.json("status");
+        status["broken_links"] == json!([[1, 2]]) && status["unhealthy"] == 5
+    });
+    ctl.says("status", 0, "the link between nodes 1 and 2 is broken");
+    ctl.says("status", 0, "3 of 3 nodes up, 4 shards, 0 moving, 4 unhealthy");
+}
+
+#[test]
+fn status_waits_for_a_cluster_that_does_not_run_yet() {
+    let mut cluster = Cluster::prepare(&Options::single());
+    let ctl = Ctl(cluster.nodes[0].ports.plain);
+    ctl.says("status --wait --timeout 1", 3, "nobody listens there");
+    let mut waiting = ctl.spawn("status --wait --timeout 60");
+    let mut told = String::new();
+    BufReader::new(waiting.stderr.as_mut().expect("a pipe")).read_line(&mut told).expect("a line");
+    assert!(told.contains("still waiting"), "{told}");
+    cluster.nodes[0].start();
+    assert!(finish(waiting, 0).contains("1 of 1 node up"));
+}
+
+/// `ctl` asks all nodes between reading a configuration and storing the next. Here the test holds
+/// the port of one, and stores another configuration meanwhile.
+#[test]
+fn a_change_is_repeated_only_after_the_clusters_own_follow_up() {
+    let (mut cluster, ctl) = with_spares(&Options::single(), 1);
+    cluster.nodes[1].kill();
+    let same = Change::Readdress { id: 2, node: cluster.configuration().nodes[&2].clone() };
+    for (line, between, code, want) in [
+        ("policy auto 900", &same, 0, "is stored"),
+        ("policy auto 800", &Change::Policy(Policy::Manual), 1, "somebody else"),
+        ("move 0 1 --expect N", &same, 1, "changed in the meantime"),
+    ] {
+        let mut listener = None;
+        wait_until("the port is free", || {
+            listener = TcpListener::bind(("127.0.0.1", cluster.nodes[1].ports.core)).ok();
+            listener.is_some()
+        });
+        let change = ctl.spawn(&line.replace('N', &cluster.configuration().number.to_string()));
+        let asked = listener.expect("just seen").accept().expect("ctl asks");
+        cluster.change(between);
+        drop(asked);
+        let text = finish(change, code);
+        assert!(text.contains(want), "{line}: {text}");
+        ctl.settle("status");
+    }
 }
 
 /// All keys are in one shard. They would fit into the node, but not into the part of one core.

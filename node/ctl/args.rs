@@ -169,10 +169,10 @@ pub(super) struct ChangeFlags {
 
 #[derive(Args, Debug)]
 pub(super) struct Waiting {
-    /// Wait until all shards have arrived and all leaving nodes are removed
+    /// Wait until all shards have arrived and have leaders, and all leaving nodes are removed
     #[arg(long, overrides_with = "wait")]
     pub(super) wait: bool,
-    /// Stop waiting after so long, with status 1; the moves go on
+    /// Stop waiting after so long, with status 1, or 3 if no node answers; the moves go on
     #[arg(long, requires = "wait", value_name = "SECONDS", value_parser = from_one)]
     pub(super) timeout: Option<u64>,
 }

@@ -3,18 +3,21 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use coracle_control::{ChangeError, Configuration};
+use coracle_control::{Change, ChangeError, Configuration};
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
 use super::args::ChangeCommand;
 use super::plan::Plan;
-use super::remote::{PAUSE, outdated};
+use super::remote::{PAUSE, outdated, without_starts};
+use super::survey::Survey;
 use super::{Remote, print, watch};
 use crate::text::ranges;
 
 /// A new node is in the configuration a moment before it opens its ports and measures its room.
 const STARTING_MAX: Duration = Duration::from_secs(2);
+/// How often a change is computed anew because the cluster has stored a configuration by itself.
+const ATTEMPTS_MAX: usize = 5;
 
 pub(super) fn run(
     remote: &mut Remote,
@@ -25,24 +28,32 @@ pub(super) fn run(
         command.into_parts().map_err(|error| Fatal::failed(error.to_string(), "", ""))?;
     let mut before = remote.known()?;
     remote.update(&mut before)?;
-    let base = before.number;
-    if let Some(expected) = flags.expect.filter(|&expected| expected != base) {
-        return Err(outdated(format!("the newest configuration is {base}, not {expected}")));
-    }
-    let next = before.changed(&change).map_err(|error| refusal(&error, &before))?;
-
     let start = Instant::now();
-    let mut plan = Plan { change: &change, survey: remote.survey_of(&before)?, next: &next };
-    while (plan.check_nodes().is_err() || !plan.knows_room()) && start.elapsed() < STARTING_MAX {
-        std::thread::sleep(PAUSE);
-        plan.survey = remote.survey_of(&before)?;
-    }
-    plan.check_nodes()?;
-    plan.check_room()?;
-
-    let is_stored = !flags.plan && before != Configuration { number: base, ..next.clone() };
+    let mut attempts_left = ATTEMPTS_MAX;
+    let (next, survey, is_stored) = loop {
+        let base = before.number;
+        if let Some(expected) = flags.expect.filter(|&expected| expected != base) {
+            return Err(outdated(format!("the newest configuration is {base}, not {expected}")));
+        }
+        let next = before.changed(&change).map_err(|error| refusal(&error, &before))?;
+        let survey = check(remote, &change, &before, &next)?;
+        let is_due = !flags.plan && before != Configuration { number: base, ..next.clone() };
+        if !is_due || remote.store(&next)? {
+            break (next, survey, is_due);
+        }
+        attempts_left -= 1;
+        before = match remote.read(next.number)? {
+            Some(other) if attempts_left > 0 && is_follow_up(&before, &other) => other,
+            _ => {
+                return Err(outdated(format!(
+                    "somebody else has stored configuration {}",
+                    base + 1
+                )));
+            }
+        };
+    };
+    let (plan, base) = (Plan { change: &change, survey, next: &next }, before.number);
     let outcome = if is_stored {
-        remote.store(&next)?;
         format!("configuration {} is stored\n", next.number)
     } else if flags.plan {
         format!("nothing was changed; to apply this plan, replace --plan by --expect {base}\n")
@@ -71,6 +82,35 @@ pub(super) fn run(
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The state of the cluster, if that allows the change.
+fn check(
+    remote: &mut Remote,
+    change: &Change,
+    before: &Configuration,
+    next: &Configuration,
+) -> Result<Survey, Fatal> {
+    let start = Instant::now();
+    let mut plan = Plan { change, survey: remote.survey_of(before)?, next };
+    while (plan.check_nodes().is_err() || !plan.knows_room()) && start.elapsed() < STARTING_MAX {
+        std::thread::sleep(PAUSE);
+        plan.survey = remote.survey_of(before)?;
+    }
+    plan.check_nodes()?;
+    plan.check_room()?;
+    Ok(plan.survey)
+}
+
+/// Whether `after` is the cluster's own bookkeeping, such as the end of a removal: it differs from
+/// `before` in nothing that an operator or the policy decides.
+pub(super) fn is_follow_up(before: &Configuration, after: &Configuration) -> bool {
+    let decided = |it: &Configuration| {
+        let it = without_starts(it.without_leaving());
+        let placement = (it.sets, it.shards, it.leaders, it.pins, it.controllers);
+        (it.nodes, it.removed, placement, it.has_manual_sets, it.policy)
+    };
+    decided(before) == decided(after)
 }
 
 fn refusal(error: &ChangeError, before: &Configuration) -> Fatal {

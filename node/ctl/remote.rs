@@ -12,7 +12,7 @@ use coracle_control::{Configuration, CoreReport, Node};
 use coracle_engine::Reply;
 use coracle_setup::fatal::{Exit, Fatal};
 
-use super::survey::{Answer, Survey};
+use super::survey::{Answer, Condition, Survey};
 use crate::client::{Client, ClientError, Timeouts, endpoint, password, refusal_fix};
 
 /// How long a cluster that has just started may take to store configuration 1.
@@ -95,26 +95,25 @@ impl Remote {
         Ok(())
     }
 
-    /// Stores a configuration, unless its number is taken. Sending it again is safe, because each
-    /// number is written once.
-    pub(super) fn store(&self, next: &Configuration) -> Result<(), Fatal> {
+    /// Stores a configuration. Returns false if another one has taken its number. Sending it again
+    /// is safe, because each number is written once.
+    pub(super) fn store(&self, next: &Configuration) -> Result<bool, Fatal> {
         let (json, number) = (next.encode(), next.number);
         for sent_before in 0..SENDS_MAX {
             let refusal = match self.client()?.call(&[b"KV.CONFIG", b"SET", &json]) {
-                Ok(Reply::Status("OK")) => return Ok(()),
+                Ok(Reply::Status("OK")) => return Ok(true),
                 Err(ClientError::Lost(_)) => None,
                 Ok(Reply::Error(text)) if text.starts_with("UNCERTAIN") => None,
-                Ok(Reply::Error(text)) if text.starts_with("OUTDATED") => Some(taken(number)),
-                Ok(Reply::Null) => Some(taken(number)),
-                other => Some(failure(other)),
+                Ok(Reply::Error(text)) if text.starts_with("OUTDATED") => Some(Ok(false)),
+                Ok(Reply::Null) => Some(Ok(false)),
+                other => Some(Err(failure(other))),
             };
             // A refusal says nothing about an earlier send.
             if let Some(refusal) = refusal.filter(|_| sent_before == 0) {
-                return Err(refusal);
+                return refusal;
             }
             if let Ok(Some(stored)) = self.read(number) {
-                let is_ours = without_starts(stored) == without_starts(next.clone());
-                return if is_ours { Ok(()) } else { Err(taken(number)) };
+                return Ok(without_starts(stored) == without_starts(next.clone()));
             }
         }
         Err(Fatal::failed(
@@ -147,16 +146,21 @@ impl Remote {
     /// Asks all nodes at the same time, so that those that hang cause one delay and not one each.
     pub(super) fn survey_of(&mut self, configuration: &Configuration) -> Result<Survey, Fatal> {
         let password = self.password()?;
-        let ask = |id, node| -> Answer {
-            (0..configuration.cores).map(|core| report(id, node, core, password.clone())).collect()
+        let ask = |id, node| -> (Answer, Condition) {
+            let mut condition = Condition::default();
+            let report = |core| report(id, node, core, password.clone(), &mut condition);
+            ((0..configuration.cores).map(report).collect(), condition)
         };
-        let answers: BTreeMap<u32, Answer> = thread::scope(|scope| {
+        let (answers, mut conditions): (BTreeMap<_, _>, BTreeMap<_, _>) = thread::scope(|scope| {
             let nodes = configuration.nodes.iter();
             let asked: Vec<_> =
                 nodes.map(|(&id, node)| (id, scope.spawn(move || ask(id, node)))).collect();
-            asked.into_iter().map(|(id, asked)| (id, asked.join().expect("it only asks"))).collect()
+            let told = asked.into_iter().map(|(id, it)| (id, it.join().expect("it only asks")));
+            told.map(|(id, (answer, condition))| ((id, answer), (id, condition))).unzip()
         });
-        let survey = Survey::new(configuration.clone(), answers);
+        let mut survey = Survey::new(configuration.clone(), answers);
+        conditions.retain(|&id, _| survey.is_up(id));
+        survey.conditions = conditions;
         let mut live: Vec<_> =
             configuration.nodes.iter().filter(|it| survey.is_up(*it.0)).collect();
         let leader = survey.leader(survey.controller()).map(|leader| leader.node);
@@ -188,18 +192,25 @@ impl Remote {
 
 const SAME_VERSION: &str = "use the same version of coracle for ctl and all nodes";
 
+/// The report of one core. What it says of its node is added to `condition`.
 fn report(
     id: u32,
     node: &Node,
     core: u16,
     password: Option<Vec<u8>>,
+    condition: &mut Condition,
 ) -> Result<CoreReport, String> {
     let at = endpoint(&node.host, node.core_port.saturating_add(core));
     let timeouts = Timeouts { connect: REPORT_MAX, reply: REPORT_MAX, retry: Duration::ZERO };
     let mut client = Client::new(vec![at.clone()], password).with_timeouts(timeouts);
     match client.call(&[b"KV.STATUS"]) {
         Ok(Reply::Bulk(json)) => match serde_json::from_slice::<CoreReport>(&json) {
-            Ok(report) if report.node == id => Ok(report),
+            Ok(report) if report.node == id => {
+                if let Ok(Reply::Bulk(info)) = client.call(&[b"INFO", b"cluster"]) {
+                    condition.read(&String::from_utf8_lossy(&info));
+                }
+                Ok(report)
+            }
             Ok(report) => Err(format!("{at}: node {} answers there", report.node)),
             Err(error) => Err(format!("{at}: {error}")),
         },
@@ -208,7 +219,7 @@ fn report(
 }
 
 /// The node that stores a configuration fills in the newest starts that it knows.
-fn without_starts(mut configuration: Configuration) -> Configuration {
+pub(super) fn without_starts(mut configuration: Configuration) -> Configuration {
     configuration.nodes.values_mut().for_each(|node| node.start = None);
     configuration
 }
@@ -221,8 +232,9 @@ fn not_ready() -> Fatal {
     )
 }
 
-fn taken(number: u64) -> Fatal {
-    outdated(format!("somebody else has stored configuration {number}"))
+/// Whether an error is one that a cluster gives while it starts.
+pub(super) fn may_be_starting(error: &Fatal) -> bool {
+    error.exit == Exit::Unreachable || *error == not_ready()
 }
 
 pub(super) fn outdated(cause: String) -> Fatal {

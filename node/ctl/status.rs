@@ -1,13 +1,13 @@
 //! The state of a cluster as text or JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use coracle_control::{NodeState, Resources};
 use serde::Serialize;
 
 use super::rates::{Rates, Speed};
-use super::survey::{Shard, Survey};
+use super::survey::{Condition, Shard, Survey};
 use crate::client::endpoint;
 use crate::text::{counted, duration, line, named, ranges, size, table, word};
 
@@ -26,6 +26,7 @@ pub(super) struct Status {
     #[serde(flatten)]
     speed: Speed,
     nodes: BTreeMap<u32, NodeStatus>,
+    broken_links: BTreeSet<[u32; 2]>,
     shards: Vec<ShardStatus>,
     controller: ShardStatus,
 }
@@ -36,6 +37,8 @@ struct NodeStatus {
     up: bool,
     /// Why it counts as down.
     error: Option<String>,
+    #[serde(flatten)]
+    condition: Condition,
     state: NodeState,
     config: Option<u64>,
     replicas: usize,
@@ -79,6 +82,7 @@ impl Status {
             remaining_bytes,
             speed: rates.speed(None),
             nodes,
+            broken_links: survey.broken_links(),
             shards,
             controller,
         }
@@ -92,27 +96,39 @@ impl Status {
     /// Why it is not settled, in one or more lines.
     pub(super) fn delay(&self) -> String {
         let leaving = self.nodes.values().filter(|node| node.state == NodeState::Leaving).count();
-        let (shards, nodes) = (counted(self.moving, "shard"), counted(leaving, "node"));
+        let shards = counted(self.count(|it| it.phase.is_some()), "shard");
+        let controller =
+            if self.controller.facts.phase.is_some() { " and the controller" } else { "" };
+        let nodes = counted(leaving, "node");
         let doubt = if self.confirmed { "" } else { ", and the controller does not answer" };
-        format!("{shards} moving, {nodes} leaving{doubt}\n{}", self.problems())
+        format!("{shards}{controller} moving, {nodes} leaving{doubt}\n{}", self.problems())
             .trim_end()
             .to_owned()
     }
 
+    /// The text counts shards only, and has a line for the controller.
+    fn count(&self, is_meant: fn(&Shard) -> bool) -> usize {
+        self.shards.iter().filter(|shard| is_meant(&shard.facts)).count()
+    }
+
     fn summary(&self) -> String {
-        let Self { config, moving, unhealthy, .. } = self;
+        let config = self.config;
+        let moving = self.count(|it| it.phase.is_some());
+        let unhealthy = self.count(|it| !it.problems.is_empty());
         let up = self.nodes.values().filter(|node| node.up).count();
         let (nodes, shards) =
             (counted(self.nodes.len(), "node"), counted(self.shards.len(), "shard"));
         let counts =
             format!("{up} of {nodes} up, {shards}, {moving} moving, {unhealthy} unhealthy");
-        let Shard { leader, voters, .. } = &self.controller.facts;
+        let Shard { leader, voters, phase, problems, .. } = &self.controller.facts;
         let controller = match leader.filter(|_| self.confirmed) {
             Some(leader) => format!("{}, led by node {leader}", named("node", voters)),
             None => "no answer, so there may be a newer configuration".to_owned(),
         };
+        let moves = if phase.is_some() { ", moving" } else { "" };
+        let ails = if problems.is_empty() { "" } else { ", unhealthy" };
         line(&format!("configuration {config}: {counts}"))
-            + &line(&format!("controller: {controller}"))
+            + &line(&format!("controller: {controller}{moves}{ails}"))
     }
 
     fn nodes(&self) -> String {
@@ -129,6 +145,12 @@ impl Status {
         let mut text = String::new();
         for (id, node) in &self.nodes {
             text.extend(node.error.iter().map(|why| line(&format!("node {id} is down: {why}"))));
+            let health = node.condition.health.iter().filter(|&health| health != "ok");
+            text.extend(health.map(|health| line(&format!("node {id} is not ready: {health}"))));
+        }
+        for [a, b] in &self.broken_links {
+            text +=
+                &line(&format!("the link between nodes {a} and {b} is broken; their logs say why"));
         }
         let mut by_reason = BTreeMap::<&[String], Vec<u32>>::new();
         for ShardStatus { facts, .. } in &self.shards {
@@ -177,6 +199,7 @@ impl NodeStatus {
             address: endpoint(&node.host, node.plain_port),
             up: survey.is_up(id),
             error: survey.answers[&id].as_ref().err().cloned(),
+            condition: survey.conditions.get(&id).cloned().unwrap_or_default(),
             state: node.state,
             config: survey.followed_by(id),
             replicas: shards.clone().filter(|&shard| survey.holds(id, shard)).count(),

@@ -1,6 +1,6 @@
 //! What the reports of all cores say about each shard, measured against a configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_control::{Configuration, CoreReport, Obstacle, Resources, ShardReport};
 use serde::Serialize;
@@ -14,7 +14,32 @@ pub(super) struct Survey {
     /// The controller has said that there is no newer configuration.
     pub(super) is_confirmed: bool,
     pub(super) answers: BTreeMap<u32, Answer>,
+    /// Of the nodes that are up.
+    pub(super) conditions: BTreeMap<u32, Condition>,
     leaders: BTreeMap<u32, Leader>,
+}
+
+/// What a node says of itself in `INFO cluster`.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct Condition {
+    /// The state that its `/health` names. Older versions do not tell it.
+    pub(super) health: Option<String>,
+    /// The nodes that one of its cores does not reach.
+    pub(super) unreachable: BTreeSet<u32>,
+}
+
+impl Condition {
+    /// Adds what one core says.
+    pub(super) fn read(&mut self, info: &str) {
+        for (name, value) in info.lines().filter_map(|line| line.split_once(':')) {
+            if name == "coracle_health" {
+                self.health = Some(value.to_owned());
+            } else if value.split(',').any(|field| field == "reachable=0") {
+                let id = name.strip_prefix("coracle_node").and_then(|id| id.parse::<u32>().ok());
+                self.unreachable.extend(id);
+            }
+        }
+    }
 }
 
 pub(super) struct Leader {
@@ -63,7 +88,7 @@ impl Survey {
                 }
             }
         }
-        Self { configuration, is_confirmed: false, answers, leaders }
+        Self { configuration, is_confirmed: false, answers, conditions: BTreeMap::new(), leaders }
     }
 
     pub(super) const fn controller(&self) -> u32 {
@@ -100,6 +125,18 @@ impl Survey {
 
     pub(super) fn has_majority(&self, ids: &[u32]) -> bool {
         2 * ids.iter().filter(|&&id| self.is_up(id)).count() > ids.len()
+    }
+
+    /// The pairs of nodes that are both up, and of which one does not reach the other.
+    pub(super) fn broken_links(&self) -> BTreeSet<[u32; 2]> {
+        let links = self.conditions.iter().flat_map(|(&from, condition)| {
+            condition.unreachable.iter().map(move |&to| [from.min(to), from.max(to)])
+        });
+        links.filter(|ends| ends.iter().all(|&id| self.is_up(id))).collect()
+    }
+
+    fn is_catching_up(&self, id: u32) -> bool {
+        self.conditions.get(&id).is_some_and(|it| it.health.as_deref() == Some("catching_up"))
     }
 
     pub(super) fn holds(&self, id: u32, shard: u32) -> bool {
@@ -170,7 +207,7 @@ impl Survey {
                 .map(|id| format!("node {id} is down"))
                 .collect()
         };
-        let Some(Leader { report, .. }) = self.leader(shard) else {
+        let Some(Leader { node: leader, report, .. }) = self.leader(shard) else {
             let why = if self.has_majority(target) { "no leader" } else { "no majority" };
             return [vec![why.to_owned()], down(target)].concat();
         };
@@ -179,6 +216,17 @@ impl Survey {
         let rebuilt =
             report.voters.iter().filter(|&&id| !report.is_moving && self.is_filling(id, shard));
         problems.extend(rebuilt.map(|id| format!("node {id} is rebuilding its replica")));
+        let behind = report
+            .voters
+            .iter()
+            .filter(|&&id| self.is_catching_up(id) && !self.is_filling(id, shard));
+        problems.extend(behind.map(|id| format!("node {id} is catching up")));
+        // Every node forwards commands to the leader, and any voter may be the next one.
+        let is_needed = |ends: &[u32; 2]| {
+            ends.contains(leader) || ends.iter().all(|id| report.voters.contains(id))
+        };
+        let broken = self.broken_links().into_iter().filter(is_needed);
+        problems.extend(broken.map(|[a, b]| format!("no link between nodes {a} and {b}")));
         let diverged = report.diverged.iter();
         problems.extend(diverged.map(|id| format!("node {id} differs from the majority")));
         for (id, obstacle) in &report.obstacles {

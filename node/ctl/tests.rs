@@ -10,6 +10,7 @@ use coracle_net::resp::ReplyReader;
 use serde_json::json;
 
 use super::Remote;
+use super::change::is_follow_up;
 use super::plan::Plan;
 use super::rates::Rates;
 use super::status::Status;
@@ -105,6 +106,44 @@ fn unhealthy_shards_have_a_reason() {
     }
 }
 
+/// A link matters to a shard if it leads to its leader, or joins two of its voters.
+#[test]
+fn broken_links_and_nodes_that_are_behind_make_shards_unhealthy() {
+    let cut = |id: u32| format!("coracle_node{id}:host=h,port=1,reachable=0\r\n");
+    for (id, info, want) in [
+        (4, cut(1), "no link between nodes 1 and 4"),
+        (3, cut(2), "no link between nodes 2 and 3"),
+        (4, cut(2), ""),
+        (2, "coracle_health:catching_up\r\n".to_owned(), "node 2 is catching up"),
+        (4, "coracle_health:catching_up\r\n".to_owned(), ""),
+    ] {
+        let mut survey = survey(before(), |_| {});
+        survey.conditions.entry(id).or_default().read(&info);
+        assert_eq!(survey.shard(0).problems.join(", "), want, "node {id}: {info}");
+    }
+}
+
+#[test]
+fn the_text_does_not_count_the_controller_as_a_shard() {
+    let status = Status::of(&survey(before(), |it| it[1].node = 0), &mut Rates::default());
+    let text = status.text();
+    assert!(text.contains("1 shard, 0 moving, 1 unhealthy\n"), "{text}");
+    assert!(text.lines().nth(1).is_some_and(|line| line.ends_with(", unhealthy")), "{text}");
+    assert_eq!(json!(status)["unhealthy"], 2);
+}
+
+#[test]
+fn only_bookkeeping_is_a_follow_up() {
+    let mut restarted = before();
+    restarted.nodes.get_mut(&1).expect("known").start = Some(Start { disk: 1, count: 2, nonce: 3 });
+    assert!(is_follow_up(&before(), &restarted));
+    assert!(is_follow_up(&next(), &next().without_leaving()));
+    let auto = Change::Policy(coracle_control::Policy::Auto { timeout_seconds: 9 });
+    for change in [REPLACE, Change::Remove(vec![4]), Change::Move { shard: 0, set: 1 }, auto] {
+        assert!(!is_follow_up(&before(), &before().changed(&change).expect("valid")), "{change:?}");
+    }
+}
+
 #[test]
 fn a_plan_needs_live_nodes_with_room() {
     let cases: [(Edit, &str); 6] = [
@@ -147,16 +186,17 @@ fn an_uncertain_store_is_resolved_by_reading_its_number() {
     let (ours, theirs) = (&*bulk(ours), &*bulk(before().without_leaving()));
     let (uncertain, nil, lost) = ("-UNCERTAIN no leader\r\n", "$-1\r\n", "");
     for (replies, want) in [
-        (vec![nil], "changed in the meantime"),
-        (vec!["-OUTDATED taken\r\n"], "changed in the meantime"),
+        (vec![nil], "taken"),
+        (vec!["-OUTDATED taken\r\n"], "taken"),
         (vec![uncertain, ours], "success"),
-        (vec![lost, theirs], "changed in the meantime"),
+        (vec![lost, theirs], "taken"),
         (vec![uncertain, nil, "+OK\r\n"], "success"),
         (vec![uncertain, nil, nil, ours], "success"),
         ([uncertain, nil].repeat(4), "not known"),
     ] {
         let stored = scripted(replies.iter().map(|&it| it.to_owned()).collect()).store(&next());
-        let got = stored.map_or_else(|error| error.what, |()| "success".to_owned());
+        let word = |is_ours| if is_ours { "success" } else { "taken" }.to_owned();
+        let got = stored.map_or_else(|error| error.what, word);
         assert!(got.contains(want), "{replies:?}: {got}");
     }
 }

@@ -7,16 +7,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use coracle_setup::fatal::Fatal;
+use coracle_setup::output;
 use serde_json::json;
 
 use super::args::StatusArgs;
 use super::rates::Rates;
-use super::remote::PAUSE;
+use super::remote::{PAUSE, may_be_starting};
 use super::status::Status;
 use super::{Remote, print};
+use crate::cli::style::say;
 
 /// Time between two frames of `--watch`, and between the two looks that a rate needs.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// How long `--wait` waits for a cluster that does not answer before it says so.
+const QUIET_MAX: Duration = Duration::from_secs(3);
 
 /// A view is open. It is global because signals are.
 static IS_WATCHING: AtomicBool = AtomicBool::new(false);
@@ -69,17 +73,34 @@ fn watch(remote: &mut Remote, json: bool) -> Result<ExitCode, Fatal> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Waits until the cluster has settled. A terminal shows the moves meanwhile.
+/// Waits until the cluster has settled. It need not run yet. A terminal shows the moves meanwhile.
 pub(super) fn wait(remote: &mut Remote, seconds: Option<u64>, json: bool) -> Result<Status, Fatal> {
     let (mut view, mut rates, start) = (View::open(json), Rates::default(), Instant::now());
+    let is_over = |view: &View| {
+        !view.is_open() || seconds.is_some_and(|most| start.elapsed().as_secs() >= most)
+    };
+    let mut has_told = false;
     loop {
-        let status = Status::of(&remote.survey()?, &mut rates);
+        let status = match remote.survey() {
+            Ok(survey) => Status::of(&survey, &mut rates),
+            Err(error) if may_be_starting(&error) && !is_over(&view) => {
+                // A wrong address must not look like a slow start.
+                if !has_told && start.elapsed() >= QUIET_MAX {
+                    has_told = true;
+                    view.draw("");
+                    say(&format!("warning: still waiting; {}: {}", error.what, error.cause));
+                }
+                thread::sleep(PAUSE);
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
         if status.settled {
             view.draw("");
             return Ok(status);
         }
         view.draw(&status.text());
-        if !view.is_open() || seconds.is_some_and(|most| start.elapsed().as_secs() >= most) {
+        if is_over(&view) {
             return Err(Fatal::failed(
                 format!("configuration {} has not taken full effect yet", status.config),
                 status.delay(),
@@ -115,7 +136,8 @@ impl View {
         let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_row > 2);
         let (rows, columns): (usize, usize) =
             size.map_or((24, 80), |size| (size.ws_row.into(), size.ws_col.into()));
-        let mut lines: Vec<String> = frame.lines().map(str::to_owned).collect();
+        let escaped = |line: &str| output::one_line(line.as_bytes()).into_owned();
+        let mut lines: Vec<String> = frame.lines().map(escaped).collect();
         if lines.len() >= rows {
             let hidden = lines.drain(rows - 2..).len();
             lines.push(format!("and {hidden} more lines"));
@@ -123,7 +145,7 @@ impl View {
         let mut text = "\x1b[A".repeat(self.lines) + "\r\x1b[J";
         text.extend(lines.iter().map(|line| format!("{line:.columns$}\n")));
         self.lines = lines.len();
-        print(&text);
+        output::print(text.as_bytes());
     }
 }
 
