@@ -21,7 +21,7 @@ use coracle_engine::command::{SPECS, Scope, lookup};
 
 use crate::client::{Client, ClientError, endpoint, is_retryable, password, refusal_fix};
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_setup::output::print;
+use coracle_setup::output::{print, printable};
 
 pub(crate) use prompt::{Label, Mood, News, Shell, prompt};
 
@@ -163,55 +163,37 @@ struct Answer {
 fn execute(client: &mut Client, words: &[Vec<u8>]) -> Result<Answer, ClientError> {
     let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let reply = client.call(&args)?;
-    let reply = if io::stdout().is_terminal() { readable(plain(&args, reply)) } else { reply };
-    Ok(Answer { text: render(&args, reply) })
+    let text = match io::stdout().is_terminal() {
+        true => render_for_terminal(&args, reply),
+        false => render(&args, reply),
+    };
+    Ok(Answer { text })
 }
 
-/// Text about the node itself, such as `INFO`, with the line ends of a terminal. In stored values a
-/// carriage return is a character like others.
-fn plain(args: &[&[u8]], reply: Reply) -> Reply {
-    let spec = args.first().and_then(|name| lookup(name));
-    match reply {
-        Reply::Bulk(text) if spec.is_some_and(|spec| spec.scope == Scope::Node) => {
-            let ends_line = |at: usize| text[at..].starts_with(b"\r\n");
-            let kept = (0..text.len()).filter(|&at| !ends_line(at)).map(|at| text[at]);
-            Reply::Bulk(kept.collect())
-        }
-        other => other,
+/// As [`render`]. Scripts can put stored values into any type of reply, so the whole is escaped.
+fn render_for_terminal(args: &[&[u8]], reply: Reply) -> Result<Vec<u8>, String> {
+    let mut text = render(args, with_nil(reply))?;
+    // Text about the node itself, such as `INFO`, gets the line ends of a terminal. In stored
+    // values a carriage return is a character like others.
+    if args.first().and_then(|name| lookup(name)).is_some_and(|spec| spec.scope == Scope::Node) {
+        let kept = (0..text.len()).filter(|&at| !text[at..].starts_with(b"\r\n"));
+        text = kept.map(|at| text[at]).collect();
     }
+    Ok(printable(&text).into_owned().into_bytes())
 }
 
-/// The same reply for a terminal: stored values must not control it.
-fn readable(reply: Reply) -> Reply {
-    let all = |items: Vec<Reply>| items.into_iter().map(readable).collect();
+/// The same reply, in which what is missing can be seen.
+fn with_nil(reply: Reply) -> Reply {
+    let all = |items: Vec<Reply>| items.into_iter().map(with_nil).collect();
     match reply {
         Reply::Null => Reply::Status("(nil)"),
-        Reply::Bulk(bytes) => Reply::Bulk(escaped(&bytes)),
-        Reply::Value(slice) => Reply::Bulk(escaped(slice.bytes())),
         Reply::Array(items) => Reply::Array(all(items)),
         Reply::Set(items) => Reply::Set(all(items)),
         Reply::Map(pairs) => {
-            Reply::Map(pairs.into_iter().map(|(k, v)| (readable(k), readable(v))).collect())
+            Reply::Map(pairs.into_iter().map(|(k, v)| (with_nil(k), with_nil(v))).collect())
         }
         other => other,
     }
-}
-
-/// Writes control characters other than line ends and tabs, and bytes that are not UTF-8, as
-/// `\x1b`.
-fn escaped(bytes: &[u8]) -> Vec<u8> {
-    let mut text = Vec::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            if c.is_control() && !matches!(c, '\n' | '\t') {
-                text.extend(format!("\\x{:02x}", u32::from(c)).bytes());
-            } else {
-                text.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-            }
-        }
-        text.extend(chunk.invalid().iter().flat_map(|byte| format!("\\x{byte:02x}").into_bytes()));
-    }
-    text
 }
 
 /// A reply as text with a line end, or the error it is.
@@ -329,16 +311,19 @@ mod tests {
     /// Stored values never reach the terminal as control sequences.
     #[test]
     fn a_terminal_shows_what_is_there() {
-        let cases: &[(&[u8], &str)] = &[
-            ("wörter\t1\n2".as_bytes(), "wörter\t1\n2"),
-            (b"\x1b]0;title\x07", "\\x1b]0;title\\x07"),
-            (b"a\xff\x00\xc2\x9b", "a\\xff\\x00\\x9b"),
+        let title = || "\x1b]0;t\x07".to_owned();
+        let shown = "\\x1b]0;t\\x07\n";
+        let cases = [
+            ("GET", bulk(&title()), shown),
+            ("EVAL", Reply::OwnedStatus(title()), shown),
+            ("EVAL", Reply::Verbatim(title()), shown),
+            ("EXEC", Reply::Array(vec![Reply::Error(title())]), shown),
+            ("MGET", Reply::Array(vec![Reply::Null, bulk("\r")]), "(nil)\n\\x0d\n"),
+            ("INFO", Reply::Verbatim("a\r\nb\r\n".to_owned()), "a\nb\n"),
         ];
-        for (bytes, want) in cases {
-            assert_eq!(String::from_utf8(escaped(bytes)).expect("UTF-8"), *want);
+        for (name, reply, want) in cases {
+            assert_eq!(render_for_terminal(&[name.as_bytes()], reply), Ok(want.into()), "{name}");
         }
-        let pair = Reply::Array(vec![Reply::Null, bulk("\r")]);
-        assert_eq!(render(&[b"MGET"], readable(pair)), Ok(b"(nil)\n\\x0d\n".to_vec()));
     }
 
     /// Host and port win over the list; the defaults are those of redis-cli.

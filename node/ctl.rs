@@ -27,6 +27,7 @@ use std::process::ExitCode;
 
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::output;
+use coracle_text::printable_json;
 
 use args::{Command, WalCommand};
 pub(crate) use args::{CtlArgs, with_lower_case};
@@ -61,9 +62,9 @@ fn execute(command: Command, remote: &mut Remote, json: bool) -> Result<ExitCode
     }
 }
 
-/// See [`output::print`].
+/// As [`output::print`], for text or JSON that quotes settings, files and nodes.
 fn print(text: &str) -> bool {
-    output::print(text.as_bytes())
+    output::print(printable_json(text).as_bytes())
 }
 
 /// Bytes for people to read: what is not printable ASCII is escaped.

@@ -93,10 +93,11 @@ pub fn run() -> ExitCode {
         let rest = words.split_off(2);
         words.extend(ctl::with_lower_case(rest));
     }
-    let matches = Cli::command().get_matches_from(words);
-    let cli = match Cli::from_arg_matches(&matches) {
-        Ok(cli) => cli,
-        Err(error) => error.exit(),
+    let matches = Cli::command().try_get_matches_from(&words);
+    let (cli, matches) = match matches.and_then(|it| Ok((Cli::from_arg_matches(&it)?, it))) {
+        Ok(parsed) => parsed,
+        Err(error) if cli::style::print_usage(&error, &words) => return ExitCode::SUCCESS,
+        Err(_) => return fatal::Exit::Usage.into(),
     };
     // The flags belong to the deepest subcommand.
     let mut deepest = &matches;
@@ -123,6 +124,7 @@ pub fn run() -> ExitCode {
             load(check.flags).map(|config| {
                 output::print(config.describe().as_bytes());
                 for warning in misspelt().iter().chain(&config.warnings) {
+                    let warning = output::one_line(warning.as_bytes());
                     output::print(format!("# warning: {warning}\n").as_bytes());
                 }
                 ExitCode::SUCCESS

@@ -1,4 +1,7 @@
-//! Pieces of text output that fit a terminal of 80 columns.
+//! Pieces of text output that fit a terminal of 80 columns. Lines and tables escape control
+//! characters.
+
+use coracle_text::one_line;
 
 const COLUMNS: usize = 80;
 
@@ -49,11 +52,12 @@ pub(crate) fn word(variant: impl std::fmt::Debug) -> String {
 
 /// A line with its end, broken after spaces or commas. What follows a break is indented.
 pub(crate) fn line(text: &str) -> String {
-    wrapped(text, 4)
+    wrapped(&one_line(text.as_bytes()), 4)
 }
 
 /// Aligned columns. The last one may take several lines.
 pub(crate) fn table<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>) -> String {
+    rows.iter_mut().flatten().for_each(|cell| *cell = one_line(cell.as_bytes()).into_owned());
     rows.insert(0, header.map(str::to_owned));
     let width = |at: usize| rows.iter().map(|row| row[at].chars().count() + 2).max().unwrap_or(0);
     let widths: Vec<usize> = (0..N - 1).map(width).collect();

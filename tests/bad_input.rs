@@ -2,6 +2,8 @@
 //! clients unaffected, the process alive.
 
 mod common;
+#[path = "bad_input/text.rs"]
+mod text;
 
 use std::collections::VecDeque;
 use std::fs;

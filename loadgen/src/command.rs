@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 
 use anyhow::Context;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use coracle_text::{has_unprintable_input, printable};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
@@ -57,11 +58,17 @@ enum Other {
 /// `program` is what the user typed before `args`, such as `coracle load`; help and errors show
 /// it. `args` does not include it. A load installs handlers for SIGINT and SIGTERM, which stay.
 pub fn main(program: &str, args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let line = match parse(program, args) {
+    let args: Vec<_> = args.into_iter().collect();
+    let line = match parse(program, args.clone()) {
         Ok(line) => line,
         Err(error) => {
             // Help and the version arrive here too. A closed stream changes no exit code.
-            let _ = error.print();
+            let _ = match (has_unprintable_input(&args), error.use_stderr()) {
+                (false, _) => error.print(),
+                // The colours of clap cannot be told from escape sequences in what it quotes.
+                (true, true) => print(io::stderr(), &error.render().to_string()),
+                (true, false) => print(io::stdout(), &error.render().to_string()),
+            };
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
@@ -70,16 +77,21 @@ pub fn main(program: &str, args: impl IntoIterator<Item = OsString>) -> ExitCode
         None => load(line.options),
     };
     match result {
-        Ok((text, code)) => match io::stdout().write_all(text.as_bytes()) {
+        Ok((text, code)) => match print(io::stdout(), &text) {
             Ok(()) => ExitCode::from(code),
             Err(_) => ExitCode::from(1),
         },
         Err(error) => {
             // Nothing is left to tell a closed stderr to.
-            let _ = writeln!(io::stderr(), "error: {error:#}");
+            let _ = print(io::stderr(), &format!("error: {error:#}\n"));
             ExitCode::from(exit_code(&error))
         }
     }
+}
+
+/// Servers and files supply some of the text, and must not control the terminal.
+fn print(mut stream: impl Write, text: &str) -> io::Result<()> {
+    stream.write_all(printable(text.as_bytes()).as_bytes())
 }
 
 fn parse(program: &str, args: impl IntoIterator<Item = OsString>) -> Result<Line, clap::Error> {

@@ -45,6 +45,7 @@ pub fn run(options: Options, stop: Arc<AtomicBool>) -> anyhow::Result<Report> {
     let (answering, silent) = client::greet(&report.options)?;
     report.options.endpoints = answering;
     for Unreachable(why) in silent {
+        let why = coracle_text::one_line(why.as_bytes());
         // Said at once: the report may be hours away. A closed stderr changes nothing.
         let _ = writeln!(io::stderr(), "warning: going on without {why}");
     }

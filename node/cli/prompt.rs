@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use console::Style;
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_text::{decoded, lookalike};
+use coracle_text::{decoded, lookalike, one_line};
 use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
@@ -56,7 +56,7 @@ impl Label {
             Mood::Degraded => Style::new().yellow(),
             Mood::Failing => Style::new().red(),
         };
-        let text = format!("{}>", self.text);
+        let text = format!("{}>", one_line(self.text.as_bytes()));
         (format!("{text} "), format!("{} ", style.bold().apply_to(&text)))
     }
 }

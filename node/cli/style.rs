@@ -1,11 +1,13 @@
 //! Messages for people. On a terminal they fit 80 columns, and have colour unless `NO_COLOR` or
-//! `TERM` forbids it. In a pipe they are left as they are, one line each.
+//! `TERM` forbids it. In a pipe they are one line each. Control characters are always escaped.
 
+use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use console::Style;
 use coracle_setup::fatal::Fatal;
+use coracle_text::{has_unprintable_input, one_line, printable};
 
 use crate::text;
 
@@ -13,7 +15,7 @@ const COMMAND: Style = Style::new().cyan();
 
 /// A command to type, for stdout.
 pub(crate) fn command(text: &str) -> String {
-    COMMAND.apply_to(text).to_string()
+    COMMAND.apply_to(one_line(text.as_bytes())).to_string()
 }
 
 /// A heading, for stdout.
@@ -37,8 +39,22 @@ pub(crate) fn report(fatal: &Fatal) -> ExitCode {
     fatal.exit.into()
 }
 
+/// Prints help or a usage error for the command line `words`. Returns whether it was help.
+pub(crate) fn print_usage(error: &clap::Error, words: &[OsString]) -> bool {
+    // The colours of clap cannot be told from escape sequences in what it quotes.
+    let escaped = has_unprintable_input(words).then(|| error.render().to_string());
+    // A closed stream changes nothing.
+    let _ = match escaped.as_ref().map(|text| printable(text.as_bytes())) {
+        Some(text) if error.use_stderr() => io::stderr().write_all(text.as_bytes()),
+        Some(text) => io::stdout().write_all(text.as_bytes()),
+        None => error.print(),
+    };
+    !error.use_stderr()
+}
+
 /// Lines for stderr, with their ends. Labels such as `error:` and commands in backticks stand out.
 pub(super) fn message(text: &str) -> String {
+    let text = printable(text.as_bytes());
     let is_terminal = io::stderr().is_terminal();
     let fitted = |line: &str| if is_terminal { text::line(line) } else { format!("{line}\n") };
     let labelled: String = text.split('\n').map(|line| with_label(&fitted(line))).collect();

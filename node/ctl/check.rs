@@ -78,7 +78,11 @@ pub(super) fn run(target: &Target) -> Result<ExitCode, Fatal> {
     memory(&dir, &mut findings);
     let facts = logs.iter().map(|log| look(log, Some(&dir), &mut findings)).collect();
     if !target.json {
-        print(&format!("node {} of cluster {}\n", dir.node, dir.cluster));
+        print(&format!(
+            "node {} of cluster {}\n",
+            dir.node,
+            coracle_text::one_line(dir.cluster.as_bytes())
+        ));
     }
     Ok(show(target, facts, &findings, true))
 }

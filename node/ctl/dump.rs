@@ -256,7 +256,7 @@ fn json_line(
 fn eprint_line(text: &str) {
     use std::io::Write as _;
     // A closed stderr must not end a dump.
-    let _ = writeln!(std::io::stderr(), "{text}");
+    let _ = writeln!(std::io::stderr(), "{}", coracle_text::printable(text.as_bytes()));
 }
 
 #[cfg(test)]

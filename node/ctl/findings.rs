@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use coracle_setup::fatal::Exit;
+use coracle_text::one_line;
 
 /// Number of findings that are kept; more are only counted.
 const KEPT_MAX: usize = 1000;
@@ -109,7 +110,8 @@ impl Findings {
                 _ => String::new(),
             };
             let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
-            text += &format!("  {} {kind}{origin}{detail}\n", severity.label());
+            let line = format!("  {} {kind}{origin}{detail}", severity.label());
+            text += &format!("{}\n", one_line(line.as_bytes()));
         }
         if self.dropped > 0 {
             text += &format!("  … and {} more\n", self.dropped);

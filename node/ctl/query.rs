@@ -1,7 +1,6 @@
 //! `coracle ctl query`: one configuration.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use coracle_control::{Configuration, Node, Policy};
@@ -9,6 +8,7 @@ use coracle_setup::fatal::Fatal;
 use serde_json::{Value, json};
 
 use super::{Remote, print};
+use crate::cli::style::say;
 use crate::client::endpoint;
 use crate::text::{counted, ids, line, named, ranges, table, word};
 
@@ -25,7 +25,7 @@ pub(super) fn run(remote: &mut Remote, number: Option<i64>, json: bool) -> Resul
         }
         None => {
             if let Err(error) = remote.update(&mut configuration) {
-                let _ = writeln!(io::stderr(), "warning: {}; this is one node's copy", error.what);
+                say(&format!("warning: {}; this is one node's copy", error.what));
             }
         }
     }

@@ -60,10 +60,11 @@ impl Shell for Console {
     }
 
     fn execute(&mut self, words: &[Vec<u8>]) -> bool {
-        match self.parse_and_execute(words.iter().cloned().map(OsString::from_vec).collect()) {
+        let words: Vec<_> = words.iter().cloned().map(OsString::from_vec).collect();
+        match self.parse_and_execute(words.clone()) {
             Ok(status) => status == ExitCode::SUCCESS,
-            // Help comes as an error too, but one for stdout.
-            Err(error) => error.print().is_ok() && !error.use_stderr(),
+            // Help comes as an error too.
+            Err(error) => style::print_usage(&error, &words),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use clap::Args;
 use coracle_loadgen::{Options, UsageError, sustainable_rate};
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_setup::output::print;
+use coracle_setup::output::{print, printable};
 
 use super::cluster::Supplies;
 use crate::cli::style::say;
@@ -108,7 +108,7 @@ impl LoadArgs {
         }
         let report = coracle_loadgen::run(options, Arc::clone(stop))
             .map_err(|error| failure(error.is::<UsageError>(), format!("{error:#}")))?;
-        print(format!("{report}\n").as_bytes());
+        print(printable(format!("{report}\n").as_bytes()).as_bytes());
         Ok(ExitCode::from(report.exit_code()))
     }
 }

@@ -11,6 +11,8 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use coracle_text::{one_line, printable};
+
 /// Status of a process that ended for a known reason. The numbers never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
@@ -142,12 +144,13 @@ impl Fatal {
 
 impl fmt::Display for Fatal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "error: {}", self.what)?;
+        // All three may quote settings, paths, and what other nodes have said.
+        write!(f, "error: {}", one_line(self.what.as_bytes()))?;
         if !self.cause.is_empty() {
-            write!(f, "\ncause: {}", self.cause)?;
+            write!(f, "\ncause: {}", printable(self.cause.as_bytes()))?;
         }
         if !self.fix.is_empty() {
-            write!(f, "\nfix: {}", self.fix)?;
+            write!(f, "\nfix: {}", printable(self.fix.as_bytes()))?;
         }
         Ok(())
     }

@@ -10,11 +10,13 @@ use std::io::IsTerminal;
 
 use clap::ValueEnum;
 use coracle_raft::NodeId;
+use coracle_text::{one_line, printable_json};
 use serde::Deserialize;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
@@ -69,7 +71,7 @@ pub fn start(levels: &str, format: LogFormat, node: NodeId) -> Result<Logging, F
     let started = match format {
         LogFormat::Text => {
             let color = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-            registry.with(lines.with_ansi(color)).with(filter).try_init()
+            registry.with(lines.with_ansi(color).fmt_fields(EscapedFields)).with(filter).try_init()
         }
         LogFormat::Json => {
             let lines = lines.event_format(JsonLines { node: node.get() });
@@ -116,6 +118,18 @@ pub fn filter(levels: &str) -> Result<Targets, Fatal> {
     Ok(filter)
 }
 
+/// The message and the fields of a text line. They may quote settings, keys and other nodes, and
+/// none of those may begin another line or control a terminal.
+struct EscapedFields;
+
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&one_line(text.as_bytes()))
+    }
+}
+
 /// One JSON object per line: time, level, component, thread, node, message and fields.
 struct JsonLines {
     node: u32,
@@ -144,7 +158,7 @@ where
         }
         object.insert("node".to_owned(), self.node.into());
         event.record(&mut JsonFields(&mut object));
-        writeln!(writer, "{}", serde_json::Value::Object(object))
+        writeln!(writer, "{}", printable_json(&serde_json::Value::Object(object).to_string()))
     }
 }
 

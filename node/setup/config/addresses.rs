@@ -35,7 +35,9 @@ pub(super) fn host(node: &FileNode) -> Result<String, Fatal> {
         "it has a port, which has settings of its own".to_owned()
     } else if let Some(found) = lookalike(bare) {
         format!("it has {found}")
-    } else if let Some(found) = bare.chars().find(|c| "/,;@\"'\\".contains(*c) || *c <= ' ') {
+    } else if let Some(found) =
+        bare.chars().find(|c| "/,;@\"'\\".contains(*c) || *c == ' ' || c.is_control())
+    {
         format!("it has the character {found:?}")
     } else {
         return Ok(bare.to_owned());
