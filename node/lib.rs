@@ -93,7 +93,7 @@ pub fn run() -> ExitCode {
         let rest = words.split_off(2);
         words.extend(ctl::with_lower_case(rest));
     }
-    let matches = Cli::command().try_get_matches_from(&words);
+    let matches = config::ignore_service_links(Cli::command()).try_get_matches_from(&words);
     let (cli, matches) = match matches.and_then(|it| Ok((Cli::from_arg_matches(&it)?, it))) {
         Ok(parsed) => parsed,
         Err(error) if cli::style::print_usage(&error, &words) => return ExitCode::SUCCESS,
@@ -110,7 +110,9 @@ pub fn run() -> ExitCode {
     };
     let load = |flags| Config::load(flags, &from_environment, &|name| std::env::var_os(name));
     let misspelt = || {
-        let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+        let names =
+            std::env::vars_os().filter(|(name, value)| !config::is_service_link(name, value));
+        let names = names.filter_map(|(name, _)| name.into_string().ok());
         config::misspelt(names, &variables(&Cli::command()))
     };
     let result = match cli.command {

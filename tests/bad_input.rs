@@ -776,3 +776,46 @@ fn clients_beyond_the_limit_are_told() {
         scene.client().call(&["PING"]).is_ok_and(|reply| reply == Reply::Status("PONG"))
     });
 }
+
+/// What `check-config` shows for a setting of a small node; `command` runs the binary.
+fn shown_setting(mut command: Command, key: &str) -> Result<String, String> {
+    let line = "node check-config --id 1 --cluster a --data-dir /nowhere --node 1=127.0.0.1:1/2/3";
+    let output = command.args(line.split(' ')).output().expect("start coracle");
+    let shown = String::from_utf8_lossy(&output.stdout);
+    assert!(!shown.contains("warning"), "{shown}");
+    let value = shown.lines().find_map(|line| line.strip_prefix(key)?.trim().strip_prefix("= "));
+    value.map(str::to_owned).ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+/// Kubernetes sets such variables for the services `coracle-admin` and `coracle-admins`.
+#[test]
+fn only_the_addresses_of_services_are_ignored_as_ports() {
+    let port = |value: &str| {
+        let mut command = Command::new(CORACLE);
+        command.env_clear().env("CORACLE_ADMIN_PORT", value);
+        command.env("CORACLE_ADMINS_PORT", "tcp://127.0.0.1:7301");
+        shown_setting(command, "admin_port")
+    };
+    for link in ["tcp://127.0.0.1:7301", "udp://[::1]:7301"] {
+        assert_eq!(port(link).as_deref(), Ok("0  # default"));
+    }
+    assert_eq!(port("7301").as_deref(), Ok("7301  # environment"));
+    assert!(port("127.0.0.1:7301").expect_err("no port").contains("invalid value"));
+}
+
+#[test]
+fn the_default_of_maxmemory_fits_the_cgroup() {
+    let test = "the_default_of_maxmemory_fits_the_cgroup";
+    let Some(limit) = common::cgroup::MemoryLimit::new(test, "default", 400 << 20) else { return };
+    let line = "read go; exec \"$0\" node check-config --id 1 --cluster a --data-dir /nowhere \
+                --node 1=127.0.0.1:1/2/3";
+    let mut command = Command::new("/bin/sh");
+    command.env_clear().args(["-c", line, CORACLE]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let child = command.spawn().expect("start a shell");
+    limit.add(child.id());
+    // This closes its input, for which it waits.
+    let shown =
+        String::from_utf8(child.wait_with_output().expect("it ends").stdout).expect("UTF-8");
+    let line = shown.lines().find(|line| line.starts_with("maxmemory ")).expect(&shown);
+    assert!(line.ends_with("= \"300MiB\"  # default"), "{line}");
+}

@@ -8,6 +8,7 @@ mod environment;
 mod file;
 mod flags;
 mod listed;
+mod memory;
 mod resolve;
 mod size;
 
@@ -31,12 +32,13 @@ use crate::fatal::Fatal;
 use crate::logging::{self, LogFormat};
 use crate::password::{Login, Password};
 
-pub use environment::misspelt;
+pub use environment::{ignore_service_links, is_service_link, misspelt};
 use file::File;
 pub use file::FollowerReads;
 pub use flags::{CpuList, Flags};
 use listed::Listed;
 pub use listed::has_first_nodes;
+pub(crate) use memory::cgroup_limit_bytes;
 use resolve::resolve;
 pub use size::ByteSize;
 
@@ -217,8 +219,8 @@ pub struct Config {
     pub slowlog_max_len: u32,
     /// Lua scripts.
     pub scripts: ScriptConfig,
-    /// Memory budget of the process, split over its cores. Default: 1 GiB per core. At least
-    /// 64 MiB per core.
+    /// Memory budget of the process, split over its cores. Default: 1 GiB per core, at most
+    /// three quarters of the cgroup's limit. At least 64 MiB per core.
     pub maxmemory_bytes: u64,
     /// Part of the memory budget for values that were read from the log, split over the cores.
     /// Default: a quarter of `maxmemory_bytes`. At most half of it.
@@ -417,7 +419,7 @@ impl Config {
         size_in_range("script_memory", self.scripts.memory_bytes, 1 << 20, 4 << 30)?;
         size_in_range("script_cache", self.scripts.cache_bytes, 2 << 20, 4 << 30)?;
         in_range("script_threads", self.scripts.threads, 1, 256)?;
-        size_in_range("maxmemory", self.maxmemory_bytes, cores * (64 << 20), 1 << 50)?;
+        size_in_range("maxmemory", self.maxmemory_bytes, cores * memory::CORE_BYTES_MIN, 1 << 50)?;
         let cache = "value_cache (at most half of maxmemory)";
         size_in_range(cache, self.value_cache_bytes, 0, self.maxmemory_bytes / 2)?;
         size_in_range(

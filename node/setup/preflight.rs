@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use coracle_ring::{Ring, RingConfig};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::Config;
+use crate::config::{ByteSize, Config, cgroup_limit_bytes};
 use crate::fatal::Fatal;
 
 /// File descriptors a node needs beside its clients: logs, peers, listeners, rings.
@@ -38,6 +38,7 @@ pub fn check(config: &mut Config) -> Result<Vec<String>, Fatal> {
     clock(SystemTime::now())?;
     open_files(config, &mut warnings)?;
     locked_memory()?;
+    warnings.extend(memory(config.maxmemory_bytes, cgroup_limit_bytes()));
     Ok(warnings)
 }
 
@@ -148,6 +149,16 @@ fn open_files(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), Fat
         "maxclients is {left} instead of {wanted}: only {limit} open files are allowed; {fix}"
     ));
     Ok(())
+}
+
+/// A warning if the kernel would end the process before the node refuses data.
+fn memory(maxmemory_bytes: u64, limit_bytes: Option<u64>) -> Option<String> {
+    let limit = ByteSize(limit_bytes.filter(|&limit| limit <= maxmemory_bytes)?);
+    Some(format!(
+        "maxmemory is {}, but the cgroup allows only {limit}: the kernel may kill the node before \
+         it refuses writes; lower maxmemory, or give the container more memory",
+        ByteSize(maxmemory_bytes)
+    ))
 }
 
 fn locked_memory() -> Result<(), Fatal> {
@@ -264,6 +275,13 @@ mod tests {
         assert!(error.what.contains("1023") && error.cause.contains("CPUs 0"), "{error}");
         cpus(&config("--cores 0,0 --node 1=h:1/2/9"), &mut warnings).expect("exists");
         assert_eq!(warnings, ["2 cores share 1 CPUs; latency suffers"]);
+    }
+
+    #[test]
+    fn a_budget_beyond_the_cgroup_is_warned_of() {
+        let warning = memory(1 << 30, Some(512 << 20)).expect("too much");
+        assert!(warning.contains("allows only 512MiB"), "{warning}");
+        assert_eq!([memory(1 << 30, Some(2 << 30)), memory(1 << 30, None)], [None, None]);
     }
 
     /// A machine that lost its clock must not stamp requests.

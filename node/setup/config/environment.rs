@@ -1,9 +1,30 @@
 //! Environment variables that look like settings but are not.
 
+use std::ffi::OsStr;
+
+use clap::{Arg, Command};
+
 use crate::spelling::closest;
 
 /// What all variables of this program begin with.
 const PREFIX: &str = "CORACLE_";
+
+/// Whether a variable is one that Kubernetes and Docker set for a service: beside one that is named
+/// `coracle-admin`, each container gets `CORACLE_ADMIN_PORT=tcp://10.0.0.9:7301`.
+pub fn is_service_link(name: &OsStr, value: &OsStr) -> bool {
+    let has_scheme = |scheme: &&str| value.as_encoded_bytes().starts_with(scheme.as_bytes());
+    name.as_encoded_bytes().ends_with(b"_PORT")
+        && ["tcp://", "udp://", "sctp://"].iter().any(has_scheme)
+}
+
+/// The same command line, whose flags take no value from a [service link](is_service_link).
+pub fn ignore_service_links(command: Command) -> Command {
+    let is_link =
+        |name: &OsStr| std::env::var_os(name).is_some_and(|value| is_service_link(name, &value));
+    let unlinked =
+        |flag: Arg| if flag.get_env().is_some_and(is_link) { flag.env(None) } else { flag };
+    command.mut_args(unlinked).mut_subcommands(ignore_service_links)
+}
 
 /// A warning for each of `names` that is probably one of `known`, misspelt. Names that resemble
 /// none of them belong to other programs: container platforms set `CORACLE_SERVICE_HOST` for a

@@ -48,8 +48,8 @@ pub struct Flags {
     /// Address to listen on; repeat or separate by commas
     #[arg(long, env = "CORACLE_BIND", value_name = "IP", value_delimiter = ',')]
     pub(super) bind: Option<Vec<IpAddr>>,
-    /// Port for GET /metrics (Prometheus) and GET /health, on the addresses of --bind. It asks for
-    /// no password [default: 0, off]
+    /// Port for GET /metrics (Prometheus), /health and /live, on the addresses of --bind. It asks
+    /// for no password [default: 0, off]
     #[arg(long, env = "CORACLE_ADMIN_PORT", value_name = "PORT")]
     pub(super) admin_port: Option<u16>,
     /// A node of the cluster: 1=127.0.0.1:7001/7101/7201 (number, host, plain port, first core
@@ -124,7 +124,7 @@ pub struct Flags {
     #[arg(long, env = "CORACLE_SCRIPT_THREADS", value_name = "N")]
     pub(super) script_threads: Option<u32>,
     /// Memory budget of the node: writes that add data are refused when the process has so much,
-    /// for example 4GiB
+    /// for example 4GiB [default: 1GiB per core, at most three quarters of the cgroup's limit]
     #[arg(long, env = "CORACLE_MAXMEMORY", value_name = "SIZE")]
     pub(super) maxmemory: Option<ByteSize>,
     /// Part of the memory budget for values that were read from the log

@@ -11,6 +11,7 @@ use coracle_raft::NodeId;
 
 use super::file::{File, FileNode, FollowerReads};
 use super::listed::{BUCKETS_DEFAULT, Listed, shards_default};
+use super::memory::{cgroup_limit_bytes, default_bytes};
 use super::{
     ByteSize, CheckpointConfig, Config, Flags, Origin, RaftConfig, ScriptConfig, Setting,
     WalConfig, addresses, in_range, read_password,
@@ -211,7 +212,9 @@ pub(super) fn resolve(
     let threads = Some(cpus.len().clamp(2, 256) as u32);
     let threads = r.pick(key, key, flag, file.script_threads, threads, u32::to_string)?;
     let scripts = ScriptConfig { time_ms, memory_bytes: memory.0, cache_bytes: cache.0, threads };
-    let budget = Some(ByteSize((1 << 30) * cpus.len() as u64));
+    let cache = flags.value_cache.or(file.value_cache).map_or(0, |it| it.0.saturating_mul(2));
+    let needed = cache.max(flags.prefault.or(file.prefault).map_or(0, |it| it.0));
+    let budget = Some(ByteSize(default_bytes(cpus.len() as u64, cgroup_limit_bytes(), needed)));
     let memory = r.pick("maxmemory", "maxmemory", flags.maxmemory, file.maxmemory, budget, size)?;
     let cache = Some(ByteSize(memory.0 / 4));
     let flag = flags.value_cache;
