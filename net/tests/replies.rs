@@ -44,7 +44,7 @@ fn replies_have_the_bytes_of_the_specification() {
         (Reply::Set(vec![Reply::Integer(7)]), "*1\r\n:7\r\n", "~1\r\n:7\r\n"),
         (Reply::Double(1.5), "$3\r\n1.5\r\n", ",1.5\r\n"),
         (Reply::Double(3.0), "$1\r\n3\r\n", ",3\r\n"),
-        (Reply::Double(1e300), "$5\r\n1e300\r\n", ",1e300\r\n"),
+        (Reply::Double(1e300), "$6\r\n1e+300\r\n", ",1e+300\r\n"),
         (Reply::Double(-2.5e-9), "$7\r\n-2.5e-9\r\n", ",-2.5e-9\r\n"),
         (Reply::Double(f64::INFINITY), "$3\r\ninf\r\n", ",inf\r\n"),
         (Reply::Double(f64::NEG_INFINITY), "$4\r\n-inf\r\n", ",-inf\r\n"),

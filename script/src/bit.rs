@@ -32,7 +32,8 @@ pub(crate) fn install(bit: &Library<'_>) -> Result<()> {
     })
 }
 
-/// The low 32 bits of the nearest integer.
+/// The low 32 bits of the nearest integer: adding 1.5 * 2^52 moves them to the mantissa's end.
+/// From 2^51 on they are other bits, but the same as in Redis: hash functions depend on them.
 fn bits(number: f64) -> i32 {
-    number.round_ties_even() as i64 as i32
+    (number + (3u64 << 51) as f64).to_bits() as i32
 }

@@ -1,6 +1,7 @@
 //! Replies as Lua values and back (Redis, "Lua API reference", "Data type conversion").
 
 use coracle_engine::Reply;
+use coracle_engine::command::format_double;
 use mlua::{IntoLua, Lua, Result, Table, Value};
 
 use crate::budget::{Budget, REPLY_BYTES_MAX, REPLY_DEPTH_MAX, Stopped};
@@ -44,7 +45,7 @@ impl<'a> Converter<'a> {
             }
             Reply::Map(pairs) => self.list(pairs.iter().flat_map(|(key, value)| [key, value])),
             Reply::Double(number) if self.is_resp3 => self.tagged("double", *number),
-            Reply::Double(number) => string(number_text(*number).as_bytes()),
+            Reply::Double(number) => string(format_double(*number).as_bytes()),
             Reply::Boolean(truth) if self.is_resp3 => Ok(Value::Boolean(*truth)),
             Reply::Boolean(truth) => Ok(Value::Integer(i64::from(*truth))),
             Reply::Verbatim(text) if self.is_resp3 => {
@@ -76,6 +77,7 @@ impl<'a> Converter<'a> {
 
     /// What a script returns, as a reply. `depth` tables are around it. No metamethod is called.
     pub(crate) fn reply(&mut self, value: &Value, depth: usize) -> Result<Reply> {
+        self.budget.check()?;
         self.count(ELEMENT_BYTES)?;
         Ok(match value {
             Value::Boolean(truth) if self.is_resp3 => Reply::Boolean(*truth),
@@ -99,7 +101,6 @@ impl<'a> Converter<'a> {
     }
 
     fn table_reply(&mut self, table: &Table, depth: usize) -> Result<Reply> {
-        self.budget.check()?;
         if let Some(text) = self.text(table, "err")? {
             return Ok(Reply::Error(text));
         }
@@ -168,16 +169,14 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// A number as an argument of a command: the shortest text that reads back as the same number.
-/// Lua's own conversion keeps only 14 digits.
-pub(crate) fn number_text(number: f64) -> String {
-    if number.is_nan() {
-        "nan".to_owned()
-    } else if number.abs() >= 1e21 {
-        format!("{number:e}").replace('e', "e+")
-    } else if number != 0.0 && number.abs() < 1e-7 {
-        format!("{number:e}")
+/// A number as an argument of a command. Lua's own conversion keeps only 14 digits.
+pub(crate) fn argument_text(number: f64) -> String {
+    // In these two, Redis writes an argument otherwise than a double in a reply.
+    if number == 0.0 {
+        "0".to_owned()
+    } else if number.is_nan() && number.is_sign_negative() {
+        "-nan".to_owned()
     } else {
-        number.to_string()
+        format_double(number)
     }
 }

@@ -12,7 +12,7 @@ use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
 
 use crate::budget::{Budget, Limits, Stopped};
-use crate::convert::{Converter, number, number_text, type_name};
+use crate::convert::{Converter, argument_text, number, type_name};
 use crate::library::{self, Run, SCRIPT_NAME, cause};
 use crate::source::{Sha, code};
 
@@ -155,7 +155,7 @@ impl Machine {
         let script = self.compiled(call.body)?;
         let (lua, run) = (&self.lua, &*self.run);
         run.reset();
-        let (keys, args) = (list(lua, call.keys)?, list(lua, call.args)?);
+        let (keys, args) = (list(lua, run, call.keys)?, list(lua, run, call.args)?);
         let mut log_lines = 0;
         let (is_ok, result): (bool, Value) = lua.scope(|scope| {
             let host = scope.create_function_mut(|lua, (args, count, level): (Table, _, _)| {
@@ -167,7 +167,7 @@ impl Machine {
                 };
                 log_lines += 1;
                 if log_lines <= LOG_LINES_MAX {
-                    log(host, level, &args, count)?;
+                    log(lua, host, level, &args, count)?;
                 }
                 Ok((Value::Nil, false))
             })?;
@@ -176,14 +176,18 @@ impl Machine {
         if is_ok {
             Converter::new(lua, &run.budget, run.is_resp3.get()).reply(&result, 0)
         } else {
-            uncaught(&result, call.body, run.error_line.get())
+            run.budget.check()?;
+            uncaught(lua, &result, call.body, run.error_line.get())
         }
     }
 }
 
-fn list(lua: &Lua, items: &[&[u8]]) -> mlua::Result<Table> {
+/// `KEYS` or `ARGV`.
+fn list(lua: &Lua, run: &Run, items: &[&[u8]]) -> mlua::Result<Table> {
     let table = lua.create_table_with_capacity(items.len(), 0)?;
     for (index, item) in items.iter().enumerate() {
+        // Lua hashes at most 32 bytes of a string, so it may compare each with all before it.
+        run.budget.check()?;
         table.raw_seti(index + 1, lua.create_string(item)?)?;
     }
     Ok(table)
@@ -216,10 +220,19 @@ fn execute(host: &mut dyn Host, args: &Table, count: usize) -> mlua::Result<Repl
 }
 
 /// `redis.log`, with `count` parts.
-fn log(host: &mut dyn Host, level: f64, parts: &Table, count: usize) -> mlua::Result<()> {
+fn log(
+    lua: &Lua,
+    host: &mut dyn Host,
+    level: f64,
+    parts: &Table,
+    count: usize,
+) -> mlua::Result<()> {
     let mut line = Vec::new();
     for index in 1..=count {
-        if line.len() < TEXT_BYTES_MAX && push_text(&parts.raw_get(index)?, &mut line) {
+        if line.len() < TEXT_BYTES_MAX
+            && let Some(text) = lua.coerce_string(parts.raw_get(index)?)?
+        {
+            line.extend_from_slice(&text.as_bytes());
             line.push(b' ');
         }
     }
@@ -238,24 +251,21 @@ fn log(host: &mut dyn Host, level: f64, parts: &Table, count: usize) -> mlua::Re
 fn push_text(value: &Value, out: &mut Vec<u8>) -> bool {
     match (value, number(value)) {
         (Value::String(text), _) => out.extend_from_slice(&text.as_bytes()),
-        (_, Some(number)) => out.extend_from_slice(number_text(number).as_bytes()),
+        (_, Some(number)) => out.extend_from_slice(argument_text(number).as_bytes()),
         _ => return false,
     }
     true
 }
 
 /// The reply for an error that the script did not catch, in the form of Redis 7.
-fn uncaught(error: &Value, body: &[u8], line: Option<usize>) -> mlua::Result<Reply> {
+fn uncaught(lua: &Lua, error: &Value, body: &[u8], line: Option<usize>) -> mlua::Result<Reply> {
+    let text_of = |value| Ok::<_, Error>(lua.coerce_string(value)?.map(|it| it.to_string_lossy()));
     let mut text = match error {
-        Value::Table(table) => match table.raw_get("err")? {
-            Value::String(text) => text.to_string_lossy(),
-            _ => "ERR unknown error".to_owned(),
-        },
-        Value::String(text) => format!("ERR {}", text.to_string_lossy()),
-        Value::Integer(_) | Value::Number(_) | Value::Boolean(_) => {
-            format!("ERR {}", error.to_string()?)
+        Value::Table(table) => {
+            text_of(table.raw_get("err")?)?.unwrap_or_else(|| "ERR unknown error".to_owned())
         }
-        other => format!("ERR {}", type_name(other)),
+        Value::Boolean(truth) => format!("ERR {truth}"),
+        other => format!("ERR {}", text_of(other.clone())?.as_deref().unwrap_or(type_name(other))),
     };
     // A line of the sandbox means nothing to the author of the script.
     if let Some((_, rest)) = text.strip_prefix("ERR sandbox:").and_then(|at| at.split_once(' ')) {

@@ -124,11 +124,11 @@ impl Encoder<'_> {
     }
 }
 
-/// The highest key, if all keys are positive integers; otherwise 0.
+/// The highest key, if all keys are positive 32-bit integers; otherwise 0.
 fn array_length(table: &Table) -> Result<usize> {
     let (mut length, mut count) = (0, 0);
     for pair in table.pairs::<Value, Value>() {
-        let Value::Integer(index @ 1..) = pair?.0 else { return Ok(0) };
+        let Value::Integer(index @ 1..=0x7FFF_FFFF) = pair?.0 else { return Ok(0) };
         (length, count) = (length.max(index as usize), count + 1);
     }
     if length > SPARSE_LENGTH_MAX.max(2 * count) {
@@ -173,10 +173,13 @@ impl Decoder<'_> {
             b"true" => Value::Boolean(true),
             b"false" => Value::Boolean(false),
             b"null" => Value::NULL,
-            _ => match String::from_utf8_lossy(word).parse() {
-                Ok(number) => Value::Number(number),
-                Err(_) => return Err(self.expected("value")),
-            },
+            [b'.', ..] => return Err(self.expected("value")),
+            _ => Value::Number(match String::from_utf8_lossy(word).parse() {
+                Ok(number) => number,
+                // Lua CJSON takes all that `strtod` does, such as hexadecimal numbers.
+                Err(_) => (self.lua.coerce_number(Value::String(self.lua.create_string(word)?))?)
+                    .ok_or_else(|| self.expected("value"))?,
+            }),
         };
         self.at += word.len();
         Ok(value)

@@ -4,7 +4,7 @@
 //! [`Reply`](coracle_engine::Reply), or the reason why the script was stopped.
 //!
 //! A script reaches nothing but its host: no file, clock or socket, and nothing that an earlier run
-//! has left. So it may be run again any number of times.
+//! has left. So it may be run again any number of times. Only `math.random` differs between runs.
 //!
 //! Not here: threads and the cache of scripts (`node/server`), keys and transactions (`engine`).
 

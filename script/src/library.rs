@@ -1,6 +1,7 @@
 //! Sets up a Lua state: the functions written in Rust, and `sandbox.lua` around them.
 
 use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 
 use mlua::{
@@ -41,7 +42,8 @@ impl Run {
     pub(crate) fn reset(&self) {
         self.is_resp3.set(false);
         self.error_line.set(None);
-        self.seed(0);
+        // Redis goes on with one sequence. Here no run may see the seed that another has chosen.
+        self.random.set(RandomState::new().hash_one(()));
     }
 
     /// As `srand48` of POSIX, whose generator Redis uses.
@@ -60,7 +62,7 @@ impl Run {
             (Some(high), None) => (1.0, high.trunc(), 1),
             (None, _) => return Ok(fraction),
         };
-        if low > high {
+        if low > high || (high - low).is_nan() {
             return Err(bad_argument(position, "random", "interval is empty"));
         }
         Ok((fraction * (high - low + 1.0)).floor() + low)

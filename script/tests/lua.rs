@@ -1,6 +1,6 @@
 //! Scripts against a host with a few commands.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -33,6 +33,11 @@ impl Host for Store {
             }
             [b"kill"] => {
                 self.kill.store(true, Ordering::Relaxed);
+                Reply::OK
+            }
+            [b"slow"] => {
+                let began = Instant::now();
+                while began.elapsed() < Duration::from_millis(40) {}
                 Reply::OK
             }
             [b"resp3"] => Reply::Map(vec![
@@ -136,13 +141,57 @@ fn nothing_outside_the_sandbox_has_a_name() {
 #[test]
 fn a_run_leaves_nothing_for_the_next() {
     let body = "local seen = {rawget(_G, 'x') or 0, math.x or 0, string[1] or 0, #KEYS, \
-                    tostring(redis.call('get', 'k2')), math.random(1e6)} \
+                    tostring(redis.call('get', 'k2'))} \
                 rawset(_G, 'x', 1) rawset(math, 'x', 1) table.insert(string, 1) KEYS[3] = 1 \
-                rawset(redis, 'call', 1) redis.setresp(3) math.randomseed(9) \
+                rawset(redis, 'call', 1) redis.setresp(3) \
                 return seen";
     with(AMPLE, |lua| {
         for _ in 0..3 {
-            assert_eq!(lua.show(body), "[:0 :0 :0 :2 $false :170829]");
+            assert_eq!(lua.show(body), "[:0 :0 :0 :2 $false]");
+        }
+    });
+}
+
+/// As in Redis 7, a script that samples does not draw the same number every time. That holds also
+/// after another script has chosen a seed, and for the first run of each interpreter.
+#[test]
+fn every_run_draws_other_random_numbers() {
+    with(AMPLE, |lua| {
+        let mut drawn = HashSet::new();
+        for round in 0..20 {
+            lua.show("math.randomseed(9)");
+            if round % 2 == 0 {
+                lua.interpreter = Interpreter::new(AMPLE, Arc::default());
+            }
+            assert!(drawn.insert(lua.show("return {math.random(1e9), math.random(1e9)}")));
+        }
+    });
+}
+
+/// Lua hashes every seventh byte of these strings, from the last one, and the digits lie between.
+/// Interning all of them would take minutes.
+#[test]
+fn the_time_limit_covers_keys_and_arguments() {
+    let time = Duration::from_millis(30);
+    with(Limits { time, memory_bytes: 1 << 30 }, move |lua| {
+        let similar = |n| format!("{}{n:06}x", "x".repeat(193)).into_bytes();
+        let strings: Vec<_> = (0..200_000).map(similar).collect();
+        let strings: Vec<_> = strings.iter().map(Vec::as_slice).collect();
+        for (keys, args) in [(&strings[..], &[][..]), (&[], &strings)] {
+            let call = Call { body: b"return 1", keys, args, started: Instant::now() };
+            assert_eq!(lua.interpreter.run(call, &mut lua.store), Err(Stopped::Time(time)));
+            assert!(call.started.elapsed() < Duration::from_secs(10));
+        }
+    });
+}
+
+/// The time runs out in a step that cannot be interrupted, and few instructions follow it.
+#[test]
+fn a_script_that_ends_late_is_stopped() {
+    let time = Duration::from_millis(30);
+    with(Limits { time, ..AMPLE }, move |lua| {
+        for end in ["return 1", "error('late')"] {
+            assert_eq!(lua.run(&format!("redis.call('slow') {end}")), Err(Stopped::Time(time)));
         }
     });
 }
@@ -218,10 +267,10 @@ fn replies_and_log_lines_are_bounded() {
         assert_eq!(lua.run(wide), Err(Stopped::ReplySize));
         assert!(lua.show("error(('x'):rep(2^20))").len() < 2000);
         lua.show(
-            "redis.log(redis.LOG_WARNING, 'a', 1) \
+            "redis.log(redis.LOG_WARNING, 'a', 0.1 + 0.2) \
                   for i = 1, 100 do redis.log(0, ('x'):rep(5000)) end",
         );
-        assert_eq!(lua.store.lines[0], (LogLevel::Warning, "a 1".to_owned()));
+        assert_eq!(lua.store.lines[0], (LogLevel::Warning, "a 0.3".to_owned()));
         assert_eq!((lua.store.lines.len(), lua.store.lines[1].1.len()), (LOG_LINES_MAX, 1024));
     });
 }

@@ -8,6 +8,7 @@ pub(crate) mod cursor;
 pub(crate) mod decimal;
 mod decode;
 pub mod docs;
+mod double;
 pub(crate) mod dump;
 pub(crate) mod encoding;
 pub(crate) mod field;
@@ -33,6 +34,7 @@ pub use decode::{
     parse_integer, unknown_command, wrong_arity,
 };
 pub(crate) use decode::{NOT_A_FLOAT, NOT_AN_INTEGER, TOO_LONG};
+pub use double::format_double;
 pub use once::Once;
 pub(crate) use once::already_acknowledged;
 pub use op::Access;

@@ -1,6 +1,7 @@
 //! Replies and requests as bytes.
 
 use coracle_engine::Reply;
+use coracle_engine::command::format_double;
 
 use super::Protocol;
 use super::number::{push_head, push_integer, push_unsigned};
@@ -40,7 +41,7 @@ pub fn encode_reply(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
             }
         }
         Reply::Double(value) => {
-            let text = double_text(*value);
+            let text = format_double(*value);
             if resp3 {
                 push_line(b',', &text, out);
             } else {
@@ -108,19 +109,4 @@ fn push_line(prefix: u8, text: &str, out: &mut Vec<u8>) {
         *byte = b' ';
     }
     out.extend_from_slice(b"\r\n");
-}
-
-/// The shortest text that reads back as the same number; with an exponent where plain digits
-/// would be long.
-fn double_text(value: f64) -> String {
-    let size = value.abs();
-    if value.is_nan() {
-        "nan".to_owned()
-    } else if value.is_infinite() {
-        if value > 0.0 { "inf" } else { "-inf" }.to_owned()
-    } else if size == 0.0 || (1e-5..1e17).contains(&size) {
-        value.to_string()
-    } else {
-        format!("{value:e}")
-    }
 }
