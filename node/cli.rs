@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
 use coracle_engine::Reply;
-use coracle_engine::command::{SPECS, Scope, lookup};
+use coracle_engine::command::{SPECS, Scope, format_double, lookup};
 
 use crate::client::{Client, ClientError, endpoint, is_retryable, password, refusal_fix};
 use coracle_setup::fatal::{Exit, Fatal};
@@ -223,7 +223,7 @@ fn show(reply: &Reply, depth: usize, text: &mut Vec<u8>) {
         Reply::Bulk(bytes) => text.extend_from_slice(bytes),
         Reply::Value(slice) => text.extend_from_slice(slice.bytes()),
         Reply::Null => {}
-        Reply::Double(value) => text.extend_from_slice(value.to_string().as_bytes()),
+        Reply::Double(value) => text.extend_from_slice(format_double(*value).as_bytes()),
         Reply::Boolean(value) => text.extend_from_slice(value.to_string().as_bytes()),
         Reply::Verbatim(verbatim) => text.extend_from_slice(verbatim.as_bytes()),
         Reply::Array(items) | Reply::Set(items) => {
