@@ -40,6 +40,7 @@ pub(crate) fn known(
             version < (7, 4) && is_bad_argument(ours)
         }
         ("GETEX", Error(_), Null) => is_bad_argument(ours) && !text(ours).contains("syntax"),
+        ("INCRBYFLOAT", Error(infinite), Error(_)) if word(2) == "+INF" => infinite.contains("NaN"),
         ("RESTORE", Error(_), Error(busy)) if busy.starts_with("BUSYKEY") => is_bad_argument(ours),
 
         // Redis adds the time to live to its clock without a check.

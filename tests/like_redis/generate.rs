@@ -18,7 +18,7 @@ const FORMS: &[(&str, &[&str])] = &[
     ("GETEX $key", &["EX $s", "PX $ms", "EXAT $at", "PXAT $atms", "PERSIST"]),
     ("INCR|DECR $key", &[]),
     ("INCRBY|DECRBY $key $number", &[]),
-    ("INCRBYFLOAT $key 0.5|-2.25|3|1e3|.125|+1.0|-0", &[]),
+    ("INCRBYFLOAT $key 0.5|-2.25|3|1e3|.125|+1.0|-0|2.5E-1|+inf|nan", &[]),
     ("GETRANGE|SUBSTR $key $index $index", &[]),
     ("SETRANGE $key $offset $value", &[]),
     ("MGET|EXISTS|TOUCH|DEL|UNLINK $key", &["$key"]),
@@ -59,6 +59,7 @@ const SCRIPTS: &[&str] = &[
     "return {#ARGV[1] / -3, true, false, redis.status_reply('FINE'), {map = {a = 1}}, nil, 1}",
     "redis.call('APPEND', KEYS[1], redis.sha1hex(ARGV[1])) return redis.error_reply('MINE no')",
     "local text = cjson.encode({ARGV[1], #ARGV[1] / 7}) return {text, cjson.decode(text)[1]}",
+    "redis.call('SET', KEYS[1], 2^(#ARGV[1] % 53)) return bit.tobit(#ARGV[1] * 2^50 + 77)",
     "return {bit.tohex(bit.rol(#ARGV[1], 29)), struct.pack('>I2<i4s', #ARGV[1], -2, KEYS[1])}",
 ];
 

@@ -1,6 +1,18 @@
 //! Decimal numbers as `INCRBYFLOAT` adds them: exactly, so that every replica on every machine gets
 //! the same, and 0.1 + 0.2 is 0.3.
 
+use coracle_raft::Payload;
+
+use crate::Reply;
+use crate::command::encoding::Op;
+use crate::command::{Command, NOT_A_FLOAT};
+
+/// Flag of [`Op::IncrByFloat`]: both numbers are rounded to 17 decimal places. Without it they are
+/// truncated, as nodes below feature level 2 do with or without it.
+pub(crate) const ROUNDS: u8 = 1;
+
+pub(crate) const NOT_FINITE: &str = "ERR increment would produce NaN or Infinity";
+
 /// Digits behind the point (redis `util.c`, `ld2string`: 17).
 const SCALE: u32 = 17;
 const ONE: i128 = 10i128.pow(SCALE);
@@ -20,6 +32,15 @@ impl Decimal {
     /// Reads `-12.5`, `+.5`, `5e3` or `2.5E-3`; digits beyond the 17th behind the point are cut
     /// off. `None` if it is no number, or too large.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
+        Self::read(text, false)
+    }
+
+    /// As [`Decimal::parse`], but rounds to the nearest number, and a tie to the even one.
+    pub(crate) fn parse_rounded(text: &[u8]) -> Option<Self> {
+        Self::read(text, true)
+    }
+
+    fn read(text: &[u8], rounds: bool) -> Option<Self> {
         let (negative, text) = match text.split_first()? {
             (b'-', rest) => (true, rest),
             (b'+', rest) => (false, rest),
@@ -38,10 +59,17 @@ impl Decimal {
             return None;
         }
         let mut value: i128 = 0;
+        // The first digit that is cut off, and whether any after it is not zero.
+        let (mut guard, mut is_sticky) = (0, false);
         // The first digit stands this many places before the last one that counts.
         let first = i64::try_from(whole.len()).ok()? + exponent + i64::from(SCALE) - 1;
         for (digit, exponent) in digits().zip((i64::MIN..=first).rev()) {
             let digit = i128::from(digit - b'0');
+            match exponent {
+                -1 => guard = digit,
+                ..-1 => is_sticky |= digit != 0,
+                _ => {}
+            }
             if digit == 0 || exponent < 0 {
                 continue;
             }
@@ -50,6 +78,9 @@ impl Decimal {
             }
             let part = 10i128.checked_pow(u32::try_from(exponent).ok()?)?.checked_mul(digit)?;
             value = value.checked_add(part)?;
+        }
+        if rounds && (guard > 5 || (guard == 5 && (is_sticky || value % 2 == 1))) {
+            value += 1;
         }
         Some(Self(if negative { -value } else { value }))
     }
@@ -69,6 +100,44 @@ impl Decimal {
         }
         let fraction = format!("{fraction:017}");
         format!("{sign}{whole}.{}", fraction.trim_end_matches('0'))
+    }
+}
+
+/// Refuses an increment that cannot be added to any value.
+pub(super) fn check_increment(text: &[u8]) -> Result<(), Reply> {
+    if Decimal::parse(text).is_some() {
+        return Ok(());
+    }
+    let size = str::from_utf8(text).ok().and_then(|text| text.parse().ok()).map_or(0.0, f64::abs);
+    Err(Reply::error(match size {
+        f64::INFINITY if !text.iter().any(u8::is_ascii_digit) => NOT_FINITE,
+        1e21.. => "ERR increment is out of range: at most 21 digits before the point are supported",
+        _ => NOT_A_FLOAT,
+    }))
+}
+
+impl Command {
+    /// Sets [`ROUNDS`] in an `INCRBYFLOAT`, or in those of a transaction.
+    ///
+    /// The fingerprint in a session's tag stays, so a retry matches an attempt without the flag.
+    /// Rounding the argument itself would make it another command for the session.
+    pub(crate) fn round_decimals(&mut self) {
+        let starts: Vec<usize> = match self.op {
+            Op::IncrByFloat => vec![0],
+            Op::Exec => {
+                let view = self.view();
+                let floats = view.parts().zip(view.ranges());
+                floats.filter(|(part, _)| part.op == Op::IncrByFloat).map(|(_, at)| at.0).collect()
+            }
+            _ => return,
+        };
+        if !starts.is_empty() {
+            let mut bytes = self.payload.bytes().to_vec();
+            // The flags are the second byte of a command.
+            starts.into_iter().for_each(|start| bytes[start + 1] |= ROUNDS);
+            let checksum = crc32c::crc32c(&bytes);
+            self.payload = Payload::new(bytes, checksum);
+        }
     }
 }
 
@@ -120,6 +189,23 @@ mod tests {
         }
     }
 
+    /// Clients send up to 17 significant digits, which below 0.1 are more than 17 places.
+    #[test]
+    fn the_18th_place_is_rounded() {
+        for (text, want) in [
+            ("0.012345678901234568", "0.01234567890123457"),
+            ("-1.2345678901234567e-05", "-0.00001234567890123"),
+            ("-9e-18", "-0.00000000000000001"),
+            ("9e-19", "0"),
+            ("5e-18", "0"),
+            ("5.01e-18", "0.00000000000000001"),
+            ("1.5e-17", "0.00000000000000002"),
+            ("0.999999999999999999", "1"),
+        ] {
+            assert_eq!(Decimal::parse_rounded(text.as_bytes()).unwrap().to_text(), want, "{text}");
+        }
+    }
+
     /// Unlike with binary fractions (Redis, "INCRBYFLOAT": 17 digits of a long double).
     #[test]
     fn sums_are_exact() {
@@ -143,7 +229,7 @@ mod tests {
         fn text_round_trips(value in -10i128.pow(38)..10i128.pow(38), junk: Vec<u8>) {
             let text = Decimal(value).to_text();
             prop_assert_eq!(Decimal::parse(text.as_bytes()), Some(Decimal(value)));
-            let _ = Decimal::parse(&junk);
+            let _ = Decimal::parse_rounded(&junk);
         }
     }
 }

@@ -106,9 +106,9 @@ fn decode_on_keys(
                 .ok_or_else(|| Reply::error("ERR decrement would overflow"))?;
             Ok(header(Op::IncrBy).encode(&[key, &delta.to_le_bytes()]))
         }
-        CommandId::IncrByFloat => decimal::Decimal::parse(args[2])
-            .map(|_| header(Op::IncrByFloat).encode(&args[1..]))
-            .ok_or_else(|| Reply::error(NOT_A_FLOAT)),
+        CommandId::IncrByFloat => {
+            decimal::check_increment(args[2]).and_then(|()| plain(Op::IncrByFloat))
+        }
         CommandId::MGet => plain(Op::MGet),
         CommandId::MSet | CommandId::MSetNx if args.len().is_multiple_of(2) => {
             Err(wrong_arity(spec))

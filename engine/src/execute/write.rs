@@ -2,7 +2,7 @@
 //! where the bytes of a value are decides when a command is applied, never what it does.
 
 use crate::Reply;
-use crate::command::decimal::Decimal;
+use crate::command::decimal::{Decimal, NOT_FINITE, ROUNDS};
 use crate::command::encoding::{Op, TIMED, expire, getex, set};
 use crate::command::{NOT_A_FLOAT, NOT_AN_INTEGER, TOO_LONG, VALUE_BYTES_MAX, parse_integer};
 use crate::execute::bits;
@@ -278,17 +278,18 @@ impl<K: Keys> Write<'_, '_, K> {
 
     fn incr_by_float(&mut self) -> Reply {
         let LogCommand { view, .. } = self.command;
-        let (key, by) = (view.key(), Decimal::parse(view.arg(1)));
+        let parse = if view.flags & ROUNDS == 0 { Decimal::parse } else { Decimal::parse_rounded };
+        let (key, by) = (view.key(), parse(view.arg(1)));
         let number = match self.get(key).map(|old| &old.value) {
             None => Some(Decimal::ZERO),
             // Replicas have longer ones in memory or not, and must all say the same.
             Some(value) if value.len() > SMALL_VALUE_BYTES => None,
-            Some(Value::Memory(bytes)) => Decimal::parse(bytes),
+            Some(Value::Memory(bytes)) => parse(bytes),
             Some(Value::Log(_) | Value::Missing(_)) => None,
         };
         let (Some(number), Some(by)) = (number, by) else { return Reply::error(NOT_A_FLOAT) };
         let Some(sum) = number.add(by) else {
-            return Reply::error("ERR increment would produce NaN or Infinity");
+            return Reply::error(NOT_FINITE);
         };
         let text = sum.to_text().into_bytes();
         self.put_computed(key, text.clone());
