@@ -103,11 +103,13 @@ impl Workspace {
         if spec.scope != Scope::Data || spec.has_flag("noscript") {
             return Reply::error("ERR This Redis command is not allowed from script");
         }
-        let command = match decode_spec(spec, args, WallMillis(self.clock.wall())) {
+        let mut command = match decode_spec(spec, args, WallMillis(self.clock.wall())) {
             Ok(command) if !command.has_tag() => command,
             Ok(_) => return Reply::error("ERR This Redis command is not allowed from script"),
             Err(refusal) => return refusal,
         };
+        // Only the result is logged, so this needs no feature level.
+        command.round_decimals();
         let view = command.view();
         if self.is_read_only && view.may_write() {
             return Reply::error("ERR Write commands are not allowed from read-only scripts.");
