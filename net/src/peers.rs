@@ -172,6 +172,22 @@ pub enum StaleDisk {
     },
 }
 
+/// The former name of [`Incarnations`].
+#[deprecated(note = "use `Incarnations`")]
+pub type Lineage = Incarnations;
+
+/// The former name of [`Verdict`].
+#[deprecated(note = "use `Verdict`")]
+pub type Meeting = Verdict;
+
+/// The former name of [`StaleDisk`].
+#[deprecated(note = "use `StaleDisk`")]
+pub type Amnesia = StaleDisk;
+
+/// The former name of [`KnownPeers`].
+#[deprecated(note = "use `KnownPeers`")]
+pub type PeerBook = KnownPeers;
+
 /// The last known start of each other node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownPeers {

@@ -40,10 +40,11 @@ const ENGINE: &[&str] = &[
     "group",
     "recovery",
     "core",
+    "deprecated",
 ];
 
 /// What is in the folder of the engine at most: files and folders.
-const ENGINE_ENTRIES_MAX: usize = 18;
+const ENGINE_ENTRIES_MAX: usize = 19;
 
 /// Files that may import each other in a circle: a type and its parts.
 const CYCLE_FILES_MAX: usize = 3;

@@ -27,7 +27,7 @@ pub use writer::{CheckpointWriter, Finished};
 
 const SUFFIX: &str = ".ckp";
 
-fn file_name(number: u64) -> String {
+pub(crate) fn file_name(number: u64) -> String {
     format!("{number:010}{SUFFIX}")
 }
 
