@@ -2,6 +2,8 @@
 
 #[path = "tidy/imports.rs"]
 mod imports;
+#[path = "tidy/released.rs"]
+mod released;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -90,8 +92,13 @@ fn short(path: &Path) -> String {
     path.strip_prefix(root()).expect("all files are below the root").display().to_string()
 }
 
-/// Every file below `dir` with this extension, build output and hidden directories apart.
+/// Every file below `dir` with this extension, but for the frozen examples of releases.
 fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
+    all_files(dir, extension).into_iter().filter(|path| !released::is_frozen(path)).collect()
+}
+
+/// Every file below `dir` with this extension, build output and hidden directories apart.
+fn all_files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut open = vec![dir.to_owned()];
     while let Some(dir) = open.pop() {

@@ -46,6 +46,7 @@ mod cluster_map;
 pub mod command;
 mod config;
 mod core;
+mod deprecated;
 mod execute;
 mod group;
 mod ids;
@@ -77,6 +78,8 @@ pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
 pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
 pub use core::{Core, SpaceGauge};
+#[expect(deprecated, reason = "exported for old programs")]
+pub use deprecated::{ShardId, offline};
 pub use execute::workspace::{ScriptRunner, Workspace};
 pub use group::clocks::WallClocks;
 pub use ids::{BucketId, CoreAddr, CoreId, SLOT_COUNT, SlotId, WallMillis};

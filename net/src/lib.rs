@@ -30,6 +30,7 @@
 )]
 
 pub mod admission;
+mod deprecated;
 pub mod frame;
 pub mod layout;
 pub mod peers;

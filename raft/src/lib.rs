@@ -32,6 +32,7 @@
 mod catch_up;
 mod config;
 mod crc;
+mod deprecated;
 mod election;
 mod error;
 mod followers;
@@ -61,6 +62,8 @@ mod snapshot;
 mod types;
 
 pub use config::{Config, ConfigError, ReadPolicy};
+#[expect(deprecated, reason = "exported for old programs")]
+pub use deprecated::Place;
 pub use error::{MembershipError, ProposeError, TransferError};
 pub use membership::{InvalidMembership, Membership, MembershipChange};
 pub use message::{AppendOutcome, Body, Message};

@@ -64,6 +64,7 @@ macro_rules! failpoint {
 }
 
 mod checkpoint;
+mod deprecated;
 mod disk;
 mod error;
 mod format;
@@ -80,6 +81,8 @@ pub use checkpoint::{
     read_checkpoints,
 };
 pub use coracle_ring::AlignedBuf;
+#[expect(deprecated, reason = "exported for old programs")]
+pub use deprecated::{Checkpoint, Seen, open_checkpoints};
 pub use disk::{
     Disk, DiskOp, MemDisk, MemFile, MemMap, OpenError, ReadAround, RealDisk, SECTOR_BYTES, Unsynced,
 };

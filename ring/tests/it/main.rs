@@ -6,3 +6,10 @@ mod lifetimes;
 mod sockets;
 mod stress;
 mod wakeups;
+
+/// An example of a release, which must compile as it is.
+#[cfg(not(clippy))]
+#[rustfmt::skip]
+#[allow(dead_code, deprecated)]
+#[path = "../released/876ff7b/echo.rs"]
+mod released_echo;
