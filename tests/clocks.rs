@@ -4,51 +4,13 @@ mod common;
 #[path = "monitoring/prometheus.rs"]
 mod prometheus;
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use common::client::text;
+use common::clock::Clock;
 use common::{Cluster, Options, wait_until};
 use coracle_engine::Reply;
 use prometheus::Prometheus;
-
-/// A wall clock that nodes can be started with.
-struct Clock {
-    library: PathBuf,
-    ahead: PathBuf,
-}
-
-impl Clock {
-    /// In `dir`, ahead of the machine's by so many seconds.
-    fn new(dir: &Path, ahead: i64) -> Self {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/common/clock.c");
-        let clock = Self { library: dir.join("clock.so"), ahead: dir.join("clock-ahead") };
-        let made = Command::new("cc")
-            .args(["-shared", "-fPIC", "-O1", "-o"])
-            .args([&clock.library, &source])
-            .status()
-            .expect("a C compiler, which building this project needs, too");
-        assert!(made.success(), "the clock cannot be compiled");
-        clock.set(ahead);
-        clock
-    }
-
-    fn set(&self, ahead: i64) {
-        let new = self.ahead.with_extension("new");
-        fs::write(&new, ahead.to_string()).expect("write");
-        fs::rename(&new, &self.ahead).expect("rename");
-    }
-
-    fn environment(&self) -> [(&str, &str); 2] {
-        let text = |path: &'static str, it: &Path| (path, it.to_str().expect("UTF-8").to_owned());
-        let [library, ahead] =
-            [text("LD_PRELOAD", &self.library), text("WALL_CLOCK_AHEAD", &self.ahead)];
-        // Lives as long as the test.
-        [(library.0, library.1.leak()), (ahead.0, ahead.1.leak())]
-    }
-}
 
 /// `INFO` names the clock that is wrong, and so does the log. Locks that are taken at that node are
 /// held as long as others.

@@ -10,6 +10,7 @@
 
 pub mod cgroup;
 pub mod client;
+pub mod clock;
 pub mod control;
 pub mod http;
 pub mod ledger;
