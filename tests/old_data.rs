@@ -8,15 +8,20 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 use common::client::{Client, text};
+use common::clock::Clock;
 use common::stored::info;
 use common::{CORACLE, Cluster, Node, Options, wait_until};
-use coracle_control::Change;
+use coracle_control::{Change, Configuration};
 use coracle_engine::Reply;
+use coracle_engine::testing::show;
 
 /// 2100-01-01 00:00:00 UTC, in milliseconds.
 const YEAR_2100: i64 = 4_102_444_800_000;
+/// 2025-01-01 00:02:00 UTC, in seconds: soon after the nodes of a fixture have stopped.
+const AFTER_THE_STOP: i64 = 1_735_689_720;
 /// Numbers of `INFO` that are 0 while nothing is wrong with the data.
 const WORRIES: [&str; 6] = [
     "coracle_values_damaged",
@@ -88,10 +93,55 @@ fn ask(client: &mut Client, args: &[&[u8]]) -> Reply {
     let mut answer = Reply::Null;
     wait_until(&format!("{} is served", args[0].escape_ascii()), || {
         answer = client.call(args).expect("a reply");
-        let Reply::Error(why) = &answer else { return true };
-        !["TRYAGAIN ", "CLUSTERDOWN ", "UNCERTAIN "].iter().any(|later| why.starts_with(later))
+        is_final(&answer)
     });
     answer
+}
+
+fn is_final(answer: &Reply) -> bool {
+    let Reply::Error(why) = answer else { return true };
+    !["TRYAGAIN ", "CLUSTERDOWN ", "UNCERTAIN "].iter().any(|later| why.starts_with(later))
+}
+
+/// The lines of a file of a release, without comments; none if it has no such file.
+fn rows(release: &Path, name: &str) -> Vec<String> {
+    let path = release.join(name);
+    let table = if path.exists() { fs::read_to_string(path).expect("text") } else { String::new() };
+    let rows = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    rows.map(str::to_owned).collect()
+}
+
+/// Repeats the commands of `retries.txt`. Returns each reply, with the one that was saved.
+fn retry(node: &Node, release: &Path) -> Vec<(String, String)> {
+    let (session, mut client) = (rows(release, "session.txt").concat(), node.client());
+    let retry = |row: String| {
+        let row = row.replace("SESSION", &session);
+        let (commands, saved) = row.split_once(" => ").expect("a reply");
+        let mut answer = Reply::Null;
+        wait_until(commands, || {
+            commands.split("; ").for_each(|command| answer = client.run(command));
+            is_final(&answer)
+        });
+        (show(&answer), saved.to_owned())
+    };
+    rows(release, "retries.txt").into_iter().map(retry).collect()
+}
+
+/// All nodes follow what the operator had chosen, and the controller has its history.
+fn read_configuration(cluster: &Cluster, release: &Path) {
+    let Some(json) = rows(release, "configuration.json").pop() else { return };
+    let old = Configuration::decode(json.as_bytes()).expect("valid");
+    let chosen = |it: &Configuration| {
+        (it.cluster_id, it.sets.clone(), it.shards.clone(), it.pins.clone(), it.policy)
+    };
+    for node in &cluster.nodes {
+        let now = node.configuration();
+        assert!(now.number >= old.number, "node {} follows {}", node.id, now.number);
+        assert_eq!(chosen(&now), chosen(&old), "node {}", node.id);
+    }
+    let number = old.number.to_string();
+    let stored = ask(&mut cluster.nodes[0].client(), &[b"KV.CONFIG", b"GET", number.as_bytes()]);
+    assert_eq!(Configuration::decode(text(&stored).as_bytes()).expect("valid"), old);
 }
 
 /// Every key is there with its value and its end, whichever node is asked, and no other.
@@ -113,9 +163,7 @@ fn read_back(cluster: &Cluster, keys: &[Key]) {
             ask(&mut client, &[b"DBSIZE"]) == Reply::Integer(count)
         });
     }
-    let addr = format!("127.0.0.1:{}", cluster.nodes[0].ports.plain);
-    let told = coracle(&["ctl", "digest", "--timeout", "30", "--addr", &addr]);
-    assert!(told.contains(" 0 with different replicas, 0 replicas without"), "{told}");
+    compare_replicas(cluster);
     for node in &cluster.nodes {
         for name in WORRIES {
             assert_eq!(info(&mut node.client(), name), 0, "{name} of node {}", node.id);
@@ -127,6 +175,12 @@ fn read_back(cluster: &Cluster, keys: &[Key]) {
         });
         assert_eq!(lines.next(), None, "node {}", node.id);
     }
+}
+
+fn compare_replicas(cluster: &Cluster) {
+    let addr = format!("127.0.0.1:{}", cluster.nodes[0].ports.plain);
+    let told = coracle(&["ctl", "digest", "--timeout", "30", "--addr", &addr]);
+    assert!(told.contains(" 0 with different replicas, 0 replicas without"), "{told}");
 }
 
 fn read_key(client: &mut Client, Key { name, end, value }: &Key) {
@@ -248,9 +302,7 @@ fn releases() -> Vec<PathBuf> {
 fn everything_is_there_after_an_upgrade() {
     for release in releases() {
         println!("data of {}", release.display());
-        let table = fs::read_to_string(release.join("keys.txt")).expect("a table");
-        let rows = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let mut keys: Vec<_> = rows.map(Key::parse).collect();
+        let mut keys: Vec<_> = rows(&release, "keys.txt").iter().map(|it| Key::parse(it)).collect();
         let mut cluster = unpack(&release);
         for node in &mut cluster.nodes {
             check(node);
@@ -258,6 +310,11 @@ fn everything_is_there_after_an_upgrade() {
         }
         cluster.wait_until_ready();
         read_back(&cluster, &keys);
+        read_configuration(&cluster, &release);
+        // The session has ended long ago. The keys are read again below: nothing is executed twice.
+        for (reply, saved) in retry(&cluster.nodes[0], &release) {
+            assert!(reply == saved || reply.starts_with("-SESSIONEXPIRED"), "{reply}, not {saved}");
+        }
 
         go_on(&cluster.nodes[0], &mut keys);
         cluster.nodes[2].kill();
@@ -274,9 +331,41 @@ fn everything_is_there_after_an_upgrade() {
         let new = cluster.add_node();
         cluster.nodes[new].set("--cluster", "orders");
         cluster.nodes[new].start();
-        cluster.nodes[new].wait_for_configuration(2);
+        wait_until("it has joined", || cluster.nodes[new].configuration().nodes.contains_key(&4));
         cluster.change(&Change::Replace { old: 1, new: 4 });
         cluster.settle();
         read_replicas(&cluster.nodes[new], keys.iter().filter(|key| key.end != End::Over));
+    }
+}
+
+/// The clocks of the nodes show that the upgrade took less than two minutes.
+#[test]
+fn sessions_and_times_to_live_outlast_an_upgrade() {
+    let with_sessions: Vec<_> =
+        releases().into_iter().filter(|release| release.join("retries.txt").exists()).collect();
+    assert!(!with_sessions.is_empty(), "nothing to open");
+    for release in with_sessions {
+        let mut cluster = unpack(&release);
+        let now = UNIX_EPOCH.elapsed().expect("after 1970").as_secs().cast_signed();
+        let dir = cluster.nodes[0].data_dir.parent().expect("a directory");
+        let clock = Clock::new(dir, AFTER_THE_STOP - now);
+        cluster.nodes.iter_mut().for_each(|node| node.start_with(&clock.environment()));
+        cluster.wait_until_ready();
+        for node in &cluster.nodes {
+            for (reply, saved) in retry(node, &release) {
+                assert_eq!(reply, saved, "by node {}", node.id);
+            }
+        }
+        let mut client = cluster.nodes[0].client();
+        for key in rows(&release, "keys.txt").iter().map(|row| Key::parse(row)) {
+            let name = key.name.escape_ascii().to_string();
+            assert!(ask(&mut client, &[b"GET", &key.name]) == Reply::Bulk(key.value), "{name}");
+            if key.end == End::Over {
+                let left = ask(&mut client, &[b"TTL", &key.name]);
+                assert!(matches!(left, Reply::Integer(3000..7200)), "{name}: {left:?}");
+            }
+        }
+        // A retry is answered by the leader, but the digests cover the sessions of all replicas.
+        compare_replicas(&cluster);
     }
 }
