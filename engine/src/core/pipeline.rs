@@ -18,7 +18,7 @@ use crate::core::lanes::{Claim, Lane, Order, Retry, Waiting};
 use crate::core::mixed_run;
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task};
-use crate::{BucketId, ClientId, Outcome, ReadMode, Reply, Request, SlotId, Via};
+use crate::{BucketId, ClientId, FeatureLevel, Outcome, ReadMode, Reply, Request, SlotId, Via};
 
 /// Commands on one bucket that go to another node together.
 const TOGETHER_MAX: usize = 128;
@@ -42,6 +42,9 @@ impl Core {
     /// is known which of those behind it go with it.
     pub(super) fn request(&mut self, mut request: Request) {
         self.ctx.counters.commands += 1;
+        if self.ctx.config.map.level() >= FeatureLevel::V2 {
+            request.command.round_decimals();
+        }
         if request.command.slot() == SlotId::CONTROLLER {
             // It has no slot that a client could be redirected to.
             request.via = Via::Plain;
