@@ -14,7 +14,7 @@ use common::client::{Client, text};
 use common::clock::Clock;
 use common::stored::info;
 use common::{CORACLE, Cluster, Node, Options, wait_until};
-use coracle_control::{Change, Configuration};
+use coracle_control::{Change, Configuration, FeatureLevel};
 use coracle_engine::Reply;
 use coracle_engine::testing::show;
 
@@ -352,6 +352,10 @@ fn sessions_and_times_to_live_outlast_an_upgrade() {
         cluster.nodes.iter_mut().for_each(|node| node.start_with(&clock.environment()));
         cluster.wait_until_ready();
         for node in &cluster.nodes {
+            // A new level changes how some commands are encoded, but a retry must still match.
+            wait_until("the level is raised", || {
+                node.configuration().level == FeatureLevel::NEWEST
+            });
             for (reply, saved) in retry(node, &release) {
                 assert_eq!(reply, saved, "by node {}", node.id);
             }

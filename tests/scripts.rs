@@ -6,7 +6,7 @@ use std::thread;
 
 use common::client::{Client, bulk, text};
 use common::{Cluster, Options, wait_until};
-use coracle_engine::{Reply, SlotId};
+use coracle_engine::{FeatureLevel, Reply, SlotId};
 
 const SET_THEN: &str = "redis.call('SET', KEYS[1], 'written') ";
 
@@ -262,4 +262,35 @@ fn a_script_that_answers_like_an_overloaded_core_runs_once() {
                 return redis.error_reply('TRYAGAIN server is overloaded: so it says')";
     assert_error(&eval(&mut client, body, &["runs"], &[]), "so it says");
     assert_eq!(client.run("GET runs"), bulk("1"));
+}
+
+/// The replies are those of Redis 8.8, but for the last one.
+#[test]
+fn incrbyfloat_rounds_alone_in_transactions_and_in_scripts() {
+    const LONG: &str = "0.012345678901234568";
+    let cluster = start(&Options::single());
+    let node = &cluster.nodes[0];
+    wait_until("the level is raised", || node.configuration().level >= FeatureLevel::V2);
+    let (mut client, keys) = (node.client(), key_per_shard());
+    let rounded = || bulk("0.01234567890123457");
+    // A core may follow a configuration a moment after the node has it.
+    wait_until("an increment is rounded", || {
+        pipeline(&mut client, &[&["DEL", "a"], &["INCRBYFLOAT", "a", LONG]])[1] == rounded()
+    });
+    for [a, b] in [["{k}a", "{k}b"], [&keys[0], &keys[3]]] {
+        let commands: &[&[&str]] = &[
+            &["MULTI"],
+            &["SET", a, LONG],
+            &["INCRBYFLOAT", a, "0"],
+            &["INCRBYFLOAT", b, LONG],
+            &["EXEC"],
+        ];
+        let replies = Reply::Array(vec![Reply::OK, rounded(), rounded()]);
+        assert_eq!(pipeline(&mut client, commands)[4], replies);
+    }
+    let body = "return redis.call('INCRBYFLOAT', KEYS[1], tonumber(ARGV[1]))";
+    assert_eq!(eval(&mut client, body, &["b"], &[LONG]), rounded());
+    assert_error(&client.run("INCRBYFLOAT c -Infinity"), "would produce NaN or Infinity");
+    assert_error(&client.run("INCRBYFLOAT c nan"), "not a valid float");
+    assert_error(&client.run("INCRBYFLOAT c 1e21"), "at most 21 digits");
 }
