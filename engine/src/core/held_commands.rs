@@ -2,8 +2,9 @@
 
 use coracle_raft::GroupId;
 
+use crate::Outcome;
 use crate::core::Core;
-use crate::request::{Origin, Task, contended, not_served, overloaded};
+use crate::request::{Origin, Task, contended, overloaded};
 
 impl Core {
     /// Keeps a command until the locks of its group change.
@@ -15,8 +16,11 @@ impl Core {
             task.deadline = task.deadline.min(ctx.ticks + (time * 3 / 4).max(1));
         }
         if task.deadline <= ctx.ticks {
-            let has_locks = ctx.groups[id].store.totals().prepared > 0;
-            return ctx.refuse(&task, if has_locks { contended() } else { not_served() });
+            // A new leader holds all writes, whatever their keys are.
+            return match ctx.groups[id].knows_locks() {
+                true => ctx.refuse(&task, contended()),
+                false => ctx.refuse(&task, Outcome::given_up()),
+            };
         }
         let (count, _) = ctx.groups[id].held();
         let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);

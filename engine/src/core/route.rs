@@ -7,6 +7,7 @@ use crate::command::{Access, Command, KEY_BYTES_MAX, is_client_id};
 use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::mixed_run;
+use crate::group::Group;
 use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
 use crate::reply::NOT_CONFIGURED;
@@ -89,9 +90,10 @@ impl Core {
 
     /// The time of a command that was certainly not executed is over.
     fn refuse_late(&mut self, task: &Task) {
+        let group = self.ctx.config.map.group_of_slot(task.command.slot());
         match task.command.access() {
-            Access::Write => self.ctx.refuse(task, not_served()),
-            Access::Read => self.ctx.refuse(task, Outcome::given_up()),
+            Access::Write if !self.ctx.is_served(group) => self.ctx.refuse(task, not_served()),
+            _ => self.ctx.refuse(task, Outcome::given_up()),
         }
     }
 
@@ -262,13 +264,20 @@ impl Core {
     }
 
     fn park(&mut self, group: GroupId, task: Task) {
-        let config = &self.ctx.config;
-        let full = self.parked.len() >= config.parked_max
-            || self.parked.bytes() + task.size_bytes() > config.inflight_bytes_max;
-        if full || task.deadline <= self.ctx.ticks {
-            return self.ctx.refuse(&task, not_served());
-        }
-        self.parked.push(group, task);
+        let ctx = &mut self.ctx;
+        let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);
+        let refusal = match () {
+            () if task.deadline <= ctx.ticks => Outcome::given_up(),
+            () if self.parked.len() >= count_max => {
+                overloaded("commands that wait for a leader", count_max).into()
+            }
+            () if self.parked.bytes() + task.size_bytes() > bytes_max => {
+                overloaded("bytes of commands that wait for a leader", bytes_max).into()
+            }
+            () => return self.parked.push(group, task),
+        };
+        let refusal = if ctx.is_served(group) { refusal } else { not_served().into() };
+        ctx.refuse(&task, refusal);
     }
 
     /// The core that a command was sent to has answered.
@@ -294,6 +303,18 @@ impl Core {
 }
 
 impl Context {
+    /// Whether a group has a leader that can be reached from here. Then no command is told that the
+    /// cluster is down: it may have spent its time waiting for locks, or for a hand-over.
+    fn is_served(&self, group: GroupId) -> bool {
+        let is_recent = |tick| self.ticks - tick <= 2 * u64::from(self.config.leads_interval_ticks);
+        let (hint, core) = (&self.hints[group.get() as usize], self.config.map.core_of(group));
+        let is_linked = |node| self.is_linked(CoreAddr { node, core });
+        // A leader that has handed over hears of the next one a moment later.
+        let has_led = |here: &Group| here.leads() || here.led_at().is_some_and(is_recent);
+        self.groups.get(group).is_some_and(|here| has_led(here) && here.may_serve())
+            || (is_recent(hint.told_at) && hint.last.is_some_and(is_linked))
+    }
+
     /// Whether the keys of a command are in several buckets.
     pub(super) fn spans_buckets(&self, command: &Command) -> bool {
         let bucket_of = |key| self.config.map.bucket_of(SlotId::of_key(key));

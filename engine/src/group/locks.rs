@@ -113,8 +113,8 @@ impl Group {
     /// As leader: whether a write may be appended now.
     #[inline]
     pub(crate) fn admit(&self, task: &Task, clocks: &Clocks) -> Admission {
-        let is_known = self.locks.known_in == Some(self.raft.term());
-        if !(is_known || planted(Bug::NewLeaderWritesAtOnce)) || self.holds_command_before(task) {
+        let is_known = self.knows_locks() || planted(Bug::NewLeaderWritesAtOnce);
+        if !is_known || self.holds_command_before(task) {
             return Admission::Waits;
         }
         let is_locked = match task.command.op() {
@@ -125,6 +125,11 @@ impl Group {
             _ => task.command.view().keys().any(|key| self.holder(key).is_some()),
         };
         if is_locked { Admission::Waits } else { Admission::Free }
+    }
+
+    /// Whether this replica leads, and has applied all locks of earlier terms.
+    pub(crate) fn knows_locks(&self) -> bool {
+        self.locks.known_in == Some(self.raft.term())
     }
 
     fn vote(&self, view: &View<'_>, now: LogClock) -> Admission {

@@ -241,3 +241,19 @@ fn reads_are_given_up_although_links_come_and_go() {
     cluster.run(20);
     assert!(show(cluster.answer(token).expect("answered")).starts_with("-TRYAGAIN"));
 }
+
+/// Writes wait while a leader hands over. Those beyond the bound got `CLUSTERDOWN`.
+#[test]
+fn a_shard_with_a_leader_is_never_called_down() {
+    let options = ClusterOptions { groups: 1, ..ClusterOptions::default() };
+    let mut cluster = Cluster::with_config(options, |config| config.parked_max = 2);
+    cluster.wait_for_leaders();
+    cluster.run(300);
+    let at = cluster.leader(0).unwrap();
+    let next = addr(at.node.get() % 3 + 1, 0).node;
+    assert!(cluster.core_mut(at).transfer_leadership(GroupId::new(0), next));
+    let tokens: Vec<_> = (0..5).map(|_| cluster.submit(at, &[b"SET", b"k", b"v"])).collect();
+    for token in tokens {
+        assert_eq!(cluster.wait(token), Reply::OK);
+    }
+}

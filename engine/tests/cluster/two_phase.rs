@@ -1,8 +1,8 @@
 //! Transactions whose coordinators, leaders and replicas fail between their steps.
 
-use coracle_driver::testing::Cluster;
+use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{ReadMode, Via};
+use coracle_engine::{PROTOCOL_DYNAMIC, ReadMode, Via};
 
 use crate::cross_shard::{
     A, A2, B, C, assert_nothing_is_left, call, cluster_of, command, multi, run, shard_of, submit,
@@ -183,4 +183,19 @@ fn a_coordinator_that_comes_too_late_begins_again() {
         assert_eq!(show(&cluster.wait(token)), "[:1 :1]", "step {steps}");
         assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {B}")), "[$1 $1]", "step {steps}");
     }
+}
+
+/// A lock whose prepare was not applied yet did not count, and the write got `CLUSTERDOWN`.
+#[test]
+fn a_write_that_waits_too_long_for_a_lock_is_told_to_try_again() {
+    let options = ClusterOptions { version: PROTOCOL_DYNAMIC, ..Default::default() };
+    let mut cluster = Cluster::with_config(options, |config| config.forward_timeout_ticks = 8);
+    cluster.configuration();
+    cluster.run(300);
+    let leader = leader_of(&cluster, B);
+    (1..=3).for_each(|node| cluster.freeze_disk(node, true));
+    let both = command(&cluster, &format!("MSET {A} 1 {B} 1"));
+    submit(&mut cluster, leader, both);
+    let reply = call(&mut cluster, leader % 3 + 1, &format!("SET {B} 2"));
+    assert!(reply.starts_with("-TRYAGAIN other transactions kept its keys locked"), "{reply}");
 }
