@@ -272,6 +272,7 @@ impl<'a> View<'a> {
             Op::SetRange | Op::Unchanged => view.arg(1).len() == 8,
             Op::Scan => view.arg(0).len() == 8 && view.arg(1).len() == 8,
             Op::RandomKey => view.arg(0).len() == 8,
+            Op::Recall => view.arg(1).len() == TAG_BYTES,
             op if op.is_two_phase() || op == Op::Fetch => has_ticket_args(&view),
             _ => true,
         };

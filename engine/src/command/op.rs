@@ -146,6 +146,9 @@ ops! {
     Finish = 38 Write args 1..=1,
     /// `ticket…`: no participant needs these decisions any more.
     Forget = 39 Write args 1..=u32::MAX,
+    /// `key tag`: what the session table of the key's bucket answers to a command, in a list; null
+    /// if nothing. From feature level 2 on.
+    Recall = 60 Read args 2..=2,
 
     // Only for a coordinator, see `Op::needs_coordinator`.
     /// `body key… argument…`, with the number of keys in place of the expiry.
@@ -245,7 +248,7 @@ impl Op {
         !self.spans_group()
             && !self.has_parts()
             && !self.is_two_phase()
-            && !matches!(self, Self::Clock | Self::Check | Self::Time | Self::Fetch)
+            && !matches!(self, Self::Clock | Self::Check | Self::Time | Self::Fetch | Self::Recall)
     }
 
     /// Whether applying it can make the store larger.

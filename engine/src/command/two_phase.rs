@@ -30,6 +30,11 @@ impl<'a> View<'a> {
         let (tag, fingerprint) = SessionTag::decode(self.args().nth(2)?.try_into().ok()?);
         Some((tag, fingerprint, self.arg(3)))
     }
+
+    /// For [`Op::Recall`]: the tag and the fingerprint of the command that it asks about.
+    pub(crate) fn recalled_tag(&self) -> (SessionTag, u32) {
+        SessionTag::decode(self.arg(1).try_into().expect("its length was checked by parse"))
+    }
 }
 
 /// The leader gives it its stamp, from which times to live count.
@@ -57,6 +62,12 @@ pub(crate) fn fetch(holder: Option<Ticket>, keys: &[Box<[u8]>], with_values: usi
     let header = Header::new(Op::Fetch, SlotId::of_key(&keys[0]), WallMillis(0));
     let header = Header { expires_at: with_values as i64, ..header };
     with_ticket(header, holder, keys.iter().map(|key| &**key))
+}
+
+/// Asks for the saved reply to a command of a session whose first key is `key`.
+pub(crate) fn recall(key: &[u8], tag: SessionTag, fingerprint: u32) -> Command {
+    Header::new(Op::Recall, SlotId::of_key(key), WallMillis(0))
+        .encode(&[key, &tag.encode(fingerprint)])
 }
 
 /// The part that asks for a version of a key, 0 for none.

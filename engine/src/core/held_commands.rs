@@ -1,15 +1,30 @@
-//! Commands that wait at their leader for locked keys, see [`crate::group::locks`].
+//! Commands that wait at their leader: for locked keys, see [`crate::group::locks`], or for the
+//! reply that an earlier attempt saves in their session.
 
 use coracle_raft::GroupId;
 
-use crate::Outcome;
 use crate::core::Core;
 use crate::request::{Origin, Task, contended, overloaded};
+use crate::{Outcome, Reply};
 
 impl Core {
-    /// Keeps a command until the locks of its group change.
+    /// Refuses a write for want of memory or disk space. A retry in a session needs neither: it
+    /// gets the saved reply, also if that is still to come.
+    pub(super) fn refuse_for_room(&mut self, id: GroupId, task: Task, refusal: Reply) {
+        let group = &self.ctx.groups[id];
+        match group.saved_reply(&task.command) {
+            Some(saved) => self.ctx.out.reply(task.origin, saved),
+            None if group.may_save_reply(&task.command) => self.hold(id, task),
+            None => self.ctx.refuse(&task, refusal),
+        }
+    }
+
+    /// Keeps a command until the locks of its group change, or until the next tick.
     pub(super) fn hold(&mut self, id: GroupId, mut task: Task) {
         let ctx = &mut self.ctx;
+        if let Some(saved) = ctx.groups[id].saved_reply(&task.command) {
+            return ctx.out.reply(task.origin, saved);
+        }
         if matches!(task.origin, Origin::Forwarded { .. }) {
             // Its sender is to hear that it was not executed, before it gives up itself.
             let time = u64::from(ctx.config.forward_timeout_ticks);

@@ -150,7 +150,12 @@ impl Core {
         let saves_values = task.command.has_tag() && view.shows_values();
         let early = view.replies_at_commit();
         let ctx = &mut self.ctx;
-        if let Some(reply) = ctx.admit_write(&task, adds_memory || saves_values) {
+        let is_full = || ctx.memory_bytes() >= ctx.config.memory_budget_bytes as u64;
+        if (adds_memory || saves_values) && is_full() {
+            ctx.counters.refused_memory += 1;
+            return self.refuse_for_room(id, task, out_of_memory());
+        }
+        if let Some(reply) = ctx.admit_write(&task) {
             return ctx.refuse(&task, reply);
         }
         if !ctx.has_disk_for(id, adds_memory) {
@@ -159,7 +164,7 @@ impl Core {
                 return self.elsewhere(id, None, task);
             }
             ctx.counters.refused_disk += 1;
-            return ctx.refuse(&task, disk_full(adds_memory));
+            return self.refuse_for_room(id, task, disk_full(adds_memory));
         }
         if early
             && planted(Bug::ReplyBeforeCommit)
@@ -255,7 +260,8 @@ impl Core {
         // The core that answers has as many of them in memory as this one lets it.
         let reply_bytes = self.ctx.reply_bytes(&task.command);
         let (limit, bytes) = (self.ctx.config.inflight_bytes_max, task.size_bytes() + reply_bytes);
-        if self.forwards.bytes() + bytes > limit {
+        // One alone always fits, or it would be refused for ever.
+        if self.forwards.len() > 0 && self.forwards.bytes() + bytes > limit {
             self.ctx.counters.refused_overload += 1;
             let what = "bytes of forwarded commands and their replies";
             return self.ctx.refuse(&task, overloaded(what, limit));
@@ -384,11 +390,7 @@ impl Context {
     }
 
     /// `None` if the write may be appended.
-    fn admit_write(&mut self, task: &Task, adds_memory: bool) -> Option<Reply> {
-        if adds_memory && self.memory_bytes() >= self.config.memory_budget_bytes as u64 {
-            self.counters.refused_memory += 1;
-            return Some(out_of_memory());
-        }
+    fn admit_write(&mut self, task: &Task) -> Option<Reply> {
         let limit = self.config.inflight_bytes_max;
         // Locks must go, however much waits.
         let releases = matches!(task.command.op(), Op::Decide | Op::Finish);

@@ -9,6 +9,7 @@ use crate::command::Command;
 use crate::command::encoding::View;
 use crate::core::Core;
 use crate::core::context::{Context, Link};
+use crate::execute::read::REPLY_BYTES_MAX;
 use crate::group::clocks::WallClocks;
 use crate::values::record::ValueRecord;
 use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, SlotId};
@@ -242,6 +243,7 @@ impl Context {
             return 0;
         }
         let len = |key| Some(with_long_values(SlotId::of_key(key))?.peek(key)?.value.len());
-        view.keys().filter_map(len).sum()
+        // What would be longer is answered with an error.
+        view.keys().filter_map(len).sum::<usize>().min(REPLY_BYTES_MAX)
     }
 }

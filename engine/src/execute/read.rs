@@ -96,6 +96,11 @@ pub(crate) fn read(
     let Some(bucket) = store.bucket(view.slot) else {
         return Ok(Reply::error(FOREIGN_SLOT));
     };
+    if view.op == Op::Recall {
+        let (tag, fingerprint) = view.recalled_tag();
+        let saved = bucket.sessions().recall(tag, fingerprint);
+        return Ok(saved.map_or(Reply::Null, |reply| Reply::Array(vec![reply])));
+    }
     read_bucket(bucket, store.clock(), values, view, now)
 }
 

@@ -94,6 +94,7 @@ impl<K: Keys> Write<'_, '_, K> {
             | Op::Unchanged
             | Op::Reads
             | Op::Fetch
+            | Op::Recall
             | Op::BitFieldRead
             | Op::BitCount
             | Op::BitPos

@@ -17,7 +17,8 @@ use crate::store::{Bucket, LogClock};
 impl Group {
     /// Whether a confirmed read has to wait for a transaction.
     pub(super) fn meets_lock(&self, task: &mut Task, now: LogClock) -> bool {
-        if planted(Bug::ReadIgnoresLock) {
+        // Locks are on keys, not on saved replies.
+        if task.command.op() == Op::Recall || planted(Bug::ReadIgnoresLock) {
             return false;
         }
         if task.locks_up_to == LogIndex::ZERO {

@@ -205,6 +205,25 @@ impl Group {
         })
     }
 
+    /// What its session answers to a write, by the entries that are applied here.
+    pub(crate) fn saved_reply(&self, command: &Command) -> Option<Reply> {
+        let (tag, fingerprint) = command.view().tag()?;
+        self.store.bucket(command.slot())?.sessions().recall(tag, fingerprint)
+    }
+
+    /// Whether an entry that is not applied yet may save a reply for this write of a session.
+    pub(crate) fn may_save_reply(&self, command: &Command) -> bool {
+        let Some((own, _)) = command.view().tag() else { return false };
+        let is_attempt = |index| {
+            let Some(entry) = self.raft.recent_entry(LogIndex::new(index)) else { return true };
+            let command = (entry.kind == EntryKind::Command).then(|| entry.payload.bytes());
+            let tag = command.and_then(View::parse).and_then(|view| view.tag());
+            tag.is_some_and(|(tag, _)| (tag.client, tag.number) == (own.client, own.number))
+        };
+        self.store.index_of_slot(command.slot()).is_some_and(|bucket| self.blocked.holds(bucket))
+            || (self.applied.next().get()..=self.raft.last_index().get()).any(is_attempt)
+    }
+
     /// After entries were applied: drops what the store knows now, and lets go on what waited.
     #[inline]
     pub(super) fn update_locks(&mut self) {

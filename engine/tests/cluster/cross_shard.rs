@@ -5,7 +5,9 @@ use coracle_engine::command::{
     Command, SessionLimits, SessionTag, Watched, decode, script, transaction, transaction_once,
 };
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreAddr, CoreStats, PROTOCOL_DYNAMIC, ReadMode, Reply, SlotId, Token, Via};
+use coracle_engine::{
+    CoreAddr, CoreStats, FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Reply, SlotId, Token, Via,
+};
 
 use crate::values::long;
 
@@ -15,14 +17,27 @@ pub(super) const A2: &str = "aa";
 pub(super) const B: &str = "c";
 pub(super) const C: &str = "a";
 
-/// A cluster that keeps no long value in memory.
+/// A cluster of the newest feature level that keeps no long value in memory.
 pub(super) fn cluster_of(nodes: u32, seed: u64) -> Cluster {
-    let (version, segment_bytes) = (PROTOCOL_DYNAMIC, 4 << 20);
+    cluster_at(FeatureLevel::NEWEST, nodes, seed)
+}
+
+pub(super) fn cluster_at(level: FeatureLevel, nodes: u32, seed: u64) -> Cluster {
+    let (version, segment_bytes) = (PROTOCOL_DYNAMIC + level.get() - 1, 4 << 20);
     let options = ClusterOptions { nodes, seed, version, segment_bytes, ..Default::default() };
     let mut cluster = Cluster::with_config(options, |config| {
         (config.value_cache_bytes_max, config.computed_bytes_max) = (0, 0);
         config.kept_entries_max = 0;
     });
+    cluster.configuration();
+    cluster.run(300);
+    cluster
+}
+
+/// One node that keeps the longest values in memory.
+pub(super) fn cluster_for_long_values() -> Cluster {
+    let options = ClusterOptions { nodes: 1, version: PROTOCOL_DYNAMIC, ..Default::default() };
+    let mut cluster = Cluster::with_config(options, |it| it.computed_bytes_max = 1 << 30);
     cluster.configuration();
     cluster.run(300);
     cluster

@@ -34,6 +34,7 @@ mod read_rounds;
 mod rebuild;
 mod refetch;
 mod repair;
+mod retries;
 mod routing;
 mod scrub;
 mod sessions;

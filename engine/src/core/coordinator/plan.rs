@@ -65,6 +65,13 @@ impl Plan {
         let shards = shards.into_iter().map(|(_, shard)| shard).collect();
         Ok(Self { shards, is_blind: view.steps().all(is_blind) })
     }
+
+    /// The plan of a transaction that locks one key, and reads none.
+    pub(super) fn of_lock(key: &[u8], map: &ClusterMap) -> Self {
+        let group = map.group_of_slot(SlotId::of_key(key));
+        let shard = ShardKeys { group, keys: vec![key.into()], with_values: 0 };
+        Self { shards: vec![shard], is_blind: true }
+    }
 }
 
 /// What a Unix time means is for the shard to say, not for this node's clock.

@@ -9,6 +9,9 @@
 //! The first attempt waits for no lock. Later ones lock shard by shard, in ascending order, and
 //! wait in line: so they neither deadlock nor starve. Those early locks are not needed for safety,
 //! because the conditions are checked again with the changes.
+//!
+//! A command of a session may be a retry, so no refusal is its answer before the session has been
+//! asked, see [`Run::refuse`].
 
 use std::mem;
 
@@ -24,7 +27,7 @@ use crate::execute::workspace::{Evaluation, Workspace};
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, contended, overloaded};
 use crate::store::encode_reply;
-use crate::{Job, Outcome, Reply, SlotId};
+use crate::{FeatureLevel, Job, Outcome, Reply, SlotId};
 
 /// Attempts at one command.
 const ATTEMPTS_MAX: u32 = 32;
@@ -54,6 +57,8 @@ enum Stage {
     Deciding,
     /// The decision was not answered, and the deciding bucket is asked.
     Inquiring,
+    /// It is refused, unless its session has a reply.
+    Recalling,
     Over,
 }
 
@@ -85,6 +90,8 @@ pub(super) struct Run {
     attempts: u32,
     /// An attempt has come to changes.
     has_changes: bool,
+    /// The command has failed with this error, and all that is left is to save it in its session.
+    error: Option<Reply>,
     attempt: Attempt,
 }
 
@@ -130,7 +137,8 @@ impl Run {
     pub(super) fn new(id: u64, task: Task, plan: Plan) -> Self {
         let ticket = Ticket { number: 0, coordinator: 0, decider: task.command.slot() };
         let attempt = Attempt::new(ticket, false, 0);
-        Self { id, task, plan, stage: Stage::New, attempts: 0, has_changes: false, attempt }
+        let (stage, has_changes, error) = (Stage::New, false, None);
+        Self { id, task, plan, stage, attempts: 0, has_changes, error, attempt }
     }
 
     /// About how much memory it takes.
@@ -170,7 +178,10 @@ impl Run {
         let waits = self.attempts >= if self.has_changes { 1 } else { UNLOCKED_READS };
         self.attempt = Attempt::new(ticket, waits, self.plan.shards.len());
         self.attempts += 1;
-        if self.plan.is_blind || self.plan.shards.is_empty() {
+        if let Some(reply) = self.error.clone() {
+            let changes = vec![two_phase::lock(&self.plan.shards[0].keys[0])];
+            self.evaluated(Evaluation { reply, changes, is_certain: true }, work);
+        } else if self.plan.is_blind || self.plan.shards.is_empty() {
             self.evaluate(work);
         } else if waits {
             self.stage = Stage::Locking;
@@ -245,7 +256,7 @@ impl Run {
         }
         self.has_changes = true;
         if let Err(refusal) = self.distribute(changes, work.ctx) {
-            return self.end(refusal, work);
+            return self.refuse(refusal, work);
         }
         if let ([shard], false) = (&self.attempt.shards[..], has_tag) {
             self.stage = Stage::Applying;
@@ -294,6 +305,7 @@ impl Run {
         self.attempt.unanswered -= 1;
         let result = match self.stage {
             Stage::Deciding | Stage::Inquiring => return self.decided(outcome, work),
+            Stage::Recalling => return self.recalled(outcome, work),
             Stage::Applying if outcome.is_unknown() => return self.end(outcome, work),
             Stage::Fetching | Stage::Verifying => self.take_state(shard, outcome, work),
             _ => self.take_vote(shard, outcome, work),
@@ -306,11 +318,11 @@ impl Run {
             return;
         }
         match (self.attempt.failure.take(), self.stage) {
-            (Some(Failure::Refused(refusal)), _) => self.end(refusal, work),
+            (Some(Failure::Refused(refusal)), _) => self.refuse(refusal, work),
             (Some(Failure::Conflict), _) => self.retry(work),
             _ if self.goes_in_order() && shard + 1 < self.plan.shards.len() => {
                 match self.task.deadline <= work.ctx.ticks {
-                    true => self.end(contended(), work),
+                    true => self.refuse(contended(), work),
                     false => self.prepare(shard + 1, work),
                 }
             }
@@ -411,7 +423,7 @@ impl Run {
                 self.leave_open("the decision is not kept so long", work);
             }
             (Err(_), _) if planted(Bug::UnknownDecisionRetried) => self.retry(work),
-            (Err(refusal), Stage::Deciding) if !is_unknown => self.end(refusal, work),
+            (Err(refusal), Stage::Deciding) if !is_unknown => self.refuse(refusal, work),
             (Err(_), stage) => {
                 if stage == Stage::Deciding {
                     (self.stage, self.task.deadline) = (Stage::Inquiring, work.ctx.deadline());
@@ -431,10 +443,46 @@ impl Run {
     fn retry(&mut self, work: &mut Work<'_>) {
         work.ctx.counters.transaction_conflicts += 1;
         if self.attempts >= ATTEMPTS_MAX || self.task.deadline <= work.ctx.ticks {
-            return self.end(contended(), work);
+            return self.refuse(contended(), work);
         }
         self.release(work);
         self.begin(work);
+    }
+
+    /// This attempt is refused, but an earlier one of the same session may have been executed.
+    ///
+    /// Clients take `ERR` as final. So it is committed like any other result, which returns the
+    /// saved reply if there is one, and otherwise keeps a late attempt from being executed. Other
+    /// refusals may pass, and are not saved: the session is only read, which needs no room.
+    fn refuse(&mut self, refusal: Reply, work: &mut Work<'_>) {
+        let command = self.task.command.clone();
+        let (view, map) = (command.view(), &work.ctx.config.map);
+        let (Some((tag, fingerprint)), Some(key)) = (view.tag(), view.first_key()) else {
+            return self.end(refusal, work);
+        };
+        if self.error.is_none() && matches!(&refusal, Reply::Error(it) if it.starts_with("ERR ")) {
+            let plan = Plan::of_lock(key, map);
+            self.release(work);
+            (self.plan, self.error) = (plan, Some(refusal));
+            return self.begin(work);
+        }
+        // An overloaded core tries again by itself.
+        if map.level() < FeatureLevel::V2 || Outcome::Done(refusal.clone()).is_transient() {
+            return self.end(refusal, work);
+        }
+        self.release(work);
+        self.attempt.shards.clear();
+        (self.stage, self.attempt.reply) = (Stage::Recalling, refusal);
+        self.ask(0, two_phase::recall(key, tag, fingerprint), work);
+    }
+
+    fn recalled(&mut self, outcome: Outcome, work: &mut Work<'_>) {
+        let reply = match outcome.into_reply() {
+            Reply::Array(mut saved) if saved.len() == 1 => saved.remove(0),
+            Reply::Null => mem::replace(&mut self.attempt.reply, Reply::Null),
+            failure => failure,
+        };
+        self.end(reply, work);
     }
 
     fn succeed(&mut self, work: &mut Work<'_>) {

@@ -103,7 +103,13 @@ pub(crate) struct Sessions {
 impl Sessions {
     /// The saved reply or a refusal; `None` if the command is to be executed.
     pub(crate) fn answer(&self, attempt: &Attempt) -> Option<Reply> {
-        let SessionTag { client, number, .. } = attempt.tag;
+        let full = || self.must_acknowledge(self.get(attempt.tag.client)?, attempt);
+        self.recall(attempt.tag, attempt.fingerprint).or_else(full)
+    }
+
+    /// The saved reply, or a refusal that no later entry of the log takes back.
+    pub(crate) fn recall(&self, tag: SessionTag, fingerprint: u32) -> Option<Reply> {
+        let SessionTag { client, number, .. } = tag;
         let Some(session) = self.get(client) else {
             return (client <= self.evicted).then(|| {
                 Reply::Error(format!(
@@ -116,29 +122,37 @@ impl Sessions {
             return Some(already_acknowledged(number, session.acknowledged));
         }
         let newest = session.count_up_to(number).checked_sub(1).map(|at| &session.replies[at]);
-        match newest.filter(|saved| saved.number == number) {
-            Some(saved) if saved.fingerprint == attempt.fingerprint => Some(saved.reply.to_reply()),
-            Some(_) => Some(Reply::Error(format!(
+        let saved = newest.filter(|saved| saved.number == number)?;
+        Some(match saved.fingerprint == fingerprint {
+            true => saved.reply.to_reply(),
+            false => Reply::Error(format!(
                 "SESSIONREUSED number {number} belongs to another command; use a new one"
-            ))),
-            None => self.must_acknowledge(session, attempt).then(|| {
-                Reply::error(
-                    "SESSIONFULL too many replies are unacknowledged, and this attempt was not \
-                     executed; acknowledge earlier commands, and retry",
-                )
-            }),
-        }
+            )),
+        })
     }
 
     /// Only a client that can free replies is refused, and never the command that holds up its
     /// acknowledgements. Half of the room is left for the others.
-    fn must_acknowledge(&self, session: &Session, attempt: &Attempt) -> bool {
+    fn must_acknowledge(&self, session: &Session, attempt: &Attempt) -> Option<Reply> {
         let SessionTag { number, acknowledged, limits, .. } = attempt.tag;
         let kept = session.replies.len() - session.count_up_to(acknowledged);
-        let is_crowded = kept >= limits.sessions as usize / 2
-            || self.replies >= replies_max(limits) / 2
-            || self.bytes + attempt.reply_bytes as usize > limits.bytes as usize / 2;
-        is_crowded && kept > 0 && number.saturating_sub(acknowledged) > 1
+        if kept == 0 || number.saturating_sub(acknowledged) <= 1 {
+            return None;
+        }
+        let (own_max, all_max) = (limits.sessions as usize / 2, replies_max(limits) / 2);
+        let bytes_max = limits.bytes as usize / 2;
+        let (limit, what) = match () {
+            () if kept >= own_max => (own_max, "replies of this session"),
+            () if self.replies >= all_max => (all_max, "replies of all sessions"),
+            () if self.bytes + attempt.reply_bytes as usize > bytes_max => {
+                (bytes_max, "bytes of replies")
+            }
+            () => return None,
+        };
+        Some(Reply::Error(format!(
+            "SESSIONFULL the key's bucket keeps {limit} unacknowledged {what}, and this attempt \
+             was not executed; acknowledge earlier commands, and retry"
+        )))
     }
 
     /// Keeps the reply of a command that was executed at log time `now`.
