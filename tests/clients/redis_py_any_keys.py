@@ -2,6 +2,8 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from unittest.mock import Mock
 
 import redis
 import redis.asyncio
@@ -127,6 +129,23 @@ def _():
             equal(await r.exists("any:async"), 0)
 
     asyncio.run(use())
+
+
+@case("the documented migration makes no key permanent")
+def _():
+    page = (Path(__file__).parents[2] / "docs/commands.md").read_text()
+    recipe = page.split("```python\n")[1].split("```")[0]
+    target = redis.Redis(host="127.0.0.1", port=PLAIN_PORTS[0], socket_timeout=30)
+    target.set("any:moved", "v")
+    payload = target.dump("any:moved")
+    # No real server can be made to answer PTTL with 0 when it is wanted.
+    ttls, source = [-1, 100_000, 0, -2], Mock()
+    keys = [f"any:moved:{ttl}" for ttl in ttls]
+    source.scan_iter.return_value = keys
+    source.pipeline().dump().pttl().execute.side_effect = [(payload, ttl) for ttl in ttls]
+    exec(recipe, {"redis": source, "coracle": target})  # noqa: S102
+    equal([target.persist(key) for key in keys[:2]], [False, True], "has a time to live")
+    equal(target.mget(keys), [b"v", b"v", None, None])
 
 
 run("redis-py")

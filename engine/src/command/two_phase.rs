@@ -3,12 +3,15 @@
 //! The parts of an [`Op::Apply`] or [`Op::Prepare`] have one key each. [`Op::Unchanged`] is a
 //! condition, which the leader checks before it appends the entry. [`Op::Exists`] only locks.
 //! [`Op::Set`], [`Op::Del`], [`Op::Expire`] and [`Op::Persist`] are final, whatever the key holds.
+//! From feature level 2 on their expiry may be negative: a moment of log time, top bit set.
 
 use crate::command::encoding::{Header, Op, TIMED, View};
 use crate::command::ticket::{Ticket, encode_slots};
 use crate::command::{Command, SessionTag};
 use crate::{Reply, SlotId, WallMillis};
 
+/// Flag of [`Op::Fetch`]: the answer tells log time. From feature level 2 on.
+pub(crate) const WITH_LOG_TIME: u8 = 1;
 /// Flag of [`Op::Prepare`]: it waits for locked keys, instead of being refused.
 pub(crate) const WAITS: u8 = 1;
 /// Flag of [`Op::Prepare`]: it replaces the commands of an earlier one that still has its locks.
@@ -37,6 +40,13 @@ impl<'a> View<'a> {
     }
 }
 
+impl Command {
+    /// Whether it is a read that only a leader can answer which has settled what time it is.
+    pub(crate) fn asks_for_log_time(&self) -> bool {
+        self.op() == Op::Fetch && self.view().flags & WITH_LOG_TIME != 0
+    }
+}
+
 /// The leader gives it its stamp, from which times to live count.
 fn timed(op: Op, flags: u8, slot: SlotId) -> Header {
     Header { flags: flags | TIMED, ..Header::new(op, slot, WallMillis(0)) }
@@ -58,9 +68,14 @@ fn with_ticket<'a>(
 
 /// Reads keys of one shard, with the values of the first `with_values`. It does not wait for the
 /// locks of `holder`.
-pub(crate) fn fetch(holder: Option<Ticket>, keys: &[Box<[u8]>], with_values: usize) -> Command {
+pub(crate) fn fetch(
+    holder: Option<Ticket>,
+    flags: u8,
+    keys: &[Box<[u8]>],
+    with_values: usize,
+) -> Command {
     let header = Header::new(Op::Fetch, SlotId::of_key(&keys[0]), WallMillis(0));
-    let header = Header { expires_at: with_values as i64, ..header };
+    let header = Header { flags, expires_at: with_values as i64, ..header };
     with_ticket(header, holder, keys.iter().map(|key| &**key))
 }
 

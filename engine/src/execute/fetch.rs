@@ -2,9 +2,12 @@
 //!
 //! The answer to [`Op::Fetch`](crate::command::encoding::Op::Fetch) is a list: numbers, and then
 //! the values that were asked for. The numbers are one string of 8 bytes each, little-endian: the
-//! wall clock, whether a key is locked, and then version and expiry of each key.
+//! wall clock, whether a key is locked, and then version and expiry of each key. With the flag
+//! [`WITH_LOG_TIME`] two more follow: whether the shard has log time, and what it is.
 
 use crate::command::encoding::View;
+use crate::command::two_phase::WITH_LOG_TIME;
+use crate::execute::carried_expiry::ShardTime;
 use crate::execute::read::{
     PartialReply, REPLY_BYTES_MAX, ReadBlocked, readable, too_long, version,
 };
@@ -22,6 +25,8 @@ pub(crate) struct Found {
     pub(crate) expires_at: u64,
     /// Empty if it was not asked for.
     pub(crate) value: Vec<u8>,
+    /// When its shard was read.
+    pub(crate) time: ShardTime,
 }
 
 /// What was fetched of one shard.
@@ -70,6 +75,9 @@ pub(super) fn fetch(
             return Ok(too_long());
         }
     }
+    if view.flags & WITH_LOG_TIME != 0 {
+        numbers.extend([now.ahead.is_some().into(), now.log]);
+    }
     replies[0] = Reply::Bulk(numbers.into_iter().flat_map(u64::to_le_bytes).collect());
     PartialReply::of_list(replies, missing)
 }
@@ -88,13 +96,15 @@ impl ShardState {
         let numbers = next()?;
         let pairs = numbers.as_chunks::<8>().0.as_chunks::<2>().0;
         let mut pairs = pairs.iter().map(|pair| pair.map(u64::from_le_bytes));
-        let Some([wall, has_locks]) = pairs.next().filter(|_| pairs.len() == count) else {
+        let Some([wall, has_locks]) = pairs.next().filter(|_| pairs.len() >= count) else {
             return Err(Reply::error("ERR a node of another version answers"));
         };
+        let log = pairs.clone().nth(count).and_then(|[has_log, log]| (has_log != 0).then_some(log));
+        let time = ShardTime { wall, log };
         let found = |[version, expires_at]: [u64; 2]| {
-            Ok(Found { version: version.cast_signed(), expires_at, value: next()? })
+            Ok(Found { version: version.cast_signed(), expires_at, value: next()?, time })
         };
-        let keys = pairs.map(found).collect::<Result<_, Reply>>()?;
+        let keys = pairs.take(count).map(found).collect::<Result<_, Reply>>()?;
         Ok(Self { wall, has_locks: has_locks != 0, keys })
     }
 }

@@ -1,6 +1,7 @@
 //! What commands do to a bucket and what they answer.
 
 mod bits;
+mod carried_expiry;
 mod derived;
 mod effort;
 pub(crate) mod fetch;

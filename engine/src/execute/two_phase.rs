@@ -107,7 +107,8 @@ impl Entry<'_, '_> {
     }
 
     /// Makes the changes among the parts of a transaction. Its keys count as alive, although their
-    /// time may have passed while they were locked; new times to live begin now.
+    /// time may have passed while they were locked; new times to live begin now, and
+    /// carried ones end when they were to.
     fn change(&mut self, transaction: &View<'_>) {
         let LogCommand { index: version, clock, .. } = self.command;
         let changes =
@@ -120,6 +121,9 @@ impl Entry<'_, '_> {
                     Some(self.bucket.peek(key).map_or(0, |item| item.expires_at))
                 }
                 None if part.expires_at == 0 => Some(0),
+                None if part.expires_at < 0 => {
+                    Some(part.expires_at.cast_unsigned()).filter(|&at| !clock.is_past(at))
+                }
                 None => clock.expiry_at(part.expires_at),
             };
             let old = match (part.op, expiry) {

@@ -9,6 +9,7 @@ use coracle_raft::{LogIndex, Payload};
 
 use crate::command::encoding::{Header, Op, TIMED, View, set};
 use crate::command::{Access, Command, Scope, Script, decode_spec, lookup, unknown_command};
+use crate::execute::carried_expiry::{CarriedExpiries, ShardTime};
 use crate::execute::effort::Effort;
 use crate::execute::fetch::Found;
 use crate::execute::keys::Keys;
@@ -46,6 +47,7 @@ struct Copied {
     old_expiry: Option<u64>,
     item: Option<Item>,
     has_new_value: bool,
+    time: ShardTime,
 }
 
 #[derive(Default)]
@@ -61,6 +63,7 @@ struct Copies {
 pub struct Workspace {
     copies: Copies,
     clock: LogClock,
+    carried: CarriedExpiries,
     /// Keeps nothing: all values are in memory.
     cache: Cache,
     /// The script that runs must not write.
@@ -75,10 +78,15 @@ impl fmt::Debug for Workspace {
 }
 
 impl Workspace {
-    /// None of the keys may have expired at the Unix time `wall`.
-    pub(crate) fn new(wall: u64, keys: impl Iterator<Item = (Box<[u8]>, Found)>) -> Self {
-        let mut copies = Copies::default();
-        for (key, Found { version, expires_at, value }) in keys {
+    /// None of the keys may have expired at the Unix time `wall`. All were read within `fetch_ms`.
+    pub(crate) fn new(
+        wall: u64,
+        fetch_ms: u64,
+        keys: impl Iterator<Item = (Box<[u8]>, Found)>,
+    ) -> Self {
+        let (mut copies, mut carried) = (Copies::default(), CarriedExpiries::new(fetch_ms));
+        for (key, Found { version, expires_at, value, time }) in keys {
+            carried.insert(expires_at, time);
             copies.bytes += value.len();
             let item = (version > 0).then(|| Item {
                 key: Key::new(&key),
@@ -88,11 +96,11 @@ impl Workspace {
                 sum: 0,
             });
             let old_expiry = item.is_some().then_some(expires_at);
-            copies.keys.insert(key, Copied { old_expiry, item, has_new_value: false });
+            copies.keys.insert(key, Copied { old_expiry, item, has_new_value: false, time });
         }
         let clock = LogClock { log: 0, ahead: Some(wall.cast_signed()) };
         let cache = Cache::new(0, RandomState::with_seeds(1, 2, 3, 4));
-        Self { copies, clock, cache, is_read_only: false, effort: Effort::default() }
+        Self { copies, clock, carried, cache, is_read_only: false, effort: Effort::default() }
     }
 
     /// Executes a command of a script. `args[0]` is its name.
@@ -178,7 +186,7 @@ impl Workspace {
 
     /// Executes one command that has no parts and is no script.
     fn execute(&mut self, view: &View<'_>) -> Reply {
-        let Self { copies, clock, cache, effort, .. } = self;
+        let Self { copies, clock, carried, cache, effort, .. } = self;
         if let Err(refusal) = effort.spend(copies, *clock, view) {
             return refusal;
         }
@@ -187,7 +195,12 @@ impl Workspace {
         }
         let mut values = Values { cache, raft: None, fetched: &Fetched::new() };
         if view.op.access() == Access::Read {
-            let reply = read_bucket(copies, *clock, &mut values, view, *clock);
+            // `PEXPIRETIME` is to say what the shard that had the expiry says.
+            let copied = copies.keys.get(view.key()).filter(|_| view.op == Op::Ttl);
+            let source = copied.and_then(|copied| copied.expiry_source(carried));
+            let now =
+                source.map_or(*clock, |wall| LogClock { log: 0, ahead: Some(wall.cast_signed()) });
+            let reply = read_bucket(copies, *clock, &mut values, view, now);
             return reply.expect("all values are in memory, and time stands still");
         }
         copies.keeps_values = matches!(view.op, Op::Expire | Op::Persist | Op::GetEx);
@@ -198,21 +211,37 @@ impl Workspace {
     }
 
     fn changes(&self) -> Vec<Command> {
-        self.copies.keys.iter().filter_map(|(key, copied)| copied.change(key)).collect()
+        self.copies
+            .keys
+            .iter()
+            .filter_map(|(key, copied)| copied.change(key, &self.carried))
+            .collect()
     }
 }
 
 impl Copied {
+    /// The Unix time from which its time to live counts, if that is one of those fetched.
+    fn expiry_source(&self, carried: &CarriedExpiries) -> Option<u64> {
+        let expires_at = self.item.as_ref()?.expires_at;
+        let is_own = self.old_expiry == Some(expires_at);
+        carried.source(expires_at).map(|latest| if is_own { self.time.wall } else { latest })
+    }
+
     /// The command that makes a key what its copy is.
-    fn change(&self, key: &[u8]) -> Option<Command> {
+    fn change(&self, key: &[u8], carried: &CarriedExpiries) -> Option<Command> {
         let header = |op| Header::new(op, SlotId::of_key(key), WallMillis(0));
         let Some(item) = &self.item else {
             return self.old_expiry.map(|_| header(Op::Del).encode(&[key]));
         };
         let expiring = |op| match item.expires_at {
             LOG_TIME.. => {
-                let left = (item.expires_at - LOG_TIME).max(1).cast_signed();
-                Header { flags: TIMED, expires_at: left, ..header(op) }
+                let (left, source) = (item.expires_at - LOG_TIME, self.expiry_source(carried));
+                match source.and_then(|source| carried.translate(left, source, self.time)) {
+                    Some(end) => Header { expires_at: end.cast_signed(), ..header(op) },
+                    None => {
+                        Header { flags: TIMED, expires_at: left.max(1).cast_signed(), ..header(op) }
+                    }
+                }
             }
             at => Header { expires_at: at.cast_signed(), ..header(op) },
         };

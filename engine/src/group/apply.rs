@@ -340,7 +340,7 @@ impl Group {
         while !turn.out.is_full()
             && let Some(mut task) = self.deferred_reads.pop_front()
         {
-            if !may_serve {
+            if !may_serve || (task.command.asks_for_log_time() && !self.can_stamp()) {
                 turn.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
                 continue;
             }

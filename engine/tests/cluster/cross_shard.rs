@@ -83,7 +83,7 @@ pub(super) fn assert_nothing_is_left(cluster: &mut Cluster) {
     cluster.assert_replicas_agree();
 }
 
-fn eval(cluster: &Cluster, body: &str, keys: &[&str], is_read_only: bool) -> Command {
+pub(super) fn eval(cluster: &Cluster, body: &str, keys: &[&str], is_read_only: bool) -> Command {
     let keys: Vec<_> = keys.iter().map(|key| key.as_bytes()).collect();
     script(body.as_bytes(), &keys, &[], is_read_only, cluster.wall()).unwrap()
 }

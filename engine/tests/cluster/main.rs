@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod bits;
+mod carried_expiry;
 mod checkpoint;
 mod commands;
 mod cross_shard;

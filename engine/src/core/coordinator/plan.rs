@@ -35,6 +35,8 @@ pub(super) struct Plan {
     pub(super) shards: Vec<ShardKeys>,
     /// Neither reply nor changes depend on what the keys hold, so nothing is fetched.
     pub(super) is_blind: bool,
+    /// It may give a key the time to live that it, or another one, had before.
+    pub(super) may_carry_expiry: bool,
 }
 
 impl Plan {
@@ -63,14 +65,15 @@ impl Plan {
             shard.with_values += usize::from(needs_value);
         }
         let shards = shards.into_iter().map(|(_, shard)| shard).collect();
-        Ok(Self { shards, is_blind: view.steps().all(is_blind) })
+        let may_carry_expiry = view.needs_coordinator() && view.may_write();
+        Ok(Self { shards, is_blind: view.steps().all(is_blind), may_carry_expiry })
     }
 
     /// The plan of a transaction that locks one key, and reads none.
     pub(super) fn of_lock(key: &[u8], map: &ClusterMap) -> Self {
         let group = map.group_of_slot(SlotId::of_key(key));
         let shard = ShardKeys { group, keys: vec![key.into()], with_values: 0 };
-        Self { shards: vec![shard], is_blind: true }
+        Self { shards: vec![shard], is_blind: true, may_carry_expiry: false }
     }
 }
 

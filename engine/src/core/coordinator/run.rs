@@ -16,7 +16,7 @@
 use std::mem;
 
 use crate::command::ticket::Ticket;
-use crate::command::two_phase::{self, AGAIN, Verdict, Vote, WAITS};
+use crate::command::two_phase::{self, AGAIN, Verdict, Vote, WAITS, WITH_LOG_TIME};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::Coordinator;
@@ -109,6 +109,8 @@ struct Attempt {
     /// The fetched keys need no second look.
     is_consistent: bool,
     fetched_bytes: usize,
+    /// What the boot clock showed when the fetch began.
+    fetch_began_ms: u64,
     reply: Reply,
 }
 
@@ -123,6 +125,7 @@ impl Attempt {
             wall: None,
             is_consistent: shards <= 1,
             fetched_bytes: 0,
+            fetch_began_ms: 0,
             reply: Reply::Null,
         }
     }
@@ -200,11 +203,16 @@ impl Run {
     /// Reads all keys: with values while [`Stage::Fetching`], without while [`Stage::Verifying`].
     fn fetch(&mut self, stage: Stage, work: &mut Work<'_>) {
         self.stage = stage;
+        self.attempt.fetch_began_ms = work.ctx.clocks.boot_ms();
         let holder = self.attempt.holder();
+        // Without log time, a carried time to live begins again with the outcome.
+        let is_timed =
+            self.plan.may_carry_expiry && work.ctx.config.map.level() >= FeatureLevel::V2;
+        let flags = u8::from(is_timed) * WITH_LOG_TIME;
         for number in 0..self.plan.shards.len() {
             let shard = &self.plan.shards[number];
             let with_values = if stage == Stage::Fetching { shard.with_values } else { 0 };
-            self.ask(number, two_phase::fetch(holder, &shard.keys, with_values), work);
+            self.ask(number, two_phase::fetch(holder, flags, &shard.keys, with_values), work);
         }
     }
 
@@ -233,7 +241,9 @@ impl Run {
             let found = found.map(|found| Found { value: mem::take(&mut found.value), ..*found });
             plan.keys.iter().cloned().zip(found)
         });
-        let workspace = Workspace::new(self.attempt.wall.unwrap_or(self.task.at.0), keys);
+        // Either reading of the clock may be almost a millisecond behind.
+        let fetch_ms = work.ctx.clocks.boot_ms() - self.attempt.fetch_began_ms + 1;
+        let workspace = Workspace::new(self.attempt.wall.unwrap_or(self.task.at.0), fetch_ms, keys);
         let job = Job { id: self.id, command: self.task.command.clone(), workspace };
         if job.command.view().steps().any(|step| step.op.is_slow()) {
             return work.shared.jobs.push(job);
