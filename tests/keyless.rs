@@ -2,6 +2,8 @@
 
 mod common;
 
+use std::time::{Duration, Instant};
+
 use common::client::{Client, bulk, text};
 use common::{Cluster, Options};
 use coracle_engine::Reply;
@@ -58,6 +60,31 @@ fn commands_without_keys_are_executed_with_their_transaction_or_not_at_all() {
         let (reply, _) = transaction(&mut client, &["PING", "INCR n"], &end);
         assert_eq!(reply, Reply::Array(vec![PONG, Reply::Integer(4)]));
     }
+}
+
+#[test]
+fn wait_counts_the_replicas_that_have_the_writes() {
+    let mut cluster = Cluster::start(&Options::default());
+    let mut client = cluster.nodes[0].client();
+    common::wait_until("all replicas count", || {
+        client.run("SET k v") == Reply::OK && client.run("WAIT 2 5000") == Reply::Integer(2)
+    });
+    let (reply, _) = transaction(&mut client, &["WAIT 9 0", "GET k", "WAIT 1 -1"], "EXEC");
+    let replies = [Reply::Integer(2), bulk("v"), Reply::error("ERR timeout is negative")];
+    assert_eq!(list(reply), replies);
+
+    cluster.nodes[2].kill();
+    common::wait_until("another node leads", || client.run("SET k v") == Reply::OK);
+    assert_eq!(client.run("WAIT 1 0"), Reply::Integer(1));
+    let began = Instant::now();
+    assert_eq!(client.run("WAIT 2 100"), Reply::Integer(1));
+    assert!(began.elapsed() >= Duration::from_millis(99), "it did not block");
+    assert_eq!(list(transaction(&mut client, &["WAIT 2 0"], "EXEC").0), [Reply::Integer(1)]);
+
+    // A client that may be gone must not keep its connection for ever.
+    client.send(&["WAIT", "2", "0"]).expect("sent");
+    client.finish().expect("closed");
+    assert_eq!(client.read_to_close().expect("an answer"), b":1\r\n");
 }
 
 fn list(reply: Reply) -> Vec<Reply> {

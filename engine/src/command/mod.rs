@@ -24,6 +24,7 @@ pub(crate) mod ticket;
 mod transaction;
 pub(crate) mod two_phase;
 mod unsupported;
+mod wait;
 
 use coracle_raft::Payload;
 
@@ -44,6 +45,7 @@ pub use tag::{SessionLimits, SessionTag};
 pub(crate) use tag::{client_id, is_client_id};
 pub use transaction::{Watched, transaction, transaction_once};
 pub(crate) use transaction::{batch, mixed_run};
+pub use wait::Wait;
 
 use crate::SlotId;
 use crate::command::encoding::{Op, View};

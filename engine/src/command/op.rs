@@ -131,6 +131,11 @@ ops! {
     Dump = 54 Read args 1..=1,
     /// `key`, with a flag for what is asked about it.
     Describe = 55 Read args 1..=1,
+    /// `replicas timeout`, 8 bytes each. Only as a client's command, never in one group.
+    Wait = 61 Read args 2..=2,
+    /// `index`, 8 bytes, or -1 for the commit index: that index, and the followers that vote and
+    /// have the log up to it. From feature level 2 on.
+    Holders = 62 Read args 1..=1,
 
     // From a coordinator to the leader of a shard, see `two_phase`.
     /// `[ticket] key…`: versions and expiries of keys of one shard, and the values of as many as
@@ -177,6 +182,7 @@ impl Op {
     /// Whether it concerns a whole group, not some keys.
     pub(crate) const fn spans_group(self) -> bool {
         matches!(self, Self::Scan | Self::Size | Self::RandomKey | Self::Flush | Self::Keys)
+            || matches!(self, Self::Wait | Self::Holders)
     }
 
     /// Whether it is a read whose reply is computed from the bytes of one value.

@@ -238,7 +238,7 @@ commands! {
         flags["blocking"] acl["@slow" "@blocking" "@connection"]
         tips["request_policy:all_shards" "response_policy:agg_min"]
         "generic" "3.0.0" "numreplicas timeout"
-        "Returns the number of replicas that hold every acknowledged write.";
+        "Blocks until so many replicas have the earlier writes of the connection.";
 
     // Transactions.
     Multi "multi" 1 Transaction keys(0, 0, 0)

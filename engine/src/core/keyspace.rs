@@ -3,10 +3,15 @@
 //! The core that takes one asks the leaders of the groups, each by a command of its own that finds
 //! its way like any other: through ReadIndex or the log, forwarded where that is due. On the plain
 //! port all groups are meant; on a core's port those that this core leads, because a cluster client
-//! asks every endpoint and puts the answers together; `FLUSHALL` always means all.
+//! asks every endpoint and puts the answers together; `FLUSHALL` always means all. `WAIT` asks
+//! groups in the same way, see [`waits`].
+
+mod waits;
 
 use coracle_raft::GroupId;
 
+use self::waits::Waits;
+pub(super) use self::waits::Written;
 use crate::command::Command;
 use crate::command::cursor::Cursor;
 use crate::command::encoding::{Header, Op, View, scan};
@@ -43,6 +48,7 @@ pub(super) struct Keyspace {
     open: SortedMap<u64, Open>,
     random: u64,
     pub(super) scans: Scans,
+    pub(super) waits: Waits,
 }
 
 /// One command that has not been answered.
@@ -108,12 +114,26 @@ enum Next {
 
 impl Keyspace {
     pub(super) fn new(seed: u64) -> Self {
-        Self { next: 0, open: SortedMap::new(), random: seed, scans: Scans::default() }
+        let (scans, waits) = (Scans::default(), Waits::default());
+        Self { next: 0, open: SortedMap::new(), random: seed, scans, waits }
     }
 
     /// The client is gone: what it asked for is not gone on with.
     pub(super) fn forget(&mut self, is_gone: impl Fn(Origin) -> bool) {
         self.open.retain(|_, open| !is_gone(open.origin));
+        self.waits.forget(is_gone);
+    }
+
+    /// Takes the `WAIT` of a client that has sent writes to these shards.
+    pub(super) fn wait(
+        &mut self,
+        ctx: &Context,
+        origin: Origin,
+        command: &Command,
+        written: &Written,
+    ) -> Step {
+        self.next += 1;
+        self.waits.begin(ctx, self.next, origin, command, written)
     }
 
     fn refusal(&self, view: &View<'_>) -> Option<Reply> {
@@ -213,6 +233,9 @@ impl Keyspace {
         group: GroupId,
         outcome: Outcome,
     ) -> Step {
+        if self.waits.contains(id) {
+            return self.waits.answered(ctx, id, group, outcome);
+        }
         // It may have been answered already, because another group could not.
         let Some(mut open) = self.open.remove(&id) else { return Step::Wait };
         open.waiting -= 1;

@@ -14,6 +14,7 @@ use hashbrown::hash_map::Entry;
 
 use crate::command::encoding::Op;
 use crate::command::{Access, Command, VALUE_BYTES_MAX};
+use crate::core::keyspace::Written;
 use crate::request::ClientCommand;
 use crate::{BucketId, ClientId, Outcome, Request, Token};
 
@@ -173,6 +174,10 @@ pub(super) struct Pipeline {
     retries_until: Option<u64>,
     /// `behind` is in the list of what to look at.
     pub(super) is_listed: bool,
+    /// The shards that its `WAIT` asks.
+    pub(super) written: Written,
+    /// The client has closed its side, and may be gone: `WAIT` must not block for ever.
+    pub(super) is_leaving: bool,
 }
 
 impl Pipeline {
@@ -188,6 +193,8 @@ impl Pipeline {
             is_delayed,
             retries_until: None,
             is_listed,
+            written: Written::default(),
+            is_leaving: false,
         }
     }
 
@@ -417,6 +424,10 @@ impl Pipelines {
         let life = pipeline.life;
         *pipeline = Pipeline::new(life.wrapping_add(1), hasher);
         life
+    }
+
+    pub(super) fn is_leaving(&self, client: ClientId) -> bool {
+        self.list.get(client.0 as usize).is_some_and(|pipeline| pipeline.is_leaving)
     }
 
     /// Whether commands wait that may begin.

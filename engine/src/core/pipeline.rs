@@ -9,8 +9,9 @@
 //! On the plain port, a command that comes back or meets an overloaded core begins again once
 //! nothing of its lane is in flight, unless a later one may have been executed by then.
 
-use coracle_raft::Term;
+use coracle_raft::{GroupId, Term};
 
+use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::forwarded_batch::Sent;
@@ -51,6 +52,9 @@ impl Core {
         }
         let (bucket, led) = (self.bucket_of(&request), self.led_term(&request.command));
         let (client, bytes) = (request.client, request.command.payload().len());
+        if request.command.access() == Access::Write {
+            self.note_write(client, &request.command, bucket.is_some());
+        }
         let pipeline = self.pipelines.of(client);
         let is_next = pipeline.behind.is_empty();
         let Some(bucket) = bucket.filter(|&bucket| is_next && !pipeline.is_claimed(bucket)) else {
@@ -75,6 +79,25 @@ impl Core {
         lane.begin(&request.command, led);
         let id = ClientCommand::new(&request, life, Some(bucket), number);
         self.begin(request, id, order);
+    }
+
+    /// Remembers for `WAIT` which shards a client writes to.
+    fn note_write(&mut self, client: ClientId, command: &Command, is_in_one_bucket: bool) {
+        let (map, written) = (&self.ctx.config.map, &mut self.pipelines.of(client).written);
+        if is_in_one_bucket {
+            written.insert(map.group_of_slot(command.slot()));
+        } else if command.spans_groups() {
+            (0..map.group_count()).for_each(|group| written.insert(GroupId::new(group)));
+        } else {
+            let keys = command.view().keys();
+            keys.for_each(|key| written.insert(map.group_of_slot(SlotId::of_key(key))));
+        }
+    }
+
+    /// A client sends nothing more, and may be gone. Its commands are still executed, but a `WAIT`
+    /// answers with what it finds, instead of blocking.
+    pub fn client_leaves(&mut self, client: ClientId) {
+        self.pipelines.of(client).is_leaving = true;
     }
 
     /// Begins the commands that need not wait any more.
@@ -201,7 +224,11 @@ impl Core {
         let origin = Origin::Client(id);
         let Request { via, read_mode, at, command, .. } = request;
         if command.spans_groups() {
-            let step = self.keyspace.take(&mut self.ctx, origin, via, at, &command);
+            let written = &self.pipelines.of(id.client).written;
+            let step = match command.op() {
+                Op::Wait => self.keyspace.wait(&self.ctx, origin, &command, written),
+                _ => self.keyspace.take(&mut self.ctx, origin, via, at, &command),
+            };
             return self.go_on(step);
         }
         let mut task = Task::new(origin, command, at, self.ctx.deadline());

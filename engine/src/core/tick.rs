@@ -52,6 +52,9 @@ impl Core {
             self.retry_parked(group);
         }
         self.pipelines.tick();
+        for step in self.keyspace.waits.tick(&self.ctx, |it| self.pipelines.is_leaving(it)) {
+            self.go_on(step);
+        }
         self.expire_forwards();
         self.tick_coordinator();
         self.tick_controller();

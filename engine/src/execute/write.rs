@@ -95,6 +95,8 @@ impl<K: Keys> Write<'_, '_, K> {
             | Op::Reads
             | Op::Fetch
             | Op::Recall
+            | Op::Wait
+            | Op::Holders
             | Op::BitFieldRead
             | Op::BitCount
             | Op::BitPos

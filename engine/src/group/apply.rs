@@ -344,6 +344,10 @@ impl Group {
                 turn.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
                 continue;
             }
+            if task.command.op() == Op::Holders {
+                turn.out.reply(task.origin, self.holders(task.command.view().number(0)));
+                continue;
+            }
             if self.locks.has_read_before(&task) {
                 self.hold_read(task, turn);
                 continue;

@@ -2,6 +2,7 @@
 
 use coracle_raft::LogIndex;
 
+use crate::Reply;
 use crate::execute::scan::is_unconfirmed_read;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
@@ -48,6 +49,16 @@ impl Group {
     /// A quorum has followed this leader when it answered `round` of the core.
     pub(crate) fn round_confirmed(&mut self, round: u64) {
         self.reads.round_confirmed(round, self.applied, &mut self.deferred_reads);
+    }
+
+    /// The answer to a confirmed [`Op::Holders`](crate::command::encoding::Op::Holders).
+    pub(super) fn holders(&self, index: i64) -> Reply {
+        let index = u64::try_from(index).map_or(self.raft.commit(), LogIndex::new);
+        let voters = &self.raft.membership().voters;
+        let holders =
+            self.raft.progress().filter(|(node, it)| it.matched >= index && voters.contains(node));
+        let nodes = holders.map(|(node, _)| Reply::Integer(node.get().into()));
+        Reply::Array([Reply::Integer(index.get().cast_signed())].into_iter().chain(nodes).collect())
     }
 
     /// Otherwise the next turn takes all reads out of the shared rounds.

@@ -47,6 +47,7 @@ mod transaction;
 mod two_phase;
 mod values;
 mod views;
+mod wait;
 
 use coracle_engine::LogWriter;
 use coracle_raft::{BatchSeq, LogLocation, Record};

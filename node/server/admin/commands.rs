@@ -4,10 +4,9 @@
 //! In: a command with its arguments, the connection's [`ClientState`], a [`View`] of the node. Out:
 //! an [`Outcome`]. Nothing here touches a socket, a file or the store.
 
-use coracle_engine::command::{self, Command, CommandId, Spec};
+use coracle_engine::command::{self, Command, CommandId, Spec, Wait};
 use coracle_engine::{ReadMode, Reply, WallMillis};
 use coracle_net::resp::Protocol;
-use coracle_raft::GroupId;
 
 use super::super::client_state::{ClientState, first_read_mode, valid_name};
 use super::replies::{bad_client_name, bulk, number, printable};
@@ -24,8 +23,8 @@ pub(crate) enum Outcome {
     ReplyThenClose(Reply),
     /// All cores are asked this question, and the reply is made from their answers.
     Survey(Question),
-    /// The controller executes this command, wherever it is led.
-    Controller(Command),
+    /// The engine executes this command, which has no slot, and gives the reply.
+    Engine(Command),
 }
 
 /// Whether a client may use a command before it has given the password.
@@ -50,7 +49,11 @@ pub(crate) fn execute(
         return Outcome::ReplyThenClose(Reply::OK);
     }
     if spec.id == CommandId::KvConfig {
-        return control::config(&args[1..], view).map_or_else(Outcome::Reply, Outcome::Controller);
+        return control::config(&args[1..], view).map_or_else(Outcome::Reply, Outcome::Engine);
+    }
+    if spec.id == CommandId::Wait {
+        let command = Wait::parse(args[1], args[2]).map(|wait| wait.command(view.now));
+        return command.map_or_else(Outcome::Reply, Outcome::Engine);
     }
     if spec.id == CommandId::Client
         && let Some(asked) = client::question(&args[1..], state)
@@ -100,7 +103,6 @@ fn answer(spec: &'static Spec, args: &[&[u8]], state: &mut ClientState, view: &V
         CommandId::SlowLog => view.timings.slowlog.answer(&args[1..]),
         CommandId::Latency => view.timings.spikes.answer(&args[1..], &view.timings.counters),
         CommandId::Time => time(view.now),
-        CommandId::Wait => wait(&args[1..], view),
         _ => Reply::error(format!("ERR '{}' is not answered by a node", spec.name)),
     }
 }
@@ -220,18 +222,4 @@ fn select(index: &[u8]) -> Reply {
 fn time(now: WallMillis) -> Reply {
     let (seconds, millis) = (now.0 / 1000, now.0 % 1000);
     Reply::Array(vec![bulk(&seconds.to_string()), bulk(&(millis * 1000).to_string())])
-}
-
-/// `WAIT numreplicas timeout`. Every acknowledged write is on a majority already, so the answer
-/// is immediate: the number of replicas that certainly have it, without the leader.
-fn wait(args: &[&[u8]], view: &View<'_>) -> Reply {
-    let [Some(_), Some(timeout)] = [args[0], args[1]].map(command::parse_integer) else {
-        return Reply::error("ERR value is not an integer or out of range");
-    };
-    if timeout < 0 {
-        return Reply::error("ERR timeout is negative");
-    }
-    let voters = |group| (view.voters)(GroupId::new(group)).len();
-    let replicas = (0..view.map.group_count()).map(voters).min().unwrap_or(0);
-    number(replicas as u64 / 2)
 }

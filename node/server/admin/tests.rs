@@ -198,7 +198,7 @@ fn small_commands_answer_like_redis() {
         ("SELECT x", error("ERR value is not an integer or out of range")),
         ("ASKING", Reply::OK),
         ("TIME", array(&["1700000012", "345000"])),
-        ("WAIT 1 0", Reply::Integer(1)),
+        ("WAIT 1 x", error("ERR timeout is not an integer or out of range")),
         ("WAIT x 0", error("ERR value is not an integer or out of range")),
         ("WAIT 1 -1", error("ERR timeout is negative")),
         ("CLIENT ID", Reply::Integer(7)),

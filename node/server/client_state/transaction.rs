@@ -2,7 +2,7 @@
 //! commands, and the engine executes them as one.
 
 use coracle_engine::command::{
-    self, COMMAND_BYTES_MAX, Command, CommandId, Once, Scope, Spec, Watched, transaction,
+    self, COMMAND_BYTES_MAX, Command, CommandId, Once, Scope, Spec, Wait, Watched, transaction,
     transaction_once,
 };
 use coracle_engine::{Reply, Token, WallMillis};
@@ -13,6 +13,9 @@ use super::super::scripts;
 const EACH_BYTES: usize = 48;
 /// Commands without keys in one transaction: all of them are executed in one turn of the core.
 const KEYLESS_MAX: usize = 1024;
+/// What a `WAIT` in a transaction becomes. As in Redis it waits for no replica, and counts those
+/// that have the writes before the transaction; so it is asked when it is queued.
+const QUEUED_WAIT: Wait = Wait { replicas: 0, timeout_ms: 1000 };
 
 /// A command that has been checked.
 #[derive(Clone, Debug)]
@@ -41,6 +44,8 @@ pub(crate) struct Keyless {
     pub(crate) spec: &'static Spec,
     /// Its name and arguments.
     pub(crate) args: Vec<Box<[u8]>>,
+    /// Its reply, if that is known before `EXEC`.
+    pub(crate) reply: Option<Reply>,
 }
 
 /// The next transaction of a connection.
@@ -57,7 +62,9 @@ pub(crate) struct Transaction {
     watched: Vec<Watched>,
     /// Keys whose versions are being asked for.
     asked: Vec<Vec<u8>>,
-    /// The command that asks for them, or the `EXEC` that `keyless` waits for, once it is sent.
+    /// The last of `keyless` is a `WAIT` whose reply is being asked for.
+    is_counting: bool,
+    /// The command that asks for either, or the `EXEC` that `keyless` waits for, once it is sent.
     token: Option<Token>,
 }
 
@@ -134,6 +141,14 @@ impl Transaction {
             CommandId::Hello | CommandId::KvConfig => {
                 return Step::Answer(self.push(spec, args, now));
             }
+            CommandId::Wait if Wait::parse(args[1], args[2]).is_ok() => {
+                let reply = self.push_keyless(spec, args);
+                self.is_counting = !matches!(reply, Reply::Error(_));
+                return match self.is_counting {
+                    true => Step::Submit(QUEUED_WAIT.command(now)),
+                    false => Step::Answer(reply),
+                };
+            }
             CommandId::Script => return Step::Answer(self.push_keyless(spec, args)),
             id if is_open && (spec.scope == Scope::Node || id == CommandId::Unwatch) => {
                 return Step::Answer(self.push_keyless(spec, args));
@@ -184,7 +199,7 @@ impl Transaction {
         }
         let position = self.queued().unwrap_or(0);
         let args = args.iter().map(|&arg| arg.into()).collect();
-        self.keyless.push(Keyless { position, spec, args });
+        self.keyless.push(Keyless { position, spec, args, reply: None });
         Reply::Status("QUEUED")
     }
 
@@ -272,10 +287,10 @@ impl Transaction {
         }
     }
 
-    /// Whether later commands must wait for the engine's answer: to `WATCH`, or to an `EXEC` whose
-    /// commands without keys may change the connection.
+    /// Whether later commands must wait for the engine's answer: to `WATCH`, to a queued `WAIT`, or
+    /// to an `EXEC` whose commands without keys may change the connection.
     pub(crate) const fn is_asking(&self) -> bool {
-        !self.asked.is_empty() || self.is_executing()
+        !self.asked.is_empty() || self.is_counting || self.is_executing()
     }
 
     /// A command was submitted. While the transaction is asking, it can only be that request.
@@ -283,12 +298,16 @@ impl Transaction {
         self.token = Some(token).filter(|_| self.is_asking());
     }
 
-    /// Returns the reply for the client. The versions that were asked for are kept here.
+    /// Returns the reply for the client. What was asked for is kept here.
     pub(crate) fn answered(&mut self, token: Token, reply: Reply) -> Reply {
         if self.token != Some(token) {
             return reply;
         }
         self.token = None;
+        if std::mem::take(&mut self.is_counting) {
+            self.keyless.last_mut().expect("nothing was taken since the WAIT").reply = Some(reply);
+            return Reply::Status("QUEUED");
+        }
         let keys = std::mem::take(&mut self.asked);
         let Reply::Array(versions) = reply else { return reply };
         for (key, version) in keys.into_iter().zip(versions) {

@@ -175,9 +175,9 @@ fn execute_here(
             connection.answer(reply);
             connection.closing = true;
         }
-        Outcome::Controller(command) => {
+        Outcome::Engine(command) => {
             let (client, token) = (connection.client(), connection.expect(&command, 0));
-            // The controller has no slot that a client could be redirected to.
+            // It has no slot that a client could be redirected to.
             let (via, read_mode, at) = (Via::Plain, ReadMode::Leader, context.now);
             let request = Request { client, token, via, read_mode, at, command };
             context.core.handle(Input::Request(request));

@@ -69,6 +69,9 @@ pub(super) fn complete(
 }
 
 fn execute_part(command: &Keyless, state: &mut ClientState, context: &Context<'_>) -> Reply {
+    if let Some(reply) = &command.reply {
+        return reply.clone();
+    }
     if command.spec.id == CommandId::Unwatch {
         // `EXEC` has forgotten the watched keys.
         return Reply::OK;
