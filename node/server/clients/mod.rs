@@ -293,6 +293,9 @@ impl Clients {
                 take_buffered(connection, &mut ranges, &mut self.memory, context);
             }
             connection.closing |= connection.half_closed && !connection.paused;
+            if connection.half_closed {
+                context.core.client_leaves(connection.client());
+            }
             // The engine may begin its commands in the next turn, which makes room.
             let makes_room =
                 connection.paused && context.core.waiting_bytes(connection.client()) > 0;
