@@ -8,13 +8,14 @@
 use crate::command::encoding::View;
 use crate::command::two_phase::WITH_LOG_TIME;
 use crate::execute::carried_expiry::ShardTime;
-use crate::execute::read::{
-    PartialReply, REPLY_BYTES_MAX, ReadBlocked, readable, too_long, version,
-};
+use crate::execute::read::{PartialReply, REPLY_BYTES_MAX, ReadBlocked, readable, version};
 use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::planted::{Bug, planted};
 use crate::store::{LOG_TIME, LogClock, Store};
 use crate::{Reply, SlotId};
+
+/// What the version and the expiry of a key take.
+const KEY_BYTES: usize = 16;
 
 /// What was fetched of one key.
 #[derive(Clone, Debug, Default)]
@@ -62,7 +63,7 @@ pub(super) fn fetch(
             None if planted(Bug::MissingKeyUnversioned) => [0, 0],
             None => [bucket.removal(key).get().wrapping_neg(), 0],
         });
-        bytes += 16;
+        bytes += KEY_BYTES;
         if number < view.counted_keys() {
             bytes += item.map_or(0, |item| item.value.len());
             let reply = item.map_or(Ok(Reply::Null), |item| values.reply(item));
@@ -72,7 +73,7 @@ pub(super) fn fetch(
             }));
         }
         if bytes > REPLY_BYTES_MAX {
-            return Ok(too_long());
+            return Ok(too_long_to_fetch());
         }
     }
     if view.flags & WITH_LOG_TIME != 0 {
@@ -80,6 +81,14 @@ pub(super) fn fetch(
     }
     replies[0] = Reply::Bulk(numbers.into_iter().flat_map(u64::to_le_bytes).collect());
     PartialReply::of_list(replies, missing)
+}
+
+/// The values that a coordinator needs exceed [`REPLY_BYTES_MAX`], whatever its reply would be.
+pub(crate) fn too_long_to_fetch() -> Reply {
+    Reply::Error(format!(
+        "ERR the values of these keys are too long together: a command may read {REPLY_BYTES_MAX} \
+         bytes, counting {KEY_BYTES} more for each key, and was not executed; use fewer keys"
+    ))
 }
 
 impl ShardState {

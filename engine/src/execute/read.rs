@@ -192,7 +192,7 @@ pub(super) fn readable(item: Option<&Item>, now: LogClock) -> Result<Option<&Ite
 }
 
 /// The values that a command needs exceed [`REPLY_BYTES_MAX`].
-pub(crate) fn too_long() -> Reply {
+fn too_long() -> Reply {
     Reply::error(format!(
         "ERR the values of these keys are too long for one reply, which holds {REPLY_BYTES_MAX} \
          bytes of them; ask for fewer keys at once"

@@ -166,7 +166,10 @@ impl Walk<'_> {
                 return Ok(End::Part);
             }
             if twins >= TWINS_MAX || (twins > 0 && self.bytes >= TWINS_BYTES_MAX) {
-                return Ok(End::Error("ERR too many keys share one position of the scan"));
+                return Ok(End::Error(
+                    "ERR too many keys share one position of the scan, which may have 10000 keys \
+                     and 4 MiB of them",
+                ));
             }
             match self.meant(item) {
                 None if self.part.seen == 0 || twins > 0 => {

@@ -14,7 +14,7 @@ use crate::execute::effort::Effort;
 use crate::execute::fetch::Found;
 use crate::execute::keys::Keys;
 use crate::execute::log_command::LogCommand;
-use crate::execute::read::{REPLY_BYTES_MAX, read_bucket, too_long, version};
+use crate::execute::read::{REPLY_BYTES_MAX, read_bucket, version};
 use crate::execute::values::Values;
 use crate::execute::{whole_values, write};
 use crate::store::{Item, Key, LOG_TIME, LogClock, Value};
@@ -167,7 +167,10 @@ impl Workspace {
             }
             bytes += reply.bytes();
             if bytes > REPLY_BYTES_MAX {
-                return Err(too_long());
+                return Err(Reply::Error(format!(
+                    "ERR the transaction would answer with more than {REPLY_BYTES_MAX} bytes, and \
+                     was not executed; ask for fewer values at once"
+                )));
             }
             replies.push(reply);
         }

@@ -354,6 +354,35 @@ fn what_is_too_large_is_refused_whole() {
     assert_eq!(call(&mut cluster, 1, "DBSIZE"), ":0");
 }
 
+/// Each of these was told of a limit that it had not met.
+#[test]
+fn a_refusal_names_the_limit_that_was_met() {
+    let mut cluster = cluster_for_long_values();
+    let Reply::Integer(client) = cluster.call(addr(1, 0), "KV.SESSION") else { panic!("no id") };
+    let (client, limits) = (client.cast_unsigned(), SessionLimits::default());
+    let tag = SessionTag { client, number: 1, acknowledged: 0, limits };
+    for key in [A, B] {
+        call(&mut cluster, 1, &format!("SETRANGE {key} 8000000 x"));
+    }
+    let [long, short] = [A, C].map(|key| command(&cluster, &format!("GET {key}")));
+    let head = command(&cluster, &format!("GETRANGE {A} 0 2000000"));
+    let now = cluster.wall();
+    for (command, want) in [
+        (command(&cluster, &format!("RENAME {A} {B}")), "a command may read 15728640 bytes"),
+        (
+            transaction(&[], &[long.clone(), long.clone(), short.clone()], now),
+            "would answer with more than 15728640 bytes",
+        ),
+        (
+            transaction_once(&[], &[long, head, short], now, tag),
+            "9437184 bytes that a session saves",
+        ),
+    ] {
+        let reply = run(&mut cluster, 1, command);
+        assert!(reply.starts_with("-ERR ") && reply.contains(want), "{reply:.200}");
+    }
+}
+
 /// A new cluster has no configuration for a moment; one with an old node has none for long.
 #[test]
 fn transactions_begin_with_the_first_configuration() {

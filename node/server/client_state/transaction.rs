@@ -9,8 +9,16 @@ use coracle_engine::{Reply, Token, WallMillis};
 
 use super::super::scripts;
 
-/// Memory that a command, an argument or a watched key takes in addition to its own bytes.
+/// Memory that an argument or a watched key takes in addition to its own bytes.
 const EACH_BYTES: usize = 48;
+/// Arguments of all commands of a transaction, with their names and the watched keys: enough for
+/// a `SET` on as many keys as a transaction may have. Short ones cost far more than their bytes.
+const ARGUMENTS_MAX: usize = 300_000;
+/// What the encoding of a transaction adds: for its header and a session, for each command, and for
+/// each watched key.
+const FRAME_BYTES: usize = 64;
+const COMMAND_FRAME_BYTES: usize = 4;
+const WATCH_FRAME_BYTES: usize = 44;
 /// Commands without keys in one transaction: all of them are executed in one turn of the core.
 const KEYLESS_MAX: usize = 1024;
 /// What a `WAIT` in a transaction becomes. As in Redis it waits for no replica, and counts those
@@ -48,6 +56,34 @@ pub(crate) struct Keyless {
     pub(crate) reply: Option<Reply>,
 }
 
+/// What the commands and the watched keys of a transaction count towards its limits.
+#[derive(Clone, Copy, Debug, Default)]
+struct Size {
+    arguments: usize,
+    bytes: usize,
+}
+
+impl Size {
+    /// Counts more. The error names the limit that is exceeded.
+    fn grow(&mut self, arguments: usize, bytes: usize) -> Result<(), Reply> {
+        self.arguments += arguments;
+        self.bytes += bytes;
+        if self.arguments > ARGUMENTS_MAX {
+            return Err(Reply::Error(format!(
+                "ERR a transaction may have {ARGUMENTS_MAX} arguments, counting the names of its \
+                 commands and watched keys; split it"
+            )));
+        }
+        if FRAME_BYTES + self.bytes > COMMAND_BYTES_MAX {
+            return Err(Reply::Error(format!(
+                "ERR the transaction is larger than {COMMAND_BYTES_MAX} bytes, counting about 40 \
+                 more for each command and watched key; split it"
+            )));
+        }
+        Ok(())
+    }
+}
+
 /// The next transaction of a connection.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transaction {
@@ -55,8 +91,7 @@ pub(crate) struct Transaction {
     queue: Option<Vec<Queued>>,
     /// The other commands since `MULTI`. They stay until `EXEC` is answered.
     keyless: Vec<Keyless>,
-    /// Bytes of the queue and of the watched keys.
-    bytes: usize,
+    size: Size,
     /// A command was refused, so `EXEC` will execute none.
     failed: bool,
     watched: Vec<Watched>,
@@ -66,6 +101,10 @@ pub(crate) struct Transaction {
     is_counting: bool,
     /// The command that asks for either, or the `EXEC` that `keyless` waits for, once it is sent.
     token: Option<Token>,
+}
+
+fn bytes_of(args: &[&[u8]]) -> usize {
+    args.iter().map(|arg| arg.len()).sum()
 }
 
 fn is_named(name: &[u8], id: CommandId) -> bool {
@@ -100,7 +139,7 @@ impl Transaction {
 
     /// Bytes that the transaction holds.
     pub(crate) const fn bytes(&self) -> usize {
-        self.bytes
+        self.size.bytes + EACH_BYTES * self.size.arguments
     }
 
     /// A command was refused before it reached the transaction. Within `MULTI`, `EXEC` will then
@@ -172,16 +211,17 @@ impl Transaction {
             Scope::Script => scripts::decode(spec, args, now),
             _ => Err(Reply::Error(format!("ERR '{}' is not allowed in a transaction", spec.name))),
         };
-        // The payload of `RESTORE` may be compressed, so that its command is longer.
-        let sent: usize = args.iter().map(|arg| EACH_BYTES + arg.len()).sum();
-        match checked.and_then(|it| self.grow((sent - EACH_BYTES).max(it.payload().len()))) {
+        // What is kept may be longer than its encoding, which drops options, or shorter: the
+        // payload of `RESTORE` may be compressed.
+        let bytes = |it: Command| bytes_of(args).max(COMMAND_FRAME_BYTES + it.payload().len());
+        match checked.and_then(|it| self.size.grow(args.len(), bytes(it))) {
             Ok(()) => {
                 let args = args.iter().map(|&arg| arg.into()).collect();
                 self.queue.get_or_insert_default().push(Queued { spec, args });
                 Reply::Status("QUEUED")
             }
             Err(refusal) => {
-                (self.queue, self.bytes, self.failed) = (Some(Vec::new()), 0, true);
+                (self.queue, self.size, self.failed) = (Some(Vec::new()), Size::default(), true);
                 self.keyless.clear();
                 refusal
             }
@@ -193,7 +233,7 @@ impl Transaction {
         let fits = (self.keyless.len() < KEYLESS_MAX).then_some(()).ok_or_else(|| {
             Reply::Error(format!("ERR a transaction may have {KEYLESS_MAX} commands without keys"))
         });
-        if let Err(refusal) = fits.and_then(|()| args.iter().try_for_each(|a| self.grow(a.len()))) {
+        if let Err(refusal) = fits.and_then(|()| self.size.grow(args.len(), bytes_of(args))) {
             self.failed = true;
             return refusal;
         }
@@ -214,19 +254,11 @@ impl Transaction {
         !self.keyless.is_empty() && self.queue.is_none()
     }
 
-    /// Counts the bytes of a command or a key.
-    fn grow(&mut self, bytes: usize) -> Result<(), Reply> {
-        self.bytes += EACH_BYTES + bytes;
-        let fits = self.bytes <= COMMAND_BYTES_MAX;
-        let text = || format!("ERR the transaction is larger than {COMMAND_BYTES_MAX} bytes");
-        fits.then_some(()).ok_or_else(|| Reply::Error(text()))
-    }
-
     /// Ends the transaction. `once` has the arguments of `KV.ONCE`, if that ends it.
     fn execute(&mut self, once: Option<&[&[u8]]>, now: WallMillis) -> Step {
         let mut ended = std::mem::take(self);
         if !ended.failed && !ended.keyless.is_empty() {
-            (self.keyless, self.bytes) = (std::mem::take(&mut ended.keyless), ended.bytes);
+            (self.keyless, self.size) = (std::mem::take(&mut ended.keyless), ended.size);
         }
         let command = ended.commands(now).and_then(|commands| match once {
             Some(args) => ended.in_session(&Once::parse(args)?, &commands, now),
@@ -266,7 +298,8 @@ impl Transaction {
         if self.queue.iter().flatten().any(|queued| queued.spec.scope == Scope::Script) {
             return Err(Reply::error("SESSIONCOMMAND a transaction with a script has no session"));
         }
-        self.grow(once.key.len())?;
+        // Room for that key, so that a retry with `DISCARD` fits if the first attempt did.
+        self.size.grow(0, WATCH_FRAME_BYTES + once.key.len())?;
         let first = self.queue.iter().flatten().next();
         let first =
             first.map(|queued| &*queued.args[queued.spec.first_key.unsigned_abs() as usize]);
@@ -276,10 +309,11 @@ impl Transaction {
 
     /// Asks for the versions of keys. The connection takes no other command until they are known.
     fn watch(&mut self, spec: &Spec, args: &[&[u8]], now: WallMillis) -> Step {
-        let grown = args[1..].iter().try_for_each(|key| self.grow(key.len()));
+        let keys = &args[1..];
+        let grown = self.size.grow(keys.len(), WATCH_FRAME_BYTES * keys.len() + bytes_of(keys));
         match grown.and_then(|()| command::decode_spec(spec, args, now)) {
             Ok(command) => {
-                self.asked = args[1..].iter().map(|key| key.to_vec()).collect();
+                self.asked = keys.iter().map(|key| key.to_vec()).collect();
                 Step::Submit(command)
             }
             // The bytes stay counted, so the next transaction fails as well if this was too much.
@@ -438,6 +472,37 @@ mod tests {
         assert_eq!(replies[2], "QUEUED");
         assert!(replies[3].starts_with("ERR the transaction is larger"), "{}", replies[3]);
         assert!(run(&mut transaction, "EXEC").starts_with("EXECABORT"));
+    }
+
+    /// 70,000 short commands were refused as larger than 9 MiB, four times their size.
+    #[test]
+    fn short_commands_meet_the_limit_that_is_named() {
+        let fill = |line: &str| {
+            let mut transaction = Transaction::default();
+            run(&mut transaction, "MULTI");
+            let mut replies = (0..).map(|count| (count, run(&mut transaction, line)));
+            replies.find(|(_, reply)| reply != "QUEUED").expect("there is a limit")
+        };
+        let (count, refusal) = fill("SET k000001 ab");
+        assert_eq!(count, 100_000);
+        assert!(refusal.starts_with("ERR a transaction may have 300000 arguments"), "{refusal}");
+        let (count, refusal) = fill(&format!("SET k {}", "v".repeat(99)));
+        assert_eq!(count, (COMMAND_BYTES_MAX - FRAME_BYTES) / (100 + 36));
+        assert!(refusal.starts_with("ERR the transaction is larger than 9437184"), "{refusal}");
+    }
+
+    /// What is counted is what the engine gets, so that it always fits into one command.
+    #[test]
+    fn the_size_is_that_of_the_encoding() {
+        let mut transaction = Transaction::default();
+        run(&mut transaction, "WATCH a bc");
+        transaction.sent(Token(7));
+        transaction.answered(Token(7), Reply::Array(vec![Reply::Integer(3); 2]));
+        for line in ["MULTI", "SET a b", "INCR n"] {
+            run(&mut transaction, line);
+        }
+        let counted = FRAME_BYTES + transaction.size.bytes;
+        assert_eq!(run(&mut transaction, "KV.ONCE a 1 1 0 EXEC"), format!("* {counted}"));
     }
 
     /// The versions that `WATCH` asks for go with the next transaction, and only with that.

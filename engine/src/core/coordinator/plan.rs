@@ -50,7 +50,8 @@ impl Plan {
                 *keys.entry(key).or_default() |= needs_values;
                 if keys.len() > KEYS_MAX {
                     return Err(Reply::Error(format!(
-                        "ERR a command on several shards may have {KEYS_MAX} keys; split it"
+                        "ERR a script, or a command or transaction on several buckets, may have \
+                         {KEYS_MAX} keys; split it"
                     )));
                 }
             }

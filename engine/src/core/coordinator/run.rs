@@ -21,8 +21,8 @@ use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::Coordinator;
 use crate::core::coordinator::plan::Plan;
-use crate::execute::fetch::{Found, ShardState};
-use crate::execute::read::{REPLY_BYTES_MAX, too_long};
+use crate::execute::fetch::{Found, ShardState, too_long_to_fetch};
+use crate::execute::read::REPLY_BYTES_MAX;
 use crate::execute::workspace::{Evaluation, Workspace};
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, contended, overloaded};
@@ -296,18 +296,24 @@ impl Run {
             shards[plans.partition_point(|plan| plan.group < group)].parts.push(change);
         }
         let bytes = |shard: &Shard| shard.parts.iter().map(|part| 4 + part.payload().len()).sum();
-        let saved = self.task.command.has_tag().then(|| self.attempt.reply.bytes());
         // A blind command whose values are too long has no changes, and has this reply.
         if self.plan.is_blind && shards.iter().any(|shard| shard.parts.is_empty()) {
             return Err(self.attempt.reply.clone());
         }
-        if shards.iter().map(bytes).chain(saved).all(|bytes: usize| bytes <= COMMAND_BYTES_MAX) {
-            return Ok(());
+        if shards.iter().map(bytes).any(|bytes: usize| bytes > COMMAND_BYTES_MAX) {
+            return Err(Reply::Error(format!(
+                "ERR the transaction would write more than {COMMAND_BYTES_MAX} bytes to one shard, \
+                 counting whole values, each key twice and up to 80 more for it, and was not \
+                 executed; use fewer keys at once"
+            )));
         }
-        Err(Reply::Error(format!(
-            "ERR the transaction would write more than {COMMAND_BYTES_MAX} bytes to one shard, and \
-             was not executed; use fewer keys at once"
-        )))
+        if self.task.command.has_tag() && self.attempt.reply.bytes() > COMMAND_BYTES_MAX {
+            return Err(Reply::Error(format!(
+                "ERR the transaction would answer with more than the {COMMAND_BYTES_MAX} bytes \
+                 that a session saves, and was not executed; ask for fewer values at once"
+            )));
+        }
+        Ok(())
     }
 
     /// A shard has answered what it was asked last.
@@ -365,7 +371,7 @@ impl Run {
         let bytes = attempt.fetched_bytes + keys.iter().map(|it| it.value.len()).sum::<usize>();
         let limit = work.ctx.config.inflight_bytes_max;
         if bytes > REPLY_BYTES_MAX {
-            return Err(Failure::Refused(too_long()));
+            return Err(Failure::Refused(too_long_to_fetch()));
         } else if work.shared.bytes > limit {
             return Err(Failure::Refused(overloaded("bytes of transactions and scripts", limit)));
         }
