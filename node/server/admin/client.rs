@@ -3,9 +3,7 @@
 use coracle_engine::{Reply, command};
 
 use super::super::client_state::{ClientState, valid_name};
-use super::replies::{
-    bad_client_name, bulk, help, number, printable, unknown_sub, wrong_sub_arity,
-};
+use super::replies::{bulk, help, number, printable, unknown_sub, wrong_sub_arity};
 use super::surveys::{Filter, Question};
 use super::view::View;
 
@@ -43,12 +41,12 @@ pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -
         (b"id", []) => number(state.id),
         (b"getname", []) if state.name.is_empty() => Reply::Null,
         (b"getname", []) => bulk(&state.name),
-        (b"setname", [name]) => match valid_name(name) {
-            Some(name) => {
+        (b"setname", [name]) => match valid_name("Client names", name) {
+            Ok(name) => {
                 state.name = name;
                 Reply::OK
             }
-            None => bad_client_name(),
+            Err(refusal) => refusal,
         },
         (b"setinfo", [what, value]) => set_info(what, value, state),
         (b"info", []) => Reply::Verbatim(format!("{}\n", state.line(view.now, 0, 0))),
@@ -154,14 +152,12 @@ fn set_info(what: &[u8], value: &[u8], state: &mut ClientState) -> Reply {
     } else {
         return Reply::error(format!("ERR Unrecognized option '{}'", printable(what)));
     };
-    match valid_name(value) {
-        Some(valid) => {
+    match valid_name(shown, value) {
+        Ok(valid) => {
             *slot = valid;
             Reply::OK
         }
-        None => Reply::error(format!(
-            "ERR {shown} cannot contain spaces, newlines or special characters."
-        )),
+        Err(refusal) => refusal,
     }
 }
 

@@ -9,7 +9,7 @@ use coracle_engine::{ReadMode, Reply, WallMillis};
 use coracle_net::resp::Protocol;
 
 use super::super::client_state::{ClientState, first_read_mode, valid_name};
-use super::replies::{bad_client_name, bulk, number, printable};
+use super::replies::{bulk, number, printable};
 use super::surveys::Question;
 use super::view::{REDIS_VERSION, View};
 use super::{client, cluster, config, control, info};
@@ -132,9 +132,9 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -> Reply {
             authenticated = true;
             &values[2..]
         } else if option.eq_ignore_ascii_case(b"setname") && !values.is_empty() {
-            match valid_name(values[0]) {
-                Some(valid) => name = Some(valid),
-                None => return bad_client_name(),
+            match valid_name("Client names", values[0]) {
+                Ok(valid) => name = Some(valid),
+                Err(refusal) => return refusal,
             }
             &values[1..]
         } else {

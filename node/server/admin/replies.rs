@@ -2,10 +2,6 @@
 
 use coracle_engine::Reply;
 
-pub(super) fn bad_client_name() -> Reply {
-    Reply::error("ERR Client names cannot contain spaces, newlines or special characters.")
-}
-
 pub(super) fn wrong_sub_arity(command: &str, sub: &[u8]) -> Reply {
     let sub = printable(sub);
     Reply::error(format!("ERR wrong number of arguments for '{command}|{sub}' command"))

@@ -126,6 +126,14 @@ impl Surveys {
         Self { cores: cores.into(), open: AtomicUsize::new(0), state: Mutex::default() }
     }
 
+    /// The reply to a command for which [`Surveys::ask`] has no room.
+    pub(crate) fn refusal() -> Reply {
+        Reply::Error(format!(
+            "ERR {OPEN_MAX} calls of CLIENT LIST, CLIENT KILL and CLUSTER DIGESTS are under way, \
+             try again"
+        ))
+    }
+
     /// Whether a survey is open. Cheap.
     pub(crate) fn any(&self) -> bool {
         self.open.load(Ordering::Acquire) > 0

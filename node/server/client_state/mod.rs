@@ -10,7 +10,7 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
 
-use coracle_engine::{ReadMode, Via, WallMillis};
+use coracle_engine::{ReadMode, Reply, Via, WallMillis};
 use coracle_net::resp::Protocol;
 use socket2::{SockAddr, SockRef};
 
@@ -179,13 +179,18 @@ impl ClientState {
 }
 
 /// A name as clients may give it: short, printable, without spaces (redis `networking.c`,
-/// `validateClientName`).
-pub(crate) fn valid_name(text: &[u8]) -> Option<String> {
-    let printable = text.iter().all(|byte| (b'!'..=b'~').contains(byte));
-    if !printable || text.len() > NAME_BYTES_MAX {
-        return None;
+/// `validateClientName`). The error, which calls it `what`, is the reply to the client.
+pub(crate) fn valid_name(what: &str, text: &[u8]) -> Result<String, Reply> {
+    if !text.iter().all(|byte| (b'!'..=b'~').contains(byte)) {
+        let text = format!("ERR {what} cannot contain spaces, newlines or special characters.");
+        return Err(Reply::Error(text));
     }
-    String::from_utf8(text.to_vec()).ok()
+    if text.len() > NAME_BYTES_MAX {
+        return Err(Reply::Error(format!(
+            "ERR {what} cannot be longer than {NAME_BYTES_MAX} bytes."
+        )));
+    }
+    Ok(String::from_utf8_lossy(text).into_owned())
 }
 
 pub(crate) const fn first_read_mode(config: &Config) -> ReadMode {
@@ -215,11 +220,12 @@ pub(crate) mod tests {
     /// Names that would break the lines of `CLIENT LIST` are refused.
     #[test]
     fn names_are_one_printable_word() {
-        assert_eq!(valid_name(b"web-1"), Some("web-1".to_owned()));
-        assert_eq!(valid_name(b""), Some(String::new()));
-        let long = [b'a'; NAME_BYTES_MAX + 1];
-        for bad in [&b"a b"[..], b"a\nb", b"\xff", b"\x7f", &long] {
-            assert_eq!(valid_name(bad), None, "{bad:?}");
+        assert_eq!(valid_name("it", b"web-1"), Ok("web-1".to_owned()));
+        assert_eq!(valid_name("it", b""), Ok(String::new()));
+        for bad in [&b"a b"[..], b"a\nb", b"\xff", b"\x7f"] {
+            assert!(valid_name("it", bad).is_err(), "{bad:?}");
         }
+        let refusal = Reply::error("ERR it cannot be longer than 256 bytes.");
+        assert_eq!(valid_name("it", &[b'a'; NAME_BYTES_MAX + 1]), Err(refusal));
     }
 }

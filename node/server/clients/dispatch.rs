@@ -185,8 +185,7 @@ fn execute_here(
         Outcome::Survey(question) => {
             let token = connection.expect_survey();
             if !context.shared.surveys().ask(question, context.me.core, token) {
-                let text = "ERR too many CLIENT LIST and KILL commands at once, try again";
-                connection.reply(token, Reply::error(text));
+                connection.reply(token, admin::Surveys::refusal());
             }
         }
     }
