@@ -64,6 +64,18 @@ fn with_spares(options: &Options, spares: usize) -> (Cluster, Ctl) {
 }
 
 #[test]
+fn a_sole_founder_is_told_to_forbid_founding_when_its_cluster_grows() {
+    const ADVICE: &str = "allow_founding";
+    let (mut cluster, ctl) = with_spares(&Options::single(), 1);
+    ctl.says("node add 2 --plan", 0, ADVICE);
+    assert!(cluster.nodes[0].terminate().success());
+    cluster.nodes[0].set("--allow-founding", "false");
+    cluster.nodes[0].start();
+    ctl.settle("status");
+    assert!(!ctl.run("node add 2 --plan", 0).contains(ADVICE));
+}
+
+#[test]
 fn sets_join_and_leave_as_planned() {
     let (mut cluster, ctl) = with_spares(&Options { groups: 10, ..Options::default() }, 3);
     let (keys, value) = (Cluster::keys("k", 50), "v".repeat(500));

@@ -15,10 +15,16 @@ pub struct CoreReport {
     pub replicas: Vec<u32>,
     /// Those of them that are still being filled, and do not vote.
     pub filling: Vec<u32>,
+    /// Those of them that have stopped before a log entry that this version does not know.
+    #[serde(default)]
+    pub stopped: Vec<u32>,
     /// Shards led here.
     pub led: Vec<ShardReport>,
     /// Its own part of the memory, and the disk of its whole node.
     pub resources: Resources,
+    /// With its present settings, the node would not found a cluster on an empty directory.
+    #[serde(default)]
+    pub forbids_founding: bool,
 }
 
 /// A shard as its leader sees it.
@@ -36,6 +42,9 @@ pub struct ShardReport {
     pub is_moving: bool,
     /// Members that are known to hold something else than the majority.
     pub diverged: Vec<u32>,
+    /// Members hold different things, and no majority says which is right. No move begins then.
+    #[serde(default)]
+    pub is_undecided: bool,
     /// Bytes of memory that a replica needs.
     pub memory_bytes: u64,
     /// Bytes of keys and values: about what a copy sends, and needs on disk.

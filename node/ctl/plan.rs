@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_control::{Change, Configuration, CoreReport, NodeState};
+use coracle_control::{Change, Configuration, CoreReport, Founders, NodeState};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
@@ -145,6 +145,12 @@ impl Plan<'_> {
                 notes.push(format!("node {id} is a spare: sets are manual, so use it in a `join`"));
             }
         }
+        notes.extend(self.unguarded_founder().map(|id| {
+            format!(
+                "warning: node {id} founded this cluster alone, and could found a new one if it \
+                 lost its disk; set `allow_founding = false` in its file"
+            )
+        }));
         for id in self.receivers().into_iter().filter(|&id| !self.survey.is_up(id)) {
             notes
                 .push(format!("warning: node {id} is down, and moves to it wait until it is back"));
@@ -180,6 +186,16 @@ impl Plan<'_> {
         let table = table(["from set", "to set", "to copy", "shards"], rows.collect());
         let bytes = size(moves.iter().map(|it| it.bytes).sum());
         format!("{table}{} to move, {bytes} to copy\n{notes}", counted(moves.len(), "shard"))
+    }
+
+    /// The sole founder, if this change lets others hold its data and nothing guards its start.
+    fn unguarded_founder(&self) -> Option<u32> {
+        let Founders { data, controllers } = &self.next.founders;
+        let &[id] = &data[..] else { return None };
+        let grows = matches!(self.change, Change::Add(_) | Change::Join(_));
+        let is_guarded = self.survey.cores(id).iter().any(|core| core.forbids_founding);
+        (grows && controllers == data && self.next.nodes.contains_key(&id) && !is_guarded)
+            .then_some(id)
     }
 
     fn receiving_cores(&self) -> impl Iterator<Item = &CoreReport> {

@@ -229,6 +229,12 @@ impl Survey {
         problems.extend(broken.map(|[a, b]| format!("no link between nodes {a} and {b}")));
         let diverged = report.diverged.iter();
         problems.extend(diverged.map(|id| format!("node {id} differs from the majority")));
+        if report.is_undecided {
+            problems.push("replicas differ, and no majority says which is right".to_owned());
+        }
+        let has_stopped = |id: &&u32| self.cores(**id).iter().any(|it| it.stopped.contains(&shard));
+        let stopped = report.voters.iter().chain(&report.learners).filter(has_stopped);
+        problems.extend(stopped.map(|id| format!("node {id} is too old for an entry of the log")));
         for (id, obstacle) in &report.obstacles {
             let why = match obstacle {
                 Obstacle::Busy => continue,

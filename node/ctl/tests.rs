@@ -93,13 +93,18 @@ fn a_leader_that_is_behind_counts_as_moving_and_a_deposed_one_does_not() {
 
 #[test]
 fn unhealthy_shards_have_a_reason() {
-    let cases: [(Edit, &str); 6] = [
+    let cases: [(Edit, &str); 8] = [
         (|it| it[3].node = 0, ""),
         (|it| it[1].node = 0, "node 2 is down"),
         (|it| it[0].node = 0, "no leader, node 1 is down"),
         (|it| (it[0].node, it[1].node) = (0, 0), "no majority, node 1 is down, node 2 is down"),
         (|it| it[1].filling.push(0), "node 2 is rebuilding its replica"),
         (|it| it[0].led[0].diverged.push(3), "node 3 differs from the majority"),
+        (
+            |it| it[0].led[0].is_undecided = true,
+            "replicas differ, and no majority says which is right",
+        ),
+        (|it| it[1].stopped.push(0), "node 2 is too old for an entry of the log"),
     ];
     for (edit, want) in cases {
         assert_eq!(survey(before(), edit).shard(0).problems.join(", "), want);

@@ -36,6 +36,7 @@ impl Core {
             configuration: ctx.config.map.number(),
             replicas: groups.map(|group| group.id.get()).collect(),
             filling: filling.map(|group| group.id.get()).collect(),
+            stopped: self.unknown_entries().map(|(group, _)| group.get()).collect(),
             led: led.map(|group| self.moves.report(ctx, group)).collect(),
             ..CoreReport::default()
         }

@@ -356,7 +356,8 @@ impl Context {
             return Some(Reply::error(NOT_CONFIGURED));
         };
         Some(Reply::Error(format!(
-            "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl status'"
+            "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl \
+             status'"
         )))
     }
 

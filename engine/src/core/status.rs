@@ -49,7 +49,10 @@ impl Core {
             is_announced && leader.is_some_and(is_reached)
         };
         let shards = (0..map.group_count()).map(GroupId::new);
-        shards.filter(|&id| !ctx.groups.are_led(id) && !is_served_elsewhere(id)).count() as u64
+        // A quiescent leader has applied all, and is not looked at.
+        let is_served_here =
+            |id| ctx.groups.are_led(id) && (!ctx.groups.is_awake(id) || ctx.groups[id].may_serve());
+        shards.filter(|&id| !is_served_here(id) && !is_served_elsewhere(id)).count() as u64
     }
 
     /// Whether this core can stand in for another node: each replica here has caught up with its

@@ -70,6 +70,7 @@ fn two_survivors_that_differ_are_not_copied_until_the_key_is_written() {
     cluster.run(3000);
     assert_eq!(voters(&cluster, 1), [1, 2, 3]);
     assert!(cluster.core(addr(4, 0)).raft(SHARD).is_none());
+    assert!(cluster.core(addr(1, 0)).report().led[0].is_undecided);
     assert_eq!(cluster.call(addr(1, 0), "SET phantom right"), Reply::OK);
     cluster.wait_for_moves();
 }

@@ -66,6 +66,7 @@ fn a_replica_stops_before_an_entry_that_it_does_not_know() {
         for node in 1..=3 {
             let core = cluster.core(addr(node, 0));
             assert_eq!(core.unknown_entries().collect::<Vec<_>>(), [(shard, index)]);
+            assert_eq!(core.report().stopped, [0]);
             assert_eq!(core.group_status(shard).unwrap().applied, index.prev());
         }
         for command in [format!("GET {stopped}"), format!("INCR {stopped}")] {

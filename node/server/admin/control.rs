@@ -42,7 +42,10 @@ pub(super) fn config(args: &[&[u8]], view: &View<'_>) -> Result<Command, Reply> 
 
 /// Answers `KV.STATUS`.
 pub(super) fn status(view: &View<'_>) -> Reply {
-    let report =
-        CoreReport { resources: (view.stats)().resources(view.me.core), ..(view.report)() };
+    let report = CoreReport {
+        resources: (view.stats)().resources(view.me.core),
+        forbids_founding: !view.config.allow_founding || !view.config.join.is_empty(),
+        ..(view.report)()
+    };
     Reply::Bulk(serde_json::to_vec(&report).expect("plain fields become JSON"))
 }

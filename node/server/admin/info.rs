@@ -255,6 +255,7 @@ fn cluster(w: &mut Writer<'_>) {
     w.line("cluster_enabled", 1);
     w.line("coracle_health", w.stats.health);
     w.line("coracle_configuration", w.view.map.number());
+    w.line("coracle_feature_level", w.view.map.level());
     w.line("coracle_groups", w.view.map.group_count());
     w.sum("coracle_groups_hosted", |core| core.groups);
     w.sum("coracle_groups_led", |core| core.leaders);

@@ -10,8 +10,9 @@ use coracle_net::resp::Parsed;
 use super::super::admin::{self, Outcome};
 use super::super::client_state::{ClientState, Step};
 use super::connection::{Connection, slot_of};
+use super::context::Context;
 use super::memory::ClientMemory;
-use super::{Context, keyless, scripts};
+use super::{keyless, scripts};
 
 /// Commands with at most this many arguments need no allocation for their argument list.
 const ARGS_INLINE: usize = 8;

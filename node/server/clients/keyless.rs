@@ -7,7 +7,7 @@ use coracle_script::Sha;
 use super::super::admin::{self, Outcome, View};
 use super::super::client_state::{ClientState, Keyless};
 use super::super::scripts::Action;
-use super::Context;
+use super::context::Context;
 
 /// Bytes of the replies to the commands without keys of one transaction.
 const REPLY_BYTES_MAX: usize = 15 << 20;

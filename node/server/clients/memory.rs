@@ -1,11 +1,10 @@
 //! The memory that the clients of a core may use together: bytes of incomplete commands, unread
 //! replies, and replies that are expected.
 //!
-//! | used | what happens |
-//! |---|---|
-//! | half: *short* | Clients get their replies one by one. Input is received in small steps, and only one long command is received further |
-//! | three quarters: *scarce* | Commands that would need much more are refused. Clients that have stalled with memory in use are closed |
-//! | all: *exceeded* | The clients with the most unread replies are closed |
+//! From half of the budget on, memory is *short*: clients get their replies one by one, input is
+//! received in small steps, and only one long command is received further. From three quarters on
+//! it is *scarce*: commands that would need much more are refused, and clients that have stalled
+//! with memory in use are closed. Beyond the budget, those with the most unread replies are closed.
 //!
 //! So a client that keeps sending and reading is slowed down or refused, but not closed.
 

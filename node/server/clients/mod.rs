@@ -1,6 +1,7 @@
 //! The client connections of one core: what arrives on them, what is sent, and when they end.
 
 mod connection;
+mod context;
 mod dispatch;
 mod draining;
 mod input;
@@ -15,7 +16,7 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use coracle_engine::{Core, CoreAddr, Input, Reply, Token, Via, WallMillis};
+use coracle_engine::{Core, Input, Reply, Token, Via};
 use coracle_ring::{Chunk, Ring, SocketId};
 use socket2::SockRef;
 
@@ -26,12 +27,9 @@ use self::memory::ClientMemory;
 use self::timeouts::Overdue;
 use super::admin::ClientUse;
 use super::client_state::ClientState;
-use super::peers::Peers;
 use super::ring_key::{Kind, key};
-use super::scripts::TaskQueue;
-use super::shared::Shared;
-use super::write_trace::WriteTrace;
 
+pub(crate) use self::context::Context;
 pub(crate) use self::meter::Meter;
 
 /// An incomplete command is extended by at least this many bytes before it is parsed again, so that
@@ -60,24 +58,6 @@ pub(crate) struct Clients {
     meter: Rc<Meter>,
     /// All numbers except the memory, which `memory` counts.
     used: ClientUse,
-}
-
-/// What the commands of clients are executed with.
-pub(crate) struct Context<'a> {
-    /// The engine of this core.
-    pub(crate) core: &'a mut Core,
-    /// The core.
-    pub(crate) me: CoreAddr,
-    /// Its links to other nodes.
-    pub(crate) peers: &'a Peers,
-    /// What the cores of the node share.
-    pub(crate) shared: &'a Shared,
-    /// Times some of the writes.
-    pub(crate) trace: &'a mut WriteTrace,
-    /// Leads to the threads that compile scripts.
-    pub(crate) script_tasks: &'a mut TaskQueue,
-    /// Wall time of this turn.
-    pub(crate) now: WallMillis,
 }
 
 impl Clients {

@@ -3,8 +3,8 @@
 use coracle_engine::command::{CommandId, Spec};
 
 use super::super::scripts::{self, Action, Task};
-use super::Context;
 use super::connection::Connection;
+use super::context::Context;
 use super::dispatch::{submit, take_into_transaction};
 
 /// Executes a command of [`Scope::Script`](coracle_engine::command::Scope::Script), or queues it.

@@ -8,6 +8,7 @@
 use coracle_control::{Obstacle, ShardReport};
 use coracle_raft::{GroupId, LogIndex, MembershipChange, NodeId, Raft, SendState, Term};
 
+use crate::Standing;
 use crate::core::cluster::message::{Control, Fitness, Poll};
 use crate::core::cluster::steps::{Step, Survey, next_step};
 use crate::core::context::Context;
@@ -218,6 +219,7 @@ impl Moves {
             learners: members(&|node| !membership.is_voter(node)),
             is_moving: !ctx.has_desired_members(group) || !group.raft.is_membership_settled(),
             diverged: members(&|node| group.checks.has_diverged(node)),
+            is_undecided: group.checks.standing() == Standing::Undecided,
             memory_bytes: totals.memory as u64,
             data_bytes: totals.data as u64,
             copied_bytes: copied.collect(),

@@ -23,7 +23,7 @@ use self::plan::Plan;
 use self::run::{Run, Work};
 use crate::core::Core;
 use crate::request::{Task, cross_slot, overloaded};
-use crate::{CoreAddr, Job, JobDone, Outcome, PROTOCOL_DYNAMIC, ReadMode, Reply, Via};
+use crate::{CoreAddr, FeatureLevel, Job, JobDone, Outcome, ReadMode, Reply, Via};
 
 /// The commands that one core coordinates.
 #[derive(Debug)]
@@ -83,8 +83,7 @@ impl Core {
             return Some(cross_slot());
         }
         // A new cluster is about to have its configuration, and the command waits for that.
-        let is_old = |version| (1..PROTOCOL_DYNAMIC).contains(&version);
-        if ctx.config.map.number() == 0 && ctx.links.values().any(|link| is_old(link.version)) {
+        if ctx.config.map.level() < FeatureLevel::V1 && ctx.has_node_below(FeatureLevel::V1) {
             return Some(if command.needs_coordinator() {
                 run::not_upgraded()
             } else {

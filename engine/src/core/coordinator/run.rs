@@ -165,8 +165,7 @@ impl Run {
                 self.leave_open("the shard that decides did not answer in time", work);
             }
             Stage::Inquiring => self.ask(0, two_phase::inquire(self.attempt.ticket), work),
-            // With a configuration all nodes know transactions.
-            _ if work.ctx.config.map.number() > 0 || self.plan.shards.is_empty() => {
+            _ if work.ctx.config.map.level() >= FeatureLevel::V1 || self.plan.shards.is_empty() => {
                 self.begin(work);
             }
             _ if is_late => self.end(not_upgraded(), work),

@@ -1,0 +1,26 @@
+//! What the commands of clients are executed with.
+
+use coracle_engine::{Core, CoreAddr, WallMillis};
+
+use super::super::peers::Peers;
+use super::super::scripts::TaskQueue;
+use super::super::shared::Shared;
+use super::super::write_trace::WriteTrace;
+
+/// The parts of a core that a command may use.
+pub(crate) struct Context<'a> {
+    /// The engine of this core.
+    pub(crate) core: &'a mut Core,
+    /// The core.
+    pub(crate) me: CoreAddr,
+    /// Its links to other nodes.
+    pub(crate) peers: &'a Peers,
+    /// What the cores of the node share.
+    pub(crate) shared: &'a Shared,
+    /// Times some of the writes.
+    pub(crate) trace: &'a mut WriteTrace,
+    /// Leads to the threads that compile scripts.
+    pub(crate) script_tasks: &'a mut TaskQueue,
+    /// Wall time of this turn.
+    pub(crate) now: WallMillis,
+}
