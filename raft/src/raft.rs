@@ -127,6 +127,8 @@ pub struct Raft {
     pub(crate) apply_load_after: u64,
     /// Since the last snapshot there was an entry to apply that no replica could give.
     pub(crate) lacking: bool,
+    /// See [`Raft::fill_learners_by_snapshot`].
+    pub(crate) withholds_history: bool,
     pub(crate) durable_state: DurableState,
     pub(crate) queries: MembershipQueries,
     pub(crate) catch_up: CatchUp,
@@ -205,6 +207,7 @@ impl Raft {
             out: Ready::default(),
             apply_load: None,
             apply_load_after: 0,
+            withholds_history: false,
             lacking: false,
             durable_state,
             queries: MembershipQueries::default(),

@@ -421,16 +421,18 @@ impl Raft {
                 return sent;
             }
             let (bytes_max, count_max) = (config.append_bytes_max, config.append_entries_max);
-            match self.log.entries(first, self.log.last(), bytes_max, count_max) {
+            let entries = self.log.entries(first, self.log.last(), bytes_max, count_max);
+            // A snapshot is shorter than all of history, and its sender paces it.
+            if first.prev() == LogIndex::ZERO
+                && (entries.is_none() || self.withholds_history)
+                && self.log.applied() >= first
+                && self.membership().learners.contains(&to)
+            {
+                self.begin_snapshot(to);
+                return sent;
+            }
+            match entries {
                 Some(entries) => self.send_append(to, first, entries),
-                // A snapshot is shorter than all of history, and its sender paces it.
-                None if first.prev() == LogIndex::ZERO
-                    && self.log.applied() >= first
-                    && self.membership().learners.contains(&to) =>
-                {
-                    self.begin_snapshot(to);
-                    return sent;
-                }
                 None => {
                     self.load_for(to, first);
                     return sent;

@@ -44,8 +44,7 @@ impl World {
         self.nodes.iter_mut().for_each(|node| node.version = version);
         let count = self.hosts.len();
         for (sender, host) in (0..count).flat_map(|a| (0..count).map(move |b| (a, b))) {
-            let is_known = self.hosts[sender].layout().node(self.hosts[host].addr.node).is_some();
-            if self.node_of(sender) != self.node_of(host) && is_known {
+            if self.node_of(sender) != self.node_of(host) {
                 self.tell_version(sender, host);
             }
         }

@@ -290,6 +290,8 @@ impl Group {
         let bucket = self.store.index_of_slot(SlotId::of_key(&lost.key));
         let waits = |bucket: &usize| self.blocked.wanted_by(*bucket).is_some_and(|it| it.0 == lost);
         if let Some(bucket) = bucket.filter(waits) {
+            // A new replica would apply the write that is given up here.
+            self.raft.fill_learners_by_snapshot();
             self.abandoned_buckets.insert(bucket);
             self.unblocked_buckets.push((bucket, None));
         }

@@ -2,7 +2,7 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::Reply;
-use coracle_engine::testing::addr;
+use coracle_engine::testing::{addr, show};
 use coracle_raft::GroupId;
 
 use crate::moves::{assert_keys, checkpoint, cluster_of, options, place, voters};
@@ -95,4 +95,28 @@ fn a_shard_does_not_shrink_onto_a_replica_that_differs() {
     place(&mut cluster, 1, &[3]);
     cluster.run(3000);
     assert_eq!(voters(&cluster, 1), [1, 2, 3]);
+}
+
+/// The write stays in the log, so a learner that got the log applied it, and differed for good.
+#[test]
+fn a_write_that_a_lone_replica_gave_up_reaches_no_new_one() {
+    let options = ClusterOptions { nodes: 1, groups: 1, ..options() };
+    let mut cluster = Cluster::with_config(options, |config| {
+        (config.value_cache_bytes_max, config.computed_bytes_max) = (0, 0);
+    });
+    cluster.wait_for_leaders();
+    cluster.add_spare(1);
+    let at = addr(1, 0);
+    // Its result is in no entry of the log, so it is read from the disk.
+    for command in [format!("SET key bad{}", "0".repeat(200)), "APPEND key 1".to_owned()] {
+        cluster.call(at, &command);
+    }
+    cluster.run(200);
+    cluster.damage_values(at, b"bad0");
+    assert!(show(&cluster.call(at, "APPEND key 2")).starts_with("-UNCERTAIN"));
+    cluster.mend_values(at);
+    place(&mut cluster, 1, &[1, 2]);
+    let is_moved = cluster.run_until(900, Cluster::is_settled);
+    assert!(is_moved, "the first copy is wrong");
+    cluster.assert_replicas_agree();
 }

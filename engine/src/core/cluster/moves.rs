@@ -144,7 +144,8 @@ impl Moves {
         let was_paused = !open.unfit.is_empty();
         open.unfit.retain(|_, (_, until)| *until > now);
         open.retries += u32::from(was_paused && open.unfit.is_empty());
-        for node in open.verify(group) {
+        let wrong = open.verify(group);
+        for &node in &wrong {
             let pause = (REFILL_TIMEOUTS * timeout) << open.retries.min(UNFIT_DOUBLINGS_MAX);
             open.unfit.insert(node, (Obstacle::Busy, now + pause));
         }
@@ -167,6 +168,10 @@ impl Moves {
             ctx.groups[id].checks.due = Some(now);
         }
         let raft = &mut ctx.groups[id].raft;
+        if !wrong.is_empty() {
+            // The same log would make the same copy again.
+            raft.fill_learners_by_snapshot();
+        }
         // What consensus refuses now, because a change is under way, comes again with a later tick.
         match step.filter(|_| raft.is_membership_settled()) {
             Some(Step::Change(change)) => {
