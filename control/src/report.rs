@@ -11,6 +11,9 @@ pub struct CoreReport {
     pub core: u16,
     /// The number of the configuration that it follows.
     pub configuration: u64,
+    /// The cluster id in that configuration; `None` without one, and from earlier versions.
+    #[serde(default)]
+    pub cluster_id: Option<u32>,
     /// Shards with a replica here, including replicas that are no members any more.
     pub replicas: Vec<u32>,
     /// Those of them that are still being filled, and do not vote.

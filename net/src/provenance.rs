@@ -113,4 +113,14 @@ mod tests {
             assert_eq!(decoder.next(), Ok(Some(Incoming::Provenance(provenance))), "{name}");
         }
     }
+
+    #[test]
+    fn the_frame_does_not_change() {
+        let start = Some(Start { disk: 1, count: 2, nonce: 3 });
+        let mut frame = FrameBuf::new();
+        encode_provenance(&Provenance { cluster_id: Some(4), start }, &mut frame);
+        let bytes: Vec<u8> = frame.parts().iter().flat_map(|part| part.bytes().to_vec()).collect();
+        assert_eq!(bytes[4..16], [1, 0, 9, 0, 32, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(bytes[32..], [1, 2, 3, 4 | 1 << 32].map(u64::to_le_bytes).concat());
+    }
 }

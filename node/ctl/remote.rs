@@ -90,6 +90,12 @@ impl Remote {
             return Err(not_ready());
         }
         while let Some(next) = self.read(known.number + 1)? {
+            if next.cluster_id != known.cluster_id {
+                let cause =
+                    format!("they have the ids {} and {}", known.cluster_id, next.cluster_id);
+                let fix = "name only nodes of one cluster with --endpoints";
+                return Err(Fatal::failed("nodes of two clusters answer", cause, fix));
+            }
             *known = next;
         }
         Ok(())
@@ -148,7 +154,9 @@ impl Remote {
         let password = self.password()?;
         let ask = |id, node| -> (Answer, Condition) {
             let mut condition = Condition::default();
-            let report = |core| report(id, node, core, password.clone(), &mut condition);
+            let report = |core| {
+                report(configuration.cluster_id, id, node, core, password.clone(), &mut condition)
+            };
             ((0..configuration.cores).map(report).collect(), condition)
         };
         let (answers, mut conditions): (BTreeMap<_, _>, BTreeMap<_, _>) = thread::scope(|scope| {
@@ -194,6 +202,7 @@ const SAME_VERSION: &str = "use the same version of coracle for ctl and all node
 
 /// The report of one core. What it says of its node is added to `condition`.
 fn report(
+    cluster_id: u32,
     id: u32,
     node: &Node,
     core: u16,
@@ -205,6 +214,9 @@ fn report(
     let mut client = Client::new(vec![at.clone()], password).with_timeouts(timeouts);
     match client.call(&[b"KV.STATUS"]) {
         Ok(Reply::Bulk(json)) => match serde_json::from_slice::<CoreReport>(&json) {
+            Ok(report) if report.cluster_id.is_some_and(|theirs| theirs != cluster_id) => {
+                Err(format!("{at}: a node of another cluster answers there"))
+            }
             Ok(report) if report.node == id => {
                 if let Ok(Reply::Bulk(info)) = client.call(&[b"INFO", b"cluster"]) {
                     condition.read(&String::from_utf8_lossy(&info));

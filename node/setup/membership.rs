@@ -107,3 +107,16 @@ fn saved(found: &Identity, config: &Config) -> Result<Option<Configuration>, Fat
         saved => Ok(saved),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_configuration_of_a_later_version_is_not_followed() {
+        let at = |level| check_level(&Configuration { level, ..Configuration::default() });
+        assert_eq!(at(FeatureLevel::NEWEST), Ok(()));
+        let later = FeatureLevel::new(FeatureLevel::NEWEST.get() + 1);
+        assert_eq!(at(later).map_err(|error| error.exit), Err(Exit::UnknownFormat));
+    }
+}

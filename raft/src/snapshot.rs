@@ -30,8 +30,8 @@ impl Raft {
         self.send(to, Body::Snapshot { base, membership, piece, done, payload, round });
     }
 
-    /// From now on a new learner gets a snapshot, also while the whole log is in memory. For a state
-    /// machine that may hold something else than what applying the log again would give.
+    /// From now on a new learner gets a snapshot, also while the whole log is in memory. For a
+    /// state machine that may hold something else than what applying the log again would give.
     pub const fn fill_learners_by_snapshot(&mut self) {
         self.withholds_history = true;
     }

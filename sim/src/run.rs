@@ -490,7 +490,7 @@ mod tests {
     fn transactions_commit_conflict_and_recover() {
         let options = Options { profile: Profile::TransactionMoves, ..MOVES };
         let mut all = Counters::default();
-        for outcome in (0..8).map(|seed| run(seed, &options, None)) {
+        for outcome in (0..12).map(|seed| run(seed, &options, None)) {
             assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
             all.merge(&outcome.counters);
         }

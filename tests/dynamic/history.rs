@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Write as _;
 use std::net::TcpStream;
+use std::process::Command;
 
 use coracle_control::Change;
 use coracle_engine::testing::addr;
@@ -13,7 +14,7 @@ use coracle_net::peers::Incarnations;
 
 use crate::common::client::{Client, bulk};
 use crate::common::stored::copy;
-use crate::common::{Cluster, Node, Options, PATIENCE, alone, wait_until};
+use crate::common::{CORACLE, Cluster, Node, Options, PATIENCE, alone, wait_until};
 use crate::{DAMAGED, WRONG_IDENTITY, expect_exit, lose_disk};
 
 const LEFT_OVER: &str = "may be left over from an earlier cluster of this name, or from before";
@@ -103,6 +104,10 @@ fn another_cluster_at_a_known_address_removes_nobody() {
     spare.log_with(&format!("node 2 {LEFT_OVER}"));
     assert!(spare.is_running());
     assert_eq!(spare.configuration(), before);
+    let mut ctl = Command::new(CORACLE);
+    let status = ctl.env_clear().args(["ctl", "status", "--endpoints", &spare.endpoint()]).output();
+    let status = String::from_utf8(status.expect("it runs").stdout).expect("UTF-8");
+    assert!(status.contains("another cluster"), "{status}");
 
     // Nor is the other cluster's file taken for its own.
     founder.kill();

@@ -34,6 +34,8 @@ impl Core {
             node: ctx.config.addr.node.get(),
             core: ctx.config.addr.core.0,
             configuration: ctx.config.map.number(),
+            cluster_id: (ctx.config.map.number() > 0)
+                .then(|| ctx.config.map.configuration().cluster_id),
             replicas: groups.map(|group| group.id.get()).collect(),
             filling: filling.map(|group| group.id.get()).collect(),
             stopped: self.unknown_entries().map(|(group, _)| group.get()).collect(),

@@ -14,8 +14,8 @@
 //! | 28 | 4 | CRC32C of bytes 0..28 and of the padded rkyv header |
 //!
 //! Kinds are 1 hello, 2 refusal, 3 messages, 4 challenge, 5 proof, 6 greeting, 7 layout,
-//! 8 admission and 9 provenance. In place of the rkyv header a challenge has 16 bytes, a proof 32, and
-//! an admission none.
+//! 8 admission and 9 provenance. In place of the rkyv header a challenge has 16 bytes, a proof 32,
+//! and an admission none.
 //!
 //! The one who dials sends, the other one only answers. A link begins like this:
 //!

@@ -39,7 +39,7 @@ struct Move {
     goal_until: u64,
     /// The last answer of each node, and until which tick it counts.
     answers: SortedMap<NodeId, (Fitness, u64)>,
-    /// Learners that ran out of room or hold something else, and until which tick they are left alone.
+    /// Learners without room or with a wrong copy, and until which tick they are left alone.
     unfit: SortedMap<NodeId, (Obstacle, u64)>,
     /// How often a pause of these has ended.
     retries: u32,
