@@ -334,6 +334,12 @@ impl Config {
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
+    /// The bound of each of a core's queues of commands. Under overload several are full at once,
+    /// and their copies wait for the disk and the links, so it follows a small `maxmemory`.
+    pub fn inflight_per_core_bytes(&self) -> usize {
+        (self.memory_per_core_bytes() / 8).clamp(16 << 20, 64 << 20) as usize
+    }
+
     /// When a core makes checkpoints. Only they give disk space back, so a small budget has them
     /// more often.
     pub fn checkpoint_per_core(&self) -> CheckpointConfig {

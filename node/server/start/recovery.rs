@@ -163,6 +163,7 @@ fn core_config(shared: &Shared, map: &ClusterMap, me: CoreAddr) -> CoreConfig {
         check_interval_ticks: config.raft.ticks(config.raft.check_seconds),
         scrub_interval_ticks: config.raft.ticks(config.wal.scrub_seconds),
         memory_budget_bytes: usize::try_from(config.memory_per_core_bytes()).unwrap_or(usize::MAX),
+        inflight_bytes_max: config.inflight_per_core_bytes(),
         value_cache_bytes_max: usize::try_from(config.value_cache_per_core_bytes())
             .unwrap_or(usize::MAX),
         segment_bytes: config.wal.segment_bytes,

@@ -261,3 +261,13 @@ fn cluster_and_node_ids_are_stable() {
 
 const GOLDEN_CLUSTER: &str = "426d56755903ad9adb79f299c730ffa8";
 const GOLDEN_NODE: &str = "084ee663371f48b377efdecc319a13b6";
+
+/// With 64 MiB for each queue, a node with a limit of 64 MiB grew beyond 400 MiB under overload.
+#[test]
+fn queues_shrink_with_a_small_maxmemory() {
+    for (maxmemory, want_mib) in [("64MiB", 16), ("256MiB", 32), ("8GiB", 64)] {
+        let node = "--id 1 --cluster t --data-dir /d --node 1=h:1/2/3";
+        let config = super::test_config(&format!("{node} --maxmemory {maxmemory}"));
+        assert_eq!(config.inflight_per_core_bytes(), want_mib << 20, "{maxmemory}");
+    }
+}
