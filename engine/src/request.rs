@@ -15,7 +15,7 @@ pub(crate) enum Origin {
     Forwarded { from: CoreAddr, id: u64, link: u32 },
     /// A command of this core on the whole keyspace, of which this is one group's part.
     Part { id: u64, group: GroupId },
-    /// Commands of one client of this core, see [`crate::core::forwarded_batch`].
+    /// Commands of one client of this core, see [`crate::core::requests::forwarded_batch`].
     Batch { id: u64, client: ClientId, bucket: Option<BucketId> },
     /// A batch that this core executes, of which this is one command.
     Step { batch: u64, step: usize },

@@ -8,8 +8,8 @@ use coracle_raft::{Drain, GroupId, NodeId, Term};
 use crate::group::Group;
 use crate::store::Totals;
 
-/// Whether a group gets ticks, see [`super::quiescence`]. This is kept apart from the groups, so
-/// that looking at thousands of them touches little memory.
+/// Whether a group gets ticks, see [`super::cluster::quiescence`]. This is kept apart from the
+/// groups, so that looking at thousands of them touches little memory.
 #[derive(Debug)]
 pub(super) enum Activity {
     Awake { since: u64 },

@@ -10,7 +10,12 @@
 
 pub(super) mod controller;
 pub(super) mod intake;
+pub(super) mod leadership;
 pub(super) mod message;
 pub(super) mod moves;
+mod peers;
+pub(super) mod quiescence;
+mod reconfigure;
 pub(super) mod replicas;
 mod steps;
+mod time;

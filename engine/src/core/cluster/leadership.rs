@@ -1,0 +1,185 @@
+//! Keeps leadership where the layout wants it: the preferred leader of a group campaigns first
+//! at the start, and gets leadership back once it has been caught up for a while. A node that is
+//! about to stop hands over everything.
+
+use coracle_raft::{GroupId, NodeId, Role, SendState, TransferError};
+
+use crate::core::context::Context;
+
+/// Ticks between two looks at a group led away from its preferred leader.
+const CHECK_TICKS: u64 = 16;
+/// Ticks between two attempts of a preferred leader to start the first election.
+const FIRST_CAMPAIGN_TICKS: u64 = 3;
+/// Entries the preferred leader may be behind and still count as caught up.
+const BEHIND_ENTRIES_MAX: u64 = 1024;
+/// How many times longer the wait becomes at most when hand-overs do not last.
+const BACK_OFF_MAX: u64 = 16;
+/// Times one leadership is handed over by a core that resigns: when all nodes stop at once, it
+/// must not go round for ever.
+const RESIGNATIONS_MAX: u8 = 3;
+
+/// How long a group led here has been ready to be handed over.
+#[derive(Clone, Copy, Debug, Default)]
+struct Balance {
+    /// Tick since which the preferred leader has been caught up.
+    ready_since: u64,
+    /// Tick of the last hand-over.
+    handed_over_at: u64,
+    /// Ticks to wait beyond the configured ones; grows while hand-overs do not last.
+    extra_wait: u64,
+    /// The cluster starts: the others won what the last node to come is to lead. That is set
+    /// right at once, before there is much load.
+    is_first: bool,
+    /// Times it was handed over because this core resigns.
+    resignations: u8,
+}
+
+impl Balance {
+    /// Leadership has come here at `tick`; `is_first` if this core has known no other leader.
+    const fn became_leader(&mut self, tick: u64, is_first: bool) {
+        self.ready_since = tick;
+        self.is_first = is_first;
+        if tick - self.handed_over_at > 4 * self.extra_wait {
+            self.extra_wait = 0;
+        }
+    }
+}
+
+/// What is to be known to keep the leaderships of one core where the layout wants them.
+#[derive(Debug)]
+pub(in crate::core) struct Leaderships {
+    /// By the number of the group.
+    balance: Vec<Balance>,
+}
+
+impl Leaderships {
+    /// `count` is the number of groups in the cluster.
+    pub(in crate::core) fn new(count: u32) -> Self {
+        Self { balance: vec![Balance::default(); count as usize] }
+    }
+
+    fn of(&mut self, id: GroupId) -> &mut Balance {
+        &mut self.balance[id.get() as usize]
+    }
+
+    /// Leadership has come here at `tick`; `is_first` if this core has known no other leader.
+    pub(in crate::core) fn won(&mut self, id: GroupId, tick: u64, is_first: bool) {
+        self.of(id).became_leader(tick, is_first);
+    }
+
+    /// Looks after the leadership of one group, once per tick.
+    pub(in crate::core) fn tick(&mut self, id: GroupId, ctx: &mut Context) {
+        let preferred = ctx.config.map.preferred_leader(id);
+        if preferred == ctx.config.addr.node {
+            ctx.campaign_first(id);
+        } else if ctx.config.balance_after_ticks > 0 && ctx.ticks.is_multiple_of(CHECK_TICKS) {
+            self.hand_over(id, preferred, ctx);
+        }
+    }
+
+    /// Hands every leadership here to the follower that is furthest. Returns how many are still
+    /// here that another replica could take.
+    pub(in crate::core) fn resign(&mut self, ctx: &mut Context) -> usize {
+        let led = ctx.groups.ids().into_iter().filter(|&id| ctx.groups.are_led(id));
+        let led: Vec<_> = led.collect();
+        led.into_iter().filter(|&id| self.resign_group(id, ctx)).count()
+    }
+
+    /// Whether it makes sense to wait for this leadership to move.
+    fn resign_group(&mut self, id: GroupId, ctx: &mut Context) -> bool {
+        let group = &ctx.groups[id];
+        let fit = |node| ctx.is_linked(ctx.twin_on(node)) && !group.checks.has_diverged(node);
+        let followers = group.successors().filter(|&(node, _)| fit(node));
+        let Some((to, progress)) = followers.max_by_key(|(_, progress)| progress.matched) else {
+            return false;
+        };
+        if progress.state != SendState::Replicate {
+            // Its answer, or the rest of what it lacks, is on the way.
+            return true;
+        }
+        if self.of(id).resignations >= RESIGNATIONS_MAX {
+            return false;
+        }
+        match ctx.groups[id].raft.transfer_leadership(to) {
+            Ok(()) => {
+                self.of(id).resignations += 1;
+                ctx.groups.mark(id);
+                true
+            }
+            Err(error) => matches!(error, TransferError::InProgress { .. }),
+        }
+    }
+
+    /// Hands leadership to the preferred leader if that has been safe for long enough.
+    fn hand_over(&mut self, id: GroupId, preferred: NodeId, ctx: &mut Context) {
+        let is_short = ctx.is_short_of_space(ctx.twin_on(preferred));
+        let (now, balance) = (ctx.ticks, self.of(id));
+        let group = &mut ctx.groups[id];
+        let is_outdated = group.raft.membership().configuration > ctx.config.map.number();
+        if !group.leads() || group.checks.has_diverged(preferred) || is_outdated {
+            return;
+        }
+        let commit = group.raft.commit();
+        let caught_up = !is_short
+            && group.raft.progress().any(|(node, progress)| {
+                node == preferred
+                    && progress.state == SendState::Replicate
+                    && commit.since(progress.matched) <= BEHIND_ENTRIES_MAX
+            });
+        if !caught_up {
+            balance.ready_since = now;
+            return;
+        }
+        let wait = u64::from(ctx.config.balance_after_ticks);
+        let due = if balance.is_first { 0 } else { wait } + balance.extra_wait;
+        if now - balance.ready_since < due {
+            return;
+        }
+        if group.raft.transfer_leadership(preferred).is_ok() {
+            balance.ready_since = now;
+            balance.handed_over_at = now;
+            balance.extra_wait = (2 * balance.extra_wait + wait).min(BACK_OFF_MAX * wait);
+            ctx.counters.balanced += 1;
+            ctx.groups.mark(id);
+        }
+    }
+}
+
+impl Context {
+    /// At the start the preferred leader of a group does not wait for the others to time out.
+    fn campaign_first(&mut self, id: GroupId) {
+        // The controller begins later than the shards.
+        let is_unborn =
+            id == self.config.map.controller() && self.groups[id].raft.term().get() == 0;
+        let early = is_unborn || self.ticks <= u64::from(self.config.election_timeout_ticks);
+        let raft = &mut self.groups[id].raft;
+        let due = self.ticks % FIRST_CAMPAIGN_TICKS == 1;
+        if early && due && raft.leader().is_none() && raft.role() == Role::Follower {
+            raft.campaign();
+            self.groups.mark(id);
+        }
+    }
+
+    /// Hands a leadership here to the follower that is furthest, if one follows: this replica
+    /// cannot read what it leads.
+    pub(in crate::core) fn shed_leadership(&mut self, id: GroupId) {
+        self.shed_leadership_to(id, |_| true);
+    }
+
+    /// As [`Context::shed_leadership`], to one of those that are `fit`.
+    pub(in crate::core) fn shed_leadership_to(
+        &mut self,
+        id: GroupId,
+        fit: impl Fn(NodeId) -> bool,
+    ) {
+        let group = &mut self.groups[id];
+        let followers = group.successors().filter(|&(node, progress)| {
+            progress.state == SendState::Replicate && !group.checks.has_diverged(node) && fit(node)
+        });
+        let Some((to, _)) = followers.max_by_key(|(_, progress)| progress.matched) else { return };
+        if group.leads() && group.raft.transfer_leadership(to).is_ok() {
+            self.counters.leaderships_shed += 1;
+            self.groups.mark(id);
+        }
+    }
+}

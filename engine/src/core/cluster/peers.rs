@@ -1,0 +1,124 @@
+//! The other cores: their messages, their links, and where they are.
+
+use std::sync::Arc;
+
+use coracle_raft::Body;
+
+use crate::api::peer::PeerMessage;
+use crate::core::Core;
+use crate::core::context::Context;
+use crate::group::snapshot_resume::Held;
+use crate::{ClusterMap, CoreAddr};
+
+impl Core {
+    /// Takes a message of another core.
+    pub(in crate::core) fn peer(&mut self, from: CoreAddr, message: PeerMessage) {
+        let ctx = &mut self.ctx;
+        let is_command = matches!(message, PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. });
+        let is_heard = is_command || ctx.config.map.node(from.node).is_some();
+        let Some(link) = ctx.links.get_mut(&from).filter(|_| is_heard) else {
+            return match message {
+                PeerMessage::Control(control) => self.control(from, control.bytes()),
+                _ => ctx.counters.ignored_messages += 1,
+            };
+        };
+        link.up = true;
+        link.heard = ctx.ticks;
+        let link = link.losses;
+        match message {
+            PeerMessage::Raft { group, message } => {
+                let is_meant = message.from == from.node
+                    && message.to == ctx.config.addr.node
+                    && ctx.is_replica(group, from);
+                if !is_meant {
+                    ctx.counters.ignored_messages += 1;
+                } else if ctx.has_space_for(&message) {
+                    if let Body::Append { entries, .. } = &message.body {
+                        let bytes = entries.iter().map(|entry| entry.payload.len());
+                        ctx.tally.unbatched_bytes += bytes.sum::<usize>();
+                    }
+                    self.step(group, message);
+                }
+            }
+            PeerMessage::Forward(forward) => self.take_forward(from, link, forward, None),
+            PeerMessage::ForwardIn { term, forward } => {
+                self.take_forward(from, link, forward, Some(term));
+            }
+            PeerMessage::ForwardReply { id, outcome } => self.forward_reply(from, id, outcome),
+            PeerMessage::Leads(led) => self.leads(from, &led),
+            PeerMessage::Digests(report) => ctx.on_digest_report(from, report.bytes()),
+            PeerMessage::BucketsHeld(held) => ctx.on_buckets_held(from, held.bytes()),
+            PeerMessage::ValueWanted(wanted) => self.value_lending.wanted(ctx, from, &wanted),
+            PeerMessage::ValueAnswer(answer) => self.value_repairs.answered_by(ctx, from, answer),
+            PeerMessage::EntriesWanted(wanted) => {
+                self.entry_repairs.entries_wanted(ctx, from, wanted);
+            }
+            PeerMessage::EntriesAnswer(answer) => {
+                self.entry_repairs.entries_answer(ctx, from, answer);
+            }
+            PeerMessage::Space(space) => ctx.space_reported(from, space),
+            PeerMessage::Times(times) => ctx.on_peer_times(from, times.bytes()),
+            PeerMessage::Control(control) => self.control(from, control.bytes()),
+            PeerMessage::Signals(signals) => self.signals(from, signals.bytes()),
+            PeerMessage::Scans { ticks } => {
+                self.keyspace.scans.on_peer_scans(from, ctx.ticks, ticks);
+            }
+        }
+    }
+
+    /// The link to a core broke.
+    pub(in crate::core) fn peer_lost(&mut self, addr: CoreAddr) {
+        let ctx = &mut self.ctx;
+        let Some(link) = ctx.links.get_mut(&addr) else { return };
+        link.up = false;
+        link.pong = None;
+        link.losses = link.losses.wrapping_add(1);
+        if addr.core == ctx.config.addr.core {
+            ctx.clocks.forget(addr.node);
+        }
+        self.value_repairs.peer_lost(ctx, addr);
+        self.entry_repairs.peer_lost(ctx, addr);
+        self.forwards_lost(addr);
+        if self.ctx.config.map.node(addr.node).is_none() {
+            self.ctx.links.remove(&addr);
+        }
+    }
+
+    /// Goes on with another layout. The leaders of the groups move them there.
+    pub(in crate::core) fn replace_layout(&mut self, map: Arc<ClusterMap>) {
+        let ctx = &mut self.ctx;
+        assert!(map.has_counts_of(&ctx.config.map), "buckets, groups and cores stay as many");
+        if map.number() < ctx.config.map.number() {
+            return;
+        }
+        let addr = ctx.config.addr;
+        let cores: Vec<CoreAddr> = map.cores().filter(|&other| other != addr).collect();
+        let gone: Vec<_> =
+            ctx.config.map.cores().filter(|it| map.node(it.node).is_none()).collect();
+        ctx.clocks.count_nodes(&map);
+        ctx.config.map = map;
+        for addr in gone {
+            let link = self.ctx.links.get(&addr).copied().filter(|link| link.up);
+            self.peer_lost(addr);
+            // A removed node still gets answers for its last clients, until its link breaks.
+            self.ctx.links.extend(link.map(|link| (addr, link)));
+        }
+        for addr in cores {
+            self.ctx.links.entry(addr).or_default();
+        }
+        self.follow_configuration();
+    }
+}
+
+impl Context {
+    /// A follower tells what it holds of a snapshot that it cannot go on with.
+    fn on_buckets_held(&mut self, from: CoreAddr, bytes: &[u8]) {
+        let held = Held::parse(bytes).filter(|held| self.groups.contains(held.group));
+        let Some(Held { group, buckets }) = held else {
+            self.counters.ignored_messages += 1;
+            return;
+        };
+        self.groups[group].snapshot_interrupted(from.node, buckets);
+        self.groups.mark(group);
+    }
+}

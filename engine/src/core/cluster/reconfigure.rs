@@ -1,0 +1,193 @@
+//! A core follows its configuration: replicas come and go, see [`super`].
+
+use coracle_control::{Configuration, CoreReport};
+use coracle_raft::{GroupId, LogIndex, Message, NodeId, Raft, Term};
+
+use crate::command::Command;
+use crate::core::Core;
+use crate::core::cluster::message::Control;
+use crate::group::{Group, GroupState};
+use crate::planted::{Bug, planted};
+use crate::request::{Origin, Task};
+use crate::{CoreAddr, Reply, WallMillis};
+
+impl Core {
+    /// The command that stores `next` in the controller, to be given as a client's request on the
+    /// plain port. Its answer is OK, or null if another configuration of that number came first.
+    ///
+    /// # Errors
+    /// The answer for the client, if `next` cannot follow the configuration of this core.
+    pub fn store_configuration(
+        &self,
+        next: Configuration,
+        at: WallMillis,
+    ) -> Result<Command, Reply> {
+        self.controller.store(&self.ctx, next, at)
+    }
+
+    /// What this core holds and leads. The driver fills in the resources.
+    pub fn report(&self) -> CoreReport {
+        let (ctx, groups) = (&self.ctx, self.ctx.groups.iter());
+        let filling = groups.clone().filter(|group| !group.raft.remembers());
+        let led = groups.clone().filter(|group| group.leads());
+        CoreReport {
+            node: ctx.config.addr.node.get(),
+            core: ctx.config.addr.core.0,
+            configuration: ctx.config.map.number(),
+            cluster_id: (ctx.config.map.number() > 0)
+                .then(|| ctx.config.map.configuration().cluster_id),
+            replicas: groups.map(|group| group.id.get()).collect(),
+            filling: filling.map(|group| group.id.get()).collect(),
+            stopped: self.unknown_entries().map(|(group, _)| group.get()).collect(),
+            led: led.map(|group| self.moves.report(ctx, group)).collect(),
+            ..CoreReport::default()
+        }
+    }
+
+    /// The replicas here that have stopped before an entry that this version does not know, and the
+    /// index of that entry. They store and vote, but apply and serve nothing.
+    pub fn unknown_entries(&self) -> impl Iterator<Item = (GroupId, LogIndex)> {
+        self.ctx.groups.iter().filter_map(|group| Some((group.id, group.unknown_entry()?)))
+    }
+
+    /// Whether no known node has led the controller for some election timeouts. Only then does a
+    /// node believe strangers about the cluster's members: a controller with a majority has every
+    /// true configuration, and a stranger's may be from before a restore.
+    pub fn has_lost_controller(&self) -> bool {
+        self.ctx.has_lost_controller()
+    }
+
+    /// Whether shards are being copied to this core.
+    pub fn is_filling_replicas(&self) -> bool {
+        self.intake.is_busy(self.ctx.ticks)
+    }
+
+    /// Where a shard can be read: by what its replica here knows, or else by the configuration.
+    pub fn voters(&self, group: GroupId) -> Vec<NodeId> {
+        let raft = self.ctx.groups.get(group).map(|group| &group.raft);
+        match raft.filter(|raft| raft.remembers() && raft.leader().is_some()) {
+            Some(raft) => raft.membership().voters.clone(),
+            None => self.ctx.config.map.replicas(group).collect(),
+        }
+    }
+
+    /// A message of consensus. It may create the replica that it is for, or end it.
+    pub(in crate::core) fn step(&mut self, id: GroupId, message: Message) {
+        if !self.ctx.groups.contains(id) {
+            let Some(raft) = self.absent.invited(&self.ctx, id, &message) else {
+                self.ctx.counters.ignored_messages += 1;
+                return;
+            };
+            self.create_replica(id, raft);
+        }
+        self.ctx.groups.wake(id);
+        self.ctx.guard_leases(id, &message);
+        let raft = &mut self.ctx.groups[id].raft;
+        raft.step(message);
+        match raft.removed_in() {
+            Some(term) => self.delete_replica(id, term),
+            None => self.ctx.groups.mark_as_needed(id),
+        }
+    }
+
+    pub(super) fn control(&mut self, from: CoreAddr, bytes: &[u8]) {
+        let ctx = &mut self.ctx;
+        match Control::parse(bytes) {
+            Some(Control::Configuration(json))
+                if ctx.config.map.node(from.node).is_some() || ctx.has_lost_controller() =>
+            {
+                self.controller.learn(ctx, &json);
+            }
+            _ if !ctx.links.contains_key(&from) => ctx.counters.ignored_messages += 1,
+            Some(Control::Status { number, is_unborn }) => {
+                self.controller.on_status(ctx, from, number, is_unborn);
+            }
+            Some(Control::Vacated { number, groups }) => {
+                self.controller.on_vacated(ctx, number, &groups);
+            }
+            Some(Control::Poll(poll)) if ctx.is_replica(poll.group, from) => {
+                self.intake.answer(ctx, from.node, poll);
+            }
+            Some(Control::Fitness(fitness)) => self.moves.answered(ctx, from.node, fitness),
+            _ => ctx.counters.ignored_messages += 1,
+        }
+    }
+
+    pub(in crate::core) fn tick_controller(&mut self) {
+        let id = self.ctx.config.map.controller();
+        if self.absent.is_unfounded(id) {
+            let is_unborn = self.controller.is_unborn(&self.ctx);
+            if let Some(raft) = self.absent.found_controller(&self.ctx, is_unborn) {
+                self.create_replica(id, raft);
+            }
+        }
+        if let Some(command) = self.controller.tick(&mut self.ctx) {
+            let at = WallMillis(self.ctx.clocks.own());
+            self.route(Task::new(Origin::Controller, command, at, self.ctx.deadline()));
+        }
+    }
+
+    /// A replica that may be no member asks the leader that announces itself.
+    pub(in crate::core) fn tick_membership(&mut self, id: GroupId) {
+        let ctx = &mut self.ctx;
+        self.moves.tick(id, ctx);
+        if !ctx.ticks.is_multiple_of(u64::from(ctx.config.heartbeat_ticks)) {
+            return;
+        }
+        let group = &ctx.groups[id];
+        let is_in_doubt = group.raft.leader().is_none() || (!group.votes() && !ctx.is_desired(id));
+        let leader = ctx.hints[id.get() as usize].last;
+        if let Some(leader) = leader.filter(|&leader| is_in_doubt && ctx.is_dynamic(leader)) {
+            ctx.groups[id].raft.ask_membership(leader);
+        }
+    }
+
+    /// The layout is another one.
+    pub(super) fn follow_configuration(&mut self) {
+        self.controller.layout_replaced(&mut self.ctx);
+        self.ctx.update_signal_readers();
+        self.ctx.read_rounds.retain(|node| self.ctx.config.map.node(node).is_some());
+        self.ctx.groups.ids().into_iter().for_each(|id| self.ctx.groups.mark(id));
+        for (id, raft) in self.absent.take_doubtful(&self.ctx) {
+            self.create_replica(id, raft);
+        }
+        if planted(Bug::DeletedByConfiguration) {
+            for id in self.ctx.groups.ids() {
+                if !self.ctx.is_desired(id) {
+                    self.delete_replica(id, self.ctx.groups[id].raft.term());
+                }
+            }
+        }
+    }
+
+    fn create_replica(&mut self, id: GroupId, raft: Raft) {
+        let ctx = &mut self.ctx;
+        let hasher = ctx.links.hasher().clone();
+        let is_void = !raft.remembers() && raft.term() == Term::default();
+        let state = GroupState { is_void, ..GroupState::empty(id, &ctx.config.map, &hasher) };
+        ctx.groups.insert(Group::new(id, ctx.config.addr.core, raft, state, hasher));
+        self.gc.groups_changed();
+    }
+
+    /// Every part lets go of the group, so that nothing that is under way meets its next replica.
+    fn delete_replica(&mut self, id: GroupId, term: Term) {
+        let ctx = &mut self.ctx;
+        self.checkpoints.forget(ctx, id);
+        self.entry_repairs.forget(id);
+        let mut waiters = self.value_repairs.forget(id);
+        waiters.extend(ctx.reads.forget(id));
+        self.value_lending.forget(&waiters);
+        ctx.read_elsewhere(id, &waiters);
+        ctx.state.forget(id);
+        ctx.loads.retain(|load| load.group != id);
+        ctx.released.retain(|&(group, _)| group != id);
+        self.writing.iter_mut().for_each(|(_, groups)| groups.retain(|&group| group != id));
+        self.gc.groups_changed();
+        ctx.read_rounds.next_epoch();
+        let group = ctx.groups.remove(id);
+        ctx.promises.carry_over(id, group.seen_leadership().leader);
+        self.keyspace.scans.replica_deleted(&group);
+        group.close(&mut ctx.out, &mut ctx.tally, &mut ctx.drops);
+        self.absent.removed(id, term);
+    }
+}

@@ -1,0 +1,10 @@
+//! Detection and repair of damage: scrubbing, consistency checks between replicas, and fetching
+//! unreadable values and log entries from other replicas.
+
+mod consistency_check;
+pub(super) mod entry_repair;
+mod replica_query;
+pub(super) mod scrub;
+mod unrecoverable;
+pub(super) mod value_lending;
+pub(super) mod value_repair;

@@ -1,0 +1,111 @@
+//! Damaged values that no other replica gives, or where there is none.
+//!
+//! Their keys stay, and cannot be read until they are written again. But old segments are emptied
+//! in the order of the log: one with a value that cannot be moved would keep all behind it. So the
+//! value is given up when its segment is to go. If there are other replicas, they are asked for it
+//! all the same, see [`super::value_repair`].
+//!
+//! A bucket may wait for such a value with a command that cannot be skipped. It goes on without the
+//! bytes when the value is given up, or when `FLUSHALL` is about to remove it.
+
+use std::collections::BTreeMap;
+
+use coracle_raft::{GroupId, LogLocation};
+
+use crate::core::context::Context;
+use crate::group::missing_values::MissingValue;
+use crate::store::Value;
+use crate::values::located::{Located, Wanted};
+use crate::{RepairNews, SlotId};
+
+/// Values that are remembered: as many of 4 KiB as a segment has.
+const KNOWN_MAX: usize = 1 << 14;
+/// Ticks for which a value must have been unreadable before it is given up: a disk may come back.
+const GIVEN_UP_TICKS: u64 = 1200;
+
+/// Values that were found damaged where there is no other replica, and reported, and at which tick.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Unrecoverable {
+    since: BTreeMap<LogLocation, u64>,
+}
+
+impl Unrecoverable {
+    /// Takes note of a value that cannot be read where there is no other replica. Returns whether
+    /// that is news.
+    pub(super) fn note(&mut self, ctx: &Context, location: LogLocation) -> bool {
+        if location == LogLocation::NOWHERE || self.since.contains_key(&location) {
+            return false;
+        }
+        if self.since.len() >= KNOWN_MAX {
+            // Those that are needed no more make room, and those that have been given up since.
+            let (oldest, now) = (ctx.oldest_value().unwrap_or_default(), ctx.ticks);
+            self.since.retain(|location, since| {
+                location.segment() >= oldest && now - *since < 2 * GIVEN_UP_TICKS
+            });
+        }
+        let has_room = self.since.len() < KNOWN_MAX;
+        if has_room {
+            self.since.insert(location, ctx.ticks);
+        }
+        has_room
+    }
+
+    /// A value could be read after all. Should it fail again, that counts from the beginning.
+    pub(in crate::core) fn forget(&mut self, location: LogLocation) {
+        self.since.remove(&location);
+    }
+
+    /// Whether there is no point yet in reading a value once more to empty its segment.
+    pub(in crate::core) fn is_retry_pending(&self, now: u64, location: LogLocation) -> bool {
+        self.since.get(&location).is_some_and(|since| now - since < GIVEN_UP_TICKS)
+    }
+
+    /// Whether a value has been unreadable for so long that its segment need not be kept for it.
+    pub(super) fn is_given_up(&self, now: u64, location: LogLocation) -> bool {
+        self.since.get(&location).is_some_and(|since| now - since >= GIVEN_UP_TICKS)
+    }
+}
+
+impl Context {
+    /// Lets the bucket that waits for an unreadable value go on without its bytes, if the wait can
+    /// end in no other way. Returns whether it did.
+    ///
+    /// Its commands change keys, lengths and sessions as they would with the bytes, so the result
+    /// is the same should a restart find the value readable.
+    pub(super) fn stop_waiting(&mut self, id: GroupId, wanted: &Wanted, is_given_up: bool) -> bool {
+        let (group, location) = (&self.groups[id], wanted.located.location);
+        let Some(bucket) = group.store.index_of_slot(SlotId::of_key(&wanted.key)) else {
+            return false;
+        };
+        let Some((_, needed_at)) = group.blocked().wanted_by(bucket).filter(|it| it.0 == wanted)
+        else {
+            return false;
+        };
+        let key = wanted.key.clone();
+        let known_at = match group.waiting_flush() {
+            Some(flush) => flush,
+            None if is_given_up && group.blocked().must_keep_first(bucket) => {
+                if location != LogLocation::NOWHERE {
+                    self.news.push(RepairNews::GivenUp { group: id, location, key: key.clone() });
+                }
+                needed_at
+            }
+            None => return false,
+        };
+        let missing = MissingValue { bucket, key, known_at, value: None };
+        self.groups.change(id, |group| group.apply_without_value(missing));
+        self.groups.mark(id);
+        true
+    }
+
+    /// Lets the index forget where a value is that cannot be read there.
+    pub(super) fn forget_location(&mut self, group: GroupId, wanted: &Wanted) {
+        let Wanted { key, located } = wanted;
+        let store = &mut self.groups[group].store;
+        let Some(index) = store.index_of_slot(SlotId::of_key(key)) else { return };
+        let nowhere = Located { location: LogLocation::NOWHERE, ..*located };
+        store.change(index, |bucket| bucket.update(key, |item| item.value = Value::Log(nowhere)));
+        let (location, key) = (located.location, key.clone());
+        self.news.push(RepairNews::GivenUp { group, location, key });
+    }
+}

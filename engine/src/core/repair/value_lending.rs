@@ -1,0 +1,123 @@
+//! Values for other replicas, which cannot read their own.
+
+use coracle_raft::{GroupId, LogIndex, Payload};
+
+use crate::api::peer::{PeerMessage, ValueAnswer, ValueWanted};
+use crate::core::context::Context;
+use crate::core::values::pending_reads::Open;
+use crate::group::turn::Waiter;
+use crate::store::Value;
+use crate::values::located::Wanted;
+use crate::{CoreAddr, SlotId};
+
+/// Values that are read for other replicas at once.
+const LENDING_MAX: usize = 64;
+
+/// The values of one core that are being read for other replicas.
+#[derive(Debug, Default)]
+pub(in crate::core) struct ValueLending {
+    open: usize,
+}
+
+impl ValueLending {
+    /// Another replica cannot read its value.
+    pub(in crate::core) fn wanted(
+        &mut self,
+        ctx: &mut Context,
+        from: CoreAddr,
+        wanted: &ValueWanted,
+    ) {
+        let ValueWanted { id, group, version, key } = wanted;
+        let is_its_key =
+            ctx.config.map.group_of(ctx.config.map.bucket_of_key(*group, key.bytes())) == *group;
+        if !is_its_key || !ctx.groups.contains(*group) || !ctx.is_replica(*group, from) {
+            ctx.counters.ignored_messages += 1;
+            return;
+        }
+        match ctx.value_of(*group, key.bytes(), *version) {
+            Ok((at, value)) => ctx.answer_value(from, *id, at, value),
+            Err(_) if self.open >= LENDING_MAX => {
+                ctx.answer_value(from, *id, LogIndex::ZERO, None);
+            }
+            Err(wanted) => {
+                self.open += 1;
+                ctx.reads.want(*group, wanted, Waiter::Peer(from, *id));
+            }
+        }
+    }
+
+    /// These get no values any more. Other replicas among them ask elsewhere after a while.
+    pub(in crate::core) fn forget(&mut self, waiters: &[Waiter]) {
+        self.open -= waiters.iter().filter(|waiter| matches!(waiter, Waiter::Peer(..))).count();
+    }
+
+    /// A value that another replica wants has been read, or cannot be.
+    pub(in crate::core) fn read(
+        &mut self,
+        ctx: &mut Context,
+        (to, id): (CoreAddr, u64),
+        open: &Open,
+        payload: Option<&Payload>,
+    ) {
+        self.open -= 1;
+        let Wanted { key, located } = &open.wanted;
+        let value = ctx.item_at(open.group, &open.wanted).and_then(|item| {
+            let slice = located.slice(key, payload?)?;
+            let bucket = ctx.config.map.bucket_of_key(open.group, key);
+            Some((item.version, Some(item.to_record(bucket, slice.bytes()))))
+        });
+        let (at, value) = value.unwrap_or((LogIndex::ZERO, None));
+        ctx.answer_value(to, id, at, value);
+    }
+}
+
+impl Context {
+    /// What is known of a key whose value is wanted in this version or a later one; `Err` if it
+    /// must be read first.
+    fn value_of(
+        &self,
+        id: GroupId,
+        key: &[u8],
+        version: LogIndex,
+    ) -> Result<(LogIndex, Option<Payload>), Wanted> {
+        const UNKNOWN: (LogIndex, Option<Payload>) = (LogIndex::ZERO, None);
+        let group = &self.groups[id];
+        let is_diverged = group.checks.is_diverged();
+        let index = group.store.index_of_slot(SlotId::of_key(key));
+        let Some(index) = index else { return Ok(UNKNOWN) };
+        let bucket = &group.store.buckets()[index];
+        let Some(item) = bucket.peek(key) else {
+            if is_diverged {
+                return Ok(UNKNOWN);
+            }
+            // A bucket that is blocked has done all before the command that it waits with: it must
+            // tell, as the replica that asks may have what this one waits for.
+            let known = match group.blocked().waits_at(index) {
+                Some((waits_at, _)) => waits_at.prev(),
+                None => group.applied().max(bucket.base.index),
+            };
+            return Ok((known, None));
+        };
+        // A replica that differs from the others gives what proves itself: this very version, from
+        // the disk.
+        let is_proven = item.version == version && item.value.located().is_some();
+        if item.version < version || (is_diverged && !is_proven) {
+            return Ok(UNKNOWN);
+        }
+        match &item.value {
+            Value::Memory(bytes) => Ok((item.version, Some(item.to_record(bucket.id, bytes)))),
+            Value::Missing(_) => Ok(UNKNOWN),
+            Value::Log(located) => {
+                let wanted = || Wanted { key: key.into(), located: *located };
+                let payload = self.cache.peek(located.location).ok_or_else(wanted)?;
+                let slice = located.slice(key, payload).ok_or_else(wanted)?;
+                Ok((item.version, Some(item.to_record(bucket.id, slice.bytes()))))
+            }
+        }
+    }
+
+    fn answer_value(&mut self, to: CoreAddr, id: u64, at: LogIndex, value: Option<Payload>) {
+        self.counters.values_lent += u64::from(value.is_some());
+        self.sends.push((to, PeerMessage::ValueAnswer(ValueAnswer { id, at, value })));
+    }
+}

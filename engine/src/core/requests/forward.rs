@@ -1,0 +1,169 @@
+//! Commands sent to the core that leads their group, and commands that wait because their
+//! group has no known leader.
+
+use std::collections::VecDeque;
+
+use ahash::RandomState;
+use coracle_raft::{GroupId, LogIndex, Term};
+use hashbrown::HashMap;
+
+use crate::CoreAddr;
+use crate::request::{Origin, Task};
+use crate::sorted::SortedMap;
+
+/// A command that another core works on.
+#[derive(Debug)]
+pub(in crate::core) struct Sent {
+    pub(in crate::core) task: Task,
+    pub(in crate::core) to: CoreAddr,
+    pub(in crate::core) group: GroupId,
+    /// The newest term of the group in which a leader was known.
+    pub(in crate::core) term: Term,
+    /// The receiver appends it in that term or never, and behind this entry. `None`: nobody here
+    /// can find out what has become of it.
+    pub(in crate::core) after: Option<LogIndex>,
+    /// The tick in which the link broke: no answer comes any more.
+    pub(super) lost_at: Option<u64>,
+    /// Of the command and its reply, as far as that can be told.
+    pub(in crate::core) bytes: usize,
+}
+
+/// Commands sent to other cores and not answered yet.
+#[derive(Debug)]
+pub(in crate::core) struct Forwards {
+    next_id: u64,
+    open: HashMap<u64, Sent, RandomState>,
+    /// (deadline, id) in the order of sending; answered ones are dropped when they come first.
+    order: VecDeque<(u64, u64)>,
+    bytes: usize,
+}
+
+impl Forwards {
+    /// `first_id` should differ between starts, so that no late answer finds a wrong command.
+    pub(in crate::core) fn new(first_id: u64, hasher: RandomState) -> Self {
+        let open = HashMap::with_hasher(hasher);
+        Self { next_id: first_id, open, order: VecDeque::new(), bytes: 0 }
+    }
+
+    /// Remembers a command that is about to be sent; returns its number.
+    pub(in crate::core) fn send(&mut self, sent: Sent, deadline: u64) -> u64 {
+        let id = self.next_id;
+        self.next_id = self.next_id.wrapping_add(1);
+        self.bytes += sent.bytes;
+        self.order.push_back((deadline, id));
+        self.open.insert(id, sent);
+        id
+    }
+
+    /// Takes out the command that `from` answers; `None` if it was never sent there or has been
+    /// given up.
+    pub(in crate::core) fn answered(&mut self, from: CoreAddr, id: u64) -> Option<Task> {
+        if self.open.get(&id).is_none_or(|sent| sent.to != from) {
+            return None;
+        }
+        let task = self.remove(id);
+        while self.order.front().is_some_and(|(_, id)| !self.open.contains_key(id)) {
+            self.order.pop_front();
+        }
+        task
+    }
+
+    /// Takes out what is `meant`, in the order of sending.
+    pub(in crate::core) fn take(&mut self, mut meant: impl FnMut(&mut Sent) -> bool) -> Vec<Task> {
+        let found = self.open.iter_mut().filter_map(|(&id, sent)| meant(sent).then_some(id));
+        let mut ids: Vec<u64> = found.collect();
+        ids.sort_unstable_by_key(|&id| id.wrapping_sub(self.next_id));
+        ids.into_iter().filter_map(|id| self.remove(id)).collect()
+    }
+
+    /// What has not been answered, in any order.
+    pub(in crate::core) fn iter(&self) -> impl Iterator<Item = &Sent> {
+        self.open.values()
+    }
+
+    /// Takes out a command whose deadline has come.
+    pub(in crate::core) fn overdue(&mut self, now: u64) -> Option<Task> {
+        while let Some(&(deadline, id)) = self.order.front() {
+            if deadline > now && self.open.contains_key(&id) {
+                return None;
+            }
+            self.order.pop_front();
+            if let Some(task) = self.remove(id) {
+                return Some(task);
+            }
+        }
+        None
+    }
+
+    pub(in crate::core) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(in crate::core) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Task> {
+        let sent = self.open.remove(&id)?;
+        self.bytes -= sent.bytes;
+        Some(sent.task)
+    }
+}
+
+/// Commands whose group has no known leader, in order of arrival per group.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Parked {
+    by_group: SortedMap<GroupId, VecDeque<Task>>,
+    count: usize,
+    bytes: usize,
+}
+
+impl Parked {
+    pub(in crate::core) fn push(&mut self, group: GroupId, task: Task) {
+        self.count += 1;
+        self.bytes += task.size_bytes();
+        self.by_group.get_or_default(group).push_back(task);
+    }
+
+    /// Takes out all commands of one group.
+    pub(in crate::core) fn take(&mut self, group: GroupId) -> VecDeque<Task> {
+        let tasks = self.by_group.remove(&group).unwrap_or_default();
+        self.count -= tasks.len();
+        self.bytes -= tasks.iter().map(Task::size_bytes).sum::<usize>();
+        tasks
+    }
+
+    /// Drops what a client that is gone has waiting.
+    pub(in crate::core) fn forget(&mut self, is_gone: impl Fn(Origin) -> bool) {
+        let (count, bytes) = (&mut self.count, &mut self.bytes);
+        self.by_group.retain(|_, tasks| {
+            tasks.retain(|task| {
+                let keep = !is_gone(task.origin);
+                if !keep {
+                    *count -= 1;
+                    *bytes -= task.size_bytes();
+                }
+                keep
+            });
+            !tasks.is_empty()
+        });
+    }
+
+    /// Whether commands of this group wait: later ones must not overtake them.
+    pub(in crate::core) fn holds(&self, group: GroupId) -> bool {
+        self.by_group.contains_key(&group)
+    }
+
+    /// The groups with parked commands.
+    pub(in crate::core) fn groups(&self) -> Vec<GroupId> {
+        self.by_group.keys().copied().collect()
+    }
+
+    pub(in crate::core) const fn len(&self) -> usize {
+        self.count
+    }
+
+    pub(in crate::core) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+}

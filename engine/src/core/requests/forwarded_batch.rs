@@ -1,0 +1,151 @@
+//! Commands of one client on one bucket that another node leads. They go there as one, a *batch*:
+//! so they share the way, and none can overtake another, whatever becomes of them.
+//!
+//! The leader takes the steps of a batch as it takes a pipeline of its own clients, and answers
+//! with the replies to the first of them, at least one. The others were certainly not executed:
+//! they go on as a shorter batch.
+
+use ahash::RandomState;
+use hashbrown::HashMap;
+
+use crate::command::{Access, Command, batch, mixed_run};
+use crate::core::context::Context;
+use crate::request::{ClientCommand, Origin, Task};
+use crate::{Outcome, Reply, Request};
+
+/// Bytes of values that one batch is answered with, but for those of its first step.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+
+/// The batches that this core has sent, and those that it executes.
+#[derive(Debug)]
+pub(in crate::core) struct ForwardedBatches {
+    next: u64,
+    sent: HashMap<u64, Sent, RandomState>,
+    begun: HashMap<u64, Begun, RandomState>,
+}
+
+/// A batch of this core's clients, or a [mixed run](super::mixed_run).
+#[derive(Debug)]
+pub(in crate::core) struct Sent {
+    pub(in crate::core) steps: Vec<(ClientCommand, Request)>,
+    pub(super) is_run: bool,
+    pub(in crate::core) deadline: u64,
+}
+
+/// A batch for whose bucket this core leads.
+#[derive(Debug)]
+struct Begun {
+    task: Task,
+    /// `None` for steps that are not answered, or were certainly not executed.
+    replies: Vec<Option<Reply>>,
+    /// Bytes of them.
+    bytes: usize,
+    missing: usize,
+}
+
+/// What has become of a batch that is executed here.
+pub(in crate::core) enum Answered {
+    /// Replies to its first steps.
+    Replies(Task, Vec<Reply>),
+    /// None of its steps was executed.
+    Nothing(Task),
+}
+
+impl ForwardedBatches {
+    pub(in crate::core) fn new(hasher: RandomState) -> Self {
+        let sent = HashMap::with_hasher(hasher.clone());
+        Self { next: 0, sent, begun: HashMap::with_hasher(hasher) }
+    }
+
+    fn number(&mut self) -> u64 {
+        self.next += 1;
+        self.next
+    }
+
+    /// Makes one command of several, which is to be sent on its way: a batch, or a mixed run.
+    pub(in crate::core) fn send(
+        &mut self,
+        steps: Vec<(ClientCommand, Request)>,
+        is_run: bool,
+        deadline: u64,
+    ) -> Task {
+        let (id, via, at) = (self.number(), steps[0].1.via, steps[0].1.at);
+        let ClientCommand { client, bucket, .. } = steps[0].0;
+        let commands = steps.iter().map(|(_, request)| &request.command);
+        let command = if is_run { mixed_run(commands, at) } else { batch(commands, at) };
+        self.sent.insert(id, Sent { steps, is_run, deadline });
+        Task { via, ..Task::new(Origin::Batch { id, client, bucket }, command, at, deadline) }
+    }
+
+    /// Takes out what was sent, as it is answered.
+    pub(in crate::core) fn take(&mut self, id: u64) -> Option<Sent> {
+        self.sent.remove(&id)
+    }
+
+    /// Executes a batch: this core leads its group. Returns its steps, to be executed in their
+    /// order.
+    pub(in crate::core) fn begin(&mut self, ctx: &Context, task: Task) -> Vec<Task> {
+        // The sender gives up at about the end of the whole time.
+        let time = u64::from(ctx.config.forward_timeout_ticks);
+        let (at, deadline) = (task.at, ctx.ticks + (time * 3 / 4).max(1));
+        let steps = steps(ctx, &task.command);
+        let (batch, missing) = (self.number(), steps.len());
+        self.begun.insert(batch, Begun { task, replies: vec![None; missing], bytes: 0, missing });
+        let step = |(step, command)| {
+            let task = Task::new(Origin::Step { batch, step }, command, at, deadline);
+            Task { follows: true, ..task }
+        };
+        steps.into_iter().enumerate().map(step).collect()
+    }
+
+    /// A step of a batch is answered. Returns what has become of the batch with the last one.
+    pub(in crate::core) fn step_answered(
+        &mut self,
+        batch: u64,
+        step: usize,
+        outcome: Outcome,
+    ) -> Option<Answered> {
+        let begun = self.begun.get_mut(&batch).expect("each step is answered once");
+        let access = begun.task.command.access();
+        if outcome != Outcome::OutOfOrder {
+            let reply = outcome.into_reply();
+            let bytes = begun.bytes + reply.bytes();
+            // A value may have grown meanwhile: then it is read once more.
+            let is_too_long = step > 0 && bytes > REPLY_BYTES_MAX && access == Access::Read;
+            if !is_too_long {
+                (begun.replies[step], begun.bytes) = (Some(reply), bytes);
+            }
+        }
+        begun.missing -= 1;
+        if begun.missing > 0 {
+            return None;
+        }
+        let Begun { task, replies, .. } = self.begun.remove(&batch)?;
+        let count = match access {
+            // Those behind one that was sent back may have seen what is older than it will see.
+            Access::Read => match replies.iter().position(Option::is_none) {
+                // This leader answers others: what keeps it from the first one must not keep them.
+                Some(0) if replies.iter().any(Option::is_some) => 1,
+                count => count.unwrap_or(replies.len()),
+            },
+            Access::Write => replies.iter().rposition(Option::is_some).map_or(0, |last| last + 1),
+        };
+        if count == 0 {
+            return Some(Answered::Nothing(task));
+        }
+        let reply =
+            |reply: Option<Reply>| reply.unwrap_or_else(|| Outcome::OutOfOrder.into_reply());
+        Some(Answered::Replies(task, replies.into_iter().take(count).map(reply).collect()))
+    }
+}
+
+/// The commands of a batch whose answers fit into one.
+fn steps(ctx: &Context, command: &Command) -> Vec<Command> {
+    let mut reply_bytes = 0;
+    let fits = |step: &Command| {
+        let is_first = reply_bytes == 0;
+        reply_bytes += 1 + ctx.reply_bytes(step);
+        is_first || reply_bytes <= REPLY_BYTES_MAX
+    };
+    command.parts().take_while(fits).collect()
+}

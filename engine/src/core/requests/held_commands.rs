@@ -1,0 +1,72 @@
+//! Commands that wait at their leader: for locked keys, see [`crate::group::locks`], or for the
+//! reply that an earlier attempt saves in their session.
+
+use coracle_raft::GroupId;
+
+use crate::core::Core;
+use crate::request::{Origin, Task, contended, overloaded};
+use crate::{Outcome, Reply};
+
+impl Core {
+    /// Refuses a write for want of memory or disk space. A retry in a session needs neither: it
+    /// gets the saved reply, also if that is still to come.
+    pub(super) fn refuse_for_room(&mut self, id: GroupId, task: Task, refusal: Reply) {
+        let group = &self.ctx.groups[id];
+        match group.saved_reply(&task.command) {
+            Some(saved) => self.ctx.out.reply(task.origin, saved),
+            None if group.may_save_reply(&task.command) => self.hold(id, task),
+            None => self.ctx.refuse(&task, refusal),
+        }
+    }
+
+    /// Keeps a command until the locks of its group change, or until the next tick.
+    pub(super) fn hold(&mut self, id: GroupId, mut task: Task) {
+        let ctx = &mut self.ctx;
+        if let Some(saved) = ctx.groups[id].saved_reply(&task.command) {
+            return ctx.out.reply(task.origin, saved);
+        }
+        if matches!(task.origin, Origin::Forwarded { .. }) {
+            // Its sender is to hear that it was not executed, before it gives up itself.
+            let time = u64::from(ctx.config.forward_timeout_ticks);
+            task.deadline = task.deadline.min(ctx.ticks + (time * 3 / 4).max(1));
+        }
+        if task.deadline <= ctx.ticks {
+            // A new leader holds all writes, whatever their keys are.
+            return match ctx.groups[id].knows_locks() {
+                true => ctx.refuse(&task, contended()),
+                false => ctx.refuse(&task, Outcome::given_up()),
+            };
+        }
+        let (count, _) = ctx.groups[id].held();
+        let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);
+        let refusal = match () {
+            () if count >= count_max => overloaded("commands that wait for locks", count_max),
+            () if ctx.tally.held_bytes + task.size_bytes() > bytes_max => {
+                overloaded("bytes of commands that wait for locks", bytes_max)
+            }
+            () => {
+                ctx.tally.held_bytes += task.size_bytes();
+                ctx.groups[id].hold(task);
+                return ctx.groups.wake(id);
+            }
+        };
+        ctx.counters.refused_overload += 1;
+        ctx.refuse(&task, refusal);
+    }
+
+    /// Sends the held commands of a group on their way again.
+    pub(in crate::core) fn release_held(&mut self, id: GroupId) {
+        self.ctx.tally.held_bytes -= self.ctx.groups[id].held().1;
+        for task in self.ctx.groups[id].take_held() {
+            self.route(task);
+        }
+    }
+
+    /// Ends what has waited for too long: commands, and prepared transactions.
+    pub(in crate::core) fn tick_locks(&mut self, id: GroupId) {
+        if self.ctx.groups[id].recheck_held() {
+            self.ctx.groups.mark(id);
+        }
+        self.recover_transactions(id);
+    }
+}

@@ -1,0 +1,449 @@
+//! The unanswered commands of each client, in one *lane* per bucket.
+//!
+//! Lanes do not wait for each other. A command on several buckets has no lane: it waits until they
+//! are idle, and *claims* them until it is answered. While it waits, all later commands do.
+//!
+//! Not here: how commands begin (`pipeline`).
+
+use std::collections::{BTreeSet, VecDeque};
+
+use ahash::RandomState;
+use coracle_raft::Term;
+use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
+
+use crate::command::encoding::Op;
+use crate::command::{Access, Command, VALUE_BYTES_MAX};
+use crate::core::requests::keyspace::Written;
+use crate::request::ClientCommand;
+use crate::{BucketId, ClientId, Outcome, Request, Token};
+
+/// Commands on several buckets that one client may have in flight.
+const CLAIMS_MAX: usize = 32;
+/// Bytes of refused commands that all clients may have waiting for the next tick. They count as
+/// their clients' memory, and a driver can stop only what has not arrived yet.
+const RETURNED_BYTES_MAX: usize = 16 << 20;
+
+/// When the next command of a lane may begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::core) enum Order {
+    /// Now: nothing of the lane is in flight.
+    Free,
+    /// Now, behind others that are in the log of this core.
+    Follows,
+    /// When more of the lane's commands are answered.
+    Waits,
+}
+
+/// A command in a lane that has not begun, or is to begin again.
+#[derive(Debug)]
+pub(in crate::core) struct Waiting {
+    pub(in crate::core) request: Request,
+    /// Its place in the lane, from 1.
+    number: u64,
+    /// It was a part of a mixed run that was refused, and joins no other.
+    pub(super) is_alone: bool,
+}
+
+/// The unanswered commands of a client on one bucket.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Lane {
+    /// In the order of their numbers.
+    pub(super) queue: VecDeque<Waiting>,
+    /// Commands in flight, and the reads among them.
+    count: u32,
+    reads: u32,
+    /// The term in which this core took them as leader, if others may follow them.
+    pub(in crate::core) led: Option<Term>,
+    /// The longest value that they can leave, as far as it is made of their own bytes.
+    pub(super) growth: Growth,
+    last_number: u64,
+    /// The last command that was answered, and may have been executed.
+    last_done: u64,
+    /// Commands have come back: nothing begins before all in flight have ended, nor before this
+    /// tick.
+    held_until: Option<u64>,
+    /// The deadline of the first command that came back since one was executed. They share it, or a
+    /// long queue would wait for one deadline after the other.
+    retries_until: Option<u64>,
+    /// It is in the list of lanes to look at.
+    is_listed: bool,
+}
+
+/// How long writes can make a value.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::core) struct Growth {
+    /// The longest write that replaces a value.
+    replaced_bytes: usize,
+    /// All writes that add to one.
+    added_bytes: usize,
+}
+
+impl Growth {
+    /// Counts a command.
+    pub(super) fn add(&mut self, command: &Command) {
+        let bytes = command.payload().len();
+        match command.op() {
+            Op::Append | Op::Exec => self.added_bytes += bytes,
+            Op::SetRange | Op::BitField => self.replaced_bytes = VALUE_BYTES_MAX,
+            _ => self.replaced_bytes = self.replaced_bytes.max(bytes),
+        }
+    }
+
+    pub(in crate::core) const fn bytes(self) -> usize {
+        self.replaced_bytes + self.added_bytes
+    }
+}
+
+impl Lane {
+    /// `led` is the term in which this core would take the command as leader.
+    pub(super) fn order(&self, access: Access, led: Option<Term>) -> Order {
+        // Reads do not go through the log: one that waits could see a later write.
+        let overtakes = self.reads > 0 && access == Access::Write;
+        let are_here = led.is_some() && self.led == led;
+        match self.count {
+            _ if self.held_until.is_some() => Order::Waits,
+            0 => Order::Free,
+            _ if overtakes || !are_here => Order::Waits,
+            _ => Order::Follows,
+        }
+    }
+
+    /// Whether a write is in flight.
+    pub(super) const fn is_writing(&self) -> bool {
+        self.count > self.reads
+    }
+
+    /// The number of a new command.
+    pub(super) const fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// A command is in flight from now on.
+    pub(in crate::core) fn begin(&mut self, command: &Command, led: Option<Term>) {
+        if self.count == 0 {
+            (self.led, self.growth) = (led, Growth::default());
+        }
+        self.count += 1;
+        self.reads += u32::from(command.access() == Access::Read);
+        self.growth.add(command);
+    }
+
+    fn end(&mut self, access: Access) {
+        self.count -= 1;
+        self.reads -= u32::from(access == Access::Read);
+    }
+
+    /// Lets commands that came back begin again, if their time has come.
+    fn release(&mut self, tick: u64) {
+        if self.count == 0 {
+            self.held_until.take_if(|until| *until <= tick);
+        }
+    }
+
+    /// Whether the first command came back, and a later one may have been executed meanwhile.
+    pub(super) fn is_overtaken(&self) -> bool {
+        self.held_until.is_none() && self.queue.front().is_some_and(|it| it.number < self.last_done)
+    }
+}
+
+/// The buckets of a command without a lane.
+#[derive(Debug)]
+pub(in crate::core) enum Claim {
+    All,
+    Buckets(BTreeSet<BucketId>),
+}
+
+/// The commands of one client that are not answered.
+#[derive(Debug)]
+pub(in crate::core) struct Pipeline {
+    /// Tells apart the connections that had this number.
+    pub(in crate::core) life: u32,
+    /// A command that waits for a claim, or to make one, and all that came after it.
+    pub(super) behind: VecDeque<Request>,
+    /// Bytes of these, and of the queues of the lanes.
+    pub(in crate::core) waiting_bytes: usize,
+    /// Only those with commands.
+    pub(in crate::core) lanes: HashMap<BucketId, Lane, RandomState>,
+    /// Of the commands without a lane that are in flight.
+    claims: Vec<(Token, Claim)>,
+    /// The first of `behind` has come back, and waits for the next tick.
+    is_delayed: bool,
+    /// As [`Lane::retries_until`], for the commands without a lane.
+    retries_until: Option<u64>,
+    /// `behind` is in the list of what to look at.
+    pub(super) is_listed: bool,
+    /// The shards that its `WAIT` asks.
+    pub(in crate::core) written: Written,
+    /// The client has closed its side, and may be gone: `WAIT` must not block for ever.
+    pub(in crate::core) is_leaving: bool,
+}
+
+impl Pipeline {
+    fn new(life: u32, hasher: RandomState) -> Self {
+        let lanes = HashMap::with_hasher(hasher);
+        let (behind, claims, is_delayed, is_listed) = (VecDeque::new(), Vec::new(), false, false);
+        Self {
+            life,
+            behind,
+            waiting_bytes: 0,
+            lanes,
+            claims,
+            is_delayed,
+            retries_until: None,
+            is_listed,
+            written: Written::default(),
+            is_leaving: false,
+        }
+    }
+
+    /// Takes out the first command of `behind`.
+    pub(super) fn next_behind(&mut self) -> Option<Request> {
+        self.behind.pop_front_if(|_| !self.is_delayed)
+    }
+
+    pub(super) fn is_claimed(&self, bucket: BucketId) -> bool {
+        self.claims.iter().any(|(_, claim)| match claim {
+            Claim::All => true,
+            Claim::Buckets(buckets) => buckets.contains(&bucket),
+        })
+    }
+
+    /// Whether no unanswered command before it concerns these buckets.
+    pub(super) fn may_claim(&self, claim: &Claim) -> bool {
+        let is_idle =
+            |bucket: &BucketId| !self.lanes.contains_key(bucket) && !self.is_claimed(*bucket);
+        match claim {
+            Claim::All => self.lanes.is_empty() && self.claims.is_empty(),
+            Claim::Buckets(buckets) => {
+                self.claims.len() < CLAIMS_MAX && buckets.iter().all(is_idle)
+            }
+        }
+    }
+
+    /// A command that was taken out of `behind` is in flight from now on.
+    pub(super) fn claim(&mut self, request: &Request, claim: Claim) -> ClientCommand {
+        self.claims.push((request.token, claim));
+        self.waiting_bytes -= request.command.payload().len();
+        ClientCommand::new(request, self.life, None, 0)
+    }
+
+    /// The lane of a bucket that has commands.
+    pub(super) fn lane(&mut self, bucket: BucketId) -> &mut Lane {
+        self.lanes.get_mut(&bucket).expect("a lane stays until its commands are answered")
+    }
+
+    /// Takes out the first command that waits in a lane: it is in flight from now on.
+    pub(super) fn begin_first(
+        &mut self,
+        bucket: BucketId,
+        led: Option<Term>,
+    ) -> (ClientCommand, Request) {
+        let lane = self.lane(bucket);
+        let Waiting { request, number, .. } = lane.queue.pop_front().expect("it was looked at");
+        lane.begin(&request.command, led);
+        self.waiting_bytes -= request.command.payload().len();
+        (ClientCommand::new(&request, self.life, Some(bucket), number), request)
+    }
+}
+
+impl ClientCommand {
+    pub(in crate::core) const fn new(
+        request: &Request,
+        life: u32,
+        bucket: Option<BucketId>,
+        number: u64,
+    ) -> Self {
+        let (client, token, access) = (request.client, request.token, request.command.access());
+        Self { client, life, token, access, bucket, number }
+    }
+}
+
+/// How a command that was certainly not executed is tried again.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::core) enum Retry {
+    /// From this tick on, until the deadline.
+    From { tick: u64, deadline: u64 },
+    /// At once, but not as a part of a mixed run.
+    Alone,
+}
+
+/// The commands of all clients of one core.
+#[derive(Debug)]
+pub(in crate::core) struct Pipelines {
+    /// By the client's number.
+    list: Vec<Pipeline>,
+    /// Lanes with commands that may begin; without a bucket, [`Pipeline::behind`].
+    ready: Vec<(ClientId, Option<BucketId>)>,
+    /// Those that wait for the next tick.
+    delayed: Vec<(ClientId, Option<BucketId>)>,
+    /// Bytes of the commands that came back in this tick, and wait for the next.
+    returned_bytes: usize,
+    hasher: RandomState,
+}
+
+impl Pipelines {
+    pub(in crate::core) const fn new(hasher: RandomState) -> Self {
+        Self { list: Vec::new(), ready: Vec::new(), delayed: Vec::new(), returned_bytes: 0, hasher }
+    }
+
+    pub(in crate::core) fn of(&mut self, client: ClientId) -> &mut Pipeline {
+        let index = client.0 as usize;
+        if index >= self.list.len() {
+            let new = || Pipeline::new(0, self.hasher.clone());
+            self.list.resize_with(index + 1, new);
+        }
+        &mut self.list[index]
+    }
+
+    pub(super) fn lane(&self, client: ClientId, bucket: BucketId) -> Option<&Lane> {
+        self.list.get(client.0 as usize)?.lanes.get(&bucket)
+    }
+
+    /// Puts a command at the end of its lane. The caller counts its bytes.
+    pub(in crate::core) fn push(&mut self, bucket: BucketId, request: Request) {
+        let client = request.client;
+        let lane = self.of(client).lanes.entry(bucket).or_default();
+        let number = lane.next_number();
+        lane.queue.push_back(Waiting { request, number, is_alone: false });
+        if !std::mem::replace(&mut lane.is_listed, true) {
+            self.ready.push((client, Some(bucket)));
+        }
+    }
+
+    /// Takes out the list of what may go on.
+    pub(super) fn take_ready(&mut self) -> Vec<(ClientId, Option<BucketId>)> {
+        std::mem::take(&mut self.ready)
+    }
+
+    /// A lane of that list is looked at. Returns whether it still exists.
+    pub(in crate::core) fn visit(&mut self, client: ClientId, bucket: BucketId, tick: u64) -> bool {
+        let Some(lane) = self.of(client).lanes.get_mut(&bucket) else { return false };
+        lane.release(tick);
+        lane.is_listed = lane.count == 0 && lane.held_until.is_some();
+        if lane.is_listed {
+            self.delayed.push((client, Some(bucket)));
+        }
+        true
+    }
+
+    pub(in crate::core) fn tick(&mut self) {
+        for &(client, _) in &self.delayed {
+            self.list[client.0 as usize].is_delayed = false;
+        }
+        self.ready.append(&mut self.delayed);
+        self.returned_bytes = 0;
+    }
+
+    /// A command is answered. Returns whether its client still waits for that.
+    pub(in crate::core) fn answered(&mut self, command: &ClientCommand, outcome: &Outcome) -> bool {
+        let pipeline = &mut self.list[command.client.0 as usize];
+        if pipeline.life != command.life {
+            return false;
+        }
+        if let Some(bucket) = command.bucket {
+            let Entry::Occupied(mut entry) = pipeline.lanes.entry(bucket) else {
+                unreachable!("the command has begun")
+            };
+            let lane = entry.get_mut();
+            lane.end(command.access);
+            if !outcome.is_transient() {
+                (lane.last_done, lane.retries_until) = (lane.last_done.max(command.number), None);
+            }
+            if lane.queue.is_empty() && lane.count == 0 {
+                entry.remove();
+            } else if !lane.queue.is_empty() && !std::mem::replace(&mut lane.is_listed, true) {
+                self.ready.push((command.client, Some(bucket)));
+            }
+        } else {
+            pipeline.claims.retain(|(token, _)| *token != command.token);
+            pipeline.retries_until.take_if(|_| !outcome.is_transient());
+        }
+        if !pipeline.behind.is_empty() && !std::mem::replace(&mut pipeline.is_listed, true) {
+            self.ready.push((command.client, None));
+        }
+        true
+    }
+
+    /// Puts a command that was certainly not executed back where it waited. Returns `false` if it
+    /// is to be answered instead: its time is over, its client is gone, or too much has come back.
+    pub(super) fn take_back(
+        &mut self,
+        command: &ClientCommand,
+        request: Request,
+        retry: Retry,
+        now: u64,
+    ) -> bool {
+        let pipeline = &mut self.list[command.client.0 as usize];
+        if pipeline.life != command.life {
+            return false;
+        }
+        let retries_until = match command.bucket {
+            Some(bucket) => &mut pipeline.lane(bucket).retries_until,
+            None => &mut pipeline.retries_until,
+        };
+        let (from, is_alone) = match retry {
+            Retry::From { deadline, .. } if *retries_until.get_or_insert(deadline) <= now => {
+                return false;
+            }
+            Retry::From { tick, .. } => (tick, false),
+            Retry::Alone => (now, true),
+        };
+        let bytes = request.command.payload().len();
+        if from > now {
+            if self.returned_bytes + bytes > RETURNED_BYTES_MAX {
+                return false;
+            }
+            self.returned_bytes += bytes;
+        }
+        pipeline.waiting_bytes += bytes;
+        let Some(bucket) = command.bucket else {
+            // Nothing on its buckets has passed its claim.
+            pipeline.claims.retain(|(token, _)| *token != command.token);
+            pipeline.behind.push_front(request);
+            pipeline.is_delayed = true;
+            self.delayed.push((command.client, None));
+            return true;
+        };
+        let lane = pipeline.lane(bucket);
+        lane.end(command.access);
+        lane.held_until = lane.held_until.max(Some(from));
+        let place = lane.queue.partition_point(|other| other.number < command.number);
+        lane.queue.insert(place, Waiting { request, number: command.number, is_alone });
+        if !std::mem::replace(&mut lane.is_listed, true) {
+            self.ready.push((command.client, Some(bucket)));
+        }
+        true
+    }
+
+    /// Forgets the commands of a connection that is gone. Returns which life of the number ends.
+    pub(in crate::core) fn forget(&mut self, client: ClientId) -> u32 {
+        let hasher = self.hasher.clone();
+        let pipeline = self.of(client);
+        let life = pipeline.life;
+        *pipeline = Pipeline::new(life.wrapping_add(1), hasher);
+        life
+    }
+
+    pub(in crate::core) fn is_leaving(&self, client: ClientId) -> bool {
+        self.list.get(client.0 as usize).is_some_and(|pipeline| pipeline.is_leaving)
+    }
+
+    /// Whether commands wait that may begin.
+    pub(in crate::core) fn are_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Commands of a client that have not begun.
+    #[cfg(any(test, feature = "testing"))]
+    pub(in crate::core) fn waiting_commands(&self, client: ClientId) -> usize {
+        let Some(pipeline) = self.list.get(client.0 as usize) else { return 0 };
+        pipeline.behind.len() + pipeline.lanes.values().map(|lane| lane.queue.len()).sum::<usize>()
+    }
+
+    /// Bytes of the commands of a client that have not begun.
+    pub(in crate::core) fn waiting_bytes(&self, client: ClientId) -> usize {
+        self.list.get(client.0 as usize).map_or(0, |pipeline| pipeline.waiting_bytes)
+    }
+}

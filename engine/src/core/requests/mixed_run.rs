@@ -1,0 +1,98 @@
+//! Reads and writes of one client on one bucket that are executed as one log entry, a *mixed run*.
+//!
+//! A write must not begin while a read before it is in flight, so a pipeline that alternates them
+//! would take a round trip for each. As parts of a transaction they all take one. The client gets
+//! the replies one by one, and must not notice: a run that is refused is executed command by
+//! command, and a read is never `UNCERTAIN`.
+
+use std::collections::VecDeque;
+
+use crate::command::encoding::Op;
+use crate::command::{Access, Command};
+use crate::core::context::Context;
+use crate::core::requests::lanes::{Growth, Waiting};
+use crate::{Outcome, Reply, SlotId};
+
+/// Keys of one run, counted for each of its commands.
+const KEYS_MAX: usize = 1024;
+/// Bytes of its commands.
+const BYTES_MAX: usize = 1 << 20;
+/// Writes before its first read; more of them go ahead by themselves.
+const FIRST_WRITES_MAX: usize = 128;
+/// Bytes of stored values that its reads show, and as many of values that the client is writing.
+/// Twice this stays below what a transaction may answer with.
+const REPLY_BYTES_MAX: usize = 6 << 20;
+
+/// How many of the first commands of `queue` make a run; `None` if no write among them comes after
+/// a read. `growth` is that of the writes in flight.
+pub(super) fn length(
+    ctx: &Context,
+    queue: &VecDeque<Waiting>,
+    mut growth: Growth,
+) -> Option<usize> {
+    let is_read = |waiting: &Waiting| waiting.request.command.access() == Access::Read;
+    let first_read = queue.iter().take(FIRST_WRITES_MAX).position(is_read)?;
+    let turn = queue.iter().take(KEYS_MAX).skip(first_read).position(|it| !is_read(it))?;
+    let (mut keys, mut bytes, mut stored, mut written) = (0, 0, 0, 0);
+    let fits = |waiting: &&Waiting| {
+        let command = &waiting.request.command;
+        let view = command.view();
+        let count = if view.op.is_multi_key() { view.arg_count() } else { 1 };
+        (keys, bytes) = (keys + count, bytes + command.payload().len());
+        if view.shows_values() {
+            stored += ctx.reply_bytes(command);
+            written += count * growth.bytes();
+        }
+        growth.add(command);
+        // The leader counts the stored values of all keys, also of those that are only written.
+        let is_short = stored <= REPLY_BYTES_MAX / 2 && written <= REPLY_BYTES_MAX;
+        !waiting.is_alone && may_join(command) && keys <= KEYS_MAX && bytes <= BYTES_MAX && is_short
+    };
+    Some(queue.iter().take_while(fits).count()).filter(|&count| count > first_read + turn)
+}
+
+/// Whether a command means the same as a part of a transaction, and has a short reply if it writes.
+fn may_join(command: &Command) -> bool {
+    use Op::*;
+    let op = command.op();
+    let reads = matches!(op, Get | StrLen | Exists | MGet | GetRange | Ttl | Type);
+    let writes = matches!(op, Set | MSet | MSetNx | Append | Del | IncrBy | IncrByFloat);
+    (reads || writes || matches!(op, Expire | Persist))
+        && !command.changes_and_shows()
+        && !command.has_tag()
+        && command.slot() != SlotId::CONTROLLER
+}
+
+/// Why a leader does not append a run. Its sender may have no replica to see how long values are.
+pub(super) fn refusal(ctx: &Context, command: &Command) -> Option<Reply> {
+    (command.is_mixed_run() && ctx.reply_bytes(command) > REPLY_BYTES_MAX)
+        .then(|| Reply::error("ERR the values are too long for one log entry to answer with"))
+}
+
+/// Whether a run was refused for a reason that need not hold for each of its commands.
+pub(super) fn must_split(outcome: &Outcome) -> bool {
+    let Outcome::Done(Reply::Error(text)) = outcome else { return false };
+    // After these its time is over.
+    !["TRYAGAIN ", "CLUSTERDOWN ", "UNCERTAIN "].iter().any(|code| text.starts_with(code))
+}
+
+/// What became of a command, given what became of its run, or of its part of it.
+pub(super) fn outcome_of(command: &Command, outcome: Outcome) -> Outcome {
+    let is_lost = match &outcome {
+        // Another client has made values too long meanwhile, or one cannot be read.
+        Outcome::Done(Reply::Error(text)) if text.starts_with("ERR executed, but") => {
+            if command.view().replies_at_commit() {
+                return Reply::OK.into();
+            }
+            true
+        }
+        Outcome::Done(Reply::Error(text)) => text.starts_with("UNCERTAIN "),
+        Outcome::Unknown(_) => true,
+        _ => false,
+    };
+    if is_lost && command.access() == Access::Read {
+        // To read again now could show the writes that were sent after it.
+        return Reply::error("TRYAGAIN the result of the read was lost, send it again").into();
+    }
+    outcome
+}

@@ -1,0 +1,15 @@
+//! The path of a client's command: ordering within its pipeline, routing to the leader, forwarding
+//! to other nodes, retries after a leader change, and commands on the whole keyspace.
+//!
+//! Not here: what a command does (`execute`), and transactions across buckets (`coordinator`).
+
+pub(super) mod forward;
+pub(super) mod forwarded_batch;
+mod held_commands;
+pub(super) mod keyspace;
+pub(super) mod lanes;
+mod mixed_run;
+mod pipeline;
+mod route;
+mod scan_coverage;
+mod succession;

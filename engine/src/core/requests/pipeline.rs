@@ -1,0 +1,329 @@
+//! Commands of one client on one bucket take effect in their order, as with Redis.
+//!
+//! Waiting for each answer before the next command begins would be enough. Where this core leads
+//! the bucket's group, commands overlap: they are in its log in their order. That ends with its
+//! leadership, for then commands find their new way one by one: one that follows another is not
+//! executed elsewhere, but comes back. To another leader, those that wait go together, see
+//! [`super::forwarded_batch`]. Reads and writes that alternate become a [`mixed_run`].
+//!
+//! On the plain port, a command that comes back or meets an overloaded core begins again once
+//! nothing of its lane is in flight, unless a later one may have been executed by then.
+
+use coracle_raft::{GroupId, Term};
+
+use crate::command::encoding::Op;
+use crate::command::{Access, Command};
+use crate::core::Core;
+use crate::core::requests::forwarded_batch::Sent;
+use crate::core::requests::lanes::{Claim, Lane, Order, Retry, Waiting};
+use crate::core::requests::mixed_run;
+use crate::planted::{Bug, planted};
+use crate::request::{ClientCommand, Origin, Task};
+use crate::{BucketId, ClientId, FeatureLevel, Outcome, ReadMode, Reply, Request, SlotId, Via};
+
+/// Commands on one bucket that go to another node together.
+const TOGETHER_MAX: usize = 128;
+/// Bytes of them, unless one alone has more.
+const TOGETHER_BYTES_MAX: usize = 256 << 10;
+
+/// What is done with the first commands that wait in a lane.
+enum Next {
+    /// One is refused: it came back, and a later one was executed.
+    Refuse,
+    /// One begins.
+    One(Order),
+    /// So many go to another node as a batch.
+    Batch(usize),
+    /// So many begin as a mixed run.
+    Run(usize, Order),
+}
+
+impl Core {
+    /// A client's command: begins it, or keeps it until those before it are answered, or until it
+    /// is known which of those behind it go with it.
+    pub(in crate::core) fn request(&mut self, mut request: Request) {
+        self.ctx.counters.commands += 1;
+        if self.ctx.config.map.level() >= FeatureLevel::V2 {
+            request.command.round_decimals();
+        }
+        if request.command.slot() == SlotId::CONTROLLER {
+            // It has no slot that a client could be redirected to.
+            request.via = Via::Plain;
+        }
+        let (bucket, led) = (self.bucket_of(&request), self.led_term(&request.command));
+        let (client, bytes) = (request.client, request.command.payload().len());
+        if request.command.access() == Access::Write {
+            self.note_write(client, &request.command, bucket.is_some());
+        }
+        let pipeline = self.pipelines.of(client);
+        let is_next = pipeline.behind.is_empty();
+        let Some(bucket) = bucket.filter(|&bucket| is_next && !pipeline.is_claimed(bucket)) else {
+            pipeline.waiting_bytes += bytes;
+            pipeline.behind.push_back(request);
+            if is_next {
+                self.advance_behind(client);
+            }
+            return;
+        };
+        let life = pipeline.life;
+        let (lane, access) = (pipeline.lanes.entry(bucket).or_default(), request.command.access());
+        let is_forwarded = request.via == Via::Plain && led.is_none();
+        // Once in flight, the read would hold up a write that arrives with it.
+        let may_begin_run = access == Access::Read && lane.is_writing();
+        let order = lane.order(access, led);
+        if is_forwarded || may_begin_run || !lane.queue.is_empty() || order == Order::Waits {
+            pipeline.waiting_bytes += bytes;
+            return self.pipelines.push(bucket, request);
+        }
+        let number = lane.next_number();
+        lane.begin(&request.command, led);
+        let id = ClientCommand::new(&request, life, Some(bucket), number);
+        self.begin(request, id, order);
+    }
+
+    /// Remembers for `WAIT` which shards a client writes to.
+    fn note_write(&mut self, client: ClientId, command: &Command, is_in_one_bucket: bool) {
+        let (map, written) = (&self.ctx.config.map, &mut self.pipelines.of(client).written);
+        if is_in_one_bucket {
+            written.insert(map.group_of_slot(command.slot()));
+        } else if command.spans_groups() {
+            (0..map.group_count()).for_each(|group| written.insert(GroupId::new(group)));
+        } else {
+            let keys = command.view().keys();
+            keys.for_each(|key| written.insert(map.group_of_slot(SlotId::of_key(key))));
+        }
+    }
+
+    /// A client sends nothing more, and may be gone. Its commands are still executed, but a `WAIT`
+    /// answers with what it finds, instead of blocking.
+    pub fn client_leaves(&mut self, client: ClientId) {
+        self.pipelines.of(client).is_leaving = true;
+    }
+
+    /// Begins the commands that need not wait any more.
+    pub(in crate::core) fn advance_clients(&mut self) {
+        self.take_back_returned();
+        // Twice, for the lanes that commands enter from behind one without a bucket.
+        for _ in 0..2 {
+            for (client, bucket) in self.pipelines.take_ready() {
+                match bucket {
+                    Some(bucket) => self.advance_lane(client, bucket),
+                    None => {
+                        self.pipelines.of(client).is_listed = false;
+                        self.advance_behind(client);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Lets commands enter their lanes, or begin if they have none, until one must wait.
+    fn advance_behind(&mut self, client: ClientId) {
+        while let Some(request) = self.pipelines.of(client).next_behind() {
+            let bucket = self.bucket_of(&request);
+            let claim = bucket.is_none().then(|| self.claim_of(&request.command));
+            let pipeline = self.pipelines.of(client);
+            match (bucket, claim) {
+                (Some(bucket), _) if !pipeline.is_claimed(bucket) => {
+                    self.pipelines.push(bucket, request);
+                }
+                (_, Some(claim)) if pipeline.may_claim(&claim) => {
+                    let id = pipeline.claim(&request, claim);
+                    self.begin(request, id, Order::Free);
+                }
+                _ => return pipeline.behind.push_front(request),
+            }
+        }
+    }
+
+    fn advance_lane(&mut self, client: ClientId, bucket: BucketId) {
+        if !self.pipelines.visit(client, bucket, self.ctx.ticks) {
+            return;
+        }
+        let mut may_run = true;
+        while let Some(lane) = self.pipelines.lane(client, bucket)
+            && let Some((next, led)) = self.next(lane, &mut may_run)
+        {
+            let mut take = |led| self.pipelines.of(client).begin_first(bucket, led);
+            match next {
+                Next::Refuse => {
+                    let text = "TRYAGAIN the command was not executed, and later commands of its \
+                                pipeline have passed it";
+                    self.ctx.out.reply(Origin::Client(take(None).0), Reply::error(text));
+                }
+                Next::One(order) => {
+                    let (id, request) = take(led);
+                    self.begin(request, id, order);
+                }
+                Next::Batch(count) => {
+                    let steps: Vec<_> = (0..count).map(|_| take(None)).collect();
+                    if planted(Bug::RunScattered) {
+                        steps.into_iter().for_each(|(id, it)| self.begin(it, id, Order::Free));
+                        continue;
+                    }
+                    let task = self.forwarded_batches.send(steps, false, self.ctx.deadline());
+                    self.route(task);
+                }
+                Next::Run(count, order) => {
+                    let steps = (0..count).map(|_| take(None)).collect();
+                    // Nothing follows it: if it is refused, its commands begin again one by one.
+                    self.pipelines.of(client).lane(bucket).led = None;
+                    let task = self.forwarded_batches.send(steps, true, self.ctx.deadline());
+                    self.route(Task { follows: order == Order::Follows, ..task });
+                }
+            }
+        }
+    }
+
+    /// What may begin in a lane, and the term in which this core would take it as leader. A run is
+    /// looked for only while `may_run` is set, so that a long queue is searched once.
+    fn next(&self, lane: &Lane, may_run: &mut bool) -> Option<(Next, Option<Term>)> {
+        let first = &lane.queue.front()?.request;
+        let (access, led) = (first.command.access(), self.led_term(&first.command));
+        let order = lane.order(access, led);
+        if lane.is_overtaken() {
+            return Some((Next::Refuse, None));
+        }
+        if order == Order::Waits {
+            return None;
+        }
+        let is_forwarded = first.via == Via::Plain && led.is_none();
+        // At the leader, writes need no run before the first read.
+        if (is_forwarded || (led.is_some() && access == Access::Read)) && std::mem::take(may_run) {
+            let order = lane.order(Access::Write, led);
+            let growth = if order == Order::Free { Default::default() } else { lane.growth };
+            let run =
+                (order != Order::Waits).then(|| mixed_run::length(&self.ctx, &lane.queue, growth));
+            if let Some(count) = run.flatten() {
+                return Some((Next::Run(count, order), led));
+            }
+        }
+        let count = if is_forwarded { self.batch_length(lane, access) } else { 1 };
+        Some((if count > 1 { Next::Batch(count) } else { Next::One(order) }, led))
+    }
+
+    /// How many of the first commands of a lane can go to their leader as a batch.
+    fn batch_length(&self, lane: &Lane, access: Access) -> usize {
+        let mut bytes = 0;
+        let joins = |waiting: &&Waiting| {
+            let Request { via, read_mode, command, .. } = &waiting.request;
+            bytes += command.payload().len();
+            // Others are answered with where the leader is, or read here.
+            let is_for_leader =
+                *via == Via::Plain && (access == Access::Write || *read_mode == ReadMode::Leader);
+            let is_single = command.is_transaction()
+                || command.needs_coordinator()
+                || command.changes_and_shows()
+                || self.ctx.version_refusal(command).is_some();
+            command.access() == access && is_for_leader && !is_single && bytes <= TOGETHER_BYTES_MAX
+        };
+        lane.queue.iter().take(TOGETHER_MAX).take_while(joins).count()
+    }
+
+    fn begin(&mut self, request: Request, id: ClientCommand, order: Order) {
+        let origin = Origin::Client(id);
+        let Request { via, read_mode, at, command, .. } = request;
+        if command.spans_groups() {
+            let written = &self.pipelines.of(id.client).written;
+            let step = match command.op() {
+                Op::Wait => self.keyspace.wait(&self.ctx, origin, &command, written),
+                _ => self.keyspace.take(&mut self.ctx, origin, via, at, &command),
+            };
+            return self.go_on(step);
+        }
+        let mut task = Task::new(origin, command, at, self.ctx.deadline());
+        (task.via, task.read_mode, task.follows) = (via, read_mode, order == Order::Follows);
+        if id.bucket.is_none() || task.command.needs_coordinator() {
+            self.coordinate(task);
+        } else {
+            self.route(task);
+        }
+        // If it was refused, the next one must not pass it.
+        if !self.ctx.out.returned.is_empty() {
+            self.take_back_returned();
+        }
+    }
+
+    /// Puts the commands that were refused for now back into their lanes.
+    fn take_back_returned(&mut self) {
+        for (id, task, outcome) in std::mem::take(&mut self.ctx.out.returned) {
+            let Task { via, read_mode, at, command, deadline, .. } = task;
+            let (client, token) = (id.client, id.token);
+            let request = Request { client, token, via, read_mode, at, command };
+            self.retry_or_answer(id, request, outcome, deadline);
+        }
+    }
+
+    /// A batch or a mixed run of this core's clients is answered.
+    pub(in crate::core) fn batch_answered(&mut self, number: u64, outcome: Outcome) {
+        let Some(Sent { mut steps, is_run, deadline }) = self.forwarded_batches.take(number) else {
+            return;
+        };
+        if is_run && mixed_run::must_split(&outcome) {
+            for (id, request) in steps {
+                if !self.pipelines.take_back(&id, request, Retry::Alone, self.ctx.ticks) {
+                    self.ctx.out.reply(Origin::Client(id), outcome.clone());
+                }
+            }
+            return;
+        }
+        let outcomes = match outcome {
+            Outcome::Done(Reply::Array(replies)) if !replies.is_empty() => {
+                replies.into_iter().map(Outcome::Done).collect()
+            }
+            refusal => vec![refusal; steps.len()],
+        };
+        let rest = steps.split_off(outcomes.len().min(steps.len()));
+        for ((id, request), mut outcome) in steps.into_iter().zip(outcomes) {
+            if is_run {
+                outcome = mixed_run::outcome_of(&request.command, outcome);
+            }
+            self.retry_or_answer(id, request, outcome, deadline);
+        }
+        if !rest.is_empty() {
+            let task = self.forwarded_batches.send(rest, false, self.ctx.deadline());
+            self.route(task);
+        }
+    }
+
+    fn retry_or_answer(
+        &mut self,
+        id: ClientCommand,
+        request: Request,
+        outcome: Outcome,
+        deadline: u64,
+    ) {
+        let now = self.ctx.ticks;
+        // An overloaded core needs time; a new leader is waited for on the way to it.
+        let retry = Retry::From { tick: now + u64::from(outcome != Outcome::OutOfOrder), deadline };
+        let may_pass_later = request.via == Via::Plain && outcome.is_transient();
+        if !(may_pass_later && self.pipelines.take_back(&id, request, retry, now)) {
+            self.ctx.out.reply(Origin::Client(id), outcome);
+        }
+    }
+
+    /// `None` for a command that concerns several buckets, or all.
+    fn bucket_of(&self, request: &Request) -> Option<BucketId> {
+        let command = &request.command;
+        let is_in_one = !command.spans_groups() && !self.ctx.spans_buckets(command);
+        is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
+    }
+
+    /// The buckets of such a command.
+    fn claim_of(&self, command: &Command) -> Claim {
+        let bucket_of = |key| self.ctx.config.map.bucket_of(SlotId::of_key(key));
+        match command.spans_groups() {
+            true => Claim::All,
+            false => Claim::Buckets(command.view().keys().map(bucket_of).collect()),
+        }
+    }
+
+    /// The term in which this core would take the command as leader.
+    fn led_term(&self, command: &Command) -> Option<Term> {
+        let group = self.ctx.config.map.group_of_slot(command.slot());
+        let here = self.ctx.groups.get(group)?;
+        let takes =
+            here.raft.accepts_proposals() && here.can_stamp() && !command.needs_coordinator();
+        (takes && !self.parked.holds(group)).then(|| here.raft.term())
+    }
+}

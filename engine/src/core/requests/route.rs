@@ -1,0 +1,412 @@
+//! Where a command goes: executed here, sent on, redirected, or kept until its group has a leader.
+
+use coracle_raft::{GroupId, LogIndex, NodeId, ProposeError, ReadPolicy};
+
+use crate::command::encoding::{Op, View};
+use crate::command::{Access, Command, KEY_BYTES_MAX, is_client_id};
+use crate::core::Core;
+use crate::core::context::Context;
+use crate::core::requests::mixed_run;
+use crate::group::Group;
+use crate::group::locks::Admission;
+use crate::planted::{Bug, planted};
+use crate::reply::NOT_CONFIGURED;
+use crate::request::{Origin, Task, cross_slot, disk_full, not_served, out_of_memory, overloaded};
+use crate::{CoreAddr, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via, feature_level};
+
+/// Times a command is sent on at once before it waits for a tick.
+const HOPS_AT_ONCE_MAX: u8 = 3;
+
+impl Core {
+    /// Finds the way for a command that has just arrived.
+    pub(in crate::core) fn route(&mut self, task: Task) {
+        let command = &task.command;
+        if command.slot() != SlotId::CONTROLLER {
+            self.pace.command(command.payload().len());
+        }
+        if let Some(reply) = self.check(&task) {
+            return self.ctx.refuse(&task, reply);
+        }
+        let (is_batch, access) = (command.op().is_batch(), command.access());
+        let group = self.ctx.config.map.group_of_slot(command.slot());
+        let is_passed_on = matches!(task.origin, Origin::Forwarded { .. } | Origin::Step { .. });
+        if !is_passed_on && self.parked.holds(group) {
+            return self.park(group, task);
+        }
+        let Some(here) = self.ctx.groups.get(group) else {
+            return self.elsewhere(group, None, task);
+        };
+        let leads = here.leads() && here.may_serve();
+        if leads && is_batch {
+            // Its parts are not to wait one by one: they would change places.
+            return match here.can_stamp() || access == Access::Read {
+                true => {
+                    let steps = self.forwarded_batches.begin(&self.ctx, task);
+                    steps.into_iter().for_each(|step| self.route(step));
+                }
+                false => self.elsewhere(group, None, task),
+            };
+        }
+        match access {
+            Access::Write if leads => self.propose(group, task),
+            Access::Read if leads || self.reads_here(group, &task) => self.read(group, task),
+            _ => self.elsewhere(group, None, task),
+        }
+    }
+
+    /// A command was certainly not executed where it went: tries again, at `hint` if given.
+    pub(in crate::core) fn again(&mut self, mut task: Task, hint: Option<NodeId>) {
+        task.follows &= !planted(Bug::PipelineScattered);
+        if task.follows {
+            return self.ctx.refuse(&task, Outcome::OutOfOrder);
+        }
+        if task.deadline <= self.ctx.ticks {
+            return self.refuse_late(&task);
+        }
+        let group = self.ctx.config.map.group_of_slot(task.command.slot());
+        task.hops += 1;
+        if matches!(task.origin, Origin::Forwarded { .. }) {
+            self.elsewhere(group, None, task);
+        } else if task.hops >= HOPS_AT_ONCE_MAX || self.parked.holds(group) {
+            self.park(group, task);
+        } else if hint.is_some() {
+            self.elsewhere(group, hint, task);
+        } else {
+            self.route(task);
+        }
+    }
+
+    /// Sends the parked commands of a group on their way again.
+    pub(in crate::core) fn retry_parked(&mut self, group: GroupId) {
+        for mut task in self.parked.take(group) {
+            if task.deadline <= self.ctx.ticks {
+                self.refuse_late(&task);
+            } else {
+                task.hops = 0;
+                self.route(task);
+            }
+        }
+    }
+
+    /// The time of a command that was certainly not executed is over.
+    fn refuse_late(&mut self, task: &Task) {
+        let group = self.ctx.config.map.group_of_slot(task.command.slot());
+        match task.command.access() {
+            Access::Write if !self.ctx.is_served(group) => self.ctx.refuse(task, not_served()),
+            _ => self.ctx.refuse(task, Outcome::given_up()),
+        }
+    }
+
+    /// Refuses what no store may see, whichever core sent it.
+    fn check(&self, task: &Task) -> Option<Reply> {
+        let (command, map) = (&task.command, &self.ctx.config.map);
+        let view = command.view();
+        if command.spans_groups() && view.op != Op::Keys {
+            return None;
+        }
+        if view.op.is_two_phase() || view.op == Op::Fetch {
+            let group = map.group_of_slot(view.slot);
+            let fits = |key| map.group_of_slot(SlotId::of_key(key)) == group;
+            let is_sound = view.keys().all(|key| key.len() <= KEY_BYTES_MAX && fits(key));
+            return (!is_sound).then(|| Reply::error("ERR malformed command"));
+        }
+        let Some(first) = view.first_key() else {
+            return Some(Reply::error("ERR the command has no key"));
+        };
+        let is_ours = matches!(task.origin, Origin::Client(_));
+        if (!is_ours && view.slot.of_keys() != SlotId::of_key(first)) || first.len() > KEY_BYTES_MAX
+        {
+            return Some(Reply::error("ERR malformed command"));
+        }
+        // Of a batch its leader checks each command.
+        if !view.op.is_batch() && self.ctx.spans_buckets(command) {
+            return Some(cross_slot());
+        }
+        if command.needs_coordinator() {
+            return Some(Reply::error("ERR malformed command"));
+        }
+        self.ctx.version_refusal(command).or_else(|| mixed_run::refusal(&self.ctx, command))
+    }
+
+    /// Whether this follower may serve the read by asking the leader for a read index.
+    fn reads_here(&self, id: GroupId, task: &Task) -> bool {
+        let group = &self.ctx.groups[id];
+        task.read_mode == ReadMode::AnyReplica
+            && !task.follows
+            && group.votes()
+            && group.raft.leader().is_some()
+            && group.may_serve()
+    }
+
+    fn propose(&mut self, id: GroupId, task: Task) {
+        match self.ctx.groups[id].admit(&task, &self.ctx.clocks) {
+            Admission::Free => {}
+            Admission::Waits => return self.hold(id, task),
+            Admission::Refused(vote) => return self.ctx.refuse(&task, vote),
+        }
+        let view = task.command.view();
+        // A cluster that is full must still be able to grow.
+        let adds_memory = view.adds_memory() && view.slot != SlotId::CONTROLLER;
+        let saves_values = task.command.has_tag() && view.shows_values();
+        let early = view.replies_at_commit();
+        let ctx = &mut self.ctx;
+        let is_full = || ctx.memory_bytes() >= ctx.config.memory_budget_bytes as u64;
+        if (adds_memory || saves_values) && is_full() {
+            ctx.counters.refused_memory += 1;
+            return self.refuse_for_room(id, task, out_of_memory());
+        }
+        if let Some(reply) = ctx.admit_write(&task) {
+            return ctx.refuse(&task, reply);
+        }
+        if !ctx.has_disk_for(id, adds_memory) {
+            if ctx.shed_for_space(id) {
+                // It waits for the follower that takes over, as long as it may wait for a leader.
+                return self.elsewhere(id, None, task);
+            }
+            ctx.counters.refused_disk += 1;
+            return self.refuse_for_room(id, task, disk_full(adds_memory));
+        }
+        if early
+            && planted(Bug::ReplyBeforeCommit)
+            && ctx.groups[id].raft.propose(task.command.payload().clone()).is_ok()
+        {
+            ctx.groups.mark(id);
+            return ctx.refuse(&task, Reply::OK);
+        }
+        if planted(Bug::ReplySavedBeforeCommit) && ctx.has_appended(id, &task.command) {
+            return ctx.refuse(&task, Reply::OK);
+        }
+        let deadline = match task.origin {
+            // The others of its batch are not to wait for longer.
+            Origin::Step { .. } => task.deadline,
+            _ => ctx.deadline(),
+        };
+        ctx.ready_time(id);
+        let task = match ctx.groups[id].stamp(task, &ctx.clocks) {
+            Ok(task) => task,
+            Err(task) if task.follows => return ctx.refuse(&task, Outcome::OutOfOrder),
+            Err(task) => return self.park(id, task),
+        };
+        match ctx.groups[id].propose(task, early, deadline, &mut ctx.tally) {
+            Ok(()) => {
+                ctx.counters.proposals += 1;
+                ctx.groups.mark_for_batch(id);
+                if ctx.groups[id].has_commands_to_release() {
+                    self.release_held(id);
+                }
+            }
+            Err((task, ProposeError::TooManyUncommitted { .. })) => {
+                ctx.counters.refused_overload += 1;
+                let limit = ctx.config.inflight_bytes_max;
+                ctx.refuse(&task, overloaded("uncommitted bytes of the group", limit));
+            }
+            Err((task, _)) => self.elsewhere(id, None, task),
+        }
+    }
+
+    fn read(&mut self, id: GroupId, task: Task) {
+        if task.follows && self.ctx.groups[id].holds_command_before(&task) {
+            return self.hold(id, task);
+        }
+        let ctx = &mut self.ctx;
+        if let Some(reply) = ctx.admit_read() {
+            return ctx.refuse(&task, reply);
+        }
+        let shares =
+            ctx.config.map.level() >= FeatureLevel::V1 && ctx.config.read == ReadPolicy::Quorum;
+        let now = ctx.lease_clock();
+        ctx.groups.change_reads(id, |group| match shares {
+            true => ctx.counters.lease_reads += u64::from(ctx.read_rounds.read(group, task, now)),
+            false => group.read(task),
+        });
+        if ctx.groups[id].has_reads_for_turn() {
+            ctx.groups.mark(id);
+        } else {
+            ctx.groups.wake(id);
+        }
+    }
+
+    /// Another node leads `group`, or none does.
+    pub(super) fn elsewhere(&mut self, group: GroupId, hint: Option<NodeId>, task: Task) {
+        if task.follows {
+            return self.ctx.refuse(&task, Outcome::OutOfOrder);
+        }
+        let leader = hint.or_else(|| self.ctx.current_leader(group));
+        if matches!(task.origin, Origin::Forwarded { .. }) {
+            self.ctx.counters.forwards_refused += 1;
+            return self.ctx.refuse(&task, Outcome::NotExecuted { hint: leader });
+        }
+        let core = self.ctx.config.map.core_of(group);
+        let to = leader.map(|node| CoreAddr { node, core });
+        match to.filter(|&to| to != self.ctx.config.addr) {
+            Some(to) if task.via == Via::Core => self.redirect(to, &task),
+            Some(to) if self.ctx.is_linked(to) => self.forward(group, to, task),
+            _ => self.park(group, task),
+        }
+    }
+
+    /// `-MOVED slot host:port` (Redis Cluster spec, "MOVED Redirection").
+    pub(in crate::core) fn redirect(&mut self, to: CoreAddr, task: &Task) {
+        let Some(node) = self.ctx.config.map.node(to.node) else {
+            return self.ctx.refuse(task, not_served());
+        };
+        let port = u32::from(node.core_port) + u32::from(to.core.0);
+        let text = format!("MOVED {} {}:{port}", task.command.slot().get(), node.host);
+        self.ctx.counters.moved += 1;
+        self.ctx.refuse(task, Reply::Error(text));
+    }
+
+    fn forward(&mut self, group: GroupId, to: CoreAddr, task: Task) {
+        // The core that answers has as many of them in memory as this one lets it.
+        let reply_bytes = self.ctx.reply_bytes(&task.command);
+        let (limit, bytes) = (self.ctx.config.inflight_bytes_max, task.size_bytes() + reply_bytes);
+        // One alone always fits, or it would be refused for ever.
+        if self.forwards.len() > 0 && self.forwards.bytes() + bytes > limit {
+            self.ctx.counters.refused_overload += 1;
+            let what = "bytes of forwarded commands and their replies";
+            return self.ctx.refuse(&task, overloaded(what, limit));
+        }
+        self.send_on(group, to, task, bytes);
+    }
+
+    fn park(&mut self, group: GroupId, task: Task) {
+        let ctx = &mut self.ctx;
+        let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);
+        let refusal = match () {
+            () if task.deadline <= ctx.ticks => Outcome::given_up(),
+            () if self.parked.len() >= count_max => {
+                overloaded("commands that wait for a leader", count_max).into()
+            }
+            () if self.parked.bytes() + task.size_bytes() > bytes_max => {
+                overloaded("bytes of commands that wait for a leader", bytes_max).into()
+            }
+            () => return self.parked.push(group, task),
+        };
+        let refusal = if ctx.is_served(group) { refusal } else { not_served().into() };
+        ctx.refuse(&task, refusal);
+    }
+
+    /// The core that a command was sent to has answered.
+    pub(in crate::core) fn forward_reply(&mut self, from: CoreAddr, id: u64, outcome: Outcome) {
+        let Some(task) = self.forwards.answered(from, id) else {
+            self.ctx.counters.ignored_messages += 1;
+            return;
+        };
+        let Outcome::NotExecuted { hint } = outcome else {
+            return self.ctx.refuse(&task, outcome);
+        };
+        let (ctx, here) = (&self.ctx, self.ctx.config.addr);
+        let group = ctx.config.map.group_of_slot(task.command.slot());
+        let core = ctx.config.map.core_of(group);
+        let is_other = |&node: &NodeId| node != from.node && node != here.node;
+        let may_lead = |&node: &NodeId| ctx.is_replica(group, CoreAddr { node, core });
+        let hint = hint.filter(is_other).filter(may_lead);
+        match hint {
+            Some(_) => self.again(task, hint),
+            None => self.park(group, task),
+        }
+    }
+}
+
+impl Context {
+    /// Whether a group has a leader that can be reached from here. Then no command is told that the
+    /// cluster is down: it may have spent its time waiting for locks, or for a hand-over.
+    fn is_served(&self, group: GroupId) -> bool {
+        let is_recent = |tick| self.ticks - tick <= 2 * u64::from(self.config.leads_interval_ticks);
+        let (hint, core) = (&self.hints[group.get() as usize], self.config.map.core_of(group));
+        let is_linked = |node| self.is_linked(CoreAddr { node, core });
+        // A leader that has handed over hears of the next one a moment later.
+        let has_led = |here: &Group| here.leads() || here.led_at().is_some_and(is_recent);
+        self.groups.get(group).is_some_and(|here| has_led(here) && here.may_serve())
+            || (is_recent(hint.told_at) && hint.last.is_some_and(is_linked))
+    }
+
+    /// Whether the keys of a command are in several buckets.
+    pub(in crate::core) fn spans_buckets(&self, command: &Command) -> bool {
+        let bucket_of = |key| self.config.map.bucket_of(SlotId::of_key(key));
+        command.op().is_multi_key() && {
+            let mut keys = command.view().keys().peekable();
+            let first = keys.next().filter(|_| keys.peek().is_some()).map(bucket_of);
+            keys.any(|key| Some(bucket_of(key)) != first)
+        }
+    }
+
+    /// Why a command must reach no log, and no other node.
+    pub(super) fn version_refusal(&self, command: &Command) -> Option<Reply> {
+        self.level_refusal(command).or_else(|| self.unknown_session(command))
+    }
+
+    /// The same for a coordinator, which waits for the first configuration if it is no session's.
+    pub(in crate::core) fn session_refusal(&self, command: &Command) -> Option<Reply> {
+        command.has_tag().then(|| self.version_refusal(command))?
+    }
+
+    /// Refuses a command that some node may not know: that node could not apply its entry.
+    fn level_refusal(&self, command: &Command) -> Option<Reply> {
+        let level = self.config.map.level();
+        if level >= FeatureLevel::NEWEST {
+            return None;
+        }
+        let needed = Some(command.view().level()).filter(|&needed| needed > level)?;
+        let what = if command.has_tag() || command.op() == Op::NewClient {
+            "sessions begin"
+        } else if self.has_node_below(needed) {
+            "this command works"
+        } else {
+            return Some(Reply::error(NOT_CONFIGURED));
+        };
+        Some(Reply::Error(format!(
+            "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl \
+             status'"
+        )))
+    }
+
+    /// Whether some node has reported a lower feature level.
+    pub(in crate::core) fn has_node_below(&self, level: FeatureLevel) -> bool {
+        self.links.values().any(|link| link.version > 0 && feature_level(link.version) < level)
+    }
+
+    /// Refuses a client id that this cluster has not issued.
+    fn unknown_session(&self, command: &Command) -> Option<Reply> {
+        if !command.has_tag() {
+            return None;
+        }
+        let client = command.view().tag()?.0.client;
+        (!is_client_id(self.config.map.configuration().cluster_id, client)).then(|| {
+            Reply::Error(format!(
+                "SESSIONUNKNOWN {client} is no client id of this cluster; use KV.SESSION"
+            ))
+        })
+    }
+
+    /// Whether an attempt at the same `SET` is in the log, and not committed.
+    fn has_appended(&self, id: GroupId, command: &Command) -> bool {
+        let name = |view: View<'_>| view.tag().map(|(tag, _)| (tag.client, tag.number));
+        let (raft, view) = (&self.groups[id].raft, command.view());
+        let indexes = raft.commit().next().get()..=raft.last_index().get();
+        let mut entries = indexes.filter_map(|index| raft.recent_entry(LogIndex::new(index)));
+        (view.op, view.flags) == (Op::Set, 0)
+            && command.has_tag()
+            && entries.any(|entry| View::parse(entry.payload.bytes()).and_then(name) == name(view))
+    }
+
+    /// `None` if the write may be appended.
+    fn admit_write(&mut self, task: &Task) -> Option<Reply> {
+        let limit = self.config.inflight_bytes_max;
+        // Locks must go, however much waits.
+        let releases = matches!(task.command.op(), Op::Decide | Op::Finish);
+        if self.tally.inflight_bytes + task.size_bytes() > limit && !releases {
+            self.counters.refused_overload += 1;
+            return Some(overloaded("bytes of writes in flight", limit));
+        }
+        None
+    }
+
+    /// `None` if another read may wait.
+    fn admit_read(&mut self) -> Option<Reply> {
+        (self.groups.reads_open() + self.reads.readers() >= self.config.reads_max).then(|| {
+            self.counters.refused_overload += 1;
+            overloaded("waiting reads", self.config.reads_max)
+        })
+    }
+}

@@ -1,0 +1,9 @@
+//! I/O for values that are stored in the log: reads from the disk, the commands that wait for
+//! them, and writes to a new location.
+//!
+//! Not here: the record format and the value cache (`crate::values`).
+
+pub(super) mod pending_reads;
+mod value_reads;
+mod value_waiters;
+pub(super) mod value_writer;

@@ -1,0 +1,80 @@
+//! Values that were read from the log, and what has waited for them.
+
+use coracle_raft::{EntryKind, Payload, Record};
+
+use crate::core::Core;
+use crate::core::context::Context;
+use crate::core::values::pending_reads::Open;
+use crate::group::turn::Waiter;
+use crate::values::located::Wanted;
+
+impl Core {
+    /// A value has been read.
+    pub(in crate::core) fn value_read(&mut self, id: u64, record: Result<Record, String>) {
+        let ctx = &mut self.ctx;
+        let Some(mut open) = ctx.reads.done(id) else { return };
+        let Wanted { key, located } = &open.wanted;
+        let payload = record.and_then(|record| {
+            let payload = payload_of(&record).filter(|_| record.group() == open.group);
+            payload
+                .filter(|payload| located.slice(key, payload).is_some())
+                .cloned()
+                .ok_or_else(|| format!("{} holds something else", located.location))
+        });
+        ctx.counters.values_read += 1;
+        ctx.counters.failed_reads += u64::from(payload.is_err());
+        let peers = open.waiters.extract_if(.., |waiter| matches!(waiter, Waiter::Peer(..)));
+        for waiter in peers.collect::<Vec<_>>() {
+            if let Waiter::Peer(from, id) = waiter {
+                self.value_lending.read(ctx, (from, id), &open, payload.as_ref().ok());
+            }
+        }
+        match payload {
+            Ok(payload) => {
+                if open.waiters.iter().any(|&waiter| waiter != Waiter::Check) {
+                    ctx.cache.insert(open.wanted.located.location, payload.clone());
+                }
+                let more = self.value_repairs.readable_again(ctx, open.group, &open.wanted);
+                open.waiters.extend(more);
+                ctx.value_there(&open, &payload);
+            }
+            Err(why) => self.value_repairs.unreadable(ctx, open, &why),
+        }
+    }
+}
+
+impl Context {
+    /// Hands a value that was read to all that wait for it.
+    fn value_there(&mut self, open: &Open, payload: &Payload) {
+        let (group, Wanted { key, located }) = (open.group, &open.wanted);
+        for &waiter in &open.waiters {
+            match waiter {
+                Waiter::Task(reader, at) => {
+                    let value = located.slice(key, payload).expect("it was checked");
+                    self.value_for_reader(reader, at, value);
+                }
+                Waiter::Bucket(bucket) => {
+                    self.groups[group].unblock(bucket, Some((located.location, payload.clone())));
+                    self.groups.mark(group);
+                }
+                Waiter::Snapshot(to) => {
+                    self.groups[group].snapshot_value(to, located.location, payload.clone());
+                    self.groups.mark(group);
+                }
+                Waiter::Gc => self.move_value(group, key, located.location, |located, key| {
+                    located.slice(key, payload).map(|slice| slice.bytes().to_vec())
+                }),
+                Waiter::Peer(..) | Waiter::Check => {}
+            }
+        }
+    }
+}
+
+/// The payload of a record that can hold a value.
+fn payload_of(record: &Record) -> Option<&Payload> {
+    match record {
+        Record::Entry { entry, .. } if entry.kind == EntryKind::Command => Some(&entry.payload),
+        Record::Value { payload, .. } => Some(payload),
+        _ => None,
+    }
+}
