@@ -85,5 +85,5 @@ pub use group::clocks::WallClocks;
 pub use ids::{BucketId, CoreAddr, CoreId, SLOT_COUNT, SlotId, WallMillis};
 pub use recovery::{Recovery, inspect};
 pub use reply::{Outcome, Reply, Slice};
-pub use snapshot::judgement::Standing;
+pub use snapshot::consistency_state::Standing;
 pub use snapshot::section::SectionDraft;

@@ -24,7 +24,7 @@ pub(crate) enum Origin {
     /// A command that this core coordinates, of which this is the part of its shard of this number.
     Coordinated { id: u64, shard: usize },
     /// A transaction whose outcome this core passes on, to the shard of this number.
-    Ending { id: u64, shard: usize },
+    Delivery { id: u64, shard: usize },
 }
 
 impl Origin {
@@ -32,7 +32,7 @@ impl Origin {
     pub(crate) fn shares_pipeline(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Client(a), Self::Client(b)) => {
-                (a.client, a.life, a.bucket) == (b.client, b.life, b.bucket)
+                (a.client, a.generation, a.bucket) == (b.client, b.generation, b.bucket)
             }
             (Self::Client(a), Self::Batch { client, bucket, .. }) => {
                 (a.client, a.bucket) == (*client, *bucket)
@@ -48,7 +48,7 @@ impl Origin {
 pub(crate) struct ClientCommand {
     pub(crate) client: ClientId,
     /// Tells apart the connections that had the client's number.
-    pub(crate) life: u32,
+    pub(crate) generation: u32,
     pub(crate) token: Token,
     pub(crate) access: Access,
     /// `None`: it concerns several, or all.

@@ -21,7 +21,7 @@ pub fn section_of(bytes: usize) -> SectionDraft {
     let mut draft =
         SectionDraft::new(About { group, bucket, at, clock: LogClock::default(), values_from: 0 });
     let (key, value) = (Key::new(b"k"), Value::Memory(vec![7; bytes]));
-    draft.push(&Item { key, value, version: LogIndex::ZERO, expires_at: 0, sum: 0 }, 0);
+    draft.push(&Item { key, value, version: LogIndex::ZERO, expires_at: 0, checksum: 0 }, 0);
     draft
 }
 

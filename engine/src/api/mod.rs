@@ -12,7 +12,7 @@ use std::sync::Arc;
 use crate::api::job::{Job, JobDone};
 use crate::api::peer::PeerMessage;
 use crate::command::Command;
-use crate::snapshot::judgement::Standing;
+use crate::snapshot::consistency_state::Standing;
 use crate::snapshot::section::SectionDraft;
 use crate::{BucketId, ClusterMap, CoreAddr, Reply, WallMillis};
 

@@ -2,7 +2,7 @@
 
 use coracle_raft::{GroupId, LogIndex, NodeId, Role, Term};
 
-use crate::snapshot::judgement::Standing;
+use crate::snapshot::consistency_state::Standing;
 
 /// Counters and levels of one core. Counters start at zero with the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

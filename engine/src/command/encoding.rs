@@ -370,7 +370,7 @@ impl<'a> View<'a> {
 
     /// For a command without parts: whether the values of its keys matter.
     pub(crate) fn needs_values(&self) -> bool {
-        self.op.needs_values() || self.shows_values()
+        self.op.needs_values() || self.returns_values()
     }
 
     /// Whether it, or one of its parts, can change a key.
@@ -382,12 +382,12 @@ impl<'a> View<'a> {
     }
 
     /// Whether the reply has values of its keys in it.
-    pub(crate) fn shows_values(&self) -> bool {
+    pub(crate) fn returns_values(&self) -> bool {
         match self.op {
             Op::Get | Op::MGet | Op::GetRange | Op::GetDel | Op::GetEx | Op::Dump => true,
             Op::Fetch => self.expires_at > 0,
             Op::Set => self.flags & set::GET != 0,
-            _ => self.parts().any(|part| part.shows_values()),
+            _ => self.parts().any(|part| part.returns_values()),
         }
     }
 

@@ -129,14 +129,14 @@ impl Context {
     }
 
     /// The core of the same number on another node: it has the same groups.
-    pub(super) const fn twin_on(&self, node: NodeId) -> CoreAddr {
+    pub(super) const fn peer_core(&self, node: NodeId) -> CoreAddr {
         CoreAddr { node, core: self.config.addr.core }
     }
 
     /// The cores of the same number on all other nodes.
-    pub(super) fn twins(&self) -> Vec<CoreAddr> {
+    pub(super) fn peer_cores(&self) -> Vec<CoreAddr> {
         let nodes = self.config.map.nodes().iter().filter(|node| node.id != self.config.addr.node);
-        nodes.map(|node| self.twin_on(node.id)).collect()
+        nodes.map(|node| self.peer_core(node.id)).collect()
     }
 
     /// Whether this is the core of its node that would hold the controller.
@@ -166,7 +166,7 @@ impl Context {
         let at = members.iter().position(|&node| node == here).map_or(0, |at| at + 1);
         let (before, after) = members.split_at(at);
         let others = after.iter().chain(before).filter(|&&node| node != here);
-        others.map(|&node| self.twin_on(node)).collect()
+        others.map(|&node| self.peer_core(node)).collect()
     }
 
     /// The leader to send commands to now, `None` while it is not known.

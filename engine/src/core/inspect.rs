@@ -177,7 +177,7 @@ impl Core {
         let Some(bucket) = store.index_of_slot(slot) else { return false };
         let older = |item: &mut Item| {
             item.version = LogIndex::new(item.version.get() - 1);
-            item.sum ^= 1;
+            item.checksum ^= 1;
         };
         store.change(bucket, |bucket| bucket.update(key, older)).is_some()
     }
@@ -189,7 +189,7 @@ impl Core {
         let id = self.ctx.config.map.group_of_slot(slot);
         let version = self.ctx.groups.get(id)?.applied();
         let value = Value::Memory(b"stray".to_vec());
-        let item = Item { key: Key::new(key), value, version, expires_at: 0, sum: 0 };
+        let item = Item { key: Key::new(key), value, version, expires_at: 0, checksum: 0 };
         self.ctx.groups.change(id, |group| {
             let bucket = group.store.index_of_slot(slot)?;
             group.store.change(bucket, |bucket| bucket.insert(item))

@@ -31,9 +31,9 @@ use hashbrown::HashMap;
 use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
 use crate::core::cluster::controller::Controller;
-use crate::core::cluster::intake::Intake;
 use crate::core::cluster::leadership::Leaderships;
 use crate::core::cluster::moves::Moves;
+use crate::core::cluster::replica_admission::ReplicaAdmission;
 use crate::core::cluster::replicas::Absent;
 use crate::core::context::{Context, LeaderHint, Link, Memos};
 use crate::core::coordinator::Coordinator;
@@ -80,7 +80,7 @@ pub struct Core {
     leaderships: Leaderships,
     controller: Controller,
     moves: Moves,
-    intake: Intake,
+    replica_admission: ReplicaAdmission,
     absent: Absent,
     checkpoints: Checkpoints,
     gc: Gc,
@@ -175,7 +175,7 @@ impl Core {
             leaderships: Leaderships::new(count),
             controller: Controller::default(),
             moves: Moves::default(),
-            intake: Intake::default(),
+            replica_admission: ReplicaAdmission::default(),
             absent,
             checkpoints: Checkpoints::new(recovery.checkpoints()),
             gc: Gc::default(),
@@ -499,7 +499,7 @@ impl Core {
                 self.go_on(step);
             }
             Origin::Coordinated { id, shard } => self.shard_answered(id, shard, outcome),
-            Origin::Ending { id, shard } => self.ending_answered(id, shard, outcome),
+            Origin::Delivery { id, shard } => self.delivery_answered(id, shard, outcome),
             Origin::Batch { id, .. } => self.batch_answered(id, outcome),
             Origin::Step { batch, step } => {
                 match self.forwarded_batches.step_answered(batch, step, outcome) {
@@ -557,9 +557,9 @@ impl Core {
 
     /// Drops what has not begun for this client.
     fn client_gone(&mut self, client: ClientId) {
-        let life = self.pipelines.forget(client);
+        let generation = self.pipelines.forget(client);
         let is_its = |origin| match origin {
-            Origin::Client(command) => (command.client, command.life) == (client, life),
+            Origin::Client(command) => (command.client, command.generation) == (client, generation),
             _ => false,
         };
         self.parked.forget(is_its);

@@ -5,7 +5,7 @@ use coracle_raft::GroupId;
 use crate::api::stats::{CoreStats, GroupStatus};
 use crate::core::Core;
 
-use crate::snapshot::judgement::Standing;
+use crate::snapshot::consistency_state::Standing;
 
 impl Core {
     /// Counters and levels.

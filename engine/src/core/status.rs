@@ -242,7 +242,7 @@ impl Context {
             return 0;
         }
         let view = command.view();
-        if !view.shows_values() {
+        if !view.returns_values() {
             return 0;
         }
         let len = |key| Some(with_long_values(SlotId::of_key(key))?.peek(key)?.value.len());

@@ -18,15 +18,15 @@ pub(crate) struct LogCommand<'a> {
     /// What the log clock shows with it.
     pub(crate) clock: LogClock,
     /// A client waits for what it answers.
-    pub(crate) asked: bool,
+    pub(crate) needs_reply: bool,
 }
 
 impl LogCommand<'_> {
     /// Whether the command needs the bytes of a value that are not in memory.
     pub(super) fn missing(&self, bucket: &Bucket, values: &mut Values<'_>) -> Result<(), Wanted> {
         let needed = match self.view.op {
-            Op::GetDel | Op::GetEx => self.asked,
-            Op::Set => self.asked && self.view.flags & set::GET != 0,
+            Op::GetDel | Op::GetEx => self.needs_reply,
+            Op::Set => self.needs_reply && self.view.flags & set::GET != 0,
             op => op.edits_value(),
         };
         if !needed {

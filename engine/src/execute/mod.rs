@@ -37,7 +37,7 @@ pub(crate) fn apply(
     store.change(bucket_index, |bucket| {
         if command.index <= bucket.base.index && !planted(Bug::EntryAppliedTwice) {
             // What it answered was known where the snapshot was taken.
-            return Ok(match command.asked {
+            return Ok(match command.needs_reply {
                 true => Reply::uncertain("a snapshot holds its result"),
                 false => Reply::OK,
             });

@@ -26,7 +26,7 @@ pub(super) fn execute(
         return Ok(reply);
     }
     // Any replica may get the retry, so all of them compute the reply.
-    let reply = run(bucket, LogCommand { asked: true, ..command })?;
+    let reply = run(bucket, LogCommand { needs_reply: true, ..command })?;
     bucket.change_tables(|tables| tables.sessions.save(&attempt, &reply, command.clock.log));
     Ok(reply)
 }
@@ -38,7 +38,7 @@ fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
     if view.op != Op::Exec {
         return REPLY_BYTES
             + field_bytes(view)
-            + if view.shows_values() { old(view.key()) } else { 0 };
+            + if view.returns_values() { old(view.key()) } else { 0 };
     }
     let (mut lengths, mut values) = (BTreeMap::new(), 0);
     for part in view.parts() {
@@ -50,7 +50,7 @@ fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
         values += field_bytes(&part);
         for key in part.keys() {
             let len = lengths.entry(key).or_insert_with(|| old(key));
-            values += if part.shows_values() { *len } else { 0 };
+            values += if part.returns_values() { *len } else { 0 };
             *len = (*len + growth).min(VALUE_BYTES_MAX);
         }
     }

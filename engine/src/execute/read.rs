@@ -185,7 +185,7 @@ pub(super) fn read_bucket(
 /// An item that lives by the log clock, if a read may show it `now`.
 pub(super) fn readable(item: Option<&Item>, now: LogClock) -> Result<Option<&Item>, ReadBlocked> {
     match item {
-        Some(item) if item.is_dead(now) => Err(ReadBlocked::ClockBehind),
+        Some(item) if item.is_expired(now) => Err(ReadBlocked::ClockBehind),
         Some(item) if item.value.is_missing() => Err(ReadBlocked::ValueMissing),
         found => Ok(found),
     }

@@ -77,11 +77,11 @@ pub(crate) fn read(
 
 /// Whether an item can be shown: `Err` if it is past its time now and not by the log clock.
 fn shown(item: &Item, store: &Store, now: LogClock) -> Result<bool, ReadBlocked> {
-    let is_dead = item.is_dead(store.clock());
-    if !(is_dead || item.is_dead(now)) {
+    let is_expired = item.is_expired(store.clock());
+    if !(is_expired || item.is_expired(now)) {
         return Ok(true);
     }
-    if is_dead { Ok(false) } else { Err(ReadBlocked::ClockBehind) }
+    if is_expired { Ok(false) } else { Err(ReadBlocked::ClockBehind) }
 }
 
 /// Each key is as likely as any other, as long as few have expired and are not removed.

@@ -238,7 +238,7 @@ impl Replica {
         self.pass(view.at.0);
         let clock = self.store.clock();
         let command =
-            LogCommand { view, payload, location: Some(location), index, clock, asked: true };
+            LogCommand { view, payload, location: Some(location), index, clock, needs_reply: true };
         let mut fetched = Fetched::new();
         loop {
             let mut values = Values { cache: &mut self.cache, raft: None, fetched: &fetched };

@@ -45,12 +45,12 @@ pub(super) fn execute(
     let mut values = Values { cache: values.cache, raft: values.raft, fetched: &old };
     let (mut replies, mut bytes, mut effort) = (Vec::new(), 0, Effort::default());
     for part in command.view.parts().filter(|part| part.op != Op::Unchanged) {
-        let asked = command.asked && bytes <= REPLY_BYTES_MAX;
+        let needs_reply = command.needs_reply && bytes <= REPLY_BYTES_MAX;
         let reply = match part.op.access() {
             Access::Write => {
-                write_part(bucket, &mut values, LogCommand { view: part, asked, ..command })
+                write_part(bucket, &mut values, LogCommand { view: part, needs_reply, ..command })
             }
-            Access::Read if asked => {
+            Access::Read if needs_reply => {
                 let clock = command.clock;
                 effort.spend(bucket, clock, &part).err().unwrap_or_else(|| {
                     read::read_bucket(bucket, clock, &mut values, &part, clock).unwrap_or_else(
@@ -60,7 +60,7 @@ pub(super) fn execute(
             }
             Access::Read => Reply::Null,
         };
-        if command.asked {
+        if command.needs_reply {
             bytes += reply.bytes();
             replies.push(if bytes > REPLY_BYTES_MAX { too_long() } else { reply });
         }
@@ -94,7 +94,7 @@ fn gather(
     let (mut lengths, mut bytes) = (BTreeMap::new(), 0);
     for part in command.view.parts() {
         let changes = part.op.edits_value();
-        if !changes && !part.shows_values() && !part.op.is_derived() {
+        if !changes && !part.returns_values() && !part.op.is_derived() {
             continue;
         }
         for key in part.keys() {
@@ -108,7 +108,7 @@ fn gather(
             bytes += grown - *len;
             *len = grown;
             let Some(item) = item else { continue };
-            let located = item.value.located().filter(|_| changes || command.asked);
+            let located = item.value.located().filter(|_| changes || command.needs_reply);
             let Some(located) = located else { continue };
             match values.slice(item, &located) {
                 Ok(Some(slice)) => drop(old.insert(located.location, slice.payload().clone())),

@@ -130,8 +130,8 @@ impl Entry<'_, '_> {
                 (Op::Del, _) | (_, None) => self.bucket.remove(key),
                 (Op::Set, Some(expires_at)) => {
                     let value = Value::Memory(part.arg(1).to_vec());
-                    let (key, sum) = (Key::new(key), crc32c::crc32c(part.bytes()));
-                    self.bucket.insert(Item { key, value, version, expires_at, sum })
+                    let (key, checksum) = (Key::new(key), crc32c::crc32c(part.bytes()));
+                    self.bucket.insert(Item { key, value, version, expires_at, checksum })
                 }
                 (_, Some(at)) => {
                     self.bucket.update(key, |item| (item.expires_at, item.version) = (at, version));

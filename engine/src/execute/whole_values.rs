@@ -30,7 +30,7 @@ pub(super) fn execute(
             let (len, key, value) = (result.len(), Key::new(view.key()), Value::Memory(result));
             match len {
                 0 => keys.remove(view.key()),
-                _ => keys.insert(Item { key, value, version, expires_at: 0, sum: 0 }),
+                _ => keys.insert(Item { key, value, version, expires_at: 0, checksum: 0 }),
             };
             Reply::count(len)
         }

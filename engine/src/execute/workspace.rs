@@ -93,7 +93,7 @@ impl Workspace {
                 value: Value::Memory(value),
                 version: LogIndex::new(version.cast_unsigned()),
                 expires_at,
-                sum: 0,
+                checksum: 0,
             });
             let old_expiry = item.is_some().then_some(expires_at);
             copies.keys.insert(key, Copied { old_expiry, item, has_new_value: false, time });
@@ -209,7 +209,7 @@ impl Workspace {
         copies.keeps_values = matches!(view.op, Op::Expire | Op::Persist | Op::GetEx);
         let (view, payload) = (*view, &Payload::new(view.bytes(), 0));
         let (location, index, clock) = (None, WRITTEN, *clock);
-        let command = LogCommand { view, payload, location, index, clock, asked: true };
+        let command = LogCommand { view, payload, location, index, clock, needs_reply: true };
         write::execute_on(copies, &mut values, command)
     }
 

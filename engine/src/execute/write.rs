@@ -52,7 +52,7 @@ impl<K: Keys> Write<'_, '_, K> {
             Op::IncrBy | Op::NewClient => self.incr_by(),
             Op::SetRange => self.set_range(),
             Op::BitField => self.bit_field(),
-            Op::Del if planted(Bug::UnaskedDeleteSkipped) && !self.command.asked => Reply::OK,
+            Op::Del if planted(Bug::UnaskedDeleteSkipped) && !self.command.needs_reply => Reply::OK,
             Op::Del => Reply::count(view.keys().filter(|key| self.remove(key)).count()),
             Op::GetDel => {
                 let reply = self.old(view.key());
@@ -129,7 +129,7 @@ impl<K: Keys> Write<'_, '_, K> {
     /// The value that a key has, as an answer; if no client asked, anything.
     fn old(&mut self, key: &[u8]) -> Reply {
         match self.bucket.get(key, self.command.clock) {
-            Some(item) if self.command.asked => {
+            Some(item) if self.command.needs_reply => {
                 self.values.reply(item).unwrap_or_else(|_| not_there())
             }
             _ => Reply::Null,
@@ -147,8 +147,8 @@ impl<K: Keys> Write<'_, '_, K> {
         } else {
             Value::Memory(payload.bytes()[start..end].to_vec())
         };
-        let sum = payload.checksum();
-        let item = Item { key: Key::new(key), value, version: index, expires_at, sum };
+        let checksum = payload.checksum();
+        let item = Item { key: Key::new(key), value, version: index, expires_at, checksum };
         let old = self.bucket.insert(item);
         match (in_log, old.as_ref().and_then(|old| old.value.located())) {
             (Some(new), Some(old)) => self.values.cache.replace(old.location, new, payload),
@@ -165,10 +165,11 @@ impl<K: Keys> Write<'_, '_, K> {
     /// Puts bytes that the command computed as the value of `key`.
     fn put_computed(&mut self, key: &[u8], bytes: Vec<u8>) {
         let LogCommand { payload, index, .. } = self.command;
-        let (sum, expires_at) = self.get(key).map_or((0, 0), |old| (old.sum, old.expires_at));
-        let sum = crc32c::crc32c_append(sum, &payload.checksum().to_le_bytes());
+        let (checksum, expires_at) =
+            self.get(key).map_or((0, 0), |old| (old.checksum, old.expires_at));
+        let checksum = crc32c::crc32c_append(checksum, &payload.checksum().to_le_bytes());
         let value = Value::Memory(bytes);
-        let item = Item { key: Key::new(key), value, version: index, expires_at, sum };
+        let item = Item { key: Key::new(key), value, version: index, expires_at, checksum };
         let old = self.bucket.insert(item);
         self.values.forget(old.as_ref());
     }
@@ -181,7 +182,7 @@ impl<K: Keys> Write<'_, '_, K> {
                 change(bytes);
             }
             item.version = index;
-            item.sum = crc32c::crc32c_append(item.sum, &payload.checksum().to_le_bytes());
+            item.checksum = crc32c::crc32c_append(item.checksum, &payload.checksum().to_le_bytes());
         });
     }
 
@@ -191,7 +192,7 @@ impl<K: Keys> Write<'_, '_, K> {
         self.bucket.update(key, |item| {
             item.value = Value::Missing(u32::try_from(len).expect("values are bounded"));
             item.version = index;
-            item.sum = crc32c::crc32c_append(item.sum, &payload.checksum().to_le_bytes());
+            item.checksum = crc32c::crc32c_append(item.checksum, &payload.checksum().to_le_bytes());
         });
     }
 

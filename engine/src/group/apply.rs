@@ -181,8 +181,9 @@ impl Group {
     ) -> Option<(Vec<Wanted>, BlockedStep)> {
         match step {
             BlockedStep::Write { index, command, location, before, clock, task } => {
-                let (view, payload, asked) = (command.view(), command.payload(), task.is_some());
-                let applied = LogCommand { view, payload, location, index, clock, asked };
+                let (view, payload, needs_reply) =
+                    (command.view(), command.payload(), task.is_some());
+                let applied = LogCommand { view, payload, location, index, clock, needs_reply };
                 let raft = turn.cache.is_on().then_some(&self.raft);
                 let mut values = Values { cache: turn.cache, raft, fetched };
                 match execute::apply(&mut self.store, bucket, &mut values, applied) {

@@ -16,7 +16,7 @@ use crate::group::clocks::Clocks;
 use crate::group::consistency::DigestReport;
 use crate::group::turn::Turn;
 use crate::planted::{Bug, planted};
-use crate::snapshot::judgement::{Judgement, Standing};
+use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::state_queue::StateQueue;
 use crate::{CoreAddr, Divergence, SlotId, WallMillis};
 
@@ -117,13 +117,13 @@ impl Group {
             reports.push(report);
         }
         if self.checks.standing() != before {
-            state.push_judgement(self.id, self.checks.judgement());
+            state.push_consistency_state(self.id, self.checks.state());
         }
     }
 
     /// What is known from the time before the start, if the replicas differed.
     pub(crate) fn remembered(&self) -> Option<Divergence> {
-        let Judgement { standing, index } = self.checks.judgement();
+        let ConsistencyState { standing, index } = self.checks.state();
         let me = self.raft.node();
         (standing != Standing::Agreed).then(|| Divergence {
             group: self.id,

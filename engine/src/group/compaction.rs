@@ -34,8 +34,8 @@ impl Group {
     }
 
     /// The record that says whether the replicas agree is durable in `batch`.
-    pub(crate) fn judgement_persisted(&mut self, batch: BatchSeq, agree: bool) {
-        self.judged_in = (!agree).then_some(batch);
+    pub(crate) fn consistency_state_persisted(&mut self, batch: BatchSeq, agree: bool) {
+        self.state_batch = (!agree).then_some(batch);
     }
 
     /// The log on disk starts after `index`, or will.
@@ -59,8 +59,8 @@ impl Group {
     /// Writes the records that stay valid once more at the head of the log, so that the old ones
     /// can be released.
     pub(crate) fn renew_state(&self, state: &mut StateQueue, newest_segment: u64) {
-        if self.kept_judgement().is_some() {
-            state.push_judgement(self.id, self.checks.judgement());
+        if self.kept_state_batch().is_some() {
+            state.push_consistency_state(self.id, self.checks.state());
         }
         state.renew_base(self.id, newest_segment);
     }
@@ -72,9 +72,9 @@ impl Group {
         next_batch: BatchSeq,
     ) -> Option<BatchSeq> {
         let received = self.state_needed_from().into_iter().chain(state.base_needed_from(self.id));
-        let judged = self.kept_judgement();
+        let state_batch = self.kept_state_batch();
         let open = state.oldest_open(self.id, self.arriving_bucket());
-        let needed = received.chain(open).chain(judged).min().unwrap_or(next_batch);
+        let needed = received.chain(open).chain(state_batch).min().unwrap_or(next_batch);
         if needed <= self.state_released {
             return None;
         }
@@ -82,8 +82,8 @@ impl Group {
         Some(needed)
     }
 
-    fn kept_judgement(&self) -> Option<BatchSeq> {
-        self.judged_in.filter(|_| !planted(Bug::DivergenceForgotten))
+    fn kept_state_batch(&self) -> Option<BatchSeq> {
+        self.state_batch.filter(|_| !planted(Bug::DivergenceForgotten))
     }
 
     /// The batch from which on state records are needed; `None` if none are.

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use coracle_raft::{GroupId, LogIndex, NodeId, Payload};
 
-use crate::snapshot::judgement::{Judgement, Standing};
+use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::{BucketId, Divergence};
 
@@ -146,7 +146,7 @@ pub(crate) struct Checks {
     /// Replicas that are known to have diverged.
     diverged: SortedSet<NodeId>,
     /// The newest entry about which something is known.
-    judged: LogIndex,
+    compared: LogIndex,
     /// What was reported last: entry, standing, who diverged.
     reported: Option<(LogIndex, Standing, SortedSet<NodeId>)>,
     /// The tick at which the next check is due, while this replica leads.
@@ -155,11 +155,11 @@ pub(crate) struct Checks {
 
 impl Checks {
     /// Those of the replica `me`, which thought this of itself when it ended.
-    pub(crate) fn resumed(me: NodeId, last: Judgement) -> Self {
-        let Judgement { standing, index } = last;
+    pub(crate) fn resumed(me: NodeId, last: ConsistencyState) -> Self {
+        let ConsistencyState { standing, index } = last;
         let diverged = SortedSet::from_iter((standing == Standing::Diverged).then_some(me));
         let reported = (standing != Standing::Agreed).then(|| (index, standing, diverged.clone()));
-        Self { standing, diverged, judged: index, reported, ..Self::default() }
+        Self { standing, diverged, compared: index, reported, ..Self::default() }
     }
 
     pub(crate) const fn standing(&self) -> Standing {
@@ -167,8 +167,8 @@ impl Checks {
     }
 
     /// What is to be remembered of them.
-    pub(crate) const fn judgement(&self) -> Judgement {
-        Judgement { standing: self.standing, index: self.judged }
+    pub(crate) const fn state(&self) -> ConsistencyState {
+        ConsistencyState { standing: self.standing, index: self.compared }
     }
 
     /// Whether this replica holds something else than a majority.
@@ -275,11 +275,11 @@ impl Checks {
             .map(|(node, said)| (*node, said))
             .collect();
         let mine = said.iter().any(|&(node, _)| node == me);
-        if !mine || said.len() < 2 || index < self.judged {
+        if !mine || said.len() < 2 || index < self.compared {
             return None;
         }
         let verdict = judge(&said, voters.len());
-        self.judged = index;
+        self.compared = index;
         self.standing = if verdict.differing.contains(&me) {
             Standing::Diverged
         } else if verdict.agreeing.contains(&me) {

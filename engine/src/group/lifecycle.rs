@@ -7,7 +7,7 @@ use crate::group::entry_locations::EntryLocations;
 use crate::group::turn::Tally;
 use crate::group::{Group, GroupState};
 use crate::request::Outbox;
-use crate::snapshot::judgement::Judgement;
+use crate::snapshot::consistency_state::ConsistencyState;
 use crate::snapshot::state_queue::BucketSnapshots;
 use crate::store::{DropQueue, Store};
 use crate::{ClusterMap, Outcome};
@@ -21,7 +21,7 @@ impl GroupState {
             entry_locations: EntryLocations::default(),
             is_void: false,
             has_remains: false,
-            judgement: Judgement::default(),
+            consistency: ConsistencyState::default(),
         }
     }
 }

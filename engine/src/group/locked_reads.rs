@@ -28,7 +28,7 @@ impl Group {
         if view.op.spans_group() {
             let has_lock = |bucket: &Bucket| {
                 let mut locks = bucket.transactions().locks();
-                locks.any(|(key, lock)| lock.index <= up_to || is_dead(bucket, key, now))
+                locks.any(|(key, lock)| lock.index <= up_to || is_expired(bucket, key, now))
             };
             return self.store.buckets().iter().any(has_lock);
         }
@@ -43,7 +43,7 @@ impl Group {
         view.keys().any(|key| {
             let Some(bucket) = self.store.bucket(SlotId::of_key(key)) else { return false };
             let lock = bucket.transactions().lock(key).filter(|lock| Some(lock.ticket) != holder);
-            lock.is_some_and(|lock| lock.index <= up_to || is_dead(bucket, key, now))
+            lock.is_some_and(|lock| lock.index <= up_to || is_expired(bucket, key, now))
         })
     }
 
@@ -60,6 +60,6 @@ impl Group {
 
 /// Whether a locked key is past its time. No read can come before the transaction then: that may
 /// have seen the key alive or missing, and the store does not know which.
-fn is_dead(bucket: &Bucket, key: &[u8], now: LogClock) -> bool {
-    bucket.peek(key).is_some_and(|item| item.is_dead(now))
+fn is_expired(bucket: &Bucket, key: &[u8], now: LogClock) -> bool {
+    bucket.peek(key).is_some_and(|item| item.is_expired(now))
 }

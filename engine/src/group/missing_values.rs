@@ -76,9 +76,9 @@ impl MissingValues {
                 // Removed, or replaced as a whole.
                 return false;
             };
-            let fits = |(sum, bytes): &mut (u32, Vec<u8>)| {
+            let fits = |(checksum, bytes): &mut (u32, Vec<u8>)| {
                 item.version == missing.known_at
-                    && (*sum, bytes.len()) == (item.sum, item.value.len())
+                    && (*checksum, bytes.len()) == (item.checksum, item.value.len())
             };
             let Some((_, bytes)) = missing.value.take_if(fits) else { return true };
             store.change(bucket, |bucket| {

@@ -7,7 +7,6 @@ pub(crate) mod clocks;
 mod compaction;
 pub(crate) mod consistency;
 pub(crate) mod entry_locations;
-mod footprint;
 pub(crate) mod leadership;
 mod lifecycle;
 mod locked_reads;
@@ -15,6 +14,7 @@ pub(crate) mod locks;
 pub(crate) mod log_retention;
 pub(crate) mod log_time;
 pub(crate) mod missing_values;
+mod prefetch;
 pub(crate) mod read_index;
 mod reads;
 pub(crate) mod running_time;
@@ -48,7 +48,7 @@ use crate::group::snapshot_transfer::{Incoming, Outgoing};
 use crate::group::turn::{Tally, Turn};
 use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task};
-use crate::snapshot::judgement::{Judgement, Standing};
+use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{DropQueue, LogClock, Store};
@@ -93,7 +93,7 @@ pub(crate) struct GroupState {
     /// The files may hold data of it that are not in `store`.
     pub(crate) has_remains: bool,
     /// What it thought of its content.
-    pub(crate) judgement: Judgement,
+    pub(crate) consistency: ConsistencyState,
 }
 
 /// One group's replica on this core.
@@ -133,7 +133,7 @@ pub(crate) struct Group {
     /// The durable snapshots of each bucket.
     snapshots: Vec<BucketSnapshots>,
     /// The batch with the newest durable record that the replicas differ; `None` if they do not.
-    judged_in: Option<BatchSeq>,
+    state_batch: Option<BatchSeq>,
     /// State records before this batch were released.
     state_released: BatchSeq,
     /// The log on disk starts after this, or will; consensus follows once it is applied.
@@ -180,14 +180,14 @@ impl Group {
     ) -> Self {
         let applied = raft.applied_index();
         let stamped_in = raft.term_of(applied).unwrap_or_default();
-        let GroupState { store, entry_locations, snapshots, is_void, has_remains, judgement } =
+        let GroupState { store, entry_locations, snapshots, is_void, has_remains, consistency } =
             state;
-        let differs = judgement.standing != Standing::Agreed;
+        let differs = consistency.standing != Standing::Agreed;
         Self {
             is_void,
             has_remains,
-            judged_in: differs.then(BatchSeq::default),
-            checks: Checks::resumed(raft.node(), judgement),
+            state_batch: differs.then(BatchSeq::default),
+            checks: Checks::resumed(raft.node(), consistency),
             snapshots,
             state_released: BatchSeq::default(),
             entry_locations,

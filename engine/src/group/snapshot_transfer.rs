@@ -463,8 +463,8 @@ impl Group {
             let PieceValue::Here(value) = item.value else { return None };
             builder.add(item.with(Value::Memory(value.to_vec()))).ok()?;
             if value.len() > SMALL_VALUE_BYTES {
-                let (key, version, sum) = (item.key, item.version, item.sum);
-                let payload = ValueRecord { bucket, sum, version, key, value }.encode();
+                let (key, version, checksum) = (item.key, item.version, item.checksum);
+                let payload = ValueRecord { bucket, checksum, version, key, value }.encode();
                 builder.bucket_mut().note_on_its_way(key);
                 let (from, key) = (OldValue::Memory(version), key.into());
                 let relocation = Relocation { group: self.id, bucket, key, from };

@@ -9,7 +9,7 @@ use coracle_raft::{
 };
 
 use crate::group::entry_locations::EntryLocations;
-use crate::snapshot::judgement::Judgement;
+use crate::snapshot::consistency_state::ConsistencyState;
 use crate::snapshot::pieces::{Apart, Piece, PieceValue, SnapshotBuilder};
 use crate::snapshot::state_queue::{BucketSnapshot, BucketSnapshots};
 use crate::sorted::SortedMap;
@@ -39,7 +39,7 @@ pub(super) struct GroupRecovery {
     pub(super) apart: Apart,
     pub(super) buckets: SortedMap<BucketId, Found>,
     pub(super) entry_locations: EntryLocations,
-    pub(super) judgement: Judgement,
+    pub(super) consistency: ConsistencyState,
 }
 
 /// What was found of one bucket.
@@ -66,7 +66,7 @@ impl GroupRecovery {
             apart: Apart::default(),
             buckets: SortedMap::new(),
             entry_locations: EntryLocations::default(),
-            judgement: Judgement::default(),
+            consistency: ConsistencyState::default(),
         }
     }
 
@@ -331,8 +331,8 @@ impl GroupRecovery {
                 }
                 Err(_) => false,
             },
-            Ok(Piece::Standing(judgement)) => {
-                self.judgement = judgement;
+            Ok(Piece::Standing(consistency)) => {
+                self.consistency = consistency;
                 true
             }
             Err(_) => false,

@@ -334,7 +334,7 @@ impl Recovery {
             tail: group.tail.into(),
             memberships: group.memberships,
         };
-        let (entry_locations, judgement) = (group.entry_locations, group.judgement);
+        let (entry_locations, consistency) = (group.entry_locations, group.consistency);
         (
             recovered,
             GroupState {
@@ -343,7 +343,7 @@ impl Recovery {
                 snapshots,
                 is_void: has_forgotten,
                 has_remains,
-                judgement,
+                consistency,
             },
         )
     }

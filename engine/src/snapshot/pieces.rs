@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 
 use crate::BucketId;
 use crate::planted::{Bug, planted};
-use crate::snapshot::judgement::{Judgement, Standing};
+use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::store::{
     Bucket, DropQueue, Item, Key, LogClock, Part, SMALL_VALUE_BYTES, Tables, Value, ViewId,
     item_digest,
@@ -77,7 +77,7 @@ pub(crate) enum Piece<'a> {
         membership: &'a [u8],
     },
     /// No part of a snapshot: what this replica thinks of its own content.
-    Standing(Judgement),
+    Standing(ConsistencyState),
 }
 
 /// Items not decoded yet.
@@ -121,7 +121,7 @@ pub(crate) struct PieceItem<'a> {
     pub(crate) value: PieceValue<'a>,
     pub(crate) version: LogIndex,
     pub(crate) expires_at: u64,
-    pub(crate) sum: u32,
+    pub(crate) checksum: u32,
 }
 
 /// The value of an item of a piece.
@@ -140,13 +140,13 @@ impl<'a> PieceItem<'a> {
             len => PieceValue::Here(cursor.take(len as usize)?),
         };
         let (version, expires_at) = (LogIndex::new(cursor.u64()?), cursor.u64()?);
-        Some(Self { key, value, version, expires_at, sum: cursor.u32()? })
+        Some(Self { key, value, version, expires_at, checksum: cursor.u32()? })
     }
 
     /// The item with its value from where it is.
     pub(crate) fn with(&self, value: Value) -> Item {
-        let Self { key, version, expires_at, sum, .. } = *self;
-        Item { key: Key::new(key), value, version, expires_at, sum }
+        let Self { key, version, expires_at, checksum, .. } = *self;
+        Item { key: Key::new(key), value, version, expires_at, checksum }
     }
 }
 
@@ -210,7 +210,7 @@ impl<'a> Piece<'a> {
                 let (&code, rest) = cursor.0.split_first()?;
                 cursor.0 = rest;
                 let standing = Standing::from_code(code)?;
-                Self::Standing(Judgement { standing, index: LogIndex::new(cursor.u64()?) })
+                Self::Standing(ConsistencyState { standing, index: LogIndex::new(cursor.u64()?) })
             }
             _ => return None,
         };
@@ -258,7 +258,7 @@ pub(crate) fn encode_base(base: LogPosition, membership: &Payload) -> Payload {
 }
 
 /// What a replica thinks of its own content.
-pub(crate) fn encode_standing(Judgement { standing, index }: Judgement) -> Payload {
+pub(crate) fn encode_standing(ConsistencyState { standing, index }: ConsistencyState) -> Payload {
     let mut bytes = vec![STANDING, standing.code()];
     bytes.extend_from_slice(&index.get().to_le_bytes());
     payload(bytes)
@@ -295,7 +295,7 @@ impl PieceWriter {
         }
         bytes.extend_from_slice(&item.version.get().to_le_bytes());
         bytes.extend_from_slice(&item.expires_at.to_le_bytes());
-        bytes.extend_from_slice(&item.sum.to_le_bytes());
+        bytes.extend_from_slice(&item.checksum.to_le_bytes());
     }
 }
 
@@ -452,8 +452,8 @@ impl SnapshotReader {
             };
             let lacks_expiries = planted(Bug::SnapshotLacksExpiries);
             let expires_at = if lacks_expiries { 0 } else { item.expires_at };
-            let (value, version, sum) = (PieceValue::Here(value), item.version, item.sum);
-            writer.put(&PieceItem { key, value, version, expires_at, sum });
+            let (value, version, checksum) = (PieceValue::Here(value), item.version, item.checksum);
+            writer.put(&PieceItem { key, value, version, expires_at, checksum });
             digest = digest.wrapping_add(item_digest(item, expires_at));
         }
         self.digest = digest;
@@ -584,7 +584,7 @@ mod tests {
         for (key, value, expires_at) in items {
             let version = LogIndex::new(value.len() as u64 % 99 + 1);
             let (key, value) = (Key::new(key), Value::Memory(value.clone()));
-            bucket.insert(Item { key, value, version, expires_at: *expires_at, sum: 9 });
+            bucket.insert(Item { key, value, version, expires_at: *expires_at, checksum: 9 });
         }
         bucket
     }

@@ -70,7 +70,7 @@ struct Entry {
     location: u64,
     value_len: u32,
     key_len: u32,
-    sum: u32,
+    checksum: u32,
     arg: u16,
 }
 
@@ -139,7 +139,7 @@ impl SectionDraft {
             location,
             value_len: narrow(item.value.len()),
             key_len: narrow(key.len()),
-            sum: item.sum,
+            checksum: item.checksum,
             arg,
         });
     }
@@ -343,7 +343,7 @@ impl ArchivedSection {
                 value,
                 version: LogIndex::new(entry.version.to_native()),
                 expires_at: entry.expires_at.to_native(),
-                sum: entry.sum.to_native(),
+                checksum: entry.checksum.to_native(),
             })?;
         }
         if rest.is_empty() { Ok(()) } else { Err(Malformed) }
@@ -396,8 +396,8 @@ mod tests {
                 }),
             };
             let version = LogIndex::new(key.len() as u64 + 1);
-            let (key, expires_at, sum) = (Key::new(key), *expires_at, 77);
-            bucket.insert(Item { key, value, version, expires_at, sum });
+            let (key, expires_at, checksum) = (Key::new(key), *expires_at, 77);
+            bucket.insert(Item { key, value, version, expires_at, checksum });
         }
         bucket
     }

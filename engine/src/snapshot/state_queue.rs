@@ -8,7 +8,7 @@ use coracle_raft::{
 
 use crate::BucketId;
 use crate::planted::{Bug, planted};
-use crate::snapshot::judgement::{Judgement, Standing};
+use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::pieces::{encode_base, encode_standing};
 use crate::sorted::SortedMap;
 use crate::store::LogClock;
@@ -213,9 +213,9 @@ impl StateQueue {
     }
 
     /// Writes what a replica thinks of its own content.
-    pub(crate) fn push_judgement(&mut self, group: GroupId, judgement: Judgement) {
-        self.push(group, encode_standing(judgement));
-        let is_well = judgement.standing == Standing::Agreed;
+    pub(crate) fn push_consistency_state(&mut self, group: GroupId, consistency: ConsistencyState) {
+        self.push(group, encode_standing(consistency));
+        let is_well = consistency.standing == Standing::Agreed;
         self.marks.push(Mark::Standing { group, is_well, batch: BatchSeq::default() });
     }
 
@@ -309,9 +309,9 @@ mod tests {
 
     /// A checkpoint that ends while a judgement is on its way to the disk does not let go of it.
     #[test]
-    fn a_judgement_on_its_way_is_needed() {
+    fn a_consistency_state_on_its_way_is_needed() {
         let (mut state, group, batch) = (StateQueue::default(), GroupId::new(3), BatchSeq::new(7));
-        state.push_judgement(group, Judgement::default());
+        state.push_consistency_state(group, ConsistencyState::default());
         flush(&mut state, batch);
         assert_eq!(state.oldest_open(group, None), Some(batch));
         assert_eq!(state.oldest_open(GroupId::new(4), None), None);

@@ -109,7 +109,7 @@ impl Bucket {
 
     /// What `key` holds when the log clock shows `clock`.
     pub(crate) fn get(&self, key: &[u8], clock: LogClock) -> Option<&Item> {
-        self.peek(key).filter(|item| !item.is_dead(clock))
+        self.peek(key).filter(|item| !item.is_expired(clock))
     }
 
     /// What is kept for `key`, dead or not.
@@ -134,7 +134,7 @@ impl Bucket {
 
     /// Removes `key` if it is dead, so that what follows sees only live items.
     pub(crate) fn remove_if_expired(&mut self, key: &[u8], clock: LogClock) {
-        if !self.expiry.is_empty() && self.peek(key).is_some_and(|item| item.is_dead(clock)) {
+        if !self.expiry.is_empty() && self.peek(key).is_some_and(|item| item.is_expired(clock)) {
             self.remove(key);
             self.totals.expired += 1;
         }

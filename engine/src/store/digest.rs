@@ -9,7 +9,8 @@ const KEY_SEED: u64 = 0xD6E8_FEB8_6659_FD93;
 /// has it.
 pub(crate) fn item_digest(item: &Item, expires_at: u64) -> u64 {
     let numbers = mix(item.version.get() ^ 0x9E37_79B9_7F4A_7C15, expires_at ^ KEY_SEED);
-    let made = mix(u64::from(item.sum) ^ numbers, item.value.len() as u64 ^ 0xA076_1D64_78BD_642F);
+    let made =
+        mix(u64::from(item.checksum) ^ numbers, item.value.len() as u64 ^ 0xA076_1D64_78BD_642F);
     let small = match &item.value {
         Value::Memory(bytes) if bytes.len() <= SMALL_VALUE_BYTES => stable_hash(bytes, made),
         _ => made,

@@ -99,17 +99,17 @@ pub(crate) struct Item {
     pub(crate) expires_at: u64,
     /// The checksums of all commands that made the value, folded: equal on all replicas, wherever
     /// each of them keeps the bytes.
-    pub(crate) sum: u32,
+    pub(crate) checksum: u32,
 }
 
 impl Item {
     /// The payload of a record that holds its value on its own.
     pub(crate) fn to_record(&self, bucket: BucketId, value: &[u8]) -> Payload {
-        let (key, version, sum) = (self.key.bytes(), self.version, self.sum);
-        ValueRecord { bucket, sum, version, key, value }.encode()
+        let (key, version, checksum) = (self.key.bytes(), self.version, self.checksum);
+        ValueRecord { bucket, checksum, version, key, value }.encode()
     }
 
-    pub(crate) const fn is_dead(&self, clock: LogClock) -> bool {
+    pub(crate) const fn is_expired(&self, clock: LogClock) -> bool {
         clock.is_past(self.expires_at)
     }
 }

@@ -175,7 +175,7 @@ impl Store {
     /// Up to `max` live keys of a slot, in any order.
     pub(crate) fn keys_of_slot(&self, slot: SlotId, max: usize) -> Vec<Vec<u8>> {
         let Some(bucket) = self.bucket(slot) else { return Vec::new() };
-        let live = bucket.items_of(slot).filter(|item| !item.is_dead(self.clock));
+        let live = bucket.items_of(slot).filter(|item| !item.is_expired(self.clock));
         live.take(max).map(|item| item.key.bytes().to_vec()).collect()
     }
 
@@ -245,7 +245,7 @@ mod tests {
 
     fn item(key: &[u8], value: &[u8], expires_at: u64) -> Item {
         let (value, version) = (Value::Memory(value.to_vec()), LogIndex::new(3));
-        Item { key: Key::new(key), value, version, expires_at, sum: 5 }
+        Item { key: Key::new(key), value, version, expires_at, checksum: 5 }
     }
 
     fn put(store: &mut Store, item: Item) {
@@ -332,7 +332,7 @@ mod tests {
         let base = of(&[a.clone(), b.clone()]);
         assert_eq!(base, of(&[b.clone(), a.clone()]));
         let newer = Item { version: LogIndex::new(4), ..a.clone() };
-        let made = Item { sum: 6, ..a };
+        let made = Item { checksum: 6, ..a };
         let others = [item(b"a", b"2", 0), item(b"a", b"1", 1), item(b"a", b"1\0", 0)];
         for other in others.into_iter().chain([newer, made, item(b"A", b"1", 0)]) {
             assert_ne!(base, of(&[other, b.clone()]));

@@ -65,7 +65,7 @@ fn look(commands: &[(&Store, &Command)]) {
         probes.iter().filter_map(|probe| Some(&**probe.table.iter_hash(probe.hash).next()?)),
     );
     for item in &items {
-        black_box((item.key.bytes().first(), item.version, item.sum));
+        black_box((item.key.bytes().first(), item.version, item.checksum));
     }
 }
 

@@ -305,7 +305,7 @@ mod tests {
 
     fn item(key: &[u8]) -> Item {
         let value = Value::Memory(key.to_vec());
-        Item { key: Key::new(key), value, version: LogIndex::new(1), expires_at: 0, sum: 0 }
+        Item { key: Key::new(key), value, version: LogIndex::new(1), expires_at: 0, checksum: 0 }
     }
 
     fn key(n: u32) -> Vec<u8> {

@@ -221,7 +221,7 @@ mod tests {
     fn item(n: u32, index: u64) -> Item {
         let (key, value) = (Key::new(&key(n)), Value::Memory(index.to_le_bytes().to_vec()));
         let expires_at = if n.is_multiple_of(5) { u64::from(n % 100) + 1 } else { 0 };
-        Item { key, value, version: LogIndex::new(index), expires_at, sum: 0 }
+        Item { key, value, version: LogIndex::new(index), expires_at, checksum: 0 }
     }
 
     /// What an entry of the log does, or what happens beside the log.

@@ -14,7 +14,7 @@ pub(crate) const HEADER_BYTES: usize = 18;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ValueRecord<'a> {
     pub(crate) bucket: BucketId,
-    pub(crate) sum: u32,
+    pub(crate) checksum: u32,
     pub(crate) version: LogIndex,
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
@@ -28,7 +28,7 @@ impl<'a> ValueRecord<'a> {
         let (key, value) = rest.split_at_checked(word(12)? as usize)?;
         Some(Self {
             bucket: BucketId(u16::from_le_bytes([header[16], header[17]])),
-            sum: word(8)?,
+            checksum: word(8)?,
             version: LogIndex::new(u64::from_le_bytes(header[..8].try_into().ok()?)),
             key,
             value,
@@ -39,7 +39,7 @@ impl<'a> ValueRecord<'a> {
         let key_len = u32::try_from(self.key.len()).expect("keys are bounded");
         let mut bytes = Vec::with_capacity(HEADER_BYTES + self.key.len() + self.value.len());
         bytes.extend_from_slice(&self.version.get().to_le_bytes());
-        bytes.extend_from_slice(&self.sum.to_le_bytes());
+        bytes.extend_from_slice(&self.checksum.to_le_bytes());
         bytes.extend_from_slice(&key_len.to_le_bytes());
         bytes.extend_from_slice(&self.bucket.0.to_le_bytes());
         bytes.extend_from_slice(self.key);
@@ -57,9 +57,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn values_round_trip(bucket: u16, sum: u32, version: u64, key: Vec<u8>, value: Vec<u8>) {
+        fn values_round_trip(
+            bucket: u16, checksum: u32, version: u64, key: Vec<u8>, value: Vec<u8>
+        ) {
             let (bucket, version) = (BucketId(bucket), LogIndex::new(version));
-            let moved = ValueRecord { bucket, sum, version, key: &key, value: &value };
+            let moved = ValueRecord { bucket, checksum, version, key: &key, value: &value };
             let payload = moved.encode();
             prop_assert_eq!(ValueRecord::parse(payload.bytes()), Some(moved));
             prop_assert!(payload.bytes().ends_with(&value));

@@ -139,7 +139,7 @@ impl Controller {
             return;
         }
         // Their links end as soon as it is in use.
-        for to in ctx.twins().into_iter().filter(|to| next.removed.contains(&to.node.get())) {
+        for to in ctx.peer_cores().into_iter().filter(|to| next.removed.contains(&to.node.get())) {
             ctx.send_control(to, &Control::Configuration(json.to_vec()));
         }
         (self.learned, self.is_due) = (Some(next), true);
@@ -228,7 +228,7 @@ impl Controller {
 
     fn tell_status(&self, ctx: &mut Context) {
         let status = self.status(ctx);
-        ctx.twins().into_iter().for_each(|to| ctx.send_control(to, &status));
+        ctx.peer_cores().into_iter().for_each(|to| ctx.send_control(to, &status));
     }
 
     fn tell_vacated(&mut self, ctx: &mut Context) {
@@ -253,7 +253,7 @@ impl Controller {
             return Some(Configuration { cluster_id, level, ..map.first_configuration() });
         }
         // A node that is down may come back with an earlier version than it has reported.
-        let are_all_up = || ctx.twins().into_iter().all(|to| ctx.is_linked(to));
+        let are_all_up = || ctx.peer_cores().into_iter().all(|to| ctx.is_linked(to));
         if is_interval && lowest_level(ctx) > map.level() && are_all_up() {
             let (number, level) = (map.number() + 1, lowest_level(ctx));
             return Some(Configuration {
@@ -273,7 +273,7 @@ impl Controller {
         let (now, patience) =
             (ctx.clocks.boot_ms(), 2 * u64::from(ctx.config.leads_interval_ticks));
         let is_heard = |node| {
-            let link = ctx.links.get(&ctx.twin_on(node));
+            let link = ctx.links.get(&ctx.peer_core(node));
             link.is_none_or(|link| link.up && ctx.ticks - link.heard <= patience)
         };
         for node in ctx.config.map.nodes() {
@@ -293,7 +293,7 @@ impl Controller {
     fn with_starts(&self, ctx: &Context, mut next: Configuration) -> Configuration {
         for (&id, &met) in self.starts.iter() {
             let Some(node) = next.nodes.get_mut(&id.get()) else { continue };
-            let runs = id == ctx.config.addr.node || ctx.is_linked(ctx.twin_on(id));
+            let runs = id == ctx.config.addr.node || ctx.is_linked(ctx.peer_core(id));
             let is_newer =
                 |old: Start| if old.disk == met.disk { old.count < met.count } else { runs };
             if node.start.is_none_or(is_newer) {
@@ -310,7 +310,7 @@ fn tell_silent_nodes(ctx: &mut Context) {
     let patience = 2 * u64::from(ctx.config.leads_interval_ticks);
     let is_silent =
         |to: &CoreAddr| ctx.links.get(to).is_some_and(|it| ctx.ticks - it.heard > patience);
-    let silent: Vec<_> = ctx.twins().into_iter().filter(is_silent).collect();
+    let silent: Vec<_> = ctx.peer_cores().into_iter().filter(is_silent).collect();
     if ctx.config.map.number() > 0 && !silent.is_empty() {
         let message = configuration(ctx);
         silent.into_iter().for_each(|to| ctx.send_control(to, &message));
@@ -320,7 +320,7 @@ fn tell_silent_nodes(ctx: &mut Context) {
 /// The lowest feature level that the nodes have reported to this process.
 fn lowest_level(ctx: &Context) -> FeatureLevel {
     let of = |to| feature_level(ctx.links.get(&to).map_or(0, |link| link.version));
-    ctx.twins().into_iter().map(of).fold(FeatureLevel::NEWEST, Ord::min)
+    ctx.peer_cores().into_iter().map(of).fold(FeatureLevel::NEWEST, Ord::min)
 }
 
 fn configuration(ctx: &Context) -> Control {

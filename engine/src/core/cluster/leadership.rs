@@ -88,7 +88,7 @@ impl Leaderships {
     /// Whether it makes sense to wait for this leadership to move.
     fn resign_group(&mut self, id: GroupId, ctx: &mut Context) -> bool {
         let group = &ctx.groups[id];
-        let fit = |node| ctx.is_linked(ctx.twin_on(node)) && !group.checks.has_diverged(node);
+        let fit = |node| ctx.is_linked(ctx.peer_core(node)) && !group.checks.has_diverged(node);
         let followers = group.successors().filter(|&(node, _)| fit(node));
         let Some((to, progress)) = followers.max_by_key(|(_, progress)| progress.matched) else {
             return false;
@@ -112,7 +112,7 @@ impl Leaderships {
 
     /// Hands leadership to the preferred leader if that has been safe for long enough.
     fn hand_over(&mut self, id: GroupId, preferred: NodeId, ctx: &mut Context) {
-        let is_short = ctx.is_short_of_space(ctx.twin_on(preferred));
+        let is_short = ctx.is_short_of_space(ctx.peer_core(preferred));
         let (now, balance) = (ctx.ticks, self.of(id));
         let group = &mut ctx.groups[id];
         let is_outdated = group.raft.membership().configuration > ctx.config.map.number();

@@ -113,7 +113,7 @@ impl Control {
 impl Context {
     /// Whether another node has reported that it supports clusters that change.
     pub(in crate::core) fn is_dynamic(&self, node: NodeId) -> bool {
-        self.links.get(&self.twin_on(node)).is_some_and(|link| link.version >= PROTOCOL_DYNAMIC)
+        self.links.get(&self.peer_core(node)).is_some_and(|link| link.version >= PROTOCOL_DYNAMIC)
     }
 
     /// Sends a message to another core, if that can read it.

@@ -2,20 +2,20 @@
 //!
 //! The controller stores configurations (`controller`), and nodes pass them on. A configuration
 //! only states what is desired. The leader of each group changes its members step by step (`moves`,
-//! `steps`), as fast as the receiving cores allow (`intake`). Replicas are created and deleted on a
-//! leader's word, never on that of a configuration (`replicas`).
+//! `steps`), as fast as the receiving cores allow (`replica_admission`). Replicas are created and
+//! deleted on a leader's word, never on that of a configuration (`replicas`).
 //!
 //! The only durable progress of a move is the group's membership. So a crash needs no cleanup, and
 //! a newer configuration may arrive at any time.
 
 pub(super) mod controller;
-pub(super) mod intake;
 pub(super) mod leadership;
 pub(super) mod message;
 pub(super) mod moves;
 mod peers;
 pub(super) mod quiescence;
 mod reconfigure;
+pub(super) mod replica_admission;
 pub(super) mod replicas;
 mod steps;
 mod time;

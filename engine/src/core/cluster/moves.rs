@@ -157,7 +157,7 @@ impl Moves {
         let mut desired: Vec<_> = ctx.config.map.replicas(id).collect();
         // These would hand a leadership straight back.
         desired.sort_by_key(|&node| {
-            group.checks.has_diverged(node) || ctx.is_short_of_space(ctx.twin_on(node))
+            group.checks.has_diverged(node) || ctx.is_short_of_space(ctx.peer_core(node))
         });
         let membership = raft.membership();
         let step = next_step(membership, &desired, raft.node(), &survey).or_else(|| {
@@ -242,8 +242,8 @@ fn poll(ctx: &mut Context, id: GroupId, desired: &[NodeId]) {
     let mut nodes = group.members();
     nodes.extend(desired.iter().filter(|&&node| !group.has_member(node)));
     for node in nodes {
-        if ctx.is_linked(ctx.twin_on(node)) {
-            ctx.send_control(ctx.twin_on(node), &Control::Poll(poll));
+        if ctx.is_linked(ctx.peer_core(node)) {
+            ctx.send_control(ctx.peer_core(node), &Control::Poll(poll));
         }
     }
 }

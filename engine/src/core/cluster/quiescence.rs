@@ -43,7 +43,7 @@ impl Core {
 impl Context {
     /// Signals are used once all nodes know them.
     pub(in crate::core) fn update_signal_readers(&mut self) {
-        let nodes = self.twins().into_iter().map(|twin| twin.node);
+        let nodes = self.peer_cores().into_iter().map(|peer| peer.node);
         let are_known = self.config.map.level() >= FeatureLevel::V1;
         let readers = nodes.filter(|&node| are_known && self.is_dynamic(node));
         self.signals.set_readers(&readers.collect::<Vec<_>>());
@@ -54,9 +54,9 @@ impl Context {
         let (timeout, interval) = (self.config.election_timeout_ticks, self.config.heartbeat_ticks);
         let (now, interval) = (self.ticks, u64::from(interval));
         let patience = (u64::from(timeout) / 2).max(interval);
-        let twins = self.twins();
+        let peer_cores = self.peer_cores();
         let answers = |to: &&CoreAddr| self.links[*to].pong.is_some_and(|at| now - at <= patience);
-        let answering: Vec<_> = twins.iter().filter(answers).map(|to| to.node).collect();
+        let answering: Vec<_> = peer_cores.iter().filter(answers).map(|to| to.node).collect();
         let has_changed = answering != self.answering;
         self.answering = answering;
         let mut leads = false;
@@ -81,7 +81,7 @@ impl Context {
                 Activity::Follows { .. } => {}
             }
         }
-        for to in twins.iter().filter(|_| leads) {
+        for to in peer_cores.iter().filter(|_| leads) {
             self.signals.push(to.node, Signal::Ping);
         }
     }

@@ -59,7 +59,7 @@ impl Core {
 
     /// Whether shards are being copied to this core.
     pub fn is_filling_replicas(&self) -> bool {
-        self.intake.is_busy(self.ctx.ticks)
+        self.replica_admission.is_busy(self.ctx.ticks)
     }
 
     /// Where a shard can be read: by what its replica here knows, or else by the configuration.
@@ -106,7 +106,7 @@ impl Core {
                 self.controller.on_vacated(ctx, number, &groups);
             }
             Some(Control::Poll(poll)) if ctx.is_replica(poll.group, from) => {
-                self.intake.answer(ctx, from.node, poll);
+                self.replica_admission.answer(ctx, from.node, poll);
             }
             Some(Control::Fitness(fitness)) => self.moves.answered(ctx, from.node, fitness),
             _ => ctx.counters.ignored_messages += 1,

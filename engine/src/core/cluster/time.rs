@@ -92,7 +92,7 @@ impl Context {
         }
         let me = self.config.addr.node;
         self.groups[id].members().into_iter().all(|node| {
-            let link = self.links.get(&self.twin_on(node));
+            let link = self.links.get(&self.peer_core(node));
             node == me || link.is_some_and(|link| link.version >= LOG_TIME_VERSION)
         })
     }

@@ -4,23 +4,23 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `plan` | which keys a command needs of each shard |
-//! | `run` | one command, from its first fetch to its reply |
-//! | `endings` | outcomes on their way to participants, also those of lost coordinators |
+//! | `transaction` | one command, from its first fetch to its reply |
+//! | `decision_delivery` | outcomes on their way to participants, also those of lost coordinators |
 //!
 //! Nothing here is durable, and what it asks of shards finds its way like any other command.
 
-mod endings;
+mod decision_delivery;
 mod plan;
-mod run;
+mod transaction;
 
 use std::collections::BTreeMap;
 use std::mem;
 
 use coracle_raft::GroupId;
 
-use self::endings::Endings;
+use self::decision_delivery::DecisionDelivery;
 use self::plan::Plan;
-use self::run::{Run, Work};
+use self::transaction::{Transaction, Work};
 use crate::core::Core;
 use crate::request::{Task, cross_slot, overloaded};
 use crate::{CoreAddr, FeatureLevel, Job, JobDone, Outcome, ReadMode, Reply, Via};
@@ -33,12 +33,12 @@ pub(super) struct Coordinator {
     /// The highest number of a ticket that it has used, or knows to be refused.
     ticket_number: u64,
     next_id: u64,
-    runs: BTreeMap<u64, Run>,
+    transactions: BTreeMap<u64, Transaction>,
     /// Bytes of all runs.
     bytes: usize,
     /// Runs that wait for the next tick.
     resting: Vec<u64>,
-    endings: Endings,
+    decisions: DecisionDelivery,
     pub(super) jobs: Vec<Job>,
 }
 
@@ -48,10 +48,10 @@ impl Coordinator {
             name,
             ticket_number: 0,
             next_id: 0,
-            runs: BTreeMap::new(),
+            transactions: BTreeMap::new(),
             bytes: 0,
             resting: Vec::new(),
-            endings: Endings::default(),
+            decisions: DecisionDelivery::default(),
             jobs: Vec::new(),
         }
     }
@@ -71,10 +71,10 @@ impl Core {
         let coordinator = &mut self.coordinator;
         coordinator.next_id += 1;
         let id = coordinator.next_id;
-        let run = Run::new(id, task, plan);
-        coordinator.bytes += run.bytes();
-        coordinator.runs.insert(id, run);
-        self.advance_run(id, Run::resume);
+        let transaction = Transaction::new(id, task, plan);
+        coordinator.bytes += transaction.bytes();
+        coordinator.transactions.insert(id, transaction);
+        self.advance_transaction(id, Transaction::resume);
     }
 
     fn coordination_refusal(&mut self, task: &Task) -> Option<Reply> {
@@ -85,7 +85,7 @@ impl Core {
         // A new cluster is about to have its configuration, and the command waits for that.
         if ctx.config.map.level() < FeatureLevel::V1 && ctx.has_node_below(FeatureLevel::V1) {
             return Some(if command.needs_coordinator() {
-                run::not_upgraded()
+                transaction::not_upgraded()
             } else {
                 cross_slot()
             });
@@ -116,50 +116,52 @@ impl Core {
     }
 
     pub(super) fn shard_answered(&mut self, id: u64, shard: usize, outcome: Outcome) {
-        self.advance_run(id, |run, work| run.answered(shard, outcome, work));
+        self.advance_transaction(id, |transaction, work| {
+            transaction.answered(shard, outcome, work);
+        });
     }
 
     pub(super) fn job_done(&mut self, JobDone { id, evaluation }: JobDone) {
-        self.advance_run(id, |run, work| run.evaluated(evaluation, work));
+        self.advance_transaction(id, |transaction, work| transaction.evaluated(evaluation, work));
     }
 
-    pub(super) fn ending_answered(&mut self, id: u64, shard: usize, outcome: Outcome) {
-        self.coordinator.endings.answered(&self.ctx, id, shard, outcome);
-        self.send_endings();
+    pub(super) fn delivery_answered(&mut self, id: u64, shard: usize, outcome: Outcome) {
+        self.coordinator.decisions.answered(&self.ctx, id, shard, outcome);
+        self.send_decisions();
     }
 
     /// Looks after the transactions of a group here whose coordinators may be lost.
     pub(super) fn recover_transactions(&mut self, id: GroupId) {
-        self.coordinator.endings.recover(&mut self.ctx, id);
+        self.coordinator.decisions.recover(&mut self.ctx, id);
     }
 
     pub(super) fn tick_coordinator(&mut self) {
         for id in mem::take(&mut self.coordinator.resting) {
-            self.advance_run(id, Run::resume);
+            self.advance_transaction(id, Transaction::resume);
         }
-        self.coordinator.endings.tick(&self.ctx);
-        self.send_endings();
+        self.coordinator.decisions.tick(&self.ctx);
+        self.send_decisions();
     }
 
     /// Lets a run take its next step, and sends what it asks of shards.
-    fn advance_run(&mut self, id: u64, step: impl FnOnce(&mut Run, &mut Work<'_>)) {
-        let Some(mut run) = self.coordinator.runs.remove(&id) else { return };
-        self.coordinator.bytes -= run.bytes();
+    fn advance_transaction(&mut self, id: u64, step: impl FnOnce(&mut Transaction, &mut Work<'_>)) {
+        let Some(mut transaction) = self.coordinator.transactions.remove(&id) else { return };
+        self.coordinator.bytes -= transaction.bytes();
         let mut work =
             Work { ctx: &mut self.ctx, shared: &mut self.coordinator, tasks: Vec::new() };
-        step(&mut run, &mut work);
+        step(&mut transaction, &mut work);
         let tasks = work.tasks;
-        if !run.is_over() {
-            self.coordinator.bytes += run.bytes();
-            self.coordinator.runs.insert(id, run);
+        if !transaction.is_over() {
+            self.coordinator.bytes += transaction.bytes();
+            self.coordinator.transactions.insert(id, transaction);
         }
         // The next attempt is to find the locks of the last one released.
-        self.send_endings();
+        self.send_decisions();
         tasks.into_iter().for_each(|task| self.route(task));
     }
 
-    fn send_endings(&mut self) {
-        for task in self.coordinator.endings.take_tasks() {
+    fn send_decisions(&mut self) {
+        for task in self.coordinator.decisions.take_tasks() {
             self.route(task);
         }
     }

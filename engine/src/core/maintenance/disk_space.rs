@@ -115,7 +115,7 @@ impl Context {
     fn majority_has(&self, id: GroupId, worst: DiskSpace) -> bool {
         let (mut replicas, mut with_space) = (0, 0);
         for &node in &self.groups[id].raft.membership().voters {
-            let addr = self.twin_on(node);
+            let addr = self.peer_core(node);
             let space = if addr == self.config.addr { self.space } else { self.space_of(addr) };
             replicas += 1;
             with_space += usize::from(space <= worst);
@@ -172,8 +172,8 @@ impl Context {
         let followers = self.groups[id].successors().filter(|&(node, progress)| {
             progress.state == SendState::Replicate
                 && raft.commit().since(progress.matched) <= BEHIND_ENTRIES_MAX
-                && self.is_linked(self.twin_on(node))
-                && self.space_of(self.twin_on(node)) == DiskSpace::Ample
+                && self.is_linked(self.peer_core(node))
+                && self.space_of(self.peer_core(node)) == DiskSpace::Ample
         });
         let Some((to, _)) = followers.max_by_key(|(_, progress)| progress.matched) else {
             return false;

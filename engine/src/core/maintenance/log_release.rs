@@ -57,7 +57,7 @@ impl Context {
                 Mark::Install(install) => self.install(install),
                 Mark::Standing { group, is_well, batch } => {
                     if let Some(group) = self.groups.get_mut(group) {
-                        group.judgement_persisted(batch, is_well);
+                        group.consistency_state_persisted(batch, is_well);
                     }
                 }
             }

@@ -335,7 +335,7 @@ impl ValueRepairs {
         let meant = |moved: &ValueRecord<'_>| moved.key == &*key.1 && moved.bucket == bucket;
         let Some(moved) = moved.filter(meant) else { return false };
         let version = item.version;
-        let same = (moved.version, moved.sum) == (version, item.sum)
+        let same = (moved.version, moved.checksum) == (version, item.checksum)
             && moved.value.len() == wanted.located.len as usize;
         if same || planted(Bug::RepairTakesAnyVersion) {
             let from = OldValue::Log(wanted.located.location);
@@ -349,7 +349,7 @@ impl ValueRepairs {
         if moved.version <= version {
             return false;
         }
-        let (known_at, value) = (moved.version, (moved.sum, moved.value.to_vec()));
+        let (known_at, value) = (moved.version, (moved.checksum, moved.value.to_vec()));
         self.goes_on_without(ctx, &wanted, group, known_at, Some(value))
     }
 

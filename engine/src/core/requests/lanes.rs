@@ -159,7 +159,7 @@ pub(in crate::core) enum Claim {
 #[derive(Debug)]
 pub(in crate::core) struct Pipeline {
     /// Tells apart the connections that had this number.
-    pub(in crate::core) life: u32,
+    pub(in crate::core) generation: u32,
     /// A command that waits for a claim, or to make one, and all that came after it.
     pub(super) behind: VecDeque<Request>,
     /// Bytes of these, and of the queues of the lanes.
@@ -181,11 +181,11 @@ pub(in crate::core) struct Pipeline {
 }
 
 impl Pipeline {
-    fn new(life: u32, hasher: RandomState) -> Self {
+    fn new(generation: u32, hasher: RandomState) -> Self {
         let lanes = HashMap::with_hasher(hasher);
         let (behind, claims, is_delayed, is_listed) = (VecDeque::new(), Vec::new(), false, false);
         Self {
-            life,
+            generation,
             behind,
             waiting_bytes: 0,
             lanes,
@@ -226,7 +226,7 @@ impl Pipeline {
     pub(super) fn claim(&mut self, request: &Request, claim: Claim) -> ClientCommand {
         self.claims.push((request.token, claim));
         self.waiting_bytes -= request.command.payload().len();
-        ClientCommand::new(request, self.life, None, 0)
+        ClientCommand::new(request, self.generation, None, 0)
     }
 
     /// The lane of a bucket that has commands.
@@ -244,19 +244,19 @@ impl Pipeline {
         let Waiting { request, number, .. } = lane.queue.pop_front().expect("it was looked at");
         lane.begin(&request.command, led);
         self.waiting_bytes -= request.command.payload().len();
-        (ClientCommand::new(&request, self.life, Some(bucket), number), request)
+        (ClientCommand::new(&request, self.generation, Some(bucket), number), request)
     }
 }
 
 impl ClientCommand {
     pub(in crate::core) const fn new(
         request: &Request,
-        life: u32,
+        generation: u32,
         bucket: Option<BucketId>,
         number: u64,
     ) -> Self {
         let (client, token, access) = (request.client, request.token, request.command.access());
-        Self { client, life, token, access, bucket, number }
+        Self { client, generation, token, access, bucket, number }
     }
 }
 
@@ -339,7 +339,7 @@ impl Pipelines {
     /// A command is answered. Returns whether its client still waits for that.
     pub(in crate::core) fn answered(&mut self, command: &ClientCommand, outcome: &Outcome) -> bool {
         let pipeline = &mut self.list[command.client.0 as usize];
-        if pipeline.life != command.life {
+        if pipeline.generation != command.generation {
             return false;
         }
         if let Some(bucket) = command.bucket {
@@ -376,7 +376,7 @@ impl Pipelines {
         now: u64,
     ) -> bool {
         let pipeline = &mut self.list[command.client.0 as usize];
-        if pipeline.life != command.life {
+        if pipeline.generation != command.generation {
             return false;
         }
         let retries_until = match command.bucket {
@@ -421,9 +421,9 @@ impl Pipelines {
     pub(in crate::core) fn forget(&mut self, client: ClientId) -> u32 {
         let hasher = self.hasher.clone();
         let pipeline = self.of(client);
-        let life = pipeline.life;
-        *pipeline = Pipeline::new(life.wrapping_add(1), hasher);
-        life
+        let generation = pipeline.generation;
+        *pipeline = Pipeline::new(generation.wrapping_add(1), hasher);
+        generation
     }
 
     pub(in crate::core) fn is_leaving(&self, client: ClientId) -> bool {

@@ -39,7 +39,7 @@ pub(super) fn length(
         let view = command.view();
         let count = if view.op.is_multi_key() { view.arg_count() } else { 1 };
         (keys, bytes) = (keys + count, bytes + command.payload().len());
-        if view.shows_values() {
+        if view.returns_values() {
             stored += ctx.reply_bytes(command);
             written += count * growth.bytes();
         }

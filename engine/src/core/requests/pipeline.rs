@@ -65,7 +65,7 @@ impl Core {
             }
             return;
         };
-        let life = pipeline.life;
+        let generation = pipeline.generation;
         let (lane, access) = (pipeline.lanes.entry(bucket).or_default(), request.command.access());
         let is_forwarded = request.via == Via::Plain && led.is_none();
         // Once in flight, the read would hold up a write that arrives with it.
@@ -77,7 +77,7 @@ impl Core {
         }
         let number = lane.next_number();
         lane.begin(&request.command, led);
-        let id = ClientCommand::new(&request, life, Some(bucket), number);
+        let id = ClientCommand::new(&request, generation, Some(bucket), number);
         self.begin(request, id, order);
     }
 

@@ -147,7 +147,7 @@ impl Core {
         let view = task.command.view();
         // A cluster that is full must still be able to grow.
         let adds_memory = view.adds_memory() && view.slot != SlotId::CONTROLLER;
-        let saves_values = task.command.has_tag() && view.shows_values();
+        let saves_values = task.command.has_tag() && view.returns_values();
         let early = view.replies_at_commit();
         let ctx = &mut self.ctx;
         let is_full = || ctx.memory_bytes() >= ctx.config.memory_budget_bytes as u64;

@@ -32,7 +32,7 @@ const FORGOTTEN_MAX: usize = 1024;
 const UNANSWERED: u64 = 0;
 
 #[derive(Debug)]
-struct Ending {
+struct Delivery {
     ticket: Ticket,
     /// `None` while the deciding bucket is asked.
     is_committed: Option<bool>,
@@ -46,9 +46,9 @@ struct Ending {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Endings {
+pub(super) struct DecisionDelivery {
     next_id: u64,
-    open: BTreeMap<u64, Ending>,
+    open: BTreeMap<u64, Delivery>,
     /// Decisions to drop with the next tick, and the flags for that.
     finished: Vec<(Ticket, u8)>,
     /// What each group had applied at the last look at its prepares, and at its decisions.
@@ -56,7 +56,7 @@ pub(super) struct Endings {
     tasks: Vec<Task>,
 }
 
-impl Endings {
+impl DecisionDelivery {
     pub(super) fn take_tasks(&mut self) -> Vec<Task> {
         mem::take(&mut self.tasks)
     }
@@ -86,33 +86,33 @@ impl Endings {
         }
         self.next_id += 1;
         let (id, unanswered, deadline) = (self.next_id, shards.len(), ctx.deadline());
-        let ending = Ending { ticket, is_committed, shards, unanswered, forgets, deadline };
-        self.tasks.extend((0..unanswered).map(|shard| ending.task(ctx, id, shard)));
-        self.open.insert(id, ending);
+        let delivery = Delivery { ticket, is_committed, shards, unanswered, forgets, deadline };
+        self.tasks.extend((0..unanswered).map(|shard| delivery.task(ctx, id, shard)));
+        self.open.insert(id, delivery);
     }
 
     pub(super) fn answered(&mut self, ctx: &Context, id: u64, shard: usize, outcome: Outcome) {
-        let Some(ending) = self.open.get_mut(&id) else { return };
+        let Some(delivery) = self.open.get_mut(&id) else { return };
         // Both may be sent any number of times.
         let goes_on = match outcome {
-            _ if outcome.is_unknown() && ctx.ticks < ending.deadline => true,
-            Outcome::Done(reply) if ending.is_committed.is_none() => {
+            _ if outcome.is_unknown() && ctx.ticks < delivery.deadline => true,
+            Outcome::Done(reply) if delivery.is_committed.is_none() => {
                 let verdict = Verdict::parse(reply).ok();
-                ending.is_committed = verdict.map(|verdict| verdict == Verdict::Committed);
-                ending.is_committed.is_some()
+                delivery.is_committed = verdict.map(|verdict| verdict == Verdict::Committed);
+                delivery.is_committed.is_some()
             }
             Outcome::Done(Reply::Status("OK")) => false,
             _ => {
-                ending.forgets = None;
+                delivery.forgets = None;
                 false
             }
         };
         if goes_on {
-            return self.tasks.push(ending.task(ctx, id, shard));
+            return self.tasks.push(delivery.task(ctx, id, shard));
         }
-        ending.unanswered -= 1;
-        if ending.unanswered == 0 {
-            self.finished.extend(ending.forgets.map(|flags| (ending.ticket, flags)));
+        delivery.unanswered -= 1;
+        if delivery.unanswered == 0 {
+            self.finished.extend(delivery.forgets.map(|flags| (delivery.ticket, flags)));
             self.open.remove(&id);
         }
     }
@@ -162,7 +162,7 @@ impl Endings {
     }
 }
 
-impl Ending {
+impl Delivery {
     fn task(&self, ctx: &Context, id: u64, shard: usize) -> Task {
         let command = match self.is_committed {
             Some(is_committed) => two_phase::finish(self.ticket, self.shards[shard], is_committed),
@@ -174,5 +174,5 @@ impl Ending {
 
 fn task(ctx: &Context, id: u64, shard: usize, command: Command) -> Task {
     let at = WallMillis(ctx.clocks.own());
-    Task::new(Origin::Ending { id, shard }, command, at, ctx.deadline())
+    Task::new(Origin::Delivery { id, shard }, command, at, ctx.deadline())
 }

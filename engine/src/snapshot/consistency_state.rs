@@ -39,7 +39,7 @@ impl Standing {
 /// What a replica thinks of its own content since the check at an entry. It stands in the log: a
 /// restart changes nothing about what a checkpoint holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Judgement {
+pub(crate) struct ConsistencyState {
     pub(crate) standing: Standing,
     pub(crate) index: LogIndex,
 }

@@ -11,7 +11,7 @@
 //! because the conditions are checked again with the changes.
 //!
 //! A command of a session may be a retry, so no refusal is its answer before the session has been
-//! asked, see [`Run::refuse`].
+//! asked, see [`Transaction::refuse`].
 
 use std::mem;
 
@@ -82,7 +82,7 @@ struct Shard {
 }
 
 #[derive(Debug)]
-pub(super) struct Run {
+pub(super) struct Transaction {
     id: u64,
     task: Task,
     plan: Plan,
@@ -136,7 +136,7 @@ impl Attempt {
     }
 }
 
-impl Run {
+impl Transaction {
     pub(super) fn new(id: u64, task: Task, plan: Plan) -> Self {
         let ticket = Ticket { number: 0, coordinator: 0, decider: task.command.slot() };
         let attempt = Attempt::new(ticket, false, 0);
@@ -427,7 +427,7 @@ impl Run {
         match (Verdict::parse(outcome.into_reply()), self.stage) {
             (Ok(Verdict::Committed), _) => {
                 let participants = self.participants(work.ctx);
-                work.shared.endings.commit(work.ctx, self.attempt.ticket, participants);
+                work.shared.decisions.commit(work.ctx, self.attempt.ticket, participants);
                 work.ctx.counters.transactions_committed += 1;
                 self.attempt.shards.clear();
                 self.succeed(work);
@@ -517,7 +517,7 @@ impl Run {
     fn release(&mut self, work: &mut Work<'_>) {
         let shards = self.plan.shards.iter().zip(&self.attempt.shards);
         let involved = shards.filter(|(_, shard)| shard.is_involved).map(|(plan, _)| plan.slot());
-        work.shared.endings.abort(work.ctx, self.attempt.ticket, involved.collect());
+        work.shared.decisions.abort(work.ctx, self.attempt.ticket, involved.collect());
     }
 }
 

@@ -23,11 +23,11 @@ struct Reservation {
 
 /// The replicas that a core has agreed to take.
 #[derive(Debug, Default)]
-pub(in crate::core) struct Intake {
+pub(in crate::core) struct ReplicaAdmission {
     reserved: SortedMap<GroupId, Reservation>,
 }
 
-impl Intake {
+impl ReplicaAdmission {
     pub(in crate::core) fn answer(&mut self, ctx: &mut Context, leader: NodeId, poll: Poll) {
         let Poll { group, membership, memory_bytes } = poll;
         let can_vote = ctx.groups.get(group).is_some_and(|here| {
@@ -54,7 +54,7 @@ impl Intake {
             self.reserved.insert(group, Reservation { memory_bytes, until });
         }
         let fitness = Fitness { group, membership, can_vote, obstacle };
-        ctx.send_control(ctx.twin_on(leader), &Control::Fitness(fitness));
+        ctx.send_control(ctx.peer_core(leader), &Control::Fitness(fitness));
     }
 
     pub(in crate::core) fn is_busy(&self, now: u64) -> bool {
