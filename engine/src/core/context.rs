@@ -1,23 +1,28 @@
-//! What all parts of a core work with.
+//! The state that all parts of a core share.
+//!
+//! Only this file implements [`Context`]. A new feature keeps its state in a type of its own, and
+//! takes the context as an argument.
 
-use ahash::RandomState;
-use coracle_raft::{BatchSeq, GroupId, NodeId, Term};
-use hashbrown::HashMap;
+use coracle_raft::{BatchSeq, GroupId, NodeId};
 
-use crate::api::peer::PeerMessage;
+use crate::api::peer::{PROTOCOL_DYNAMIC, PeerMessage};
 use crate::api::stats::CoreStats;
+use crate::command::Command;
 use crate::core::groups::{Groups, Memo};
+use crate::core::outgoing::Outgoing;
+use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;
 use crate::core::reads::read_rounds::ReadRounds;
 use crate::core::values::pending_reads::PendingReads;
+use crate::execute::read::REPLY_BYTES_MAX;
 use crate::group::clocks::Clocks;
-use crate::group::signal_queue::SignalQueue;
 use crate::group::turn::Tally;
+use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task};
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::{DropQueue, stable_hash};
 use crate::values::cache::Cache;
-use crate::{CoreAddr, CoreConfig, DiskSpace, Divergence, Effects, Load, Outcome, RepairNews};
+use crate::{CoreAddr, CoreConfig, DiskSpace, Effects, FeatureLevel, Outcome, SlotId};
 
 /// Flushed keys dropped by one turn: about a hundred microseconds of it.
 const DROPPED_PER_TURN: usize = 512;
@@ -28,35 +33,6 @@ impl CoreConfig {
     pub(super) fn random(&self, purpose: &str) -> u64 {
         stable_hash(purpose.as_bytes(), self.seed)
     }
-}
-
-/// What is known about the leader of a group.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LeaderHint {
-    /// The newest term heard of.
-    pub(super) term: Term,
-    /// Its leader; kept when it is lost, so that clients are shown every slot all the time.
-    pub(super) last: Option<NodeId>,
-    /// The tick in which that was heard last.
-    pub(super) told_at: u64,
-}
-
-/// What is known about another core.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Link {
-    /// Something was heard since the link was made or lost.
-    pub(super) up: bool,
-    /// The tick in which it was heard last.
-    pub(super) heard: u64,
-    /// Counts the losses.
-    pub(super) losses: u32,
-    /// Newest version of the protocol that it reads, told with each new link to it; 0: it has never
-    /// said so.
-    pub(super) version: u16,
-    /// What it said last about its disk, and in which tick.
-    pub(super) space: (DiskSpace, u64),
-    /// The tick in which it last answered a ping.
-    pub(super) pong: Option<u64>,
 }
 
 /// What drivers ask in every tick, and takes a look at every group.
@@ -75,9 +51,7 @@ pub(super) struct Context {
     pub(super) ticks: u64,
     pub(super) clocks: Clocks,
     pub(super) groups: Groups,
-    /// By the number of the group.
-    pub(super) hints: Vec<LeaderHint>,
-    pub(super) links: HashMap<CoreAddr, Link, RandomState>,
+    pub(super) peers: PeerTable,
     /// How full the disk is.
     pub(super) space: DiskSpace,
     /// The tick in which another core last said that its disk is filling up.
@@ -97,17 +71,10 @@ pub(super) struct Context {
     /// What was flushed and not dropped yet.
     pub(super) drops: DropQueue,
     pub(super) out: Outbox,
-    pub(super) sends: Vec<(CoreAddr, PeerMessage)>,
-    pub(super) signals: SignalQueue,
+    pub(super) outgoing: Outgoing,
     pub(super) read_rounds: ReadRounds,
     pub(super) promises: Promises,
-    /// The nodes that answer pings.
-    pub(super) answering: Vec<NodeId>,
     pub(super) memos: Memos,
-    pub(super) loads: Vec<Load>,
-    pub(super) news: Vec<RepairNews>,
-    pub(super) divergences: Vec<Divergence>,
-    pub(super) released: Vec<(GroupId, BatchSeq)>,
     pub(super) counters: CoreStats,
     pub(super) tally: Tally,
 }
@@ -121,11 +88,6 @@ impl Context {
     /// Answers a command that is not executed here.
     pub(super) fn refuse(&mut self, task: &Task, outcome: impl Into<Outcome>) {
         self.out.refuse(task, outcome.into());
-    }
-
-    /// Whether the link to a core is up.
-    pub(super) fn is_linked(&self, addr: CoreAddr) -> bool {
-        self.links.get(&addr).is_some_and(|link| link.up)
     }
 
     /// The core of the same number on another node: it has the same groups.
@@ -171,7 +133,7 @@ impl Context {
 
     /// The leader to send commands to now, `None` while it is not known.
     pub(super) fn current_leader(&self, group: GroupId) -> Option<NodeId> {
-        let hint = self.hints.get(group.get() as usize)?;
+        let hint = self.peers.checked_hint(group)?;
         match self.groups.get(group).map(|group| &group.raft) {
             // One that has forgotten everything listens to no leader.
             Some(raft) if raft.remembers() && raft.term() >= hint.term => {
@@ -186,40 +148,81 @@ impl Context {
     pub(super) const fn memory_bytes(&self) -> u64 {
         (self.groups.totals().memory + self.drops.bytes() + self.cache.bytes()) as u64
     }
-}
 
-impl Context {
+    /// Whether the keys of a command are in several buckets.
+    pub(super) fn spans_buckets(&self, command: &Command) -> bool {
+        let bucket_of = |key| self.config.map.bucket_of(SlotId::of_key(key));
+        command.op().is_multi_key() && {
+            let mut keys = command.view().keys().peekable();
+            let first = keys.next().filter(|_| keys.peek().is_some()).map(bucket_of);
+            keys.any(|key| Some(bucket_of(key)) != first)
+        }
+    }
+
+    /// See [`crate::Core::reply_bytes`].
+    pub(super) fn reply_bytes(&self, command: &Command) -> usize {
+        /// So many bytes are in the noise.
+        const SHORT: usize = 8 << 10;
+        let with_long_values = |slot| {
+            let group = self.groups.get(self.config.map.group_of_slot(slot))?;
+            group.store.bucket(slot).filter(|bucket| bucket.longest_value() > SHORT)
+        };
+        if !command.op().is_multi_key() && with_long_values(command.slot()).is_none() {
+            return 0;
+        }
+        let view = command.view();
+        if !view.returns_values() {
+            return 0;
+        }
+        let len = |key| Some(with_long_values(SlotId::of_key(key))?.peek(key)?.value.len());
+        // What would be longer is answered with an error.
+        view.keys().filter_map(len).sum::<usize>().min(REPLY_BYTES_MAX)
+    }
+
+    /// Whether another node has reported that it supports clusters that change.
+    pub(super) fn is_dynamic(&self, node: NodeId) -> bool {
+        self.peers.version(self.peer_core(node)) >= PROTOCOL_DYNAMIC
+    }
+
+    /// Signals are used once all nodes know them.
+    pub(super) fn update_signal_readers(&mut self) {
+        let nodes = self.peer_cores().into_iter().map(|peer| peer.node);
+        let are_known = self.config.map.level() >= FeatureLevel::V1;
+        let readers: Vec<_> = nodes.filter(|&node| are_known && self.is_dynamic(node)).collect();
+        self.outgoing.signals().set_readers(&readers);
+    }
+
+    /// The time by which leases are counted, if they are on. The driver has read it after all that
+    /// the core has been given arrived, and before all that it hands out next leaves.
+    pub(super) fn lease_clock(&self) -> Option<u64> {
+        let by_ticks = planted(Bug::LeaseByTicks);
+        self.config
+            .has_leases
+            .then(|| if by_ticks { 50 * self.ticks } else { self.clocks.boot_ms() })
+    }
+
     /// Moves what was collected since the last drain into its effects.
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
-        effects.released.append(&mut self.released);
-        effects.repairs.append(&mut self.news);
-        effects.loads.append(&mut self.loads);
         self.reads.issue(effects);
-        effects.sends.append(&mut self.sends);
-        self.read_rounds.send(self.lease_clock(), &mut self.signals);
-        self.signals.flush(&mut effects.sends);
+        let now = self.lease_clock();
+        self.read_rounds.send(now, self.outgoing.signals());
+        self.outgoing.hand_out(effects);
         let map = &self.config.map;
 
         // A membership may name nodes that are removed, or not known here yet.
         effects.sends.retain(|(to, message)| {
             map.node(to.node).is_some() || matches!(message, PeerMessage::ForwardReply { .. })
         });
-        effects.divergences.append(&mut self.divergences);
         self.counters.divergences += effects.divergences.len() as u64;
     }
 
     /// Whether [`Context::hand_out`] has something, or outcomes wait.
     pub(super) fn has_effects(&self) -> bool {
-        !self.sends.is_empty()
-            || self.signals.has_any()
+        !self.outgoing.is_empty()
             || self.read_rounds.is_due()
             || !self.out.outcomes.is_empty()
             || !self.out.again.is_empty()
             || !self.out.returned.is_empty()
-            || !self.released.is_empty()
-            || !self.divergences.is_empty()
-            || !self.news.is_empty()
-            || !self.loads.is_empty()
             || self.reads.has_next()
     }
 

@@ -11,6 +11,8 @@ mod groups;
 pub(crate) mod inspect;
 mod lookahead;
 mod maintenance;
+mod outgoing;
+mod peer_table;
 mod reads;
 mod repair;
 mod requests;
@@ -26,7 +28,6 @@ use std::mem;
 
 use ahash::RandomState;
 use coracle_raft::{BatchSeq, Drain, GroupId, NodeId, Raft, Ready, Role};
-use hashbrown::HashMap;
 
 use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
@@ -35,12 +36,16 @@ use crate::core::cluster::leadership::Leaderships;
 use crate::core::cluster::moves::Moves;
 use crate::core::cluster::replica_admission::ReplicaAdmission;
 use crate::core::cluster::replicas::Absent;
-use crate::core::context::{Context, LeaderHint, Link, Memos};
+use crate::core::cluster::time;
+use crate::core::context::{Context, Memos};
 use crate::core::coordinator::Coordinator;
 use crate::core::groups::Groups;
 use crate::core::lookahead::Lookahead;
 use crate::core::maintenance::checkpoint::Checkpoints;
 use crate::core::maintenance::gc::Gc;
+use crate::core::maintenance::{disk_space, log_release};
+use crate::core::outgoing::Outgoing;
+use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;
 use crate::core::reads::read_rounds::ReadRounds;
 use crate::core::repair::entry_repair::EntryRepairs;
@@ -52,9 +57,9 @@ use crate::core::requests::forwarded_batch::{Answered, ForwardedBatches};
 use crate::core::requests::keyspace::{Keyspace, Step};
 use crate::core::requests::lanes::Pipelines;
 use crate::core::values::pending_reads::PendingReads;
+use crate::core::values::value_writer;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
-use crate::group::signal_queue::SignalQueue;
 use crate::group::turn::{OpenBatch, Tally, Turn, ValueWait};
 use crate::recovery::Recovery;
 use crate::request::{Origin, Outbox, Task};
@@ -132,14 +137,11 @@ impl Core {
                 hasher.clone(),
             ));
         }
-        let mut links = HashMap::with_hasher(hasher.clone());
-        let others = config.map.cores().filter(|&other| other != addr);
-        links.extend(others.map(|other| (other, Link::default())));
+        let divergences = groups.iter().filter_map(Group::remembered).collect();
         let ctx = Context {
             ticks: 0,
             clocks: Clocks::new(addr.node, &config.map),
-            hints: vec![LeaderHint::default(); count as usize],
-            links,
+            peers: PeerTable::new(&config, hasher.clone()),
             space: DiskSpace::Ample,
             short_of_space_at: None,
             next_batch: BatchSeq::new(1),
@@ -150,16 +152,10 @@ impl Core {
             reads: PendingReads::new(hasher.clone()),
             drops: DropQueue::default(),
             out: Outbox::default(),
-            sends: Vec::new(),
-            signals: SignalQueue::new(addr.core),
+            outgoing: Outgoing::new(addr.core, divergences),
             read_rounds: ReadRounds::new(count, config.random("read rounds")),
             promises: Promises::default(),
-            answering: Vec::new(),
             memos: Memos::default(),
-            loads: Vec::new(),
-            news: Vec::new(),
-            divergences: groups.iter().filter_map(Group::remembered).collect(),
-            released: Vec::new(),
             counters: CoreStats::default(),
             tally: Tally::default(),
             groups,
@@ -208,17 +204,15 @@ impl Core {
             Input::Layout(map) => self.replace_layout(map),
             Input::Peer { from, message } => self.peer(from, message),
             Input::PeerVersion { to, version } => {
-                if let Some(link) = self.ctx.links.get_mut(&to) {
-                    link.version = version;
-                }
+                self.ctx.peers.note_version(to, version);
                 self.ctx.update_signal_readers();
-                self.ctx.tell_times(Some(to));
+                time::tell_times(&mut self.ctx, Some(to));
                 self.controller.linked(&mut self.ctx, to);
             }
             Input::PeerStart { node, start } => self.controller.on_start(node, start),
             Input::PeerLost(addr) => self.peer_lost(addr),
             Input::Persisted(batch) => self.persisted(batch),
-            Input::Space(space) => self.ctx.space_changed(space),
+            Input::Space(space) => disk_space::space_changed(&mut self.ctx, space),
             Input::ValueRead { id, record } => self.value_read(id, record),
             Input::Scanned { scan, records, next } => {
                 self.gc.scanned(&mut self.ctx, scan, records, next);
@@ -265,7 +259,7 @@ impl Core {
         self.advance_clients();
         self.ctx.drop_flushed();
         if mode == Drain::All {
-            self.ctx.write_out();
+            value_writer::write_out(&mut self.ctx);
             self.ctx.tally.unbatched_bytes = 0;
         }
         let newest_segment = self.ctx.newest_segment;
@@ -408,7 +402,17 @@ impl Core {
         }
         let could_stamp = self.ctx.groups[id].can_stamp();
         let Context {
-            groups, clocks, out, signals, tally, cache, state, drops, config, ticks, ..
+            groups,
+            clocks,
+            out,
+            outgoing,
+            tally,
+            cache,
+            state,
+            drops,
+            config,
+            ticks,
+            ..
         } = &mut self.ctx;
         let Scratch { ready, read_context, serve, values_wanted, .. } = &mut self.scratch;
         let mut turn = Turn {
@@ -419,7 +423,7 @@ impl Core {
             contexts: read_context,
             effects,
             out,
-            signals,
+            signals: outgoing.signals(),
             tally,
             serve,
             cache,
@@ -459,12 +463,12 @@ impl Core {
         let number = if writes { batch.number } else { last };
         let relocated = self.ctx.state.flush(number, &mut |record| batch.append(record));
         for (relocation, location) in relocated {
-            if let Some(value) = self.ctx.relocated(relocation, location) {
+            if let Some(value) = value_writer::relocated(&mut self.ctx, relocation, location) {
                 self.value_repairs.relocated(&mut self.ctx, value);
             }
         }
         if !writes && self.writing.is_empty() {
-            self.ctx.state_persisted(last);
+            log_release::state_persisted(&mut self.ctx, last);
         }
     }
 
@@ -511,8 +515,8 @@ impl Core {
                 }
             }
             Origin::Forwarded { from, id, link } => {
-                if self.ctx.links.get(&from).is_some_and(|state| state.losses == link) {
-                    self.ctx.sends.push((from, PeerMessage::ForwardReply { id, outcome }));
+                if self.ctx.peers.link(from).is_some_and(|state| state.losses == link) {
+                    self.ctx.outgoing.send(from, PeerMessage::ForwardReply { id, outcome });
                 }
             }
         }
@@ -541,18 +545,18 @@ impl Core {
             let first = [coming.next(), coming.next()];
             let mut ahead = Lookahead::new(&self.ctx.groups, first);
             for &id in &groups {
-                let Context { groups, signals, sends, .. } = &mut self.ctx;
+                let Context { groups, outgoing, .. } = &mut self.ctx;
                 ahead.advance(groups, coming.next());
                 let raft = &mut groups[id].raft;
                 raft.persisted(number);
                 // That is all that a follower has to do, so it needs no turn.
                 if raft.role() == Role::Follower {
-                    raft.take_messages().for_each(|message| signals.send(id, message, sends));
+                    raft.take_messages().for_each(|message| outgoing.send_raft(id, message));
                 }
                 groups.mark_as_needed(id);
             }
         }
-        self.ctx.state_persisted(batch);
+        log_release::state_persisted(&mut self.ctx, batch);
     }
 
     /// Drops what has not begun for this client.

@@ -4,6 +4,7 @@ use coracle_raft::GroupId;
 
 use crate::api::stats::{CoreStats, GroupStatus};
 use crate::core::Core;
+use crate::core::maintenance::log_release;
 
 use crate::snapshot::consistency_state::Standing;
 
@@ -28,7 +29,7 @@ impl Core {
             keys_expired: shards.keys_expired,
             memory_bytes: ctx.memory_bytes(),
             value_cache_bytes: ctx.cache.bytes() as u64,
-            live_bytes: ctx.live_bytes(),
+            live_bytes: log_release::live_bytes(ctx),
             memory_budget_bytes: ctx.config.memory_budget_bytes as u64,
             uncommitted_bytes: ctx.tally.inflight_bytes as u64,
             proposals_open: shards.proposals_open,

@@ -8,8 +8,9 @@ use crate::api::stats::GroupDigest;
 use crate::command::Command;
 use crate::command::encoding::View;
 use crate::core::Core;
-use crate::core::context::{Context, Link};
-use crate::execute::read::REPLY_BYTES_MAX;
+use crate::core::maintenance::log_release;
+use crate::core::peer_table::Link;
+use crate::core::repair::consistency_check;
 use crate::group::clocks::WallClocks;
 use crate::values::record::ValueRecord;
 use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, SlotId};
@@ -27,7 +28,7 @@ impl Core {
         let ctx = &self.ctx;
         let silent_ticks_max = SILENT_INTERVALS_MAX * u64::from(ctx.config.leads_interval_ticks);
         let is_heard = |link: &Link| link.up && ctx.ticks - link.heard <= silent_ticks_max;
-        addr.node == ctx.config.addr.node || ctx.links.get(&addr).is_some_and(is_heard)
+        addr.node == ctx.config.addr.node || ctx.peers.link(addr).is_some_and(is_heard)
     }
 
     /// The leader to send commands to now, `None` while it is not known.
@@ -42,7 +43,7 @@ impl Core {
         let (ctx, map) = (&self.ctx, &self.ctx.config.map);
         let patience = UNANNOUNCED_INTERVALS_MAX * u64::from(ctx.config.leads_interval_ticks);
         let is_served_elsewhere = |id: GroupId| {
-            let is_announced = ctx.ticks - ctx.hints[id.get() as usize].told_at <= patience;
+            let is_announced = ctx.ticks - ctx.peers.hint(id).told_at <= patience;
             let leader =
                 ctx.current_leader(id).map(|node| CoreAddr { node, core: map.core_of(id) });
             let is_reached = |at| at != ctx.config.addr && self.is_reachable(at) && accepts(at);
@@ -82,7 +83,7 @@ impl Core {
     /// The last known leader of a group, also of one without a replica here.
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let known = self.ctx.groups.get(group).and_then(|group| group.raft.leader());
-        known.or_else(|| self.ctx.hints.get(group.get() as usize)?.last)
+        known.or_else(|| self.ctx.peers.checked_hint(group)?.last)
     }
 
     /// Keys in a slot, 0 if its group has no replica here.
@@ -122,12 +123,12 @@ impl Core {
 
     /// Bytes of values in the log that the index refers to, their records included.
     pub fn live_bytes(&self) -> u64 {
-        self.ctx.live_bytes()
+        log_release::live_bytes(&self.ctx)
     }
 
     /// The oldest segment with a value that the index refers to.
     pub fn oldest_value(&self) -> Option<u64> {
-        self.ctx.oldest_value()
+        log_release::oldest_value(&self.ctx)
     }
 
     /// About how many bytes of values the reply to a command will have, by what this replica holds:
@@ -199,12 +200,12 @@ impl Core {
     /// The newest digests that the replicas here have told, those of each group oldest first. They
     /// can be compared with those of other replicas at the same index.
     pub fn digests(&self) -> Vec<GroupDigest> {
-        self.ctx.digests()
+        consistency_check::digests(&self.ctx)
     }
 
     /// Lets every group led here check at the next tick whether its replicas hold the same.
     pub fn check_soon(&mut self) {
-        self.ctx.check_soon();
+        consistency_check::check_soon(&mut self.ctx);
     }
 
     /// The level of this core's disk, as it was told last.
@@ -226,27 +227,5 @@ impl Core {
     /// should come soon, though not at once. Memory is all that waits for it.
     pub fn is_dropping(&self) -> bool {
         !self.ctx.drops.is_empty()
-    }
-}
-
-impl Context {
-    /// See [`Core::reply_bytes`].
-    pub(super) fn reply_bytes(&self, command: &Command) -> usize {
-        /// So many bytes are in the noise.
-        const SHORT: usize = 8 << 10;
-        let with_long_values = |slot| {
-            let group = self.groups.get(self.config.map.group_of_slot(slot))?;
-            group.store.bucket(slot).filter(|bucket| bucket.longest_value() > SHORT)
-        };
-        if !command.op().is_multi_key() && with_long_values(command.slot()).is_none() {
-            return 0;
-        }
-        let view = command.view();
-        if !view.returns_values() {
-            return 0;
-        }
-        let len = |key| Some(with_long_values(SlotId::of_key(key))?.peek(key)?.value.len());
-        // What would be longer is answered with an error.
-        view.keys().filter_map(len).sum::<usize>().min(REPLY_BYTES_MAX)
     }
 }

@@ -3,6 +3,11 @@
 use coracle_raft::{Drain, GroupId};
 
 use crate::core::Core;
+use crate::core::cluster::{quiescence, time};
+use crate::core::maintenance::disk_space;
+use crate::core::reads::leases;
+use crate::core::repair::consistency_check;
+use crate::core::requests::leader_change;
 use crate::group::turn::Waiter;
 use crate::{DiskSpace, Outcome, WallMillis};
 
@@ -21,10 +26,10 @@ impl Core {
         let due = self.ctx.groups.tick(self.ctx.ticks.is_multiple_of(QUIESCENT_TICKS));
         // Ahead of their ticks, which may have a heartbeat to send.
         if self.ctx.ticks.is_multiple_of(u64::from(self.ctx.config.heartbeat_ticks)) {
-            self.ctx.tick_quiescence();
-            self.ctx.read_rounds.repeat(&mut self.ctx.groups, &mut self.ctx.signals);
+            quiescence::tick_quiescence(&mut self.ctx);
+            self.ctx.read_rounds.repeat(&mut self.ctx.groups, self.ctx.outgoing.signals());
         }
-        self.ctx.tick_leases();
+        leases::tick_leases(&mut self.ctx);
         for (i, &id) in due.iter().enumerate() {
             if let Some(&later) = due.get(i + 2) {
                 self.ctx.groups[later].prefetch_for_turn();
@@ -35,9 +40,9 @@ impl Core {
         if ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks)) {
             // Also of none: cores that have nothing to say to each other see that they are there.
             let led = ctx.groups.iter().filter(|group| group.leads());
-            ctx.announce(led.map(|group| (group.id, group.raft.term())).collect());
+            leader_change::announce(ctx, led.map(|group| (group.id, group.raft.term())).collect());
         }
-        ctx.tick_times(&due);
+        time::tick_times(ctx, &due);
         for task in ctx.reads.overdue(ctx.ticks) {
             ctx.out.reply(task.origin, Outcome::given_up());
         }
@@ -45,7 +50,7 @@ impl Core {
         self.scrub.tick(ctx);
         self.value_repairs.tick(ctx);
         self.entry_repairs.tick(ctx);
-        ctx.tick_space();
+        disk_space::tick_space(ctx);
         self.keyspace.scans.tick(ctx);
         self.checkpoints.release_values(ctx);
         for group in self.parked.groups() {
@@ -62,7 +67,7 @@ impl Core {
 
     fn tick_group(&mut self, id: GroupId) {
         let ctx = &mut self.ctx;
-        ctx.keep_promise(id);
+        leases::keep_promise(ctx, id);
         let (now, config, drops) = (ctx.ticks, &ctx.config, &mut ctx.drops);
         let (out, tally) = (&mut ctx.out, &mut ctx.tally);
         let is_awake = ctx.groups.is_awake(id);
@@ -89,8 +94,8 @@ impl Core {
             group.propose_due_expiry(&ctx.clocks);
         }
         self.leaderships.tick(id, ctx);
-        ctx.tick_shedding(id);
-        ctx.tick_checks(id);
+        disk_space::tick_shedding(ctx, id);
+        consistency_check::tick_checks(ctx, id);
         self.tick_locks(id);
         self.tick_membership(id);
         let ctx = &mut self.ctx;

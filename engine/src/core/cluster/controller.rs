@@ -15,7 +15,8 @@ use coracle_raft::{GroupId, NodeId, Term};
 use crate::command::{
     CLIENTS_KEY, Command, VALUE_BYTES_MAX, read_configuration, store_configuration,
 };
-use crate::core::cluster::message::Control;
+use crate::core::cluster::message::{self, Control};
+use crate::core::cluster::moves;
 use crate::core::context::Context;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Store;
@@ -47,15 +48,13 @@ pub(in crate::core) struct Controller {
     alive_at: SortedMap<NodeId, u64>,
 }
 
-impl Context {
-    /// Whether no node that this core knows has led the controller lately, counted from its start.
-    pub(in crate::core) fn has_lost_controller(&self) -> bool {
-        let (config, id) = (&self.config, self.config.map.controller());
-        let led_at = self.groups.get(id).and_then(|group| group.led_at()).unwrap_or(0);
-        let silence = self.ticks - led_at.max(self.hints[id.get() as usize].told_at);
-        let period = config.election_timeout_ticks.max(config.leads_interval_ticks);
-        silence > LOST_AFTER_TIMEOUTS * u64::from(period)
-    }
+/// Whether no node that this core knows has led the controller lately, counted from its start.
+pub(in crate::core) fn has_lost_controller(ctx: &Context) -> bool {
+    let (config, id) = (&ctx.config, ctx.config.map.controller());
+    let led_at = ctx.groups.get(id).and_then(|group| group.led_at()).unwrap_or(0);
+    let silence = ctx.ticks - led_at.max(ctx.peers.hint(id).told_at);
+    let period = config.election_timeout_ticks.max(config.leads_interval_ticks);
+    silence > LOST_AFTER_TIMEOUTS * u64::from(period)
 }
 
 impl Controller {
@@ -140,7 +139,7 @@ impl Controller {
         }
         // Their links end as soon as it is in use.
         for to in ctx.peer_cores().into_iter().filter(|to| next.removed.contains(&to.node.get())) {
-            ctx.send_control(to, &Control::Configuration(json.to_vec()));
+            message::send_control(ctx, to, &Control::Configuration(json.to_vec()));
         }
         (self.learned, self.is_due) = (Some(next), true);
     }
@@ -170,7 +169,11 @@ impl Controller {
     pub(in crate::core) fn linked(&self, ctx: &mut Context, to: CoreAddr) {
         if ctx.is_controller_core() && to.core == ctx.config.addr.core {
             let is_first = ctx.config.map.number() == 0;
-            ctx.send_control(to, &if is_first { self.status(ctx) } else { configuration(ctx) });
+            message::send_control(
+                ctx,
+                to,
+                &if is_first { self.status(ctx) } else { configuration(ctx) },
+            );
         }
     }
 
@@ -185,9 +188,9 @@ impl Controller {
             self.unborn.insert(from.node, is_unborn);
         }
         if number < ctx.config.map.number() {
-            ctx.send_control(from, &configuration(ctx));
+            message::send_control(ctx, from, &configuration(ctx));
         } else if number > self.newest(ctx) {
-            ctx.send_control(from, &self.status(ctx));
+            message::send_control(ctx, from, &self.status(ctx));
         }
     }
 
@@ -228,18 +231,18 @@ impl Controller {
 
     fn tell_status(&self, ctx: &mut Context) {
         let status = self.status(ctx);
-        ctx.peer_cores().into_iter().for_each(|to| ctx.send_control(to, &status));
+        ctx.peer_cores().into_iter().for_each(|to| message::send_control(ctx, to, &status));
     }
 
     fn tell_vacated(&mut self, ctx: &mut Context) {
         let map = &ctx.config.map;
         let Some(node) = ctx.current_leader(map.controller()) else { return };
         let to = CoreAddr { node, core: map.core_of(map.controller()) };
-        let (number, groups) = (map.number(), ctx.vacated());
+        let (number, groups) = (map.number(), moves::vacated(ctx));
         if to == ctx.config.addr {
             self.on_vacated(ctx, number, &groups);
         } else if !groups.is_empty() {
-            ctx.send_control(to, &Control::Vacated { number, groups });
+            message::send_control(ctx, to, &Control::Vacated { number, groups });
         }
     }
 
@@ -253,7 +256,7 @@ impl Controller {
             return Some(Configuration { cluster_id, level, ..map.first_configuration() });
         }
         // A node that is down may come back with an earlier version than it has reported.
-        let are_all_up = || ctx.peer_cores().into_iter().all(|to| ctx.is_linked(to));
+        let are_all_up = || ctx.peer_cores().into_iter().all(|to| ctx.peers.is_linked(to));
         if is_interval && lowest_level(ctx) > map.level() && are_all_up() {
             let (number, level) = (map.number() + 1, lowest_level(ctx));
             return Some(Configuration {
@@ -273,7 +276,7 @@ impl Controller {
         let (now, patience) =
             (ctx.clocks.boot_ms(), 2 * u64::from(ctx.config.leads_interval_ticks));
         let is_heard = |node| {
-            let link = ctx.links.get(&ctx.peer_core(node));
+            let link = ctx.peers.link(ctx.peer_core(node));
             link.is_none_or(|link| link.up && ctx.ticks - link.heard <= patience)
         };
         for node in ctx.config.map.nodes() {
@@ -293,7 +296,7 @@ impl Controller {
     fn with_starts(&self, ctx: &Context, mut next: Configuration) -> Configuration {
         for (&id, &met) in self.starts.iter() {
             let Some(node) = next.nodes.get_mut(&id.get()) else { continue };
-            let runs = id == ctx.config.addr.node || ctx.is_linked(ctx.peer_core(id));
+            let runs = id == ctx.config.addr.node || ctx.peers.is_linked(ctx.peer_core(id));
             let is_newer =
                 |old: Start| if old.disk == met.disk { old.count < met.count } else { runs };
             if node.start.is_none_or(is_newer) {
@@ -309,17 +312,17 @@ impl Controller {
 fn tell_silent_nodes(ctx: &mut Context) {
     let patience = 2 * u64::from(ctx.config.leads_interval_ticks);
     let is_silent =
-        |to: &CoreAddr| ctx.links.get(to).is_some_and(|it| ctx.ticks - it.heard > patience);
+        |to: &CoreAddr| ctx.peers.link(*to).is_some_and(|it| ctx.ticks - it.heard > patience);
     let silent: Vec<_> = ctx.peer_cores().into_iter().filter(is_silent).collect();
     if ctx.config.map.number() > 0 && !silent.is_empty() {
         let message = configuration(ctx);
-        silent.into_iter().for_each(|to| ctx.send_control(to, &message));
+        silent.into_iter().for_each(|to| message::send_control(ctx, to, &message));
     }
 }
 
 /// The lowest feature level that the nodes have reported to this process.
 fn lowest_level(ctx: &Context) -> FeatureLevel {
-    let of = |to| feature_level(ctx.links.get(&to).map_or(0, |link| link.version));
+    let of = |to| feature_level(ctx.peers.version(to));
     ctx.peer_cores().into_iter().map(of).fold(FeatureLevel::NEWEST, Ord::min)
 }
 

@@ -5,6 +5,7 @@
 use coracle_raft::{GroupId, NodeId, Role, SendState, TransferError};
 
 use crate::core::context::Context;
+use crate::core::maintenance::disk_space;
 
 /// Ticks between two looks at a group led away from its preferred leader.
 const CHECK_TICKS: u64 = 16;
@@ -71,7 +72,7 @@ impl Leaderships {
     pub(in crate::core) fn tick(&mut self, id: GroupId, ctx: &mut Context) {
         let preferred = ctx.config.map.preferred_leader(id);
         if preferred == ctx.config.addr.node {
-            ctx.campaign_first(id);
+            campaign_first(ctx, id);
         } else if ctx.config.balance_after_ticks > 0 && ctx.ticks.is_multiple_of(CHECK_TICKS) {
             self.hand_over(id, preferred, ctx);
         }
@@ -88,7 +89,8 @@ impl Leaderships {
     /// Whether it makes sense to wait for this leadership to move.
     fn resign_group(&mut self, id: GroupId, ctx: &mut Context) -> bool {
         let group = &ctx.groups[id];
-        let fit = |node| ctx.is_linked(ctx.peer_core(node)) && !group.checks.has_diverged(node);
+        let fit =
+            |node| ctx.peers.is_linked(ctx.peer_core(node)) && !group.checks.has_diverged(node);
         let followers = group.successors().filter(|&(node, _)| fit(node));
         let Some((to, progress)) = followers.max_by_key(|(_, progress)| progress.matched) else {
             return false;
@@ -112,7 +114,7 @@ impl Leaderships {
 
     /// Hands leadership to the preferred leader if that has been safe for long enough.
     fn hand_over(&mut self, id: GroupId, preferred: NodeId, ctx: &mut Context) {
-        let is_short = ctx.is_short_of_space(ctx.peer_core(preferred));
+        let is_short = disk_space::is_short_of_space(ctx, ctx.peer_core(preferred));
         let (now, balance) = (ctx.ticks, self.of(id));
         let group = &mut ctx.groups[id];
         let is_outdated = group.raft.membership().configuration > ctx.config.map.number();
@@ -145,41 +147,38 @@ impl Leaderships {
     }
 }
 
-impl Context {
-    /// At the start the preferred leader of a group does not wait for the others to time out.
-    fn campaign_first(&mut self, id: GroupId) {
-        // The controller begins later than the shards.
-        let is_unborn =
-            id == self.config.map.controller() && self.groups[id].raft.term().get() == 0;
-        let early = is_unborn || self.ticks <= u64::from(self.config.election_timeout_ticks);
-        let raft = &mut self.groups[id].raft;
-        let due = self.ticks % FIRST_CAMPAIGN_TICKS == 1;
-        if early && due && raft.leader().is_none() && raft.role() == Role::Follower {
-            raft.campaign();
-            self.groups.mark(id);
-        }
+/// At the start the preferred leader of a group does not wait for the others to time out.
+fn campaign_first(ctx: &mut Context, id: GroupId) {
+    // The controller begins later than the shards.
+    let is_unborn = id == ctx.config.map.controller() && ctx.groups[id].raft.term().get() == 0;
+    let early = is_unborn || ctx.ticks <= u64::from(ctx.config.election_timeout_ticks);
+    let raft = &mut ctx.groups[id].raft;
+    let due = ctx.ticks % FIRST_CAMPAIGN_TICKS == 1;
+    if early && due && raft.leader().is_none() && raft.role() == Role::Follower {
+        raft.campaign();
+        ctx.groups.mark(id);
     }
+}
 
-    /// Hands a leadership here to the follower that is furthest, if one follows: this replica
-    /// cannot read what it leads.
-    pub(in crate::core) fn shed_leadership(&mut self, id: GroupId) {
-        self.shed_leadership_to(id, |_| true);
-    }
+/// Hands a leadership here to the follower that is furthest, if one follows: this replica
+/// cannot read what it leads.
+pub(in crate::core) fn shed_leadership(ctx: &mut Context, id: GroupId) {
+    shed_leadership_to(ctx, id, |_| true);
+}
 
-    /// As [`Context::shed_leadership`], to one of those that are `fit`.
-    pub(in crate::core) fn shed_leadership_to(
-        &mut self,
-        id: GroupId,
-        fit: impl Fn(NodeId) -> bool,
-    ) {
-        let group = &mut self.groups[id];
-        let followers = group.successors().filter(|&(node, progress)| {
-            progress.state == SendState::Replicate && !group.checks.has_diverged(node) && fit(node)
-        });
-        let Some((to, _)) = followers.max_by_key(|(_, progress)| progress.matched) else { return };
-        if group.leads() && group.raft.transfer_leadership(to).is_ok() {
-            self.counters.leaderships_shed += 1;
-            self.groups.mark(id);
-        }
+/// As [`shed_leadership`], to one of those that are `fit`.
+pub(in crate::core) fn shed_leadership_to(
+    ctx: &mut Context,
+    id: GroupId,
+    fit: impl Fn(NodeId) -> bool,
+) {
+    let group = &mut ctx.groups[id];
+    let followers = group.successors().filter(|&(node, progress)| {
+        progress.state == SendState::Replicate && !group.checks.has_diverged(node) && fit(node)
+    });
+    let Some((to, _)) = followers.max_by_key(|(_, progress)| progress.matched) else { return };
+    if group.leads() && group.raft.transfer_leadership(to).is_ok() {
+        ctx.counters.leaderships_shed += 1;
+        ctx.groups.mark(id);
     }
 }

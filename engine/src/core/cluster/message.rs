@@ -2,9 +2,9 @@
 //! JSON or the fields in their order, each a little-endian u64.
 
 use coracle_control::Obstacle;
-use coracle_raft::{GroupId, LogIndex, NodeId, Payload};
+use coracle_raft::{GroupId, LogIndex, Payload};
 
-use crate::api::peer::{PROTOCOL_DYNAMIC, PeerMessage};
+use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
 
 /// What stands in the way of a replica, by its number in a message.
@@ -110,17 +110,10 @@ impl Control {
     }
 }
 
-impl Context {
-    /// Whether another node has reported that it supports clusters that change.
-    pub(in crate::core) fn is_dynamic(&self, node: NodeId) -> bool {
-        self.links.get(&self.peer_core(node)).is_some_and(|link| link.version >= PROTOCOL_DYNAMIC)
-    }
-
-    /// Sends a message to another core, if that can read it.
-    pub(in crate::core) fn send_control(&mut self, to: crate::CoreAddr, message: &Control) {
-        if to.node == self.config.addr.node || self.is_dynamic(to.node) {
-            self.sends.push((to, PeerMessage::Control(message.encode())));
-        }
+/// Sends a message to another core, if that can read it.
+pub(in crate::core) fn send_control(ctx: &mut Context, to: crate::CoreAddr, message: &Control) {
+    if to.node == ctx.config.addr.node || ctx.is_dynamic(to.node) {
+        ctx.outgoing.send(to, PeerMessage::Control(message.encode()));
     }
 }
 

@@ -18,4 +18,4 @@ mod reconfigure;
 pub(super) mod replica_admission;
 pub(super) mod replicas;
 mod steps;
-mod time;
+pub(super) mod time;

@@ -9,9 +9,10 @@ use coracle_control::{Obstacle, ShardReport};
 use coracle_raft::{GroupId, LogIndex, MembershipChange, NodeId, Raft, SendState, Term};
 
 use crate::Standing;
-use crate::core::cluster::message::{Control, Fitness, Poll};
+use crate::core::cluster::message::{self, Control, Fitness, Poll};
 use crate::core::cluster::steps::{Step, Survey, next_step};
 use crate::core::context::Context;
+use crate::core::maintenance::disk_space;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
 use crate::sorted::{SortedMap, SortedSet};
@@ -130,7 +131,7 @@ impl Moves {
     /// Looks after the members of one group, once per tick.
     pub(in crate::core) fn tick(&mut self, id: GroupId, ctx: &mut Context) {
         let group = &ctx.groups[id];
-        if !group.leads() || !ctx.must_change_members(group) {
+        if !group.leads() || !must_change_members(ctx, group) {
             self.open.remove(&id);
             return;
         }
@@ -157,12 +158,13 @@ impl Moves {
         let mut desired: Vec<_> = ctx.config.map.replicas(id).collect();
         // These would hand a leadership straight back.
         desired.sort_by_key(|&node| {
-            group.checks.has_diverged(node) || ctx.is_short_of_space(ctx.peer_core(node))
+            group.checks.has_diverged(node)
+                || disk_space::is_short_of_space(ctx, ctx.peer_core(node))
         });
         let membership = raft.membership();
         let step = next_step(membership, &desired, raft.node(), &survey).or_else(|| {
             let (voters, learners) = (membership.voters.clone(), membership.learners.clone());
-            ctx.must_confirm(group).then_some(Step::Change(MembershipChange { voters, learners }))
+            must_confirm(ctx, group).then_some(Step::Change(MembershipChange { voters, learners }))
         });
         if wants_check {
             ctx.groups[id].checks.due = Some(now);
@@ -222,7 +224,7 @@ impl Moves {
             term: group.raft.term().get(),
             voters: members(&|node| membership.is_voter(node)),
             learners: members(&|node| !membership.is_voter(node)),
-            is_moving: !ctx.has_desired_members(group) || !group.raft.is_membership_settled(),
+            is_moving: !has_desired_members(ctx, group) || !group.raft.is_membership_settled(),
             diverged: members(&|node| group.checks.has_diverged(node)),
             is_undecided: group.checks.standing() == Standing::Undecided,
             memory_bytes: totals.memory as u64,
@@ -242,45 +244,43 @@ fn poll(ctx: &mut Context, id: GroupId, desired: &[NodeId]) {
     let mut nodes = group.members();
     nodes.extend(desired.iter().filter(|&&node| !group.has_member(node)));
     for node in nodes {
-        if ctx.is_linked(ctx.peer_core(node)) {
-            ctx.send_control(ctx.peer_core(node), &Control::Poll(poll));
+        if ctx.peers.is_linked(ctx.peer_core(node)) {
+            message::send_control(ctx, ctx.peer_core(node), &Control::Poll(poll));
         }
     }
 }
 
-impl Context {
-    /// Whether the leader of a group has to append a membership for the configuration of this core.
-    pub(in crate::core) fn must_change_members(&self, group: &Group) -> bool {
-        let number = self.config.map.number();
-        // An outdated configuration would reverse a newer move.
-        let is_current = number >= group.raft.membership().configuration
-            || planted(Bug::OldConfigurationFollowed);
-        number > 0 && is_current && (!self.has_desired_members(group) || self.must_confirm(group))
-    }
+/// Whether the leader of a group has to append a membership for the configuration of this core.
+pub(in crate::core) fn must_change_members(ctx: &Context, group: &Group) -> bool {
+    let number = ctx.config.map.number();
+    // An outdated configuration would reverse a newer move.
+    let is_current =
+        number >= group.raft.membership().configuration || planted(Bug::OldConfigurationFollowed);
+    number > 0 && is_current && (!has_desired_members(ctx, group) || must_confirm(ctx, group))
+}
 
-    pub(in crate::core) fn has_desired_members(&self, group: &Group) -> bool {
-        let (membership, map) = (group.raft.membership(), &self.config.map);
-        membership.learners.is_empty()
-            && !membership.is_joint()
-            && map.replicas(group.id).count() == membership.voters.len()
-            && map.replicas(group.id).all(|node| membership.voters.contains(&node))
-    }
+pub(in crate::core) fn has_desired_members(ctx: &Context, group: &Group) -> bool {
+    let (membership, map) = (group.raft.membership(), &ctx.config.map);
+    membership.learners.is_empty()
+        && !membership.is_joint()
+        && map.replicas(group.id).count() == membership.voters.len()
+        && map.replicas(group.id).all(|node| membership.voters.contains(&node))
+}
 
-    /// Before a node is removed, every group logs the number of the configuration, also one whose
-    /// members stay. Then no leader with an older one can make that node a member again.
-    fn must_confirm(&self, group: &Group) -> bool {
-        let map = &self.config.map;
-        !map.leaving().is_empty() && group.raft.membership().configuration < map.number()
-    }
+/// Before a node is removed, every group logs the number of the configuration, also one whose
+/// members stay. Then no leader with an older one can make that node a member again.
+fn must_confirm(ctx: &Context, group: &Group) -> bool {
+    let map = &ctx.config.map;
+    !map.leaving().is_empty() && group.raft.membership().configuration < map.number()
+}
 
-    /// The groups led here that will never need the leaving nodes again.
-    pub(in crate::core) fn vacated(&self) -> Vec<GroupId> {
-        let is_vacated = |group: &&Group| {
-            group.leads()
-                && group.raft.is_membership_settled()
-                && !self.must_confirm(group)
-                && !self.config.map.leaving().iter().any(|&node| group.has_member(node))
-        };
-        self.groups.iter().filter(is_vacated).map(|group| group.id).collect()
-    }
+/// The groups led here that will never need the leaving nodes again.
+pub(in crate::core) fn vacated(ctx: &Context) -> Vec<GroupId> {
+    let is_vacated = |group: &&Group| {
+        group.leads()
+            && group.raft.is_membership_settled()
+            && !must_confirm(ctx, group)
+            && !ctx.config.map.leaving().iter().any(|&node| group.has_member(node))
+    };
+    ctx.groups.iter().filter(is_vacated).map(|group| group.id).collect()
 }

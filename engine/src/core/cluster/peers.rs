@@ -6,7 +6,11 @@ use coracle_raft::Body;
 
 use crate::api::peer::PeerMessage;
 use crate::core::Core;
+use crate::core::cluster::time;
 use crate::core::context::Context;
+use crate::core::maintenance::disk_space;
+use crate::core::peer_table::Link;
+use crate::core::repair::consistency_check;
 use crate::group::snapshot_resume::Held;
 use crate::{ClusterMap, CoreAddr};
 
@@ -16,15 +20,12 @@ impl Core {
         let ctx = &mut self.ctx;
         let is_command = matches!(message, PeerMessage::Forward(_) | PeerMessage::ForwardIn { .. });
         let is_heard = is_command || ctx.config.map.node(from.node).is_some();
-        let Some(link) = ctx.links.get_mut(&from).filter(|_| is_heard) else {
+        let Some(link) = is_heard.then(|| ctx.peers.note_message(from, ctx.ticks)).flatten() else {
             return match message {
                 PeerMessage::Control(control) => self.control(from, control.bytes()),
                 _ => ctx.counters.ignored_messages += 1,
             };
         };
-        link.up = true;
-        link.heard = ctx.ticks;
-        let link = link.losses;
         match message {
             PeerMessage::Raft { group, message } => {
                 let is_meant = message.from == from.node
@@ -32,7 +33,7 @@ impl Core {
                     && ctx.is_replica(group, from);
                 if !is_meant {
                     ctx.counters.ignored_messages += 1;
-                } else if ctx.has_space_for(&message) {
+                } else if disk_space::has_space_for(ctx, &message) {
                     if let Body::Append { entries, .. } = &message.body {
                         let bytes = entries.iter().map(|entry| entry.payload.len());
                         ctx.tally.unbatched_bytes += bytes.sum::<usize>();
@@ -46,8 +47,10 @@ impl Core {
             }
             PeerMessage::ForwardReply { id, outcome } => self.forward_reply(from, id, outcome),
             PeerMessage::Leads(led) => self.leads(from, &led),
-            PeerMessage::Digests(report) => ctx.on_digest_report(from, report.bytes()),
-            PeerMessage::BucketsHeld(held) => ctx.on_buckets_held(from, held.bytes()),
+            PeerMessage::Digests(report) => {
+                consistency_check::on_digest_report(ctx, from, report.bytes());
+            }
+            PeerMessage::BucketsHeld(held) => on_buckets_held(ctx, from, held.bytes()),
             PeerMessage::ValueWanted(wanted) => self.value_lending.wanted(ctx, from, &wanted),
             PeerMessage::ValueAnswer(answer) => self.value_repairs.answered_by(ctx, from, answer),
             PeerMessage::EntriesWanted(wanted) => {
@@ -56,8 +59,8 @@ impl Core {
             PeerMessage::EntriesAnswer(answer) => {
                 self.entry_repairs.entries_answer(ctx, from, answer);
             }
-            PeerMessage::Space(space) => ctx.space_reported(from, space),
-            PeerMessage::Times(times) => ctx.on_peer_times(from, times.bytes()),
+            PeerMessage::Space(space) => disk_space::space_reported(ctx, from, space),
+            PeerMessage::Times(times) => time::on_peer_times(ctx, from, times.bytes()),
             PeerMessage::Control(control) => self.control(from, control.bytes()),
             PeerMessage::Signals(signals) => self.signals(from, signals.bytes()),
             PeerMessage::Scans { ticks } => {
@@ -69,10 +72,9 @@ impl Core {
     /// The link to a core broke.
     pub(in crate::core) fn peer_lost(&mut self, addr: CoreAddr) {
         let ctx = &mut self.ctx;
-        let Some(link) = ctx.links.get_mut(&addr) else { return };
-        link.up = false;
-        link.pong = None;
-        link.losses = link.losses.wrapping_add(1);
+        if !ctx.peers.note_loss(addr) {
+            return;
+        }
         if addr.core == ctx.config.addr.core {
             ctx.clocks.forget(addr.node);
         }
@@ -80,7 +82,7 @@ impl Core {
         self.entry_repairs.peer_lost(ctx, addr);
         self.forwards_lost(addr);
         if self.ctx.config.map.node(addr.node).is_none() {
-            self.ctx.links.remove(&addr);
+            self.ctx.peers.remove(addr);
         }
     }
 
@@ -98,27 +100,27 @@ impl Core {
         ctx.clocks.count_nodes(&map);
         ctx.config.map = map;
         for addr in gone {
-            let link = self.ctx.links.get(&addr).copied().filter(|link| link.up);
+            let link = self.ctx.peers.link(addr).copied().filter(|link| link.up);
             self.peer_lost(addr);
             // A removed node still gets answers for its last clients, until its link breaks.
-            self.ctx.links.extend(link.map(|link| (addr, link)));
+            if let Some(link) = link {
+                self.ctx.peers.add(addr, link);
+            }
         }
         for addr in cores {
-            self.ctx.links.entry(addr).or_default();
+            self.ctx.peers.add(addr, Link::default());
         }
         self.follow_configuration();
     }
 }
 
-impl Context {
-    /// A follower tells what it holds of a snapshot that it cannot go on with.
-    fn on_buckets_held(&mut self, from: CoreAddr, bytes: &[u8]) {
-        let held = Held::parse(bytes).filter(|held| self.groups.contains(held.group));
-        let Some(Held { group, buckets }) = held else {
-            self.counters.ignored_messages += 1;
-            return;
-        };
-        self.groups[group].snapshot_interrupted(from.node, buckets);
-        self.groups.mark(group);
-    }
+/// A follower tells what it holds of a snapshot that it cannot go on with.
+fn on_buckets_held(ctx: &mut Context, from: CoreAddr, bytes: &[u8]) {
+    let held = Held::parse(bytes).filter(|held| ctx.groups.contains(held.group));
+    let Some(Held { group, buckets }) = held else {
+        ctx.counters.ignored_messages += 1;
+        return;
+    };
+    ctx.groups[group].snapshot_interrupted(from.node, buckets);
+    ctx.groups.mark(group);
 }

@@ -12,9 +12,11 @@ use crate::CoreAddr;
 use crate::FeatureLevel;
 use crate::api::signal::Signal;
 use crate::core::Core;
+use crate::core::cluster::moves;
 use crate::core::context::Context;
 use crate::core::groups::Activity;
 use crate::core::lookahead::Lookahead;
+use crate::core::reads::leases;
 use crate::group::Group;
 
 impl Core {
@@ -30,7 +32,7 @@ impl Core {
         let mut ahead = Lookahead::new(&self.ctx.groups, first);
         for signal in Signal::all(bytes) {
             ahead.advance(&self.ctx.groups, coming.next().flatten());
-            if !self.ctx.take_signal(from, signal)
+            if !take_signal(&mut self.ctx, from, signal)
                 && let Some((group, message)) = signal.to_message(from.node, me.node)
             {
                 self.step(group, message);
@@ -40,153 +42,139 @@ impl Core {
     }
 }
 
-impl Context {
-    /// Signals are used once all nodes know them.
-    pub(in crate::core) fn update_signal_readers(&mut self) {
-        let nodes = self.peer_cores().into_iter().map(|peer| peer.node);
-        let are_known = self.config.map.level() >= FeatureLevel::V1;
-        let readers = nodes.filter(|&node| are_known && self.is_dynamic(node));
-        self.signals.set_readers(&readers.collect::<Vec<_>>());
-    }
-
-    /// Once per heartbeat interval.
-    pub(in crate::core) fn tick_quiescence(&mut self) {
-        let (timeout, interval) = (self.config.election_timeout_ticks, self.config.heartbeat_ticks);
-        let (now, interval) = (self.ticks, u64::from(interval));
-        let patience = (u64::from(timeout) / 2).max(interval);
-        let peer_cores = self.peer_cores();
-        let answers = |to: &&CoreAddr| self.links[*to].pong.is_some_and(|at| now - at <= patience);
-        let answering: Vec<_> = peer_cores.iter().filter(answers).map(|to| to.node).collect();
-        let has_changed = answering != self.answering;
-        self.answering = answering;
-        let mut leads = false;
-        for id in self.groups.ids() {
-            match *self.groups.activity(id) {
-                Activity::Follows { heard, .. } if now - heard + interval >= timeout.into() => {
-                    self.groups.mark(id);
+/// Once per heartbeat interval.
+pub(in crate::core) fn tick_quiescence(ctx: &mut Context) {
+    let (timeout, interval) = (ctx.config.election_timeout_ticks, ctx.config.heartbeat_ticks);
+    let (now, interval) = (ctx.ticks, u64::from(interval));
+    let patience = (u64::from(timeout) / 2).max(interval);
+    let peer_cores = ctx.peer_cores();
+    let has_changed = ctx.peers.update_answering(&peer_cores, now.saturating_sub(patience));
+    let mut leads = false;
+    for id in ctx.groups.ids() {
+        match *ctx.groups.activity(id) {
+            Activity::Follows { heard, .. } if now - heard + interval >= timeout.into() => {
+                ctx.groups.mark(id);
+            }
+            Activity::Leads { .. } if has_changed => ctx.groups.mark(id),
+            // A heartbeat has told the followers what is committed by then.
+            Activity::Awake { since } if now - since > 2 * interval => quiesce_leader(ctx, id),
+            _ => {}
+        }
+        match ctx.groups.activity(id) {
+            Activity::Leads { term, followers } => {
+                leads = true;
+                for &to in followers {
+                    ctx.outgoing.signal(to, Signal::Quiescent(id, *term));
                 }
-                Activity::Leads { .. } if has_changed => self.groups.mark(id),
-                // A heartbeat has told the followers what is committed by then.
-                Activity::Awake { since } if now - since > 2 * interval => self.quiesce_leader(id),
-                _ => {}
             }
-            match self.groups.activity(id) {
-                Activity::Leads { term, followers } => {
-                    leads = true;
-                    for &to in followers {
-                        self.signals.push(to, Signal::Quiescent(id, *term));
-                    }
-                }
-                Activity::Awake { .. } => leads |= self.groups.are_led(id),
-                Activity::Follows { .. } => {}
-            }
-        }
-        for to in peer_cores.iter().filter(|_| leads) {
-            self.signals.push(to.node, Signal::Ping);
+            Activity::Awake { .. } => leads |= ctx.groups.are_led(id),
+            Activity::Follows { .. } => {}
         }
     }
+    for to in peer_cores.iter().filter(|_| leads) {
+        ctx.outgoing.signal(to.node, Signal::Ping);
+    }
+}
 
-    fn quiesce_leader(&mut self, id: GroupId) {
-        let group = &self.groups[id];
-        if self.may_quiesce(group) {
-            let followers = group.raft.progress().map(|(node, _)| node).collect();
-            self.groups.quiesce(id, Activity::Leads { term: group.raft.term(), followers });
-        }
+fn quiesce_leader(ctx: &mut Context, id: GroupId) {
+    let group = &ctx.groups[id];
+    if may_quiesce(ctx, group) {
+        let followers = group.raft.progress().map(|(node, _)| node).collect();
+        ctx.groups.quiesce(id, Activity::Leads { term: group.raft.term(), followers });
     }
+}
 
-    /// Whether a leader has a quorum, and has nothing to send to the followers that answer.
-    fn may_quiesce(&self, group: &Group) -> bool {
-        let raft = &group.raft;
-        let answering = || raft.progress().filter(|(node, _)| self.answering.contains(node));
-        self.config.map.level() >= FeatureLevel::V1
-            && group.shared_time(&self.clocks).is_some()
-            && group.is_idle()
-            && self.has_desired_members(group)
-            && !self.must_change_members(group)
-            && 2 * (answering().count() + 1) > raft.membership().voters.len()
-            && answering().all(|(_, progress)| progress.matched == raft.last_index())
-    }
+/// Whether a leader has a quorum, and has nothing to send to the followers that answer.
+fn may_quiesce(ctx: &Context, group: &Group) -> bool {
+    let raft = &group.raft;
+    let answering = || raft.progress().filter(|(node, _)| ctx.peers.is_answering(*node));
+    ctx.config.map.level() >= FeatureLevel::V1
+        && group.shared_time(&ctx.clocks).is_some()
+        && group.is_idle()
+        && moves::has_desired_members(ctx, group)
+        && !moves::must_change_members(ctx, group)
+        && 2 * (answering().count() + 1) > raft.membership().voters.len()
+        && answering().all(|(_, progress)| progress.matched == raft.last_index())
+}
 
-    /// Returns false if the signal has to go the way of any message of consensus.
-    fn take_signal(&mut self, from: CoreAddr, signal: Signal) -> bool {
-        let answer = match signal {
-            Signal::Heartbeat(id, term, commit, round) => {
-                let is_taken = self.take_heartbeat(id, from.node, term, commit, round);
-                return is_taken && self.signals.push(from.node, Signal::Echo(id, term, round));
-            }
-            Signal::Echo(..) | Signal::Accepted(..) => return false,
-            Signal::Quiescent(id, term) => {
-                (!self.quiesce_follower(id, from.node, term)).then_some(Signal::Wake(id))
-            }
-            Signal::Wake(id) => {
-                self.groups.wake(id);
-                None
-            }
-            Signal::Round(round, epoch) => {
-                self.read_rounds.answer(from.node, (round, epoch), &self.groups, &mut self.signals);
-                None
-            }
-            Signal::Epoch(round, epoch) => {
-                self.read_rounds.on_epoch(from.node, round, epoch);
-                None
-            }
-            Signal::Follows(id, term, epoch) => {
-                self.read_rounds.on_follows(from.node, id, term, epoch);
-                None
-            }
-            Signal::Lease(round, at) => self
-                .promise(from.node)
-                .then(|| Signal::Promise(round, at, self.read_rounds.epoch())),
-            Signal::Promise(round, at, epoch) => {
-                if let Some(now) = self.lease_clock() {
-                    self.read_rounds.on_promise(from.node, (round, at), epoch, now);
-                }
-                None
-            }
-            Signal::Ping => Some(Signal::Pong),
-            Signal::Pong => {
-                self.links.entry(from).and_modify(|link| link.pong = Some(self.ticks));
-                None
-            }
-        };
-        if let Some(answer) = answer {
-            self.signals.push(from.node, answer);
+/// Returns false if the signal has to go the way of any message of consensus.
+fn take_signal(ctx: &mut Context, from: CoreAddr, signal: Signal) -> bool {
+    let answer = match signal {
+        Signal::Heartbeat(id, term, commit, round) => {
+            let is_taken = take_heartbeat(ctx, id, from.node, term, commit, round);
+            return is_taken && ctx.outgoing.signal(from.node, Signal::Echo(id, term, round));
         }
-        true
+        Signal::Echo(..) | Signal::Accepted(..) => return false,
+        Signal::Quiescent(id, term) => {
+            (!quiesce_follower(ctx, id, from.node, term)).then_some(Signal::Wake(id))
+        }
+        Signal::Wake(id) => {
+            ctx.groups.wake(id);
+            None
+        }
+        Signal::Round(round, epoch) => {
+            ctx.read_rounds.answer(from.node, (round, epoch), &ctx.groups, ctx.outgoing.signals());
+            None
+        }
+        Signal::Epoch(round, epoch) => {
+            ctx.read_rounds.on_epoch(from.node, round, epoch);
+            None
+        }
+        Signal::Follows(id, term, epoch) => {
+            ctx.read_rounds.on_follows(from.node, id, term, epoch);
+            None
+        }
+        Signal::Lease(round, at) => leases::promise(ctx, from.node)
+            .then(|| Signal::Promise(round, at, ctx.read_rounds.epoch())),
+        Signal::Promise(round, at, epoch) => {
+            if let Some(now) = ctx.lease_clock() {
+                ctx.read_rounds.on_promise(from.node, (round, at), epoch, now);
+            }
+            None
+        }
+        Signal::Ping => Some(Signal::Pong),
+        Signal::Pong => {
+            ctx.peers.note_pong(from, ctx.ticks);
+            None
+        }
+    };
+    if let Some(answer) = answer {
+        ctx.outgoing.signal(from.node, answer);
     }
+    true
+}
 
-    /// Most heartbeats change nothing, and need no turn of their group.
-    fn take_heartbeat(
-        &mut self,
-        id: GroupId,
-        from: NodeId,
-        term: Term,
-        commit: LogIndex,
-        round: u64,
-    ) -> bool {
-        self.groups.wake(id);
-        let Some(group) = self.groups.get_mut(id) else { return false };
-        let is_news = commit > group.raft.commit();
-        let is_taken = group.raft.take_heartbeat(from, term, commit, round);
-        if is_news {
-            self.groups.mark(id);
-        }
-        is_taken
+/// Most heartbeats change nothing, and need no turn of their group.
+fn take_heartbeat(
+    ctx: &mut Context,
+    id: GroupId,
+    from: NodeId,
+    term: Term,
+    commit: LogIndex,
+    round: u64,
+) -> bool {
+    ctx.groups.wake(id);
+    let Some(group) = ctx.groups.get_mut(id) else { return false };
+    let is_news = commit > group.raft.commit();
+    let is_taken = group.raft.take_heartbeat(from, term, commit, round);
+    if is_news {
+        ctx.groups.mark(id);
     }
+    is_taken
+}
 
-    /// Returns whether the replica here needs nothing else of its leader.
-    fn quiesce_follower(&mut self, id: GroupId, leader: NodeId, term: Term) -> bool {
-        if self.groups.renew_quiescence(id, leader, term) {
-            return true;
-        }
-        if !self.take_heartbeat(id, leader, term, LogIndex::ZERO, 0) {
-            return false;
-        }
-        let group = &self.groups[id];
-        let has_all = group.raft.commit() == group.raft.last_index();
-        if group.is_idle() {
-            self.groups.quiesce(id, Activity::Follows { leader, term, heard: self.ticks });
-        }
-        has_all
+/// Returns whether the replica here needs nothing else of its leader.
+fn quiesce_follower(ctx: &mut Context, id: GroupId, leader: NodeId, term: Term) -> bool {
+    if ctx.groups.renew_quiescence(id, leader, term) {
+        return true;
     }
+    if !take_heartbeat(ctx, id, leader, term, LogIndex::ZERO, 0) {
+        return false;
+    }
+    let group = &ctx.groups[id];
+    let has_all = group.raft.commit() == group.raft.last_index();
+    if group.is_idle() {
+        ctx.groups.quiesce(id, Activity::Follows { leader, term, heard: ctx.ticks });
+    }
+    has_all
 }

@@ -5,7 +5,10 @@ use coracle_raft::{GroupId, LogIndex, Message, NodeId, Raft, Term};
 
 use crate::command::Command;
 use crate::core::Core;
+use crate::core::cluster::controller;
 use crate::core::cluster::message::Control;
+use crate::core::reads::leases;
+use crate::core::values::value_waiters;
 use crate::group::{Group, GroupState};
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task};
@@ -54,7 +57,7 @@ impl Core {
     /// node believe strangers about the cluster's members: a controller with a majority has every
     /// true configuration, and a stranger's may be from before a restore.
     pub fn has_lost_controller(&self) -> bool {
-        self.ctx.has_lost_controller()
+        controller::has_lost_controller(&self.ctx)
     }
 
     /// Whether shards are being copied to this core.
@@ -81,7 +84,7 @@ impl Core {
             self.create_replica(id, raft);
         }
         self.ctx.groups.wake(id);
-        self.ctx.guard_leases(id, &message);
+        leases::guard_leases(&mut self.ctx, id, &message);
         let raft = &mut self.ctx.groups[id].raft;
         raft.step(message);
         match raft.removed_in() {
@@ -94,11 +97,12 @@ impl Core {
         let ctx = &mut self.ctx;
         match Control::parse(bytes) {
             Some(Control::Configuration(json))
-                if ctx.config.map.node(from.node).is_some() || ctx.has_lost_controller() =>
+                if ctx.config.map.node(from.node).is_some()
+                    || controller::has_lost_controller(ctx) =>
             {
                 self.controller.learn(ctx, &json);
             }
-            _ if !ctx.links.contains_key(&from) => ctx.counters.ignored_messages += 1,
+            _ if ctx.peers.link(from).is_none() => ctx.counters.ignored_messages += 1,
             Some(Control::Status { number, is_unborn }) => {
                 self.controller.on_status(ctx, from, number, is_unborn);
             }
@@ -136,7 +140,7 @@ impl Core {
         }
         let group = &ctx.groups[id];
         let is_in_doubt = group.raft.leader().is_none() || (!group.votes() && !ctx.is_desired(id));
-        let leader = ctx.hints[id.get() as usize].last;
+        let leader = ctx.peers.hint(id).last;
         if let Some(leader) = leader.filter(|&leader| is_in_doubt && ctx.is_dynamic(leader)) {
             ctx.groups[id].raft.ask_membership(leader);
         }
@@ -162,7 +166,7 @@ impl Core {
 
     fn create_replica(&mut self, id: GroupId, raft: Raft) {
         let ctx = &mut self.ctx;
-        let hasher = ctx.links.hasher().clone();
+        let hasher = ctx.peers.hasher().clone();
         let is_void = !raft.remembers() && raft.term() == Term::default();
         let state = GroupState { is_void, ..GroupState::empty(id, &ctx.config.map, &hasher) };
         ctx.groups.insert(Group::new(id, ctx.config.addr.core, raft, state, hasher));
@@ -177,10 +181,9 @@ impl Core {
         let mut waiters = self.value_repairs.forget(id);
         waiters.extend(ctx.reads.forget(id));
         self.value_lending.forget(&waiters);
-        ctx.read_elsewhere(id, &waiters);
+        value_waiters::read_elsewhere(ctx, id, &waiters);
         ctx.state.forget(id);
-        ctx.loads.retain(|load| load.group != id);
-        ctx.released.retain(|&(group, _)| group != id);
+        ctx.outgoing.forget(id);
         self.writing.iter_mut().for_each(|(_, groups)| groups.retain(|&group| group != id));
         self.gc.groups_changed();
         ctx.read_rounds.next_epoch();

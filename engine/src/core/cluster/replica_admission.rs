@@ -4,7 +4,7 @@ use coracle_control::Obstacle;
 use coracle_raft::{GroupId, NodeId};
 
 use crate::DiskSpace;
-use crate::core::cluster::message::{Control, Fitness, Poll};
+use crate::core::cluster::message::{self, Control, Fitness, Poll};
 use crate::core::context::Context;
 use crate::sorted::SortedMap;
 
@@ -54,7 +54,7 @@ impl ReplicaAdmission {
             self.reserved.insert(group, Reservation { memory_bytes, until });
         }
         let fitness = Fitness { group, membership, can_vote, obstacle };
-        ctx.send_control(ctx.peer_core(leader), &Control::Fitness(fitness));
+        message::send_control(ctx, ctx.peer_core(leader), &Control::Fitness(fitness));
     }
 
     pub(in crate::core) fn is_busy(&self, now: u64) -> bool {

@@ -3,7 +3,8 @@
 use coracle_raft::{Drain, GroupId, Payload, Term};
 
 use crate::api::peer::PeerMessage;
-use crate::core::context::{Context, Link};
+use crate::core::context::Context;
+use crate::core::peer_table::Link;
 use crate::group::Group;
 use crate::store::LOG_TIME;
 use crate::{CoreAddr, DiskSpace, WallMillis};
@@ -53,88 +54,86 @@ impl Times {
     }
 }
 
-impl Context {
-    /// Looks after log time, once per tick.
-    pub(in crate::core) fn tick_times(&mut self, groups: &[GroupId]) {
-        let may_write = self.space < DiskSpace::Out;
-        for &id in groups {
-            let is_measured = self.groups[id].tick_time(&self.clocks, may_write);
-            self.counters.outages_measured += u64::from(is_measured);
-            if may_write && self.groups.are_led(id) {
-                self.ready_time(id);
-                if self.groups[id].raft.needs_drain(Drain::All) {
-                    self.groups.mark(id);
-                }
+/// Looks after log time, once per tick.
+pub(in crate::core) fn tick_times(ctx: &mut Context, groups: &[GroupId]) {
+    let may_write = ctx.space < DiskSpace::Out;
+    for &id in groups {
+        let is_measured = ctx.groups[id].tick_time(&ctx.clocks, may_write);
+        ctx.counters.outages_measured += u64::from(is_measured);
+        if may_write && ctx.groups.are_led(id) {
+            ready_time(ctx, id);
+            if ctx.groups[id].raft.needs_drain(Drain::All) {
+                ctx.groups.mark(id);
             }
         }
-        if self.ticks.is_multiple_of(u64::from(self.config.leads_interval_ticks)) {
-            self.tell_times(None);
-        }
     }
-
-    /// Has log time ready for a write in a group led here. The others are told at the same time, so
-    /// that a replica that has an entry with it knows how it goes on.
-    pub(in crate::core) fn ready_time(&mut self, id: GroupId) {
-        // Ahead of each write, so that the first time to live is one of log time already.
-        if self.groups[id].may_start_time() && self.all_read_log_time(id) {
-            self.groups[id].start_time(&self.clocks);
-        }
-        if self.groups[id].has_time_to_tell() {
-            self.tell_times(None);
-        }
+    if ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks)) {
+        tell_times(ctx, None);
     }
+}
 
-    /// Whether all members of a group understand log time.
-    fn all_read_log_time(&self, id: GroupId) -> bool {
-        // Then all nodes do, also those that have had no link since the start.
-        if self.config.map.level() >= crate::FeatureLevel::V1 {
-            return true;
-        }
-        let me = self.config.addr.node;
-        self.groups[id].members().into_iter().all(|node| {
-            let link = self.links.get(&self.peer_core(node));
-            node == me || link.is_some_and(|link| link.version >= LOG_TIME_VERSION)
-        })
+/// Has log time ready for a write in a group led here. The others are told at the same time, so
+/// that a replica that has an entry with it knows how it goes on.
+pub(in crate::core) fn ready_time(ctx: &mut Context, id: GroupId) {
+    // Ahead of each write, so that the first time to live is one of log time already.
+    if ctx.groups[id].may_start_time() && all_read_log_time(ctx, id) {
+        ctx.groups[id].start_time(&ctx.clocks);
     }
-
-    /// Tells the cores with the same groups what time it is, or only one of them.
-    pub(in crate::core) fn tell_times(&mut self, only: Option<CoreAddr>) {
-        let me = self.config.addr;
-        let hears = |(to, link): (&CoreAddr, &Link)| {
-            let is_meant = only.is_none_or(|only| only == *to);
-            let shares = to.core == me.core && to.node != me.node;
-            (is_meant && shares && link.version >= LOG_TIME_VERSION).then_some(*to)
-        };
-        let hearers: Vec<_> = self.links.iter().filter_map(hears).collect();
-        // Before the first tick this node's own clock is not known.
-        if hearers.is_empty() || !self.clocks.knows(me.node) {
-            return;
-        }
-        if only.is_none() {
-            self.groups.iter_mut().for_each(|group| group.note_time_sent());
-        }
-        let known = |group: &Group| {
-            let (term, log) = group.known_time(&self.clocks)?;
-            Some((group.id, term, log))
-        };
-        let groups = self.groups.iter().filter_map(known).collect();
-        let times = Times { wall: WallMillis(self.clocks.own()), groups }.encode();
-        self.sends.extend(hearers.into_iter().map(|to| (to, PeerMessage::Times(times.clone()))));
+    if ctx.groups[id].has_time_to_tell() {
+        tell_times(ctx, None);
     }
+}
 
-    /// Another core has told what time it is there.
-    pub(super) fn on_peer_times(&mut self, from: CoreAddr, bytes: &[u8]) {
-        let shares = from.core == self.config.addr.core && from.node != self.config.addr.node;
-        let Some(times) = Times::parse(bytes).filter(|_| shares) else {
-            self.counters.ignored_messages += 1;
-            return;
-        };
-        self.clocks.read(from.node, times.wall);
-        for (group, term, log) in times.groups {
-            match self.groups.get_mut(group) {
-                Some(group) => group.on_peer_time(term, log, &self.clocks),
-                None => self.counters.ignored_messages += 1,
-            }
+/// Whether all members of a group understand log time.
+fn all_read_log_time(ctx: &Context, id: GroupId) -> bool {
+    // Then all nodes do, also those that have had no link since the start.
+    if ctx.config.map.level() >= crate::FeatureLevel::V1 {
+        return true;
+    }
+    let me = ctx.config.addr.node;
+    ctx.groups[id]
+        .members()
+        .into_iter()
+        .all(|node| node == me || ctx.peers.version(ctx.peer_core(node)) >= LOG_TIME_VERSION)
+}
+
+/// Tells the cores with the same groups what time it is, or only one of them.
+pub(in crate::core) fn tell_times(ctx: &mut Context, only: Option<CoreAddr>) {
+    let me = ctx.config.addr;
+    let hears = |(to, link): (&CoreAddr, &Link)| {
+        let is_meant = only.is_none_or(|only| only == *to);
+        let shares = to.core == me.core && to.node != me.node;
+        (is_meant && shares && link.version >= LOG_TIME_VERSION).then_some(*to)
+    };
+    let hearers: Vec<_> = ctx.peers.links().filter_map(hears).collect();
+    // Before the first tick this node's own clock is not known.
+    if hearers.is_empty() || !ctx.clocks.knows(me.node) {
+        return;
+    }
+    if only.is_none() {
+        ctx.groups.iter_mut().for_each(|group| group.note_time_sent());
+    }
+    let known = |group: &Group| {
+        let (term, log) = group.known_time(&ctx.clocks)?;
+        Some((group.id, term, log))
+    };
+    let groups = ctx.groups.iter().filter_map(known).collect();
+    let times = Times { wall: WallMillis(ctx.clocks.own()), groups }.encode();
+    ctx.outgoing.broadcast(hearers, &PeerMessage::Times(times));
+}
+
+/// Another core has told what time it is there.
+pub(super) fn on_peer_times(ctx: &mut Context, from: CoreAddr, bytes: &[u8]) {
+    let shares = from.core == ctx.config.addr.core && from.node != ctx.config.addr.node;
+    let Some(times) = Times::parse(bytes).filter(|_| shares) else {
+        ctx.counters.ignored_messages += 1;
+        return;
+    };
+    ctx.clocks.read(from.node, times.wall);
+    for (group, term, log) in times.groups {
+        match ctx.groups.get_mut(group) {
+            Some(group) => group.on_peer_time(term, log, &ctx.clocks),
+            None => ctx.counters.ignored_messages += 1,
         }
     }
 }

@@ -22,6 +22,7 @@ use self::decision_delivery::DecisionDelivery;
 use self::plan::Plan;
 use self::transaction::{Transaction, Work};
 use crate::core::Core;
+use crate::core::requests::admission;
 use crate::request::{Task, cross_slot, overloaded};
 use crate::{CoreAddr, FeatureLevel, Job, JobDone, Outcome, ReadMode, Reply, Via};
 
@@ -83,7 +84,7 @@ impl Core {
             return Some(cross_slot());
         }
         // A new cluster is about to have its configuration, and the command waits for that.
-        if ctx.config.map.level() < FeatureLevel::V1 && ctx.has_node_below(FeatureLevel::V1) {
+        if ctx.config.map.level() < FeatureLevel::V1 && ctx.peers.has_node_below(FeatureLevel::V1) {
             return Some(if command.needs_coordinator() {
                 transaction::not_upgraded()
             } else {
@@ -101,7 +102,7 @@ impl Core {
                  transaction without KV.ONCE",
             ));
         }
-        ctx.session_refusal(command)
+        admission::session_refusal(ctx, command)
     }
 
     /// Where a cluster client is sent with a command on one bucket.

@@ -11,6 +11,7 @@ use coracle_raft::{BatchSeq, GroupId, LogIndex, LogPosition};
 
 use crate::CheckpointWork;
 use crate::core::context::Context;
+use crate::core::maintenance::log_release;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
 use crate::snapshot::section::{About, SectionDraft};
@@ -114,7 +115,7 @@ impl Checkpoints {
     fn begin_cycle(&mut self, ctx: &mut Context) -> Cycle {
         self.newest += 1;
         let number = self.newest;
-        let values_from = ctx.oldest_needed();
+        let values_from = log_release::oldest_needed(ctx);
         self.work.push(CheckpointWork::Begin { number });
         let (taken, stage) = (Vec::new(), Stage::Sections);
         let next = ctx.groups.ids().first().map(|&id| (id, 0));
@@ -222,8 +223,8 @@ impl Checkpoints {
         }
         for id in ctx.groups.ids() {
             ctx.groups[id].renew_state(&mut ctx.state, ctx.newest_segment);
-            ctx.release_state(id);
-            ctx.compact(id);
+            log_release::release_state(ctx, id);
+            log_release::compact(ctx, id);
         }
         self.release_values(ctx);
     }
@@ -237,7 +238,7 @@ impl Checkpoints {
         let kept = self.kept.iter().copied();
         let find = || ctx.groups.iter().filter_map(Group::oldest_sent).min();
         let sent = ctx.memos.oldest_sent.get(&ctx.groups, find);
-        let now = ctx.oldest_needed();
+        let now = log_release::oldest_needed(ctx);
         let mut from = kept.chain(sent).fold(now, u64::min);
         if planted(Bug::ValuesReleasedEarly) {
             from = now;

@@ -8,6 +8,7 @@ use coracle_raft::{Body, EntryKind, GroupId, Message, SendState, TransferError};
 
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
+use crate::core::maintenance::log_release;
 use crate::{CoreAddr, DiskSpace};
 
 /// Ticks between two looks at leaderships that another disk could serve better.
@@ -60,138 +61,133 @@ impl SpaceGauge {
     }
 }
 
-impl Context {
-    /// The driver has measured another level.
-    pub(in crate::core) fn space_changed(&mut self, space: DiskSpace) {
-        let gets_worse = space > self.space;
-        self.space = space;
-        if gets_worse {
-            // What is kept for slow followers goes now, not after the next checkpoint.
-            self.groups.ids().into_iter().for_each(|id| self.compact(id));
+/// The driver has measured another level.
+pub(in crate::core) fn space_changed(ctx: &mut Context, space: DiskSpace) {
+    let gets_worse = space > ctx.space;
+    ctx.space = space;
+    if gets_worse {
+        // What is kept for slow followers goes now, not after the next checkpoint.
+        ctx.groups.ids().into_iter().for_each(|id| log_release::compact(ctx, id));
+    }
+    report_space(ctx);
+}
+
+/// Tells the cores with the same groups how full this core's disk is, as long as it matters.
+pub(in crate::core) fn tick_space(ctx: &mut Context) {
+    let reports = ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks));
+    if reports && ctx.space != DiskSpace::Ample {
+        report_space(ctx);
+    }
+}
+
+fn report_space(ctx: &mut Context) {
+    let (here, space) = (ctx.config.addr, ctx.space);
+    let others = ctx.config.map.cores().filter(|to| to.core == here.core && to.node != here.node);
+    ctx.outgoing.broadcast(others, &PeerMessage::Space(space));
+}
+
+/// Another core has told how full its disk is.
+pub(in crate::core) fn space_reported(ctx: &mut Context, from: CoreAddr, space: DiskSpace) {
+    let tick = ctx.ticks;
+    ctx.peers.note_space(from, space, tick);
+    if space != DiskSpace::Ample {
+        ctx.short_of_space_at = Some(tick);
+    }
+}
+
+/// Whether a report of this tick still counts.
+fn is_recent(ctx: &Context, tick: u64) -> bool {
+    ctx.ticks - tick <= REPORTS_MISSED_MAX * u64::from(ctx.config.leads_interval_ticks)
+}
+
+/// How full the disk of another core is, as far as is known.
+fn space_of(ctx: &Context, addr: CoreAddr) -> DiskSpace {
+    match ctx.peers.link(addr).map(|link| link.space) {
+        Some((space, tick)) if is_recent(ctx, tick) => space,
+        _ => DiskSpace::Ample,
+    }
+}
+
+/// Whether a majority of the group's replicas are at most that full.
+fn majority_has(ctx: &Context, id: GroupId, worst: DiskSpace) -> bool {
+    let (mut replicas, mut with_space) = (0, 0);
+    for &node in &ctx.groups[id].raft.membership().voters {
+        let addr = ctx.peer_core(node);
+        let space = if addr == ctx.config.addr { ctx.space } else { space_of(ctx, addr) };
+        replicas += 1;
+        with_space += usize::from(space <= worst);
+    }
+    2 * with_space > replicas
+}
+
+/// Whether the disks have room for a write.
+pub(in crate::core) fn has_disk_for(ctx: &Context, id: GroupId, adds_data: bool) -> bool {
+    let others_have = ctx.short_of_space_at.is_none_or(|tick| !is_recent(ctx, tick));
+    if others_have && ctx.space == DiskSpace::Ample {
+        return true;
+    }
+    let (here, majority) = match adds_data {
+        true => (DiskSpace::Ample, DiskSpace::Ample),
+        false if id == ctx.config.map.controller() => (DiskSpace::Scarce, DiskSpace::Scarce),
+        false => (DiskSpace::Low, DiskSpace::Scarce),
+    };
+    ctx.space <= here && majority_has(ctx, id, majority)
+}
+
+/// Whether a message of a leader may go to the log: on a disk with space for elections only,
+/// nothing is taken but what needs no space.
+pub(in crate::core) fn has_space_for(ctx: &mut Context, message: &Message) -> bool {
+    let grows = match &message.body {
+        Body::Append { entries, .. } => {
+            entries.iter().any(|entry| entry.kind == EntryKind::Command)
         }
-        self.report_space();
-    }
+        Body::Snapshot { .. } => true,
+        _ => false,
+    };
+    let fits = !grows || ctx.space < DiskSpace::Out;
+    ctx.counters.dropped_disk += u64::from(!fits);
+    fits
+}
 
-    /// Tells the cores with the same groups how full this core's disk is, as long as it matters.
-    pub(in crate::core) fn tick_space(&mut self) {
-        let reports = self.ticks.is_multiple_of(u64::from(self.config.leads_interval_ticks));
-        if reports && self.space != DiskSpace::Ample {
-            self.report_space();
+/// Looks now and then for leaderships that could not be handed over at once.
+pub(in crate::core) fn tick_shedding(ctx: &mut Context, id: GroupId) {
+    if ctx.ticks.is_multiple_of(SHED_TICKS) {
+        shed_for_space(ctx, id);
+    }
+}
+
+/// Hands a leadership that cannot take writes for want of space to a follower that can.
+/// Returns whether one takes over: then writes can wait for it.
+pub(in crate::core) fn shed_for_space(ctx: &mut Context, id: GroupId) -> bool {
+    if ctx.space == DiskSpace::Ample
+        || !ctx.groups[id].leads()
+        || !majority_has(ctx, id, DiskSpace::Ample)
+    {
+        return false;
+    }
+    let raft = &ctx.groups[id].raft;
+    let followers = ctx.groups[id].successors().filter(|&(node, progress)| {
+        progress.state == SendState::Replicate
+            && raft.commit().since(progress.matched) <= BEHIND_ENTRIES_MAX
+            && ctx.peers.is_linked(ctx.peer_core(node))
+            && space_of(ctx, ctx.peer_core(node)) == DiskSpace::Ample
+    });
+    let Some((to, _)) = followers.max_by_key(|(_, progress)| progress.matched) else {
+        return false;
+    };
+    match ctx.groups[id].raft.transfer_leadership(to) {
+        Ok(()) => {
+            ctx.counters.leaderships_shed += 1;
+            ctx.groups.mark(id);
+            true
         }
+        Err(error) => matches!(error, TransferError::InProgress { .. }),
     }
+}
 
-    fn report_space(&mut self) {
-        let (here, space) = (self.config.addr, self.space);
-        let others =
-            self.config.map.cores().filter(|to| to.core == here.core && to.node != here.node);
-        self.sends.extend(others.map(|to| (to, PeerMessage::Space(space))));
-    }
-
-    /// Another core has told how full its disk is.
-    pub(in crate::core) fn space_reported(&mut self, from: CoreAddr, space: DiskSpace) {
-        let tick = self.ticks;
-        if let Some(link) = self.links.get_mut(&from) {
-            link.space = (space, tick);
-        }
-        if space != DiskSpace::Ample {
-            self.short_of_space_at = Some(tick);
-        }
-    }
-
-    /// Whether a report of this tick still counts.
-    fn is_recent(&self, tick: u64) -> bool {
-        self.ticks - tick <= REPORTS_MISSED_MAX * u64::from(self.config.leads_interval_ticks)
-    }
-
-    /// How full the disk of another core is, as far as is known.
-    fn space_of(&self, addr: CoreAddr) -> DiskSpace {
-        match self.links.get(&addr).map(|link| link.space) {
-            Some((space, tick)) if self.is_recent(tick) => space,
-            _ => DiskSpace::Ample,
-        }
-    }
-
-    /// Whether a majority of the group's replicas are at most that full.
-    fn majority_has(&self, id: GroupId, worst: DiskSpace) -> bool {
-        let (mut replicas, mut with_space) = (0, 0);
-        for &node in &self.groups[id].raft.membership().voters {
-            let addr = self.peer_core(node);
-            let space = if addr == self.config.addr { self.space } else { self.space_of(addr) };
-            replicas += 1;
-            with_space += usize::from(space <= worst);
-        }
-        2 * with_space > replicas
-    }
-
-    /// Whether the disks have room for a write.
-    pub(in crate::core) fn has_disk_for(&self, id: GroupId, adds_data: bool) -> bool {
-        let others_have = self.short_of_space_at.is_none_or(|tick| !self.is_recent(tick));
-        if others_have && self.space == DiskSpace::Ample {
-            return true;
-        }
-        let (here, majority) = match adds_data {
-            true => (DiskSpace::Ample, DiskSpace::Ample),
-            false if id == self.config.map.controller() => (DiskSpace::Scarce, DiskSpace::Scarce),
-            false => (DiskSpace::Low, DiskSpace::Scarce),
-        };
-        self.space <= here && self.majority_has(id, majority)
-    }
-
-    /// Whether a message of a leader may go to the log: on a disk with space for elections only,
-    /// nothing is taken but what needs no space.
-    pub(in crate::core) fn has_space_for(&mut self, message: &Message) -> bool {
-        let grows = match &message.body {
-            Body::Append { entries, .. } => {
-                entries.iter().any(|entry| entry.kind == EntryKind::Command)
-            }
-            Body::Snapshot { .. } => true,
-            _ => false,
-        };
-        let fits = !grows || self.space < DiskSpace::Out;
-        self.counters.dropped_disk += u64::from(!fits);
-        fits
-    }
-
-    /// Looks now and then for leaderships that could not be handed over at once.
-    pub(in crate::core) fn tick_shedding(&mut self, id: GroupId) {
-        if self.ticks.is_multiple_of(SHED_TICKS) {
-            self.shed_for_space(id);
-        }
-    }
-
-    /// Hands a leadership that cannot take writes for want of space to a follower that can.
-    /// Returns whether one takes over: then writes can wait for it.
-    pub(in crate::core) fn shed_for_space(&mut self, id: GroupId) -> bool {
-        if self.space == DiskSpace::Ample
-            || !self.groups[id].leads()
-            || !self.majority_has(id, DiskSpace::Ample)
-        {
-            return false;
-        }
-        let raft = &self.groups[id].raft;
-        let followers = self.groups[id].successors().filter(|&(node, progress)| {
-            progress.state == SendState::Replicate
-                && raft.commit().since(progress.matched) <= BEHIND_ENTRIES_MAX
-                && self.is_linked(self.peer_core(node))
-                && self.space_of(self.peer_core(node)) == DiskSpace::Ample
-        });
-        let Some((to, _)) = followers.max_by_key(|(_, progress)| progress.matched) else {
-            return false;
-        };
-        match self.groups[id].raft.transfer_leadership(to) {
-            Ok(()) => {
-                self.counters.leaderships_shed += 1;
-                self.groups.mark(id);
-                true
-            }
-            Err(error) => matches!(error, TransferError::InProgress { .. }),
-        }
-    }
-
-    /// Whether the disk of `addr` is filling up, as far as is known.
-    pub(in crate::core) fn is_short_of_space(&self, addr: CoreAddr) -> bool {
-        self.space_of(addr) != DiskSpace::Ample
-    }
+/// Whether the disk of `addr` is filling up, as far as is known.
+pub(in crate::core) fn is_short_of_space(ctx: &Context, addr: CoreAddr) -> bool {
+    space_of(ctx, addr) != DiskSpace::Ample
 }
 
 #[cfg(test)]

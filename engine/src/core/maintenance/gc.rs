@@ -13,7 +13,9 @@ use coracle_raft::{EntryKind, GroupId, LogLocation, Record};
 use crate::ScanSegment;
 use crate::command::encoding::View;
 use crate::core::context::Context;
+use crate::core::maintenance::log_release;
 use crate::core::repair::value_repair::ValueRepairs;
+use crate::core::values::value_writer;
 use crate::group::turn::Waiter;
 use crate::store::{Bucket, Walk};
 use crate::values::located::Wanted;
@@ -123,7 +125,7 @@ impl Gc {
         if self.scan.is_some() || is_moving || ctx.ticks < self.rests_until {
             return false;
         }
-        let Some(oldest) = ctx.oldest_value().filter(|&oldest| oldest < before) else {
+        let Some(oldest) = log_release::oldest_value(ctx).filter(|&oldest| oldest < before) else {
             return false;
         };
         let search = self.one_by_one.filter(|search| search.segment == oldest);
@@ -218,7 +220,7 @@ fn has_few_values(ctx: &Context, oldest: u64) -> bool {
         }
     }
     // As many as there would be of the mean length.
-    let values = bytes * ctx.groups.totals().keys as u64 / ctx.live_bytes().max(1) + 1;
+    let values = bytes * ctx.groups.totals().keys as u64 / log_release::live_bytes(ctx).max(1) + 1;
     values * BYTES_PER_VALUE + keys * BYTES_PER_KEY < ctx.config.segment_bytes
 }
 
@@ -233,14 +235,14 @@ fn move_record(ctx: &mut Context, at: LogLocation, record: &Record) {
             let payload = &entry.payload;
             let Some(view) = View::parse(payload.bytes()) else { return };
             for key in view.keys() {
-                ctx.move_value(group, key, at, |located, key| {
+                value_writer::move_value(ctx, group, key, at, |located, key| {
                     located.slice(key, payload).map(|slice| slice.bytes().to_vec())
                 });
             }
         }
         Record::Value { payload, .. } => {
             let Some(moved) = ValueRecord::parse(payload.bytes()) else { return };
-            ctx.move_value(group, moved.key, at, |located, key| {
+            value_writer::move_value(ctx, group, moved.key, at, |located, key| {
                 located.slice(key, payload).map(|slice| slice.bytes().to_vec())
             });
         }

@@ -4,4 +4,4 @@
 pub(super) mod checkpoint;
 pub(super) mod disk_space;
 pub(super) mod gc;
-mod log_release;
+pub(super) mod log_release;

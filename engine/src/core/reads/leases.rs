@@ -109,77 +109,64 @@ impl Promises {
     }
 }
 
-impl Context {
-    /// The time by which leases are counted, if they are on. The driver has read it after all that
-    /// the core has been given arrived, and before all that it hands out next leaves.
-    pub(in crate::core) fn lease_clock(&self) -> Option<u64> {
-        let by_ticks = planted(Bug::LeaseByTicks);
-        self.config
-            .has_leases
-            .then(|| if by_ticks { 50 * self.ticks } else { self.clocks.boot_ms() })
-    }
+/// Once per tick.
+pub(in crate::core) fn tick_leases(ctx: &mut Context) {
+    let Some(now) = ctx.lease_clock() else { return };
+    ctx.read_rounds.renew_leases(now);
+    let wait = if planted(Bug::PromiseForgotten) { 0 } else { PROMISE_MS };
+    ctx.promises.inherited.get_or_insert(ctx.clocks.boot_ms() + wait);
+}
 
-    /// Once per tick.
-    pub(in crate::core) fn tick_leases(&mut self) {
-        let Some(now) = self.lease_clock() else { return };
-        self.read_rounds.renew_leases(now);
-        let wait = if planted(Bug::PromiseForgotten) { 0 } else { PROMISE_MS };
-        self.promises.inherited.get_or_insert(self.clocks.boot_ms() + wait);
+/// Promises `leader` to elect nobody in the groups that it leads. Returns false if it cannot.
+pub(in crate::core) fn promise(ctx: &mut Context, leader: NodeId) -> bool {
+    if !ctx.config.has_leases || !may_promise(ctx, leader) {
+        return false;
     }
+    let (now, promises) = (ctx.clocks.boot_ms(), &mut ctx.promises.by_leader);
+    promises.retain(|_, until| now < *until);
+    promises.insert(leader, now + PROMISE_MS);
+    true
+}
 
-    /// Promises `leader` to elect nobody in the groups that it leads. Returns false if it cannot.
-    pub(in crate::core) fn promise(&mut self, leader: NodeId) -> bool {
-        if !self.config.has_leases || !self.may_promise(leader) {
-            return false;
+/// A promise covers what the epoch stands for, so no replica may have left that behind, perhaps
+/// with a vote. And a node that has stopped leading one group must not keep that group from
+/// electing another by renewing the leases of the rest.
+fn may_promise(ctx: &Context, leader: NodeId) -> bool {
+    let (timeout, interval) = (ctx.config.election_timeout_ticks, ctx.config.heartbeat_ticks);
+    let patience = u64::from(((timeout - 1) / 2).max(interval));
+    let is_overdue = |followed: Option<NodeId>, silent_ticks: u64| {
+        followed == Some(leader) && silent_ticks > patience && !planted(Bug::PromisedForever)
+    };
+    ctx.groups.ids().into_iter().all(|id| match *ctx.groups.activity(id) {
+        Activity::Leads { .. } => true,
+        Activity::Follows { leader, heard, .. } => !is_overdue(Some(leader), ctx.ticks - heard),
+        Activity::Awake { .. } => {
+            let group = &ctx.groups[id];
+            (!group.has_leadership_changed() || planted(Bug::PromisedAfterVote))
+                && !is_overdue(group.raft.leader(), group.raft.silent_ticks())
         }
-        let (now, promises) = (self.clocks.boot_ms(), &mut self.promises.by_leader);
-        promises.retain(|_, until| now < *until);
-        promises.insert(leader, now + PROMISE_MS);
-        true
-    }
+    })
+}
 
-    /// A promise covers what the epoch stands for, so no replica may have left that behind, perhaps
-    /// with a vote. And a node that has stopped leading one group must not keep that group from
-    /// electing another by renewing the leases of the rest.
-    fn may_promise(&self, leader: NodeId) -> bool {
-        let (timeout, interval) = (self.config.election_timeout_ticks, self.config.heartbeat_ticks);
-        let patience = u64::from(((timeout - 1) / 2).max(interval));
-        let is_overdue = |followed: Option<NodeId>, silent_ticks: u64| {
-            followed == Some(leader) && silent_ticks > patience && !planted(Bug::PromisedForever)
-        };
-        self.groups.ids().into_iter().all(|id| match *self.groups.activity(id) {
-            Activity::Leads { .. } => true,
-            Activity::Follows { leader, heard, .. } => {
-                !is_overdue(Some(leader), self.ticks - heard)
-            }
-            Activity::Awake { .. } => {
-                let group = &self.groups[id];
-                (!group.has_leadership_changed() || planted(Bug::PromisedAfterVote))
-                    && !is_overdue(group.raft.leader(), group.raft.silent_ticks())
-            }
-        })
+/// Comes before everything that may let a replica vote or campaign.
+pub(in crate::core) fn keep_promise(ctx: &mut Context, id: GroupId) {
+    if ctx.config.has_leases {
+        let group = &mut ctx.groups[id];
+        let leader = group.seen_leadership().leader;
+        let is_bound = ctx.promises.bind(id, leader, ctx.clocks.boot_ms());
+        group.raft.withhold_vote(is_bound && !planted(Bug::PromiseBroken));
     }
+}
 
-    /// Comes before everything that may let a replica vote or campaign.
-    pub(in crate::core) fn keep_promise(&mut self, id: GroupId) {
-        if self.config.has_leases {
-            let group = &mut self.groups[id];
-            let leader = group.seen_leadership().leader;
-            let is_bound = self.promises.bind(id, leader, self.clocks.boot_ms());
-            group.raft.withhold_vote(is_bound && !planted(Bug::PromiseBroken));
+/// Comes before a replica takes a message.
+pub(in crate::core) fn guard_leases(ctx: &mut Context, id: GroupId, message: &Message) {
+    match message.body {
+        Body::PreVote { .. } | Body::Vote { .. } => keep_promise(ctx, id),
+        Body::Recovery | Body::MembershipQuery { is_lost: true, .. }
+            if !planted(Bug::LeaseOutlivesDisk) =>
+        {
+            ctx.read_rounds.void_lease(message.from);
         }
-    }
-
-    /// Comes before a replica takes a message.
-    pub(in crate::core) fn guard_leases(&mut self, id: GroupId, message: &Message) {
-        match message.body {
-            Body::PreVote { .. } | Body::Vote { .. } => self.keep_promise(id),
-            Body::Recovery | Body::MembershipQuery { is_lost: true, .. }
-                if !planted(Bug::LeaseOutlivesDisk) =>
-            {
-                self.read_rounds.void_lease(message.from);
-            }
-            _ => {}
-        }
+        _ => {}
     }
 }

@@ -18,6 +18,7 @@ use coracle_raft::{
 };
 
 use crate::api::peer::{EntriesAnswer, EntriesWanted, PeerMessage};
+use crate::core::cluster::leadership;
 use crate::core::context::Context;
 use crate::core::repair::replica_query::{Query, ReplicaCursor};
 use crate::planted::{Bug, planted};
@@ -190,7 +191,7 @@ impl EntryRepairs {
         }
         if !self.found.contains_key(&(group, first)) {
             self.found.insert((group, first), 0);
-            ctx.news.push(RepairNews::EntriesLost { group, first, why: why.clone() });
+            ctx.outgoing.report_repair(RepairNews::EntriesLost { group, first, why: why.clone() });
             if self.found.len() > FOUND_MAX {
                 self.found.pop_first();
             }
@@ -253,7 +254,7 @@ impl EntryRepairs {
             let last = last_of(raft, first, raft.last_on_disk_only());
             let first = LogPosition { term, index: first };
             let wanted = EntriesWanted { id: query.id, group, first, last };
-            ctx.sends.push((query.to, PeerMessage::EntriesWanted(wanted)));
+            ctx.outgoing.send(query.to, PeerMessage::EntriesWanted(wanted));
             return;
         }
         if let Some(fetch) = self.open.remove(&key) {
@@ -269,15 +270,15 @@ impl EntryRepairs {
         let sheds = *rounds <= SHED_ROUNDS || rounds.is_multiple_of(SHED_AGAIN_ROUNDS);
         if ctx.groups[group].raft.waits_to_apply(first) {
             if !fetch.ahead.is_empty() {
-                ctx.shed_leadership_to(group, |node| fetch.ahead.contains(&node));
+                leadership::shed_leadership_to(ctx, group, |node| fetch.ahead.contains(&node));
             } else if sheds {
-                ctx.shed_leadership(group);
+                leadership::shed_leadership(ctx, group);
             }
         }
         let raft = &mut ctx.groups[group].raft;
         if fetch.led.is_some_and(|led| raft.drop_unheld(first, led, &fetch.denied)) {
             self.found.remove(&(group, first));
-            ctx.news.push(RepairNews::EntriesDropped { group, first });
+            ctx.outgoing.report_repair(RepairNews::EntriesDropped { group, first });
         } else if fetch.gone {
             raft.lacks(first);
         }
@@ -317,7 +318,7 @@ impl EntryRepairs {
         };
         self.open.remove(&key);
         ctx.counters.entries_fetched += entries.len() as u64;
-        ctx.news.push(RepairNews::EntriesFetched { group, first, last });
+        ctx.outgoing.report_repair(RepairNews::EntriesFetched { group, first, last });
         self.entries_there(ctx, group, first, Ok(entries), true);
         // There is room for another request.
         let next = self.keys(|stage| matches!(stage, Stage::Ready));
@@ -343,7 +344,7 @@ impl EntryRepairs {
         if !is_here {
             let (base, denied_in) = (raft.base().index, raft.denies(first));
             let answer = EntriesAnswer { id, base, denied_in, entries: Vec::new() };
-            return ctx.sends.push((from, PeerMessage::EntriesAnswer(answer)));
+            return ctx.outgoing.send(from, PeerMessage::EntriesAnswer(answer));
         }
         let first = first.index;
         let last = last_of(raft, first, last);
@@ -355,7 +356,7 @@ impl EntryRepairs {
         }
         let last = last_of(raft, first, last.min(raft.last_on_disk_only()));
         self.lending.push(Lending { to: from, id, group, first, last });
-        ctx.loads.push(Load { group, first, last, bytes_max: BYTES_MAX });
+        ctx.outgoing.load(Load { group, first, last, bytes_max: BYTES_MAX });
     }
 
     /// Answers the replicas that want these entries; without any, they cannot be read here.
@@ -391,7 +392,7 @@ impl EntryRepairs {
         ctx.counters.entries_lent += entries.len() as u64;
         let base = ctx.groups[group].raft.base().index;
         let answer = EntriesAnswer { id, base, denied_in: None, entries };
-        ctx.sends.push((to, PeerMessage::EntriesAnswer(answer)));
+        ctx.outgoing.send(to, PeerMessage::EntriesAnswer(answer));
     }
 }
 /// The last entry of a request that begins with `first`: not after `last`, and one that exists.

@@ -49,7 +49,7 @@ impl ReplicaCursor {
     ) -> Option<Query> {
         for to in ctx.peers_of(group).into_iter().skip(self.passed) {
             self.passed += 1;
-            if ctx.is_linked(to) {
+            if ctx.peers.is_linked(to) {
                 *last_id = last_id.wrapping_add(1);
                 return Some(Query { id: *last_id, to, deadline: ctx.ticks + ANSWER_TICKS });
             }

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use coracle_raft::{GroupId, LogLocation};
 
 use crate::core::context::Context;
+use crate::core::maintenance::log_release;
 use crate::group::missing_values::MissingValue;
 use crate::store::Value;
 use crate::values::located::{Located, Wanted};
@@ -38,7 +39,7 @@ impl Unrecoverable {
         }
         if self.since.len() >= KNOWN_MAX {
             // Those that are needed no more make room, and those that have been given up since.
-            let (oldest, now) = (ctx.oldest_value().unwrap_or_default(), ctx.ticks);
+            let (oldest, now) = (log_release::oldest_value(ctx).unwrap_or_default(), ctx.ticks);
             self.since.retain(|location, since| {
                 location.segment() >= oldest && now - *since < 2 * GIVEN_UP_TICKS
             });
@@ -66,46 +67,52 @@ impl Unrecoverable {
     }
 }
 
-impl Context {
-    /// Lets the bucket that waits for an unreadable value go on without its bytes, if the wait can
-    /// end in no other way. Returns whether it did.
-    ///
-    /// Its commands change keys, lengths and sessions as they would with the bytes, so the result
-    /// is the same should a restart find the value readable.
-    pub(super) fn stop_waiting(&mut self, id: GroupId, wanted: &Wanted, is_given_up: bool) -> bool {
-        let (group, location) = (&self.groups[id], wanted.located.location);
-        let Some(bucket) = group.store.index_of_slot(SlotId::of_key(&wanted.key)) else {
-            return false;
-        };
-        let Some((_, needed_at)) = group.blocked().wanted_by(bucket).filter(|it| it.0 == wanted)
-        else {
-            return false;
-        };
-        let key = wanted.key.clone();
-        let known_at = match group.waiting_flush() {
-            Some(flush) => flush,
-            None if is_given_up && group.blocked().must_keep_first(bucket) => {
-                if location != LogLocation::NOWHERE {
-                    self.news.push(RepairNews::GivenUp { group: id, location, key: key.clone() });
-                }
-                needed_at
+/// Lets the bucket that waits for an unreadable value go on without its bytes, if the wait can
+/// end in no other way. Returns whether it did.
+///
+/// Its commands change keys, lengths and sessions as they would with the bytes, so the result
+/// is the same should a restart find the value readable.
+pub(super) fn stop_waiting(
+    ctx: &mut Context,
+    id: GroupId,
+    wanted: &Wanted,
+    is_given_up: bool,
+) -> bool {
+    let (group, location) = (&ctx.groups[id], wanted.located.location);
+    let Some(bucket) = group.store.index_of_slot(SlotId::of_key(&wanted.key)) else {
+        return false;
+    };
+    let Some((_, needed_at)) = group.blocked().wanted_by(bucket).filter(|it| it.0 == wanted) else {
+        return false;
+    };
+    let key = wanted.key.clone();
+    let known_at = match group.waiting_flush() {
+        Some(flush) => flush,
+        None if is_given_up && group.blocked().must_keep_first(bucket) => {
+            if location != LogLocation::NOWHERE {
+                ctx.outgoing.report_repair(RepairNews::GivenUp {
+                    group: id,
+                    location,
+                    key: key.clone(),
+                });
             }
-            None => return false,
-        };
-        let missing = MissingValue { bucket, key, known_at, value: None };
-        self.groups.change(id, |group| group.apply_without_value(missing));
-        self.groups.mark(id);
-        true
-    }
+            needed_at
+        }
+        None => return false,
+    };
+    let missing = MissingValue { bucket, key, known_at, value: None };
+    ctx.groups.change(id, |group| group.apply_without_value(missing));
+    ctx.groups.mark(id);
+    true
+}
 
-    /// Lets the index forget where a value is that cannot be read there.
-    pub(super) fn forget_location(&mut self, group: GroupId, wanted: &Wanted) {
-        let Wanted { key, located } = wanted;
-        let store = &mut self.groups[group].store;
-        let Some(index) = store.index_of_slot(SlotId::of_key(key)) else { return };
-        let nowhere = Located { location: LogLocation::NOWHERE, ..*located };
-        store.change(index, |bucket| bucket.update(key, |item| item.value = Value::Log(nowhere)));
-        let (location, key) = (located.location, key.clone());
-        self.news.push(RepairNews::GivenUp { group, location, key });
-    }
+/// Lets the index forget where a value is that cannot be read there.
+pub(super) fn forget_location(ctx: &mut Context, group: GroupId, wanted: &Wanted) {
+    let Wanted { key, located } = wanted;
+    let store = &mut ctx.groups[group].store;
+    let Some(index) = store.index_of_slot(SlotId::of_key(key)) else { return };
+    let nowhere = Located { location: LogLocation::NOWHERE, ..*located };
+    store.change(index, |bucket| bucket.update(key, |item| item.value = Value::Log(nowhere)));
+    let (location, key) = (located.location, key.clone());
+    ctx.outgoing.report_repair(RepairNews::GivenUp { group, location, key });
 }

@@ -5,6 +5,7 @@ use coracle_raft::{GroupId, LogIndex, Payload};
 use crate::api::peer::{PeerMessage, ValueAnswer, ValueWanted};
 use crate::core::context::Context;
 use crate::core::values::pending_reads::Open;
+use crate::core::values::value_waiters;
 use crate::group::turn::Waiter;
 use crate::store::Value;
 use crate::values::located::Wanted;
@@ -34,10 +35,10 @@ impl ValueLending {
             ctx.counters.ignored_messages += 1;
             return;
         }
-        match ctx.value_of(*group, key.bytes(), *version) {
-            Ok((at, value)) => ctx.answer_value(from, *id, at, value),
+        match value_of(ctx, *group, key.bytes(), *version) {
+            Ok((at, value)) => answer_value(ctx, from, *id, at, value),
             Err(_) if self.open >= LENDING_MAX => {
-                ctx.answer_value(from, *id, LogIndex::ZERO, None);
+                answer_value(ctx, from, *id, LogIndex::ZERO, None);
             }
             Err(wanted) => {
                 self.open += 1;
@@ -61,63 +62,61 @@ impl ValueLending {
     ) {
         self.open -= 1;
         let Wanted { key, located } = &open.wanted;
-        let value = ctx.item_at(open.group, &open.wanted).and_then(|item| {
+        let value = value_waiters::item_at(ctx, open.group, &open.wanted).and_then(|item| {
             let slice = located.slice(key, payload?)?;
             let bucket = ctx.config.map.bucket_of_key(open.group, key);
             Some((item.version, Some(item.to_record(bucket, slice.bytes()))))
         });
         let (at, value) = value.unwrap_or((LogIndex::ZERO, None));
-        ctx.answer_value(to, id, at, value);
+        answer_value(ctx, to, id, at, value);
     }
 }
 
-impl Context {
-    /// What is known of a key whose value is wanted in this version or a later one; `Err` if it
-    /// must be read first.
-    fn value_of(
-        &self,
-        id: GroupId,
-        key: &[u8],
-        version: LogIndex,
-    ) -> Result<(LogIndex, Option<Payload>), Wanted> {
-        const UNKNOWN: (LogIndex, Option<Payload>) = (LogIndex::ZERO, None);
-        let group = &self.groups[id];
-        let is_diverged = group.checks.is_diverged();
-        let index = group.store.index_of_slot(SlotId::of_key(key));
-        let Some(index) = index else { return Ok(UNKNOWN) };
-        let bucket = &group.store.buckets()[index];
-        let Some(item) = bucket.peek(key) else {
-            if is_diverged {
-                return Ok(UNKNOWN);
-            }
-            // A bucket that is blocked has done all before the command that it waits with: it must
-            // tell, as the replica that asks may have what this one waits for.
-            let known = match group.blocked().waits_at(index) {
-                Some((waits_at, _)) => waits_at.prev(),
-                None => group.applied().max(bucket.base.index),
-            };
-            return Ok((known, None));
-        };
-        // A replica that differs from the others gives what proves itself: this very version, from
-        // the disk.
-        let is_proven = item.version == version && item.value.located().is_some();
-        if item.version < version || (is_diverged && !is_proven) {
+/// What is known of a key whose value is wanted in this version or a later one; `Err` if it
+/// must be read first.
+fn value_of(
+    ctx: &Context,
+    id: GroupId,
+    key: &[u8],
+    version: LogIndex,
+) -> Result<(LogIndex, Option<Payload>), Wanted> {
+    const UNKNOWN: (LogIndex, Option<Payload>) = (LogIndex::ZERO, None);
+    let group = &ctx.groups[id];
+    let is_diverged = group.checks.is_diverged();
+    let index = group.store.index_of_slot(SlotId::of_key(key));
+    let Some(index) = index else { return Ok(UNKNOWN) };
+    let bucket = &group.store.buckets()[index];
+    let Some(item) = bucket.peek(key) else {
+        if is_diverged {
             return Ok(UNKNOWN);
         }
-        match &item.value {
-            Value::Memory(bytes) => Ok((item.version, Some(item.to_record(bucket.id, bytes)))),
-            Value::Missing(_) => Ok(UNKNOWN),
-            Value::Log(located) => {
-                let wanted = || Wanted { key: key.into(), located: *located };
-                let payload = self.cache.peek(located.location).ok_or_else(wanted)?;
-                let slice = located.slice(key, payload).ok_or_else(wanted)?;
-                Ok((item.version, Some(item.to_record(bucket.id, slice.bytes()))))
-            }
+        // A bucket that is blocked has done all before the command that it waits with: it must
+        // tell, as the replica that asks may have what this one waits for.
+        let known = match group.blocked().waits_at(index) {
+            Some((waits_at, _)) => waits_at.prev(),
+            None => group.applied().max(bucket.base.index),
+        };
+        return Ok((known, None));
+    };
+    // A replica that differs from the others gives what proves itself: this very version, from
+    // the disk.
+    let is_proven = item.version == version && item.value.located().is_some();
+    if item.version < version || (is_diverged && !is_proven) {
+        return Ok(UNKNOWN);
+    }
+    match &item.value {
+        Value::Memory(bytes) => Ok((item.version, Some(item.to_record(bucket.id, bytes)))),
+        Value::Missing(_) => Ok(UNKNOWN),
+        Value::Log(located) => {
+            let wanted = || Wanted { key: key.into(), located: *located };
+            let payload = ctx.cache.peek(located.location).ok_or_else(wanted)?;
+            let slice = located.slice(key, payload).ok_or_else(wanted)?;
+            Ok((item.version, Some(item.to_record(bucket.id, slice.bytes()))))
         }
     }
+}
 
-    fn answer_value(&mut self, to: CoreAddr, id: u64, at: LogIndex, value: Option<Payload>) {
-        self.counters.values_lent += u64::from(value.is_some());
-        self.sends.push((to, PeerMessage::ValueAnswer(ValueAnswer { id, at, value })));
-    }
+fn answer_value(ctx: &mut Context, to: CoreAddr, id: u64, at: LogIndex, value: Option<Payload>) {
+    ctx.counters.values_lent += u64::from(value.is_some());
+    ctx.outgoing.send(to, PeerMessage::ValueAnswer(ValueAnswer { id, at, value }));
 }

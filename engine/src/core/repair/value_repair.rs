@@ -14,10 +14,12 @@
 use coracle_raft::{GroupId, LogIndex, LogLocation, Payload};
 
 use crate::api::peer::{PeerMessage, ValueAnswer, ValueWanted};
+use crate::core::cluster::leadership;
 use crate::core::context::Context;
 use crate::core::repair::replica_query::{Query, ReplicaCursor};
-use crate::core::repair::unrecoverable::Unrecoverable;
+use crate::core::repair::unrecoverable::{self, Unrecoverable};
 use crate::core::values::pending_reads::Open;
+use crate::core::values::value_waiters;
 use crate::core::values::value_writer::Relocated;
 use crate::group::missing_values::{MISSING_MAX, MissingValue};
 use crate::group::turn::Waiter;
@@ -124,12 +126,12 @@ impl ValueRepairs {
     pub(in crate::core) fn unreadable(&mut self, ctx: &mut Context, open: Open, why: &str) {
         let Open { wanted, group, mut waiters } = open;
         let key = (group, wanted.key.clone());
-        if ctx.item_at(group, &wanted).is_none() {
+        if value_waiters::item_at(ctx, group, &wanted).is_none() {
             if self.open.get(&key).is_some_and(|repair| repair.located == wanted.located) {
                 // It waits for this very read, and nothing else would end it.
                 self.close(ctx, &key, None);
             }
-            return ctx.look_again(group, &wanted, waiters);
+            return value_waiters::look_again(ctx, group, &wanted, waiters);
         }
         if self.open.get(&key).is_some_and(|repair| repair.located != wanted.located) {
             // It was for a value that is gone. Its waiters must not get this one.
@@ -144,8 +146,8 @@ impl ValueRepairs {
                     // The repair goes on, for a replica that comes back with the value.
                     repair.located.location = LogLocation::NOWHERE;
                     let waiters = std::mem::take(&mut repair.waiters);
-                    ctx.forget_location(group, &wanted);
-                    ctx.look_again(group, &wanted, waiters);
+                    unrecoverable::forget_location(ctx, group, &wanted);
+                    value_waiters::look_again(ctx, group, &wanted, waiters);
                 }
             }
             return;
@@ -160,19 +162,24 @@ impl ValueRepairs {
             is_news = self.unrecoverable.note(ctx, location);
             let is_over = self.unrecoverable.is_given_up(ctx.ticks, location);
             if is_over && waiters.contains(&Waiter::Gc) {
-                ctx.forget_location(group, &wanted);
+                unrecoverable::forget_location(ctx, group, &wanted);
             } else {
-                ctx.stop_waiting(group, &wanted, is_over || location == LogLocation::NOWHERE);
+                unrecoverable::stop_waiting(
+                    ctx,
+                    group,
+                    &wanted,
+                    is_over || location == LogLocation::NOWHERE,
+                );
             }
         }
         let is_full = self.open.len() >= OPEN_MAX;
         if is_news && !is_full {
             ctx.counters.values_damaged += 1;
             let why = why.to_owned();
-            ctx.news.push(RepairNews::Damaged { group, location, why });
+            ctx.outgoing.report_repair(RepairNews::Damaged { group, location, why });
         }
         if alone || is_full {
-            return ctx.give_up_value(group, waiters, why);
+            return value_waiters::give_up_value(ctx, group, waiters, why);
         }
         let (located, stage) = (wanted.located, Stage::Ready(ctx.ticks));
         let replicas = ReplicaCursor::default();
@@ -212,7 +219,7 @@ impl ValueRepairs {
         let Some(repair) = self.open.get_mut(&key) else { return };
         let wanted = Wanted { key: key.1.clone(), located: repair.located };
         repair.stage = Stage::Ready(now + 1);
-        let Some(item) = ctx.item_at(key.0, &wanted) else {
+        let Some(item) = value_waiters::item_at(ctx, key.0, &wanted) else {
             return self.close(ctx, &key, None);
         };
         let version = item.version;
@@ -228,7 +235,7 @@ impl ValueRepairs {
             let (group, checksum) = (key.0, crc32c::crc32c(&key.1));
             let key = Payload::new(key.1.to_vec(), checksum);
             let wanted = ValueWanted { id: query.id, group, version, key };
-            ctx.sends.push((query.to, PeerMessage::ValueWanted(wanted)));
+            ctx.outgoing.send(query.to, PeerMessage::ValueWanted(wanted));
             return;
         }
         self.round_failed(ctx, &key, wanted);
@@ -236,7 +243,7 @@ impl ValueRepairs {
 
     /// None of the other replicas could help. Clients and snapshots do not wait any longer.
     fn round_failed(&mut self, ctx: &mut Context, key: &(GroupId, Box<[u8]>), wanted: Wanted) {
-        if ctx.stop_waiting(key.0, &wanted, false) {
+        if unrecoverable::stop_waiting(ctx, key.0, &wanted, false) {
             return self.close(ctx, key, None);
         }
         let Some(repair) = self.open.get_mut(key) else { return };
@@ -249,9 +256,9 @@ impl ValueRepairs {
         let blocked = repair.waiters.iter().any(|waiter| matches!(waiter, Waiter::Bucket(_)));
         ctx.reads.want(key.0, wanted, Waiter::Check);
         if sheds {
-            ctx.give_up_value(key.0, waiters, "no other replica has it now");
+            value_waiters::give_up_value(ctx, key.0, waiters, "no other replica has it now");
             if blocked {
-                ctx.shed_leadership(key.0);
+                leadership::shed_leadership(ctx, key.0);
             }
             return;
         }
@@ -284,7 +291,7 @@ impl ValueRepairs {
             return Vec::new();
         }
         let location = wanted.located.location;
-        ctx.news.push(RepairNews::Repaired { group, location });
+        ctx.outgoing.report_repair(RepairNews::Repaired { group, location });
         self.open.remove(&key).map_or_else(Vec::new, |open| open.waiters)
     }
 
@@ -323,7 +330,7 @@ impl ValueRepairs {
         let group = key.0;
         let Some(repair) = self.open.get(key) else { return false };
         let wanted = Wanted { key: key.1.clone(), located: repair.located };
-        let Some(item) = ctx.item_at(group, &wanted) else {
+        let Some(item) = value_waiters::item_at(ctx, group, &wanted) else {
             self.close(ctx, key, None);
             return true;
         };
@@ -416,18 +423,18 @@ impl ValueRepairs {
     ) {
         let Some(repair) = self.open.remove(key) else { return };
         let (group, location) = (key.0, repair.located.location);
-        ctx.news.push(RepairNews::Repaired { group, location });
+        ctx.outgoing.report_repair(RepairNews::Repaired { group, location });
         let wanted = Wanted { key: key.1.clone(), located: repair.located };
         let Some((new, payload)) = value else {
-            return ctx.look_again(group, &wanted, repair.waiters);
+            return value_waiters::look_again(ctx, group, &wanted, repair.waiters);
         };
         let located = Located { location: new, arg: Located::MOVED, ..repair.located };
         let slice = located.slice(&key.1, &payload);
         for waiter in repair.waiters {
             match waiter {
                 Waiter::Task(reader, at) => match slice.clone() {
-                    Some(value) => ctx.value_for_reader(reader, at, value),
-                    None => ctx.look_again(group, &wanted, vec![waiter]),
+                    Some(value) => value_waiters::value_for_reader(ctx, reader, at, value),
+                    None => value_waiters::look_again(ctx, group, &wanted, vec![waiter]),
                 },
                 Waiter::Bucket(bucket) => {
                     ctx.groups[group].unblock(bucket, Some((new, payload.clone())));

@@ -22,7 +22,7 @@ use crate::api::peer::{Forward, PeerMessage};
 use crate::command::encoding::{TIMED, with_stamp};
 use crate::command::{Access, Command};
 use crate::core::Core;
-use crate::core::context::{Context, LeaderHint};
+use crate::core::context::Context;
 use crate::core::requests::forward::Sent;
 use crate::group::leadership::Leadership;
 use crate::group::log_time::STAMP_AHEAD_MS_MAX;
@@ -94,7 +94,7 @@ impl Core {
         effects: &mut Effects,
     ) {
         self.ctx.promises.carry_over(id, before.leader);
-        let is_first = self.ctx.hints[id.get() as usize].last.is_none();
+        let is_first = self.ctx.peers.hint(id).last.is_none();
         if let Some(leader) = now.leader.filter(|_| now.leader != before.leader) {
             self.ctx.counters.leader_changes += 1;
             effects.leaders.push(NewLeader { group: id, term: now.term, leader });
@@ -102,7 +102,7 @@ impl Core {
         if now.here && !(before.here && before.term == now.term) {
             self.ctx.counters.elections_won += 1;
             self.leaderships.won(id, self.ctx.ticks, is_first);
-            self.ctx.announce(vec![(id, now.term)]);
+            announce(&mut self.ctx, vec![(id, now.term)]);
         }
         if let Some(leader) = now.leader {
             self.leader_known(id, now.term, leader);
@@ -118,19 +118,20 @@ impl Core {
         let ctx = &mut self.ctx;
         let raft = ctx.groups.get(group).map(|group| &group.raft);
         let followed = raft.filter(|raft| raft.remembers() && raft.leader() == Some(to.node));
-        let known = ctx.hints[group.get() as usize].term;
+        let known = ctx.peers.hint(group).term;
         let term = followed.map_or(known, |raft| raft.term().max(known));
-        let is_bound = command.access() == Access::Write
-            && ctx.links.get(&to).is_some_and(|link| link.version >= BOUND_FROM_VERSION);
+        let is_bound =
+            command.access() == Access::Write && ctx.peers.version(to) >= BOUND_FROM_VERSION;
         let followed = followed.filter(|raft| is_bound && raft.term() == term);
         let after = followed.map(Raft::commit);
         let sent = Sent { task, to, group, term, after, lost_at: None, bytes };
         let forward = Forward::new(self.forwards.send(sent, ctx.deadline()), at, &command);
         ctx.counters.forwarded += 1;
-        ctx.sends.push(match after {
-            Some(_) => (to, PeerMessage::ForwardIn { term, forward }),
-            None => (to, PeerMessage::Forward(forward)),
-        });
+        let message = match after {
+            Some(_) => PeerMessage::ForwardIn { term, forward },
+            None => PeerMessage::Forward(forward),
+        };
+        ctx.outgoing.send(to, message);
     }
 
     /// A command that another core has sent here; if `term` is given, for a leader of that term
@@ -175,13 +176,11 @@ impl Core {
     /// `leader` leads a group in `term`. What waits for a leader goes there, and the reads that
     /// were sent to an earlier one.
     pub(super) fn leader_known(&mut self, group: GroupId, term: Term, leader: NodeId) {
-        let hint = &mut self.ctx.hints[group.get() as usize];
-        if term < hint.term {
+        let known = self.ctx.peers.note_leader(group, term, leader, self.ctx.ticks);
+        if term < known {
             return;
         }
-        let is_news = term > hint.term;
-        *hint = LeaderHint { term, last: Some(leader), told_at: self.ctx.ticks };
-        if is_news {
+        if term > known {
             let reads = self.forwards.take(|sent| {
                 sent.group == group
                     && sent.term < term
@@ -230,7 +229,7 @@ impl Core {
             if task.command.access() == Access::Read || is_retried {
                 self.again(task, None);
             } else {
-                self.ctx.leave_open(&task, "the link to the leader broke");
+                leave_open(&mut self.ctx, &task, "the link to the leader broke");
             }
         }
     }
@@ -241,7 +240,7 @@ impl Core {
         while let Some(task) = self.forwards.overdue(ctx.ticks) {
             match task.command.access() {
                 Access::Read => ctx.refuse(&task, Outcome::given_up()),
-                Access::Write => ctx.leave_open(&task, "the leader did not answer in time"),
+                Access::Write => leave_open(ctx, &task, "the leader did not answer in time"),
             }
         }
         let pulse = u64::from(ctx.config.heartbeat_ticks);
@@ -250,11 +249,11 @@ impl Core {
         }
         // A core that runs says at least so often which groups it leads.
         let patience = u64::from(ctx.config.leads_interval_ticks) + pulse;
-        let (now, hints, links) = (ctx.ticks, &ctx.hints, &ctx.links);
+        let (now, peers) = (ctx.ticks, &ctx.peers);
         let is_silent =
-            |to: CoreAddr| links.get(&to).is_none_or(|link| now - link.heard > patience);
+            |to: CoreAddr| peers.link(to).is_none_or(|link| now - link.heard > patience);
         let given_up = self.forwards.take(|sent| {
-            let hint = &hints[sent.group.get() as usize];
+            let hint = peers.hint(sent.group);
             let is_open = match sent.lost_at {
                 // It goes on, and what it answered went with the link.
                 Some(at) if hint.term == sent.term => hint.told_at > at,
@@ -264,22 +263,20 @@ impl Core {
             is_open && sent.task.command.access() == Access::Write
         });
         for task in given_up {
-            ctx.leave_open(&task, "the leader failed before it answered");
+            leave_open(ctx, &task, "the leader failed before it answered");
         }
     }
 }
 
-impl Context {
-    /// Tells every other core about groups led here.
-    pub(in crate::core) fn announce(&mut self, led: Vec<(GroupId, Term)>) {
-        let here = self.config.addr;
-        let others = self.config.map.cores().filter(|&addr| addr != here);
-        self.sends.extend(others.map(|addr| (addr, PeerMessage::Leads(led.clone()))));
-    }
+/// Tells every other core about groups led here.
+pub(in crate::core) fn announce(ctx: &mut Context, led: Vec<(GroupId, Term)>) {
+    let here = ctx.config.addr;
+    let others = ctx.config.map.cores().filter(|&addr| addr != here);
+    ctx.outgoing.broadcast(others, &PeerMessage::Leads(led));
+}
 
-    /// No core can tell whether the write will have been executed.
-    fn leave_open(&mut self, task: &Task, why: &str) {
-        self.tally.uncertain += 1;
-        self.refuse(task, Outcome::unknown(why));
-    }
+/// No core can tell whether the write will have been executed.
+fn leave_open(ctx: &mut Context, task: &Task, why: &str) {
+    ctx.tally.uncertain += 1;
+    ctx.refuse(task, Outcome::unknown(why));
 }

@@ -3,12 +3,13 @@
 //!
 //! Not here: what a command does (`execute`), and transactions across buckets (`coordinator`).
 
+pub(super) mod admission;
 pub(super) mod forward;
 pub(super) mod forwarded_batch;
 mod held_commands;
 pub(super) mod keyspace;
 pub(super) mod lanes;
-mod leader_change;
+pub(super) mod leader_change;
 mod mixed_run;
 mod pipeline;
 mod route;

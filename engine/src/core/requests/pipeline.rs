@@ -16,7 +16,7 @@ use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::requests::forwarded_batch::Sent;
 use crate::core::requests::lanes::{Claim, Lane, Order, Retry, Waiting};
-use crate::core::requests::mixed_run;
+use crate::core::requests::{admission, mixed_run};
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task};
 use crate::{BucketId, ClientId, FeatureLevel, Outcome, ReadMode, Reply, Request, SlotId, Via};
@@ -214,7 +214,7 @@ impl Core {
             let is_single = command.is_transaction()
                 || command.needs_coordinator()
                 || command.changes_and_shows()
-                || self.ctx.version_refusal(command).is_some();
+                || admission::version_refusal(&self.ctx, command).is_some();
             command.access() == access && is_for_leader && !is_single && bytes <= TOGETHER_BYTES_MAX
         };
         lane.queue.iter().take(TOGETHER_MAX).take_while(joins).count()

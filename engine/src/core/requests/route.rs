@@ -3,16 +3,17 @@
 use coracle_raft::{GroupId, LogIndex, NodeId, ProposeError, ReadPolicy};
 
 use crate::command::encoding::{Op, View};
-use crate::command::{Access, Command, KEY_BYTES_MAX, is_client_id};
+use crate::command::{Access, Command, KEY_BYTES_MAX};
 use crate::core::Core;
+use crate::core::cluster::time;
 use crate::core::context::Context;
-use crate::core::requests::mixed_run;
+use crate::core::maintenance::disk_space;
+use crate::core::requests::{admission, mixed_run};
 use crate::group::Group;
 use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
-use crate::reply::NOT_CONFIGURED;
 use crate::request::{Origin, Task, cross_slot, disk_full, not_served, out_of_memory, overloaded};
-use crate::{CoreAddr, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via, feature_level};
+use crate::{CoreAddr, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via};
 
 /// Times a command is sent on at once before it waits for a tick.
 const HOPS_AT_ONCE_MAX: u8 = 3;
@@ -92,7 +93,7 @@ impl Core {
     fn refuse_late(&mut self, task: &Task) {
         let group = self.ctx.config.map.group_of_slot(task.command.slot());
         match task.command.access() {
-            Access::Write if !self.ctx.is_served(group) => self.ctx.refuse(task, not_served()),
+            Access::Write if !is_served(&self.ctx, group) => self.ctx.refuse(task, not_served()),
             _ => self.ctx.refuse(task, Outcome::given_up()),
         }
     }
@@ -125,7 +126,8 @@ impl Core {
         if command.needs_coordinator() {
             return Some(Reply::error("ERR malformed command"));
         }
-        self.ctx.version_refusal(command).or_else(|| mixed_run::refusal(&self.ctx, command))
+        admission::version_refusal(&self.ctx, command)
+            .or_else(|| mixed_run::refusal(&self.ctx, command))
     }
 
     /// Whether this follower may serve the read by asking the leader for a read index.
@@ -155,11 +157,11 @@ impl Core {
             ctx.counters.refused_memory += 1;
             return self.refuse_for_room(id, task, out_of_memory());
         }
-        if let Some(reply) = ctx.admit_write(&task) {
+        if let Some(reply) = admission::admit_write(ctx, &task) {
             return ctx.refuse(&task, reply);
         }
-        if !ctx.has_disk_for(id, adds_memory) {
-            if ctx.shed_for_space(id) {
+        if !disk_space::has_disk_for(ctx, id, adds_memory) {
+            if disk_space::shed_for_space(ctx, id) {
                 // It waits for the follower that takes over, as long as it may wait for a leader.
                 return self.elsewhere(id, None, task);
             }
@@ -173,7 +175,7 @@ impl Core {
             ctx.groups.mark(id);
             return ctx.refuse(&task, Reply::OK);
         }
-        if planted(Bug::ReplySavedBeforeCommit) && ctx.has_appended(id, &task.command) {
+        if planted(Bug::ReplySavedBeforeCommit) && has_appended(ctx, id, &task.command) {
             return ctx.refuse(&task, Reply::OK);
         }
         let deadline = match task.origin {
@@ -181,7 +183,7 @@ impl Core {
             Origin::Step { .. } => task.deadline,
             _ => ctx.deadline(),
         };
-        ctx.ready_time(id);
+        time::ready_time(ctx, id);
         let task = match ctx.groups[id].stamp(task, &ctx.clocks) {
             Ok(task) => task,
             Err(task) if task.follows => return ctx.refuse(&task, Outcome::OutOfOrder),
@@ -209,7 +211,7 @@ impl Core {
             return self.hold(id, task);
         }
         let ctx = &mut self.ctx;
-        if let Some(reply) = ctx.admit_read() {
+        if let Some(reply) = admission::admit_read(ctx) {
             return ctx.refuse(&task, reply);
         }
         let shares =
@@ -240,7 +242,7 @@ impl Core {
         let to = leader.map(|node| CoreAddr { node, core });
         match to.filter(|&to| to != self.ctx.config.addr) {
             Some(to) if task.via == Via::Core => self.redirect(to, &task),
-            Some(to) if self.ctx.is_linked(to) => self.forward(group, to, task),
+            Some(to) if self.ctx.peers.is_linked(to) => self.forward(group, to, task),
             _ => self.park(group, task),
         }
     }
@@ -282,7 +284,7 @@ impl Core {
             }
             () => return self.parked.push(group, task),
         };
-        let refusal = if ctx.is_served(group) { refusal } else { not_served().into() };
+        let refusal = if is_served(ctx, group) { refusal } else { not_served().into() };
         ctx.refuse(&task, refusal);
     }
 
@@ -308,105 +310,25 @@ impl Core {
     }
 }
 
-impl Context {
-    /// Whether a group has a leader that can be reached from here. Then no command is told that the
-    /// cluster is down: it may have spent its time waiting for locks, or for a hand-over.
-    fn is_served(&self, group: GroupId) -> bool {
-        let is_recent = |tick| self.ticks - tick <= 2 * u64::from(self.config.leads_interval_ticks);
-        let (hint, core) = (&self.hints[group.get() as usize], self.config.map.core_of(group));
-        let is_linked = |node| self.is_linked(CoreAddr { node, core });
-        // A leader that has handed over hears of the next one a moment later.
-        let has_led = |here: &Group| here.leads() || here.led_at().is_some_and(is_recent);
-        self.groups.get(group).is_some_and(|here| has_led(here) && here.may_serve())
-            || (is_recent(hint.told_at) && hint.last.is_some_and(is_linked))
-    }
+/// Whether a group has a leader that can be reached from here. Then no command is told that the
+/// cluster is down: it may have spent its time waiting for locks, or for a hand-over.
+fn is_served(ctx: &Context, group: GroupId) -> bool {
+    let is_recent = |tick| ctx.ticks - tick <= 2 * u64::from(ctx.config.leads_interval_ticks);
+    let (hint, core) = (ctx.peers.hint(group), ctx.config.map.core_of(group));
+    let is_linked = |node| ctx.peers.is_linked(CoreAddr { node, core });
+    // A leader that has handed over hears of the next one a moment later.
+    let has_led = |here: &Group| here.leads() || here.led_at().is_some_and(is_recent);
+    ctx.groups.get(group).is_some_and(|here| has_led(here) && here.may_serve())
+        || (is_recent(hint.told_at) && hint.last.is_some_and(is_linked))
+}
 
-    /// Whether the keys of a command are in several buckets.
-    pub(in crate::core) fn spans_buckets(&self, command: &Command) -> bool {
-        let bucket_of = |key| self.config.map.bucket_of(SlotId::of_key(key));
-        command.op().is_multi_key() && {
-            let mut keys = command.view().keys().peekable();
-            let first = keys.next().filter(|_| keys.peek().is_some()).map(bucket_of);
-            keys.any(|key| Some(bucket_of(key)) != first)
-        }
-    }
-
-    /// Why a command must reach no log, and no other node.
-    pub(super) fn version_refusal(&self, command: &Command) -> Option<Reply> {
-        self.level_refusal(command).or_else(|| self.unknown_session(command))
-    }
-
-    /// The same for a coordinator, which waits for the first configuration if it is no session's.
-    pub(in crate::core) fn session_refusal(&self, command: &Command) -> Option<Reply> {
-        command.has_tag().then(|| self.version_refusal(command))?
-    }
-
-    /// Refuses a command that some node may not know: that node could not apply its entry.
-    fn level_refusal(&self, command: &Command) -> Option<Reply> {
-        let level = self.config.map.level();
-        if level >= FeatureLevel::NEWEST {
-            return None;
-        }
-        let needed = Some(command.view().level()).filter(|&needed| needed > level)?;
-        let what = if command.has_tag() || command.op() == Op::NewClient {
-            "sessions begin"
-        } else if self.has_node_below(needed) {
-            "this command works"
-        } else {
-            return Some(Reply::error(NOT_CONFIGURED));
-        };
-        Some(Reply::Error(format!(
-            "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl \
-             status'"
-        )))
-    }
-
-    /// Whether some node has reported a lower feature level.
-    pub(in crate::core) fn has_node_below(&self, level: FeatureLevel) -> bool {
-        self.links.values().any(|link| link.version > 0 && feature_level(link.version) < level)
-    }
-
-    /// Refuses a client id that this cluster has not issued.
-    fn unknown_session(&self, command: &Command) -> Option<Reply> {
-        if !command.has_tag() {
-            return None;
-        }
-        let client = command.view().tag()?.0.client;
-        (!is_client_id(self.config.map.configuration().cluster_id, client)).then(|| {
-            Reply::Error(format!(
-                "SESSIONUNKNOWN {client} is no client id of this cluster; use KV.SESSION"
-            ))
-        })
-    }
-
-    /// Whether an attempt at the same `SET` is in the log, and not committed.
-    fn has_appended(&self, id: GroupId, command: &Command) -> bool {
-        let name = |view: View<'_>| view.tag().map(|(tag, _)| (tag.client, tag.number));
-        let (raft, view) = (&self.groups[id].raft, command.view());
-        let indexes = raft.commit().next().get()..=raft.last_index().get();
-        let mut entries = indexes.filter_map(|index| raft.recent_entry(LogIndex::new(index)));
-        (view.op, view.flags) == (Op::Set, 0)
-            && command.has_tag()
-            && entries.any(|entry| View::parse(entry.payload.bytes()).and_then(name) == name(view))
-    }
-
-    /// `None` if the write may be appended.
-    fn admit_write(&mut self, task: &Task) -> Option<Reply> {
-        let limit = self.config.inflight_bytes_max;
-        // Locks must go, however much waits.
-        let releases = matches!(task.command.op(), Op::Decide | Op::Finish);
-        if self.tally.inflight_bytes + task.size_bytes() > limit && !releases {
-            self.counters.refused_overload += 1;
-            return Some(overloaded("bytes of writes in flight", limit));
-        }
-        None
-    }
-
-    /// `None` if another read may wait.
-    fn admit_read(&mut self) -> Option<Reply> {
-        (self.groups.reads_open() + self.reads.readers() >= self.config.reads_max).then(|| {
-            self.counters.refused_overload += 1;
-            overloaded("waiting reads", self.config.reads_max)
-        })
-    }
+/// Whether an attempt at the same `SET` is in the log, and not committed.
+fn has_appended(ctx: &Context, id: GroupId, command: &Command) -> bool {
+    let name = |view: View<'_>| view.tag().map(|(tag, _)| (tag.client, tag.number));
+    let (raft, view) = (&ctx.groups[id].raft, command.view());
+    let indexes = raft.commit().next().get()..=raft.last_index().get();
+    let mut entries = indexes.filter_map(|index| raft.recent_entry(LogIndex::new(index)));
+    (view.op, view.flags) == (Op::Set, 0)
+        && command.has_tag()
+        && entries.any(|entry| View::parse(entry.payload.bytes()).and_then(name) == name(view))
 }

@@ -89,13 +89,12 @@ impl Scans {
         if left == 0 || !ctx.ticks.is_multiple_of(interval) {
             return;
         }
-        let (here, links) = (ctx.config.addr, &ctx.links);
-        let reads_it = |to: &CoreAddr| {
-            to.node == here.node || links.get(to).is_some_and(|l| l.version >= TOLD_FROM_VERSION)
-        };
+        let (here, peers) = (ctx.config.addr, &ctx.peers);
+        let reads_it =
+            |to: &CoreAddr| to.node == here.node || peers.version(*to) >= TOLD_FROM_VERSION;
         let others = ctx.config.map.cores().filter(|to| *to != here && reads_it(to));
         let ticks = u32::try_from(left).unwrap_or(u32::MAX);
-        ctx.sends.extend(others.map(|to| (to, PeerMessage::Scans { ticks })));
+        ctx.outgoing.broadcast(others, &PeerMessage::Scans { ticks });
     }
 
     /// Another core has scans under way, maybe for so many ticks more.
@@ -120,7 +119,7 @@ impl Scans {
             .or_else(|| self.led_before.get(&group).copied());
         // They may hear of a scan so late.
         let grace = 2 * u64::from(ctx.config.leads_interval_ticks);
-        let all_tell = ctx.links.iter().all(|(to, link)| {
+        let all_tell = ctx.peers.links().all(|(to, link)| {
             to.node == ctx.config.addr.node || !link.up || link.version >= TOLD_FROM_VERSION
         });
         let is_needed = |led_at: u64| {

@@ -5,5 +5,5 @@
 
 pub(super) mod pending_reads;
 mod value_reads;
-mod value_waiters;
+pub(super) mod value_waiters;
 pub(super) mod value_writer;

@@ -5,6 +5,7 @@ use coracle_raft::{EntryKind, Payload, Record};
 use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::values::pending_reads::Open;
+use crate::core::values::{value_waiters, value_writer};
 use crate::group::turn::Waiter;
 use crate::values::located::Wanted;
 
@@ -36,36 +37,36 @@ impl Core {
                 }
                 let more = self.value_repairs.readable_again(ctx, open.group, &open.wanted);
                 open.waiters.extend(more);
-                ctx.value_there(&open, &payload);
+                value_there(ctx, &open, &payload);
             }
             Err(why) => self.value_repairs.unreadable(ctx, open, &why),
         }
     }
 }
 
-impl Context {
-    /// Hands a value that was read to all that wait for it.
-    fn value_there(&mut self, open: &Open, payload: &Payload) {
-        let (group, Wanted { key, located }) = (open.group, &open.wanted);
-        for &waiter in &open.waiters {
-            match waiter {
-                Waiter::Task(reader, at) => {
-                    let value = located.slice(key, payload).expect("it was checked");
-                    self.value_for_reader(reader, at, value);
-                }
-                Waiter::Bucket(bucket) => {
-                    self.groups[group].unblock(bucket, Some((located.location, payload.clone())));
-                    self.groups.mark(group);
-                }
-                Waiter::Snapshot(to) => {
-                    self.groups[group].snapshot_value(to, located.location, payload.clone());
-                    self.groups.mark(group);
-                }
-                Waiter::Gc => self.move_value(group, key, located.location, |located, key| {
-                    located.slice(key, payload).map(|slice| slice.bytes().to_vec())
-                }),
-                Waiter::Peer(..) | Waiter::Check => {}
+/// Hands a value that was read to all that wait for it.
+fn value_there(ctx: &mut Context, open: &Open, payload: &Payload) {
+    let (group, Wanted { key, located }) = (open.group, &open.wanted);
+    for &waiter in &open.waiters {
+        match waiter {
+            Waiter::Task(reader, at) => {
+                let value = located.slice(key, payload).expect("it was checked");
+                value_waiters::value_for_reader(ctx, reader, at, value);
             }
+            Waiter::Bucket(bucket) => {
+                ctx.groups[group].unblock(bucket, Some((located.location, payload.clone())));
+                ctx.groups.mark(group);
+            }
+            Waiter::Snapshot(to) => {
+                ctx.groups[group].snapshot_value(to, located.location, payload.clone());
+                ctx.groups.mark(group);
+            }
+            Waiter::Gc => {
+                value_writer::move_value(ctx, group, key, located.location, |located, key| {
+                    located.slice(key, payload).map(|slice| slice.bytes().to_vec())
+                });
+            }
+            Waiter::Peer(..) | Waiter::Check => {}
         }
     }
 }

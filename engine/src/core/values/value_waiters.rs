@@ -3,6 +3,7 @@
 
 use coracle_raft::GroupId;
 
+use crate::core::cluster::leadership;
 use crate::core::context::Context;
 use crate::group::turn::Waiter;
 use crate::request::{Task, unreadable};
@@ -10,104 +11,106 @@ use crate::store::Item;
 use crate::values::located::Wanted;
 use crate::{Outcome, ReadMode, Slice, SlotId};
 
-impl Context {
-    /// The item that is meant, if the index still says so.
-    pub(in crate::core) fn item_at(&self, group: GroupId, wanted: &Wanted) -> Option<&Item> {
-        let bucket = self.groups[group].store.bucket(SlotId::of_key(&wanted.key))?;
-        bucket.peek(&wanted.key).filter(|item| item.value.located() == Some(wanted.located))
-    }
+/// The item that is meant, if the index still says so.
+pub(in crate::core) fn item_at<'a>(
+    ctx: &'a Context,
+    group: GroupId,
+    wanted: &Wanted,
+) -> Option<&'a Item> {
+    let bucket = ctx.groups[group].store.bucket(SlotId::of_key(&wanted.key))?;
+    bucket.peek(&wanted.key).filter(|item| item.value.located() == Some(wanted.located))
+}
 
-    /// A value that a client's read lacked is there.
-    pub(in crate::core) fn value_for_reader(&mut self, reader: u64, at: usize, value: Slice) {
-        if let Some((task, reply)) = self.reads.arrived(reader, at, value) {
-            self.tally.reads_served += 1;
-            self.out.reply(task.origin, reply);
-        }
+/// A value that a client's read lacked is there.
+pub(in crate::core) fn value_for_reader(ctx: &mut Context, reader: u64, at: usize, value: Slice) {
+    if let Some((task, reply)) = ctx.reads.arrived(reader, at, value) {
+        ctx.tally.reads_served += 1;
+        ctx.out.reply(task.origin, reply);
     }
+}
 
-    /// A client's read that must read its bucket again, which it may only if none that was sent
-    /// behind another one was answered since: that could have been behind this one, and older then.
-    fn not_overtaken(&mut self, group: GroupId, reader: u64) -> Option<Task> {
-        let (task, followed) = self.reads.give_up(reader)?;
-        if self.groups[group].followed() == followed {
-            return Some(task);
-        }
-        self.out.reply(task.origin, Outcome::given_up());
-        None
+/// A client's read that must read its bucket again, which it may only if none that was sent
+/// behind another one was answered since: that could have been behind this one, and older then.
+fn not_overtaken(ctx: &mut Context, group: GroupId, reader: u64) -> Option<Task> {
+    let (task, followed) = ctx.reads.give_up(reader)?;
+    if ctx.groups[group].followed() == followed {
+        return Some(task);
     }
+    ctx.out.reply(task.origin, Outcome::given_up());
+    None
+}
 
-    /// The index means something else by now: what waits for the value looks again.
-    pub(in crate::core) fn look_again(
-        &mut self,
-        group: GroupId,
-        wanted: &Wanted,
-        waiters: Vec<Waiter>,
-    ) {
-        for waiter in waiters {
-            match waiter {
-                Waiter::Task(reader, _) => {
-                    if let Some(task) = self.not_overtaken(group, reader) {
-                        self.groups[group].retry_read(task);
-                    }
+/// The index means something else by now: what waits for the value looks again.
+pub(in crate::core) fn look_again(
+    ctx: &mut Context,
+    group: GroupId,
+    wanted: &Wanted,
+    waiters: Vec<Waiter>,
+) {
+    for waiter in waiters {
+        match waiter {
+            Waiter::Task(reader, _) => {
+                if let Some(task) = not_overtaken(ctx, group, reader) {
+                    ctx.groups[group].retry_read(task);
                 }
-                Waiter::Bucket(bucket) => {
-                    let group = &mut self.groups[group];
-                    let waits = group.blocked().wanted_by(bucket);
-                    if waits.is_some_and(|(waits, _)| waits == wanted) {
-                        group.unblock(bucket, None);
-                    }
-                }
-                Waiter::Snapshot(to) => self.groups[group].snapshot_value_failed(to),
-                Waiter::Peer(..) | Waiter::Gc | Waiter::Check => continue,
             }
-            self.groups.mark(group);
-        }
-    }
-
-    /// The replica is about to be deleted: the client reads among `waiters` go to another one.
-    pub(in crate::core) fn read_elsewhere(&mut self, group: GroupId, waiters: &[Waiter]) {
-        for &waiter in waiters {
-            if let Waiter::Task(reader, _) = waiter
-                && let Some(task) = self.not_overtaken(group, reader)
-            {
-                self.out.again.push(task);
-            }
-        }
-    }
-
-    /// What waits for a value that cannot be had must find another way.
-    pub(in crate::core) fn give_up_value(
-        &mut self,
-        group: GroupId,
-        waiters: Vec<Waiter>,
-        why: &str,
-    ) {
-        for waiter in waiters {
-            match waiter {
-                Waiter::Task(reader, _) => {
-                    if let Some(task) = self.not_overtaken(group, reader) {
-                        self.unreadable_here(group, task, why);
-                    }
+            Waiter::Bucket(bucket) => {
+                let group = &mut ctx.groups[group];
+                let waits = group.blocked().wanted_by(bucket);
+                if waits.is_some_and(|(waits, _)| waits == wanted) {
+                    group.unblock(bucket, None);
                 }
-                // Asked for again with the next tick.
-                Waiter::Bucket(_) => self.shed_leadership(group),
-                Waiter::Snapshot(to) => {
-                    self.groups[group].snapshot_value_failed(to);
-                    self.shed_leadership(group);
-                    self.groups.mark(group);
-                }
-                Waiter::Peer(..) | Waiter::Gc | Waiter::Check => {}
             }
+            Waiter::Snapshot(to) => ctx.groups[group].snapshot_value_failed(to),
+            Waiter::Peer(..) | Waiter::Gc | Waiter::Check => continue,
         }
+        ctx.groups.mark(group);
     }
+}
 
-    /// A read cannot be answered from this replica's disk: another one may do better.
-    fn unreadable_here(&mut self, id: GroupId, task: Task, why: &str) {
-        let group = &self.groups[id];
-        if group.raft.progress().count() == 0 && group.leads() {
-            return self.out.reply(task.origin, unreadable(why));
+/// The replica is about to be deleted: the client reads among `waiters` go to another one.
+pub(in crate::core) fn read_elsewhere(ctx: &mut Context, group: GroupId, waiters: &[Waiter]) {
+    for &waiter in waiters {
+        if let Waiter::Task(reader, _) = waiter
+            && let Some(task) = not_overtaken(ctx, group, reader)
+        {
+            ctx.out.again.push(task);
         }
-        self.shed_leadership(id);
-        self.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
     }
+}
+
+/// What waits for a value that cannot be had must find another way.
+pub(in crate::core) fn give_up_value(
+    ctx: &mut Context,
+    group: GroupId,
+    waiters: Vec<Waiter>,
+    why: &str,
+) {
+    for waiter in waiters {
+        match waiter {
+            Waiter::Task(reader, _) => {
+                if let Some(task) = not_overtaken(ctx, group, reader) {
+                    unreadable_here(ctx, group, task, why);
+                }
+            }
+            // Asked for again with the next tick.
+            Waiter::Bucket(_) => leadership::shed_leadership(ctx, group),
+            Waiter::Snapshot(to) => {
+                ctx.groups[group].snapshot_value_failed(to);
+                leadership::shed_leadership(ctx, group);
+                ctx.groups.mark(group);
+            }
+            Waiter::Peer(..) | Waiter::Gc | Waiter::Check => {}
+        }
+    }
+}
+
+/// A read cannot be answered from this replica's disk: another one may do better.
+fn unreadable_here(ctx: &mut Context, id: GroupId, task: Task, why: &str) {
+    let group = &ctx.groups[id];
+    if group.raft.progress().count() == 0 && group.leads() {
+        return ctx.out.reply(task.origin, unreadable(why));
+    }
+    leadership::shed_leadership(ctx, id);
+    ctx.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
 }

@@ -22,89 +22,87 @@ pub(in crate::core) struct Relocated {
     pub(in crate::core) new: Option<LogLocation>,
 }
 
-impl Context {
-    /// Writes a value once more, if the index still refers to it at location `at`.
-    pub(in crate::core) fn move_value(
-        &mut self,
-        id: GroupId,
-        key: &[u8],
-        at: LogLocation,
-        value: impl FnOnce(&Located, &[u8]) -> Option<Vec<u8>>,
-    ) {
-        let Some(bucket) = self.groups[id].store.bucket(SlotId::of_key(key)) else { return };
-        let Some(item) = bucket.peek(key) else { return };
-        let Some(located) = item.value.located().filter(|located| located.location == at) else {
-            return;
-        };
-        let Some(value) = value(&located, key) else { return };
-        let (bucket, payload) = (bucket.id, item.to_record(bucket.id, &value));
-        self.counters.moved_bytes += value.len() as u64;
-        let from = OldValue::Log(at);
-        self.state.push_value(Relocation { group: id, bucket, key: key.into(), from }, payload);
-    }
+/// Writes a value once more, if the index still refers to it at location `at`.
+pub(in crate::core) fn move_value(
+    ctx: &mut Context,
+    id: GroupId,
+    key: &[u8],
+    at: LogLocation,
+    value: impl FnOnce(&Located, &[u8]) -> Option<Vec<u8>>,
+) {
+    let Some(bucket) = ctx.groups[id].store.bucket(SlotId::of_key(key)) else { return };
+    let Some(item) = bucket.peek(key) else { return };
+    let Some(located) = item.value.located().filter(|located| located.location == at) else {
+        return;
+    };
+    let Some(value) = value(&located, key) else { return };
+    let (bucket, payload) = (bucket.id, item.to_record(bucket.id, &value));
+    ctx.counters.moved_bytes += value.len() as u64;
+    let from = OldValue::Log(at);
+    ctx.state.push_value(Relocation { group: id, bucket, key: key.into(), from }, payload);
+}
 
-    /// Writes out computed values once they take too much memory.
-    pub(in crate::core) fn write_out(&mut self) {
-        let limit = self.config.computed_bytes_max;
-        let mut over = self.groups.totals().dirty.saturating_sub(limit);
-        if over == 0 || self.state.bytes() > 0 || self.space == DiskSpace::Out {
-            return;
-        }
-        over = (over + limit / 2).min(BYTES_PER_TURN);
-        // Each time others come first: a value that changes all the time takes all that is written.
-        let (turn, mut ids) = (self.next_batch.get() as usize, self.groups.ids());
-        let first = turn % ids.len().max(1);
-        ids.rotate_left(first);
-        for id in ids {
-            let mut buckets: Vec<_> = self.groups[id].store.dirty_buckets().collect();
-            let first = turn % buckets.len().max(1);
-            buckets.rotate_left(first);
-            for bucket in buckets {
-                let bucket_id = bucket.id;
-                while over > 0
-                    && let Some(item) = bucket.next_dirty()
-                {
-                    let Value::Memory(bytes) = &item.value else { continue };
-                    over = over.saturating_sub(bytes.len());
-                    let (from, key) = (OldValue::Memory(item.version), item.key.bytes().into());
-                    let relocation = Relocation { group: id, bucket: bucket_id, key, from };
-                    self.state.push_value(relocation, item.to_record(bucket_id, bytes));
-                }
+/// Writes out computed values once they take too much memory.
+pub(in crate::core) fn write_out(ctx: &mut Context) {
+    let limit = ctx.config.computed_bytes_max;
+    let mut over = ctx.groups.totals().dirty.saturating_sub(limit);
+    if over == 0 || ctx.state.bytes() > 0 || ctx.space == DiskSpace::Out {
+        return;
+    }
+    over = (over + limit / 2).min(BYTES_PER_TURN);
+    // Each time others come first: a value that changes all the time takes all that is written.
+    let (turn, mut ids) = (ctx.next_batch.get() as usize, ctx.groups.ids());
+    let first = turn % ids.len().max(1);
+    ids.rotate_left(first);
+    for id in ids {
+        let mut buckets: Vec<_> = ctx.groups[id].store.dirty_buckets().collect();
+        let first = turn % buckets.len().max(1);
+        buckets.rotate_left(first);
+        for bucket in buckets {
+            let bucket_id = bucket.id;
+            while over > 0
+                && let Some(item) = bucket.next_dirty()
+            {
+                let Value::Memory(bytes) = &item.value else { continue };
+                over = over.saturating_sub(bytes.len());
+                let (from, key) = (OldValue::Memory(item.version), item.key.bytes().into());
+                let relocation = Relocation { group: id, bucket: bucket_id, key, from };
+                ctx.state.push_value(relocation, item.to_record(bucket_id, bytes));
             }
         }
     }
+}
 
-    /// A value record is in the log: the index goes there, if it still means this value. Returns
-    /// what has become of a value that was in the log before.
-    pub(in crate::core) fn relocated(
-        &mut self,
-        relocation: Relocation,
-        location: LogLocation,
-    ) -> Option<Relocated> {
-        let Relocation { group, bucket, key, from } = relocation;
-        // What is in the log already is no part of a bucket that is arriving.
-        let in_memory = matches!(from, OldValue::Memory(_));
-        let changed = self.groups.change(group, |group| {
-            let arriving = group.incoming_bucket(bucket).filter(|_| in_memory);
-            let is_arriving = arriving.as_ref().is_some_and(|it| it.peek(&key).is_some());
-            let arrived = arriving.filter(|_| is_arriving);
-            let changed = arrived.map(|arriving| relocate(arriving, &key, from, location));
-            let index = group.store.index_of(bucket)?;
-            Some(match changed {
-                Some(changed) => {
-                    // It may have been the value of the bucket that is still in use.
-                    group.store.change(index, |bucket| bucket.write_out_again(&key));
-                    changed
-                }
-                None => group.store.change(index, |it| relocate(it, &key, from, location)),
-            })
-        })?;
-        let OldValue::Log(old) = from else { return None };
-        if changed {
-            self.cache.remove(old);
-        }
-        Some(Relocated { group, key, old, new: changed.then_some(location) })
+/// A value record is in the log: the index goes there, if it still means this value. Returns
+/// what has become of a value that was in the log before.
+pub(in crate::core) fn relocated(
+    ctx: &mut Context,
+    relocation: Relocation,
+    location: LogLocation,
+) -> Option<Relocated> {
+    let Relocation { group, bucket, key, from } = relocation;
+    // What is in the log already is no part of a bucket that is arriving.
+    let in_memory = matches!(from, OldValue::Memory(_));
+    let changed = ctx.groups.change(group, |group| {
+        let arriving = group.incoming_bucket(bucket).filter(|_| in_memory);
+        let is_arriving = arriving.as_ref().is_some_and(|it| it.peek(&key).is_some());
+        let arrived = arriving.filter(|_| is_arriving);
+        let changed = arrived.map(|arriving| relocate(arriving, &key, from, location));
+        let index = group.store.index_of(bucket)?;
+        Some(match changed {
+            Some(changed) => {
+                // It may have been the value of the bucket that is still in use.
+                group.store.change(index, |bucket| bucket.write_out_again(&key));
+                changed
+            }
+            None => group.store.change(index, |it| relocate(it, &key, from, location)),
+        })
+    })?;
+    let OldValue::Log(old) = from else { return None };
+    if changed {
+        ctx.cache.remove(old);
     }
+    Some(Relocated { group, key, old, new: changed.then_some(location) })
 }
 
 /// Puts the location of a value into the index. Returns whether it is still the one that was

@@ -168,7 +168,7 @@ impl Waits {
 
 /// Whether leaders cannot be asked until an operator has upgraded a node, which may take days.
 fn is_upgrading(ctx: &Context) -> bool {
-    ctx.config.map.level() < FeatureLevel::V2 && ctx.has_node_below(FeatureLevel::V2)
+    ctx.config.map.level() < FeatureLevel::V2 && ctx.peers.has_node_below(FeatureLevel::V2)
 }
 
 impl Wait {
@@ -197,7 +197,7 @@ impl Wait {
         let is_connected = |holder: &&Reply| {
             let &&Reply::Integer(node) = holder else { return false };
             let (node, core) = (NodeId::new(node as u32), ctx.config.map.core_of(group));
-            node == ctx.config.addr.node || ctx.is_linked(CoreAddr { node, core })
+            node == ctx.config.addr.node || ctx.peers.is_linked(CoreAddr { node, core })
         };
         let count = holders.iter().filter(is_connected).count() as u64;
         let position = self.shards.partition_point(|shard| shard.group < group);

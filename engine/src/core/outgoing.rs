@@ -1,0 +1,111 @@
+//! Queues for what a core hands to its driver with the next drain.
+//!
+//! Not here: the outcomes of commands, which the core routes first (`request::Outbox`).
+
+use coracle_raft::{BatchSeq, GroupId, Message, NodeId};
+
+use crate::api::peer::PeerMessage;
+use crate::api::signal::Signal;
+use crate::group::signal_queue::SignalQueue;
+use crate::{CoreAddr, CoreId, Divergence, Effects, Load, RepairNews};
+
+/// Messages, read requests and events that were produced since the last drain.
+pub(super) struct Outgoing {
+    sends: Vec<(CoreAddr, PeerMessage)>,
+    signals: SignalQueue,
+    loads: Vec<Load>,
+    repairs: Vec<RepairNews>,
+    divergences: Vec<Divergence>,
+    released: Vec<(GroupId, BatchSeq)>,
+}
+
+impl Outgoing {
+    /// `divergences` are those that recovery found in the log.
+    pub(super) const fn new(core: CoreId, divergences: Vec<Divergence>) -> Self {
+        Self {
+            sends: Vec::new(),
+            signals: SignalQueue::new(core),
+            loads: Vec::new(),
+            repairs: Vec::new(),
+            divergences,
+            released: Vec::new(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn send(&mut self, to: CoreAddr, message: PeerMessage) {
+        self.sends.push((to, message));
+    }
+
+    /// Sends a copy of `message` to each of `cores`.
+    pub(super) fn broadcast(
+        &mut self,
+        cores: impl IntoIterator<Item = CoreAddr>,
+        message: &PeerMessage,
+    ) {
+        self.sends.extend(cores.into_iter().map(|to| (to, message.clone())));
+    }
+
+    /// Sends a Raft message, as a signal if it has that form and its receiver reads signals.
+    #[inline]
+    pub(super) fn send_raft(&mut self, group: GroupId, message: Message) {
+        self.signals.send(group, message, &mut self.sends);
+    }
+
+    /// Returns false if the node does not read signals.
+    #[inline]
+    pub(super) fn signal(&mut self, to: NodeId, signal: Signal) -> bool {
+        self.signals.push(to, signal)
+    }
+
+    /// The queue of signals, for groups and read rounds.
+    #[inline]
+    pub(super) const fn signals(&mut self) -> &mut SignalQueue {
+        &mut self.signals
+    }
+
+    /// Asks the driver to read log entries from the disk.
+    pub(super) fn load(&mut self, load: Load) {
+        self.loads.push(load);
+    }
+
+    pub(super) fn report_repair(&mut self, news: RepairNews) {
+        self.repairs.push(news);
+    }
+
+    /// The queue of divergences, for a group that compares digests.
+    pub(super) const fn divergences(&mut self) -> &mut Vec<Divergence> {
+        &mut self.divergences
+    }
+
+    /// Tells the driver that a group needs no state records from before `batch`.
+    pub(super) fn release(&mut self, group: GroupId, batch: BatchSeq) {
+        self.released.push((group, batch));
+    }
+
+    /// Drops the loads and releases of a deleted replica, which must not reach its successor.
+    pub(super) fn forget(&mut self, id: GroupId) {
+        self.loads.retain(|load| load.group != id);
+        self.released.retain(|&(group, _)| group != id);
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.sends.is_empty()
+            && !self.signals.has_any()
+            && self.released.is_empty()
+            && self.divergences.is_empty()
+            && self.repairs.is_empty()
+            && self.loads.is_empty()
+    }
+
+    /// Empties all queues into `effects`.
+    pub(super) fn hand_out(&mut self, effects: &mut Effects) {
+        effects.released.append(&mut self.released);
+        effects.repairs.append(&mut self.repairs);
+        effects.loads.append(&mut self.loads);
+        effects.sends.append(&mut self.sends);
+        self.signals.flush(&mut effects.sends);
+        effects.divergences.append(&mut self.divergences);
+    }
+}

@@ -1,0 +1,176 @@
+//! The state of the other cores as this one sees it: links, protocol versions, liveness, and the
+//! last known leader of each group.
+
+use ahash::RandomState;
+use coracle_raft::{GroupId, NodeId, Term};
+use hashbrown::HashMap;
+
+use crate::{CoreAddr, CoreConfig, DiskSpace, FeatureLevel, feature_level};
+
+/// What is known about the leader of a group.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LeaderHint {
+    /// The newest term heard of.
+    pub(super) term: Term,
+    /// Its leader; kept when it is lost, so that clients are shown every slot all the time.
+    pub(super) last: Option<NodeId>,
+    /// The tick in which that was heard last.
+    pub(super) told_at: u64,
+}
+
+/// What is known about another core.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Link {
+    /// Something was heard since the link was made or lost.
+    pub(super) up: bool,
+    /// The tick in which it was heard last.
+    pub(super) heard: u64,
+    /// Counts the losses.
+    pub(super) losses: u32,
+    /// Newest version of the protocol that it reads, told with each new link to it; 0: it has never
+    /// said so.
+    pub(super) version: u16,
+    /// What it said last about its disk, and in which tick.
+    pub(super) space: (DiskSpace, u64),
+    /// The tick in which it last answered a ping.
+    pub(super) pong: Option<u64>,
+}
+
+/// The links of a core, and its leader hints.
+pub(super) struct PeerTable {
+    links: HashMap<CoreAddr, Link, RandomState>,
+    /// Indexed by group id.
+    hints: Vec<LeaderHint>,
+    /// The nodes that answer pings.
+    answering: Vec<NodeId>,
+}
+
+impl PeerTable {
+    /// All links are down, and no leader is known.
+    pub(super) fn new(config: &CoreConfig, hasher: RandomState) -> Self {
+        let mut links = HashMap::with_hasher(hasher);
+        let others = config.map.cores().filter(|&other| other != config.addr);
+        links.extend(others.map(|other| (other, Link::default())));
+        // The shards and the controller.
+        let hints = vec![LeaderHint::default(); config.map.group_count() as usize + 1];
+        Self { links, hints, answering: Vec::new() }
+    }
+
+    /// The seeded hasher of this core.
+    pub(super) fn hasher(&self) -> &RandomState {
+        self.links.hasher()
+    }
+
+    /// `None` for a core that is not in the cluster.
+    #[inline]
+    pub(super) fn link(&self, addr: CoreAddr) -> Option<&Link> {
+        self.links.get(&addr)
+    }
+
+    pub(super) fn links(&self) -> impl Iterator<Item = (&CoreAddr, &Link)> {
+        self.links.iter()
+    }
+
+    /// Whether the link to a core is up.
+    #[inline]
+    pub(super) fn is_linked(&self, addr: CoreAddr) -> bool {
+        self.link(addr).is_some_and(|link| link.up)
+    }
+
+    /// The protocol version that a core has announced, or 0.
+    #[inline]
+    pub(super) fn version(&self, addr: CoreAddr) -> u16 {
+        self.link(addr).map_or(0, |link| link.version)
+    }
+
+    /// Whether some node has announced a lower feature level.
+    pub(super) fn has_node_below(&self, level: FeatureLevel) -> bool {
+        self.links.values().any(|link| link.version > 0 && feature_level(link.version) < level)
+    }
+
+    /// Adds a core with this state, unless it is known.
+    pub(super) fn add(&mut self, addr: CoreAddr, link: Link) {
+        self.links.entry(addr).or_insert(link);
+    }
+
+    pub(super) fn remove(&mut self, addr: CoreAddr) {
+        self.links.remove(&addr);
+    }
+
+    /// Records a message from a core. Returns [`Link::losses`], or `None` if the core is unknown.
+    #[inline]
+    pub(super) fn note_message(&mut self, from: CoreAddr, tick: u64) -> Option<u32> {
+        let link = self.links.get_mut(&from)?;
+        (link.up, link.heard) = (true, tick);
+        Some(link.losses)
+    }
+
+    /// Records that a link broke. Returns false if the core is unknown.
+    pub(super) fn note_loss(&mut self, addr: CoreAddr) -> bool {
+        let Some(link) = self.links.get_mut(&addr) else { return false };
+        (link.up, link.pong, link.losses) = (false, None, link.losses.wrapping_add(1));
+        true
+    }
+
+    pub(super) fn note_version(&mut self, addr: CoreAddr, version: u16) {
+        if let Some(link) = self.links.get_mut(&addr) {
+            link.version = version;
+        }
+    }
+
+    pub(super) fn note_space(&mut self, from: CoreAddr, space: DiskSpace, tick: u64) {
+        if let Some(link) = self.links.get_mut(&from) {
+            link.space = (space, tick);
+        }
+    }
+
+    pub(super) fn note_pong(&mut self, from: CoreAddr, tick: u64) {
+        if let Some(link) = self.links.get_mut(&from) {
+            link.pong = Some(tick);
+        }
+    }
+
+    /// Counts as answering those of `cores` whose last pong is from tick `since` or later. Returns
+    /// whether that changes the set.
+    pub(super) fn update_answering(&mut self, cores: &[CoreAddr], since: u64) -> bool {
+        let answers = |to: &&CoreAddr| self.links[*to].pong.is_some_and(|at| at >= since);
+        let answering: Vec<_> = cores.iter().filter(answers).map(|to| to.node).collect();
+        let has_changed = answering != self.answering;
+        self.answering = answering;
+        has_changed
+    }
+
+    /// The result of the last [`PeerTable::update_answering`] for a node.
+    pub(super) fn is_answering(&self, node: NodeId) -> bool {
+        self.answering.contains(&node)
+    }
+
+    /// Panics if the cluster has no such group.
+    #[inline]
+    pub(super) fn hint(&self, group: GroupId) -> &LeaderHint {
+        &self.hints[group.get() as usize]
+    }
+
+    /// `None` if the cluster has no such group.
+    #[inline]
+    pub(super) fn checked_hint(&self, group: GroupId) -> Option<&LeaderHint> {
+        self.hints.get(group.get() as usize)
+    }
+
+    /// Records the leader of a group, unless a later term is known. Returns the term that was known
+    /// before.
+    pub(super) fn note_leader(
+        &mut self,
+        group: GroupId,
+        term: Term,
+        leader: NodeId,
+        tick: u64,
+    ) -> Term {
+        let hint = &mut self.hints[group.get() as usize];
+        let known = hint.term;
+        if term >= known {
+            *hint = LeaderHint { term, last: Some(leader), told_at: tick };
+        }
+        known
+    }
+}

@@ -1,0 +1,72 @@
+//! Admission control: refuses commands that need a higher feature level or name an unknown session,
+//! and applies backpressure when too many writes or reads are in flight.
+
+use crate::command::encoding::Op;
+use crate::command::{Command, is_client_id};
+use crate::core::context::Context;
+use crate::reply::NOT_CONFIGURED;
+use crate::request::{Task, overloaded};
+use crate::{FeatureLevel, Reply};
+
+/// Why a command must reach no log, and no other node.
+pub(super) fn version_refusal(ctx: &Context, command: &Command) -> Option<Reply> {
+    level_refusal(ctx, command).or_else(|| unknown_session(ctx, command))
+}
+
+/// The same for a coordinator, which waits for the first configuration if it is no session's.
+pub(in crate::core) fn session_refusal(ctx: &Context, command: &Command) -> Option<Reply> {
+    command.has_tag().then(|| version_refusal(ctx, command))?
+}
+
+/// Refuses a command that some node may not know: that node could not apply its entry.
+fn level_refusal(ctx: &Context, command: &Command) -> Option<Reply> {
+    let level = ctx.config.map.level();
+    if level >= FeatureLevel::NEWEST {
+        return None;
+    }
+    let needed = Some(command.view().level()).filter(|&needed| needed > level)?;
+    let what = if command.has_tag() || command.op() == Op::NewClient {
+        "sessions begin"
+    } else if ctx.peers.has_node_below(needed) {
+        "this command works"
+    } else {
+        return Some(Reply::error(NOT_CONFIGURED));
+    };
+    Some(Reply::Error(format!(
+        "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl \
+         status'"
+    )))
+}
+
+/// Refuses a client id that this cluster has not issued.
+fn unknown_session(ctx: &Context, command: &Command) -> Option<Reply> {
+    if !command.has_tag() {
+        return None;
+    }
+    let client = command.view().tag()?.0.client;
+    (!is_client_id(ctx.config.map.configuration().cluster_id, client)).then(|| {
+        Reply::Error(format!(
+            "SESSIONUNKNOWN {client} is no client id of this cluster; use KV.SESSION"
+        ))
+    })
+}
+
+/// `None` if the write may be appended.
+pub(super) fn admit_write(ctx: &mut Context, task: &Task) -> Option<Reply> {
+    let limit = ctx.config.inflight_bytes_max;
+    // Locks must go, however much waits.
+    let releases = matches!(task.command.op(), Op::Decide | Op::Finish);
+    if ctx.tally.inflight_bytes + task.size_bytes() > limit && !releases {
+        ctx.counters.refused_overload += 1;
+        return Some(overloaded("bytes of writes in flight", limit));
+    }
+    None
+}
+
+/// `None` if another read may wait.
+pub(super) fn admit_read(ctx: &mut Context) -> Option<Reply> {
+    (ctx.groups.reads_open() + ctx.reads.readers() >= ctx.config.reads_max).then(|| {
+        ctx.counters.refused_overload += 1;
+        overloaded("waiting reads", ctx.config.reads_max)
+    })
+}
