@@ -119,14 +119,35 @@ impl Reply {
     }
 }
 
-const NOT_EXECUTED: &str = "TRYAGAIN no leader answered in time, the command was not executed";
-const OUT_OF_ORDER: &str =
+pub(crate) const NOT_EXECUTED: &str =
+    "TRYAGAIN no leader answered in time, the command was not executed";
+pub(crate) const OUT_OF_ORDER: &str =
     "TRYAGAIN the leader changed during the pipeline, the command was not executed";
-/// For a command that needs the first configuration, which a new cluster is about to have.
-pub(crate) const NOT_CONFIGURED: &str =
-    "TRYAGAIN this command works once all nodes have started; see 'coracle ctl status'";
-/// How the refusal of an overloaded core begins.
-pub(crate) const OVERLOADED: &str = "TRYAGAIN server is overloaded: ";
+
+/// The class of an error that the engine reacts to. An error without a kind is the command's own
+/// result, such as `ERR` or whatever a script returns: it is final, and is only passed on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorKind {
+    /// Not executed, and likely to succeed soon: the core that has the client retries it.
+    Transient,
+    /// Not executed, and the engine has stopped trying: `CLUSTERDOWN` and any other `TRYAGAIN`.
+    Unavailable,
+    /// Not executed, for a reason that may hold for another attempt or not: `OOM`, `MOVED`, ….
+    Refused,
+    /// It may have been executed, and its result is not known: `UNCERTAIN`.
+    Uncertain,
+    /// Executed as a part of a transaction whose replies are too long together.
+    ReplyTooLong,
+}
+
+/// The kinds of the errors in the reply of a log entry, which [`Reply`] has no room for.
+#[derive(Debug, Default)]
+pub(crate) struct ErrorKinds {
+    /// The reply itself is an error of this kind.
+    pub(crate) whole: Option<ErrorKind>,
+    /// The reply is an array with errors at these positions, in ascending order.
+    pub(crate) parts: Vec<(usize, ErrorKind)>,
+}
 
 /// What became of a command.
 #[derive(Clone, Debug, PartialEq)]
@@ -147,35 +168,6 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// It was certainly not executed, and its time is up or no replica can execute it: that is its
-    /// answer, and no other core is asked.
-    pub(crate) fn given_up() -> Self {
-        Self::Done(Reply::error(NOT_EXECUTED))
-    }
-
-    /// As [`Outcome::Unknown`].
-    pub(crate) fn unknown(why: &str) -> Self {
-        Self::Unknown(why.to_owned())
-    }
-
-    /// Whether it was certainly not executed, and may pass soon. Other nodes say so in words.
-    pub(crate) fn is_transient(&self) -> bool {
-        match self {
-            Self::Done(Reply::Error(text)) => {
-                text.starts_with(OVERLOADED) || text == OUT_OF_ORDER || text == NOT_CONFIGURED
-            }
-            other => matches!(other, Self::OutOfOrder),
-        }
-    }
-
-    /// Whether the command may have been executed without that being known.
-    pub(crate) fn is_unknown(&self) -> bool {
-        match self {
-            Self::Done(Reply::Error(text)) => text.starts_with("UNCERTAIN "),
-            other => matches!(other, Self::Unknown(_)),
-        }
-    }
-
     /// What a client is told.
     pub fn into_reply(self) -> Reply {
         match self {

@@ -18,11 +18,11 @@ use crate::execute::read::REPLY_BYTES_MAX;
 use crate::group::clocks::Clocks;
 use crate::group::turn::Tally;
 use crate::planted::{Bug, planted};
-use crate::request::{Outbox, Task};
+use crate::request::{Outbox, Task, TaskOutcome};
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::{DropQueue, stable_hash};
 use crate::values::cache::Cache;
-use crate::{CoreAddr, CoreConfig, DiskSpace, Effects, FeatureLevel, Outcome, SlotId};
+use crate::{CoreAddr, CoreConfig, DiskSpace, Effects, FeatureLevel, SlotId};
 
 /// Flushed keys dropped by one turn: about a hundred microseconds of it.
 const DROPPED_PER_TURN: usize = 512;
@@ -86,7 +86,7 @@ impl Context {
     }
 
     /// Answers a command that is not executed here.
-    pub(super) fn refuse(&mut self, task: &Task, outcome: impl Into<Outcome>) {
+    pub(super) fn refuse(&mut self, task: &Task, outcome: impl Into<TaskOutcome>) {
         self.out.refuse(task, outcome.into());
     }
 

@@ -62,12 +62,12 @@ use crate::group::Group;
 use crate::group::clocks::Clocks;
 use crate::group::turn::{OpenBatch, Tally, Turn, ValueWait};
 use crate::recovery::Recovery;
-use crate::request::{Origin, Outbox, Task};
+use crate::request::{Origin, Outbox, Task, TaskOutcome};
 use crate::snapshot::pace::SnapshotPace;
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::{DropQueue, prefetch};
 use crate::values::cache::Cache;
-use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, Effects, Input, LogWriter, Outcome, Reply};
+use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, Effects, Input, LogWriter};
 
 /// Groups whose next entries are looked for at once: what that touches must still be near when the
 /// last of them applies its own.
@@ -490,7 +490,7 @@ impl Core {
         }
     }
 
-    fn send_outcome(&mut self, origin: Origin, outcome: Outcome, effects: &mut Effects) {
+    fn send_outcome(&mut self, origin: Origin, outcome: TaskOutcome, effects: &mut Effects) {
         match origin {
             Origin::Client(command) => {
                 if self.pipelines.answered(&command, &outcome) {
@@ -508,7 +508,7 @@ impl Core {
             Origin::Step { batch, step } => {
                 match self.forwarded_batches.step_answered(batch, step, outcome) {
                     Some(Answered::Replies(task, replies)) => {
-                        self.ctx.refuse(&task, Reply::Array(replies));
+                        self.ctx.refuse(&task, TaskOutcome::Parts(replies));
                     }
                     Some(Answered::Nothing(task)) => self.again(task, None),
                     None => {}
@@ -516,6 +516,7 @@ impl Core {
             }
             Origin::Forwarded { from, id, link } => {
                 if self.ctx.peers.link(from).is_some_and(|state| state.losses == link) {
+                    let outcome = outcome.into_wire();
                     self.ctx.outgoing.send(from, PeerMessage::ForwardReply { id, outcome });
                 }
             }
@@ -532,7 +533,7 @@ impl Core {
                     self.route(Task::new(origin, command, at, deadline));
                 }
             }
-            Step::Done(origin, reply) => self.ctx.out.reply(origin, reply),
+            Step::Done(origin, outcome) => self.ctx.out.reply(origin, outcome),
         }
     }
 

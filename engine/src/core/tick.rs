@@ -9,7 +9,8 @@ use crate::core::reads::leases;
 use crate::core::repair::consistency_check;
 use crate::core::requests::leader_change;
 use crate::group::turn::Waiter;
-use crate::{DiskSpace, Outcome, WallMillis};
+use crate::request::TaskOutcome;
+use crate::{DiskSpace, WallMillis};
 
 /// Ticks between two looks for keys that are due.
 const EXPIRY_CHECK_TICKS: u64 = 4;
@@ -44,7 +45,7 @@ impl Core {
         }
         time::tick_times(ctx, &due);
         for task in ctx.reads.overdue(ctx.ticks) {
-            ctx.out.reply(task.origin, Outcome::given_up());
+            ctx.out.reply(task.origin, TaskOutcome::given_up());
         }
         // Ahead of repairs, whose reads it would wait for.
         self.scrub.tick(ctx);

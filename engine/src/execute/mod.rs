@@ -23,22 +23,27 @@ use crate::command::encoding::Op;
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
+use crate::reply::{ErrorKind, ErrorKinds};
 use crate::store::Store;
 use crate::values::located::Wanted;
 
 /// Applies a command of the log to the bucket with this index in the store, or changes nothing if
-/// values must be read first.
+/// values must be read first. `kinds` gets the kinds of errors in the reply.
 pub(crate) fn apply(
     store: &mut Store,
     bucket_index: usize,
     values: &mut Values<'_>,
     command: LogCommand<'_>,
+    kinds: &mut ErrorKinds,
 ) -> Result<Reply, Vec<Wanted>> {
     store.change(bucket_index, |bucket| {
         if command.index <= bucket.base.index && !planted(Bug::EntryAppliedTwice) {
             // What it answered was known where the snapshot was taken.
             return Ok(match command.needs_reply {
-                true => Reply::uncertain("a snapshot holds its result"),
+                true => {
+                    kinds.whole = Some(ErrorKind::Uncertain);
+                    Reply::uncertain("a snapshot holds its result")
+                }
                 false => Reply::OK,
             });
         }
@@ -48,7 +53,7 @@ pub(crate) fn apply(
         once::execute(bucket, command, |bucket, command| {
             // Before anything is changed: the command comes again when the values are there.
             if command.view.op == Op::Exec {
-                return transaction::execute(bucket, values, command);
+                return transaction::execute(bucket, values, command, kinds);
             }
             command.missing(bucket, values).map_err(|wanted| vec![wanted])?;
             Ok(write::execute(bucket, values, command))

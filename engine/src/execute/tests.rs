@@ -242,7 +242,8 @@ impl Replica {
         let mut fetched = Fetched::new();
         loop {
             let mut values = Values { cache: &mut self.cache, raft: None, fetched: &fetched };
-            match execute::apply(&mut self.store, 0, &mut values, command) {
+            match execute::apply(&mut self.store, 0, &mut values, command, &mut Default::default())
+            {
                 Ok(reply) => return reply,
                 Err(wanted) => {
                     assert!(fetched.is_empty(), "it asks once for all that it needs");

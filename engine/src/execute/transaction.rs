@@ -16,6 +16,7 @@ use crate::execute::log_command::LogCommand;
 use crate::execute::read::REPLY_BYTES_MAX;
 use crate::execute::values::Values;
 use crate::execute::{read, write};
+use crate::reply::{ErrorKind, ErrorKinds};
 use crate::store::Bucket;
 use crate::values::located::{Fetched, Wanted};
 
@@ -28,6 +29,7 @@ pub(super) fn execute(
     bucket: &mut Bucket,
     values: &mut Values<'_>,
     command: LogCommand<'_>,
+    kinds: &mut ErrorKinds,
 ) -> Result<Reply, Vec<Wanted>> {
     let is_unchanged = |part: &View<'_>| {
         let version = read::version(bucket.get(part.key(), command.clock));
@@ -46,7 +48,8 @@ pub(super) fn execute(
     let (mut replies, mut bytes, mut effort) = (Vec::new(), 0, Effort::default());
     for part in command.view.parts().filter(|part| part.op != Op::Unchanged) {
         let needs_reply = command.needs_reply && bytes <= REPLY_BYTES_MAX;
-        let reply = match part.op.access() {
+        let mut kind = None;
+        let mut reply = match part.op.access() {
             Access::Write => {
                 write_part(bucket, &mut values, LogCommand { view: part, needs_reply, ..command })
             }
@@ -54,7 +57,10 @@ pub(super) fn execute(
                 let clock = command.clock;
                 effort.spend(bucket, clock, &part).err().unwrap_or_else(|| {
                     read::read_bucket(bucket, clock, &mut values, &part, clock).unwrap_or_else(
-                        |_| Reply::uncertain("a value cannot be read on this replica"),
+                        |_| {
+                            kind = Some(ErrorKind::Uncertain);
+                            Reply::uncertain("a value cannot be read on this replica")
+                        },
                     )
                 })
             }
@@ -62,7 +68,11 @@ pub(super) fn execute(
         };
         if command.needs_reply {
             bytes += reply.bytes();
-            replies.push(if bytes > REPLY_BYTES_MAX { too_long() } else { reply });
+            if bytes > REPLY_BYTES_MAX {
+                (reply, kind) = (too_long(), Some(ErrorKind::ReplyTooLong));
+            }
+            kinds.parts.extend(kind.map(|kind| (replies.len(), kind)));
+            replies.push(reply);
         }
     }
     Ok(Reply::Array(replies))

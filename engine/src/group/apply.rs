@@ -17,10 +17,11 @@ use crate::group::missing_values::MissingValue;
 use crate::group::turn::{Tally, Turn, ValueWait, Waiter};
 use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
-use crate::request::{Outbox, Task};
+use crate::reply::ErrorKinds;
+use crate::request::{Outbox, Task, TaskOutcome};
 use crate::store::{LogClock, PREFETCHED_KEYS, Store, prefetch};
 use crate::values::located::{Fetched, Wanted};
-use crate::{Outcome, ReadMode, Reply, SlotId, execute};
+use crate::{ReadMode, Reply, SlotId, execute};
 
 /// Entries applied by one group in one turn.
 const APPLY_ENTRIES_PER_TURN: usize = 2048;
@@ -186,13 +187,14 @@ impl Group {
                 let applied = LogCommand { view, payload, location, index, clock, needs_reply };
                 let raft = turn.cache.is_on().then_some(&self.raft);
                 let mut values = Values { cache: turn.cache, raft, fetched };
-                match execute::apply(&mut self.store, bucket, &mut values, applied) {
+                let mut kinds = ErrorKinds::default();
+                match execute::apply(&mut self.store, bucket, &mut values, applied, &mut kinds) {
                     Ok(reply) => {
                         if view.op.is_two_phase() {
                             self.locks.note_change();
                         }
                         if let Some(task) = task {
-                            self.answer(task, reply, turn);
+                            self.answer(task, reply, &kinds, turn);
                         }
                     }
                     Err(wanted) => {
@@ -218,7 +220,7 @@ impl Group {
     }
 
     /// The write of `task` is applied, with this result: if this replica holds what it should.
-    fn answer(&self, task: Task, reply: Reply, turn: &mut Turn<'_, '_>) {
+    fn answer(&self, task: Task, reply: Reply, kinds: &ErrorKinds, turn: &mut Turn<'_, '_>) {
         let reply = match (task.command.op(), reply) {
             (Op::NewClient, Reply::Integer(count)) => {
                 let id = client_id(turn.map.configuration().cluster_id, count.cast_unsigned());
@@ -227,10 +229,10 @@ impl Group {
             (_, reply) => reply,
         };
         let outcome = if self.may_serve() {
-            Outcome::Done(reply)
+            TaskOutcome::applied(reply, kinds)
         } else {
             turn.tally.uncertain += 1;
-            Outcome::unknown("this replica's data differ from those of the others")
+            TaskOutcome::unknown("this replica's data differ from those of the others")
         };
         turn.out.reply(task.origin, outcome);
     }
@@ -306,7 +308,7 @@ impl Group {
                     tally.uncertain += 1;
                     out.reply(
                         task.origin,
-                        Outcome::unknown("a snapshot holds the result of the write"),
+                        TaskOutcome::unknown("a snapshot holds the result of the write"),
                     );
                 }
                 BlockedStep::Read(task) => self.ready_reads.push(task),
@@ -432,7 +434,7 @@ impl BlockedStep {
         {
             turn.tally.uncertain += 1;
             let why = "its old value cannot be read, and there is no other replica";
-            turn.out.reply(task.origin, Outcome::unknown(why));
+            turn.out.reply(task.origin, TaskOutcome::unknown(why));
         }
     }
 }

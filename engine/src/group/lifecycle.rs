@@ -3,14 +3,14 @@
 use ahash::RandomState;
 use coracle_raft::{GroupId, NodeId, Progress};
 
+use crate::ClusterMap;
 use crate::group::entry_locations::EntryLocations;
 use crate::group::turn::Tally;
 use crate::group::{Group, GroupState};
-use crate::request::Outbox;
+use crate::request::{Outbox, TaskOutcome};
 use crate::snapshot::consistency_state::ConsistencyState;
 use crate::snapshot::state_queue::BucketSnapshots;
 use crate::store::{DropQueue, Store};
-use crate::{ClusterMap, Outcome};
 
 impl GroupState {
     pub(crate) fn empty(id: GroupId, map: &ClusterMap, hasher: &RandomState) -> Self {
@@ -58,7 +58,7 @@ impl Group {
         writes.extend(self.queue.drain(..).filter_map(|committed| committed.task));
         for task in writes {
             tally.uncertain += 1;
-            out.reply(task.origin, Outcome::unknown("the shard has moved to other nodes"));
+            out.reply(task.origin, TaskOutcome::unknown("the shard has moved to other nodes"));
         }
         out.again.extend(reads);
         tally.held_bytes -= self.held().1;

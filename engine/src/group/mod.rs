@@ -47,13 +47,13 @@ use crate::group::running_time::RunningTime;
 use crate::group::snapshot_transfer::{Incoming, Outgoing};
 use crate::group::turn::{Tally, Turn};
 use crate::planted::{Bug, planted};
-use crate::request::{Outbox, Task};
+use crate::request::{Outbox, Task, TaskOutcome};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{DropQueue, LogClock, Store};
 use crate::values::located::Wanted;
-use crate::{CoreId, Load, Outcome, Reply};
+use crate::{CoreId, Load, Reply};
 
 /// Committed entries taken from consensus ahead of the state machine.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
@@ -311,7 +311,10 @@ impl Group {
         let committed: Vec<_> = self.queue.drain(..).filter_map(|queued| queued.task).collect();
         for task in committed {
             tally.uncertain += 1;
-            out.reply(task.origin, Outcome::unknown("a snapshot holds the result of the write"));
+            out.reply(
+                task.origin,
+                TaskOutcome::unknown("a snapshot holds the result of the write"),
+            );
         }
         while let Some(front) =
             self.pending.front().filter(|front| front.position.term <= base.term)
@@ -328,7 +331,7 @@ impl Group {
                 tally.uncertain += 1;
                 out.reply(
                     task.origin,
-                    Outcome::unknown("a snapshot covers the place of the write"),
+                    TaskOutcome::unknown("a snapshot covers the place of the write"),
                 );
             }
         }
@@ -405,21 +408,21 @@ impl Group {
                 continue;
             }
             tally.uncertain += 1;
-            out.reply(task.origin, Outcome::unknown("no majority confirmed the write in time"));
+            out.reply(task.origin, TaskOutcome::unknown("no majority confirmed the write in time"));
         }
         if !self.blocked.is_empty() {
             let (reads, writes) = self.blocked.overdue(now);
             for task in reads {
-                out.reply(task.origin, Outcome::given_up());
+                out.reply(task.origin, TaskOutcome::given_up());
             }
             for task in writes {
                 tally.uncertain += 1;
-                out.reply(task.origin, Outcome::unknown("the value could not be read in time"));
+                out.reply(task.origin, TaskOutcome::unknown("the value could not be read in time"));
             }
         }
         if self.reads.len() > 0 {
             for task in self.reads.overdue(now) {
-                out.reply(task.origin, Outcome::given_up());
+                out.reply(task.origin, TaskOutcome::given_up());
             }
         }
     }

@@ -18,9 +18,10 @@ use crate::command::{
 use crate::core::cluster::message::{self, Control};
 use crate::core::cluster::moves;
 use crate::core::context::Context;
+use crate::request::TaskOutcome;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Store;
-use crate::{ClusterMap, CoreAddr, Outcome, Reply, WallMillis, feature_level};
+use crate::{ClusterMap, CoreAddr, Reply, WallMillis, feature_level};
 
 /// Ticks between two reports that groups have left the leaving nodes.
 const VACATED_TICKS: u64 = 4;
@@ -92,11 +93,11 @@ impl Controller {
     }
 
     /// What fails is tried again by a later tick.
-    pub(in crate::core) fn answered(&mut self, ctx: &mut Context, outcome: &Outcome) {
+    pub(in crate::core) fn answered(&mut self, ctx: &mut Context, outcome: &TaskOutcome) {
         self.is_waiting = false;
         match outcome {
-            Outcome::Done(Reply::Bulk(json)) => self.learn(ctx, json),
-            Outcome::Done(Reply::Value(json)) => self.learn(ctx, json.bytes()),
+            TaskOutcome::Done(Reply::Bulk(json)) => self.learn(ctx, json),
+            TaskOutcome::Done(Reply::Value(json)) => self.learn(ctx, json.bytes()),
             _ => {}
         }
     }

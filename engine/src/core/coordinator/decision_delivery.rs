@@ -14,9 +14,9 @@ use crate::command::ticket::Ticket;
 use crate::command::two_phase::{self, UNACKNOWLEDGED, Verdict};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
-use crate::request::{Origin, Task};
+use crate::request::{Origin, Task, TaskOutcome};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::{Outcome, Reply, SlotId, WallMillis};
+use crate::{Reply, SlotId, WallMillis};
 
 /// A leader looks at prepared transactions so often, and asks about those that it saw last time.
 /// That is well within the time for which commands wait. Quiescent leaders get these ticks too.
@@ -91,17 +91,17 @@ impl DecisionDelivery {
         self.open.insert(id, delivery);
     }
 
-    pub(super) fn answered(&mut self, ctx: &Context, id: u64, shard: usize, outcome: Outcome) {
+    pub(super) fn answered(&mut self, ctx: &Context, id: u64, shard: usize, outcome: TaskOutcome) {
         let Some(delivery) = self.open.get_mut(&id) else { return };
         // Both may be sent any number of times.
         let goes_on = match outcome {
             _ if outcome.is_unknown() && ctx.ticks < delivery.deadline => true,
-            Outcome::Done(reply) if delivery.is_committed.is_none() => {
+            TaskOutcome::Done(reply) if delivery.is_committed.is_none() => {
                 let verdict = Verdict::parse(reply).ok();
                 delivery.is_committed = verdict.map(|verdict| verdict == Verdict::Committed);
                 delivery.is_committed.is_some()
             }
-            Outcome::Done(Reply::Status("OK")) => false,
+            TaskOutcome::Done(Reply::Status("OK")) => false,
             _ => {
                 delivery.forgets = None;
                 false

@@ -23,8 +23,8 @@ use self::plan::Plan;
 use self::transaction::{Transaction, Work};
 use crate::core::Core;
 use crate::core::requests::admission;
-use crate::request::{Task, cross_slot, overloaded};
-use crate::{CoreAddr, FeatureLevel, Job, JobDone, Outcome, ReadMode, Reply, Via};
+use crate::request::{Task, TaskOutcome, cross_slot, overloaded, refused};
+use crate::{CoreAddr, FeatureLevel, Job, JobDone, ReadMode, Via};
 
 /// The commands that one core coordinates.
 #[derive(Debug)]
@@ -61,8 +61,10 @@ impl Coordinator {
 impl Core {
     /// Takes a client's command that no bucket can execute alone.
     pub(super) fn coordinate(&mut self, task: Task) {
-        let plan = self.coordination_refusal(&task).map_or(Ok(()), Err);
-        let plan = match plan.and_then(|()| Plan::of(&task.command, &self.ctx.config.map)) {
+        if let Some(refusal) = self.coordination_refusal(&task) {
+            return self.ctx.refuse(&task, refusal);
+        }
+        let plan = match Plan::of(&task.command, &self.ctx.config.map) {
             Ok(plan) => plan,
             Err(refusal) => return self.ctx.refuse(&task, refusal),
         };
@@ -78,7 +80,7 @@ impl Core {
         self.advance_transaction(id, Transaction::resume);
     }
 
-    fn coordination_refusal(&mut self, task: &Task) -> Option<Reply> {
+    fn coordination_refusal(&mut self, task: &Task) -> Option<TaskOutcome> {
         let (ctx, command) = (&mut self.ctx, &task.command);
         if task.via == Via::Core && ctx.spans_buckets(command) {
             return Some(cross_slot());
@@ -97,7 +99,7 @@ impl Core {
             return Some(overloaded("bytes of transactions and scripts", limit));
         }
         if command.has_tag() && command.view().steps().any(|step| step.op.is_slow()) {
-            return Some(Reply::error(
+            return Some(refused(
                 "SESSIONCOMMAND a session cannot save the reply of a script or of LCS; send the \
                  transaction without KV.ONCE",
             ));
@@ -116,7 +118,7 @@ impl Core {
         Some(CoreAddr { node, core }).filter(|&to| to != self.ctx.config.addr)
     }
 
-    pub(super) fn shard_answered(&mut self, id: u64, shard: usize, outcome: Outcome) {
+    pub(super) fn shard_answered(&mut self, id: u64, shard: usize, outcome: TaskOutcome) {
         self.advance_transaction(id, |transaction, work| {
             transaction.answered(shard, outcome, work);
         });
@@ -126,7 +128,7 @@ impl Core {
         self.advance_transaction(id, |transaction, work| transaction.evaluated(evaluation, work));
     }
 
-    pub(super) fn delivery_answered(&mut self, id: u64, shard: usize, outcome: Outcome) {
+    pub(super) fn delivery_answered(&mut self, id: u64, shard: usize, outcome: TaskOutcome) {
         self.coordinator.decisions.answered(&self.ctx, id, shard, outcome);
         self.send_decisions();
     }

@@ -25,9 +25,9 @@ use crate::execute::fetch::{Found, ShardState, too_long_to_fetch};
 use crate::execute::read::REPLY_BYTES_MAX;
 use crate::execute::workspace::{Evaluation, Workspace};
 use crate::planted::{Bug, planted};
-use crate::request::{Origin, Task, contended, overloaded};
+use crate::request::{self, Origin, Task, TaskOutcome, contended, overloaded};
 use crate::store::encode_reply;
-use crate::{FeatureLevel, Job, Outcome, Reply, SlotId};
+use crate::{FeatureLevel, Job, Reply, SlotId};
 
 /// Attempts at one command.
 const ATTEMPTS_MAX: u32 = 32;
@@ -66,8 +66,8 @@ enum Stage {
 #[derive(Debug)]
 enum Failure {
     Conflict,
-    /// With the reply to the client.
-    Refused(Reply),
+    /// With the error for the client.
+    Refused(TaskOutcome),
 }
 
 /// What one attempt knows of one shard.
@@ -265,7 +265,7 @@ impl Transaction {
         }
         self.has_changes = true;
         if let Err(refusal) = self.distribute(changes, work.ctx) {
-            return self.refuse(refusal, work);
+            return self.refuse(refusal.into(), work);
         }
         if let ([shard], false) = (&self.attempt.shards[..], has_tag) {
             self.stage = Stage::Applying;
@@ -316,7 +316,7 @@ impl Transaction {
     }
 
     /// A shard has answered what it was asked last.
-    pub(super) fn answered(&mut self, shard: usize, outcome: Outcome, work: &mut Work<'_>) {
+    pub(super) fn answered(&mut self, shard: usize, outcome: TaskOutcome, work: &mut Work<'_>) {
         self.attempt.unanswered -= 1;
         let result = match self.stage {
             Stage::Deciding | Stage::Inquiring => return self.decided(outcome, work),
@@ -356,11 +356,11 @@ impl Transaction {
     fn take_state(
         &mut self,
         shard: usize,
-        outcome: Outcome,
+        outcome: TaskOutcome,
         work: &Work<'_>,
     ) -> Result<(), Failure> {
-        let (reply, attempt) = (outcome.into_reply(), &mut self.attempt);
-        let state = ShardState::parse(reply, self.plan.shards[shard].keys.len());
+        let (count, attempt) = (self.plan.shards[shard].keys.len(), &mut self.attempt);
+        let state = outcome.parse(|reply| ShardState::parse(reply, count));
         let ShardState { wall, has_locks, keys } = state.map_err(Failure::Refused)?;
         if self.stage == Stage::Verifying {
             let mut both = keys.iter().zip(&attempt.shards[shard].found);
@@ -370,7 +370,7 @@ impl Transaction {
         let bytes = attempt.fetched_bytes + keys.iter().map(|it| it.value.len()).sum::<usize>();
         let limit = work.ctx.config.inflight_bytes_max;
         if bytes > REPLY_BYTES_MAX {
-            return Err(Failure::Refused(too_long_to_fetch()));
+            return Err(Failure::Refused(too_long_to_fetch().into()));
         } else if work.shared.bytes > limit {
             return Err(Failure::Refused(overloaded("bytes of transactions and scripts", limit)));
         }
@@ -384,14 +384,14 @@ impl Transaction {
     fn take_vote(
         &mut self,
         shard: usize,
-        outcome: Outcome,
+        outcome: TaskOutcome,
         work: &mut Work<'_>,
     ) -> Result<(), Failure> {
         // A prepare without an answer does no harm: no commit will follow it.
         if outcome.is_unknown() {
             return Err(Failure::Conflict);
         }
-        let failure = match Vote::parse(outcome.into_reply()) {
+        let failure = match outcome.parse(Vote::parse) {
             Ok(Vote::Yes) => return Ok(()),
             Ok(Vote::No { floor }) => {
                 work.shared.ticket_number = work.shared.ticket_number.max(floor);
@@ -422,9 +422,9 @@ impl Transaction {
         self.ask(0, commit, work);
     }
 
-    fn decided(&mut self, outcome: Outcome, work: &mut Work<'_>) {
+    fn decided(&mut self, outcome: TaskOutcome, work: &mut Work<'_>) {
         let is_unknown = outcome.is_unknown();
-        match (Verdict::parse(outcome.into_reply()), self.stage) {
+        match (outcome.parse(Verdict::parse), self.stage) {
             (Ok(Verdict::Committed), _) => {
                 let participants = self.participants(work.ctx);
                 work.shared.decisions.commit(work.ctx, self.attempt.ticket, participants);
@@ -452,7 +452,7 @@ impl Transaction {
     fn leave_open(&mut self, why: &str, work: &mut Work<'_>) {
         self.attempt.shards.clear();
         work.ctx.tally.uncertain += 1;
-        self.end(Outcome::unknown(why), work);
+        self.end(TaskOutcome::unknown(why), work);
     }
 
     fn retry(&mut self, work: &mut Work<'_>) {
@@ -466,36 +466,37 @@ impl Transaction {
 
     /// This attempt is refused, but an earlier one of the same session may have been executed.
     ///
-    /// Clients take `ERR` as final. So it is committed like any other result, which returns the
-    /// saved reply if there is one, and otherwise keeps a late attempt from being executed. Other
-    /// refusals may pass, and are not saved: the session is only read, which needs no room.
-    fn refuse(&mut self, refusal: Reply, work: &mut Work<'_>) {
+    /// An error without a kind (`ERR`) is final. So it is committed like any other result, which
+    /// returns the saved reply if there is one, and otherwise keeps a late attempt from being
+    /// executed. Other refusals may pass, and are not saved: the session is only read, which needs
+    /// no room.
+    fn refuse(&mut self, refusal: TaskOutcome, work: &mut Work<'_>) {
         let command = self.task.command.clone();
         let (view, map) = (command.view(), &work.ctx.config.map);
         let (Some((tag, fingerprint)), Some(key)) = (view.tag(), view.first_key()) else {
             return self.end(refusal, work);
         };
-        if self.error.is_none() && matches!(&refusal, Reply::Error(it) if it.starts_with("ERR ")) {
+        if self.error.is_none() && matches!(refusal, TaskOutcome::Done(Reply::Error(_))) {
             let plan = Plan::of_lock(key, map);
             self.release(work);
-            (self.plan, self.error) = (plan, Some(refusal));
+            (self.plan, self.error) = (plan, Some(refusal.into_reply()));
             return self.begin(work);
         }
         // An overloaded core tries again by itself.
-        if map.level() < FeatureLevel::V2 || Outcome::Done(refusal.clone()).is_transient() {
+        if map.level() < FeatureLevel::V2 || refusal.is_transient() {
             return self.end(refusal, work);
         }
         self.release(work);
         self.attempt.shards.clear();
-        (self.stage, self.attempt.reply) = (Stage::Recalling, refusal);
+        (self.stage, self.attempt.reply) = (Stage::Recalling, refusal.into_reply());
         self.ask(0, two_phase::recall(key, tag, fingerprint), work);
     }
 
-    fn recalled(&mut self, outcome: Outcome, work: &mut Work<'_>) {
-        let reply = match outcome.into_reply() {
-            Reply::Array(mut saved) if saved.len() == 1 => saved.remove(0),
-            Reply::Null => mem::replace(&mut self.attempt.reply, Reply::Null),
-            failure => failure,
+    fn recalled(&mut self, outcome: TaskOutcome, work: &mut Work<'_>) {
+        let reply = match outcome {
+            TaskOutcome::Done(Reply::Array(mut saved)) if saved.len() == 1 => saved.remove(0),
+            TaskOutcome::Done(Reply::Null) => mem::replace(&mut self.attempt.reply, Reply::Null),
+            failure => return self.end(failure, work),
         };
         self.end(reply, work);
     }
@@ -507,7 +508,7 @@ impl Transaction {
         work.ctx.out.reply(self.task.origin, mem::replace(&mut self.attempt.reply, Reply::Null));
     }
 
-    fn end(&mut self, outcome: impl Into<Outcome>, work: &mut Work<'_>) {
+    fn end(&mut self, outcome: impl Into<TaskOutcome>, work: &mut Work<'_>) {
         self.release(work);
         self.stage = Stage::Over;
         work.ctx.refuse(&self.task, outcome);
@@ -521,9 +522,6 @@ impl Transaction {
     }
 }
 
-pub(super) fn not_upgraded() -> Reply {
-    Reply::error(
-        "TRYAGAIN scripts and commands on several shards begin once all nodes have started with \
-         this version; see 'coracle ctl status'",
-    )
+pub(super) fn not_upgraded() -> TaskOutcome {
+    request::not_upgraded("scripts and commands on several shards begin")
 }

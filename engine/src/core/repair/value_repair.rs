@@ -24,10 +24,11 @@ use crate::core::values::value_writer::Relocated;
 use crate::group::missing_values::{MISSING_MAX, MissingValue};
 use crate::group::turn::Waiter;
 use crate::planted::{Bug, planted};
+use crate::request::TaskOutcome;
 use crate::sorted::SortedMap;
 use crate::values::located::{Located, OldValue, Relocation, Wanted};
 use crate::values::record::ValueRecord;
-use crate::{CoreAddr, Outcome, RepairNews, SlotId};
+use crate::{CoreAddr, RepairNews, SlotId};
 
 /// Values that are repaired at once; those found beyond that are given up by whoever needs them.
 const OPEN_MAX: usize = 1024;
@@ -266,7 +267,7 @@ impl ValueRepairs {
             match waiter {
                 Waiter::Task(reader, _) => {
                     if let Some((task, _)) = ctx.reads.give_up(reader) {
-                        ctx.out.reply(task.origin, Outcome::given_up());
+                        ctx.out.reply(task.origin, TaskOutcome::given_up());
                     }
                 }
                 Waiter::Snapshot(to) => ctx.groups[key.0].snapshot_value_failed(to),

@@ -1,25 +1,24 @@
 //! Admission control: refuses commands that need a higher feature level or name an unknown session,
 //! and applies backpressure when too many writes or reads are in flight.
 
+use crate::FeatureLevel;
 use crate::command::encoding::Op;
 use crate::command::{Command, is_client_id};
 use crate::core::context::Context;
-use crate::reply::NOT_CONFIGURED;
-use crate::request::{Task, overloaded};
-use crate::{FeatureLevel, Reply};
+use crate::request::{Task, TaskOutcome, not_configured, not_upgraded, overloaded, refused};
 
 /// Why a command must reach no log, and no other node.
-pub(super) fn version_refusal(ctx: &Context, command: &Command) -> Option<Reply> {
+pub(super) fn version_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     level_refusal(ctx, command).or_else(|| unknown_session(ctx, command))
 }
 
 /// The same for a coordinator, which waits for the first configuration if it is no session's.
-pub(in crate::core) fn session_refusal(ctx: &Context, command: &Command) -> Option<Reply> {
+pub(in crate::core) fn session_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     command.has_tag().then(|| version_refusal(ctx, command))?
 }
 
 /// Refuses a command that some node may not know: that node could not apply its entry.
-fn level_refusal(ctx: &Context, command: &Command) -> Option<Reply> {
+fn level_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     let level = ctx.config.map.level();
     if level >= FeatureLevel::NEWEST {
         return None;
@@ -30,29 +29,24 @@ fn level_refusal(ctx: &Context, command: &Command) -> Option<Reply> {
     } else if ctx.peers.has_node_below(needed) {
         "this command works"
     } else {
-        return Some(Reply::error(NOT_CONFIGURED));
+        return Some(not_configured());
     };
-    Some(Reply::Error(format!(
-        "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl \
-         status'"
-    )))
+    Some(not_upgraded(what))
 }
 
 /// Refuses a client id that this cluster has not issued.
-fn unknown_session(ctx: &Context, command: &Command) -> Option<Reply> {
+fn unknown_session(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     if !command.has_tag() {
         return None;
     }
     let client = command.view().tag()?.0.client;
     (!is_client_id(ctx.config.map.configuration().cluster_id, client)).then(|| {
-        Reply::Error(format!(
-            "SESSIONUNKNOWN {client} is no client id of this cluster; use KV.SESSION"
-        ))
+        refused(format!("SESSIONUNKNOWN {client} is no client id of this cluster; use KV.SESSION"))
     })
 }
 
 /// `None` if the write may be appended.
-pub(super) fn admit_write(ctx: &mut Context, task: &Task) -> Option<Reply> {
+pub(super) fn admit_write(ctx: &mut Context, task: &Task) -> Option<TaskOutcome> {
     let limit = ctx.config.inflight_bytes_max;
     // Locks must go, however much waits.
     let releases = matches!(task.command.op(), Op::Decide | Op::Finish);
@@ -64,7 +58,7 @@ pub(super) fn admit_write(ctx: &mut Context, task: &Task) -> Option<Reply> {
 }
 
 /// `None` if another read may wait.
-pub(super) fn admit_read(ctx: &mut Context) -> Option<Reply> {
+pub(super) fn admit_read(ctx: &mut Context) -> Option<TaskOutcome> {
     (ctx.groups.reads_open() + ctx.reads.readers() >= ctx.config.reads_max).then(|| {
         ctx.counters.refused_overload += 1;
         overloaded("waiting reads", ctx.config.reads_max)

@@ -8,10 +8,10 @@
 use ahash::RandomState;
 use hashbrown::HashMap;
 
+use crate::Request;
 use crate::command::{Access, Command, batch, mixed_run};
 use crate::core::context::Context;
-use crate::request::{ClientCommand, Origin, Task};
-use crate::{Outcome, Reply, Request};
+use crate::request::{ClientCommand, Origin, Task, TaskOutcome, skipped};
 
 /// Bytes of values that one batch is answered with, but for those of its first step.
 const REPLY_BYTES_MAX: usize = 1 << 20;
@@ -37,7 +37,7 @@ pub(in crate::core) struct Sent {
 struct Begun {
     task: Task,
     /// `None` for steps that are not answered, or were certainly not executed.
-    replies: Vec<Option<Reply>>,
+    replies: Vec<Option<TaskOutcome>>,
     /// Bytes of them.
     bytes: usize,
     missing: usize,
@@ -46,7 +46,7 @@ struct Begun {
 /// What has become of a batch that is executed here.
 pub(in crate::core) enum Answered {
     /// Replies to its first steps.
-    Replies(Task, Vec<Reply>),
+    Replies(Task, Vec<TaskOutcome>),
     /// None of its steps was executed.
     Nothing(Task),
 }
@@ -103,17 +103,16 @@ impl ForwardedBatches {
         &mut self,
         batch: u64,
         step: usize,
-        outcome: Outcome,
+        outcome: TaskOutcome,
     ) -> Option<Answered> {
         let begun = self.begun.get_mut(&batch).expect("each step is answered once");
         let access = begun.task.command.access();
-        if outcome != Outcome::OutOfOrder {
-            let reply = outcome.into_reply();
-            let bytes = begun.bytes + reply.bytes();
+        if outcome != TaskOutcome::OutOfOrder {
+            let bytes = begun.bytes + outcome.bytes();
             // A value may have grown meanwhile: then it is read once more.
             let is_too_long = step > 0 && bytes > REPLY_BYTES_MAX && access == Access::Read;
             if !is_too_long {
-                (begun.replies[step], begun.bytes) = (Some(reply), bytes);
+                (begun.replies[step], begun.bytes) = (Some(outcome), bytes);
             }
         }
         begun.missing -= 1;
@@ -133,8 +132,7 @@ impl ForwardedBatches {
         if count == 0 {
             return Some(Answered::Nothing(task));
         }
-        let reply =
-            |reply: Option<Reply>| reply.unwrap_or_else(|| Outcome::OutOfOrder.into_reply());
+        let reply = |reply: Option<TaskOutcome>| reply.unwrap_or_else(skipped);
         Some(Answered::Replies(task, replies.into_iter().take(count).map(reply).collect()))
     }
 }

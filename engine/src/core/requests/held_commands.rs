@@ -4,13 +4,12 @@
 use coracle_raft::GroupId;
 
 use crate::core::Core;
-use crate::request::{Origin, Task, contended, overloaded};
-use crate::{Outcome, Reply};
+use crate::request::{Origin, Task, TaskOutcome, contended, overloaded};
 
 impl Core {
     /// Refuses a write for want of memory or disk space. A retry in a session needs neither: it
     /// gets the saved reply, also if that is still to come.
-    pub(super) fn refuse_for_room(&mut self, id: GroupId, task: Task, refusal: Reply) {
+    pub(super) fn refuse_for_room(&mut self, id: GroupId, task: Task, refusal: TaskOutcome) {
         let group = &self.ctx.groups[id];
         match group.saved_reply(&task.command) {
             Some(saved) => self.ctx.out.reply(task.origin, saved),
@@ -34,7 +33,7 @@ impl Core {
             // A new leader holds all writes, whatever their keys are.
             return match ctx.groups[id].knows_locks() {
                 true => ctx.refuse(&task, contended()),
-                false => ctx.refuse(&task, Outcome::given_up()),
+                false => ctx.refuse(&task, TaskOutcome::given_up()),
             };
         }
         let (count, _) = ctx.groups[id].held();

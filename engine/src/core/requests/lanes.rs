@@ -15,8 +15,8 @@ use hashbrown::hash_map::Entry;
 use crate::command::encoding::Op;
 use crate::command::{Access, Command, VALUE_BYTES_MAX};
 use crate::core::requests::keyspace::Written;
-use crate::request::ClientCommand;
-use crate::{BucketId, ClientId, Outcome, Request, Token};
+use crate::request::{ClientCommand, TaskOutcome};
+use crate::{BucketId, ClientId, Request, Token};
 
 /// Commands on several buckets that one client may have in flight.
 const CLAIMS_MAX: usize = 32;
@@ -337,7 +337,11 @@ impl Pipelines {
     }
 
     /// A command is answered. Returns whether its client still waits for that.
-    pub(in crate::core) fn answered(&mut self, command: &ClientCommand, outcome: &Outcome) -> bool {
+    pub(in crate::core) fn answered(
+        &mut self,
+        command: &ClientCommand,
+        outcome: &TaskOutcome,
+    ) -> bool {
         let pipeline = &mut self.list[command.client.0 as usize];
         if pipeline.generation != command.generation {
             return false;

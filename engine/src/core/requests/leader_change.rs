@@ -27,8 +27,8 @@ use crate::core::requests::forward::Sent;
 use crate::group::leadership::Leadership;
 use crate::group::log_time::STAMP_AHEAD_MS_MAX;
 use crate::planted::{Bug, planted};
-use crate::request::{Origin, Task};
-use crate::{CoreAddr, Effects, NewLeader, Outcome, Reply};
+use crate::request::{Origin, Task, TaskOutcome};
+use crate::{CoreAddr, Effects, NewLeader, Reply};
 
 /// Nodes that read messages of this version know [`PeerMessage::ForwardIn`].
 const BOUND_FROM_VERSION: u16 = 2;
@@ -239,7 +239,7 @@ impl Core {
         let ctx = &mut self.ctx;
         while let Some(task) = self.forwards.overdue(ctx.ticks) {
             match task.command.access() {
-                Access::Read => ctx.refuse(&task, Outcome::given_up()),
+                Access::Read => ctx.refuse(&task, TaskOutcome::given_up()),
                 Access::Write => leave_open(ctx, &task, "the leader did not answer in time"),
             }
         }
@@ -278,5 +278,5 @@ pub(in crate::core) fn announce(ctx: &mut Context, led: Vec<(GroupId, Term)>) {
 /// No core can tell whether the write will have been executed.
 fn leave_open(ctx: &mut Context, task: &Task, why: &str) {
     ctx.tally.uncertain += 1;
-    ctx.refuse(task, Outcome::unknown(why));
+    ctx.refuse(task, TaskOutcome::unknown(why));
 }

@@ -11,7 +11,9 @@ use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::requests::lanes::{Growth, Waiting};
-use crate::{Outcome, Reply, SlotId};
+use crate::reply::ErrorKind;
+use crate::request::TaskOutcome;
+use crate::{Reply, SlotId};
 
 /// Keys of one run, counted for each of its commands.
 const KEYS_MAX: usize = 1024;
@@ -64,35 +66,80 @@ fn may_join(command: &Command) -> bool {
 }
 
 /// Why a leader does not append a run. Its sender may have no replica to see how long values are.
-pub(super) fn refusal(ctx: &Context, command: &Command) -> Option<Reply> {
-    (command.is_mixed_run() && ctx.reply_bytes(command) > REPLY_BYTES_MAX)
-        .then(|| Reply::error("ERR the values are too long for one log entry to answer with"))
+pub(super) fn refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
+    (command.is_mixed_run() && ctx.reply_bytes(command) > REPLY_BYTES_MAX).then(|| {
+        Reply::error("ERR the values are too long for one log entry to answer with").into()
+    })
 }
 
 /// Whether a run was refused for a reason that need not hold for each of its commands.
-pub(super) fn must_split(outcome: &Outcome) -> bool {
-    let Outcome::Done(Reply::Error(text)) = outcome else { return false };
-    // After these its time is over.
-    !["TRYAGAIN ", "CLUSTERDOWN ", "UNCERTAIN "].iter().any(|code| text.starts_with(code))
+pub(super) const fn must_split(outcome: &TaskOutcome) -> bool {
+    // After errors of the other kinds its time is over.
+    matches!(
+        outcome,
+        TaskOutcome::Done(Reply::Error(_)) | TaskOutcome::Failed(ErrorKind::Refused, _)
+    )
 }
 
-/// What became of a command, given what became of its run, or of its part of it.
-pub(super) fn outcome_of(command: &Command, outcome: Outcome) -> Outcome {
-    let is_lost = match &outcome {
+/// The outcome of a command, given that of its run, or of its part of it.
+pub(super) fn outcome_of(command: &Command, outcome: TaskOutcome) -> TaskOutcome {
+    match outcome.kind() {
         // Another client has made values too long meanwhile, or one cannot be read.
-        Outcome::Done(Reply::Error(text)) if text.starts_with("ERR executed, but") => {
-            if command.view().replies_at_commit() {
-                return Reply::OK.into();
-            }
-            true
+        Some(ErrorKind::ReplyTooLong) if command.view().replies_at_commit() => Reply::OK.into(),
+        Some(ErrorKind::ReplyTooLong | ErrorKind::Uncertain)
+            if command.access() == Access::Read =>
+        {
+            // To read again now could show the writes that were sent after it.
+            let text = "TRYAGAIN the result of the read was lost, send it again";
+            TaskOutcome::failed(ErrorKind::Unavailable, text)
         }
-        Outcome::Done(Reply::Error(text)) => text.starts_with("UNCERTAIN "),
-        Outcome::Unknown(_) => true,
-        _ => false,
-    };
-    if is_lost && command.access() == Access::Read {
-        // To read again now could show the writes that were sent after it.
-        return Reply::error("TRYAGAIN the result of the read was lost, send it again").into();
+        _ => outcome,
     }
-    outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::WallMillis;
+    use crate::command::decode;
+    use crate::reply::ErrorKinds;
+    use crate::request::{not_served, out_of_memory, overloaded};
+    use crate::testing::show;
+
+    fn command(line: &str) -> Command {
+        let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        decode(&words, WallMillis(1)).unwrap()
+    }
+
+    #[test]
+    fn only_the_kind_says_that_a_reply_was_lost() {
+        let (long, uncertain) = ("ERR executed, but too long", "UNCERTAIN outcome unknown: x");
+        let lost = "TRYAGAIN the result of the read was lost, send it again";
+        let cases = [
+            ("SET k v", long, Some(ErrorKind::ReplyTooLong), "+OK".to_owned()),
+            ("INCR k", long, Some(ErrorKind::ReplyTooLong), format!("-{long}")),
+            ("GET k", long, Some(ErrorKind::ReplyTooLong), format!("-{lost}")),
+            ("GET k", uncertain, Some(ErrorKind::Uncertain), format!("-{lost}")),
+            ("SET k v", uncertain, Some(ErrorKind::Uncertain), format!("-{uncertain}")),
+            ("SET k v", long, None, format!("-{long}")),
+            ("GET k", uncertain, None, format!("-{uncertain}")),
+        ];
+        for (line, text, whole, want) in cases {
+            let kinds = ErrorKinds { whole, parts: Vec::new() };
+            let outcome =
+                outcome_of(&command(line), TaskOutcome::applied(Reply::error(text), &kinds));
+            assert_eq!(show(&outcome.into_reply()), want, "{line}, {whole:?}");
+        }
+    }
+
+    #[test]
+    fn a_run_is_split_unless_its_time_is_over() {
+        for refusal in [out_of_memory(), Reply::error("ERR too long").into()] {
+            assert!(must_split(&refusal), "{refusal:?}");
+        }
+        for other in [overloaded("x", 1), not_served(), TaskOutcome::unknown("x"), Reply::OK.into()]
+        {
+            assert!(!must_split(&other), "{other:?}");
+        }
+    }
 }

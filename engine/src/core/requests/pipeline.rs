@@ -18,8 +18,9 @@ use crate::core::requests::forwarded_batch::Sent;
 use crate::core::requests::lanes::{Claim, Lane, Order, Retry, Waiting};
 use crate::core::requests::{admission, mixed_run};
 use crate::planted::{Bug, planted};
-use crate::request::{ClientCommand, Origin, Task};
-use crate::{BucketId, ClientId, FeatureLevel, Outcome, ReadMode, Reply, Request, SlotId, Via};
+use crate::reply::ErrorKind;
+use crate::request::{ClientCommand, Origin, Task, TaskOutcome};
+use crate::{BucketId, ClientId, FeatureLevel, ReadMode, Reply, Request, SlotId, Via};
 
 /// Commands on one bucket that go to another node together.
 const TOGETHER_MAX: usize = 128;
@@ -149,7 +150,8 @@ impl Core {
                 Next::Refuse => {
                     let text = "TRYAGAIN the command was not executed, and later commands of its \
                                 pipeline have passed it";
-                    self.ctx.out.reply(Origin::Client(take(None).0), Reply::error(text));
+                    let refusal = TaskOutcome::failed(ErrorKind::Unavailable, text);
+                    self.ctx.out.reply(Origin::Client(take(None).0), refusal);
                 }
                 Next::One(order) => {
                     let (id, request) = take(led);
@@ -255,7 +257,7 @@ impl Core {
     }
 
     /// A batch or a mixed run of this core's clients is answered.
-    pub(in crate::core) fn batch_answered(&mut self, number: u64, outcome: Outcome) {
+    pub(in crate::core) fn batch_answered(&mut self, number: u64, outcome: TaskOutcome) {
         let Some(Sent { mut steps, is_run, deadline }) = self.forwarded_batches.take(number) else {
             return;
         };
@@ -268,9 +270,10 @@ impl Core {
             return;
         }
         let outcomes = match outcome {
-            Outcome::Done(Reply::Array(replies)) if !replies.is_empty() => {
-                replies.into_iter().map(Outcome::Done).collect()
+            TaskOutcome::Done(Reply::Array(replies)) if !replies.is_empty() => {
+                replies.into_iter().map(TaskOutcome::Done).collect()
             }
+            TaskOutcome::Parts(parts) => parts,
             refusal => vec![refusal; steps.len()],
         };
         let rest = steps.split_off(outcomes.len().min(steps.len()));
@@ -290,12 +293,13 @@ impl Core {
         &mut self,
         id: ClientCommand,
         request: Request,
-        outcome: Outcome,
+        outcome: TaskOutcome,
         deadline: u64,
     ) {
         let now = self.ctx.ticks;
         // An overloaded core needs time; a new leader is waited for on the way to it.
-        let retry = Retry::From { tick: now + u64::from(outcome != Outcome::OutOfOrder), deadline };
+        let retry =
+            Retry::From { tick: now + u64::from(outcome != TaskOutcome::OutOfOrder), deadline };
         let may_pass_later = request.via == Via::Plain && outcome.is_transient();
         if !(may_pass_later && self.pipelines.take_back(&id, request, retry, now)) {
             self.ctx.out.reply(Origin::Client(id), outcome);

@@ -12,7 +12,10 @@ use crate::core::requests::{admission, mixed_run};
 use crate::group::Group;
 use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
-use crate::request::{Origin, Task, cross_slot, disk_full, not_served, out_of_memory, overloaded};
+use crate::request::{
+    Origin, Task, TaskOutcome, cross_slot, disk_full, not_served, out_of_memory, overloaded,
+    refused,
+};
 use crate::{CoreAddr, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via};
 
 /// Times a command is sent on at once before it waits for a tick.
@@ -59,7 +62,7 @@ impl Core {
     pub(in crate::core) fn again(&mut self, mut task: Task, hint: Option<NodeId>) {
         task.follows &= !planted(Bug::PipelineScattered);
         if task.follows {
-            return self.ctx.refuse(&task, Outcome::OutOfOrder);
+            return self.ctx.refuse(&task, TaskOutcome::OutOfOrder);
         }
         if task.deadline <= self.ctx.ticks {
             return self.refuse_late(&task);
@@ -94,12 +97,12 @@ impl Core {
         let group = self.ctx.config.map.group_of_slot(task.command.slot());
         match task.command.access() {
             Access::Write if !is_served(&self.ctx, group) => self.ctx.refuse(task, not_served()),
-            _ => self.ctx.refuse(task, Outcome::given_up()),
+            _ => self.ctx.refuse(task, TaskOutcome::given_up()),
         }
     }
 
     /// Refuses what no store may see, whichever core sent it.
-    fn check(&self, task: &Task) -> Option<Reply> {
+    fn check(&self, task: &Task) -> Option<TaskOutcome> {
         let (command, map) = (&task.command, &self.ctx.config.map);
         let view = command.view();
         if command.spans_groups() && view.op != Op::Keys {
@@ -109,22 +112,22 @@ impl Core {
             let group = map.group_of_slot(view.slot);
             let fits = |key| map.group_of_slot(SlotId::of_key(key)) == group;
             let is_sound = view.keys().all(|key| key.len() <= KEY_BYTES_MAX && fits(key));
-            return (!is_sound).then(|| Reply::error("ERR malformed command"));
+            return (!is_sound).then(|| Reply::error("ERR malformed command").into());
         }
         let Some(first) = view.first_key() else {
-            return Some(Reply::error("ERR the command has no key"));
+            return Some(Reply::error("ERR the command has no key").into());
         };
         let is_ours = matches!(task.origin, Origin::Client(_));
         if (!is_ours && view.slot.of_keys() != SlotId::of_key(first)) || first.len() > KEY_BYTES_MAX
         {
-            return Some(Reply::error("ERR malformed command"));
+            return Some(Reply::error("ERR malformed command").into());
         }
         // Of a batch its leader checks each command.
         if !view.op.is_batch() && self.ctx.spans_buckets(command) {
             return Some(cross_slot());
         }
         if command.needs_coordinator() {
-            return Some(Reply::error("ERR malformed command"));
+            return Some(Reply::error("ERR malformed command").into());
         }
         admission::version_refusal(&self.ctx, command)
             .or_else(|| mixed_run::refusal(&self.ctx, command))
@@ -186,7 +189,7 @@ impl Core {
         time::ready_time(ctx, id);
         let task = match ctx.groups[id].stamp(task, &ctx.clocks) {
             Ok(task) => task,
-            Err(task) if task.follows => return ctx.refuse(&task, Outcome::OutOfOrder),
+            Err(task) if task.follows => return ctx.refuse(&task, TaskOutcome::OutOfOrder),
             Err(task) => return self.park(id, task),
         };
         match ctx.groups[id].propose(task, early, deadline, &mut ctx.tally) {
@@ -231,12 +234,12 @@ impl Core {
     /// Another node leads `group`, or none does.
     pub(super) fn elsewhere(&mut self, group: GroupId, hint: Option<NodeId>, task: Task) {
         if task.follows {
-            return self.ctx.refuse(&task, Outcome::OutOfOrder);
+            return self.ctx.refuse(&task, TaskOutcome::OutOfOrder);
         }
         let leader = hint.or_else(|| self.ctx.current_leader(group));
         if matches!(task.origin, Origin::Forwarded { .. }) {
             self.ctx.counters.forwards_refused += 1;
-            return self.ctx.refuse(&task, Outcome::NotExecuted { hint: leader });
+            return self.ctx.refuse(&task, TaskOutcome::NotExecuted { hint: leader });
         }
         let core = self.ctx.config.map.core_of(group);
         let to = leader.map(|node| CoreAddr { node, core });
@@ -255,7 +258,7 @@ impl Core {
         let port = u32::from(node.core_port) + u32::from(to.core.0);
         let text = format!("MOVED {} {}:{port}", task.command.slot().get(), node.host);
         self.ctx.counters.moved += 1;
-        self.ctx.refuse(task, Reply::Error(text));
+        self.ctx.refuse(task, refused(text));
     }
 
     fn forward(&mut self, group: GroupId, to: CoreAddr, task: Task) {
@@ -275,16 +278,16 @@ impl Core {
         let ctx = &mut self.ctx;
         let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);
         let refusal = match () {
-            () if task.deadline <= ctx.ticks => Outcome::given_up(),
+            () if task.deadline <= ctx.ticks => TaskOutcome::given_up(),
             () if self.parked.len() >= count_max => {
-                overloaded("commands that wait for a leader", count_max).into()
+                overloaded("commands that wait for a leader", count_max)
             }
             () if self.parked.bytes() + task.size_bytes() > bytes_max => {
-                overloaded("bytes of commands that wait for a leader", bytes_max).into()
+                overloaded("bytes of commands that wait for a leader", bytes_max)
             }
             () => return self.parked.push(group, task),
         };
-        let refusal = if is_served(ctx, group) { refusal } else { not_served().into() };
+        let refusal = if is_served(ctx, group) { refusal } else { not_served() };
         ctx.refuse(&task, refusal);
     }
 
@@ -294,7 +297,8 @@ impl Core {
             self.ctx.counters.ignored_messages += 1;
             return;
         };
-        let Outcome::NotExecuted { hint } = outcome else {
+        let outcome = TaskOutcome::from_wire(outcome, matches!(task.origin, Origin::Batch { .. }));
+        let TaskOutcome::NotExecuted { hint } = outcome else {
             return self.ctx.refuse(&task, outcome);
         };
         let (ctx, here) = (&self.ctx, self.ctx.config.addr);

@@ -6,10 +6,10 @@ use coracle_raft::GroupId;
 use crate::core::cluster::leadership;
 use crate::core::context::Context;
 use crate::group::turn::Waiter;
-use crate::request::{Task, unreadable};
+use crate::request::{Task, TaskOutcome, unreadable};
 use crate::store::Item;
 use crate::values::located::Wanted;
-use crate::{Outcome, ReadMode, Slice, SlotId};
+use crate::{ReadMode, Slice, SlotId};
 
 /// The item that is meant, if the index still says so.
 pub(in crate::core) fn item_at<'a>(
@@ -36,7 +36,7 @@ fn not_overtaken(ctx: &mut Context, group: GroupId, reader: u64) -> Option<Task>
     if ctx.groups[group].followed() == followed {
         return Some(task);
     }
-    ctx.out.reply(task.origin, Outcome::given_up());
+    ctx.out.reply(task.origin, TaskOutcome::given_up());
     None
 }
 

@@ -18,9 +18,9 @@ use crate::command::encoding::{Header, Op, View, scan};
 use crate::core::context::Context;
 use crate::core::requests::scan_coverage::Scans;
 use crate::execute::scan::{PART_KEYS_MAX, Part};
-use crate::request::{Origin, overloaded};
+use crate::request::{Origin, TaskOutcome, overloaded};
 use crate::sorted::SortedMap;
-use crate::{Outcome, Reply, SlotId, Via, WallMillis};
+use crate::{Reply, SlotId, Via, WallMillis};
 
 /// Commands of this kind under way on one core.
 const OPEN_MAX: usize = 256;
@@ -66,9 +66,18 @@ struct Open {
 enum Work {
     Scan(Gathering, u64),
     Keys(Gathering),
-    Size { sum: i64 },
-    Random { sizes: Vec<(GroupId, u64)>, draws: u32 },
-    Flush { done: Vec<GroupId>, unknown: Vec<(GroupId, String)>, refused: Vec<(GroupId, Reply)> },
+    Size {
+        sum: i64,
+    },
+    Random {
+        sizes: Vec<(GroupId, u64)>,
+        draws: u32,
+    },
+    Flush {
+        done: Vec<GroupId>,
+        unknown: Vec<(GroupId, String)>,
+        refused: Vec<(GroupId, TaskOutcome)>,
+    },
 }
 
 /// Keys that come part by part.
@@ -100,7 +109,7 @@ pub(in crate::core) enum Step {
         at: WallMillis,
         parts: Vec<(GroupId, Command)>,
     },
-    Done(Origin, Reply),
+    Done(Origin, TaskOutcome),
 }
 
 /// What comes after an answer.
@@ -109,7 +118,7 @@ enum Next {
     Wait,
     /// These groups are to be asked.
     Ask(Vec<(GroupId, Command)>),
-    Done(Reply),
+    Done(TaskOutcome),
 }
 
 impl Keyspace {
@@ -136,7 +145,7 @@ impl Keyspace {
         self.waits.begin(ctx, self.next, origin, command, written)
     }
 
-    fn refusal(&self, view: &View<'_>) -> Option<Reply> {
+    fn refusal(&self, view: &View<'_>) -> Option<TaskOutcome> {
         let gathers = |open: &&Open| matches!(open.work, Work::Keys(_));
         if self.open.len() >= OPEN_MAX {
             return Some(overloaded("commands on the whole keyspace", OPEN_MAX));
@@ -164,7 +173,7 @@ impl Keyspace {
         let gathering = |pattern| Gathering { pattern, ..Gathering::default() };
         let work = match view.op {
             Op::Scan if view.flags & scan::NOTHING != 0 => {
-                return Step::Done(origin, scanned(None, Vec::new()));
+                return Step::Done(origin, scanned(None, Vec::new()).into());
             }
             Op::Scan => {
                 let count = u64::try_from(view.number(1)).unwrap_or(1);
@@ -213,8 +222,8 @@ impl Keyspace {
                 }
                 // Nothing is meant: this core leads no group.
                 match open.work {
-                    Work::Random { .. } => Reply::Null,
-                    _ => Reply::Integer(0),
+                    Work::Random { .. } => Reply::Null.into(),
+                    _ => Reply::Integer(0).into(),
                 }
             }
             Next::Done(reply) => reply,
@@ -231,7 +240,7 @@ impl Keyspace {
         ctx: &Context,
         id: u64,
         group: GroupId,
-        outcome: Outcome,
+        outcome: TaskOutcome,
     ) -> Step {
         if self.waits.contains(id) {
             return self.waits.answered(ctx, id, group, outcome);
@@ -244,11 +253,17 @@ impl Keyspace {
         self.go_on(id, next)
     }
 
-    fn after(&mut self, ctx: &Context, open: &mut Open, group: GroupId, outcome: Outcome) -> Next {
+    fn after(
+        &mut self,
+        ctx: &Context,
+        open: &mut Open,
+        group: GroupId,
+        outcome: TaskOutcome,
+    ) -> Next {
         let waiting = open.waiting;
         match &mut open.work {
             Work::Scan(gathering, _) | Work::Keys(gathering) => {
-                let part = match Part::parse(outcome.into_reply()) {
+                let part = match outcome.parse(Part::parse) {
                     Ok(part) => part,
                     Err(other) => return Next::Done(other),
                 };
@@ -257,20 +272,20 @@ impl Keyspace {
                 gathering.take(part);
                 self.gather(ctx, open, next)
             }
-            Work::Size { sum } => match outcome.into_reply() {
-                Reply::Integer(count) => {
+            Work::Size { sum } => match outcome {
+                TaskOutcome::Done(Reply::Integer(count)) => {
                     *sum += count;
-                    if waiting > 0 { Next::Wait } else { Next::Done(Reply::Integer(*sum)) }
+                    if waiting > 0 { Next::Wait } else { Next::Done(Reply::Integer(*sum).into()) }
                 }
                 other => Next::Done(other),
             },
             Work::Random { sizes, draws } => {
-                match outcome.into_reply() {
-                    Reply::Integer(count) => {
+                match outcome {
+                    TaskOutcome::Done(Reply::Integer(count)) => {
                         sizes.push((group, u64::try_from(count).unwrap_or(0)));
                     }
                     // All that were tried have expired.
-                    Reply::Null => sizes.retain(|&(other, _)| other != group),
+                    TaskOutcome::Done(Reply::Null) => sizes.retain(|&(other, _)| other != group),
                     other => return Next::Done(other),
                 }
                 if waiting > 0 {
@@ -278,16 +293,18 @@ impl Keyspace {
                 }
                 *draws += 1;
                 let drawn = draw(sizes, dice(&mut self.random)).filter(|_| *draws <= DRAWS_MAX);
-                let Some(group) = drawn else { return Next::Done(Reply::Null) };
+                let Some(group) = drawn else { return Next::Done(Reply::Null.into()) };
                 let dice = dice(&mut self.random).to_le_bytes();
                 let command = for_group(ctx, Op::RandomKey, group, open.at, &[&dice]);
                 Next::Ask(vec![(group, command)])
             }
             Work::Flush { done, unknown, refused } => {
                 match outcome {
-                    Outcome::Unknown(why) => unknown.push((group, why)),
-                    Outcome::Done(reply) if !matches!(reply, Reply::Error(_)) => done.push(group),
-                    other => refused.push((group, other.into_reply())),
+                    TaskOutcome::Unknown(why) => unknown.push((group, why)),
+                    TaskOutcome::Done(reply) if !matches!(reply, Reply::Error(_)) => {
+                        done.push(group);
+                    }
+                    other => refused.push((group, other)),
                 }
                 if waiting > 0 { Next::Wait } else { Next::Done(flushed(done, unknown, refused)) }
             }
@@ -310,16 +327,16 @@ impl Keyspace {
                         let next = cursor.map_or(0, Cursor::number);
                         self.scans.answered(next, keys.len() as u64, ctx.ticks);
                     }
-                    return Next::Done(scanned(cursor, keys));
+                    return Next::Done(scanned(cursor, keys).into());
                 }
                 left.min(PART_KEYS_MAX as u64)
             }
             Work::Keys(gathering) => {
                 if let Some(refusal) = too_many(gathering) {
-                    return Next::Done(refusal);
+                    return Next::Done(refusal.into());
                 }
                 if cursor.is_none() {
-                    return Next::Done(Reply::Array(std::mem::take(&mut gathering.keys)));
+                    return Next::Done(Reply::Array(std::mem::take(&mut gathering.keys)).into());
                 }
                 PART_KEYS_MAX as u64
             }
@@ -414,9 +431,13 @@ fn too_many(gathering: &Gathering) -> Option<Reply> {
 
 /// The answer to `FLUSHALL`. If nothing was done for certain, it is the error of one group, which
 /// says so; if the groups differ, nobody may take it for certain, and it tells which ones did what.
-fn flushed(done: &[GroupId], unknown: &[(GroupId, String)], refused: &[(GroupId, Reply)]) -> Reply {
+fn flushed(
+    done: &[GroupId],
+    unknown: &[(GroupId, String)],
+    refused: &[(GroupId, TaskOutcome)],
+) -> TaskOutcome {
     if unknown.is_empty() && refused.is_empty() {
-        return Reply::OK;
+        return Reply::OK.into();
     }
     if let ([], [], [(_, refusal), ..]) = (done, unknown, refused) {
         return refusal.clone();
@@ -434,12 +455,12 @@ fn flushed(done: &[GroupId], unknown: &[(GroupId, String)], refused: &[(GroupId,
         if shown.is_empty() { "none".to_owned() } else { shown.join(",") }
     };
     let why = unknown.first().map(|(_, text)| text.clone()).or_else(|| {
-        refused.first().and_then(|(_, reply)| match reply {
-            Reply::Error(text) => Some(text.clone()),
+        refused.first().and_then(|(_, refusal)| match refusal.clone().into_reply() {
+            Reply::Error(text) => Some(text),
             _ => None,
         })
     });
-    Reply::uncertain(&format!(
+    TaskOutcome::Unknown(format!(
         "flushed groups: {}; not flushed: {}; perhaps: {} ({})",
         list(&mut done.iter().copied()),
         list(&mut refused.iter().map(|(group, _)| *group)),

@@ -13,8 +13,8 @@ use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::core::context::Context;
 use crate::core::requests::keyspace::{Step, for_group};
-use crate::request::Origin;
-use crate::{ClientId, CoreAddr, FeatureLevel, Outcome, Reply, WallMillis};
+use crate::request::{Origin, TaskOutcome};
+use crate::{ClientId, CoreAddr, FeatureLevel, Reply, WallMillis};
 
 /// Rounds of questions without a pause: a healthy follower is only a write to its disk behind.
 /// After them, one shard is asked per tick.
@@ -126,7 +126,7 @@ impl Waits {
         ctx: &Context,
         id: u64,
         group: GroupId,
-        outcome: Outcome,
+        outcome: TaskOutcome,
     ) -> Step {
         let Some(wait) = self.open.get_mut(&id) else { return Step::Wait };
         wait.take_answer(ctx, group, outcome);
@@ -177,7 +177,7 @@ impl Wait {
     }
 
     fn done(self) -> Step {
-        Step::Done(self.origin, Reply::Integer(self.count().cast_signed()))
+        Step::Done(self.origin, Reply::Integer(self.count().cast_signed()).into())
     }
 
     fn ask(&mut self, ctx: &Context, id: u64, is_asked: impl Fn(&Shard) -> bool) -> Step {
@@ -189,9 +189,9 @@ impl Wait {
         Step::Ask { id, at: self.at, parts }
     }
 
-    fn take_answer(&mut self, ctx: &Context, group: GroupId, outcome: Outcome) {
+    fn take_answer(&mut self, ctx: &Context, group: GroupId, outcome: TaskOutcome) {
         self.unanswered -= 1;
-        let Outcome::Done(Reply::Array(numbers)) = outcome else { return };
+        let TaskOutcome::Done(Reply::Array(numbers)) = outcome else { return };
         let [Reply::Integer(index), holders @ ..] = &numbers[..] else { return };
         // A leader remembers what a follower had when it died.
         let is_connected = |holder: &&Reply| {

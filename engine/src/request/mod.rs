@@ -1,10 +1,17 @@
 //! A command on its way: who asked, until when, and why it can be refused.
 
+mod outcome;
+mod wire;
+
+pub(crate) use self::outcome::{
+    TaskOutcome, contended, cross_slot, disk_full, not_configured, not_served, not_upgraded,
+    out_of_memory, overloaded, refused, skipped, unreadable,
+};
+
 use coracle_raft::{GroupId, LogIndex};
 
 use crate::command::{Access, Command};
-use crate::reply::OVERLOADED;
-use crate::{BucketId, ClientId, CoreAddr, Outcome, ReadMode, Reply, Token, Via, WallMillis};
+use crate::{BucketId, ClientId, CoreAddr, ReadMode, Reply, Token, Via, WallMillis};
 
 /// Where the outcome goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,28 +110,30 @@ const COPIED_MAX: usize = 8 << 20;
 /// Outcomes collected while groups work; the core sends them.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    pub(crate) outcomes: Vec<(Origin, Outcome)>,
+    pub(crate) outcomes: Vec<(Origin, TaskOutcome)>,
     /// Bytes that were copied for them.
     copied: usize,
     /// Commands certainly not appended that must find another way.
     pub(crate) again: Vec<Task>,
     /// Commands of clients that were refused for now, and go back to their pipelines.
-    pub(crate) returned: Vec<(ClientCommand, Task, Outcome)>,
+    pub(crate) returned: Vec<(ClientCommand, Task, TaskOutcome)>,
 }
 
 impl Outbox {
-    pub(crate) fn reply(&mut self, origin: Origin, outcome: impl Into<Outcome>) {
+    pub(crate) fn reply(&mut self, origin: Origin, outcome: impl Into<TaskOutcome>) {
         let outcome = outcome.into();
-        if let Outcome::Done(reply) = &outcome
-            && !matches!(reply, Reply::Value(_))
-        {
-            self.copied += reply.bytes();
+        match &outcome {
+            TaskOutcome::Done(Reply::Value(_)) => {}
+            TaskOutcome::Done(reply) => self.copied += reply.bytes(),
+            TaskOutcome::Failed(..) | TaskOutcome::Parts(_) => self.copied += outcome.bytes(),
+            TaskOutcome::NotExecuted { .. } | TaskOutcome::OutOfOrder | TaskOutcome::Unknown(_) => {
+            }
         }
         self.outcomes.push((origin, outcome));
     }
 
     /// Answers a command that was not executed here, or keeps it if it may pass later.
-    pub(crate) fn refuse(&mut self, task: &Task, outcome: Outcome) {
+    pub(crate) fn refuse(&mut self, task: &Task, outcome: TaskOutcome) {
         match task.origin {
             Origin::Client(id) if outcome.is_transient() => {
                 self.returned.push((id, task.clone(), outcome));
@@ -143,48 +152,4 @@ impl Outbox {
     pub(crate) const fn sent(&mut self) {
         self.copied = 0;
     }
-}
-
-/// The command was certainly not appended: this core has too much on its hands.
-pub(crate) fn overloaded(what: &str, limit: usize) -> Reply {
-    Reply::Error(format!("{OVERLOADED}{what} reached {limit}"))
-}
-
-/// The command was certainly not appended: the slot's group has no leader.
-pub(crate) fn not_served() -> Reply {
-    Reply::error("CLUSTERDOWN Hash slot not served")
-}
-
-/// The command was certainly not appended: its time was over before it had its keys.
-pub(crate) fn contended() -> Reply {
-    Reply::error(
-        "TRYAGAIN other transactions kept its keys locked for too long, the command was not \
-         executed",
-    )
-}
-
-pub(crate) fn cross_slot() -> Reply {
-    Reply::error("CROSSSLOT Keys in request don't hash to the same slot")
-}
-
-/// A value that the command needs cannot be read from this node's disk. Nothing was executed.
-pub(crate) fn unreadable(why: &str) -> Reply {
-    Reply::Error(format!("UNREADABLE this replica cannot read the value: {why}"))
-}
-
-/// The command was certainly not appended: memory is used up.
-pub(crate) fn out_of_memory() -> Reply {
-    Reply::error(
-        "OOM command not allowed when used memory > 'maxmemory', of which each core has its part.",
-    )
-}
-
-/// The command was certainly not appended: the disks have no space for it. Clients know the code:
-/// it is definite, and the same command may pass later.
-pub(crate) fn disk_full(adds_data: bool) -> Reply {
-    Reply::error(if adds_data {
-        "OOM command not allowed when the disk is full: delete something, or add space"
-    } else {
-        "OOM command not allowed when the disk is full: no write is taken until there is space"
-    })
 }
