@@ -1,4 +1,4 @@
-//! Where everything is: slot → bucket → group → replicas.
+//! The cluster layout: slot → bucket → group → replicas.
 
 use std::fmt;
 use std::ops::Range;
@@ -9,10 +9,10 @@ use coracle_raft::{GroupId, Membership, NodeId};
 
 use crate::{BucketId, CoreAddr, CoreId, SlotId};
 
-/// A node as the others see it.
+/// The id and the advertised addresses of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeInfo {
-    /// Its number in the cluster.
+    /// The node's id.
     pub id: NodeId,
     /// Advertised host, an IP address or a name, shown to clients.
     pub host: String,
@@ -49,28 +49,28 @@ pub struct ClusterMap {
     leaving: Vec<NodeId>,
 }
 
-/// Why a layout is impossible.
+/// The reason why a layout is invalid.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MapError {
     /// A count is outside its range.
     OutOfRange {
-        /// Which count.
+        /// The name of the count.
         what: &'static str,
-        /// What was given.
+        /// The value given.
         value: u64,
         /// Smallest legal value.
         min: u64,
         /// Largest legal value.
         max: u64,
     },
-    /// Two nodes have the same number.
+    /// Two nodes have the same id.
     DuplicateNode(NodeId),
-    /// A node that is to lead is not one of the cluster.
+    /// A preferred leader is not a node of the cluster.
     UnknownLeader(NodeId),
-    /// A node that is to hold a group is not one of the cluster.
+    /// A replica is placed on a node that is not in the cluster.
     UnknownReplica(NodeId),
-    /// No node is to hold a group.
+    /// A group has no replica.
     NoReplicas(GroupId),
     /// All nodes have this role, so the other task has none.
     OnlyRole(Role),
@@ -206,7 +206,7 @@ impl ClusterMap {
         self.configuration.number
     }
 
-    /// What all nodes of the cluster understand.
+    /// The feature level that all nodes of the cluster support.
     pub fn level(&self) -> FeatureLevel {
         if self.number() == 0 { FeatureLevel::V0 } else { self.configuration.level }
     }
@@ -216,7 +216,7 @@ impl ClusterMap {
         &self.configuration
     }
 
-    /// The nodes of the first start.
+    /// The founders: the nodes of the first start.
     pub const fn founders(&self) -> &Founders {
         &self.founders
     }
@@ -285,18 +285,18 @@ impl ClusterMap {
         Ok(self)
     }
 
-    /// Whether slots, buckets, groups and cores belong together as in another layout.
+    /// Whether another layout has the same numbers of buckets, groups and cores.
     pub fn has_counts_of(&self, other: &Self) -> bool {
         let counts = |map: &Self| (map.core_count, map.bucket_count, map.group_count);
         counts(self) == counts(other)
     }
 
-    /// All nodes in ascending order of their numbers.
+    /// All nodes, in ascending order of their ids.
     pub fn nodes(&self) -> &[NodeInfo] {
         &self.nodes
     }
 
-    /// One node.
+    /// The node with this id.
     pub fn node(&self, id: NodeId) -> Option<&NodeInfo> {
         self.nodes.binary_search_by_key(&id, |node| node.id).ok().map(|at| &self.nodes[at])
     }

@@ -26,7 +26,7 @@ pub struct CoreConfig {
     pub addr: CoreAddr,
     /// The layout of the cluster.
     pub map: Arc<ClusterMap>,
-    /// Seed of everything random here; should differ between starts of the same core.
+    /// The seed of all randomness in the core; should differ between starts of the same core.
     pub seed: u64,
     /// Bytes of keys, values and indexes from which commands that add data are refused.
     /// Default: unlimited.
@@ -62,26 +62,27 @@ pub struct CoreConfig {
     /// Length of a segment of the log: an old one of which little is in use is not read as a whole.
     /// Default: 64 MiB.
     pub segment_bytes: u64,
-    /// How reads are confirmed. Default: by a quorum.
+    /// How a leader confirms linearizable reads. Default: by a quorum (ReadIndex).
     pub read: ReadPolicy,
-    /// With [`ReadPolicy::Quorum`]: leaders serve reads without a round while a quorum has promised
-    /// to elect nobody, and followers give such promises. They go by [`crate::Input::Boot`]. After
-    /// a process with this, one without it must not start for [`PROMISE_MS`]. Default: false.
+    /// Leader leases, with [`ReadPolicy::Quorum`]: leaders serve reads without a round while a
+    /// quorum has promised to elect nobody, and followers give such promises. They go by
+    /// [`crate::Input::Boot`]. After a process with this, one without it must not start for
+    /// [`PROMISE_MS`]. Default: false.
     pub has_leases: bool,
-    /// How often all cores are told which groups are led here. Default: 20.
+    /// Interval at which a core announces the groups that it leads. Default: 20.
     pub leads_interval_ticks: u32,
     /// How long a group's preferred leader must have been caught up before leadership is handed
     /// to it; 0: never. Default: 200.
     pub balance_after_ticks: u32,
-    /// How often the leader of a group has its replicas compare what they hold; 0: never.
-    /// Default: 1200.
+    /// Interval of the consistency check between the replicas of a group; 0: never. Default: 1200.
     pub check_interval_ticks: u64,
-    /// How often each value in the log is read again, to find damage while other replicas still
-    /// have the value, but 64 in a tick at most; 0: never. Default: 12096000, a week.
+    /// Interval in which the scrubber reads every value in the log, to find damage while other
+    /// replicas still have the value, but at most 64 in a tick; 0: never. Default: 12096000, a
+    /// week.
     pub scrub_interval_ticks: u64,
 }
 
-/// Why settings are refused.
+/// The reason why a [`CoreConfig`] is invalid.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigError {
@@ -92,9 +93,9 @@ pub enum ConfigError {
     },
     /// A number is too small.
     TooSmall {
-        /// Which setting.
+        /// The name of the setting.
         what: &'static str,
-        /// What was given.
+        /// The value given.
         value: u64,
         /// Smallest legal value.
         min: u64,
@@ -162,7 +163,7 @@ impl CoreConfig {
         at_least("leads_interval_ticks", u64::from(self.leads_interval_ticks), 1)
     }
 
-    /// Settings for the consensus of one of its groups.
+    /// The Raft settings of one of the core's groups.
     pub(crate) fn raft(&self, id: GroupId) -> coracle_raft::Config {
         // Any of them may come here later.
         let groups = self.map.group_count().div_ceil(self.map.core_count().into()) as usize;

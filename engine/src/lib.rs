@@ -1,4 +1,5 @@
-//! One core's brain, pure: many Raft groups, the key-value state machine, routing, admission.
+//! The pure state machine of one Coracle core: many Raft groups, the key-value store, routing and
+//! admission control.
 //!
 //! ```
 //! use coracle_control::{Configuration, Node};
@@ -32,7 +33,7 @@
 //! | `store` | the index of keys | know consensus |
 //! | `execute` | what a command does to a bucket | know the caller |
 //! | `snapshot` | a bucket as bytes | know a group |
-//! | `api`, `request` | what goes in, what comes out, and commands on their way | |
+//! | `api`, `request` | inputs and effects; commands in flight, and their typed errors | |
 //! | `group` | one Raft group | name `Core` |
 //! | `recovery` | from records to groups | name `Core` |
 //! | `core` | many groups, routing, maintenance | be imported by the others |

@@ -1,4 +1,4 @@
-//! What a command answers, before any protocol version is chosen.
+//! Replies and outcomes of commands, independent of the RESP version.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use coracle_raft::{NodeId, Payload};
 
 use crate::planted::{Bug, planted};
 
-/// A part of shared bytes: how a stored value leaves the engine without a copy.
+/// A range of a shared payload, by which a stored value leaves the engine without a copy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Slice {
     payload: Payload,
@@ -47,7 +47,7 @@ impl fmt::Debug for Slice {
     }
 }
 
-/// An answer. The protocol codec (`net::resp`) turns it into RESP2 or RESP3.
+/// A reply to a client. The protocol codec (`net::resp`) turns it into RESP2 or RESP3.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// `+text`. For fixed answers such as `OK` and `PONG`.
@@ -79,7 +79,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// About how many bytes it takes to send, or to keep.
+    /// An estimate of the bytes that it takes to send, or to keep.
     pub fn bytes(&self) -> usize {
         /// What an element costs beside its content.
         const EACH: usize = 16;
@@ -97,7 +97,7 @@ impl Reply {
         }
     }
 
-    /// So many.
+    /// An integer reply with a count.
     pub(crate) fn count(n: usize) -> Self {
         Self::Integer(i64::try_from(n).unwrap_or(i64::MAX))
     }
@@ -149,10 +149,10 @@ pub(crate) struct ErrorKinds {
     pub(crate) parts: Vec<(usize, ErrorKind)>,
 }
 
-/// What became of a command.
+/// The result of a forwarded command, as cores send it to each other.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// It is answered: with what it did, or with why it is refused.
+    /// The command's reply, or the error with which it was refused.
     Done(Reply),
     /// It was certainly not executed. The core that was asked does not lead its group; the node of
     /// the `hint` may.
@@ -163,12 +163,12 @@ pub enum Outcome {
     /// It was certainly not executed: the commands before it in its pipeline lost their leader, and
     /// it might have overtaken them.
     OutOfOrder,
-    /// It may have been executed, or may be later, and this is why that is not known.
+    /// It may have been executed, or may be later. The text says why that is not known.
     Unknown(String),
 }
 
 impl Outcome {
-    /// What a client is told.
+    /// The reply for the client.
     pub fn into_reply(self) -> Reply {
         match self {
             Self::Done(reply) => reply,

@@ -80,7 +80,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         self.find(key).ok().map(|at| &mut self.entries[at].1)
     }
 
-    /// What the key has, or is given now.
+    /// The value of a key, which is inserted if there is none.
     pub(crate) fn get_or_insert_with(&mut self, key: K, value: impl FnOnce() -> V) -> &mut V {
         let at = self.find(&key).unwrap_or_else(|at| {
             self.entries.insert(at, (key, value()));
@@ -160,7 +160,7 @@ impl<T: Ord> SortedSet<T> {
         self.items.binary_search(item).is_ok()
     }
 
-    /// It is new.
+    /// Returns whether the item is new.
     pub(crate) fn insert(&mut self, item: T) -> bool {
         let searched = self.items.binary_search(&item);
         if let Err(at) = searched {
@@ -169,7 +169,7 @@ impl<T: Ord> SortedSet<T> {
         searched.is_err()
     }
 
-    /// It was there.
+    /// Returns whether the item was there.
     pub(crate) fn remove(&mut self, item: &T) -> bool {
         let searched = self.items.binary_search(item);
         if let Ok(at) = searched {

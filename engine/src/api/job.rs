@@ -1,4 +1,4 @@
-//! Commands that may take long, such as scripts: a core hands them out instead of executing them.
+//! Jobs: slow commands, such as scripts, which the driver executes off the core's thread.
 
 use crate::command::Command;
 use crate::execute::workspace::{Evaluation, ScriptRunner, Workspace};

@@ -1,4 +1,4 @@
-//! The border of a core: what goes in, what comes out.
+//! The interface between a core and its driver: [`Input`] events in, [`Effects`] out.
 
 pub(crate) mod job;
 pub(crate) mod peer;
@@ -16,16 +16,16 @@ use crate::snapshot::consistency_state::Standing;
 use crate::snapshot::section::SectionDraft;
 use crate::{BucketId, ClusterMap, CoreAddr, Reply, WallMillis};
 
-/// The driver's number for a connection of a client. Numbers should be small: the core keeps a list
-/// that is as long as the largest one. They may be used again after [`Input::ClientGone`].
+/// The driver's id for a client connection. Numbers should be small: the core keeps a list that is
+/// as long as the largest one. They may be used again after [`Input::ClientGone`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u32);
 
-/// The driver's name for one client command on this core; echoed with its reply exactly once.
+/// The driver's id for one client command on this core; echoed with its reply exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// Which kind of port a command came in by.
+/// The kind of port on which a command arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via {
     /// The plain port: commands for other owners are forwarded.
@@ -34,7 +34,7 @@ pub enum Via {
     Core,
 }
 
-/// How a client wants its reads.
+/// The replicas that may serve a connection's reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadMode {
     /// From the leader.
@@ -46,26 +46,26 @@ pub enum ReadMode {
 /// A client's command. Those of one connection take effect in the order in which they are given.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Whose it is.
+    /// The connection that sent it.
     pub client: ClientId,
-    /// The driver's name for it.
+    /// The driver's id for the command.
     pub token: Token,
-    /// How it came in.
+    /// The port on which it arrived.
     pub via: Via,
-    /// What its connection asked for.
+    /// The read mode of its connection.
     pub read_mode: ReadMode,
-    /// When it arrived.
+    /// Wall time of its arrival.
     pub at: WallMillis,
-    /// What it asks for.
+    /// The decoded command.
     pub command: Command,
 }
 
 /// One event for a core.
 #[derive(Debug)]
 pub enum Input {
-    /// What the boot clock shows, in milliseconds: it never goes back, whoever sets the time of the
-    /// machine. To be said ahead of the events that came until then: leases are safe only if it
-    /// was read after the requests and messages that follow it had arrived.
+    /// A reading of the monotonic boot clock, in milliseconds. It must precede the events that
+    /// arrived before it was taken: leases are safe only if the clock was read after the requests
+    /// and messages that follow this input had arrived.
     Boot(u64),
     /// A tick of the clock has passed; `at` is the wall time now.
     Tick {
@@ -74,14 +74,14 @@ pub enum Input {
     },
     /// A client's command.
     Request(Request),
-    /// A connection is gone; replies to its commands need not be made.
+    /// A connection has closed; its commands need no replies.
     ClientGone(ClientId),
-    /// Another layout of the cluster, with the same buckets, groups and cores. Its configuration
-    /// must be durable: the next start goes on from it. One with a lower number is ignored.
+    /// A new cluster layout, with the same buckets, groups and cores. Its configuration must be
+    /// durable: the next start goes on from it. One with a lower number is ignored.
     Layout(Arc<ClusterMap>),
     /// A message of another core.
     Peer {
-        /// The client that sent it.
+        /// The core that sent it.
         from: CoreAddr,
         /// The message.
         message: PeerMessage,
@@ -92,7 +92,7 @@ pub enum Input {
     PeerVersion {
         /// The core at the other end.
         to: CoreAddr,
-        /// Newest version that it reads.
+        /// The newest protocol version that it reads.
         version: u16,
     },
     /// A node was admitted with this start, or this node has begun it. New configurations record
@@ -105,39 +105,39 @@ pub enum Input {
     },
     /// The link to a core broke: what was forwarded there has an unknown outcome.
     PeerLost(CoreAddr),
-    /// How full the disk is; told when it changes. At the start it is [`DiskSpace::Ample`].
+    /// The disk space level has changed. It starts as [`DiskSpace::Ample`].
     Space(DiskSpace),
-    /// Everything up to and including this batch is on disk.
+    /// All log batches up to and including this one are durable.
     Persisted(BatchSeq),
     /// Answer to a [`ReadValue`].
     ValueRead {
-        /// Number given by the core.
+        /// The id of the request.
         id: u64,
-        /// The record there, or why it cannot be read.
+        /// The record, or the reason why it cannot be read.
         record: Result<Record, String>,
     },
     /// Answer to a [`ScanSegment`].
     Scanned {
-        /// What was asked for.
+        /// The request.
         scan: ScanSegment,
-        /// Commands and values found from there on, in their order; those that the index does
+        /// The command and value records that were found, in log order. Those that the index does
         /// not refer to ([`Core::refers_to`](crate::Core::refers_to)) may be left out.
         records: Vec<(LogLocation, Record)>,
-        /// Where to go on in this segment; `None` at its end.
+        /// The offset at which to continue in this segment; `None` at its end.
         next: Option<u64>,
     },
-    /// A checkpoint is complete and safe, or was given up.
+    /// A checkpoint is complete and durable, or has failed.
     Checkpointed {
-        /// Its number.
+        /// The number of the checkpoint.
         number: u64,
-        /// Why it was given up, if it was.
+        /// The reason, if it has failed.
         result: Result<(), String>,
     },
     /// Answer to a [`Job`].
     JobDone(JobDone),
     /// Answer to a [`Load`].
     EntriesLoaded {
-        /// Whose log.
+        /// The group of the log.
         group: GroupId,
         /// First index asked for.
         first: LogIndex,
@@ -150,7 +150,7 @@ pub enum Input {
 /// [`Input::EntriesLoaded`] with the same group and first index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
-    /// Whose log.
+    /// The group of the log.
     pub group: GroupId,
     /// First entry wanted.
     pub first: LogIndex,
@@ -164,48 +164,48 @@ pub struct Load {
 /// is not on the disk yet is waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadValue {
-    /// The core's number for it.
+    /// The id of the request, echoed in the answer.
     pub id: u64,
-    /// Where the record stands.
+    /// The location of the record.
     pub location: LogLocation,
-    /// Bytes that its payload has at least, and in most cases exactly.
+    /// A lower bound on the length of its payload, in bytes; exact in most cases.
     pub payload_len: usize,
 }
 
-/// A request for the next commands and values of a segment to which nothing is added any more;
+/// A garbage collection request for the next command and value records of a sealed segment;
 /// answered by [`Input::Scanned`]. At most one is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanSegment {
     /// The segment's number.
     pub segment: u64,
-    /// Where to start: 0, or where the part before ended.
+    /// The offset at which to start: 0, or the end of the previous part.
     pub from: u64,
     /// About how many bytes of the file to read.
     pub bytes: usize,
 }
 
-/// A part of the work on a checkpoint file; to be done in order. Answered by
+/// One step in writing a checkpoint file; steps must be executed in order. Answered by
 /// [`Input::Checkpointed`] after [`CheckpointWork::Finish`], or as soon as anything fails: then the
 /// file is removed and further parts of the same number are ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckpointWork {
-    /// Begin a file; one that was not finished is given up.
+    /// Begin a file, and abandon any unfinished one.
     Begin {
-        /// Its number, larger than those before it.
+        /// The number of the file, higher than all earlier ones.
         number: u64,
     },
     /// Add a section.
     Section {
         /// Number of the file.
         number: u64,
-        /// Whose.
+        /// The group of the bucket.
         group: GroupId,
-        /// Which of the group's buckets.
+        /// The bucket within the group.
         bucket: u16,
         /// The content. [`SectionDraft::encode`] makes its bytes, and may take long.
         draft: SectionDraft,
     },
-    /// Drop a section that was given up, which may take long too.
+    /// Drop an abandoned section; freeing its memory may take long too.
     Discard(SectionDraft),
     /// Make the file durable under its name. The two newest ones are kept.
     Finish {
@@ -214,77 +214,77 @@ pub enum CheckpointWork {
     },
 }
 
-/// What there is to tell about values and entries that could not be read.
+/// An event in the repair of unreadable values and log entries, to be logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RepairNews {
-    /// The record cannot be read, and other replicas will be asked for the value.
+    /// A value record is unreadable, and other replicas will be asked for the value.
     Damaged {
-        /// Whose.
+        /// The group of the value.
         group: GroupId,
-        /// Where the record stands.
+        /// The location of the record.
         location: LogLocation,
-        /// Why it cannot be read.
+        /// The read error.
         why: String,
     },
-    /// No other replica has given the value for long, or there is none, and its record was given up
-    /// so that the segment can be used again: the key stays, and cannot be read until it is written
-    /// again, or a replica comes back that has the value.
+    /// No other replica has supplied the value for a long time, or there is none. Its record was
+    /// given up, so that the segment can be reused. The key stays, and cannot be read until it is
+    /// written again or a replica with the value comes back.
     GivenUp {
-        /// Whose.
+        /// The group of the value.
         group: GroupId,
-        /// Where the damaged record stands.
+        /// The location of the damaged record.
         location: LogLocation,
         /// The key.
         key: Box<[u8]>,
     },
-    /// The value stands in the log once more, as another replica had it; or it was replaced by a
-    /// later one meanwhile, or could be read after all.
+    /// The value was rewritten from another replica's copy, was overwritten meanwhile, or turned
+    /// out to be readable.
     Repaired {
-        /// Whose.
+        /// The group of the value.
         group: GroupId,
-        /// Where the damaged record stands.
+        /// The location of the damaged record.
         location: LogLocation,
     },
     /// Entries cannot be read, and other replicas will be asked for them.
     EntriesLost {
-        /// Whose.
+        /// The group of the log.
         group: GroupId,
-        /// The first one that cannot be read.
+        /// The first unreadable entry.
         first: LogIndex,
-        /// Why it cannot be read.
+        /// The read error.
         why: String,
     },
-    /// Another replica has given entries that cannot be read here.
+    /// Another replica has supplied entries that cannot be read here.
     EntriesFetched {
-        /// Whose.
+        /// The group of the log.
         group: GroupId,
-        /// The first one.
+        /// The first entry fetched.
         first: LogIndex,
-        /// The last one.
+        /// The last entry fetched.
         last: LogIndex,
     },
-    /// The end of a log that cannot be read was never committed, and no other replica has it: it is
-    /// no part of the log any more.
+    /// An unreadable suffix of a log was truncated: it was never committed, and no other replica
+    /// has it.
     EntriesDropped {
-        /// Whose.
+        /// The group of the log.
         group: GroupId,
-        /// The first one.
+        /// The first entry dropped.
         first: LogIndex,
     },
 }
 
-/// A replica follows another leader than before, or leads itself.
+/// A leader change, as a replica on this core has seen it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewLeader {
-    /// Whose.
+    /// The group.
     pub group: GroupId,
-    /// The term it leads.
+    /// The new leader's term.
     pub term: Term,
     /// The node with the leader.
     pub leader: NodeId,
 }
 
-/// The log of a core, as far as the core writes it.
+/// The append side of a core's write-ahead log.
 pub trait LogWriter {
     /// Adds a record to a batch; returns where it is from now on. All records that are added during
     /// one [`Core::drain`](crate::Core::drain) are one batch.
@@ -294,7 +294,7 @@ pub trait LogWriter {
     fn prefetch(&self, _groups: &[GroupId]) {}
 }
 
-/// What a core wants done. All of it may be done at once and in any order.
+/// The work that a core hands to its driver. All of it may be done at once and in any order.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// The batch of the records that were appended to the log, if there were any; once it is
@@ -304,23 +304,23 @@ pub struct Effects {
     pub sends: Vec<(CoreAddr, PeerMessage)>,
     /// Answers to clients.
     pub replies: Vec<(Token, Reply)>,
-    /// Commands to execute away from the core. Each must be answered.
+    /// Commands to execute off the core's thread. Each must be answered.
     pub jobs: Vec<Job>,
-    /// Entries to read back.
+    /// Log entries to read from the disk.
     pub loads: Vec<Load>,
-    /// New leaders, to be told to people.
+    /// Leader changes, to be logged.
     pub leaders: Vec<NewLeader>,
-    /// Differences between replicas that were found, to be told to people.
+    /// Divergences between replicas, to be logged.
     pub divergences: Vec<Divergence>,
-    /// Values to read.
+    /// Values to read from the disk.
     pub reads: Vec<ReadValue>,
-    /// A part of an old segment to read, for moving what is still needed out of it.
+    /// A part of an old segment to read for garbage collection.
     pub scan: Option<ScanSegment>,
     /// Checkpoint work, in its order.
     pub checkpoint: Vec<CheckpointWork>,
-    /// No value is needed any more in segments before this one.
+    /// Segments before this one hold no value that is still needed.
     pub values_from: Option<u64>,
-    /// Values and entries found damaged, and had again: to be told, nothing is to be done.
+    /// Repair events, to be logged; they need no action.
     pub repairs: Vec<RepairNews>,
     /// State records of a group in batches before this one are superseded by durable later
     /// ones: their space in the log may be used again. Only batches of this process count;
@@ -335,7 +335,7 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Whether there is nothing to do.
+    /// Whether the driver has nothing to do.
     pub fn is_empty(&self) -> bool {
         self.batch.is_none()
             && self.sends.is_empty()
@@ -355,17 +355,19 @@ impl Effects {
     }
 }
 
-/// How full the disk of a core is.
+/// The level of free space on a core's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DiskSpace {
-    /// There is space.
+    /// All writes are accepted.
     #[default]
     Ample,
-    /// What is left is for deleting: writes that add data are refused.
+    /// The remaining space is reserved for deletes: writes that add data are refused.
     Low,
-    /// What is left is for making space: moved values and checkpoints. All writes are refused.
+    /// The remaining space is reserved for garbage collection and checkpoints: all writes are
+    /// refused.
     Scarce,
-    /// What is left is for elections: not even commands of a leader are taken.
+    /// The remaining space is reserved for elections: even a leader's appends of commands are
+    /// dropped.
     Out,
 }
 
@@ -373,7 +375,7 @@ impl DiskSpace {
     /// Levels from the best one to the worst.
     pub const ALL: [Self; 4] = [Self::Ample, Self::Low, Self::Scarce, Self::Out];
 
-    /// Its name in reports.
+    /// The name of the level in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ample => "ok",
@@ -383,7 +385,7 @@ impl DiskSpace {
         }
     }
 
-    /// It begins with fewer than so many segments.
+    /// The level begins when there is room for fewer than this many segments.
     pub(crate) const fn segments(self) -> u64 {
         match self {
             Self::Ample => u64::MAX,
@@ -394,29 +396,29 @@ impl DiskSpace {
     }
 }
 
-/// A difference between replicas, or that there is none any more.
+/// A divergence between replicas that a consistency check has found, or the end of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Divergence {
-    /// Whose replicas.
+    /// The group of the replicas.
     pub group: GroupId,
-    /// They were compared right after this entry.
+    /// The log index at which they were compared.
     pub index: LogIndex,
-    /// What this replica thinks of itself now.
+    /// This replica's result of the check.
     pub standing: Standing,
-    /// Those that are known to hold something else than a majority.
+    /// The replicas that are known to differ from a majority.
     pub diverged: Vec<NodeId>,
-    /// Sums of the digests of all buckets, as each replica said them.
+    /// For each replica, the sum of the bucket digests that it reported.
     pub digests: Vec<(NodeId, u64)>,
     /// The first buckets that differ.
     pub buckets: Vec<BucketId>,
-    /// How many buckets differ. 0 as well if the difference is known from before the start.
+    /// The number of buckets that differ; 0 if the divergence was found before the last restart.
     pub bucket_count: usize,
     /// The log clocks differ.
     pub clock_differs: bool,
 }
 
 impl Divergence {
-    /// All is well again.
+    /// Whether this reports the end of a divergence.
     pub fn is_over(&self) -> bool {
         self.standing == Standing::Agreed && self.diverged.is_empty() && self.bucket_count == 0
     }

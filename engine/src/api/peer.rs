@@ -1,4 +1,4 @@
-//! What cores say to each other.
+//! Messages between cores, and the versions of the peer protocol.
 
 use coracle_control::FeatureLevel;
 use coracle_raft::{Entry, GroupId, LogIndex, LogPosition, Message, Payload, Term};
@@ -17,36 +17,36 @@ pub const fn feature_level(protocol: u16) -> FeatureLevel {
     FeatureLevel::new(protocol.saturating_sub(PROTOCOL_DYNAMIC - 1))
 }
 
-/// A command passed on to the core that owns its slot.
+/// A command forwarded to the core that leads its slot's group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forward {
-    /// The sender's number for it, echoed in the [`PeerMessage::ForwardReply`].
+    /// The sender's request id, echoed in the [`PeerMessage::ForwardReply`].
     pub id: u64,
-    /// When it arrived at the first node.
+    /// Wall time of its arrival at the first node.
     pub at: WallMillis,
-    /// Where it belongs, and whether it changes anything: as its encoding must say, too.
+    /// The slot of the command. The receiver checks it against the payload.
     pub slot: SlotId,
-    /// See `slot`.
+    /// Whether the command reads or writes. The receiver checks it against the payload.
     pub access: Access,
     /// The command as the sender encoded it. The receiver checks it.
     pub payload: Payload,
 }
 
 impl Forward {
-    /// A command of this core.
+    /// Wraps a command for forwarding.
     pub fn new(id: u64, at: WallMillis, command: &Command) -> Self {
         let (slot, access) = (command.slot(), command.access());
         Self { id, at, slot, access, payload: command.payload().clone() }
     }
 }
 
-/// A request for the value of a key, which this replica's own disk does not give any more. A value
-/// is known by its group, its key and the index of the entry that changed it last.
+/// A request for a value that cannot be read from the local disk. A value is identified by its
+/// group, its key and the index of the entry that changed it last.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueWanted {
-    /// The sender's number for it, echoed in the [`ValueAnswer`].
+    /// The sender's request id, echoed in the [`ValueAnswer`].
     pub id: u64,
-    /// Whose.
+    /// The group of the key.
     pub group: GroupId,
     /// Index of the entry that made the value; a later one of the same key will do as well.
     pub version: LogIndex,
@@ -57,7 +57,7 @@ pub struct ValueWanted {
 /// The answer to a [`ValueWanted`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueAnswer {
-    /// Number given by the asker.
+    /// The id of the request.
     pub id: u64,
     /// Without a value: there is none for this key after the entry at this index; 0 if the replica
     /// cannot tell.
@@ -66,14 +66,15 @@ pub struct ValueAnswer {
     pub value: Option<Payload>,
 }
 
-/// A request for entries of a group's log that this replica's own disk does not give.
+/// A request for log entries that cannot be read from the local disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntriesWanted {
-    /// The sender's number for it, echoed in the [`EntriesAnswer`].
+    /// The sender's request id, echoed in the [`EntriesAnswer`].
     pub id: u64,
-    /// Whose log.
+    /// The group of the log.
     pub group: GroupId,
-    /// The first one wanted: index and term name one entry, whoever has it (Raft paper §5.3).
+    /// The first entry wanted: index and term identify it on every replica (log matching, Raft
+    /// paper §5.3).
     pub first: LogPosition,
     /// The last one wanted (inclusive).
     pub last: LogIndex,
@@ -82,31 +83,31 @@ pub struct EntriesWanted {
 /// The answer to an [`EntriesWanted`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntriesAnswer {
-    /// Number given by the asker.
+    /// The id of the request.
     pub id: u64,
     /// The log of the replica that answers starts after this entry.
     pub base: LogIndex,
     /// The term of the replica that answers, if its log certainly does not hold the first one
     /// wanted ([`coracle_raft::Raft::denies`]).
     pub denied_in: Option<Term>,
-    /// Contiguous entries from the first one wanted; none if it cannot give that.
+    /// Contiguous entries from the first one wanted; empty if that one is not available.
     pub entries: Vec<Entry>,
 }
 
-/// What one core says to another: over a peer link, or by a queue to a core of the same node.
+/// A message between cores: over a peer link, or through a queue to a core of the same node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerMessage {
-    /// Consensus traffic of one group.
+    /// A Raft message of one group.
     Raft {
-        /// Which group.
+        /// The group.
         group: GroupId,
         /// The message.
         message: Message,
     },
-    /// Execute this for me.
+    /// A forwarded command.
     Forward(Forward),
-    /// Execute this write for me if you lead its group in this term; in another one never. For
-    /// nodes that read version 2 of the protocol.
+    /// A forwarded write that the receiver may append only as leader of this term. From version 2
+    /// of the protocol on.
     ForwardIn {
         /// The term.
         term: Term,
@@ -115,41 +116,43 @@ pub enum PeerMessage {
     },
     /// The answer to a [`Forward`].
     ForwardReply {
-        /// Number given by the asker.
+        /// The id of the request.
         id: u64,
-        /// What became of it.
+        /// The result of the command.
         outcome: Outcome,
     },
-    /// The sending core leads these groups; tells routes to cores without a replica. Sent
-    /// regularly, also without any group.
+    /// The groups that the sender leads, from which cores without a replica learn their routes.
+    /// Sent regularly, also without any group.
     Leads(Vec<(GroupId, Term)>),
-    /// What a replica of the sender holds at one index, in this crate's encoding.
+    /// The digests of a replica at one log index, for the consistency check, in this crate's
+    /// encoding.
     Digests(Payload),
-    /// What a follower holds of a snapshot that was interrupted, in this crate's encoding.
+    /// The buckets that a follower holds of an interrupted snapshot, in this crate's encoding.
     BucketsHeld(Payload),
-    /// Send me a value that I cannot read.
+    /// A request for a value that the sender cannot read.
     ValueWanted(ValueWanted),
     /// The answer to a [`ValueWanted`].
     ValueAnswer(ValueAnswer),
-    /// Send me entries that I cannot read.
+    /// A request for log entries that the sender cannot read.
     EntriesWanted(EntriesWanted),
     /// The answer to an [`EntriesWanted`].
     EntriesAnswer(EntriesAnswer),
-    /// How full the disk of the sending core is. Sent when it changes, and again and
-    /// again while it is not [`DiskSpace::Ample`].
+    /// The sender's disk space level. Sent when it changes, and periodically while it is not
+    /// [`DiskSpace::Ample`].
     Space(DiskSpace),
-    /// What time it is at the sender, in this crate's encoding. Sent regularly, from version 2 of
-    /// the protocol on.
+    /// The sender's wall clock and log times, in this crate's encoding. Sent regularly, from
+    /// version 2 of the protocol on.
     Times(Payload),
-    /// About configurations and moves, in this crate's encoding. From [`PROTOCOL_DYNAMIC`] on.
+    /// A message about configurations and shard moves, in this crate's encoding. From
+    /// [`PROTOCOL_DYNAMIC`] on.
     Control(Payload),
     /// The heartbeats, read rounds and acknowledgements of many groups, see [`crate::Signal`]. From
     /// [`PROTOCOL_DYNAMIC`] on.
     Signals(Payload),
-    /// Clients scan through the port of the sending core, and may go on for so many ticks. Sent
-    /// regularly until then. For nodes that read version 2 of the protocol.
+    /// Clients scan through the sender's port, and may continue for `ticks`. Sent periodically
+    /// until then, from version 2 of the protocol on.
     Scans {
-        /// How many.
+        /// The remaining ticks.
         ticks: u32,
     },
 }

@@ -1,4 +1,4 @@
-//! The short and frequent messages of all groups, combined into one for each pair of cores.
+//! Signals: the short, frequent messages of all groups, coalesced into one for each pair of cores.
 //!
 //! [`PeerMessage::Signals`](crate::PeerMessage::Signals) holds them one after the other: a byte for
 //! the kind, and then the fields in their order, little-endian. A group is a u32, the rest u64.
@@ -16,7 +16,7 @@ pub enum Signal {
     Accepted(GroupId, Term, LogIndex, u64),
     /// The sender leads the group, which is quiescent. A heartbeat that needs no answer.
     Quiescent(GroupId, Term),
-    /// The answer to `Quiescent` of a replica that needs more than that.
+    /// The answer to `Quiescent` from a replica that needs its leader awake.
     Wake(GroupId),
     /// Asks for a `Pong`, on behalf of all quiescent groups.
     Ping,
@@ -43,7 +43,7 @@ impl Signal {
         std::iter::from_fn(move || Self::read(&mut bytes))
     }
 
-    /// The message of consensus that it stands for, if any.
+    /// The Raft message that the signal stands for, if any.
     pub const fn to_message(self, from: NodeId, to: NodeId) -> Option<(GroupId, Message)> {
         let (group, term, body) = match self {
             Self::Heartbeat(group, term, commit, round) => {
@@ -59,7 +59,7 @@ impl Signal {
         Some((group, Message { from, to, term, body }))
     }
 
-    /// The group whose consensus takes it, if any.
+    /// The group whose Raft state machine takes the signal, if any.
     pub(crate) const fn stepped_group(self) -> Option<GroupId> {
         match self {
             Self::Heartbeat(group, ..) | Self::Echo(group, ..) | Self::Accepted(group, ..) => {
@@ -69,7 +69,7 @@ impl Signal {
         }
     }
 
-    /// The signal that stands for a message of consensus, if there is one.
+    /// The signal for a Raft message, if it has one.
     pub(crate) const fn of(group: GroupId, message: &Message) -> Option<Self> {
         let term = message.term;
         Some(match message.body {

@@ -1,10 +1,10 @@
-//! Numbers for `INFO`, metrics and status tables.
+//! Statistics for `INFO`, metrics and status tables.
 
 use coracle_raft::{GroupId, LogIndex, NodeId, Role, Term};
 
 use crate::snapshot::consistency_state::Standing;
 
-/// Counters and levels of one core. Counters start at zero with the process.
+/// Counters and gauges of one core. Counters start at zero with the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CoreStats {
     /// Groups with a replica here.
@@ -21,24 +21,24 @@ pub struct CoreStats {
     pub keys_led: u64,
     /// Sessions of all buckets here; a client counts once in each that it has written to.
     pub sessions: u64,
-    /// What they count as, with their saved replies.
+    /// Bytes accounted to sessions, including their saved replies.
     pub session_bytes: u64,
-    /// Transactions that wait for their outcome here; one counts in each bucket that it has locked
-    /// keys in.
+    /// Prepared transactions that wait for a decision; one counts in each bucket in which it has
+    /// locked keys.
     pub transactions_prepared: u64,
-    /// Commits that buckets here keep for their participants.
+    /// Commit decisions that buckets here keep for their participants.
     pub transactions_decided: u64,
     /// Commands and scripts coordinated here that have written (counter).
     pub transactions_committed: u64,
     /// Attempts at such commands that met a lock or a changed key (counter).
     pub transaction_conflicts: u64,
-    /// Times a leader here went to end a transaction that its coordinator had not (counter).
+    /// Transactions that a leader here began to resolve in place of their coordinators (counter).
     pub transactions_recovered: u64,
     /// Keys that will expire, of all groups here.
     pub keys_with_expiry: u64,
-    /// Those among them that are led here.
+    /// Keys that will expire, of the groups led here.
     pub keys_led_with_expiry: u64,
-    /// Keys that left the groups here because they were due (counter).
+    /// Keys removed by expiry (counter).
     pub keys_expired: u64,
     /// Bytes of keys, values and indexes.
     pub memory_bytes: u64,
@@ -48,13 +48,13 @@ pub struct CoreStats {
     pub live_bytes: u64,
     /// From this many bytes on, commands that add data are refused.
     pub memory_budget_bytes: u64,
-    /// Bytes of writes whose outcome is open.
+    /// Bytes of proposed writes that are not resolved yet.
     pub uncommitted_bytes: u64,
-    /// Writes whose outcome is open.
+    /// Proposed writes that are not resolved yet.
     pub proposals_open: u64,
-    /// Reads that wait.
+    /// Pending reads.
     pub reads_open: u64,
-    /// Commands that other cores work on.
+    /// Forwarded commands that are not answered yet.
     pub forwards_open: u64,
     /// Commands that wait for a leader.
     pub parked: u64,
@@ -72,21 +72,21 @@ pub struct CoreStats {
     pub committed: u64,
     /// Entries applied (counter). What a snapshot brings is not counted.
     pub applied: u64,
-    /// Applied indexes of the groups here, added up: equal on replicas that are equally far.
+    /// Sum of the applied indexes of the groups here: equal on replicas that are equally far.
     pub applied_offset: u64,
     /// Reads answered here (counter).
     pub reads_served: u64,
-    /// Reads that a lease has spared their round (counter).
+    /// Reads served under a leader lease, without a ReadIndex round (counter).
     pub lease_reads: u64,
-    /// Commands sent to other cores (counter).
+    /// Commands forwarded to other cores (counter).
     pub forwarded: u64,
     /// Commands of other cores received (counter).
     pub forwards_received: u64,
     /// Commands of other cores refused because this one does not lead (counter).
     pub forwards_refused: u64,
-    /// Clients told to go elsewhere (counter).
+    /// `MOVED` redirections (counter).
     pub moved: u64,
-    /// Commands refused because of limits (counter).
+    /// Commands refused by backpressure (counter).
     pub refused_overload: u64,
     /// Commands refused because memory is used up (counter).
     pub refused_memory: u64,
@@ -94,31 +94,31 @@ pub struct CoreStats {
     pub refused_disk: u64,
     /// Messages of leaders dropped because the disk is full (counter).
     pub dropped_disk: u64,
-    /// Answers that left the outcome open (counter).
+    /// Commands answered with `UNCERTAIN` (counter).
     pub uncertain: u64,
-    /// Writes whose index in the log another leader took; each was tried again (counter).
+    /// Proposals overwritten by another leader's entries; each was retried (counter).
     pub lost_proposals: u64,
-    /// Messages that made no sense and were dropped (counter).
+    /// Invalid or unexpected messages that were dropped (counter).
     pub ignored_messages: u64,
-    /// Entries could neither be read back from the disk nor fetched from another replica (counter).
+    /// Loads of entries that neither the disk nor another replica could serve (counter).
     pub failed_loads: u64,
     /// Entries that could not be read back and came from another replica (counter).
     pub entries_fetched: u64,
     /// Entries sent to other replicas that cannot read theirs (counter).
     pub entries_lent: u64,
-    /// Reads that failed, and for which other replicas are being asked.
+    /// Failed loads of entries for which other replicas are being asked.
     pub fetches_open: u64,
     /// Values read from the disk (counter).
     pub values_read: u64,
-    /// Those among them that no client asked for, to find damage in time (counter).
+    /// Values read from the disk by the scrubber (counter).
     pub values_scrubbed: u64,
     /// Values that could not be read (counter).
     pub failed_reads: u64,
     /// Values found damaged, for which other replicas were asked (counter).
     pub values_damaged: u64,
-    /// Damaged values that stand in the log again (counter).
+    /// Damaged values that were repaired (counter).
     pub values_repaired: u64,
-    /// Times that all other replicas were asked for a value in vain (counter).
+    /// Repair rounds in which no other replica supplied the value (counter).
     pub repairs_failed: u64,
     /// Values that are being repaired.
     pub repairs_open: u64,
@@ -126,53 +126,53 @@ pub struct CoreStats {
     pub values_lent: u64,
     /// Leaderships handed over because a value could not be read here (counter).
     pub leaderships_shed: u64,
-    /// Bytes of values moved out of old segments (counter).
+    /// Bytes of values that garbage collection has moved out of old segments (counter).
     pub moved_bytes: u64,
-    /// Checkpoints given up (counter).
+    /// Checkpoints that failed (counter).
     pub checkpoints_failed: u64,
-    /// Times that all replicas of a group led here had been down, and the wall clocks of a majority
-    /// said for how long (counter).
+    /// Outages of all replicas of a group led here whose length was measured by the wall clocks of
+    /// a majority (counter).
     pub outages_measured: u64,
-    /// Times the replicas here told what they hold (counter).
+    /// Digest reports made for consistency checks (counter).
     pub checks: u64,
-    /// Differences between replicas found here, and ends of such differences (counter).
+    /// Divergences found here, and ends of divergences (counter).
     pub divergences: u64,
-    /// Replicas here that hold something else than a majority of their group: they serve nothing.
+    /// Replicas here that differ from a majority of their group: they serve nothing.
     pub diverged: u64,
-    /// Replicas here on a new or damaged disk that do not hold yet what was committed: they do not
-    /// vote.
+    /// Replicas here on a new or damaged disk that have not recovered the committed entries yet:
+    /// they do not vote.
     pub recalling: u64,
     /// Replicas here of groups whose replicas differ without a majority.
     pub undecided: u64,
-    /// Disk batches made (counter).
+    /// Log batches written (counter).
     pub batches: u64,
     /// Checkpoints made (counter).
     pub checkpoints: u64,
-    /// Sections of theirs, one for each bucket (counter).
+    /// Checkpoint sections written, one for each bucket (counter).
     pub checkpointed_buckets: u64,
-    /// Snapshots taken over from leaders (counter).
+    /// Snapshots installed from leaders (counter).
     pub snapshots_installed: u64,
     /// Buckets that snapshots left out because their followers held them from an earlier one
     /// (counter).
     pub snapshot_buckets_spared: u64,
 }
 
-/// One replica, for status tables.
+/// The state of one replica, for status tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// Which group.
+    /// The group.
     pub group: GroupId,
-    /// What this replica is.
+    /// The Raft role of this replica.
     pub role: Role,
-    /// Its term.
+    /// Its current term.
     pub term: Term,
     /// The leader it knows.
     pub leader: Option<NodeId>,
-    /// Everything up to here is committed, as far as it knows.
+    /// Its commit index.
     pub commit: LogIndex,
-    /// Everything up to here is applied.
+    /// Its applied index.
     pub applied: LogIndex,
-    /// The last entry of its log.
+    /// The index of its last log entry.
     pub last: LogIndex,
     /// The log starts after this entry.
     pub base: LogIndex,
@@ -182,21 +182,21 @@ pub struct GroupStatus {
     pub bytes: u64,
     /// Milliseconds of its log clock.
     pub log_clock: u64,
-    /// Writes proposed here whose outcome is open.
+    /// Writes proposed here that are not resolved yet.
     pub proposals_open: u64,
-    /// Reads that wait here.
+    /// Pending reads.
     pub reads_open: u64,
 }
 
-/// What a replica last said of its content.
+/// The digest that a replica reported in a consistency check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupDigest {
-    /// Which group.
+    /// The group.
     pub group: GroupId,
-    /// Right after which entry.
+    /// The log index at which the digest was taken.
     pub index: LogIndex,
     /// Sum of the digests of all buckets.
     pub digest: u64,
-    /// What this replica thinks of itself now.
+    /// This replica's result of the last consistency check.
     pub standing: Standing,
 }

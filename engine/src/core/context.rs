@@ -35,7 +35,7 @@ impl CoreConfig {
     }
 }
 
-/// What drivers ask in every tick, and takes a look at every group.
+/// Cached aggregates over all groups, which drivers ask for in every tick.
 #[derive(Default)]
 pub(super) struct Memos {
     pub(super) stats: Memo<CoreStats>,
@@ -45,30 +45,30 @@ pub(super) struct Memos {
     pub(super) oldest_sent: Memo<Option<u64>>,
 }
 
-/// The groups of a core, its links, and what its parts hand out with the next drain.
+/// The groups of a core, its peers, and the queues for the next drain.
 pub(super) struct Context {
     pub(super) config: CoreConfig,
     pub(super) ticks: u64,
     pub(super) clocks: Clocks,
     pub(super) groups: Groups,
     pub(super) peers: PeerTable,
-    /// How full the disk is.
+    /// The disk space level.
     pub(super) space: DiskSpace,
     /// The tick in which another core last said that its disk is filling up.
     pub(super) short_of_space_at: Option<u64>,
     /// The next batch of the log.
     pub(super) next_batch: BatchSeq,
-    /// The newest batch that is on disk.
+    /// The newest durable batch.
     pub(super) persisted_batch: BatchSeq,
     /// The newest segment of the log that is known.
     pub(super) newest_segment: u64,
     /// State and value records for the next batch.
     pub(super) state: StateQueue,
-    /// Recent records of the log.
+    /// The value cache.
     pub(super) cache: Cache,
     /// Values that are being read from the disk.
     pub(super) reads: PendingReads,
-    /// What was flushed and not dropped yet.
+    /// Flushed keys whose memory is not freed yet.
     pub(super) drops: DropQueue,
     pub(super) out: Outbox,
     pub(super) outgoing: Outgoing,
@@ -161,7 +161,7 @@ impl Context {
 
     /// See [`crate::Core::reply_bytes`].
     pub(super) fn reply_bytes(&self, command: &Command) -> usize {
-        /// So many bytes are in the noise.
+        /// Values up to this length are not counted.
         const SHORT: usize = 8 << 10;
         let with_long_values = |slot| {
             let group = self.groups.get(self.config.map.group_of_slot(slot))?;
@@ -179,12 +179,12 @@ impl Context {
         view.keys().filter_map(len).sum::<usize>().min(REPLY_BYTES_MAX)
     }
 
-    /// Whether another node has reported that it supports clusters that change.
+    /// Whether another node has announced support for membership changes.
     pub(super) fn is_dynamic(&self, node: NodeId) -> bool {
         self.peers.version(self.peer_core(node)) >= PROTOCOL_DYNAMIC
     }
 
-    /// Signals are used once all nodes know them.
+    /// Enables signals to other nodes, once all nodes support them.
     pub(super) fn update_signal_readers(&mut self) {
         let nodes = self.peer_cores().into_iter().map(|peer| peer.node);
         let are_known = self.config.map.level() >= FeatureLevel::V1;
@@ -192,8 +192,8 @@ impl Context {
         self.outgoing.signals().set_readers(&readers);
     }
 
-    /// The time by which leases are counted, if they are on. The driver has read it after all that
-    /// the core has been given arrived, and before all that it hands out next leaves.
+    /// The clock for leases in milliseconds; `None` if they are off. The driver has read it after
+    /// all that the core has been given arrived, and before all that it hands out next leaves.
     pub(super) fn lease_clock(&self) -> Option<u64> {
         let by_ticks = planted(Bug::LeaseByTicks);
         self.config
@@ -216,7 +216,7 @@ impl Context {
         self.counters.divergences += effects.divergences.len() as u64;
     }
 
-    /// Whether [`Context::hand_out`] has something, or outcomes wait.
+    /// Whether [`Context::hand_out`] has effects, or outcomes wait to be routed.
     pub(super) fn has_effects(&self) -> bool {
         !self.outgoing.is_empty()
             || self.read_rounds.is_due()
@@ -226,7 +226,7 @@ impl Context {
             || self.reads.has_next()
     }
 
-    /// Drops some of what was flushed, and the records that were kept for it.
+    /// Frees a bounded number of flushed keys, and their cached records.
     pub(super) fn drop_flushed(&mut self) {
         if self.drops.is_empty() {
             return;

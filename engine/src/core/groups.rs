@@ -17,7 +17,7 @@ pub(super) enum Activity {
     Follows { leader: NodeId, term: Term, heard: u64 },
 }
 
-/// A result of looking at all groups, valid until one of them changes.
+/// A cached aggregate over all groups, valid until one of them changes.
 #[derive(Default)]
 pub(super) struct Memo<T>(Cell<Option<(u64, T)>>);
 
@@ -30,11 +30,11 @@ impl<T: Copy> Memo<T> {
     }
 }
 
-/// Groups by their numbers, and which of them may have work.
+/// The groups of a core by id, and the lists of those that may have work.
 pub(super) struct Groups {
     /// `None` for groups without a replica here.
     by_id: Vec<Option<Box<Group>>>,
-    /// Those with one, in ascending order.
+    /// The groups with a replica here, in ascending order.
     ids: Vec<GroupId>,
     /// Groups that may have work, each once.
     dirty: Vec<GroupId>,
@@ -90,17 +90,17 @@ impl Groups {
         group
     }
 
-    /// All but the controller.
+    /// All groups but the controller.
     pub(super) fn shards(&self) -> impl Iterator<Item = &Group> {
         self.iter().filter(|group| self.is_shard(group.id))
     }
 
-    /// Their numbers, in ascending order.
+    /// The ids of the groups, in ascending order.
     pub(super) fn ids(&self) -> Vec<GroupId> {
         self.ids.clone()
     }
 
-    /// The group that follows in their order.
+    /// The group with the next higher id.
     pub(super) fn next_after(&self, id: GroupId) -> Option<GroupId> {
         let next = self.ids.partition_point(|&other| other <= id);
         self.ids.get(next).copied()
@@ -202,7 +202,7 @@ impl Groups {
         }
     }
 
-    /// Gives a group a turn as late as will do, after something has happened to its consensus.
+    /// Schedules the latest turn that suffices, after the group's Raft state has changed.
     pub(super) fn mark_as_needed(&mut self, id: GroupId) {
         let group = &self[id];
         let has_batch = group.raft.needs_drain(Drain::All);

@@ -1,4 +1,4 @@
-//! Views into a core for tests and the simulator.
+//! Inspection of a core's state, and fault injection, for tests and the simulator.
 
 use crate::core::Core;
 use crate::group::Group;
@@ -8,31 +8,31 @@ use crate::values::located::Located;
 use crate::{ClientId, SlotId};
 use coracle_raft::{BatchSeq, GroupId, LogIndex, LogLocation, NodeId, Raft};
 
-/// What waits in a core and what it holds; every number has a limit in [`crate::CoreConfig`].
+/// The queue lengths and the memory of a core; each has a limit in [`crate::CoreConfig`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Levels {
-    /// Reads that wait.
+    /// Pending reads.
     pub reads_open: usize,
-    /// Bytes of writes whose outcome is open.
+    /// Bytes of proposed writes that are not resolved yet.
     pub uncommitted_bytes: usize,
-    /// Bytes of commands that other cores work on.
+    /// Bytes of forwarded commands that are not answered yet.
     pub forwards_bytes: usize,
     /// Commands that wait for a leader.
     pub parked: usize,
-    /// Their bytes.
+    /// Bytes of the commands that wait for a leader.
     pub parked_bytes: usize,
     /// Bytes of keys, values and indexes.
     pub memory_bytes: usize,
 }
 
-/// What a replica's state machine holds at one applied index.
+/// A summary of a replica's state machine at one applied index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Content {
     /// See [`Core::digest`].
     pub digest: u64,
     /// Keys.
     pub keys: u64,
-    /// Those that will expire.
+    /// Keys that will expire.
     pub keys_with_expiry: u64,
     /// Bytes of keys and values.
     pub bytes: u64,
@@ -40,24 +40,24 @@ pub struct Content {
     pub log_clock: u64,
 }
 
-/// A value that the index has in the log.
+/// A value that is stored in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// Whose.
+    /// The group of the key.
     pub group: GroupId,
     /// The key.
     pub key: Vec<u8>,
     /// Index of the entry that changed it last.
     pub version: LogIndex,
-    /// Where its record stands.
+    /// The location of its record.
     pub location: LogLocation,
-    /// Bytes that the record's payload has at least.
+    /// A lower bound on the length of the record's payload, in bytes.
     pub payload_len: u64,
     /// Its record may hold values of other keys behind it.
     pub is_one_of_many: bool,
 }
 
-/// A bucket as it was, which is read in parts.
+/// A point-in-time view of a bucket, which is read in parts.
 #[derive(Debug)]
 pub struct View(ViewId);
 
@@ -125,12 +125,12 @@ impl Core {
         (!item.value.is_missing()).then_some(item.version)
     }
 
-    /// Consensus of one group; `None` if it has no replica here.
+    /// The Raft state of one group; `None` if it has no replica here.
     pub fn raft(&self, group: GroupId) -> Option<&Raft> {
         Some(&self.ctx.groups.get(group)?.raft)
     }
 
-    /// Consensus of every group here, ascending.
+    /// The Raft state of every group here, by ascending id.
     pub fn rafts(&self) -> impl Iterator<Item = (GroupId, &Raft)> {
         self.ctx.groups.iter().map(|group| (group.id, &group.raft))
     }
@@ -145,12 +145,12 @@ impl Core {
         self.ctx.groups.iter().filter(|group| self.ctx.groups.is_awake(group.id)).count()
     }
 
-    /// Ticks that it has seen.
+    /// Ticks since the start.
     pub const fn ticks(&self) -> u64 {
         self.ctx.ticks
     }
 
-    /// What waits here now.
+    /// The current queue lengths and memory.
     pub fn levels(&self) -> Levels {
         Levels {
             reads_open: self.ctx.groups.reads_open(),
@@ -162,7 +162,7 @@ impl Core {
         }
     }
 
-    /// Whether some bucket here can only be had again with what a leader has sent of it.
+    /// Whether some bucket here can be recovered only from snapshot records that a leader has sent.
     pub fn needs_received(&self) -> bool {
         self.ctx.groups.iter().any(|group| group.state_needed_from().is_some())
     }
@@ -216,7 +216,7 @@ impl Core {
         self.ctx.counters.outages_measured
     }
 
-    /// Whether a group's replica here knows that it holds something else than the others.
+    /// Whether a group's replica here knows that it has diverged.
     pub fn has_diverged(&self, group: GroupId) -> bool {
         self.ctx.groups.get(group).is_some_and(|group| group.checks.is_diverged())
     }
@@ -260,7 +260,7 @@ impl Core {
         self.ctx.groups[group].sends_snapshots()
     }
 
-    /// Older state records of a group are not needed.
+    /// The batch before which a group's state records are released.
     pub fn state_released(&self, group: GroupId) -> BatchSeq {
         self.ctx.groups[group].state_released()
     }
@@ -289,7 +289,7 @@ impl Core {
         })
     }
 
-    /// Goes on with that. Returns whether nothing is left of what the bucket held.
+    /// Continues reading a view. Returns whether nothing is left of what the bucket held.
     pub fn is_view_lost(&mut self, group: GroupId, view: &View) -> bool {
         self.ctx.groups.change(group, |group| {
             let read = group.store.change(0, |bucket| bucket.read_view(&view.0, 100, &mut |_| {}));

@@ -12,7 +12,7 @@ pub(super) struct Lookahead {
 }
 
 impl Lookahead {
-    /// Before the loop, with its first two groups.
+    /// Called before the loop, with its first two groups.
     pub(super) fn new(groups: &Groups, first: [Option<GroupId>; 2]) -> Self {
         let mut ahead = Self { fetching: None };
         first.into_iter().for_each(|id| ahead.advance(groups, id));

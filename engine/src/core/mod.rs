@@ -1,7 +1,8 @@
-//! One core: takes events, gives groups their turns, hands out effects.
+//! One core: handles events, gives groups their turns, and hands out effects.
 //!
-//! [`Context`] has what all parts work with. Parts with a state of their own (`gc`, `scrub`, the
-//! repairs, checkpoints, …) keep it to themselves, and get the context with each call.
+//! [`Context`] has the shared state. A part with state of its own keeps it private, and gets the
+//! context with each call. The folders are `requests` (the path of a command), `reads`, `values`,
+//! `coordinator` (transactions), `cluster`, `maintenance` and `repair`.
 
 mod cluster;
 mod context;
@@ -69,11 +70,11 @@ use crate::store::{DropQueue, prefetch};
 use crate::values::cache::Cache;
 use crate::{ClientId, CoreAddr, CoreConfig, DiskSpace, Effects, Input, LogWriter};
 
-/// Groups whose next entries are looked for at once: what that touches must still be near when the
-/// last of them applies its own.
+/// Groups whose next entries are prefetched at once: the data must still be in the CPU cache when
+/// the last of them applies its own.
 const GROUPS_AHEAD: usize = 8;
 
-/// One core's brain. See the crate documentation for the contract.
+/// The state machine of one core. See the crate documentation for the contract.
 pub struct Core {
     ctx: Context,
     pipelines: Pipelines,
@@ -93,14 +94,14 @@ pub struct Core {
     value_repairs: ValueRepairs,
     value_lending: ValueLending,
     entry_repairs: EntryRepairs,
-    /// For snapshots to followers.
+    /// The rate limit of snapshots to followers.
     pace: SnapshotPace,
     /// Batches on their way to the disk and the groups that are in them.
     writing: VecDeque<(BatchSeq, Vec<GroupId>)>,
     scratch: Scratch,
 }
 
-/// What turns of groups use one after the other.
+/// Buffers that the turns of all groups reuse.
 struct Scratch {
     visiting: Vec<GroupId>,
     ready: Ready,
@@ -111,7 +112,7 @@ struct Scratch {
 }
 
 impl Core {
-    /// A core as its log on disk left it. Panics if `config` does not pass
+    /// A core in the state that was recovered from its log. Panics if `config` does not pass
     /// [`CoreConfig::validate`].
     pub fn new(config: CoreConfig, mut recovery: Recovery) -> Self {
         if let Err(error) = config.validate() {
@@ -328,16 +329,16 @@ impl Core {
         began
     }
 
-    /// Hands every leadership here to the follower that is furthest, because the node is about to
-    /// stop. Call it once per tick until it returns 0: so many leaderships are still here that
-    /// another replica could take. What no replica can take, stays.
+    /// Transfers every leadership here to the most up-to-date follower, because the node is about
+    /// to stop. Returns the number of leaderships still here that another replica could take; call
+    /// it once per tick until that is 0. Those that no replica can take stay.
     pub fn resign(&mut self) -> usize {
         self.leaderships.resign(&mut self.ctx)
     }
 
-    /// Reads about `bytes` more of the oldest segment with values, if it is before segment
-    /// `before`, and moves what is still needed. Returns whether it did anything: not while a
-    /// part is being read, or much is being moved.
+    /// One step of garbage collection: reads about `bytes` more of the oldest segment with values,
+    /// if it is before segment `before`, and moves the live ones. Returns whether it did anything:
+    /// not while a part is being read, or much is being moved.
     pub fn gc_step(&mut self, before: u64, bytes: usize) -> bool {
         self.gc.step(&mut self.ctx, &self.value_repairs, before, bytes)
     }

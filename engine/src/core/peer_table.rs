@@ -7,30 +7,29 @@ use hashbrown::HashMap;
 
 use crate::{CoreAddr, CoreConfig, DiskSpace, FeatureLevel, feature_level};
 
-/// What is known about the leader of a group.
+/// The last known leader of a group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LeaderHint {
     /// The newest term heard of.
     pub(super) term: Term,
     /// Its leader; kept when it is lost, so that clients are shown every slot all the time.
     pub(super) last: Option<NodeId>,
-    /// The tick in which that was heard last.
+    /// The tick in which the leader was last confirmed.
     pub(super) told_at: u64,
 }
 
-/// What is known about another core.
+/// The state of the link to another core.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Link {
-    /// Something was heard since the link was made or lost.
+    /// A message has arrived since the link was made or lost.
     pub(super) up: bool,
-    /// The tick in which it was heard last.
+    /// The tick of its last message.
     pub(super) heard: u64,
-    /// Counts the losses.
+    /// The number of times that the link has broken.
     pub(super) losses: u32,
-    /// Newest version of the protocol that it reads, told with each new link to it; 0: it has never
-    /// said so.
+    /// The newest protocol version that it reads, announced with each new link; 0 if it never has.
     pub(super) version: u16,
-    /// What it said last about its disk, and in which tick.
+    /// Its last reported disk space level, and the tick of the report.
     pub(super) space: (DiskSpace, u64),
     /// The tick in which it last answered a ping.
     pub(super) pong: Option<u64>,

@@ -9,7 +9,7 @@ use crate::core::maintenance::log_release;
 use crate::snapshot::consistency_state::Standing;
 
 impl Core {
-    /// Counters and levels.
+    /// The counters and gauges of this core.
     pub fn stats(&self) -> CoreStats {
         let ctx = &self.ctx;
         let shards = ctx.memos.stats.get(&ctx.groups, || self.shard_stats());

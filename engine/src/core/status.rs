@@ -1,4 +1,4 @@
-//! What a core tells about itself: leaders, keys, sizes, digests.
+//! Read-only queries on a core: leaders, keys, sizes, digests.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const SILENT_INTERVALS_MAX: u64 = 10;
 const UNANNOUNCED_INTERVALS_MAX: u64 = 3;
 
 impl Core {
-    /// Whether another core is there, as far as this one knows. Those of one node live together.
+    /// Whether another core is linked and was heard recently. Cores of the same node always are.
     pub fn is_reachable(&self, addr: CoreAddr) -> bool {
         let ctx = &self.ctx;
         let silent_ticks_max = SILENT_INTERVALS_MAX * u64::from(ctx.config.leads_interval_ticks);
@@ -131,8 +131,8 @@ impl Core {
         log_release::oldest_value(&self.ctx)
     }
 
-    /// About how many bytes of values the reply to a command will have, by what this replica holds:
-    /// 0 if it has no replica of the group, or all values are short.
+    /// An estimate of the bytes of values in the reply to a command, from this replica's index: 0
+    /// if there is no replica of the group, or all values are short.
     pub fn reply_bytes(&self, command: &Command) -> usize {
         self.ctx.reply_bytes(command)
     }
@@ -197,28 +197,28 @@ impl Core {
         Some(self.ctx.groups.get(group)?.store.digest())
     }
 
-    /// The newest digests that the replicas here have told, those of each group oldest first. They
-    /// can be compared with those of other replicas at the same index.
+    /// The newest digests that the replicas here have reported, those of each group oldest first.
+    /// They can be compared with those of other replicas at the same index.
     pub fn digests(&self) -> Vec<GroupDigest> {
         consistency_check::digests(&self.ctx)
     }
 
-    /// Lets every group led here check at the next tick whether its replicas hold the same.
+    /// Schedules a consistency check in every group led here for the next tick.
     pub fn check_soon(&mut self) {
         consistency_check::check_soon(&mut self.ctx);
     }
 
-    /// The level of this core's disk, as it was told last.
+    /// The disk space level that the driver reported last.
     pub const fn disk_space(&self) -> DiskSpace {
         self.ctx.space
     }
 
-    /// Whether the nodes agree on the time.
+    /// Whether the wall clocks of the nodes agree.
     pub fn wall_clocks(&self) -> WallClocks {
         self.ctx.clocks.compared()
     }
 
-    /// Whether a checkpoint is on its way.
+    /// Whether a checkpoint is being written.
     pub const fn is_checkpointing(&self) -> bool {
         self.checkpoints.is_open()
     }

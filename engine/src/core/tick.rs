@@ -1,4 +1,4 @@
-//! What a core does as time passes.
+//! Periodic work of a core: Raft ticks, timeouts, expiry and maintenance.
 
 use coracle_raft::{Drain, GroupId};
 

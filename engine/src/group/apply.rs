@@ -1,5 +1,5 @@
-//! How one group's committed entries and confirmed reads reach its store: in order within each
-//! bucket, while buckets that wait for a value let the others pass.
+//! Applies a group's committed entries and serves its confirmed reads: in order within each bucket,
+//! while buckets that wait for a value let the others pass.
 
 use std::collections::VecDeque;
 
@@ -29,7 +29,7 @@ const APPLY_ENTRIES_PER_TURN: usize = 2048;
 const APPLY_BYTES_PER_TURN: usize = 8 << 20;
 
 impl Group {
-    /// Applies a bounded part of what is committed.
+    /// Applies a bounded number of committed entries.
     pub(crate) fn apply(&mut self, turn: &mut Turn<'_, '_>) {
         let mut bytes = 0;
         let mut count = 0;
@@ -252,7 +252,7 @@ impl Group {
         self.blocked.begin(bucket, wanted, fetched, first, rest);
     }
 
-    /// Goes on with the buckets whose value has come.
+    /// Resumes the buckets whose values have been read.
     pub(crate) fn resume_buckets(&mut self, turn: &mut Turn<'_, '_>) {
         for (bucket, arrived) in std::mem::take(&mut self.unblocked_buckets) {
             if arrived.is_some_and(|(at, payload)| !self.blocked.arrived(bucket, at, payload)) {
@@ -300,7 +300,7 @@ impl Group {
         }
     }
 
-    /// A bucket came from a snapshot that holds all that its line would do.
+    /// Drops the queue of a bucket that was replaced by a snapshot with all its effects.
     pub(crate) fn drop_line(&mut self, bucket: usize, out: &mut Outbox, tally: &mut Tally) {
         for step in self.blocked.end(bucket) {
             match step {

@@ -15,7 +15,7 @@ use crate::values::located::{Fetched, Wanted};
 /// the line is shorter.
 pub(crate) const BLOCKED_BYTES_MAX: usize = 4 << 20;
 
-/// What waits in the line of a bucket.
+/// An item in the queue of a blocked bucket.
 #[derive(Debug)]
 pub(crate) enum BlockedStep {
     /// A command of the log, and what the log clock showed `before` it and shows with it.
@@ -29,7 +29,7 @@ pub(crate) enum BlockedStep {
     },
     /// A clock entry.
     Sweep { index: LogIndex, clock: LogClock, max: usize },
-    /// A check at this entry.
+    /// A consistency check at this entry.
     Check { index: LogIndex },
     /// A read that must see what is before it.
     Read(Task),
@@ -66,7 +66,7 @@ struct Line {
     queue: VecDeque<BlockedStep>,
 }
 
-/// The waiting buckets of one group, by their index in its store.
+/// The blocked buckets of one group, by their index in its store.
 #[derive(Debug, Default)]
 pub(crate) struct BlockedBuckets {
     lines: SortedMap<usize, Line>,
@@ -122,12 +122,12 @@ impl BlockedBuckets {
         self.bytes >= BLOCKED_BYTES_MAX
     }
 
-    /// What each waiting bucket waits for.
+    /// Each blocked bucket with the value that it waits for.
     pub(crate) fn wanted(&self) -> impl Iterator<Item = (usize, &Wanted)> {
         self.lines.iter().map(|(&bucket, line)| (bucket, &line.wanted))
     }
 
-    /// What a bucket waits for, and the index of the command that needs it.
+    /// The value that a bucket waits for, and the index of the command that needs it.
     pub(crate) fn wanted_by(&self, bucket: usize) -> Option<(&Wanted, LogIndex)> {
         let line = self.lines.get(&bucket)?;
         match line.queue.front()? {
@@ -142,7 +142,7 @@ impl BlockedBuckets {
         first.is_some_and(BlockedStep::must_keep_its_place)
     }
 
-    /// The oldest log index of a command that waits.
+    /// The oldest log location of a command that waits.
     pub(crate) fn oldest(&self) -> Option<LogLocation> {
         let first = |line: &Line| {
             line.queue.iter().find_map(|step| match step {
@@ -162,7 +162,7 @@ impl BlockedBuckets {
         line.queue.push_back(step);
     }
 
-    /// A bucket begins to wait: `first` needs `wanted` beside what is `fetched`, `rest` comes
+    /// Blocks a bucket: `first` needs `wanted` beside what is `fetched`, and `rest` is queued
     /// behind it.
     pub(crate) fn begin(
         &mut self,
@@ -203,7 +203,7 @@ impl BlockedBuckets {
         (reads, writes)
     }
 
-    /// A value has been read for a bucket. Whether its line may go on.
+    /// Takes a value that was read for a bucket. Returns whether the bucket can resume.
     pub(crate) fn arrived(
         &mut self,
         bucket: usize,

@@ -1,6 +1,6 @@
-//! The check that replicas hold the same, on its way through a group: the leader puts an entry
-//! into the log from time to time; whoever applies it tells all other replicas the digests that
-//! its buckets have right then; each compares (`divergence`).
+//! The steps of a consistency check in a group: the leader periodically appends a check entry; each
+//! replica that applies it sends the digests of its buckets at that index to all others; each
+//! compares them ([`super::consistency`]).
 //!
 //! A replica that has diverged serves nothing of the group: no reads, no answers that depend on
 //! what it holds, no snapshots. If it leads, it hands the leadership to a replica that is not known
@@ -24,7 +24,7 @@ use crate::{CoreAddr, Divergence, SlotId, WallMillis};
 const FIRST_PART: u64 = 4;
 
 impl Group {
-    /// Whether what this replica holds may be shown to a client.
+    /// Whether this replica's data may be served to clients.
     pub(crate) fn may_serve(&self) -> bool {
         match self.checks.standing() {
             _ if self.unknown_entry().is_some() => false,
@@ -57,7 +57,8 @@ impl Group {
         }
     }
 
-    /// The entry at `index` is a check, and everything before it is applied or stands in line.
+    /// Begins the check at `index`, once everything before it is applied or queued in a blocked
+    /// bucket.
     pub(crate) fn check_applied(&mut self, index: LogIndex, turn: &mut Turn<'_, '_>) {
         let (mut buckets, mut waiting) = (Vec::new(), 0);
         for at in 0..self.store.buckets().len() {
@@ -79,7 +80,7 @@ impl Group {
         }
     }
 
-    /// A bucket that waited has come to the check at `index`.
+    /// Adds the digest of a blocked bucket that has reached the check at `index`.
     pub(crate) fn check_reached(&mut self, index: LogIndex, at: usize, turn: &mut Turn<'_, '_>) {
         let digest = self.store.buckets()[at].digest();
         if let Some(report) = self.checks.put(index, at, Some(digest)) {
@@ -101,7 +102,7 @@ impl Group {
         }
     }
 
-    /// Compares what the replicas have told about the entry at `index`.
+    /// Compares the digests that the replicas have reported for `index`.
     pub(crate) fn compare(
         &mut self,
         index: LogIndex,
@@ -121,7 +122,7 @@ impl Group {
         }
     }
 
-    /// What is known from the time before the start, if the replicas differed.
+    /// The divergence that was recorded before the last restart, if any.
     pub(crate) fn remembered(&self) -> Option<Divergence> {
         let ConsistencyState { standing, index } = self.checks.state();
         let me = self.raft.node();

@@ -1,4 +1,4 @@
-//! The clocks of all nodes, as far as one core knows them.
+//! Tracks the offsets of all nodes' wall clocks, and the time on which a majority agrees.
 
 use coracle_control::NodeState;
 use coracle_raft::NodeId;
@@ -13,7 +13,7 @@ const AGREEMENT_MS: u64 = 500;
 /// is furthest ahead came soonest.
 const READINGS: usize = 4;
 
-/// How far a wall clock is ahead of this node's boot clock, by its newest readings.
+/// The offset of a wall clock from this node's boot clock, by its newest readings.
 #[derive(Clone, Copy, Debug)]
 struct Readings([i64; READINGS]);
 
@@ -23,14 +23,15 @@ impl Readings {
     }
 }
 
-/// Whether the wall clocks of the nodes show the same time.
+/// The result of comparing the wall clocks of the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WallClocks {
-    /// Those of most nodes are not known.
+    /// The clocks of most nodes are not known.
     Unknown,
     /// They differ, and there is no majority that agrees.
     Disagree,
-    /// A majority agrees. How many milliseconds each known clock is ahead of it.
+    /// A majority agrees. Has each known clock's offset from it, in milliseconds; positive is
+    /// ahead.
     Agree(Vec<(NodeId, i64)>),
 }
 
@@ -50,13 +51,13 @@ impl Clocks {
         Self { me, active: active_nodes(map), boot: 0, walls: SortedMap::new() }
     }
 
-    /// The cluster has other nodes.
+    /// Adopts the nodes of a new layout.
     pub(crate) fn count_nodes(&mut self, map: &ClusterMap) {
         self.active = active_nodes(map);
         self.walls.retain(|&node, _| map.node(node).is_some());
     }
 
-    /// This node's boot clock shows `boot` now.
+    /// Records a reading of this node's boot clock.
     pub(crate) fn boot(&mut self, boot: u64) {
         self.boot = self.boot.max(boot);
     }
@@ -65,7 +66,7 @@ impl Clocks {
         self.boot
     }
 
-    /// The wall clock of `node` shows `wall` now, or did a moment ago.
+    /// Records a recent reading of the wall clock of `node`.
     pub(crate) fn read(&mut self, node: NodeId, wall: WallMillis) {
         let ahead = wall.0.cast_signed().saturating_sub_unsigned(self.boot);
         if node == self.me {
@@ -77,7 +78,7 @@ impl Clocks {
         }
     }
 
-    /// Nothing is heard from a node any more.
+    /// Drops the readings of a node whose link is lost.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.walls.remove(&node);
     }
@@ -120,7 +121,7 @@ impl Clocks {
         self.boot.saturating_add_signed(ahead)
     }
 
-    /// The same, unless a majority has another one.
+    /// The Unix time by this node's own clock, unless a majority has another one.
     pub(super) fn wall(&self) -> u64 {
         self.agreed().unwrap_or_else(|| self.own())
     }

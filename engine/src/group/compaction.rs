@@ -1,4 +1,4 @@
-//! What a group still needs of its core's log, and when it lets go of it.
+//! Log compaction of one group, and the release of its state records.
 
 use coracle_raft::{BatchSeq, LogIndex, LogLocation, SendState};
 
@@ -10,7 +10,7 @@ use crate::planted::{Bug, planted};
 use crate::snapshot::state_queue::{BucketSnapshot, BucketSnapshots, StateQueue};
 
 impl Group {
-    /// A checkpoint with a bucket as of `index` is durable.
+    /// Records a durable checkpoint of a bucket as of `index`.
     pub(crate) fn bucket_checkpointed(&mut self, bucket_index: usize, index: LogIndex) {
         let snapshots = &mut self.snapshots[bucket_index];
         // The bucket may have been replaced by a newer one meanwhile.
@@ -19,7 +19,8 @@ impl Group {
         }
     }
 
-    /// A bucket from another replica is durable. Returns whether it is the newest one here.
+    /// Records that a bucket from another replica is durable. Returns whether it is the newest one
+    /// here.
     pub(crate) fn bucket_received(
         &mut self,
         bucket_index: usize,
@@ -33,12 +34,12 @@ impl Group {
         is_newest
     }
 
-    /// The record that says whether the replicas agree is durable in `batch`.
+    /// Records that the consistency state is durable in `batch`; `agree` if it shows no divergence.
     pub(crate) fn consistency_state_persisted(&mut self, batch: BatchSeq, agree: bool) {
         self.state_batch = (!agree).then_some(batch);
     }
 
-    /// The log on disk starts after `index`, or will.
+    /// Records that the log on disk starts after `index`, or will.
     pub(crate) fn note_purged(&mut self, index: LogIndex) {
         self.purged = self.purged.max(index);
     }
@@ -106,8 +107,8 @@ impl Group {
         self.outgoing.values().filter_map(Outgoing::oldest_segment).min()
     }
 
-    /// Up to here the log is no longer needed. With `config`, followers count that may lag so far,
-    /// or were left so far behind by a snapshot.
+    /// The index up to which the log can be compacted. With `config`, it is kept for followers that
+    /// may lag so far, or were left so far behind by a snapshot.
     pub(crate) fn compaction_point(&self, config: Option<&CoreConfig>) -> LogIndex {
         let durable = self.snapshots.iter().map(BucketSnapshots::fallback).min();
         let limits = config.map(|config| self.retention_limits(config));

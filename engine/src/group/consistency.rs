@@ -1,10 +1,10 @@
-//! Whether the replicas of a group hold the same: what each said of its content right after one
-//! entry, put side by side.
+//! Divergence detection: compares the digests that the replicas of a group report for one log
+//! index.
 //!
-//! Every replica hears what every other one says and judges for itself, by the same rule, so
-//! nothing depends on who leads, or on whether a leader that is wrong itself would say so. The
-//! rule, for each bucket and for the log clock: what a majority of the replicas holds is right, and
-//! who holds something else has diverged. Without such a majority nobody is known to be right.
+//! Every replica gets every report and decides by the same rule, so nothing depends on who leads,
+//! or on whether a faulty leader would admit it. The rule, for each bucket and for the log clock:
+//! the digest of a majority is right, and a replica with another one has diverged. Without such a
+//! majority no replica is known to be right.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::{BucketId, Divergence};
 
-/// Checks of which a replica remembers what was said.
+/// Checks whose reports a replica keeps.
 const KEPT: usize = 4;
 /// Buckets that a report names.
 const BUCKETS_NAMED_MAX: usize = 16;
@@ -23,7 +23,7 @@ const HEADER_BYTES: usize = 16;
 /// Bytes of one digest.
 const PART_BYTES: usize = 9;
 
-/// What a replica said of its content right after an entry.
+/// The digests of a replica right after an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DigestReport {
     pub(crate) index: LogIndex,
@@ -51,7 +51,7 @@ impl DigestReport {
         Payload::new(bytes, checksum)
     }
 
-    /// Reads what [`DigestReport::encode`] makes; any bytes may be given.
+    /// Decodes untrusted bytes in the format of [`DigestReport::encode`].
     pub(crate) fn parse(bytes: &[u8]) -> Option<(GroupId, Self)> {
         let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
         let narrow = |at: usize| header[at..at + 4].try_into().map(u32::from_le_bytes).ok();
@@ -88,7 +88,7 @@ impl DigestReport {
     }
 }
 
-/// What comes of what several replicas said of one entry.
+/// The result of comparing the reports for one entry.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Verdict {
     /// Replicas that hold something else than a majority, in any part.
@@ -136,16 +136,16 @@ struct Open {
     waiting: usize,
 }
 
-/// The checks of one group, as one replica sees them.
+/// The consistency checks of one group, as one replica sees them.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    /// Oldest first, and who said it.
+    /// The reports of each replica, oldest first.
     said: SortedMap<NodeId, VecDeque<DigestReport>>,
     open: VecDeque<Open>,
     standing: Standing,
     /// Replicas that are known to have diverged.
     diverged: SortedSet<NodeId>,
-    /// The newest entry about which something is known.
+    /// The index of the newest check that was compared.
     compared: LogIndex,
     /// What was reported last: entry, standing, who diverged.
     reported: Option<(LogIndex, Standing, SortedSet<NodeId>)>,
@@ -154,7 +154,7 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    /// Those of the replica `me`, which thought this of itself when it ended.
+    /// Restores the checks of replica `me` from the state that it recorded before its restart.
     pub(crate) fn resumed(me: NodeId, last: ConsistencyState) -> Self {
         let ConsistencyState { standing, index } = last;
         let diverged = SortedSet::from_iter((standing == Standing::Diverged).then_some(me));
@@ -166,23 +166,23 @@ impl Checks {
         self.standing
     }
 
-    /// What is to be remembered of them.
+    /// The state to record in the log.
     pub(crate) const fn state(&self) -> ConsistencyState {
         ConsistencyState { standing: self.standing, index: self.compared }
     }
 
-    /// Whether this replica holds something else than a majority.
+    /// Whether this replica differs from a majority.
     pub(crate) fn is_diverged(&self) -> bool {
         self.standing == Standing::Diverged
     }
 
-    /// Whether `node` is known to hold something else than a majority.
+    /// Whether `node` is known to differ from a majority.
     pub(crate) fn has_diverged(&self, node: NodeId) -> bool {
         self.diverged.contains(&node)
     }
 
-    /// Begins a check of which `waiting` buckets are to come by [`Checks::put`]. Returns what this
-    /// replica has to say, if it is complete.
+    /// Begins a check, to which [`Checks::put`] will add `waiting` buckets. Returns this replica's
+    /// report if it is complete.
     pub(crate) fn begin(&mut self, said: DigestReport, waiting: usize) -> Option<DigestReport> {
         if waiting == 0 {
             return Some(said);
@@ -194,7 +194,7 @@ impl Checks {
         None
     }
 
-    /// A bucket has come to the entry of a check, or was replaced by a later one.
+    /// Adds a bucket that has reached the entry of a check, or was replaced by a later one.
     pub(crate) fn put(
         &mut self,
         index: LogIndex,
@@ -211,7 +211,7 @@ impl Checks {
         self.open.remove(at).map(|open| open.said)
     }
 
-    /// Takes what `node` says. Returns whether it is new and its entry still counts.
+    /// Takes the report of `node`. Returns whether it is new and its entry still counts.
     pub(crate) fn take(&mut self, node: NodeId, said: DigestReport) -> bool {
         let kept = self.said.get_or_default(node);
         let at = kept.partition_point(|older| older.index < said.index);
@@ -225,7 +225,7 @@ impl Checks {
         true
     }
 
-    /// What `node` said, oldest first.
+    /// The reports of `node`, oldest first.
     pub(crate) fn reports_of(&self, node: NodeId) -> impl Iterator<Item = &DigestReport> {
         self.said.get(&node).into_iter().flatten()
     }
@@ -258,7 +258,7 @@ impl Checks {
         })
     }
 
-    /// Compares what is known about the entry at `index`. Returns what has to be reported.
+    /// Compares the reports for the entry at `index`. Returns the divergence to report, if any.
     pub(crate) fn compare(
         &mut self,
         (group, me): (GroupId, NodeId),

@@ -1,4 +1,4 @@
-//! Where the entries of one group that are not applied yet stand in the core's log.
+//! The locations in the core's log of a group's entries that are not applied yet.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ pub(crate) struct EntryLocations {
 }
 
 impl EntryLocations {
-    /// An entry was put into the log: what was at its index and after it is gone.
+    /// Records an appended entry, which replaces those at its index and after it.
     pub(crate) fn put(&mut self, at: LogPosition, location: LogLocation) {
         let offset = at.index.since(self.first) as usize;
         if at.index < self.first || offset > self.locations.len() || self.locations.is_empty() {
@@ -26,7 +26,7 @@ impl EntryLocations {
         self.locations.push_back((at.term, location));
     }
 
-    /// Where an entry stands; `None` if it is not in the log yet.
+    /// The location of an entry; `None` if it is not in the log yet.
     pub(crate) fn get(&self, at: LogPosition) -> Option<LogLocation> {
         if at.index < self.first {
             return None;
@@ -45,7 +45,7 @@ impl EntryLocations {
         queue_ends(&self.locations)
     }
 
-    /// Entries up to `index` are applied.
+    /// Drops the locations of applied entries, up to `index`.
     pub(crate) fn forget(&mut self, index: LogIndex) {
         let applied = index.next().since(self.first) as usize;
         self.locations.drain(..applied.min(self.locations.len()));

@@ -1,4 +1,4 @@
-//! The beginning and the end of a replica while its core runs.
+//! Creation, membership queries and shutdown of a replica while its core runs.
 
 use ahash::RandomState;
 use coracle_raft::{GroupId, NodeId, Progress};
@@ -27,7 +27,7 @@ impl GroupState {
 }
 
 impl Group {
-    /// Whether it is a voter, and stays one.
+    /// Whether this replica is a voter, and stays one.
     pub(crate) fn votes(&self) -> bool {
         self.raft.membership().voters.contains(&self.raft.node())
     }

@@ -1,4 +1,5 @@
-//! What a leader lets into its log while transactions have locked keys (`docs/transactions.md`).
+//! Lock checks at the leader: which writes it appends while transactions hold locks
+//! (`docs/transactions.md`).
 //!
 //! Plain writes and prepares are acknowledged at commit, before they are applied. So the leader
 //! decides about them ahead of the log, by the locks that there will be at its end: those of the
@@ -24,7 +25,7 @@ use crate::{Reply, SlotId};
 /// Bytes of a bucket's transactions from which no more are prepared: they must fit in a snapshot.
 const TABLE_BYTES_MAX: usize = 64 << 20;
 
-/// What becomes of a write at its leader.
+/// The leader's decision on a write.
 pub(crate) enum Admission {
     Free,
     /// It is to be held, until the locks change.
@@ -55,7 +56,7 @@ pub(crate) struct Locks {
 }
 
 impl Locks {
-    /// The leader has appended a coordinator's entry.
+    /// Records a two-phase commit entry that the leader has appended.
     pub(super) fn appended(&mut self, index: LogIndex, command: &Command) {
         let view = command.view();
         match (view.op, view.ticket()) {
@@ -75,7 +76,8 @@ impl Locks {
         self.has_changed = true;
     }
 
-    /// What this replica appended may be replaced. Returns the reads that followed it.
+    /// Handles a leader change, after which this replica's entries may be overwritten. Returns the
+    /// reads that followed it.
     pub(super) fn leadership_changed(&mut self) -> impl Iterator<Item = Task> {
         (self.known_in, self.has_changed) = (None, true);
         self.claims.clear();
@@ -205,7 +207,7 @@ impl Group {
         })
     }
 
-    /// What its session answers to a write, by the entries that are applied here.
+    /// The saved reply of a write's session, by the entries that are applied here.
     pub(crate) fn saved_reply(&self, command: &Command) -> Option<Reply> {
         let (tag, fingerprint) = command.view().tag()?;
         self.store.bucket(command.slot())?.sessions().recall(tag, fingerprint)
@@ -224,7 +226,7 @@ impl Group {
             || (self.applied.next().get()..=self.raft.last_index().get()).any(is_attempt)
     }
 
-    /// After entries were applied: drops what the store knows now, and lets go on what waited.
+    /// After entries were applied: drops the claims that the store knows now, and releases waiters.
     #[inline]
     pub(super) fn update_locks(&mut self) {
         if self.locks.known_in.is_none() && self.leads() && self.knows_the_past() {

@@ -1,4 +1,4 @@
-//! How much of a group's log is kept for followers that are behind.
+//! Log retention for lagging followers.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use crate::sorted::SortedMap;
 const MARKED_ENTRIES: u64 = 1024;
 const MARKED_BYTES: u64 = 4 << 20;
 
-/// How many bytes the log of one group has from any entry on, to within a thousand entries.
+/// The size in bytes of a group's log from any entry on, to within a thousand entries.
 #[derive(Debug, Default)]
 struct LogBytes {
     /// Since the start of the process.
@@ -49,11 +49,11 @@ impl LogBytes {
     }
 }
 
-/// How much log is kept for a follower that is behind.
+/// The limits on the log that is kept for a lagging follower.
 pub(crate) struct Limits<'a> {
     /// The last entry that is applied.
     pub(super) applied: LogIndex,
-    /// About how much it would take to send a snapshot instead.
+    /// An estimate of the bytes of a snapshot, which could be sent instead.
     pub(super) snapshot_bytes: u64,
     pub(super) config: &'a CoreConfig,
 }
@@ -68,7 +68,7 @@ impl Limits<'_> {
     }
 }
 
-/// Which followers the log of one group is kept for.
+/// The followers for which the log of one group is kept.
 #[derive(Debug, Default)]
 pub(crate) struct LogRetention {
     bytes: LogBytes,
@@ -78,12 +78,12 @@ pub(crate) struct LogRetention {
 }
 
 impl LogRetention {
-    /// An entry is committed.
+    /// Counts a committed entry.
     pub(crate) fn committed(&mut self, entry: &Entry) {
         self.bytes.add(entry);
     }
 
-    /// The log begins behind `base`.
+    /// Records that the log was compacted up to `base`.
     pub(crate) fn compacted(&mut self, base: LogIndex) {
         self.bytes.forget(base);
     }
@@ -100,7 +100,7 @@ impl LogRetention {
         self.catching_up.get(&follower).map_or(0, |behind| behind.saturating_mul(2))
     }
 
-    /// A follower has got its snapshot, and is so many entries behind.
+    /// Records that a follower has installed its snapshot, and lags by `behind` entries.
     pub(crate) fn snapshot_ended(&mut self, follower: NodeId, behind: u64) {
         self.catching_up.insert(follower, behind);
     }
@@ -120,7 +120,7 @@ impl LogRetention {
         });
     }
 
-    /// This replica does not lead any more.
+    /// Forgets all followers, when this replica loses leadership.
     pub(crate) fn forget_followers(&mut self) {
         self.catching_up.clear();
     }

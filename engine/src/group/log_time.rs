@@ -1,4 +1,5 @@
-//! What time it is, from the clocks of all nodes.
+//! Log time: the monotonic clock of a group by which keys expire, derived from the clocks of all
+//! nodes.
 //!
 //! Boot clocks measure how long something takes: nobody sets them. Which Unix time it is say the
 //! wall clocks of a majority of the nodes, and one that is wrong does not count.
@@ -42,7 +43,7 @@ const SESSION_CLOCK_MS: u64 = 1000;
 /// Due keys that one clock entry removes from a group, or a few more: half a millisecond of work.
 const SWEEP_KEYS: usize = 512;
 
-/// What the log clock shows with a command, when it showed `before` ahead of it.
+/// The log clock at a command, given the one `before` it.
 pub(crate) fn clock_with(before: LogClock, view: &View<'_>) -> LogClock {
     match (view.op, before.ahead) {
         (Op::Time, Some(_)) => LogClock { ahead: Some(view.expires_at), ..before.at(view.at.0) },
@@ -54,13 +55,13 @@ pub(crate) fn clock_with(before: LogClock, view: &View<'_>) -> LogClock {
     }
 }
 
-/// Whether an entry says what log time it is.
+/// Whether an entry carries log time.
 pub(crate) const fn is_stamped(view: &View<'_>) -> bool {
     matches!(view.op, Op::Time | Op::Clock) || view.flags & TIMED != 0
 }
 
 impl Group {
-    /// What the log clock would show now.
+    /// The log clock, extrapolated to now.
     pub(crate) fn now(&self, clocks: &Clocks) -> LogClock {
         let shown = self.store.clock();
         if shown.ahead.is_none() {
@@ -78,13 +79,13 @@ impl Group {
         self.leads() && self.time.is_own && self.time.term == self.raft.term()
     }
 
-    /// What time it is, if this replica leads and the others know how it goes on.
+    /// The current log time, if this replica leads and the others have been told it.
     pub(crate) fn shared_time(&self, clocks: &Clocks) -> Option<u64> {
         let is_shared = self.gives_time() && self.time.is_told;
         is_shared.then(|| self.time.at(clocks.boot))
     }
 
-    /// Another replica has said what log time is at least, by the leader of `term`.
+    /// Takes a lower bound on log time from another replica, by the leader of `term`.
     pub(crate) fn on_peer_time(&mut self, term: Term, log: u64, clocks: &Clocks) {
         if !self.gives_time() {
             self.time.on_peer_time(term, log, clocks.boot);
@@ -96,7 +97,7 @@ impl Group {
         self.raft.term_of(self.applied) == Some(self.raft.term())
     }
 
-    /// Whether this replica leads, and knows what time to write down.
+    /// Whether this replica leads, and knows the time to stamp entries with.
     pub(crate) fn can_stamp(&self) -> bool {
         let has_log_time = self.store.clock().ahead.is_some();
         self.gives_time() || (!has_log_time && self.leads() && self.knows_the_past())
@@ -152,7 +153,7 @@ impl Group {
         }
     }
 
-    /// Looks after log time, once per tick. Returns whether wall clocks have said what it is.
+    /// Maintains log time; called once per tick. Returns whether the wall clocks have settled it.
     pub(crate) fn tick_time(&mut self, clocks: &Clocks, may_write: bool) -> bool {
         if !self.leads() || !may_write {
             self.time.waits = 0;
@@ -169,7 +170,7 @@ impl Group {
         !has_log_time && self.leads() && self.knows_the_past()
     }
 
-    /// Starts log time. It may start anywhere; so it is easy to read.
+    /// Starts log time. Any origin would do; this one is easy to read.
     pub(crate) fn start_time(&mut self, clocks: &Clocks) {
         let wall = clocks.wall();
         let ahead = if clocks.agreed().is_some() { 0 } else { UNSURE };
@@ -183,12 +184,12 @@ impl Group {
         self.gives_time() && !self.time.is_told
     }
 
-    /// The other replicas have been sent the log time.
+    /// Records that the other replicas have been sent the log time.
     pub(crate) const fn note_time_sent(&mut self) {
         self.time.is_told = true;
     }
 
-    /// What log time is at least, and the term of the leader whose time it is; `None` if no time is
+    /// A lower bound on log time, and the term of the leader whose time it is; `None` if no time is
     /// known.
     pub(crate) fn known_time(&self, clocks: &Clocks) -> Option<(Term, u64)> {
         self.time.is_known().then(|| (self.time.term, self.time.at_least(clocks.boot)))

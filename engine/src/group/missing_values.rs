@@ -1,4 +1,5 @@
-//! Values whose bytes this replica does not know for a while.
+//! Missing values: a replica applies commands without bytes that it cannot read, and fills them in
+//! later.
 //!
 //! A command that changes a value needs its old bytes. If they cannot be read, the bucket waits,
 //! and other replicas are asked. By then those have mostly applied the command, and have its result
@@ -26,8 +27,8 @@ pub(crate) struct MissingValue {
     pub(crate) key: Box<[u8]>,
     /// Another replica has told what the entry at this index leaves of the key.
     pub(crate) known_at: LogIndex,
-    /// The value that this entry makes, with its [`crate::store::Item::sum`]; without one the key
-    /// is removed by then.
+    /// The value that this entry makes, with its [`crate::store::Item::checksum`]; without one the
+    /// key is removed by then.
     pub(crate) value: Option<(u32, Vec<u8>)>,
 }
 
@@ -58,13 +59,13 @@ impl MissingValues {
         self.list.push(missing);
     }
 
-    /// A bucket was replaced as a whole.
+    /// Forgets the missing values of a bucket that was replaced as a whole.
     pub(crate) fn forget(&mut self, bucket: usize) {
         self.list.retain(|missing| missing.bucket != bucket);
     }
 
-    /// Something was applied in a bucket: puts in the bytes that belong to what is there now.
-    /// Returns how many values are complete again.
+    /// Fills in the bytes of values that have reached their versions, after a bucket has applied
+    /// something. Returns how many values are complete again.
     pub(crate) fn fill(&mut self, bucket: usize, store: &mut Store) -> u64 {
         let before = self.list.len();
         self.list.retain_mut(|missing| {

@@ -1,4 +1,5 @@
-//! One Raft group on this core: consensus, state machine, and who waits for what.
+//! One Raft group on this core: its Raft state, its state machine, and its pending proposals and
+//! reads.
 
 pub(crate) mod apply;
 pub(crate) mod blocked_buckets;
@@ -58,7 +59,7 @@ use crate::{CoreId, Load, Reply};
 /// Committed entries taken from consensus ahead of the state machine.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// A proposal of this core whose fate is not known.
+/// A proposal of this core that is neither committed nor lost yet.
 struct Pending {
     position: LogPosition,
     task: Task,
@@ -67,7 +68,7 @@ struct Pending {
     deadline: u64,
 }
 
-/// A committed entry and the local client that waits for what applying it answers.
+/// A committed entry, and the local client that waits for its result.
 pub(crate) struct Committed {
     position: LogPosition,
     size_bytes: usize,
@@ -83,7 +84,7 @@ pub(crate) struct Committed {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UnknownEntry;
 
-/// What recovery found of a group beside its consensus.
+/// The recovered state of a group, apart from its Raft state.
 pub(crate) struct GroupState {
     pub(crate) store: Store,
     pub(crate) entry_locations: EntryLocations,
@@ -92,7 +93,7 @@ pub(crate) struct GroupState {
     pub(crate) is_void: bool,
     /// The files may hold data of it that are not in `store`.
     pub(crate) has_remains: bool,
-    /// What it thought of its content.
+    /// The result of its last consistency check.
     pub(crate) consistency: ConsistencyState,
 }
 
@@ -104,7 +105,7 @@ pub(crate) struct Group {
     pub(crate) store: Store,
     reads: Reads,
     locks: Locks,
-    /// Whether the replicas hold the same.
+    /// The consistency checks.
     pub(crate) checks: Checks,
     /// Ordered by (term, index), which is also the order in which they were proposed.
     pending: VecDeque<Pending>,
@@ -116,7 +117,7 @@ pub(crate) struct Group {
     followed: u64,
     /// The newest clock entry that a read waits for, or has waited for.
     clock_read: LogIndex,
-    /// Where the entries that are not applied stand in the core's log.
+    /// The log locations of the entries that are not applied.
     entry_locations: EntryLocations,
     /// Buckets that wait for a value.
     blocked: BlockedBuckets,
@@ -164,7 +165,7 @@ pub(crate) struct Group {
     led_at: Option<u64>,
     /// The newest clock entry left keys that are due.
     is_behind_expiry: bool,
-    /// What the core was told last about the leader.
+    /// The leadership that was last reported to the core.
     seen: Leadership,
     /// Whether it is in the core's list of groups to visit.
     dirty: bool,
@@ -287,7 +288,7 @@ impl Group {
         self.raft.role() == Role::Leader
     }
 
-    /// Last entry the state machine has applied.
+    /// The applied index.
     pub(crate) const fn applied(&self) -> LogIndex {
         self.applied
     }
@@ -297,7 +298,8 @@ impl Group {
         self.store.buckets().iter().any(|bucket| bucket.base.index > self.applied)
     }
 
-    /// A snapshot has replaced everything up to `base`; its buckets are in the store already.
+    /// Handles an installed snapshot that replaces everything up to `base`; its buckets are in the
+    /// store already.
     pub(crate) fn installed(
         &mut self,
         base: LogPosition,
@@ -375,7 +377,7 @@ impl Group {
         self.queue.front().filter(|next| self.must_wait(next)).map(|next| next.position.index)
     }
 
-    /// Appends a write to the log and waits for its fate.
+    /// Proposes a write, and keeps its task until the entry is committed or lost.
     pub(crate) fn propose(
         &mut self,
         task: Task,
@@ -397,7 +399,7 @@ impl Group {
         }
     }
 
-    /// Gives up proposals and reads that have waited too long.
+    /// Times out proposals and reads.
     pub(crate) fn expire(&mut self, now: u64, out: &mut Outbox, tally: &mut Tally) {
         let deposed = planted(Bug::DeposedLeaderRetries) && !self.leads();
         while self.pending.front().is_some_and(|pending| pending.deadline <= now || deposed) {
@@ -441,7 +443,7 @@ impl Group {
         }
     }
 
-    /// One turn: reads out, consensus out, committed entries into the store, replies.
+    /// One turn: submits reads, drains Raft, applies committed entries, and replies.
     pub(crate) fn turn(&mut self, turn: &mut Turn<'_, '_>) {
         self.give_up_followers(turn);
         if self.reads.is_open() {
@@ -524,7 +526,7 @@ impl Group {
         self.resume_snapshots(turn);
     }
 
-    /// Takes committed entries in order; answers what is known at commit.
+    /// Takes committed entries in order, and answers the writes whose reply is known at commit.
     pub(crate) fn take_committed(&mut self, out: &mut Outbox, tally: &mut Tally) {
         while self.queue_bytes < QUEUE_BYTES_MAX
             && let Some(entry) = self.raft.next_committed_entry(QUEUE_BYTES_MAX - self.queue_bytes)
@@ -533,7 +535,7 @@ impl Group {
         }
     }
 
-    /// Older entries have been read back from the disk, or fetched from another replica.
+    /// Takes older entries that were read from the disk, or fetched from another replica.
     pub(crate) fn loaded(
         &mut self,
         first: LogIndex,

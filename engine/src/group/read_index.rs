@@ -1,5 +1,5 @@
-//! Reads of one group on their way through ReadIndex (thesis §6.4): gathered per turn into one
-//! context, confirmed by a quorum, then held until the state machine has got there.
+//! The ReadIndex queue of one group (thesis §6.4): reads are batched per turn into one context,
+//! confirmed by a quorum, and held until the state machine has applied their index.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -119,8 +119,8 @@ impl Reads {
         self.waiting.push_back((context, mem::take(&mut self.open)));
     }
 
-    /// A quorum confirmed `context` at `index`. Reads that need no more than `applied` are
-    /// appended to `serve`, the others wait.
+    /// Records that a quorum has confirmed `context` at `index`. Reads that need no more than
+    /// `applied` are appended to `serve`, the others wait.
     pub(crate) fn confirmed(
         &mut self,
         context: u64,
@@ -133,7 +133,7 @@ impl Reads {
         }
     }
 
-    /// `context` cannot be confirmed any more: its reads must start again.
+    /// Removes the reads of a `context` that cannot be confirmed any more: they must start again.
     pub(crate) fn refused(&mut self, context: u64) -> Vec<Task> {
         let reads = self.take(context);
         self.count -= reads.len();

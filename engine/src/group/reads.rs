@@ -1,4 +1,4 @@
-//! How a read enters its group: under a round of the group, or one that its core shares.
+//! Starts linearizable reads: under a ReadIndex round of the group, or one that its core shares.
 
 use coracle_raft::LogIndex;
 
@@ -46,7 +46,7 @@ impl Group {
         self.reads.awaited_round().filter(|_| self.is_leader_since_last_turn())
     }
 
-    /// A quorum has followed this leader when it answered `round` of the core.
+    /// Releases the reads for which a quorum has confirmed `round` of the core.
     pub(crate) fn round_confirmed(&mut self, round: u64) {
         self.reads.round_confirmed(round, self.applied, &mut self.deferred_reads);
     }

@@ -31,19 +31,19 @@ impl RunningTime {
         self.log.saturating_add(boot.saturating_sub(self.since))
     }
 
-    /// What it is at least, whoever's clock is the faster one.
+    /// A lower bound on log time, whichever clock is the faster one.
     pub(super) const fn at_least(&self, boot: u64) -> u64 {
         let passed = boot.saturating_sub(self.since);
         let lost = if self.is_own { 0 } else { passed.div_ceil(DRIFT_PARTS) };
         self.log.saturating_add(passed - lost)
     }
 
-    /// This replica leads in `term`, and it is `log` now.
+    /// Sets log time to `log`, as leader of `term`.
     pub(super) fn settle(&mut self, term: Term, log: u64, boot: u64) {
         *self = Self { term, log, since: boot, is_own: true, ..Self::default() };
     }
 
-    /// Another replica has said that it is at least `log`, by the leader of `term`.
+    /// Takes the lower bound `log` from another replica, by the leader of `term`.
     pub(super) fn on_peer_time(&mut self, term: Term, log: u64, boot: u64) {
         if (term, log) > (self.term, self.at_least(boot)) {
             (self.term, self.log, self.since, self.is_own) = (term, log, boot, false);

@@ -9,7 +9,7 @@ use crate::group::Group;
 use crate::sorted::{SortedMap, SortedSet};
 
 impl Group {
-    /// What a coordinator's entry means for each bucket, by its index in the store.
+    /// Splits a coordinator's entry into one command for each bucket, by its index in the store.
     pub(super) fn shares(&self, entry: &Command) -> Vec<(usize, Command)> {
         let view = entry.view();
         let whole = |bucket| (bucket, entry.clone());

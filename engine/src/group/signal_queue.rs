@@ -24,7 +24,7 @@ impl SignalQueue {
         Self { by_node: SortedMap::new(), has_any: false, core }
     }
 
-    /// Sends a message of consensus as a signal if it can be one, and otherwise by `sends`.
+    /// Sends a Raft message as a signal if it can be one, and otherwise by `sends`.
     pub(crate) fn send(
         &mut self,
         group: GroupId,

@@ -1,5 +1,5 @@
-//! What a follower still holds of a snapshot that was interrupted: the leader need not send it
-//! again.
+//! Resumption of an interrupted snapshot transfer: the leader skips the buckets that the follower
+//! already holds.
 //!
 //! A bucket of a snapshot counts as soon as it is whole, and stands in the follower's log. If the
 //! follower or the leader ends before the last one has come, the next leader can go on from there,
@@ -36,7 +36,7 @@ impl Held {
         Payload::new(bytes, checksum)
     }
 
-    /// Reads what [`Held::encode`] makes; any bytes may be given.
+    /// Decodes untrusted bytes in the format of [`Held::encode`].
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let (group, rest) = bytes.split_first_chunk()?;
         let (rows, []) = rest.as_chunks::<ROW_BYTES>() else { return None };

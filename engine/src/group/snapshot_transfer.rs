@@ -1,6 +1,6 @@
-//! Snapshots from a leader to a follower whose entries are forgotten: the buckets of a group one
-//! after the other, a few pieces ahead of the follower's disk, and no faster than what clients want
-//! meanwhile leaves room for ([`crate::snapshot::pace`]).
+//! Snapshot transfer to a follower that needs compacted entries: bucket by bucket, with a window of
+//! a few pieces ahead of the follower's disk, and rate-limited by the client load
+//! ([`crate::snapshot::pace`]).
 
 use std::collections::VecDeque;
 
@@ -30,7 +30,7 @@ const INCOMING_TICKS_MAX: u64 = 400;
 /// then: until it ends, the log behind it is kept, and its receiver may be gone for days.
 const OUTGOING_TICKS_MAX: u64 = INCOMING_TICKS_MAX;
 
-/// A snapshot on its way to one follower.
+/// A snapshot that is being sent to one follower.
 pub(crate) struct Outgoing {
     /// What the follower's log will start after. Buckets may be read later than this: the
     /// entries up to where a bucket was read are then skipped for it.
@@ -70,7 +70,7 @@ impl Outgoing {
     }
 }
 
-/// A snapshot on its way in.
+/// A snapshot that is being received.
 pub(crate) struct Incoming {
     from: NodeId,
     base: LogPosition,
@@ -118,7 +118,7 @@ impl Group {
         self.fill_window(to, turn);
     }
 
-    /// A follower has pieces on its disk.
+    /// Handles a follower's acknowledgement of durable pieces.
     pub(crate) fn snapshot_acked(&mut self, ack: SnapshotAck, turn: &mut Turn<'_, '_>) {
         let Some(outgoing) = self.outgoing.get_mut(&ack.from) else { return };
         if outgoing.base != ack.base {
@@ -130,7 +130,7 @@ impl Group {
         self.fill_window(ack.from, turn);
     }
 
-    /// A value for a snapshot has been read.
+    /// Takes a value that was read for a snapshot.
     pub(crate) fn snapshot_value(&mut self, to: NodeId, location: LogLocation, payload: Payload) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         if let Some(reader) = &mut outgoing.reader {
@@ -139,7 +139,7 @@ impl Group {
         self.snapshot_value_done(to);
     }
 
-    /// A value for a snapshot came from another replica; `old` is where it could not be read.
+    /// Takes a value for a snapshot from another replica; `old` is where it could not be read.
     pub(crate) fn snapshot_value_repaired(&mut self, to: NodeId, old: &Wanted, value: &[u8]) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         if let Some(reader) = &mut outgoing.reader {
@@ -148,7 +148,7 @@ impl Group {
         self.snapshot_value_done(to);
     }
 
-    /// A value for a snapshot cannot be had: it begins again, with what is there then.
+    /// Restarts a snapshot from the current state, because one of its values cannot be read.
     pub(crate) fn snapshot_value_failed(&mut self, to: NodeId) {
         if let Some(outgoing) = self.outgoing.get_mut(&to) {
             outgoing.failed = true;
@@ -156,7 +156,7 @@ impl Group {
         }
     }
 
-    /// A follower cannot go on with its snapshot, and tells which buckets it holds.
+    /// Handles the list of buckets held by a follower that cannot continue its snapshot.
     pub(crate) fn snapshot_interrupted(&mut self, to: NodeId, holds: Vec<(BucketId, LogPosition)>) {
         if let Some(outgoing) = self.outgoing.get_mut(&to) {
             (outgoing.failed, outgoing.holds) = (true, holds);
@@ -183,7 +183,7 @@ impl Group {
         }
     }
 
-    /// Sends again what was not acknowledged; drops what is no longer wanted.
+    /// Resends unacknowledged pieces, and drops transfers that are no longer wanted.
     pub(crate) fn tick_snapshots(&mut self, now: u64, config: &CoreConfig, drops: &mut DropQueue) {
         let (leader, ticks) = (self.raft.leader(), INCOMING_TICKS_MAX);
         let is_over = |i: &Incoming| leader != Some(i.from) || now - i.moved_at >= ticks;
@@ -316,7 +316,7 @@ impl Group {
         }
     }
 
-    /// A piece has arrived. Pieces out of turn are left to be sent again.
+    /// Handles a received piece. Pieces out of order are left to be sent again.
     pub(crate) fn snapshot_piece(&mut self, piece: SnapshotPiece, turn: &mut Turn<'_, '_>) {
         let now = turn.tick;
         let SnapshotPiece { from, base, round, .. } = piece;
@@ -371,7 +371,8 @@ impl Group {
         }
     }
 
-    /// Gives up what is on its way in. Of a bucket that is not whole many keys may be there.
+    /// Abandons the snapshot that is being received. An incomplete bucket may have many keys to
+    /// free.
     pub(super) fn drop_incoming(&mut self, drops: &mut DropQueue) {
         if let Some(builder) = self.incoming.take().and_then(|incoming| incoming.builder) {
             builder.end(drops);

@@ -1,4 +1,4 @@
-//! What the core may read of a group's state.
+//! Read-only queries on a group, for its core.
 
 use ahash::RandomState;
 use coracle_raft::{Drain, LogIndex};
@@ -14,7 +14,7 @@ impl Group {
         self.reads.len() + self.locks.held_reads()
     }
 
-    /// Whether nothing is under way in it that ticks would have to look after.
+    /// Whether the group has no work in progress that needs ticks.
     pub(crate) fn is_idle(&self) -> bool {
         self.raft.is_idle()
             && !self.dirty

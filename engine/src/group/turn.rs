@@ -1,4 +1,4 @@
-//! What a group works with in its turn, and what it asks of its core.
+//! The resources that a group borrows from its core for one turn.
 
 use coracle_raft::{BatchSeq, Drain, LogLocation, NodeId, Ready, Record};
 
@@ -42,7 +42,7 @@ pub(crate) enum ValueWait {
     Other(Waiter, Wanted),
 }
 
-/// What a turn of a group needs from its core.
+/// The parts of a core that a group uses in its turn.
 pub(crate) struct Turn<'a, 'b> {
     pub(crate) mode: Drain,
     pub(crate) log: &'a mut OpenBatch<'b>,
@@ -63,7 +63,7 @@ pub(crate) struct Turn<'a, 'b> {
     pub(crate) tick: u64,
 }
 
-/// What waits for a value.
+/// A waiter for a value that is read from the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiter {
     /// A client's read, and the index of the value in its answer.
@@ -74,9 +74,9 @@ pub(crate) enum Waiter {
     Snapshot(NodeId),
     /// Another replica, which cannot read its own; with its number for the request.
     Peer(CoreAddr, u64),
-    /// The segment of the value is to be emptied.
+    /// Garbage collection of the value's segment.
     Gc,
-    /// Nothing: it is read to see whether that can be done.
+    /// No waiter: the value is read only to check that it is readable.
     Check,
 }
 

@@ -1,4 +1,4 @@
-//! What the records on disk say about one group.
+//! Recovery of one group from its log records.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,7 @@ use crate::sorted::SortedMap;
 use crate::store::{Bucket, buckets_of};
 use crate::{BucketId, ClusterMap};
 
-/// What has been read of one group.
+/// The state of one group, as far as it is replayed.
 pub(super) struct GroupRecovery {
     pub(super) hard_state: HardState,
     /// It was rebuilt since.
@@ -42,7 +42,7 @@ pub(super) struct GroupRecovery {
     pub(super) consistency: ConsistencyState,
 }
 
-/// What was found of one bucket.
+/// The recovered state of one bucket.
 pub(super) struct Found {
     pub(super) bucket: Bucket,
     pub(super) snapshots: BucketSnapshots,
@@ -89,7 +89,7 @@ impl GroupRecovery {
         true
     }
 
-    /// An entry whose content is left on disk, or lost.
+    /// Takes note of an entry whose content is left on disk, or lost.
     pub(super) fn passed_over(&mut self, location: LogLocation, at: LogPosition) {
         if self.put(location, at) {
             // The tail has no gaps.
@@ -118,8 +118,8 @@ impl GroupRecovery {
         true
     }
 
-    /// Why the records do not add up to a group's state, if they do not. The log goes up to the
-    /// segment `last`.
+    /// The reason why the records contradict each other, if they do. The log goes up to the segment
+    /// `last`.
     pub(super) fn contradiction(
         &self,
         id: GroupId,
@@ -181,9 +181,9 @@ impl GroupRecovery {
             && !self.has_state
     }
 
-    /// Up to where the log is certainly committed: buckets are only snapshotted there, and what
-    /// comes before an equal entry is equal. Without this a leader whose buckets are ahead of its
-    /// base could not bring up a follower that it needs to commit anything (nobody may send a
+    /// A lower bound on the commit index: buckets are only snapshotted at committed entries, and
+    /// what comes before an equal entry is equal. Without this a leader whose buckets are ahead of
+    /// its base could not bring up a follower that it needs to commit anything (nobody may send a
     /// snapshot of what it has not applied yet).
     pub(super) fn commit(&self) -> LogIndex {
         let taken = self.buckets.values().map(|found| found.bucket.base);
@@ -231,7 +231,7 @@ impl GroupRecovery {
         self.runs.iter().rev().find(|run| run.index <= index).map(|run| run.term)
     }
 
-    /// The log now starts after `base`.
+    /// Compacts the log up to `base`.
     pub(super) fn purge(&mut self, base: LogPosition) -> bool {
         if base.index <= self.base.index {
             return true;
@@ -265,7 +265,7 @@ impl GroupRecovery {
         true
     }
 
-    /// A snapshot of a bucket stands in the log in full.
+    /// Takes a complete snapshot of a bucket from the log.
     pub(super) fn received(&mut self, bucket: Bucket) {
         let old = self.buckets.get(&bucket.id).map(|found| found.bucket.base);
         if old.is_none_or(|old| old <= bucket.base) {

@@ -1,5 +1,5 @@
-//! What the bytes in a log and in a checkpoint mean, for tools that look at them while no node
-//! runs. Any bytes may be given.
+//! Decoders for log records and checkpoint sections, for offline tools. All of them accept
+//! untrusted bytes.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use crate::{BucketId, SlotId};
 /// A command of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described<'a> {
-    /// What it does, in upper case: `SET`, `INCRBY`, …
+    /// Its name, in upper case: `SET`, `INCRBY`, …
     pub name: String,
     /// Its keys.
     pub keys: Vec<&'a [u8]>,
@@ -38,8 +38,8 @@ pub fn command(payload: &[u8]) -> Option<Described<'_>> {
     Some(Described { name: format!("{:?}", view.op).to_ascii_uppercase(), keys, value })
 }
 
-/// The entry after which a bucket was taken that is written down in a state record, if the record
-/// is the first of such a bucket: everything up to it was committed.
+/// The entry at which a bucket's snapshot was taken, if this state record is the first of one:
+/// everything up to it was committed.
 pub fn taken_at(state: &[u8]) -> Option<LogPosition> {
     match Piece::parse(state) {
         Ok(Piece::Begin(begin)) => Some(begin.at),
@@ -47,12 +47,12 @@ pub fn taken_at(state: &[u8]) -> Option<LogPosition> {
     }
 }
 
-/// What a section of a checkpoint is about.
+/// The header of a checkpoint section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Section {
-    /// Whose.
+    /// The group of the bucket.
     pub group: GroupId,
-    /// Which bucket.
+    /// The bucket.
     pub bucket: BucketId,
     /// The last entry whose effect is in it.
     pub at: LogPosition,
@@ -62,12 +62,12 @@ pub struct Section {
     pub items: u64,
 }
 
-/// A value of a section that stands in the log.
+/// The location of a section's value that is stored in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredAt {
     /// The record.
     pub location: LogLocation,
-    /// Bytes that its payload has at least.
+    /// A lower bound on the length of the record's payload, in bytes.
     pub payload_len: usize,
     located: Located,
 }
@@ -119,7 +119,7 @@ pub fn section(
     Some(Section { group, bucket, at, clock: clock.log, items })
 }
 
-/// The key of a value that stands in the log on its own, and where its bytes are in the payload.
+/// The key of a value record, and the range of the value in its payload.
 pub fn value(payload: &[u8]) -> Option<(&[u8], Range<usize>)> {
     let moved = ValueRecord::parse(payload)?;
     Some((moved.key, payload.len() - moved.value.len()..payload.len()))

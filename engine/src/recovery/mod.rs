@@ -1,4 +1,4 @@
-//! From the records on disk to the state of every group, as the process left it.
+//! Crash recovery: rebuilds the state of every group from checkpoints and the log.
 
 mod group;
 pub mod inspect;
@@ -23,7 +23,7 @@ const TAIL_BYTES_TOTAL: usize = 32 << 20;
 /// And at least this much for each.
 const TAIL_BYTES_MIN: usize = 256 << 10;
 
-/// Why a core has no replica of a group.
+/// The reason why a core has no replica of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Absence {
     /// It was removed in this term, or has never had one: then the term is 0.
@@ -65,7 +65,7 @@ impl Recovery {
         self
     }
 
-    /// The disk has taken the place of one that is lost: groups of which it knows nothing are not
+    /// Marks the disk as the replacement of a lost one: groups of which it knows nothing are not
     /// new. They take part once other replicas have told them what they need.
     #[must_use]
     pub const fn on_replacement(mut self, is_replacement: bool) -> Self {
@@ -73,7 +73,7 @@ impl Recovery {
         self
     }
 
-    /// Nothing on disk yet.
+    /// An empty recovery, as for a new disk.
     pub fn new(map: ClusterMap, addr: CoreAddr) -> Self {
         let count = map.groups_on(addr).count().max(1);
         let tail_bytes_max = (TAIL_BYTES_TOTAL / count).max(TAIL_BYTES_MIN);
@@ -161,15 +161,15 @@ impl Recovery {
         (newest, self.files.values().copied().collect())
     }
 
-    /// Checkpoint files up to this number are taken, readable or not.
+    /// Reserves the numbers of checkpoint files up to `newest`, readable or not.
     pub const fn taken_numbers(&mut self, newest: u64) {
         if newest > self.newest_number {
             self.newest_number = newest;
         }
     }
 
-    /// The log goes up to this segment, also if nothing of it is left to be handed over. Comes
-    /// after all records.
+    /// Records that the log ends in this segment, also if nothing of it is left to be handed over.
+    /// Comes after all records.
     pub fn log_ends_in(&mut self, segment: u64) {
         self.last_segment = segment;
         for group in self.groups.values_mut().filter(|group| group.is_reset) {
@@ -269,7 +269,7 @@ impl Recovery {
         self.groups.keys().copied()
     }
 
-    /// The log could not be read in full for this group: it may have forgotten a vote or an
+    /// Marks a group whose log could not be read in full: it may have lost a vote or an
     /// acknowledged entry.
     pub fn mark_damaged(&mut self, group: GroupId, why: impl Into<String>) {
         self.damaged.entry(group).or_insert_with(|| why.into());
@@ -290,7 +290,8 @@ impl Recovery {
         damaged
     }
 
-    /// Everything read of one group, or what a group starts from. Of one that `is_damaged` nothing.
+    /// Takes the recovered state of one group, or its initial state. Nothing is used of one that
+    /// `is_damaged`.
     pub(crate) fn take(
         &mut self,
         id: GroupId,

@@ -1,4 +1,4 @@
-//! A command on its way: who asked, until when, and why it can be refused.
+//! Commands in flight: their origins, deadlines and outcomes.
 
 mod outcome;
 mod wire;
@@ -13,16 +13,17 @@ use coracle_raft::{GroupId, LogIndex};
 use crate::command::{Access, Command};
 use crate::{BucketId, ClientId, CoreAddr, ReadMode, Reply, Token, Via, WallMillis};
 
-/// Where the outcome goes.
+/// The receiver of a task's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// A client of this core.
     Client(ClientCommand),
-    /// Another core; `link` tells its links apart, so that no answer goes to its next life.
+    /// Another core; `link` tells its connections apart, so that no answer reaches it after a
+    /// restart.
     Forwarded { from: CoreAddr, id: u64, link: u32 },
     /// A command of this core on the whole keyspace, of which this is one group's part.
     Part { id: u64, group: GroupId },
-    /// Commands of one client of this core, see [`crate::core::requests::forwarded_batch`].
+    /// Commands of one client of this core, see `core::requests::forwarded_batch`.
     Batch { id: u64, client: ClientId, bucket: Option<BucketId> },
     /// A batch that this core executes, of which this is one command.
     Step { batch: u64, step: usize },
@@ -54,7 +55,7 @@ impl Origin {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClientCommand {
     pub(crate) client: ClientId,
-    /// Tells apart the connections that had the client's number.
+    /// Distinguishes the connections that have had this client id.
     pub(crate) generation: u32,
     pub(crate) token: Token,
     pub(crate) access: Access,
@@ -148,7 +149,7 @@ impl Outbox {
         self.copied >= COPIED_MAX
     }
 
-    /// All answers are on their way.
+    /// Resets the count of copied bytes, once all answers are sent.
     pub(crate) const fn sent(&mut self) {
         self.copied = 0;
     }

@@ -1,22 +1,23 @@
-//! What a replica thinks of its own content: written down beside its snapshots.
+//! The result of a replica's last consistency check, which is stored in the log beside its
+//! snapshots.
 
 use coracle_raft::LogIndex;
 
-/// What a replica thinks of its own content.
+/// A replica's result of the last consistency check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
-    /// No difference is known, or this replica holds what a majority holds.
+    /// No divergence is known, or this replica agrees with a majority.
     #[default]
     Agreed,
     /// Replicas differ, and no majority holds the same: the leader goes on serving, followers
     /// leave everything to it.
     Undecided,
-    /// A majority holds something else: this replica serves nothing.
+    /// A majority has other data: this replica serves nothing.
     Diverged,
 }
 
 impl Standing {
-    /// As the log has it.
+    /// These codes are stored in the log.
     pub(crate) const fn code(self) -> u8 {
         match self {
             Self::Agreed => 0,
@@ -36,8 +37,8 @@ impl Standing {
     }
 }
 
-/// What a replica thinks of its own content since the check at an entry. It stands in the log: a
-/// restart changes nothing about what a checkpoint holds.
+/// The result of the last consistency check, and the log index of that check. It is stored in the
+/// log, because a restart does not change what a checkpoint holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ConsistencyState {
     pub(crate) standing: Standing,

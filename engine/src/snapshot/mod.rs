@@ -1,4 +1,4 @@
-//! Buckets as bytes: sections of checkpoints, and pieces that go to other replicas.
+//! Serialization of buckets: sections of checkpoints, and pieces of snapshots for other replicas.
 
 pub(crate) mod consistency_state;
 pub(crate) mod pace;

@@ -1,6 +1,5 @@
-//! How fast snapshots are sent to followers that lag: as fast as disks and links take them while
-//! clients want little, and slowly while they want much. Nobody waits for a snapshot as they wait
-//! for an answer.
+//! Rate limit of snapshots to lagging followers: as fast as disks and links take them under a light
+//! client load, and slow under a heavy one, because no client waits for a snapshot.
 
 /// Bytes of pieces in one tick while clients want little: about 80 MB/s with ticks of 25 ms.
 const IDLE_BYTES: usize = 2 << 20;
@@ -31,13 +30,13 @@ impl Default for SnapshotPace {
 }
 
 impl SnapshotPace {
-    /// A client wants something of this size.
+    /// Counts a client command of this size.
     pub(crate) const fn command(&mut self, bytes: usize) {
         self.client_bytes = self.client_bytes.saturating_add(bytes + COMMAND_BYTES);
         self.unused_ticks = 0;
     }
 
-    /// A tick has passed. What is left of the last one is not added up to a burst.
+    /// Refills the budget. Unused budget does not accumulate into a burst.
     pub(crate) fn tick(&mut self) {
         self.unused_ticks = self.unused_ticks.saturating_add(1);
         let taken = std::mem::take(&mut self.client_bytes).saturating_mul(PER_CLIENT_BYTE);
@@ -45,12 +44,12 @@ impl SnapshotPace {
         self.left_bytes = self.left_bytes.min(0) + allowed;
     }
 
-    /// Whether another piece may go now.
+    /// Whether the budget allows another piece.
     pub(crate) const fn may_send(&self) -> bool {
         self.left_bytes > 0
     }
 
-    /// A piece goes.
+    /// Charges a piece to the budget.
     pub(crate) const fn sent(&mut self, bytes: usize) {
         if self.unused_ticks < UNUSED_TICKS {
             self.left_bytes -= bytes.cast_signed();

@@ -1,4 +1,4 @@
-//! Bucket snapshots as bytes: what stands in `State` records and in Raft snapshots.
+//! The wire and log format of bucket snapshots, as in `State` records and in Raft snapshots.
 //!
 //! A snapshot of a bucket is a begin, pieces with items and tables, and an end with a digest,
 //! all naming the bucket and the index they stand for. Little-endian; each is one payload. Whoever
@@ -37,7 +37,7 @@ const TABLES: u8 = 7;
 /// More than the tables of one bucket can have.
 const TABLES_BYTES_MAX: usize = 256 << 20;
 
-/// Where and when a bucket snapshot was taken.
+/// The header of a bucket snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Begin {
     pub(crate) bucket: BucketId,
@@ -76,7 +76,7 @@ pub(crate) enum Piece<'a> {
         base: LogPosition,
         membership: &'a [u8],
     },
-    /// No part of a snapshot: what this replica thinks of its own content.
+    /// No part of a snapshot: the result of this replica's last consistency check.
     Standing(ConsistencyState),
 }
 
@@ -163,12 +163,12 @@ impl<'a> Items<'a> {
     }
 }
 
-/// The bytes are not what [`Piece::parse`] accepts or what a snapshot may contain.
+/// The error for bytes that [`Piece::parse`] rejects, or that a snapshot may not contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
 impl<'a> Piece<'a> {
-    /// Reads a payload; any bytes may be given.
+    /// Decodes an untrusted payload.
     pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self, Malformed> {
         Self::read(bytes).ok_or(Malformed)
     }
@@ -237,7 +237,7 @@ impl Begin {
     }
 }
 
-/// The end of a bucket's snapshot.
+/// Encodes the end of a bucket's snapshot.
 pub(crate) fn encode_end(bucket: BucketId, index: LogIndex, digest: u64) -> Payload {
     let mut bytes = Vec::with_capacity(19);
     bytes.push(END);
@@ -247,7 +247,7 @@ pub(crate) fn encode_end(bucket: BucketId, index: LogIndex, digest: u64) -> Payl
     payload(bytes)
 }
 
-/// The membership as of a log's base.
+/// Encodes the membership as of a log's base.
 pub(crate) fn encode_base(base: LogPosition, membership: &Payload) -> Payload {
     let mut bytes = Vec::with_capacity(17 + membership.len());
     bytes.push(BASE);
@@ -257,7 +257,7 @@ pub(crate) fn encode_base(base: LogPosition, membership: &Payload) -> Payload {
     payload(bytes)
 }
 
-/// What a replica thinks of its own content.
+/// Encodes the result of a consistency check.
 pub(crate) fn encode_standing(ConsistencyState { standing, index }: ConsistencyState) -> Payload {
     let mut bytes = vec![STANDING, standing.code()];
     bytes.extend_from_slice(&index.get().to_le_bytes());
@@ -299,7 +299,7 @@ impl PieceWriter {
     }
 }
 
-/// A piece as it stands in the log of whoever received it: its long values are apart.
+/// Encodes a piece for its receiver's log, where long values are records of their own.
 pub(crate) fn without_long_values(
     bucket: BucketId,
     index: LogIndex,
@@ -326,7 +326,7 @@ const PIECE_KEYS: usize = 512;
 /// give nothing.
 const PIECE_PARTS: usize = 8;
 
-/// A bucket as it was at one index, on its way out.
+/// Produces the pieces of a snapshot of one bucket, as of one index.
 #[derive(Debug)]
 pub(crate) struct SnapshotReader {
     pub(crate) begin: Begin,
@@ -392,7 +392,7 @@ impl SnapshotReader {
         self.oldest_segment
     }
 
-    /// What must be read before a piece of about `bytes_max` can be made.
+    /// The values that must be read before a piece of about `bytes_max` can be made.
     pub(crate) fn wanted(&self, bytes_max: usize, cache: &Cache) -> Vec<Wanted> {
         let mut wanted = Vec::new();
         for item in self.next_items(bytes_max) {
@@ -406,12 +406,12 @@ impl SnapshotReader {
         wanted
     }
 
-    /// A value that was wanted.
+    /// Takes a wanted value that was read from the disk.
     pub(crate) fn fetched(&mut self, location: LogLocation, payload: Payload) {
         self.fetched.insert(location, payload);
     }
 
-    /// A value that was wanted and came from another replica.
+    /// Takes a wanted value that came from another replica.
     pub(crate) fn repaired(&mut self, key: &[u8], old: Located, value: &[u8]) {
         let item = self.items.iter_mut().find(|item| item.key.bytes() == key);
         if let Some(item) = item.filter(|item| item.value.located() == Some(old)) {
@@ -473,7 +473,7 @@ impl SnapshotReader {
     }
 }
 
-/// A bucket on its way in.
+/// Builds a bucket from the pieces of a snapshot.
 #[derive(Debug)]
 pub(crate) struct SnapshotBuilder {
     pub(crate) begin: Begin,
@@ -503,7 +503,7 @@ impl SnapshotBuilder {
         Ok(())
     }
 
-    /// What has arrived so far.
+    /// The bucket, as far as it has arrived.
     pub(crate) const fn bucket(&self) -> &Bucket {
         &self.bucket
     }
@@ -513,12 +513,12 @@ impl SnapshotBuilder {
         &mut self.bucket
     }
 
-    /// It is not wanted any more.
+    /// Abandons the bucket.
     pub(crate) fn end(mut self, drops: &mut DropQueue) {
         self.bucket.flush(drops);
     }
 
-    /// The bucket, if it is what was sent.
+    /// The bucket, if it matches the sender's digest.
     pub(crate) fn finish(mut self, digest: u64) -> Result<Bucket, Malformed> {
         let found = Tables::decode(&self.tables).ok_or(Malformed)?;
         self.digest = self.digest.wrapping_add(found.digest());
@@ -528,7 +528,7 @@ impl SnapshotBuilder {
     }
 }
 
-/// Values of received pieces that stand in the log on their own, before the piece that names them.
+/// Values of received pieces that are records of their own, before the piece that names them.
 #[derive(Debug, Default)]
 pub(crate) struct Apart {
     values: VecDeque<(LogLocation, Payload)>,
@@ -553,7 +553,7 @@ impl Apart {
         self.bytes = 0;
     }
 
-    /// Where the value of a key is.
+    /// The location of an item's value.
     pub(crate) fn find(&self, bucket: BucketId, item: &PieceItem<'_>, len: u32) -> Option<Value> {
         let here = self.values.iter().find(|(_, payload)| {
             crate::values::record::ValueRecord::parse(payload.bytes()).is_some_and(|moved| {

@@ -4,7 +4,7 @@
 //! memory stand behind them, in the same order. A section is put together part by part; what it
 //! takes to make bytes of a long one at once is left to whoever writes files.
 //!
-//! EntryLocations in an archive are told by 32 bits, so a section of tens of millions of keys has
+//! Offsets in an archive have 32 bits, so a section of tens of millions of keys has
 //! several: one after the other, each at a multiple of 16; then where each ends, u64; how many
 //! there are, u32; and [`SEVERAL`], u32, where a single archive has the length of its last list.
 //!
@@ -38,7 +38,7 @@ const ARCHIVE_BYTES: usize = if cfg!(test) { 2 << 10 } else { 1 << 30 };
 /// Where archives may begin.
 const ALIGN: usize = 16;
 
-/// What a section says of its bucket.
+/// The header of a section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct About {
     pub(crate) group: GroupId,
@@ -92,7 +92,7 @@ struct Content {
     bytes: Chunks<u8>,
 }
 
-/// A section is not what [`SectionDraft::encode`] makes.
+/// The error for bytes that are not in the format of [`SectionDraft::encode`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
@@ -144,13 +144,13 @@ impl SectionDraft {
         });
     }
 
-    /// About how many bytes [`SectionDraft::encode`] makes of it.
+    /// An estimate of the length of [`SectionDraft::encode`], in bytes.
     pub const fn bytes(&self) -> usize {
         self.full_bytes + self.last.archive_bytes() + self.tables.len()
     }
 
-    /// The section as it stands in a file. Takes long if the bucket has many keys: not to be called
-    /// where anybody waits for it.
+    /// The bytes of the section in a file. Slow for a bucket with many keys: call it off the core's
+    /// thread.
     pub fn encode(mut self) -> Vec<u8> {
         let tables = mem::take(&mut self.tables);
         let ahead = self.about.clock.ahead;
@@ -211,7 +211,7 @@ impl Content {
     }
 }
 
-/// What a section is about; the bytes may be any, at any alignment.
+/// Decodes the header of a section from untrusted bytes, at any alignment.
 pub(crate) fn about(bytes: &[u8]) -> Result<About, Malformed> {
     let (_, ahead) = split_time(bytes)?;
     let first = archives(bytes)?.next().ok_or(Malformed)?;

@@ -1,4 +1,5 @@
-//! State and value records on their way to the log, and the durable snapshots that they make.
+//! The queue of state and value records for the next log batch, and the durable snapshots that they
+//! make.
 
 use std::collections::VecDeque;
 
@@ -19,7 +20,7 @@ use crate::values::located::Relocation;
 pub(crate) struct BucketSnapshot {
     /// The bucket holds everything up to here.
     pub(crate) index: LogIndex,
-    /// The batch in which it begins, if it stands in the log; 0: in an earlier life of the process.
+    /// The batch in which it begins, if it is stored in the log; 0: before the last restart.
     pub(crate) received: Option<BatchSeq>,
 }
 
@@ -31,18 +32,18 @@ pub(crate) struct BucketSnapshots {
 }
 
 impl BucketSnapshots {
-    /// The bucket came from another replica: older snapshots mean nothing any more.
+    /// Records a snapshot from another replica, which invalidates older ones.
     pub(crate) fn received(&mut self, snapshot: BucketSnapshot) {
         (self.older, self.newer) = (snapshot, snapshot);
     }
 
-    /// Another checkpoint holds the bucket.
+    /// Records another checkpoint of the bucket.
     pub(crate) fn checkpointed(&mut self, index: LogIndex) {
         self.older = self.newer;
         self.newer = BucketSnapshot { index, received: None };
     }
 
-    /// Up to here the bucket can be had even if the newer snapshot is damaged.
+    /// The index up to which the bucket can be recovered even if the newer snapshot is damaged.
     pub(crate) fn fallback(&self) -> LogIndex {
         // A replica that was rebuilt may have had more in its earlier life.
         let oldest = self.older.index.min(self.newer.index);
@@ -55,7 +56,7 @@ impl BucketSnapshots {
     }
 }
 
-/// What is to be done once records are durable.
+/// An action to take once the records before it are durable.
 #[derive(Debug)]
 pub(crate) enum Mark {
     /// A bucket's snapshot begins here; nothing to do.
@@ -68,8 +69,7 @@ pub(crate) enum Mark {
     Received(Install),
     /// The log is cut.
     Install(Install),
-    /// What a replica thinks of its content stands in this batch, which is known once it is on its
-    /// way.
+    /// The consistency state is in this batch, which is known once it is being written.
     Standing { group: GroupId, is_well: bool, batch: BatchSeq },
     /// The membership at the base of the log has been written.
     Base { group: GroupId },
@@ -113,7 +113,7 @@ pub(crate) struct Install {
     pub(crate) clock: LogClock,
 }
 
-/// State records on their way to the disk.
+/// State and value records that wait for the next batch, or for it to become durable.
 #[derive(Debug, Default)]
 pub(crate) struct StateQueue {
     /// Value records with what they are for.
@@ -212,7 +212,7 @@ impl StateQueue {
         self.bases.remove(&group);
     }
 
-    /// Writes what a replica thinks of its own content.
+    /// Writes the result of a replica's last consistency check.
     pub(crate) fn push_consistency_state(&mut self, group: GroupId, consistency: ConsistencyState) {
         self.push(group, encode_standing(consistency));
         let is_well = consistency.standing == Standing::Agreed;
@@ -228,8 +228,8 @@ impl StateQueue {
     }
 
     /// The oldest batch with a part of a snapshot of the group that is not whole and durable, or
-    /// with a judgement that is not durable. Of snapshots that have begun, only the one that is
-    /// `arriving` counts, and those that have just ended: others were given up.
+    /// with a consistency state that is not durable. Of snapshots that have begun, only the one
+    /// that is `arriving` counts, and those that have just ended: others were given up.
     pub(crate) fn oldest_open(
         &self,
         group: GroupId,
@@ -307,7 +307,7 @@ mod tests {
         state.flush(batch, &mut |_| LogLocation::NOWHERE);
     }
 
-    /// A checkpoint that ends while a judgement is on its way to the disk does not let go of it.
+    /// A checkpoint that ends while a consistency state is being written does not let go of it.
     #[test]
     fn a_consistency_state_on_its_way_is_needed() {
         let (mut state, group, batch) = (StateQueue::default(), GroupId::new(3), BatchSeq::new(7));

@@ -107,32 +107,30 @@ impl Bucket {
         }
     }
 
-    /// What `key` holds when the log clock shows `clock`.
+    /// The item of `key`, unless it is expired at `clock`.
     pub(crate) fn get(&self, key: &[u8], clock: LogClock) -> Option<&Item> {
         self.peek(key).filter(|item| !item.is_expired(clock))
     }
 
-    /// What is kept for `key`, dead or not.
+    /// The item of `key`, expired or not.
     pub(crate) fn peek(&self, key: &[u8]) -> Option<&Item> {
         let table = self.slots.get(self.slot_index(key)?)?;
         table.find(self.hasher.hash_one(key), key)
     }
 
-    /// Reads what every change of a key changes beside the key, for [`Store::warm`].
-    ///
-    /// [`Store::warm`]: super::Store::warm
+    /// Prefetches the state that every write to the bucket changes, for [`super::prefetch()`].
     pub(super) fn touch(&self) {
         black_box((self.totals.memory, self.digest, self.live.newest()));
     }
 
-    /// Where to look for a key of a slot.
+    /// The table and the hash with which to prefetch a key of a slot.
     pub(super) fn probe(&self, slot: SlotId, key: &[u8]) -> Option<Probe<'_>> {
         let slot_index = slot.get().checked_sub(self.first_slot)?;
         let table = self.slots.get(usize::from(slot_index))?.table(key);
         Some(Probe { table, hash: self.hasher.hash_one(key) })
     }
 
-    /// Removes `key` if it is dead, so that what follows sees only live items.
+    /// Removes `key` if it is expired, so that what follows sees only live items.
     pub(crate) fn remove_if_expired(&mut self, key: &[u8], clock: LogClock) {
         if !self.expiry.is_empty() && self.peek(key).is_some_and(|item| item.is_expired(clock)) {
             self.remove(key);
@@ -140,13 +138,13 @@ impl Bucket {
         }
     }
 
-    /// Whether a key belongs here.
+    /// Whether a key belongs to this bucket.
     pub(crate) fn takes(&self, key: &[u8]) -> bool {
         self.slot_index(key).is_some_and(|slot_index| slot_index < self.slots.len())
     }
 
-    /// Puts an item in the place of whatever was there, which it returns. Panics if the key is
-    /// not of this bucket.
+    /// Inserts an item, and returns the one that it replaces. Panics if the key is not of this
+    /// bucket.
     pub(crate) fn insert(&mut self, item: Item) -> Option<Item> {
         let (key, to) = (item.key.bytes(), item.expires_at);
         let slot_index = self.slot_index(key).filter(|&slot_index| slot_index < self.slots.len());
@@ -182,7 +180,7 @@ impl Bucket {
         old
     }
 
-    /// Takes an item out.
+    /// Removes an item.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Item> {
         let slot_index = self.slot_index(key)?;
         let table = self.slots.get_mut(slot_index)?;
@@ -197,7 +195,7 @@ impl Bucket {
         Some(*item)
     }
 
-    /// Keys of versions up to `index` may be gone.
+    /// Records that keys of versions up to `index` may have been removed.
     pub(super) fn note_removal(&mut self, index: LogIndex) {
         self.removed = self.removed.max(index);
     }
@@ -275,24 +273,24 @@ impl Bucket {
         self.peek(&self.written)
     }
 
-    /// The value of a key is on its way to the log.
+    /// Records that the value of a key is being written to the log.
     pub(crate) fn note_on_its_way(&mut self, key: &[u8]) {
         self.dirty.remove(key);
     }
 
-    /// The value of a key has changed on its way to the log.
+    /// Marks a value as dirty again, because it changed while it was being written to the log.
     pub(crate) fn write_out_again(&mut self, key: &[u8]) {
         if self.peek(key).is_some_and(|item| item.value.is_dirty()) {
             self.dirty.insert(key.into());
         }
     }
 
-    /// What each entry does first in the bucket it touches: removes some due keys.
+    /// Removes a few expired keys; each entry does this first in the bucket that it touches.
     pub(crate) fn sweep_some(&mut self, clock: LogClock) {
         self.sweep(clock, SWEEP_KEYS_PER_ENTRY);
     }
 
-    /// Removes up to `max` keys that are due.
+    /// Removes up to `max` expired keys.
     pub(crate) fn sweep(&mut self, clock: LogClock, max: usize) {
         for _ in 0..max {
             let Some(key) = self.first_due(clock) else { return };
@@ -393,7 +391,7 @@ impl Bucket {
         None
     }
 
-    /// Forgets every key, and leaves what held them in the drops. The tables stay.
+    /// Removes every key, and defers freeing them to `drops`. Sessions and transactions stay.
     pub(crate) fn flush(&mut self, drops: &mut DropQueue) {
         let expiry = if planted(Bug::FlushForgetsExpiry) {
             ExpiryIndex::default()
@@ -469,7 +467,7 @@ impl Bucket {
         self.digest.wrapping_add(self.tables.digest())
     }
 
-    /// What [`Bucket::digest`] must be, from every item.
+    /// [`Bucket::digest`], recomputed from every item.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn digest_of_items(&self) -> u64 {
         self.items().fold(self.tables.digest(), |sum, item| {

@@ -1,9 +1,9 @@
-//! A list that never moves more than a small part of itself, however long it is.
+//! A list in chunks, so that growing it never copies more than one chunk.
 
 /// Bytes of a chunk at most, unless a single push needs more.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A list in chunks: growing or dropping one is not felt, as copying or freeing a long `Vec` is.
+/// A list in chunks: growing or dropping it causes no latency spike, unlike a long `Vec`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Chunks<T> {
     /// None is empty but for the last one.

@@ -1,4 +1,4 @@
-//! What time it is in a group's log, and when keys expire by it.
+//! The log clock of a group, and the expiry of keys by it.
 //!
 //! *Log time* only goes forward, at the pace of the leaders' boot clocks: leaders write it into the
 //! log, and nobody's wall clock changes it. A time to live ends at a moment of log time. A moment
@@ -12,7 +12,7 @@
 /// Marks expiries that are moments of log time; all others, which are less, are Unix times.
 pub(crate) const LOG_TIME: u64 = 1 << 63;
 
-/// What the log clock of a group shows at one entry.
+/// The log clock of a group at one entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogClock {
     /// Milliseconds of log time; without that, of the largest stamp of any entry so far.
@@ -36,7 +36,7 @@ impl LogClock {
         }
     }
 
-    /// Whether a key with this expiry is dead; 0: it never expires.
+    /// Whether a key with this expiry is expired; 0: it never expires.
     ///
     /// A key that is to live for 10 ms still does when the clock shows 10 ms more: either reading
     /// may have been almost a millisecond behind.
@@ -48,14 +48,14 @@ impl LogClock {
         }
     }
 
-    /// The expiry of a key that is to live for so many milliseconds; `None` if it is dead at once.
+    /// The expiry for a time to live in milliseconds; `None` if the key expires at once.
     pub(crate) fn expiry_in(self, ms: i64) -> Option<u64> {
         let ms = u64::try_from(ms).ok().filter(|&ms| ms > 0)?;
         let at = self.log.saturating_add(ms).min(LOG_TIME - 1);
         Some(if self.ahead.is_some() { LOG_TIME | at } else { at })
     }
 
-    /// The expiry of a key that is to live until this Unix time; `None` if it is dead at once.
+    /// The expiry for a Unix time; `None` if the key expires at once.
     pub(crate) fn expiry_at(self, unix_ms: i64) -> Option<u64> {
         u64::try_from(unix_ms).ok().filter(|&at| at > self.wall())
     }

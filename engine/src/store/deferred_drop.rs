@@ -1,5 +1,5 @@
-//! What was flushed and not dropped yet. Dropping millions of keys takes a while, so that every
-//! turn drops some of them; whoever asked was answered long before.
+//! Incremental freeing of flushed keys. Dropping millions of keys takes a while, so every turn
+//! drops some of them, after the client has been answered.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use crate::store::item::Item;
 use crate::store::table::SlotTable;
 use crate::store::totals::Totals;
 
-/// Tables and indexes on their way out.
+/// Tables and indexes that wait to be freed.
 #[derive(Debug, Default)]
 pub(crate) struct DropQueue {
     tables: VecDeque<SlotTable>,

@@ -1,4 +1,4 @@
-//! A hash of what replicas must agree on, the same in every build and on every machine.
+//! Digests of the data that replicas must agree on, the same in every build and on every machine.
 
 use crate::store::item::{Item, SMALL_VALUE_BYTES, Value};
 
@@ -24,7 +24,7 @@ const fn mix(a: u64, b: u64) -> u64 {
     (wide as u64) ^ ((wide >> 64) as u64)
 }
 
-/// A hash of bytes that never changes.
+/// A hash of bytes that is the same in every version.
 pub(crate) fn stable_hash(bytes: &[u8], seed: u64) -> u64 {
     let word = |bytes: &[u8]| {
         let mut word = [0; 8];

@@ -1,4 +1,4 @@
-//! Which keys expire when, in one order that is the same on every replica.
+//! The expiry index: keys by expiry, in an order that is the same on every replica.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ impl ExpiryIndex {
         }
     }
 
-    /// A key that had no expiry gets one.
+    /// Adds a key that had no expiry.
     pub(crate) fn add(&mut self, key: Box<[u8]>, at: u64) {
         assert!(self.due.insert((at, key)), "a key with expiry {at} was in the index already");
     }

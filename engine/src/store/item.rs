@@ -1,4 +1,5 @@
-//! What the index holds for a key: where its value is, not the value, unless it is small.
+//! The index entry of a key. It holds the location of the value, or the value itself if that is
+//! small.
 
 use coracle_raft::{LogIndex, Payload};
 
@@ -12,7 +13,7 @@ pub(crate) const SMALL_VALUE_BYTES: usize = 64;
 /// Longer keys have an allocation of their own.
 const INLINE_KEY_BYTES: usize = 22;
 
-/// A key; short ones stand in the item itself.
+/// A key; short ones are stored inline.
 #[derive(Clone, Debug)]
 pub(crate) enum Key {
     Inline(u8, [u8; INLINE_KEY_BYTES]),
@@ -42,7 +43,7 @@ impl Key {
     }
 }
 
-/// The bytes of a key, or where they are.
+/// The bytes of a value, or their location.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     /// Small, or computed and not written out yet.
@@ -82,20 +83,20 @@ impl Value {
         matches!(self, Self::Missing(_))
     }
 
-    /// Whether it should be written out to the log.
+    /// Whether it is dirty: in memory, and to be written to the log.
     pub(crate) const fn is_dirty(&self) -> bool {
         self.memory_bytes() > SMALL_VALUE_BYTES
     }
 }
 
-/// What the store holds for a key.
+/// The index entry of a key.
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
     pub(crate) key: Key,
     pub(crate) value: Value,
     /// Index of the entry that last changed it.
     pub(crate) version: LogIndex,
-    /// When it dies by the log clock, see [`LogClock::is_past`].
+    /// Its expiry by the log clock, see [`LogClock::is_past`].
     pub(crate) expires_at: u64,
     /// The checksums of all commands that made the value, folded: equal on all replicas, wherever
     /// each of them keeps the bytes.

@@ -1,4 +1,4 @@
-//! How many bytes of each segment of the log are values that the index refers to.
+//! Accounting for garbage collection: the bytes of live values in each segment of the log.
 
 use std::collections::VecDeque;
 
@@ -60,7 +60,7 @@ impl LiveBytes {
         (self.total > 0).then_some(self.first)
     }
 
-    /// Live bytes of that one.
+    /// Live bytes of the oldest segment.
     pub(crate) fn oldest_bytes(&self) -> u64 {
         self.counts.front().copied().unwrap_or_default()
     }

@@ -61,7 +61,7 @@ impl Store {
         Self { buckets, bucket_count, first_bucket, clock, totals }
     }
 
-    /// What the log clock shows after the last applied entry.
+    /// The log clock after the last applied entry.
     pub(crate) const fn clock(&self) -> LogClock {
         self.clock
     }
@@ -79,7 +79,7 @@ impl Store {
         self.bucket(SlotId::of_key(key))?.transactions().lock(key)
     }
 
-    /// Where the bucket of a slot stands among [`Store::buckets`].
+    /// The index of a slot's bucket in [`Store::buckets`].
     pub(crate) fn index_of_slot(&self, slot: SlotId) -> Option<usize> {
         if self.first_bucket == self.bucket_count {
             // The controller has one bucket, wherever its keys hash to.
@@ -89,7 +89,7 @@ impl Store {
         Some(usize::from(bucket_index)).filter(|&bucket_index| bucket_index < self.buckets.len())
     }
 
-    /// Where a bucket stands among [`Store::buckets`].
+    /// The index of a bucket in [`Store::buckets`].
     pub(crate) fn index_of(&self, bucket: BucketId) -> Option<usize> {
         let bucket_index = usize::from(bucket.0.checked_sub(self.first_bucket)?);
         (bucket_index < self.buckets.len()).then_some(bucket_index)
@@ -114,8 +114,8 @@ impl Store {
         self.buckets.iter_mut().filter(|bucket| bucket.totals().dirty > 0)
     }
 
-    /// What a clock entry at `index` does to one bucket: removes up to `max` due keys, unless the
-    /// bucket has got the effect of this entry already.
+    /// Applies a clock entry at `index` to one bucket: removes up to `max` expired keys, unless the
+    /// bucket has the effect of this entry already.
     pub(crate) fn sweep(
         &mut self,
         bucket_index: usize,
@@ -131,7 +131,7 @@ impl Store {
         });
     }
 
-    /// What a flush at `index` does: forgets every key of every bucket that has not got its effect
+    /// Applies a flush at `index`: removes every key of every bucket that does not have its effect
     /// already. Takes time in proportion to the slots, not to the keys.
     pub(crate) fn flush(&mut self, index: LogIndex, drops: &mut DropQueue) {
         let now = self.clock.log;
@@ -148,7 +148,7 @@ impl Store {
         }
     }
 
-    /// Buckets with keys or sessions that are due.
+    /// The number of buckets with expired keys or sessions.
     pub(crate) fn buckets_due(&self, now: LogClock) -> usize {
         // Leaders ask every few ticks, and each bucket that is looked at is a cache miss.
         if self.totals.expiring == 0 && self.totals.tables == 0 {
@@ -187,7 +187,7 @@ impl Store {
         self.totals.keys as u64
     }
 
-    /// From the expiry indexes, which must agree with [`Totals::expiring`].
+    /// The number of keys in the expiry indexes, which must agree with [`Totals::expiring`].
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn keys_with_expiry(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.expiry().len() as u64).sum()
@@ -212,7 +212,7 @@ impl Store {
         self.buckets.iter().fold(0, |sum, bucket| sum.wrapping_add(bucket.digest()))
     }
 
-    /// What [`Store::digest`] must be, from every item.
+    /// [`Store::digest`], recomputed from every item.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn digest_of_items(&self) -> u64 {
         self.buckets.iter().fold(0, |sum, bucket| sum.wrapping_add(bucket.digest_of_items()))

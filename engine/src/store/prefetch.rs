@@ -1,8 +1,7 @@
-//! Looks for keys before they are needed.
+//! Prefetches keys into the CPU cache before commands need them.
 //!
-//! A command finds its key by a chain of reads of memory that is rarely in a near cache, each of
-//! which needs the one before. Chains of different keys need not wait for each other: step by step
-//! for many keys, most of that time is spent once.
+//! A lookup is a chain of dependent memory reads, most of which miss the cache. The chains of
+//! different keys are independent: taken step by step for many keys, their misses overlap.
 
 use std::hint::black_box;
 
@@ -13,13 +12,13 @@ use crate::store::Store;
 use crate::store::bucket::Bucket;
 use crate::store::table::SlotTable;
 
-/// Keys that are looked for at once: what they touch must still be near when they are needed.
+/// Keys that are prefetched at once: they must still be in the cache when they are needed.
 pub(crate) const PREFETCHED_KEYS: usize = 32;
 
 /// What one step has found, for the next one.
 type Found<T> = SmallVec<[T; PREFETCHED_KEYS]>;
 
-/// Brings near what commands will touch in their stores.
+/// Prefetches the keys and sessions that commands will touch in their stores.
 pub(crate) fn prefetch<'a>(next: impl Iterator<Item = (&'a Store, &'a Command)>) {
     let mut commands = Found::new();
     next.for_each(|command| {

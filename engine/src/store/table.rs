@@ -24,15 +24,15 @@ const TABLE_KEYS_FEW: usize = TABLE_KEYS_MAX / 8;
 
 const POSITION_SEED: u64 = 0x8EBC_6AF0_9C88_C6E3;
 
-/// Where a key stands in the order of its slot.
+/// The position of a key in the order of its slot.
 pub(crate) fn position(key: &[u8]) -> u64 {
     stable_hash(key, POSITION_SEED) >> (u64::BITS - POSITION_BITS)
 }
 
 pub(super) type Table = HashTable<Box<Item>>;
 
-/// How far a walk over all keys of a bucket has come, table by table. It goes on from there
-/// whatever changes meanwhile.
+/// A cursor over all keys of a bucket, table by table. It goes on from there whatever changes
+/// meanwhile.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Walk {
     /// The index of a slot.
@@ -55,12 +55,12 @@ impl Walk {
         Some(part)
     }
 
-    /// Whether nothing is left.
+    /// Whether the walk is at its end.
     pub(super) const fn is_over(&self, slots: &[SlotTable]) -> bool {
         self.slot >= slots.len()
     }
 
-    /// Whether it has not come to a key of a slot.
+    /// Whether the walk has not reached a key of a slot yet.
     pub(super) fn is_before(&self, slot: usize, key: &[u8]) -> bool {
         slot > self.slot || (slot == self.slot && position(key) >= self.from)
     }
@@ -102,7 +102,7 @@ impl SlotTable {
         table.find_mut(hash, |item| item.key.bytes() == key).map(|item| &mut **item)
     }
 
-    /// Puts an item in the place of the one with the same key, which it returns.
+    /// Inserts an item, and returns the one that it replaces.
     pub(crate) fn insert(&mut self, item: Item, hasher: &RandomState) -> Option<Item> {
         let key = item.key.bytes();
         let hash = hasher.hash_one(key);
@@ -141,7 +141,7 @@ impl SlotTable {
         self.tables().map(HashTable::len).sum()
     }
 
-    /// Without a look into any table: most slots of a bucket with few keys are empty.
+    /// Whether the slot is empty, without touching any table: most slots of a small bucket are.
     pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_none() && self.first.is_empty()
     }
@@ -282,7 +282,7 @@ fn in_order(table: &Table, from: u64) -> impl Iterator<Item = (u64, &Item)> {
     items.into_iter()
 }
 
-/// Where to look for a key, and what to look for there.
+/// A table and the hash of a key in it, for a prefetch.
 #[derive(Clone, Copy)]
 pub(super) struct Probe<'a> {
     pub(super) table: &'a Table,

@@ -1,4 +1,4 @@
-//! What a bucket keeps beside its keys, and its bytes in checkpoints and snapshots
+//! The session and transaction tables of a bucket, and their encoding in checkpoints and snapshots
 //! (`docs/checkpoint-format.md`).
 
 use crate::store::sessions::Sessions;
@@ -7,7 +7,7 @@ use crate::store::transactions::Transactions;
 /// Begins the transactions, where sessions begin with a client id, which is less.
 const WITH_TRANSACTIONS: [u8; 8] = u64::MAX.to_le_bytes();
 
-/// Like keys, the tables are a function of the log.
+/// The session and transaction tables. Like keys, they are a function of the log.
 #[derive(Debug, Default)]
 pub(crate) struct Tables {
     pub(crate) sessions: Sessions,
@@ -19,7 +19,7 @@ impl Tables {
         self.sessions.bytes() + self.transactions.bytes()
     }
 
-    /// 0 for tables that were never used, as on nodes that know none.
+    /// The digest of the tables; 0 if they were never used, as on nodes that know none.
     pub(crate) fn digest(&self) -> u64 {
         self.sessions.digest().wrapping_add(self.transactions.digest())
     }
@@ -35,7 +35,7 @@ impl Tables {
         bytes
     }
 
-    /// Reads what [`Self::encode`] makes; any bytes may be given.
+    /// Decodes untrusted bytes in the format of [`Self::encode`].
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut transactions = Transactions::default();
         if let Some(rest) = bytes.strip_prefix(&WITH_TRANSACTIONS) {

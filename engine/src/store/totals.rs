@@ -1,4 +1,4 @@
-//! What keys cost, in numbers.
+//! Memory accounting and key counts.
 
 use crate::store::item::{Item, Key};
 
@@ -9,7 +9,7 @@ const ITEM_BYTES: usize = 96;
 const EXPIRY_BYTES: usize = 48;
 /// What a value that is to be written out costs beside a second copy of the key.
 const DIRTY_BYTES: usize = 32;
-/// What is in a bucket, in numbers.
+/// The sizes and counts of a bucket, or their sums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     /// Bytes of memory.
@@ -19,7 +19,7 @@ pub(crate) struct Totals {
     /// Bytes of keys and values, wherever they are: equal on all replicas.
     pub(crate) data: usize,
     pub(crate) keys: usize,
-    /// Those with an expiry.
+    /// Keys with an expiry.
     pub(crate) expiring: usize,
     /// Bytes of sessions and transactions; they are a part of `memory`.
     pub(crate) tables: usize,
@@ -48,7 +48,7 @@ impl Totals {
         self.expiring -= cost.expiring;
     }
 
-    /// In a sum over buckets: one had `before`, and has `after` now.
+    /// Updates a sum for a bucket whose totals changed from `before` to `after`.
     pub(crate) fn exchange(&mut self, before: Self, after: Self) {
         self.memory = self.memory - before.memory + after.memory;
         self.dirty = self.dirty - before.dirty + after.dirty;

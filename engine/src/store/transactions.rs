@@ -1,4 +1,5 @@
-//! The transactions that are prepared in one bucket, their locks, and the commits that it decided.
+//! The two-phase commit state of one bucket: prepared transactions, their locks, and the commits
+//! that it decided.
 //!
 //! Aborts leave no record: what is neither prepared nor committed counts as aborted (Mohan et al.
 //! 1986, presumed abort). One number keeps that true, see [`Transactions::floor`].
@@ -16,7 +17,7 @@ use crate::store::digest::stable_hash;
 /// What a record costs beside its content.
 const RECORD_BYTES: usize = 128;
 
-/// A key belongs to a transaction.
+/// The lock of a prepared transaction on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lock {
     pub(crate) ticket: Ticket,
@@ -81,8 +82,8 @@ impl Transactions {
         &self.decided
     }
 
-    /// Tickets up to this number may have had an outcome here that left no record. They are not
-    /// prepared any more, and a coordinator cannot conclude that they were aborted.
+    /// Transaction ids up to this number may have had an outcome here that left no record. They are
+    /// not prepared any more, and a coordinator cannot conclude that they were aborted.
     pub(crate) const fn floor(&self) -> u64 {
         self.floor
     }
@@ -95,7 +96,7 @@ impl Transactions {
         self.bytes
     }
 
-    /// Locks the keys of a prepare, in place of an earlier one with its ticket.
+    /// Locks the keys of a prepare, in place of an earlier one with its transaction id.
     pub(crate) fn prepare(&mut self, ticket: Ticket, index: LogIndex, command: Command) {
         self.release(ticket);
         self.locks.extend(command.view().keys().map(|key| (key.into(), Lock { ticket, index })));
@@ -157,7 +158,7 @@ impl Transactions {
         }
     }
 
-    /// Takes what [`Self::encode`] makes off any bytes.
+    /// Decodes the format of [`Self::encode`] from the front of untrusted bytes.
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let mut table = Self { floor: long(bytes)?, ..Self::default() };
         let (prepared, decided) = (long(bytes)?, long(bytes)?);

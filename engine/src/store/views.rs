@@ -1,4 +1,4 @@
-//! What a bucket held at one moment, read in parts while it goes on changing.
+//! Copy-on-write views: a bucket as of one log index, read in parts while it goes on changing.
 //!
 //! Nothing is copied ahead. Every item names the entry that last changed it, so what is older than
 //! a view and still in the tables is as it was then, and what is newer is passed over. Only an item
@@ -17,11 +17,11 @@ use crate::store::totals::Totals;
 /// Items that are looked at for a part, at most, but for the rest of the last of its tables.
 pub(crate) const VIEW_PART_KEYS: usize = 256;
 
-/// Says which view it is. Whoever has it reads the view to its end, or ends it.
+/// The handle of a view. Its owner must read the view to its end, or end it.
 #[derive(Debug)]
 pub(crate) struct ViewId(Arc<()>);
 
-/// What came of reading a part of a view.
+/// The result of reading a part of a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// There may be more.
@@ -39,14 +39,14 @@ pub(super) struct View {
     /// The last entry whose effect is in it.
     at: LogIndex,
     walk: Walk,
-    /// What was changed before it was read.
+    /// The old versions of items that changed before they were read.
     saved: Chunks<Item>,
-    /// What that costs.
+    /// Bytes of `saved`.
     saved_bytes: usize,
 }
 
 impl View {
-    /// Begins a view of what a bucket holds now, where the effect of `at` and of none after it is.
+    /// Begins a view of a bucket whose last applied entry is `at`.
     pub(super) fn new(at: LogIndex) -> (Self, ViewId) {
         let id = Arc::new(());
         let view = Self {
@@ -63,7 +63,7 @@ impl View {
         Arc::ptr_eq(&self.id, &id.0)
     }
 
-    /// Whether the effect of an entry is in it.
+    /// Whether the view includes the effect of an entry.
     pub(super) fn has(&self, index: LogIndex) -> bool {
         index <= self.at
     }
@@ -82,7 +82,7 @@ impl View {
             && !planted(Bug::ViewMissesChanges)
     }
 
-    /// Keeps an item as it was. Returns what that costs.
+    /// Saves the old version of an item. Returns its bytes.
     pub(super) fn save(&mut self, item: Item) -> usize {
         let cost = Totals::of(&item).memory;
         self.saved.push(item);
@@ -121,7 +121,7 @@ impl View {
         (part, saved_before - self.saved_bytes)
     }
 
-    /// What is left of it, to be dropped, and what that costs.
+    /// The saved items that are left to be freed, and their bytes.
     pub(super) fn end(self) -> (Chunks<Item>, usize) {
         (self.saved, self.saved_bytes)
     }

@@ -1,6 +1,6 @@
-//! Records of the log that were read from the disk and are kept in memory, so that what is read
-//! often needs no disk, also when it is written in between. What was written a moment ago needs
-//! none either: consensus has it.
+//! The value cache: keeps log records that were read from the disk in memory, so that hot values
+//! need no disk read, also when they are written in between. Recent writes need none either: Raft
+//! has their entries in memory.
 //!
 //! S3-FIFO (Yang et al., SOSP 2023): newcomers enter a small queue; those read again before they
 //! reach its end go on to the main queue, the others leave, and are remembered for a while so
@@ -36,7 +36,7 @@ struct Held {
     ticket: u32,
 }
 
-/// Records by location, within a number of bytes.
+/// Records by location, within a limit of bytes.
 #[derive(Debug)]
 pub(crate) struct Cache {
     held: HashMap<LogLocation, Held, RandomState>,
@@ -66,7 +66,7 @@ impl Cache {
         }
     }
 
-    /// Whether anything may be in it.
+    /// Whether the cache is enabled.
     pub(crate) const fn is_on(&self) -> bool {
         self.bytes_max > 0
     }
@@ -76,14 +76,14 @@ impl Cache {
         self.bytes
     }
 
-    /// A record, if it is here; counts as a read of it.
+    /// Looks up a record, and counts a hit for eviction.
     pub(crate) fn get(&mut self, location: LogLocation) -> Option<&Payload> {
         let held = self.held.get_mut(&location)?;
         held.reads = (held.reads + 1).min(READS_MAX);
         Some(&held.payload)
     }
 
-    /// A record, if it is here, for whoever is no reader.
+    /// Looks up a record without counting a hit.
     pub(crate) fn peek(&self, location: LogLocation) -> Option<&Payload> {
         self.held.get(&location).map(|held| &held.payload)
     }
@@ -94,8 +94,8 @@ impl Cache {
         self.hold(location, payload, if known { Queue::Main } else { Queue::Small }, 0);
     }
 
-    /// A value was written. If what it replaces is here, so is what replaces it: whoever read the
-    /// one will ask for the other. Writes that nobody reads do not come in this way.
+    /// Caches a written value if the one that it replaces is cached: a reader of the one will ask
+    /// for the other. Writes that nobody reads do not enter this way.
     pub(crate) fn replace(&mut self, old: LogLocation, new: LogLocation, payload: &Payload) {
         if let Some(held) = self.take(old) {
             self.hold(new, payload.clone(), held.queue, held.reads);
@@ -126,7 +126,7 @@ impl Cache {
         }
     }
 
-    /// Lets go of a record whose value is gone.
+    /// Evicts a record whose value is gone.
     pub(crate) fn remove(&mut self, location: LogLocation) {
         drop(self.take(location));
     }

@@ -1,4 +1,4 @@
-//! Where a value is in the core's log, and values that must be read from there.
+//! Locations of values in the core's log, and requests to read them.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::command::encoding::View;
 use crate::values::record::{HEADER_BYTES, ValueRecord};
 use crate::{BucketId, Slice};
 
-/// A value that stands in a record of the core's log.
+/// The location of a value in a record of the core's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Located {
     /// The record; [`LogLocation::NOWHERE`] if it could not be read and nobody else had the value.
@@ -45,7 +45,7 @@ impl Located {
         fits.then(|| Slice::new(payload.clone(), start, end))
     }
 
-    /// The least that the record's payload may have, which for most is what it has.
+    /// A lower bound on the length of the record's payload; exact in most cases.
     pub(crate) fn payload_len(&self, key: &[u8]) -> usize {
         let around = if self.arg == Self::MOVED { HEADER_BYTES } else { View::AROUND_PAIR };
         around + key.len() + self.len as usize
@@ -71,7 +71,7 @@ pub(crate) struct Relocation {
     pub(crate) from: OldValue,
 }
 
-/// What the index must hold for a relocated value to be the right one.
+/// The value that the index must still hold for a relocation to take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OldValue {
     /// The value in memory of this version.

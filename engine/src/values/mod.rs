@@ -1,4 +1,4 @@
-//! Values as records of the core's log: how they are written, and which are kept in memory.
+//! Values stored in the core's log: their record format, their locations, and the value cache.
 
 pub(crate) mod cache;
 pub(crate) mod located;

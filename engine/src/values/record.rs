@@ -1,7 +1,7 @@
 //! A value on its own in the log: the payload of [`coracle_raft::Record::Value`].
 //!
-//! Little-endian: version u64, sum u32, key length u32, bucket u16, then key and value. The index
-//! says what the value means; key and version are there so that nobody takes one for another.
+//! Little-endian: version u64, checksum u32, key length u32, bucket u16, then key and value. The
+//! index says what the value means; key and version are there so that nobody takes one for another.
 
 use coracle_raft::{LogIndex, Payload};
 
@@ -21,7 +21,7 @@ pub(crate) struct ValueRecord<'a> {
 }
 
 impl<'a> ValueRecord<'a> {
-    /// Reads a payload; any bytes may be given.
+    /// Decodes an untrusted payload.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
         let word = |at: usize| header[at..at + 4].try_into().map(u32::from_le_bytes).ok();

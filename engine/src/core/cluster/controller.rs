@@ -1,4 +1,5 @@
-//! Configurations: the controller stores them, and nodes pass them on.
+//! Storage and gossip of cluster configurations: the controller group stores them, and nodes pass
+//! them on.
 //!
 //! One core of each node does this: the one that would hold the controller. It tells the other
 //! nodes which configuration it follows, and sends it to those that are behind. A configuration is
@@ -30,7 +31,7 @@ const LOST_AFTER_TIMEOUTS: u64 = 3;
 /// From this silence on, the policy does not count a node as alive.
 const NOT_ALIVE_MS: u64 = ALIVE_SECONDS as u64 * 1000;
 
-/// What one core knows about configurations, beside the one that it follows.
+/// The state of configuration gossip on one core.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Controller {
     /// A newer one that is not in use yet.
@@ -49,7 +50,7 @@ pub(in crate::core) struct Controller {
     alive_at: SortedMap<NodeId, u64>,
 }
 
-/// Whether no node that this core knows has led the controller lately, counted from its start.
+/// Whether no known node has led the controller lately, counted from the start of this core.
 pub(in crate::core) fn has_lost_controller(ctx: &Context) -> bool {
     let (config, id) = (&ctx.config, ctx.config.map.controller());
     let led_at = ctx.groups.get(id).and_then(|group| group.led_at()).unwrap_or(0);
@@ -92,7 +93,7 @@ impl Controller {
         Some(command)
     }
 
-    /// What fails is tried again by a later tick.
+    /// Takes the answer to the command of [`Self::tick`]. A later tick retries a failure.
     pub(in crate::core) fn answered(&mut self, ctx: &mut Context, outcome: &TaskOutcome) {
         self.is_waiting = false;
         match outcome {
@@ -128,7 +129,7 @@ impl Controller {
         Err(Reply::Error(refusal))
     }
 
-    /// A configuration that the controller has stored.
+    /// Takes note of a configuration that the controller has stored.
     pub(in crate::core) fn learn(&mut self, ctx: &mut Context, json: &[u8]) {
         let read = Configuration::decode(json).ok().filter(|it| it.number > self.newest(ctx));
         let Some(next) = read.map(Arc::new) else { return };
@@ -154,7 +155,7 @@ impl Controller {
         self.is_due
     }
 
-    /// The core follows another configuration from now on.
+    /// Called when the core has switched to another configuration.
     pub(in crate::core) fn layout_replaced(&mut self, ctx: &mut Context) {
         let map = &ctx.config.map;
         self.learned.take_if(|learned| learned.number <= map.number());
@@ -166,7 +167,8 @@ impl Controller {
         }
     }
 
-    /// There is a new link to a core. That may be too far behind to know this node, and so to ask.
+    /// Called for a new link to a core, which may be too far behind to know this node and to ask
+    /// it.
     pub(in crate::core) fn linked(&self, ctx: &mut Context, to: CoreAddr) {
         if ctx.is_controller_core() && to.core == ctx.config.addr.core {
             let is_first = ctx.config.map.number() == 0;

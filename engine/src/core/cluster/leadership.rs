@@ -1,6 +1,6 @@
-//! Keeps leadership where the layout wants it: the preferred leader of a group campaigns first
-//! at the start, and gets leadership back once it has been caught up for a while. A node that is
-//! about to stop hands over everything.
+//! Leader balancing: the preferred leader of a group campaigns first at the start, and gets
+//! leadership back once it has been caught up for a while. A node that is about to stop hands over
+//! everything.
 
 use coracle_raft::{GroupId, NodeId, Role, SendState, TransferError};
 
@@ -19,7 +19,7 @@ const BACK_OFF_MAX: u64 = 16;
 /// must not go round for ever.
 const RESIGNATIONS_MAX: u8 = 3;
 
-/// How long a group led here has been ready to be handed over.
+/// The state of leader balancing for one group led here.
 #[derive(Clone, Copy, Debug, Default)]
 struct Balance {
     /// Tick since which the preferred leader has been caught up.
@@ -46,7 +46,7 @@ impl Balance {
     }
 }
 
-/// What is to be known to keep the leaderships of one core where the layout wants them.
+/// The state of leader balancing on one core.
 #[derive(Debug)]
 pub(in crate::core) struct Leaderships {
     /// By the number of the group.
@@ -63,12 +63,12 @@ impl Leaderships {
         &mut self.balance[id.get() as usize]
     }
 
-    /// Leadership has come here at `tick`; `is_first` if this core has known no other leader.
+    /// Records an election won at `tick`; `is_first` if this core has known no other leader.
     pub(in crate::core) fn won(&mut self, id: GroupId, tick: u64, is_first: bool) {
         self.of(id).became_leader(tick, is_first);
     }
 
-    /// Looks after the leadership of one group, once per tick.
+    /// Balances the leadership of one group; called once per tick.
     pub(in crate::core) fn tick(&mut self, id: GroupId, ctx: &mut Context) {
         let preferred = ctx.config.map.preferred_leader(id);
         if preferred == ctx.config.addr.node {
@@ -78,7 +78,7 @@ impl Leaderships {
         }
     }
 
-    /// Hands every leadership here to the follower that is furthest. Returns how many are still
+    /// Transfers every leadership here to the most up-to-date follower. Returns how many are still
     /// here that another replica could take.
     pub(in crate::core) fn resign(&mut self, ctx: &mut Context) -> usize {
         let led = ctx.groups.ids().into_iter().filter(|&id| ctx.groups.are_led(id));
@@ -160,8 +160,8 @@ fn campaign_first(ctx: &mut Context, id: GroupId) {
     }
 }
 
-/// Hands a leadership here to the follower that is furthest, if one follows: this replica
-/// cannot read what it leads.
+/// Transfers a leadership to the most up-to-date replicating follower, if there is one, because
+/// this replica cannot serve the group.
 pub(in crate::core) fn shed_leadership(ctx: &mut Context, id: GroupId) {
     shed_leadership_to(ctx, id, |_| true);
 }

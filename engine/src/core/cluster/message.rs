@@ -7,11 +7,11 @@ use coracle_raft::{GroupId, LogIndex, Payload};
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
 
-/// What stands in the way of a replica, by its number in a message.
+/// The obstacles to a new replica, indexed by their codes in messages.
 const OBSTACLES: [Option<Obstacle>; 4] =
     [None, Some(Obstacle::Busy), Some(Obstacle::Memory), Some(Obstacle::Disk)];
 
-/// What cores say to each other about configurations and moves.
+/// A message between cores about configurations and shard moves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::core) enum Control {
     /// The sender follows this configuration. `is_unborn`: it has never seen a term of the
@@ -35,9 +35,9 @@ pub(in crate::core) enum Control {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::core) struct Poll {
     pub(in crate::core) group: GroupId,
-    /// The entry of the leader's membership.
+    /// The log index of the leader's membership.
     pub(super) membership: LogIndex,
-    /// What a replica needs.
+    /// Bytes of memory that a replica needs.
     pub(super) memory_bytes: u64,
 }
 
@@ -49,7 +49,7 @@ pub(in crate::core) struct Fitness {
     pub(super) membership: LogIndex,
     /// It follows the asker and would vote, also after a restart.
     pub(super) can_vote: bool,
-    /// Why it should not become a member.
+    /// The reason why it should not become a member.
     pub(super) obstacle: Option<Obstacle>,
 }
 
@@ -80,7 +80,7 @@ impl Control {
         Payload::new(bytes, checksum)
     }
 
-    /// Any bytes may be given.
+    /// Decodes untrusted bytes; `None` if they are malformed.
     pub(in crate::core) fn parse(bytes: &[u8]) -> Option<Self> {
         let (&kind, rest) = bytes.split_first()?;
         if kind == 0 {
@@ -110,7 +110,7 @@ impl Control {
     }
 }
 
-/// Sends a message to another core, if that can read it.
+/// Sends a control message, if the receiver's protocol version has them.
 pub(in crate::core) fn send_control(ctx: &mut Context, to: crate::CoreAddr, message: &Control) {
     if to.node == ctx.config.addr.node || ctx.is_dynamic(to.node) {
         ctx.outgoing.send(to, PeerMessage::Control(message.encode()));

@@ -1,4 +1,5 @@
-//! How a cluster changes while it runs.
+//! Cluster management: configurations, membership changes, leader balancing, quiescence, and the
+//! links and clocks of other cores.
 //!
 //! The controller stores configurations (`controller`), and nodes pass them on. A configuration
 //! only states what is desired. The leader of each group changes its members step by step (`moves`,

@@ -1,5 +1,5 @@
-//! A leader brings the members of its group to where the configuration wants them: it polls the
-//! nodes concerned, and takes the next of the [`super::steps`] when they are ready.
+//! Shard moves: a leader changes the membership of its group to match the configuration. It polls
+//! the nodes concerned, and takes the next of the [`super::steps`] when they are ready.
 //!
 //! New replicas are copies of the leader's, so a difference that no check has found yet would
 //! become the majority. The leader therefore compares digests before it copies, and again before a
@@ -31,7 +31,7 @@ const CHECK_DOUBLINGS_MAX: u32 = 4;
 /// Election timeouts between attempts to hand over. One that fails holds up writes.
 const TRANSFER_TIMEOUTS: u64 = 3;
 
-/// What a leader has found out for a move. The next leader finds it out again.
+/// A leader's volatile state of one move. The next leader rebuilds it.
 #[derive(Debug, Default)]
 struct Move {
     term: Term,
@@ -128,7 +128,7 @@ pub(in crate::core) struct Moves {
 }
 
 impl Moves {
-    /// Looks after the members of one group, once per tick.
+    /// Advances the move of one group; called once per tick.
     pub(in crate::core) fn tick(&mut self, id: GroupId, ctx: &mut Context) {
         let group = &ctx.groups[id];
         if !group.leads() || !must_change_members(ctx, group) {
@@ -206,7 +206,7 @@ impl Moves {
         }
     }
 
-    /// A group that is led here, for operators.
+    /// The report on a group led here, for operators.
     pub(in crate::core) fn report(&self, ctx: &Context, group: &Group) -> ShardReport {
         let (membership, totals) = (group.raft.membership(), group.store.totals());
         let members = |is_meant: &dyn Fn(NodeId) -> bool| {

@@ -1,4 +1,4 @@
-//! The other cores: their messages, their links, and where they are.
+//! Dispatch of messages from other cores, and the handling of lost links and new layouts.
 
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ impl Core {
         }
     }
 
-    /// Goes on with another layout. The leaders of the groups move them there.
+    /// Switches to a new layout. The leaders of the groups then move the replicas.
     pub(in crate::core) fn replace_layout(&mut self, map: Arc<ClusterMap>) {
         let ctx = &mut self.ctx;
         assert!(map.has_counts_of(&ctx.config.map), "buckets, groups and cores stay as many");

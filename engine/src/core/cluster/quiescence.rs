@@ -20,7 +20,7 @@ use crate::core::reads::leases;
 use crate::group::Group;
 
 impl Core {
-    /// The combined messages of another core.
+    /// Handles the coalesced signals of another core.
     pub(in crate::core) fn signals(&mut self, from: CoreAddr, bytes: &[u8]) {
         let me = self.ctx.config.addr;
         if from.core != me.core {
@@ -42,7 +42,7 @@ impl Core {
     }
 }
 
-/// Once per heartbeat interval.
+/// Quiesces idle leaders, wakes groups and pings other nodes; called once per heartbeat interval.
 pub(in crate::core) fn tick_quiescence(ctx: &mut Context) {
     let (timeout, interval) = (ctx.config.election_timeout_ticks, ctx.config.heartbeat_ticks);
     let (now, interval) = (ctx.ticks, u64::from(interval));

@@ -1,4 +1,4 @@
-//! A core follows its configuration: replicas come and go, see [`super`].
+//! Creation and deletion of replicas as a core follows its configuration, see [`super`].
 
 use coracle_control::{Configuration, CoreReport};
 use coracle_raft::{GroupId, LogIndex, Message, NodeId, Raft, Term};
@@ -28,7 +28,7 @@ impl Core {
         self.controller.store(&self.ctx, next, at)
     }
 
-    /// What this core holds and leads. The driver fills in the resources.
+    /// The replicas and leaderships of this core. The driver fills in the resources.
     pub fn report(&self) -> CoreReport {
         let (ctx, groups) = (&self.ctx, self.ctx.groups.iter());
         let filling = groups.clone().filter(|group| !group.raft.remembers());
@@ -65,7 +65,7 @@ impl Core {
         self.replica_admission.is_busy(self.ctx.ticks)
     }
 
-    /// Where a shard can be read: by what its replica here knows, or else by the configuration.
+    /// The voters of a group, as its replica here knows them, or else by the configuration.
     pub fn voters(&self, group: GroupId) -> Vec<NodeId> {
         let raft = self.ctx.groups.get(group).map(|group| &group.raft);
         match raft.filter(|raft| raft.remembers() && raft.leader().is_some()) {
@@ -74,7 +74,7 @@ impl Core {
         }
     }
 
-    /// A message of consensus. It may create the replica that it is for, or end it.
+    /// Steps a group with a Raft message, which may also create or delete its replica.
     pub(in crate::core) fn step(&mut self, id: GroupId, message: Message) {
         if !self.ctx.groups.contains(id) {
             let Some(raft) = self.absent.invited(&self.ctx, id, &message) else {
@@ -146,7 +146,7 @@ impl Core {
         }
     }
 
-    /// The layout is another one.
+    /// Adapts the core to a new layout.
     pub(super) fn follow_configuration(&mut self) {
         self.controller.layout_replaced(&mut self.ctx);
         self.ctx.update_signal_readers();

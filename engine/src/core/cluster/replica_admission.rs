@@ -1,4 +1,4 @@
-//! How many new replicas a core takes at once, and whether it has room for them.
+//! Admission of new replicas: limits how many a core fills at once, and reserves memory for them.
 
 use coracle_control::Obstacle;
 use coracle_raft::{GroupId, NodeId};

@@ -1,4 +1,4 @@
-//! The groups without a replica on a core, and what it takes for each to get one.
+//! The groups without a replica on a core, and the conditions for creating one.
 
 use coracle_raft::{
     BatchSeq, Body, Config, GroupId, HardState, Message, Raft, Record, Recovered, Term,
@@ -11,7 +11,7 @@ use crate::planted::{Bug, planted};
 use crate::recovery::Absence;
 use crate::sorted::SortedMap;
 
-/// What a core knows of the groups that it has no replica of.
+/// The state that a core keeps of groups without a replica on it.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Absent {
     groups: SortedMap<GroupId, Absence>,

@@ -1,4 +1,4 @@
-//! The next step from the members that a group has to those that it should have.
+//! Planning of membership changes: the next step from a group's members to the desired ones.
 //!
 //! Newcomers join as learners. Voters are replaced one at a time, so the old ones that remain are a
 //! majority before and after, and a newcomer that dies never stops the group. With one or two
@@ -7,7 +7,7 @@
 
 use coracle_raft::{Membership, MembershipChange, NodeId};
 
-/// What a leader knows of the nodes that a move concerns.
+/// The leader's view of the nodes that a move concerns.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     /// Members that have caught up, hold the right content and can vote, the leader included.
@@ -18,7 +18,7 @@ pub(super) struct Survey {
     pub(super) unfit: Vec<NodeId>,
 }
 
-/// What a leader does next.
+/// The leader's next action in a move.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Change(MembershipChange),

@@ -1,4 +1,4 @@
-//! Cores tell each other what time it is, see [`crate::group::log_time`].
+//! Exchange of wall clocks and log times between cores, see [`crate::group::log_time`].
 
 use coracle_raft::{Drain, GroupId, Payload, Term};
 
@@ -12,10 +12,10 @@ use crate::{CoreAddr, DiskSpace, WallMillis};
 /// The first version of the protocol between nodes with log time.
 const LOG_TIME_VERSION: u16 = 2;
 
-/// What a core tells others of the time.
+/// The content of [`PeerMessage::Times`].
 #[derive(Debug, PartialEq, Eq)]
 struct Times {
-    /// What its node's wall clock shows.
+    /// The wall clock of the sender's node.
     wall: WallMillis,
     /// Log time and the term it is from, for the groups of which it is known.
     groups: Vec<(GroupId, Term, u64)>,
@@ -54,7 +54,7 @@ impl Times {
     }
 }
 
-/// Looks after log time, once per tick.
+/// Advances and announces log time; called once per tick.
 pub(in crate::core) fn tick_times(ctx: &mut Context, groups: &[GroupId]) {
     let may_write = ctx.space < DiskSpace::Out;
     for &id in groups {
@@ -72,8 +72,8 @@ pub(in crate::core) fn tick_times(ctx: &mut Context, groups: &[GroupId]) {
     }
 }
 
-/// Has log time ready for a write in a group led here. The others are told at the same time, so
-/// that a replica that has an entry with it knows how it goes on.
+/// Starts log time, if needed, before a write in a group led here. The others are told at the same
+/// time, so that a replica that has an entry with it knows how it goes on.
 pub(in crate::core) fn ready_time(ctx: &mut Context, id: GroupId) {
     // Ahead of each write, so that the first time to live is one of log time already.
     if ctx.groups[id].may_start_time() && all_read_log_time(ctx, id) {
@@ -97,7 +97,7 @@ fn all_read_log_time(ctx: &Context, id: GroupId) -> bool {
         .all(|node| node == me || ctx.peers.version(ctx.peer_core(node)) >= LOG_TIME_VERSION)
 }
 
-/// Tells the cores with the same groups what time it is, or only one of them.
+/// Sends the times to all cores with the same groups, or to `only` one of them.
 pub(in crate::core) fn tell_times(ctx: &mut Context, only: Option<CoreAddr>) {
     let me = ctx.config.addr;
     let hears = |(to, link): (&CoreAddr, &Link)| {
@@ -122,7 +122,7 @@ pub(in crate::core) fn tell_times(ctx: &mut Context, only: Option<CoreAddr>) {
     ctx.outgoing.broadcast(hearers, &PeerMessage::Times(times));
 }
 
-/// Another core has told what time it is there.
+/// Handles the times of another core.
 pub(super) fn on_peer_times(ctx: &mut Context, from: CoreAddr, bytes: &[u8]) {
     let shares = from.core == ctx.config.addr.core && from.node != ctx.config.addr.node;
     let Some(times) = Times::parse(bytes).filter(|_| shares) else {

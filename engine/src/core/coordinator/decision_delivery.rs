@@ -1,4 +1,5 @@
-//! Outcomes on their way to participants. No client waits for these.
+//! The second phase of two-phase commit: delivery of decisions to participants, and recovery of
+//! in-doubt transactions. No client waits for these.
 //!
 //! A coordinator tells each outcome, and then has the decision forgotten. Where it fails to, the
 //! leaders do: a participant asks the deciding bucket, which aborts what it has not committed, and
@@ -18,8 +19,9 @@ use crate::request::{Origin, Task, TaskOutcome};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::{Reply, SlotId, WallMillis};
 
-/// A leader looks at prepared transactions so often, and asks about those that it saw last time.
-/// That is well within the time for which commands wait. Quiescent leaders get these ticks too.
+/// Interval at which a leader looks at prepared transactions, and asks about those that it saw last
+/// time. That is well within the time for which commands wait. Quiescent leaders get these ticks
+/// too.
 const PREPARED_TICKS: u64 = 32;
 /// The same for decisions. Their coordinators have given up asking by then.
 const DECIDED_TICKS: u64 = 256;
@@ -51,7 +53,7 @@ pub(super) struct DecisionDelivery {
     open: BTreeMap<u64, Delivery>,
     /// Decisions to drop with the next tick, and the flags for that.
     finished: Vec<(Ticket, u8)>,
-    /// What each group had applied at the last look at its prepares, and at its decisions.
+    /// Each group's applied index at the last look at its prepares, and at its decisions.
     seen: SortedMap<GroupId, [LogIndex; 2]>,
     tasks: Vec<Task>,
 }
@@ -130,7 +132,7 @@ impl DecisionDelivery {
         }
     }
 
-    /// As leader: ends the transactions of a group that have been there since the last look.
+    /// As leader: resolves the transactions of a group that have been in doubt since the last look.
     pub(super) fn recover(&mut self, ctx: &mut Context, id: GroupId) {
         if !ctx.ticks.is_multiple_of(PREPARED_TICKS) || id == ctx.config.map.controller() {
             return;

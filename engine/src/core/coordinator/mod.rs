@@ -26,18 +26,19 @@ use crate::core::requests::admission;
 use crate::request::{Task, TaskOutcome, cross_slot, overloaded, refused};
 use crate::{CoreAddr, FeatureLevel, Job, JobDone, ReadMode, Via};
 
-/// The commands that one core coordinates.
+/// The transactions that one core coordinates.
 #[derive(Debug)]
 pub(super) struct Coordinator {
-    /// Tells its tickets from those of other cores, and of its other lives.
+    /// Distinguishes its transaction ids from those of other cores, and from those before a
+    /// restart.
     name: u64,
-    /// The highest number of a ticket that it has used, or knows to be refused.
+    /// The highest number of a transaction id that it has used, or knows to be refused.
     ticket_number: u64,
     next_id: u64,
     transactions: BTreeMap<u64, Transaction>,
-    /// Bytes of all runs.
+    /// Bytes of all transactions.
     bytes: usize,
-    /// Runs that wait for the next tick.
+    /// Transactions that wait for the next tick.
     resting: Vec<u64>,
     decisions: DecisionDelivery,
     pub(super) jobs: Vec<Job>,
@@ -133,7 +134,7 @@ impl Core {
         self.send_decisions();
     }
 
-    /// Looks after the transactions of a group here whose coordinators may be lost.
+    /// Resolves the in-doubt transactions of a group here, whose coordinators may have failed.
     pub(super) fn recover_transactions(&mut self, id: GroupId) {
         self.coordinator.decisions.recover(&mut self.ctx, id);
     }
@@ -146,7 +147,7 @@ impl Core {
         self.send_decisions();
     }
 
-    /// Lets a run take its next step, and sends what it asks of shards.
+    /// Lets a transaction take its next step, and sends what it asks of shards.
     fn advance_transaction(&mut self, id: u64, step: impl FnOnce(&mut Transaction, &mut Work<'_>)) {
         let Some(mut transaction) = self.coordinator.transactions.remove(&id) else { return };
         self.coordinator.bytes -= transaction.bytes();

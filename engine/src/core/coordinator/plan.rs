@@ -1,4 +1,4 @@
-//! Which keys a command needs of each shard.
+//! The plan of a transaction: the keys that it needs of each shard.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +16,9 @@ const KEYS_MAX: usize = 100_000;
 #[derive(Debug)]
 pub(super) struct ShardKeys {
     pub(super) group: GroupId,
-    /// Each once.
+    /// Without duplicates.
     pub(super) keys: Vec<Box<[u8]>>,
-    /// So many of them, the first ones, are needed with their values.
+    /// The number of leading `keys` whose values are needed.
     pub(super) with_values: usize,
 }
 

@@ -1,4 +1,4 @@
-//! One coordinated command, from its first fetch to its reply.
+//! One transaction, from its first fetch to its reply: optimistic reads, and two-phase commit.
 //!
 //! ```text
 //!  [Locking] ─► Fetching ─► Evaluating ─┬► Verifying               nothing changes
@@ -33,14 +33,14 @@ use crate::{FeatureLevel, Job, Reply, SlotId};
 const ATTEMPTS_MAX: u32 = 32;
 /// Attempts without locks for a command that has changed nothing: those need no log.
 const UNLOCKED_READS: u32 = 3;
-/// What a run costs for each key, beside two copies of it.
+/// Bytes accounted for each key of a transaction, beside two copies of the key.
 const KEY_BYTES: usize = 128;
 
-/// What a run works with during one step.
+/// The state that a transaction borrows for one step.
 pub(super) struct Work<'a> {
     pub(super) ctx: &'a mut Context,
     pub(super) shared: &'a mut Coordinator,
-    /// What it asks of shards.
+    /// The commands to send to shards.
     pub(super) tasks: Vec<Task>,
 }
 
@@ -62,7 +62,7 @@ enum Stage {
     Over,
 }
 
-/// Why an attempt fails. Nothing is executed.
+/// The reason why an attempt fails. Nothing is executed.
 #[derive(Debug)]
 enum Failure {
     Conflict,
@@ -70,7 +70,7 @@ enum Failure {
     Refused(TaskOutcome),
 }
 
-/// What one attempt knows of one shard.
+/// The state of one attempt in one shard.
 #[derive(Debug, Default)]
 struct Shard {
     /// In the order of its keys. The values move on to the workspace.
@@ -88,7 +88,7 @@ pub(super) struct Transaction {
     plan: Plan,
     stage: Stage,
     attempts: u32,
-    /// An attempt has come to changes.
+    /// An attempt has produced writes.
     has_changes: bool,
     /// The command has failed with this error, and all that is left is to save it in its session.
     error: Option<Reply>,
@@ -106,10 +106,10 @@ struct Attempt {
     failure: Option<Failure>,
     /// The earliest Unix time of all shards: every fetched key lives then.
     wall: Option<u64>,
-    /// The fetched keys need no second look.
+    /// The fetched keys are a consistent snapshot, and need no validation.
     is_consistent: bool,
     fetched_bytes: usize,
-    /// What the boot clock showed when the fetch began.
+    /// The boot clock at the start of the fetch.
     fetch_began_ms: u64,
     reply: Reply,
 }
@@ -130,7 +130,7 @@ impl Attempt {
         }
     }
 
-    /// The ticket, if it has locks.
+    /// The transaction id, if this attempt has locks.
     fn holder(&self) -> Option<Ticket> {
         self.shards.iter().any(|shard| shard.is_involved).then_some(self.ticket)
     }
@@ -144,7 +144,7 @@ impl Transaction {
         Self { id, task, plan, stage, attempts: 0, has_changes, error, attempt }
     }
 
-    /// About how much memory it takes.
+    /// An estimate of its memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let keys: usize = self.plan.shards.iter().map(|shard| shard.keys.len()).sum();
         size_of::<Self>()
@@ -157,7 +157,7 @@ impl Transaction {
         self.stage == Stage::Over
     }
 
-    /// Begins, or goes on after a rest.
+    /// Starts the transaction, or continues it after it has waited for a tick.
     pub(super) fn resume(&mut self, work: &mut Work<'_>) {
         let is_late = self.task.deadline <= work.ctx.ticks;
         match self.stage {
@@ -315,7 +315,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// A shard has answered what it was asked last.
+    /// Handles a shard's answer to its last request.
     pub(super) fn answered(&mut self, shard: usize, outcome: TaskOutcome, work: &mut Work<'_>) {
         self.attempt.unanswered -= 1;
         let result = match self.stage {

@@ -1,4 +1,4 @@
-//! Durable snapshots of buckets, so that the log before them can be forgotten.
+//! Checkpoints: durable snapshots of buckets, which allow log compaction.
 //!
 //! A checkpoint is one file with a section for each bucket of the core: its index at one applied
 //! entry each. The two newest files are kept, and the log is forgotten only up to the older one,
@@ -17,10 +17,10 @@ use crate::planted::{Bug, planted};
 use crate::snapshot::section::{About, SectionDraft};
 use crate::store::{Item, Part, VIEW_PART_KEYS, ViewId};
 
-/// What a key takes of a section, about: so many are looked at for a budget.
+/// An estimate of a key's bytes in a section, which turns a budget into a number of keys.
 const KEY_BYTES: usize = 64;
 
-/// A checkpoint file on its way.
+/// A checkpoint file that is being written.
 #[derive(Debug)]
 pub(in crate::core) struct Cycle {
     number: u64,
@@ -62,7 +62,7 @@ pub(in crate::core) struct Checkpoints {
     pub(in crate::core) work: Vec<CheckpointWork>,
     /// For the next drain: no value is needed before this segment.
     pub(in crate::core) values_from: Option<u64>,
-    /// What was said last about values that are needed.
+    /// The segment before which values were last released.
     released_before: u64,
 }
 
@@ -107,7 +107,7 @@ impl Checkpoints {
         bytes
     }
 
-    /// Whether a checkpoint is on its way.
+    /// Whether a checkpoint is being written.
     pub(in crate::core) const fn is_open(&self) -> bool {
         self.cycle.is_some()
     }
@@ -197,7 +197,7 @@ impl Checkpoints {
         }
     }
 
-    /// A checkpoint is safe, or was given up.
+    /// Handles the completion or failure of a checkpoint.
     pub(in crate::core) fn finished(
         &mut self,
         ctx: &mut Context,
@@ -229,8 +229,8 @@ impl Checkpoints {
         self.release_values(ctx);
     }
 
-    /// Says which values are needed no more: those that neither the index nor a kept checkpoint
-    /// nor a snapshot on its way refers to.
+    /// Releases the segments of values that neither the index, nor a kept checkpoint, nor a
+    /// snapshot in transfer refers to.
     pub(in crate::core) fn release_values(&mut self, ctx: &mut Context) {
         if self.kept.len() < 2 {
             return;

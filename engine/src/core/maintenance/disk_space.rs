@@ -1,4 +1,4 @@
-//! What a core does when its disk, or those of its followers, fill up.
+//! Backpressure when the disk of a core, or those of its followers, fill up.
 //!
 //! The driver measures how many bytes the log can still grow by, a [`SpaceGauge`] makes a level of
 //! it, and [`crate::Input::Space`] tells the core. Cores with the same groups tell each other, so
@@ -18,8 +18,8 @@ const BEHIND_ENTRIES_MAX: u64 = 1024;
 /// What another core said about its disk holds for so many of its reports.
 const REPORTS_MISSED_MAX: u64 = 3;
 
-/// Makes a level of what is left on a disk; it gets better only when that is a segment more than
-/// what made it worse.
+/// Turns free disk space into a level, with hysteresis: the level improves only at one segment more
+/// than the space at which it got worse.
 ///
 /// Between two levels lies what is needed in between. While only deletes are taken, two segments
 /// may be filled with them. While nothing is taken, the values in use of a whole segment can still
@@ -38,12 +38,13 @@ impl SpaceGauge {
         Self { segment_bytes, level: DiskSpace::Ample }
     }
 
-    /// The level now.
+    /// The current level.
     pub const fn level(&self) -> DiskSpace {
         self.level
     }
 
-    /// So many bytes can still be written; the new level if it is another one.
+    /// Takes the number of bytes that can still be written; returns the new level if it has
+    /// changed.
     pub fn update(&mut self, room_bytes: u64) -> Option<DiskSpace> {
         let is_below = |level: DiskSpace, more: u64| {
             level != DiskSpace::Ample
@@ -61,7 +62,7 @@ impl SpaceGauge {
     }
 }
 
-/// The driver has measured another level.
+/// Handles a new level from the driver.
 pub(in crate::core) fn space_changed(ctx: &mut Context, space: DiskSpace) {
     let gets_worse = space > ctx.space;
     ctx.space = space;
@@ -72,7 +73,7 @@ pub(in crate::core) fn space_changed(ctx: &mut Context, space: DiskSpace) {
     report_space(ctx);
 }
 
-/// Tells the cores with the same groups how full this core's disk is, as long as it matters.
+/// Reports this core's level to the cores with the same groups, while it is not ample.
 pub(in crate::core) fn tick_space(ctx: &mut Context) {
     let reports = ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks));
     if reports && ctx.space != DiskSpace::Ample {
@@ -86,7 +87,7 @@ fn report_space(ctx: &mut Context) {
     ctx.outgoing.broadcast(others, &PeerMessage::Space(space));
 }
 
-/// Another core has told how full its disk is.
+/// Records the level that another core has reported.
 pub(in crate::core) fn space_reported(ctx: &mut Context, from: CoreAddr, space: DiskSpace) {
     let tick = ctx.ticks;
     ctx.peers.note_space(from, space, tick);
@@ -149,7 +150,7 @@ pub(in crate::core) fn has_space_for(ctx: &mut Context, message: &Message) -> bo
     fits
 }
 
-/// Looks now and then for leaderships that could not be handed over at once.
+/// Periodically retries leadership transfers for lack of space.
 pub(in crate::core) fn tick_shedding(ctx: &mut Context, id: GroupId) {
     if ctx.ticks.is_multiple_of(SHED_TICKS) {
         shed_for_space(ctx, id);

@@ -1,4 +1,4 @@
-//! Old segments of the log are emptied, so that they can be used again.
+//! Garbage collection: empties old segments of the log, so that they can be reused.
 //!
 //! They go first in, first out: the oldest one is read from start to end, what the index
 //! still refers to is written once more, and the index is changed when the new location is known. A
@@ -25,15 +25,15 @@ use crate::values::record::ValueRecord;
 const BY_INDEX_MAX: usize = 64;
 /// Keys that are looked at for them in one turn, but for the rest of the last one's table.
 const LOOKED_AT_MAX: u64 = 1 << 14;
-/// Reading a value on its own takes as long as reading so many bytes of a segment...
+/// Cost model: one random read of a value takes as long as reading this many bytes of a segment.
 const BYTES_PER_VALUE: u64 = 32 << 10;
-/// ... and looking at a key in the index as long as so many.
+/// Cost model: visiting a key in the index takes as long as reading this many bytes.
 const BYTES_PER_KEY: u64 = 32;
 
 /// Ticks until a segment is looked at again in which all that is left cannot be read.
 const RETRY_PENDING_TICKS: u64 = 20;
 
-/// The segment that is being emptied.
+/// The state of garbage collection: the segment that is being emptied.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Gc {
     scan: Option<ScanSegment>,
@@ -102,7 +102,7 @@ impl Search {
     }
 }
 
-/// What a step of a search has found.
+/// The values that one step of a search has found.
 struct Found {
     /// With their groups.
     values: Vec<(GroupId, Wanted)>,
@@ -151,7 +151,7 @@ impl Gc {
         self.one_by_one = self.one_by_one.map(|search| Search::new(search.segment));
     }
 
-    /// A part of a segment has been read.
+    /// Moves the live values of a part of a segment that has been read.
     pub(in crate::core) fn scanned(
         &mut self,
         ctx: &mut Context,

@@ -1,5 +1,5 @@
-//! What a core needs of its log, and what can be forgotten: entries that all buckets and followers
-//! have, values that nothing refers to, and state that later records replace.
+//! Log compaction and retention: releases entries that all buckets and followers have, values that
+//! nothing refers to, and state records that later ones supersede.
 
 use coracle_raft::{BatchSeq, GroupId, LogIndex};
 
@@ -21,7 +21,7 @@ pub(super) fn oldest_needed(ctx: &Context) -> u64 {
     pending.chain(oldest_value(ctx)).min().unwrap_or(ctx.newest_segment)
 }
 
-/// Says which state records of a group are needed no more.
+/// Releases the state records of a group that are superseded.
 pub(super) fn release_state(ctx: &mut Context, id: GroupId) {
     if let Some(needed) = ctx.groups[id].release_state(&ctx.state, ctx.next_batch) {
         ctx.outgoing.release(id, needed);
@@ -72,7 +72,7 @@ fn bucket_durable(ctx: &mut Context, id: GroupId, bucket: u16, index: LogIndex, 
     }
 }
 
-/// Forgets the part of a group's log that neither its buckets nor its followers need.
+/// Compacts a group's log up to what its buckets and its followers still need.
 pub(super) fn compact(ctx: &mut Context, id: GroupId) {
     // A follower that does not keep up can have a snapshot; space cannot wait for it.
     let config = (ctx.space == DiskSpace::Ample).then_some(&ctx.config);

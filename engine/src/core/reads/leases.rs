@@ -31,7 +31,8 @@ const _: () = assert!(
     "a lease must end before its promise"
 );
 
-/// What another node has promised to the leaders of this core. Times are of the boot clock.
+/// The lease that another node has granted to the leaders of this core. Times are of the boot
+/// clock.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Lease {
     until: u64,
@@ -46,7 +47,7 @@ impl Lease {
         now < self.until
     }
 
-    /// A read could use it now.
+    /// Records that a read could use the lease now.
     pub(super) const fn need(&mut self, now: u64) {
         self.needed_until = now + IDLE_MS;
     }
@@ -59,7 +60,7 @@ impl Lease {
         self.renew_at = now + RENEWAL_MS;
     }
 
-    /// The promise has come that was asked for with `round` at `asked_at`.
+    /// Records the promise that was requested with `round` at `asked_at`.
     pub(super) fn promised(&mut self, round: u64, asked_at: u64, now: u64) {
         let from = if planted(Bug::LeaseFromAnswer) { now } else { asked_at };
         let length = if planted(Bug::LeaseIgnoresDrift) { PROMISE_MS } else { LEASE_MS };
@@ -72,14 +73,14 @@ impl Lease {
         self.until = 0;
     }
 
-    /// Ends it, and ignores what is still to come for rounds up to `round`.
+    /// Ends the lease, and ignores late promises for rounds up to `round`.
     pub(super) const fn void(&mut self, round: u64) {
         self.end();
         self.void_round = round;
     }
 }
 
-/// Until when the replicas of this core elect nobody, by its boot clock.
+/// The promises that this core has given: until when its replicas elect nobody, by its boot clock.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Promises {
     /// All of them, for what the last process may have promised. Unknown before the first tick.
@@ -109,7 +110,7 @@ impl Promises {
     }
 }
 
-/// Once per tick.
+/// Renews leases; called once per tick.
 pub(in crate::core) fn tick_leases(ctx: &mut Context) {
     let Some(now) = ctx.lease_clock() else { return };
     ctx.read_rounds.renew_leases(now);
@@ -148,7 +149,8 @@ fn may_promise(ctx: &Context, leader: NodeId) -> bool {
     })
 }
 
-/// Comes before everything that may let a replica vote or campaign.
+/// Withholds a replica's vote while a promise binds it. Must precede anything that may let it vote
+/// or campaign.
 pub(in crate::core) fn keep_promise(ctx: &mut Context, id: GroupId) {
     if ctx.config.has_leases {
         let group = &mut ctx.groups[id];
@@ -158,7 +160,7 @@ pub(in crate::core) fn keep_promise(ctx: &mut Context, id: GroupId) {
     }
 }
 
-/// Comes before a replica takes a message.
+/// Keeps promises and voids leases as a message requires. Must precede stepping the replica.
 pub(in crate::core) fn guard_leases(ctx: &mut Context, id: GroupId, message: &Message) {
     match message.body {
         Body::PreVote { .. } | Body::Vote { .. } => keep_promise(ctx, id),

@@ -1,4 +1,4 @@
-//! One read round for all leaders of a core.
+//! ReadIndex, batched: one confirmation round for all leaders of a core.
 //!
 //! A leader may serve a read if a quorum still followed it after the read arrived (thesis §6.4).
 //! Asking that group by group costs more than the reads themselves, and the answers rarely change.
@@ -24,7 +24,7 @@ use crate::sorted::SortedMap;
 /// No core has this epoch: a round that names it is answered with the list.
 const UNKNOWN_EPOCH: u64 = 0;
 
-/// What another node has answered last.
+/// The last answer of another node.
 #[derive(Debug, Default)]
 struct Follower {
     round: u64,
@@ -43,7 +43,7 @@ impl Follower {
     }
 }
 
-/// Both sides of the shared rounds of one core.
+/// The leader side and the follower side of one core's read rounds.
 #[derive(Debug)]
 pub(in crate::core) struct ReadRounds {
     epoch: u64,
@@ -81,7 +81,7 @@ impl ReadRounds {
         self.epoch
     }
 
-    /// A replica here has another term or leader, or is gone.
+    /// Starts a new epoch: a replica here has another term or leader, or is deleted.
     pub(in crate::core) fn next_epoch(&mut self) {
         self.epoch += u64::from(!planted(Bug::EpochKept));
     }
@@ -117,7 +117,7 @@ impl ReadRounds {
         false
     }
 
-    /// Whether this core leads a group, and no other can now.
+    /// Whether this core holds the leader lease of a group.
     pub(in crate::core) fn has_lease(&self, group: &Group, now: u64) -> bool {
         let raft = &group.raft;
         let is_bound = |node| node == raft.node() || self.has_promise(node, group, now);
@@ -138,7 +138,7 @@ impl ReadRounds {
         }
     }
 
-    /// A node has forgotten what it promised.
+    /// Voids the lease of a node that has lost its state.
     pub(super) fn void_lease(&mut self, node: NodeId) {
         if let Some(follower) = self.followers.get_mut(&node) {
             follower.lease.void(self.sent);
@@ -156,7 +156,7 @@ impl ReadRounds {
         self.is_due
     }
 
-    /// `now` is given if leases are on.
+    /// Sends the next round. `now` is given if leases are on.
     pub(in crate::core) fn send(&mut self, now: Option<u64>, signals: &mut SignalQueue) {
         self.send_with(now, signals, |follower| follower.epoch);
     }
@@ -181,7 +181,8 @@ impl ReadRounds {
         }
     }
 
-    /// Once per heartbeat interval: a message may be lost, or the voters may have changed.
+    /// Repeats the round once per heartbeat interval: a message may be lost, or the voters may have
+    /// changed.
     pub(in crate::core) fn repeat(&mut self, groups: &mut Groups, signals: &mut SignalQueue) {
         self.has_news = true;
         self.confirm(groups);
@@ -248,7 +249,7 @@ impl ReadRounds {
         }
     }
 
-    /// Lets the reads go on whose round a quorum of their group has answered.
+    /// Releases the reads whose round a quorum of their group has answered.
     pub(in crate::core) fn confirm(&mut self, groups: &mut Groups) {
         if !std::mem::take(&mut self.has_news) {
             return;

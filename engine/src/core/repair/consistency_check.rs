@@ -1,4 +1,4 @@
-//! The check that replicas hold the same, as a core takes part in it, see [`crate::group::check`].
+//! The core's part of the consistency check between replicas, see `group::check`.
 
 use coracle_raft::GroupId;
 
@@ -9,7 +9,7 @@ use crate::core::context::Context;
 use crate::group::Group;
 use crate::group::consistency::DigestReport;
 
-/// The newest digests that the replicas here have told, those of each group oldest first. They
+/// The newest digests that the replicas here have reported, those of each group oldest first. They
 /// can be compared with those of other replicas at the same index.
 pub(in crate::core) fn digests(ctx: &Context) -> Vec<GroupDigest> {
     let mut digests = Vec::new();
@@ -26,7 +26,7 @@ pub(in crate::core) fn digests(ctx: &Context) -> Vec<GroupDigest> {
     digests
 }
 
-/// Lets every group led here check at the next tick.
+/// Schedules a consistency check in every group led here for the next tick.
 pub(in crate::core) fn check_soon(ctx: &mut Context) {
     let now = ctx.ticks;
     for group in ctx.groups.iter_mut().filter(|group| group.leads()) {
@@ -34,7 +34,7 @@ pub(in crate::core) fn check_soon(ctx: &mut Context) {
     }
 }
 
-/// Looks after the checks of one group, once per tick.
+/// Drives the consistency checks of one group; called once per tick.
 pub(in crate::core) fn tick_checks(ctx: &mut Context, id: GroupId) {
     let group = &mut ctx.groups[id];
     let interval = ctx.config.check_interval_ticks;
@@ -49,7 +49,7 @@ pub(in crate::core) fn tick_checks(ctx: &mut Context, id: GroupId) {
     }
 }
 
-/// Another replica tells what it holds.
+/// Handles the digest report of another replica.
 pub(in crate::core) fn on_digest_report(ctx: &mut Context, from: CoreAddr, bytes: &[u8]) {
     let report = DigestReport::parse(bytes).filter(|(id, report)| {
         let fits = |group: &Group| report.buckets.len() == group.store.buckets().len();

@@ -1,4 +1,5 @@
-//! Entries that this replica's disk does not give any more are fetched from other replicas.
+//! Repair of log entries that cannot be read from the local disk, by fetching them from other
+//! replicas.
 //!
 //! An entry is known by its index and its term: whoever has one with both has the same (Raft paper
 //! §5.3, log matching). So other replicas are asked for what is at an index in a term, and of what
@@ -40,7 +41,7 @@ const FOUND_MAX: usize = 1024;
 /// Reads for other replicas at once.
 const LENDING_MAX: usize = 64;
 
-/// What is being done about entries.
+/// The state of a fetch.
 #[derive(Debug)]
 enum Stage {
     /// The next replica is to be asked once there is room.
@@ -49,7 +50,7 @@ enum Stage {
     Asked(Query),
 }
 
-/// Entries that consensus waits for.
+/// Unreadable entries that Raft waits for.
 #[derive(Debug)]
 struct Fetch {
     /// Why they cannot be read here.
@@ -104,7 +105,7 @@ impl EntryRepairs {
         self.open.len()
     }
 
-    /// Drops everything of a replica that is deleted.
+    /// Drops the fetches of a deleted replica.
     pub(in crate::core) fn forget(&mut self, group: GroupId) {
         self.open.retain(|key, _| key.0 != group);
         self.found.retain(|key, _| key.0 != group);
@@ -132,7 +133,7 @@ impl EntryRepairs {
         self.open.values().filter(asked).count() < ASKED_MAX
     }
 
-    /// Entries of the own log were read back, or could not be.
+    /// Handles the result of reading entries from the local log.
     pub(in crate::core) fn entries_loaded(
         &mut self,
         ctx: &mut Context,
@@ -210,7 +211,7 @@ impl EntryRepairs {
         self.ask_for_entries(ctx, (group, first));
     }
 
-    /// Goes on with all fetches whose time has come.
+    /// Advances the fetches whose timeouts have passed.
     pub(in crate::core) fn tick(&mut self, ctx: &mut Context) {
         let now = ctx.ticks;
         let due = self.keys(|stage| match stage {
@@ -220,7 +221,7 @@ impl EntryRepairs {
         due.into_iter().for_each(|key| self.ask_for_entries(ctx, key));
     }
 
-    /// The link to a replica broke: what it was asked for, others are asked for.
+    /// Handles a broken link: requests on it go to the next replica.
     pub(in crate::core) fn peer_lost(&mut self, ctx: &mut Context, addr: CoreAddr) {
         let of_it = |stage: &Stage| matches!(stage, Stage::Asked(query) if query.to == addr);
         let lost = self.keys(of_it);
@@ -285,7 +286,7 @@ impl EntryRepairs {
         self.entries_there(ctx, group, first, Err(fetch.why), false);
     }
 
-    /// Another replica has answered.
+    /// Handles another replica's answer to a fetch.
     pub(in crate::core) fn entries_answer(
         &mut self,
         ctx: &mut Context,
@@ -327,7 +328,7 @@ impl EntryRepairs {
         }
     }
 
-    /// Another replica cannot read its entries.
+    /// Serves another replica that cannot read its entries.
     pub(in crate::core) fn entries_wanted(
         &mut self,
         ctx: &mut Context,

@@ -1,5 +1,5 @@
-//! Every value is read again once in a while: one that nobody asks for could rot unseen until no
-//! replica has it any more. What cannot be read is repaired, see
+//! Scrubbing: every value is read periodically, or one that nobody asks for could rot unseen until
+//! no replica has it any more. What cannot be read is repaired, see
 //! [`crate::core::repair::value_repair`].
 
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ use crate::values::located::Wanted;
 /// Keys that are looked at in one tick at most.
 const KEYS_PER_TICK_MAX: u64 = 64;
 
-/// How far a core has come in reading its values again.
+/// The position of a core's scrubber.
 #[derive(Debug)]
 pub(in crate::core) struct Scrub {
     /// Which bucket over all groups.
@@ -37,8 +37,7 @@ impl Scrub {
         Self { bucket, walk: Walk::default(), keys: VecDeque::new(), due: 0 }
     }
 
-    /// Reads as many values again that all had their turn after
-    /// [`crate::CoreConfig::scrub_interval_ticks`].
+    /// Reads enough values that all are read once in [`crate::CoreConfig::scrub_interval_ticks`].
     pub(in crate::core) fn tick(&mut self, ctx: &mut Context) {
         let interval = ctx.config.scrub_interval_ticks;
         if interval == 0 {

@@ -1,4 +1,4 @@
-//! Damaged values that no other replica gives, or where there is none.
+//! Damaged values that no other replica can supply.
 //!
 //! Their keys stay, and cannot be read until they are written again. But old segments are emptied
 //! in the order of the log: one with a value that cannot be moved would keep all behind it. So the
@@ -24,7 +24,7 @@ const KNOWN_MAX: usize = 1 << 14;
 /// Ticks for which a value must have been unreadable before it is given up: a disk may come back.
 const GIVEN_UP_TICKS: u64 = 1200;
 
-/// Values that were found damaged where there is no other replica, and reported, and at which tick.
+/// The damaged values of groups without another replica, and the tick at which each was reported.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Unrecoverable {
     since: BTreeMap<LogLocation, u64>,
@@ -51,7 +51,7 @@ impl Unrecoverable {
         has_room
     }
 
-    /// A value could be read after all. Should it fail again, that counts from the beginning.
+    /// Forgets a value that turned out to be readable. If it fails again, its time starts anew.
     pub(in crate::core) fn forget(&mut self, location: LogLocation) {
         self.since.remove(&location);
     }
@@ -106,7 +106,7 @@ pub(super) fn stop_waiting(
     true
 }
 
-/// Lets the index forget where a value is that cannot be read there.
+/// Removes the location of an unreadable value from the index.
 pub(super) fn forget_location(ctx: &mut Context, group: GroupId, wanted: &Wanted) {
     let Wanted { key, located } = wanted;
     let store = &mut ctx.groups[group].store;

@@ -1,4 +1,4 @@
-//! Values for other replicas, which cannot read their own.
+//! Serves values to other replicas that cannot read their own copies.
 
 use coracle_raft::{GroupId, LogIndex, Payload};
 
@@ -21,7 +21,7 @@ pub(in crate::core) struct ValueLending {
 }
 
 impl ValueLending {
-    /// Another replica cannot read its value.
+    /// Handles the request of another replica that cannot read its value.
     pub(in crate::core) fn wanted(
         &mut self,
         ctx: &mut Context,
@@ -47,12 +47,12 @@ impl ValueLending {
         }
     }
 
-    /// These get no values any more. Other replicas among them ask elsewhere after a while.
+    /// Drops these waiters. Other replicas among them time out and ask elsewhere.
     pub(in crate::core) fn forget(&mut self, waiters: &[Waiter]) {
         self.open -= waiters.iter().filter(|waiter| matches!(waiter, Waiter::Peer(..))).count();
     }
 
-    /// A value that another replica wants has been read, or cannot be.
+    /// Answers another replica once its value has been read, or has failed to be.
     pub(in crate::core) fn read(
         &mut self,
         ctx: &mut Context,

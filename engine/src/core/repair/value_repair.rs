@@ -1,4 +1,4 @@
-//! Values that this replica's disk does not give any more are fetched from other replicas.
+//! Repair of values that cannot be read from the local disk, by fetching them from other replicas.
 //!
 //! What is asked for is the value of a key of a group as the entry at one index left it: that is
 //! the same on every replica, wherever each of them keeps it. What comes back is written to the log
@@ -43,7 +43,7 @@ const ROUNDS_SHED_MAX: u32 = 3;
 /// Rounds without success, a minute at least, after which a value does not keep its segment.
 const ROUNDS_GIVEN_UP: u32 = 60;
 
-/// What is being done about a value.
+/// The state of a repair.
 #[derive(Debug)]
 enum Stage {
     /// The next replica is to be asked at this tick.
@@ -100,7 +100,7 @@ impl ValueRepairs {
         waiters
     }
 
-    /// Whether this waits for the repair of a key.
+    /// Whether `waiter` waits for the repair of a key.
     pub(crate) fn waits(&self, group: GroupId, key: &[u8], waiter: Waiter) -> bool {
         let open = self.open.get(&(group, Box::from(key)));
         open.is_some_and(|open| open.waiters.contains(&waiter))
@@ -123,7 +123,7 @@ impl ValueRepairs {
         found.map(|(key, _)| key.clone())
     }
 
-    /// A value cannot be read here: begins to repair it for all that wait for it.
+    /// Begins to repair an unreadable value for all that wait for it.
     pub(in crate::core) fn unreadable(&mut self, ctx: &mut Context, open: Open, why: &str) {
         let Open { wanted, group, mut waiters } = open;
         let key = (group, wanted.key.clone());
@@ -188,7 +188,7 @@ impl ValueRepairs {
         self.ask_next(ctx, key);
     }
 
-    /// Goes on with all repairs whose time has come.
+    /// Advances the repairs whose timeouts have passed.
     pub(in crate::core) fn tick(&mut self, ctx: &mut Context) {
         let now = ctx.ticks;
         let due = self.open.iter().filter(|(_, open)| match open.stage {
@@ -202,7 +202,7 @@ impl ValueRepairs {
         }
     }
 
-    /// The link to a replica broke: what it was asked for, others are asked for.
+    /// Handles a broken link: requests on it go to the next replica.
     pub(in crate::core) fn peer_lost(&mut self, ctx: &mut Context, addr: CoreAddr) {
         let lost = self.open.iter().filter(|(_, open)| match open.stage {
             Stage::Asked(query) => query.to == addr,
@@ -277,7 +277,7 @@ impl ValueRepairs {
         ctx.groups.mark(key.0);
     }
 
-    /// A value could be read here after all. Returns who waited for its repair.
+    /// Ends the repair of a value that turned out to be readable. Returns its waiters.
     pub(in crate::core) fn readable_again(
         &mut self,
         ctx: &mut Context,
@@ -296,7 +296,7 @@ impl ValueRepairs {
         self.open.remove(&key).map_or_else(Vec::new, |open| open.waiters)
     }
 
-    /// Another replica has answered.
+    /// Handles another replica's answer to a request for a value.
     pub(in crate::core) fn answered_by(
         &mut self,
         ctx: &mut Context,

@@ -7,12 +7,13 @@ use crate::command::{Command, is_client_id};
 use crate::core::context::Context;
 use crate::request::{Task, TaskOutcome, not_configured, not_upgraded, overloaded, refused};
 
-/// Why a command must reach no log, and no other node.
+/// The refusal of a command that must reach no log and no other node, if it is one.
 pub(super) fn version_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     level_refusal(ctx, command).or_else(|| unknown_session(ctx, command))
 }
 
-/// The same for a coordinator, which waits for the first configuration if it is no session's.
+/// As [`version_refusal`], for a coordinator. Without a session, a command is not refused here: it
+/// waits for the first configuration.
 pub(in crate::core) fn session_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     command.has_tag().then(|| version_refusal(ctx, command))?
 }

@@ -1,5 +1,4 @@
-//! Commands sent to the core that leads their group, and commands that wait because their
-//! group has no known leader.
+//! Bookkeeping of forwarded commands, and of parked ones, whose group has no known leader.
 
 use std::collections::VecDeque;
 
@@ -11,7 +10,7 @@ use crate::CoreAddr;
 use crate::request::{Origin, Task};
 use crate::sorted::SortedMap;
 
-/// A command that another core works on.
+/// A forwarded command that is not answered yet.
 #[derive(Debug)]
 pub(in crate::core) struct Sent {
     pub(in crate::core) task: Task,
@@ -24,7 +23,7 @@ pub(in crate::core) struct Sent {
     pub(in crate::core) after: Option<LogIndex>,
     /// The tick in which the link broke: no answer comes any more.
     pub(super) lost_at: Option<u64>,
-    /// Of the command and its reply, as far as that can be told.
+    /// Bytes of the command, and an estimate of those of its reply.
     pub(in crate::core) bytes: usize,
 }
 
@@ -45,7 +44,7 @@ impl Forwards {
         Self { next_id: first_id, open, order: VecDeque::new(), bytes: 0 }
     }
 
-    /// Remembers a command that is about to be sent; returns its number.
+    /// Registers a command that is about to be sent; returns its request id.
     pub(in crate::core) fn send(&mut self, sent: Sent, deadline: u64) -> u64 {
         let id = self.next_id;
         self.next_id = self.next_id.wrapping_add(1);
@@ -68,7 +67,7 @@ impl Forwards {
         task
     }
 
-    /// Takes out what is `meant`, in the order of sending.
+    /// Removes the commands that `meant` selects, in the order of sending.
     pub(in crate::core) fn take(&mut self, mut meant: impl FnMut(&mut Sent) -> bool) -> Vec<Task> {
         let found = self.open.iter_mut().filter_map(|(&id, sent)| meant(sent).then_some(id));
         let mut ids: Vec<u64> = found.collect();
@@ -76,7 +75,7 @@ impl Forwards {
         ids.into_iter().filter_map(|id| self.remove(id)).collect()
     }
 
-    /// What has not been answered, in any order.
+    /// The unanswered commands, in any order.
     pub(in crate::core) fn iter(&self) -> impl Iterator<Item = &Sent> {
         self.open.values()
     }
@@ -133,7 +132,7 @@ impl Parked {
         tasks
     }
 
-    /// Drops what a client that is gone has waiting.
+    /// Drops the commands of a client that has disconnected.
     pub(in crate::core) fn forget(&mut self, is_gone: impl Fn(Origin) -> bool) {
         let (count, bytes) = (&mut self.count, &mut self.bytes);
         self.by_group.retain(|_, tasks| {

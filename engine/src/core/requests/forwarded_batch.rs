@@ -1,5 +1,5 @@
-//! Commands of one client on one bucket that another node leads. They go there as one, a *batch*:
-//! so they share the way, and none can overtake another, whatever becomes of them.
+//! Batched forwarding: the commands of one client on one bucket that another node leads go there in
+//! one message, a *batch*. So none can overtake another, whatever becomes of them.
 //!
 //! The leader takes the steps of a batch as it takes a pipeline of its own clients, and answers
 //! with the replies to the first of them, at least one. The others were certainly not executed:
@@ -38,12 +38,12 @@ struct Begun {
     task: Task,
     /// `None` for steps that are not answered, or were certainly not executed.
     replies: Vec<Option<TaskOutcome>>,
-    /// Bytes of them.
+    /// Bytes of the replies.
     bytes: usize,
     missing: usize,
 }
 
-/// What has become of a batch that is executed here.
+/// The result of a batch that was executed here.
 pub(in crate::core) enum Answered {
     /// Replies to its first steps.
     Replies(Task, Vec<TaskOutcome>),
@@ -77,7 +77,7 @@ impl ForwardedBatches {
         Task { via, ..Task::new(Origin::Batch { id, client, bucket }, command, at, deadline) }
     }
 
-    /// Takes out what was sent, as it is answered.
+    /// Removes a batch that has been answered.
     pub(in crate::core) fn take(&mut self, id: u64) -> Option<Sent> {
         self.sent.remove(&id)
     }
@@ -98,7 +98,7 @@ impl ForwardedBatches {
         steps.into_iter().enumerate().map(step).collect()
     }
 
-    /// A step of a batch is answered. Returns what has become of the batch with the last one.
+    /// Records the outcome of a step. With the last one, returns the result of the batch.
     pub(in crate::core) fn step_answered(
         &mut self,
         batch: u64,

@@ -53,7 +53,7 @@ impl Core {
         ctx.refuse(&task, refusal);
     }
 
-    /// Sends the held commands of a group on their way again.
+    /// Routes the held commands of a group again.
     pub(in crate::core) fn release_held(&mut self, id: GroupId) {
         self.ctx.tally.held_bytes -= self.ctx.groups[id].held().1;
         for task in self.ctx.groups[id].take_held() {
@@ -61,7 +61,7 @@ impl Core {
         }
     }
 
-    /// Ends what has waited for too long: commands, and prepared transactions.
+    /// Times out held commands, and resolves in-doubt transactions.
     pub(in crate::core) fn tick_locks(&mut self, id: GroupId) {
         if self.ctx.groups[id].recheck_held() {
             self.ctx.groups.mark(id);

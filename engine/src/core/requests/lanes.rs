@@ -1,4 +1,4 @@
-//! The unanswered commands of each client, in one *lane* per bucket.
+//! Per-client pipeline state: the unanswered commands of each client, in one *lane* per bucket.
 //!
 //! Lanes do not wait for each other. A command on several buckets has no lane: it waits until they
 //! are idle, and *claims* them until it is answered. While it waits, all later commands do.
@@ -70,7 +70,7 @@ pub(in crate::core) struct Lane {
     is_listed: bool,
 }
 
-/// How long writes can make a value.
+/// An upper bound on the length that writes can give a value.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::core) struct Growth {
     /// The longest write that replaces a value.
@@ -120,7 +120,7 @@ impl Lane {
         self.last_number
     }
 
-    /// A command is in flight from now on.
+    /// Records that a command is in flight.
     pub(in crate::core) fn begin(&mut self, command: &Command, led: Option<Term>) {
         if self.count == 0 {
             (self.led, self.growth) = (led, Growth::default());
@@ -155,10 +155,10 @@ pub(in crate::core) enum Claim {
     Buckets(BTreeSet<BucketId>),
 }
 
-/// The commands of one client that are not answered.
+/// The unanswered commands of one client.
 #[derive(Debug)]
 pub(in crate::core) struct Pipeline {
-    /// Tells apart the connections that had this number.
+    /// Distinguishes the connections that have had this client id.
     pub(in crate::core) generation: u32,
     /// A command that waits for a claim, or to make one, and all that came after it.
     pub(super) behind: VecDeque<Request>,
@@ -260,7 +260,7 @@ impl ClientCommand {
     }
 }
 
-/// How a command that was certainly not executed is tried again.
+/// The way to retry a command that was certainly not executed.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::core) enum Retry {
     /// From this tick on, until the deadline.
@@ -312,12 +312,12 @@ impl Pipelines {
         }
     }
 
-    /// Takes out the list of what may go on.
+    /// Takes the list of lanes that may advance.
     pub(super) fn take_ready(&mut self) -> Vec<(ClientId, Option<BucketId>)> {
         std::mem::take(&mut self.ready)
     }
 
-    /// A lane of that list is looked at. Returns whether it still exists.
+    /// Takes a lane off that list. Returns whether it still exists.
     pub(in crate::core) fn visit(&mut self, client: ClientId, bucket: BucketId, tick: u64) -> bool {
         let Some(lane) = self.of(client).lanes.get_mut(&bucket) else { return false };
         lane.release(tick);
@@ -336,7 +336,7 @@ impl Pipelines {
         self.returned_bytes = 0;
     }
 
-    /// A command is answered. Returns whether its client still waits for that.
+    /// Records the answer to a command. Returns whether its client still waits for it.
     pub(in crate::core) fn answered(
         &mut self,
         command: &ClientCommand,
@@ -421,7 +421,8 @@ impl Pipelines {
         true
     }
 
-    /// Forgets the commands of a connection that is gone. Returns which life of the number ends.
+    /// Drops the commands of a closed connection. Returns the generation of the client id that
+    /// ends.
     pub(in crate::core) fn forget(&mut self, client: ClientId) -> u32 {
         let hasher = self.hasher.clone();
         let pipeline = self.of(client);

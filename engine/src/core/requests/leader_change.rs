@@ -1,4 +1,4 @@
-//! What becomes of commands that were sent to a leader when another one takes its place.
+//! Retries of forwarded commands after a leader change.
 //!
 //! Reads go to the next leader at once: to read twice does no harm. A write may be sent again only
 //! if the old leader has not appended it for good, nor ever will, and it may just be paused, with
@@ -85,7 +85,7 @@ impl Appended {
 }
 
 impl Core {
-    /// What a replica here knows of its leader is not what it was.
+    /// Handles a change of the term or the leader that a replica here has seen.
     pub(in crate::core) fn leadership_changed(
         &mut self,
         id: GroupId,
@@ -112,7 +112,7 @@ impl Core {
         }
     }
 
-    /// Sends a command to a core that leads its group, as far as is known.
+    /// Forwards a command to the last known leader of its group.
     pub(super) fn send_on(&mut self, group: GroupId, to: CoreAddr, task: Task, bytes: usize) {
         let (at, command) = (task.at, task.command.clone());
         let ctx = &mut self.ctx;
@@ -134,8 +134,8 @@ impl Core {
         ctx.outgoing.send(to, message);
     }
 
-    /// A command that another core has sent here; if `term` is given, for a leader of that term
-    /// only: the sender may have given it to the next one since.
+    /// Handles a forwarded command. If `term` is given, only a leader of that term may take it: the
+    /// sender may have sent it to the next one since.
     pub(in crate::core) fn take_forward(
         &mut self,
         from: CoreAddr,
@@ -162,7 +162,7 @@ impl Core {
         }
     }
 
-    /// `from` says which groups it leads.
+    /// Handles the list of groups that `from` leads.
     pub(in crate::core) fn leads(&mut self, from: CoreAddr, led: &[(GroupId, Term)]) {
         for &(group, term) in led {
             if self.ctx.is_replica(group, from) {
@@ -173,8 +173,8 @@ impl Core {
         }
     }
 
-    /// `leader` leads a group in `term`. What waits for a leader goes there, and the reads that
-    /// were sent to an earlier one.
+    /// Records that `leader` leads a group in `term`, and sends it the parked commands and the
+    /// reads that were forwarded to an earlier leader.
     pub(super) fn leader_known(&mut self, group: GroupId, term: Term, leader: NodeId) {
         let known = self.ctx.peers.note_leader(group, term, leader, self.ctx.ticks);
         if term < known {
@@ -213,7 +213,7 @@ impl Core {
         left_out.into_iter().for_each(|task| self.again(task, None));
     }
 
-    /// The link to a core broke.
+    /// Retries or gives up the commands that were forwarded over a link that broke.
     pub(in crate::core) fn forwards_lost(&mut self, to: CoreAddr) {
         let now = self.ctx.ticks;
         let is_retried = planted(Bug::LostForwardRetried);
@@ -234,7 +234,7 @@ impl Core {
         }
     }
 
-    /// Answers the writes of which nothing more will be heard.
+    /// Times out forwarded commands for which no answer will come.
     pub(in crate::core) fn expire_forwards(&mut self) {
         let ctx = &mut self.ctx;
         while let Some(task) = self.forwards.overdue(ctx.ticks) {

@@ -65,7 +65,8 @@ fn may_join(command: &Command) -> bool {
         && command.slot() != SlotId::CONTROLLER
 }
 
-/// Why a leader does not append a run. Its sender may have no replica to see how long values are.
+/// The refusal of a run whose replies would be too long. Its sender may have no replica to see how
+/// long values are.
 pub(super) fn refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     (command.is_mixed_run() && ctx.reply_bytes(command) > REPLY_BYTES_MAX).then(|| {
         Reply::error("ERR the values are too long for one log entry to answer with").into()

@@ -1,4 +1,4 @@
-//! Commands of one client on one bucket take effect in their order, as with Redis.
+//! Pipelining: commands of one client on one bucket take effect in their order, as with Redis.
 //!
 //! Waiting for each answer before the next command begins would be enough. Where this core leads
 //! the bucket's group, commands overlap: they are in its log in their order. That ends with its
@@ -27,15 +27,15 @@ const TOGETHER_MAX: usize = 128;
 /// Bytes of them, unless one alone has more.
 const TOGETHER_BYTES_MAX: usize = 256 << 10;
 
-/// What is done with the first commands that wait in a lane.
+/// The action for the first waiting commands of a lane.
 enum Next {
     /// One is refused: it came back, and a later one was executed.
     Refuse,
     /// One begins.
     One(Order),
-    /// So many go to another node as a batch.
+    /// This many go to another node as a batch.
     Batch(usize),
-    /// So many begin as a mixed run.
+    /// This many begin as a mixed run.
     Run(usize, Order),
 }
 
@@ -95,8 +95,8 @@ impl Core {
         }
     }
 
-    /// A client sends nothing more, and may be gone. Its commands are still executed, but a `WAIT`
-    /// answers with what it finds, instead of blocking.
+    /// Reports that a client has closed its side of the connection, and may be gone. Its commands
+    /// are still executed, but a `WAIT` answers with what it finds, instead of blocking.
     pub fn client_leaves(&mut self, client: ClientId) {
         self.pipelines.of(client).is_leaving = true;
     }
@@ -256,7 +256,7 @@ impl Core {
         }
     }
 
-    /// A batch or a mixed run of this core's clients is answered.
+    /// Handles the answer to a batch or a mixed run of this core's clients.
     pub(in crate::core) fn batch_answered(&mut self, number: u64, outcome: TaskOutcome) {
         let Some(Sent { mut steps, is_run, deadline }) = self.forwarded_batches.take(number) else {
             return;

@@ -1,4 +1,5 @@
-//! Where a command goes: executed here, sent on, redirected, or kept until its group has a leader.
+//! Routing: a command is executed here, forwarded, redirected, or parked until its group has a
+//! leader.
 
 use coracle_raft::{GroupId, LogIndex, NodeId, ProposeError, ReadPolicy};
 
@@ -22,7 +23,7 @@ use crate::{CoreAddr, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via};
 const HOPS_AT_ONCE_MAX: u8 = 3;
 
 impl Core {
-    /// Finds the way for a command that has just arrived.
+    /// Routes a command that has just arrived.
     pub(in crate::core) fn route(&mut self, task: Task) {
         let command = &task.command;
         if command.slot() != SlotId::CONTROLLER {
@@ -58,7 +59,7 @@ impl Core {
         }
     }
 
-    /// A command was certainly not executed where it went: tries again, at `hint` if given.
+    /// Retries a command that was certainly not executed, at `hint` if given.
     pub(in crate::core) fn again(&mut self, mut task: Task, hint: Option<NodeId>) {
         task.follows &= !planted(Bug::PipelineScattered);
         if task.follows {
@@ -80,7 +81,7 @@ impl Core {
         }
     }
 
-    /// Sends the parked commands of a group on their way again.
+    /// Routes the parked commands of a group again.
     pub(in crate::core) fn retry_parked(&mut self, group: GroupId) {
         for mut task in self.parked.take(group) {
             if task.deadline <= self.ctx.ticks {
@@ -231,7 +232,7 @@ impl Core {
         }
     }
 
-    /// Another node leads `group`, or none does.
+    /// Forwards, redirects, parks or refuses a command whose group this core does not lead.
     pub(super) fn elsewhere(&mut self, group: GroupId, hint: Option<NodeId>, task: Task) {
         if task.follows {
             return self.ctx.refuse(&task, TaskOutcome::OutOfOrder);
@@ -291,7 +292,7 @@ impl Core {
         ctx.refuse(&task, refusal);
     }
 
-    /// The core that a command was sent to has answered.
+    /// Handles the answer to a forwarded command.
     pub(in crate::core) fn forward_reply(&mut self, from: CoreAddr, id: u64, outcome: Outcome) {
         let Some(task) = self.forwards.answered(from, id) else {
             self.ctx.counters.ignored_messages += 1;

@@ -1,4 +1,4 @@
-//! Which groups a core shows to a scan through its own port.
+//! Scan coverage: the groups that a core includes in a scan through its own port.
 //!
 //! A cluster client scans one endpoint after the other. If a leadership moves meanwhile, from one
 //! that it has yet to scan to one that it has scanned, neither would show it the group. Therefore a
@@ -60,7 +60,7 @@ impl Scans {
         }
     }
 
-    /// A client goes on from `cursor`; 0 is the beginning.
+    /// Records a call that continues from `cursor`; 0 is the beginning.
     pub(super) fn called(&mut self, cursor: u64, now: u64) {
         self.goes_on(now);
         if let Some(at) = self.given.remove(&cursor) {
@@ -69,7 +69,7 @@ impl Scans {
         self.leaves_until = self.leaves_until.max(now + PAUSE_TICKS);
     }
 
-    /// A client was given so many keys and the next cursor, which is 0 at the end.
+    /// Records a reply with this many keys and the next cursor, which is 0 at the end.
     pub(in crate::core) fn answered(&mut self, cursor: u64, keys: u64, now: u64) {
         if cursor == 0 {
             let pause = PAUSE_TICKS + keys / KEYS_PER_TICK + PACE * self.pace;
@@ -97,13 +97,13 @@ impl Scans {
         ctx.outgoing.broadcast(others, &PeerMessage::Scans { ticks });
     }
 
-    /// Another core has scans under way, maybe for so many ticks more.
+    /// Records that scans at another core may go on for `ticks`.
     pub(in crate::core) fn on_peer_scans(&mut self, from: CoreAddr, now: u64, ticks: u32) {
         self.goes_on(now);
         self.others.insert(from, now + u64::from(ticks).min(COVERED_TICKS));
     }
 
-    /// The group stays covered as if its replica were still here.
+    /// Keeps a group covered after its replica is deleted.
     pub(in crate::core) fn replica_deleted(&mut self, group: &Group) {
         if let Some(led_at) = group.led_at() {
             self.led_before.insert(group.id, led_at);

@@ -1,4 +1,4 @@
-//! Values that are being read from the disk, and who waits for them.
+//! Pending disk reads of values, and their waiters.
 //!
 //! A value that several wait for is read once. Reads beyond a number that keeps the disk busy
 //! wait in line.
@@ -38,7 +38,7 @@ struct Reader {
     followed: u64,
 }
 
-/// What is being read for one core.
+/// The pending disk reads of one core.
 #[derive(Debug)]
 pub(in crate::core) struct PendingReads {
     next: u64,
@@ -72,7 +72,7 @@ impl PendingReads {
         !self.line.is_empty() && self.in_flight < IN_FLIGHT_MAX
     }
 
-    /// A value is to be read for `waiter`.
+    /// Requests a value for `waiter`.
     pub(in crate::core) fn want(&mut self, group: GroupId, wanted: Wanted, waiter: Waiter) {
         let location = wanted.located.location;
         if let Some(open) = self.by_location.get(&location).and_then(|id| self.open.get_mut(id)) {
@@ -97,7 +97,7 @@ impl PendingReads {
         }
     }
 
-    /// Takes what the turn of a group waits for.
+    /// Requests the values that a group's turn has asked for.
     pub(in crate::core) fn want_all(&mut self, group: GroupId, waits: &mut Vec<ValueWait>) {
         for wait in waits.drain(..) {
             match wait {
@@ -109,7 +109,7 @@ impl PendingReads {
         }
     }
 
-    /// A client's read lacks values.
+    /// Requests the values that a client's read lacks.
     pub(super) fn want_for(
         &mut self,
         group: GroupId,
@@ -131,7 +131,7 @@ impl PendingReads {
         self.open.values().any(|open| open.waiters.contains(&waiter))
     }
 
-    /// Hands out what may be read now.
+    /// Hands out queued reads, up to the limit of reads in flight.
     pub(in crate::core) fn issue(&mut self, effects: &mut Effects) {
         while self.in_flight < IN_FLIGHT_MAX {
             let Some(id) = self.line.pop_front() else { return };
@@ -143,7 +143,7 @@ impl PendingReads {
         }
     }
 
-    /// A read has ended.
+    /// Removes a read that has completed.
     pub(in crate::core) fn done(&mut self, id: u64) -> Option<Open> {
         let open = self.open.remove(&id)?;
         self.in_flight -= 1;
@@ -154,8 +154,7 @@ impl PendingReads {
         Some(open)
     }
 
-    /// One value of a client's read is there. Returns the read with its answer once nothing is
-    /// missing.
+    /// Puts a value into a client's read. Returns the read with its answer once nothing is missing.
     pub(super) fn arrived(
         &mut self,
         reader: u64,
@@ -171,7 +170,8 @@ impl PendingReads {
         self.readers.remove(&reader).map(|reader| (reader.task, reader.partial.into_reply()))
     }
 
-    /// A value of a client's read cannot be had. Returns the read, and the count that it came with.
+    /// Removes a client's read that cannot get one of its values. Returns it with its
+    /// [`Reader::followed`].
     pub(in crate::core) fn give_up(&mut self, reader: u64) -> Option<(Task, u64)> {
         self.readers.remove(&reader).map(|reader| (reader.task, reader.followed))
     }

@@ -1,4 +1,4 @@
-//! Values that were read from the log, and what has waited for them.
+//! Completion of disk reads: checks each value, and hands it to its waiters.
 
 use coracle_raft::{EntryKind, Payload, Record};
 
@@ -10,7 +10,7 @@ use crate::group::turn::Waiter;
 use crate::values::located::Wanted;
 
 impl Core {
-    /// A value has been read.
+    /// Handles the result of a disk read.
     pub(in crate::core) fn value_read(&mut self, id: u64, record: Result<Record, String>) {
         let ctx = &mut self.ctx;
         let Some(mut open) = ctx.reads.done(id) else { return };

@@ -1,5 +1,5 @@
-//! What waits for values of the log: clients' reads, blocked buckets, snapshots, segments that are
-//! to be emptied.
+//! Wakes or redirects the waiters for a value: client reads, blocked buckets, snapshots and garbage
+//! collection.
 
 use coracle_raft::GroupId;
 
@@ -11,7 +11,7 @@ use crate::store::Item;
 use crate::values::located::Wanted;
 use crate::{ReadMode, Slice, SlotId};
 
-/// The item that is meant, if the index still says so.
+/// The item of a wanted value, if the index still refers to that location.
 pub(in crate::core) fn item_at<'a>(
     ctx: &'a Context,
     group: GroupId,
@@ -21,7 +21,7 @@ pub(in crate::core) fn item_at<'a>(
     bucket.peek(&wanted.key).filter(|item| item.value.located() == Some(wanted.located))
 }
 
-/// A value that a client's read lacked is there.
+/// Hands a value to a client's read, and answers the read if it is complete.
 pub(in crate::core) fn value_for_reader(ctx: &mut Context, reader: u64, at: usize, value: Slice) {
     if let Some((task, reply)) = ctx.reads.arrived(reader, at, value) {
         ctx.tally.reads_served += 1;
@@ -40,7 +40,7 @@ fn not_overtaken(ctx: &mut Context, group: GroupId, reader: u64) -> Option<Task>
     None
 }
 
-/// The index means something else by now: what waits for the value looks again.
+/// Retries the waiters for a value that the index no longer refers to.
 pub(in crate::core) fn look_again(
     ctx: &mut Context,
     group: GroupId,
@@ -68,7 +68,7 @@ pub(in crate::core) fn look_again(
     }
 }
 
-/// The replica is about to be deleted: the client reads among `waiters` go to another one.
+/// Sends the client reads among `waiters` to another replica, because this one is being deleted.
 pub(in crate::core) fn read_elsewhere(ctx: &mut Context, group: GroupId, waiters: &[Waiter]) {
     for &waiter in waiters {
         if let Waiter::Task(reader, _) = waiter
@@ -79,7 +79,7 @@ pub(in crate::core) fn read_elsewhere(ctx: &mut Context, group: GroupId, waiters
     }
 }
 
-/// What waits for a value that cannot be had must find another way.
+/// Fails or redirects the waiters for a value that cannot be read.
 pub(in crate::core) fn give_up_value(
     ctx: &mut Context,
     group: GroupId,

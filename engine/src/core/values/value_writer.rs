@@ -1,5 +1,5 @@
-//! Values on their way to a new location in the log: those that were computed, and those that stand
-//! in old segments which are to be used again.
+//! Writes value records to the log: computed values, and those that garbage collection moves out of
+//! old segments.
 
 use coracle_raft::{GroupId, LogLocation};
 
@@ -12,17 +12,17 @@ use crate::{DiskSpace, SlotId};
 /// Bytes of values written by one turn.
 const BYTES_PER_TURN: usize = 1 << 20;
 
-/// A value record is in the log, and the index may refer to it.
+/// The result of moving a value within the log.
 pub(in crate::core) struct Relocated {
     pub(in crate::core) group: GroupId,
     pub(in crate::core) key: Box<[u8]>,
-    /// Where the value was before.
+    /// The previous location.
     pub(in crate::core) old: LogLocation,
-    /// Where it is; `None` if the key has another value by now.
+    /// The new location; `None` if the key has another value by now.
     pub(in crate::core) new: Option<LogLocation>,
 }
 
-/// Writes a value once more, if the index still refers to it at location `at`.
+/// Rewrites a value, if the index still refers to it at location `at`.
 pub(in crate::core) fn move_value(
     ctx: &mut Context,
     id: GroupId,
@@ -73,8 +73,8 @@ pub(in crate::core) fn write_out(ctx: &mut Context) {
     }
 }
 
-/// A value record is in the log: the index goes there, if it still means this value. Returns
-/// what has become of a value that was in the log before.
+/// Points the index at a value record that was appended, unless the key has another value by now.
+/// Returns the result for a value that was in the log before.
 pub(in crate::core) fn relocated(
     ctx: &mut Context,
     relocation: Relocation,

@@ -23,7 +23,7 @@ impl Sessions {
         out
     }
 
-    /// Reads what [`Self::encode`] makes; any bytes may be given.
+    /// Decodes untrusted bytes in the format of [`Self::encode`].
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let (mut table, bytes) = (Self::default(), &mut bytes);
         if !bytes.is_empty() {

@@ -1,4 +1,5 @@
-//! The sessions that have written to one bucket, with their saved replies (thesis §6.3).
+//! Deduplication of retries: the sessions that have written to one bucket, with their saved replies
+//! (thesis §6.3).
 //!
 //! Like keys, they are a function of the log. The one exception are old values in replies, which a
 //! replica with a damaged disk may lack: neither limits nor digests depend on those bytes.
@@ -28,7 +29,7 @@ const EXPIRY_STEPS: u64 = 16;
 struct Saved {
     number: u64,
     fingerprint: u32,
-    /// What it counts as: at least the length of the reply.
+    /// The bytes accounted to it: at least the length of the reply.
     bytes: u32,
     reply: SavedReply,
 }
@@ -73,8 +74,8 @@ impl Session {
     }
 }
 
-/// What the reply to a command counts as beside what it tells of values. Limits depend on it, so it
-/// is a part of the format of the log.
+/// The bytes accounted to a reply, beside the values in it. Limits depend on it, so it is a part of
+/// the format of the log.
 pub(crate) const REPLY_BYTES: usize = 128;
 
 /// A command of a session, before it is executed.
@@ -83,7 +84,7 @@ pub(crate) struct Attempt {
     pub(crate) tag: SessionTag,
     /// The same for all attempts at one command.
     pub(crate) fingerprint: u32,
-    /// How long its reply can be.
+    /// An upper bound on the length of its reply.
     pub(crate) reply_bytes: u32,
 }
 
@@ -219,12 +220,12 @@ impl Sessions {
         }
     }
 
-    /// Whether [`Self::expire`] may have something to do.
+    /// Whether [`Self::expire`] may have sessions to evict.
     pub(crate) fn are_due(&self, now: u64) -> bool {
         self.next_expiry.is_some_and(|at| at < now)
     }
 
-    /// Evicts all sessions whose time is over.
+    /// Evicts all expired sessions.
     pub(crate) fn expire(&mut self, now: u64) {
         if !self.are_due(now) {
             return;
@@ -257,7 +258,7 @@ impl Sessions {
         self.bytes
     }
 
-    /// 0 for a bucket that never had a session, as on nodes that know none.
+    /// The digest of the table; 0 if the bucket never had a session, as on nodes that know none.
     pub(crate) fn digest(&self) -> u64 {
         self.sessions.iter().map(Session::digest).fold(self.evicted, u64::wrapping_add)
     }

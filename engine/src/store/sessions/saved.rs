@@ -1,4 +1,4 @@
-//! Replies as sessions keep them. The bytes are described in `docs/checkpoint-format.md`.
+//! The encoding of saved replies. The bytes are described in `docs/checkpoint-format.md`.
 
 use coracle_raft::Payload;
 
@@ -11,7 +11,7 @@ const ERROR: u8 = 3;
 const BULK: u8 = 4;
 const ARRAY: u8 = 5;
 
-/// All that a command on keys can answer. Their positions stand in files.
+/// Every status that a command on keys can answer. Their positions are stored in files.
 const STATUSES: [&str; 3] = ["OK", "string", "none"];
 /// `MGET` in a transaction.
 const DEPTH_MAX: u8 = 2;
@@ -55,7 +55,7 @@ impl SavedReply {
         write(&self.to_reply(), out);
     }
 
-    /// Takes one reply off any bytes.
+    /// Decodes one reply from the front of untrusted bytes.
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         Some(Self::new(&read(bytes, DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))?))
     }
@@ -68,7 +68,7 @@ pub(crate) fn encode_reply(reply: &Reply) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode_reply`] makes; any bytes may be given.
+/// Decodes untrusted bytes in the format of [`encode_reply`].
 pub(crate) fn decode_reply(mut bytes: &[u8]) -> Option<Reply> {
     read(&mut bytes, DEPTH_MAX, &|value, _| Reply::Bulk(value.to_vec()))
 }

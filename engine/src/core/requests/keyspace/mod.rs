@@ -99,7 +99,7 @@ impl Gathering {
     }
 }
 
-/// What the core does next for a command on the whole keyspace.
+/// The core's next action for a command on the whole keyspace.
 pub(in crate::core) enum Step {
     /// More answers are awaited.
     Wait,
@@ -112,7 +112,7 @@ pub(in crate::core) enum Step {
     Done(Origin, TaskOutcome),
 }
 
-/// What comes after an answer.
+/// The next action after a group's answer.
 enum Next {
     /// More answers are awaited.
     Wait,
@@ -127,7 +127,7 @@ impl Keyspace {
         Self { next: 0, open: SortedMap::new(), random: seed, scans, waits }
     }
 
-    /// The client is gone: what it asked for is not gone on with.
+    /// Cancels the commands of a client that has disconnected.
     pub(in crate::core) fn forget(&mut self, is_gone: impl Fn(Origin) -> bool) {
         self.open.retain(|_, open| !is_gone(open.origin));
         self.waits.forget(is_gone);
@@ -234,7 +234,7 @@ impl Keyspace {
         }
     }
 
-    /// A group has answered.
+    /// Handles the answer of one group.
     pub(in crate::core) fn part_answered(
         &mut self,
         ctx: &Context,

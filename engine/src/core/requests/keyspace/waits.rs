@@ -120,7 +120,7 @@ impl Waits {
         step
     }
 
-    /// The leader of a shard has answered, or could not be asked.
+    /// Handles the answer of a shard's leader, or the failure to reach it.
     pub(super) fn answered(
         &mut self,
         ctx: &Context,
@@ -143,7 +143,7 @@ impl Waits {
         }
     }
 
-    /// Answers those whose time is over, and asks again for the others.
+    /// Answers the commands that have timed out, and polls again for the others.
     pub(in crate::core) fn tick(
         &mut self,
         ctx: &Context,
