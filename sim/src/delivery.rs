@@ -22,9 +22,9 @@ impl World {
         for (to, message) in sends {
             let target = self.host_at(to);
             if to.node == from.node {
-                let life = self.hosts[target].life;
+                let generation = self.hosts[target].generation;
                 let arrival = Arrival::Mail(from, message);
-                self.queue.push(self.now + 1, Event::Arrive { host: target, life, arrival });
+                self.queue.push(self.now + 1, Event::Arrive { host: target, generation, arrival });
             } else {
                 remote.entry(target).or_default().push(message);
             }
@@ -39,13 +39,13 @@ impl World {
         self.dial(host, target);
         if self.net.is_down(link) {
             // Forwarded commands were certainly not executed; the rest is repeated anyway.
-            let (to, life) = (self.hosts[target].addr, self.hosts[host].life);
+            let (to, generation) = (self.hosts[target].addr, self.hosts[host].generation);
             for message in messages {
                 if let PeerMessage::Forward(forward) | PeerMessage::ForwardIn { forward, .. } =
                     message
                 {
                     let arrival = Arrival::NotSent { to, id: forward.id };
-                    let event = Event::Arrive { host, life, arrival };
+                    let event = Event::Arrive { host, generation, arrival };
                     self.queue.push(self.now + self.plan.tick, event);
                 }
             }

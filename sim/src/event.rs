@@ -12,26 +12,26 @@ pub(crate) type Step = Result<(), Failure>;
 pub(crate) enum Event {
     Tick {
         host: usize,
-        life: u64,
+        generation: u64,
     },
     Turn {
         host: usize,
-        life: u64,
+        generation: u64,
     },
     /// An operation of the disk is done, unless the disk is stuck.
     DiskDone {
         host: usize,
-        life: u64,
+        generation: u64,
         arrival: Arrival,
     },
     /// Enough has gathered for a batch.
     Seal {
         host: usize,
-        life: u64,
+        generation: u64,
     },
     Arrive {
         host: usize,
-        life: u64,
+        generation: u64,
         arrival: Arrival,
     },
     /// For whatever process runs there by then.

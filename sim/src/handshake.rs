@@ -123,10 +123,10 @@ impl World {
 
     fn refuse(&mut self, sender: usize, host: usize, why: Refused) {
         self.trace.node(self.now, self.hosts[host].addr, "Refuse", why.to_string());
-        let (life, by) = (self.hosts[sender].life, self.node_of(host));
+        let (generation, by) = (self.hosts[sender].generation, self.node_of(host));
         let arrival = Arrival::PeerRefused { by, why };
         let soon = self.now + self.rng.between(50, 5 * MS);
-        self.queue.push(soon, Event::Arrive { host: sender, life, arrival });
+        self.queue.push(soon, Event::Arrive { host: sender, generation, arrival });
     }
 
     fn tell_start(&mut self, host: usize, node: NodeId, start: Start) {

@@ -79,7 +79,7 @@ pub(crate) struct Host {
     pub(crate) core: Option<Core>,
     pub(crate) storage: Option<Storage>,
     /// Counts processes; what an earlier one began is nobody's.
-    pub(crate) life: u64,
+    pub(crate) generation: u64,
     pub(crate) inbox: VecDeque<Arrival>,
     pub(crate) turn_planned: bool,
     /// A turn is planned for when the next batch may be made.
@@ -115,7 +115,7 @@ impl Host {
             acquaintances: Acquaintances::default(),
             core: None,
             storage: None,
-            life: 0,
+            generation: 0,
             inbox: VecDeque::new(),
             turn_planned: false,
             seal_planned: false,
@@ -192,7 +192,7 @@ impl Host {
         let mut parts = 0;
         for (step, command) in parsed.into_iter().enumerate() {
             self.next_token += 1;
-            let token = Token(self.life << 40 | self.next_token);
+            let token = Token(self.generation << 40 | self.next_token);
             // Each may wait for those before it. What asks many groups, one after the other, asks
             // each with a deadline of its own.
             parts += if command.spans_groups() { ANSWER_PARTS } else { parts_each };

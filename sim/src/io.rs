@@ -158,7 +158,7 @@ impl World {
             slowness = slowness.max(10 << self.rng.below(7));
         }
         let latency = self.rng.between(shortest, longest) * slowness;
-        let life = self.hosts[host].life;
-        self.queue.push(self.now + latency, Event::DiskDone { host, life, arrival });
+        let generation = self.hosts[host].generation;
+        self.queue.push(self.now + latency, Event::DiskDone { host, generation, arrival });
     }
 }

@@ -73,7 +73,7 @@ impl World {
             if let Some(storage) = state.storage.take() {
                 storage.crash(power, &mut self.rng);
             }
-            state.life += 1;
+            state.generation += 1;
             state.inbox.clear();
             state.held.clear();
             state.turn_planned = false;
@@ -287,9 +287,9 @@ impl World {
         let state = &mut self.hosts[host];
         (state.core, state.storage, state.seen) = (Some(core), Some(storage), seen);
         state.acquaintances.restart();
-        let life = state.life;
+        let generation = state.generation;
         let first = self.now + self.rng.below(self.plan.tick);
-        self.queue.push(first, Event::Tick { host, life });
+        self.queue.push(first, Event::Tick { host, generation });
         self.wake(host);
         Ok(Ok(()))
     }

@@ -74,10 +74,11 @@ impl World {
         let node = self.node_of(host);
         let is_full = self.faulty && self.spells.contains_key(&(Fault::FullDisk, node));
         let lags = self.plan.changes.as_ref().is_some_and(|changes| changes.laggard == Some(node));
-        let (life, arrival) = (self.hosts[host].life, Arrival::ConfigurationSaved(learned));
+        let (generation, arrival) =
+            (self.hosts[host].generation, Arrival::ConfigurationSaved(learned));
         if lags && self.faulty {
             let late = self.now + self.operators.rng.wait(600 * MS);
-            self.queue.push(late, Event::DiskDone { host, life, arrival });
+            self.queue.push(late, Event::DiskDone { host, generation, arrival });
         } else if !is_full || self.operators.rng.chance(0.5) {
             self.plan_disk(host, arrival);
         }
@@ -98,9 +99,10 @@ impl World {
         }
         let map = Arc::new(ClusterMap::of(saved));
         for host in self.hosts_of(node) {
-            let (life, arrival) = (self.hosts[host].life, Arrival::Layout(Arc::clone(&map)));
+            let (generation, arrival) =
+                (self.hosts[host].generation, Arrival::Layout(Arc::clone(&map)));
             let soon = self.now + self.operators.rng.wait(2 * MS);
-            self.queue.push(soon, Event::Arrive { host, life, arrival });
+            self.queue.push(soon, Event::Arrive { host, generation, arrival });
         }
     }
 

@@ -126,8 +126,8 @@ impl World {
         let (via, read_mode, protocol) = (state.via, state.read_mode, state.protocol);
         let commands =
             Commands { client, serial, via, read_mode, protocol, bytes, count, as_one, attempts };
-        let (life, arrival) = (self.hosts[host].life, Arrival::Commands(commands));
-        self.queue.push(self.now + way, Event::Arrive { host, life, arrival });
+        let (generation, arrival) = (self.hosts[host].generation, Arrival::Commands(commands));
+        self.queue.push(self.now + way, Event::Arrive { host, generation, arrival });
         let probing = self.clients[client].probing;
         let patience = if probing { PROBE_TIMEOUT } else { self.plan.load.timeout };
         self.queue.push(self.now + patience, Event::ClientTimeout { client, serial });
@@ -322,8 +322,9 @@ impl World {
         if by_client {
             let serial = self.clients[client].serial;
             let at = self.now + MS;
-            let (life, arrival) = (self.hosts[host].life, Arrival::ClientGone { client, serial });
-            self.queue.push(at, Event::Arrive { host, life, arrival });
+            let (generation, arrival) =
+                (self.hosts[host].generation, Arrival::ClientGone { client, serial });
+            self.queue.push(at, Event::Arrive { host, generation, arrival });
         }
         self.reconnect(client, None);
         self.client_later(client);

@@ -54,10 +54,11 @@ impl World {
     pub(crate) fn tell_version(&mut self, sender: usize, host: usize) {
         let known = self.nodes[self.node_of(sender)].version.max(PROTOCOL_FIXED);
         let version = self.nodes[self.node_of(host)].version.min(known);
-        let (life, soon) = (self.hosts[sender].life, self.now + self.rng.between(50, 5 * MS));
+        let (generation, soon) =
+            (self.hosts[sender].generation, self.now + self.rng.between(50, 5 * MS));
         let arrival =
             Arrival::PeerSpeaks(Input::PeerVersion { to: self.hosts[host].addr, version });
-        self.queue.push(soon, Event::Arrive { host: sender, life, arrival });
+        self.queue.push(soon, Event::Arrive { host: sender, generation, arrival });
     }
 
     /// No configuration has a higher feature level than one of its nodes.

@@ -170,16 +170,24 @@ impl World {
 
     fn happen(&mut self, event: Event) -> Step {
         match event {
-            Event::Turn { host, life } if life == self.hosts[host].life => self.turn(host)?,
-            Event::Tick { host, life } if life == self.hosts[host].life => self.tick(host),
-            Event::Arrive { host, life, arrival } if life == self.hosts[host].life => {
+            Event::Turn { host, generation } if generation == self.hosts[host].generation => {
+                self.turn(host)?
+            }
+            Event::Tick { host, generation } if generation == self.hosts[host].generation => {
+                self.tick(host)
+            }
+            Event::Arrive { host, generation, arrival }
+                if generation == self.hosts[host].generation =>
+            {
                 self.arrive(host, arrival);
             }
-            Event::Seal { host, life } if life == self.hosts[host].life => {
+            Event::Seal { host, generation } if generation == self.hosts[host].generation => {
                 self.hosts[host].seal_planned = false;
                 self.wake(host);
             }
-            Event::DiskDone { host, life, arrival } if life == self.hosts[host].life => {
+            Event::DiskDone { host, generation, arrival }
+                if generation == self.hosts[host].generation =>
+            {
                 match self.hosts[host].stuck {
                     true => self.hosts[host].held.push(arrival),
                     false => self.arrive(host, arrival),
@@ -262,14 +270,14 @@ impl World {
         let node = &self.nodes[self.node_of(host)];
         let executor = usize::from(self.hosts[host].addr.core.0) % node.busy.len();
         let at = self.now.max(node.busy[executor]).max(node.paused_until);
-        self.queue.push(at, Event::Turn { host, life: self.hosts[host].life });
+        self.queue.push(at, Event::Turn { host, generation: self.hosts[host].generation });
     }
 
     fn tick(&mut self, host: usize) {
         let node = &self.nodes[self.node_of(host)];
-        let life = self.hosts[host].life;
+        let generation = self.hosts[host].generation;
         let sleeps = node.paused_until > self.now;
-        self.queue.push(self.now + node.tick(self.plan.tick), Event::Tick { host, life });
+        self.queue.push(self.now + node.tick(self.plan.tick), Event::Tick { host, generation });
         // Ticks that were slept through are not made up for.
         if !sleeps {
             self.arrive(host, Arrival::Tick);
@@ -310,7 +318,7 @@ impl World {
         } else if let Some(at) = seal_at
             && !std::mem::replace(&mut self.hosts[host].seal_planned, true)
         {
-            self.queue.push(at, Event::Seal { host, life: self.hosts[host].life });
+            self.queue.push(at, Event::Seal { host, generation: self.hosts[host].generation });
         }
         Ok(())
     }

@@ -82,7 +82,7 @@ impl Disk {
         self.now.hard_state
     }
 
-    /// Term and vote that were durable at some time in this life.
+    /// Term and vote that were durable at some time in this generation.
     pub(crate) fn hard_state_ever(&self) -> HardState {
         let lost = self.lost.as_ref().map_or(HardState::default(), |lost| lost.hard_state);
         if lost.term > self.now.hard_state.term { lost } else { self.now.hard_state }

@@ -10,7 +10,7 @@ pub(crate) const RULE: Rule = Rule {
     source: "Raft paper fig. 2, persistent state, and §5.2",
 };
 
-/// `before` is what the replica had earlier in the same life.
+/// `before` is what the replica had earlier in the same generation.
 pub(crate) fn check_since(before: &Seen, now: &Seen) -> Result<(), Violation> {
     compare(HardState { term: before.term, vote: before.vote }, now, "had")
 }
@@ -54,7 +54,7 @@ mod tests {
         HardState { term: seen.term, vote: seen.vote }
     }
 
-    /// In one life and across a restart alike.
+    /// In one generation and across a restart alike.
     #[test]
     fn growing_terms_and_first_votes_are_legal() {
         let legal =

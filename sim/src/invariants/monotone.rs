@@ -19,7 +19,7 @@ pub(crate) fn check(now: &Seen) -> Result<(), Violation> {
     Err(now.broken(&RULE, text))
 }
 
-/// One replica against itself, earlier in the same life.
+/// One replica against itself, earlier in the same generation.
 pub(crate) fn check_since(before: &Seen, now: &Seen) -> Result<(), Violation> {
     let parts = [
         ("base", before.base.index, now.base.index),

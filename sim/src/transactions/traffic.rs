@@ -63,8 +63,9 @@ impl World {
     pub(crate) fn start_job(&mut self, host: usize, job: Job) {
         let mean = self.transaction_plan().script_time;
         let mean = if self.faulty && self.rng.chance(0.01) { 300 * MS } else { mean };
-        let (life, arrival) = (self.hosts[host].life, Arrival::Job(Box::new(job)));
-        self.queue.push(self.now + self.rng.wait(mean), Event::Arrive { host, life, arrival });
+        let (generation, arrival) = (self.hosts[host].generation, Arrival::Job(Box::new(job)));
+        self.queue
+            .push(self.now + self.rng.wait(mean), Event::Arrive { host, generation, arrival });
         self.counters.scripts_run += 1;
     }
 
