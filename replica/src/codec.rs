@@ -1,4 +1,5 @@
-//! The fields of files and messages: little-endian numbers, and bytes after their 32-bit length.
+//! Field encoding for files and messages: little-endian numbers, and bytes with a 32-bit length
+//! prefix.
 
 use coracle_raft::Payload;
 
@@ -43,7 +44,7 @@ pub(crate) fn payload_of(bytes: &[u8]) -> Payload {
     Payload::new(bytes, crc32c::crc32c(bytes))
 }
 
-/// The bytes that are left. Any bytes may be given.
+/// A decoder over the remaining bytes. It accepts arbitrary input.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {

@@ -1,30 +1,30 @@
-//! Why a call fails, and why a member does not run.
+//! Error types: of a call, of a membership change, and of a member that cannot start or run.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-/// Why a call has no result. Except after [`Error::Unknown`], it has had no effect and never will.
+/// Error of a call. Except after [`Error::Unknown`], the call has had no effect and never will.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The call may have taken effect, or may still. Repeat it only if that does no harm.
     #[error("the outcome is unknown; repeat the call only if it may take effect twice")]
     Unknown,
-    /// The time ran out. Try again, perhaps on another member.
+    /// The call timed out. Try again, perhaps on another member.
     #[error("no leader served the call in time; check that a majority runs, and try again")]
     Unavailable,
-    /// Calls in progress have reached [`Options::pending_bytes_max`](crate::Options).
+    /// Backpressure: calls in progress have reached [`Options::pending_bytes_max`](crate::Options).
     #[error("too many calls are in progress; try again when some have returned")]
     Busy,
     /// The command exceeds [`Options::command_bytes_max`](crate::Options::command_bytes_max).
     #[error("the command has {bytes} bytes, but the limit is {limit_bytes}; split it")]
     TooLarge {
-        /// Its length.
+        /// Length of the command.
         bytes: usize,
         /// The limit.
         limit_bytes: usize,
     },
-    /// A change of members or of the leader was refused.
+    /// A membership change or leadership transfer was refused.
     #[error(transparent)]
     Change(#[from] ChangeError),
     /// This member has stopped. [`Replica::wait`](crate::Replica::wait) says why.
@@ -32,7 +32,7 @@ pub enum Error {
     Stopped,
 }
 
-/// Why a change of members or of the leader was refused.
+/// Reason for refusing a membership change or leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChangeError {
@@ -54,12 +54,12 @@ pub enum ChangeError {
     /// This member does not answer the leader, or cannot lead yet.
     #[error("member {0} is not ready; check that it runs with this address, cluster and secret")]
     NotReady(u32),
-    /// Without this member, no majority would be running.
+    /// Without this member, no quorum would be running.
     #[error("no majority would run without member {0}; first remove those that are down")]
     NoMajority(u32),
 }
 
-/// Why a member does not start, or has stopped by itself.
+/// Fatal error: the reason why a member does not start, or has stopped by itself.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
@@ -68,7 +68,7 @@ pub enum Failure {
     Option {
         /// The field of [`Options`](crate::Options).
         name: &'static str,
-        /// Its value, and what is allowed.
+        /// The invalid value, and the allowed range.
         reason: String,
     },
     /// Another member is running in this directory.
@@ -79,10 +79,10 @@ pub enum Failure {
     Foreign {
         /// The directory, or a file in it.
         path: PathBuf,
-        /// Whose it is.
+        /// Description of the owner.
         owner: String,
     },
-    /// A file fails its checks, or is missing.
+    /// A file is corrupt or missing.
     #[error(
         "{path} is damaged: {reason}; if a majority runs without this member, start it on an \
          empty directory"
@@ -90,7 +90,7 @@ pub enum Failure {
     Damaged {
         /// The file, or the directory of the log.
         path: PathBuf,
-        /// What is wrong.
+        /// Description of the damage.
         reason: String,
     },
     /// Another version of this library has written the file.
@@ -98,9 +98,9 @@ pub enum Failure {
     Format {
         /// The file.
         path: PathBuf,
-        /// Its format.
+        /// Format version of the file.
         found: u32,
-        /// The format of this library.
+        /// Format version that this library reads.
         known: u32,
     },
     /// A snapshot, on disk or from the leader, is of another version of the state machine.
@@ -126,7 +126,7 @@ pub enum Failure {
     /// The operating system refused an operation. Remove the cause and start again.
     #[error("cannot {action}: {reason}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         action: String,
         /// The error.
         reason: String,

@@ -1,4 +1,4 @@
-//! The application's handle of a member.
+//! The public handle of a member: replicated commands, linearizable reads, membership changes.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock, mpsc};
@@ -23,7 +23,7 @@ pub struct Replica<S: StateMachine>(Arc<Shared<S>>);
 struct Shared<S: StateMachine> {
     options: Options,
     state: Arc<State<S>>,
-    /// Bounded by `budget`.
+    /// Queue to the event loop, bounded by `budget`.
     requests: mpsc::Sender<Request<S::Output>>,
     budget: Budget,
     waker: Waker,
@@ -64,7 +64,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(Self(Arc::new(Shared { options, state, requests, budget, waker, end, _thread: thread })))
     }
 
-    /// Has all members apply `command`, and returns this member's result of
+    /// Replicates `command` to all members, and returns this member's result of
     /// [`StateMachine::apply`]. If the leader changes meanwhile, the command is still applied once.
     ///
     /// # Errors
@@ -136,7 +136,7 @@ impl<S: StateMachine> Replica<S> {
         self.change(id, Goal::Removed)
     }
 
-    /// Makes a member the leader, and returns when it leads.
+    /// Transfers leadership to a member, and returns when it leads.
     ///
     /// # Errors
     /// See [`ChangeError`]. After [`Error::Unknown`] the call can be repeated.

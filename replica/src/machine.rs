@@ -1,11 +1,11 @@
-//! What an application implements.
+//! The state machine trait that an application implements.
 
 use std::io::{self, Read, Write};
 
 /// State that all members keep equal by applying the same commands in the same order.
 ///
-/// The methods do not run on the thread of consensus, so slow ones cause no election. They must not
-/// call the [`Replica`](crate::Replica). A panic stops the member, not the process.
+/// The methods do not run on the Raft thread, so slow ones cause no election. They must not call
+/// the [`Replica`](crate::Replica). A panic stops the member, not the process.
 pub trait StateMachine: Send + Sync + 'static {
     /// The result of a command. It never crosses the network.
     type Output: Send + 'static;
@@ -13,10 +13,12 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Stored with each snapshot. Increase it when the format of snapshots changes.
     const SNAPSHOT_VERSION: u32 = 1;
 
-    /// Executes a committed command. After a restart, those since the last snapshot come again.
+    /// Executes a committed command. After a restart, the commands since the last snapshot are
+    /// replayed.
     ///
-    /// The effect must depend on the state and the command only: put times and random numbers into
-    /// the command. Report a bad command in the output, because a panic would stop every member.
+    /// It must be deterministic, depending only on the state and the command: put times and random
+    /// numbers into the command. Report a bad command in the output, because a panic would stop
+    /// every member.
     fn apply(&mut self, command: &[u8]) -> Self::Output;
 
     /// Writes the whole state; `to` is buffered. No command is applied meanwhile.

@@ -13,7 +13,7 @@ use crate::error::Failure;
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 pub(crate) const MEMBERS_MAX: usize = 32;
 
-/// Ids of members, from 1, with the `host:port` at which the others reach each.
+/// Member ids, from 1, each with the `host:port` at which the other members reach it.
 pub type Members = BTreeMap<u32, String>;
 
 /// The options of one member. All but `cluster` and `id` may change from one start to the next.
@@ -22,23 +22,23 @@ pub type Members = BTreeMap<u32, String>;
 pub struct Options {
     /// The cluster's name, of 1 to 255 bytes. Peers and directories with another are refused.
     pub cluster: String,
-    /// This member, which must be in `members`.
+    /// This member's id, which must be in `members`.
     pub id: u32,
-    /// Where its log and snapshot are. Created if it is missing.
+    /// Data directory for the log and the snapshot. Created if it is missing.
     pub dir: PathBuf,
     /// This member and the others. If all of them start on empty directories with the same list,
-    /// they found a cluster. After that the list only provides addresses.
+    /// they bootstrap a cluster. After that the list only provides addresses.
     pub members: Members,
     /// Where to listen for other members. Default: this member's address in `members`.
     pub listen: Option<SocketAddr>,
-    /// Members prove to each other that they know it. Nothing is encrypted. Default: none.
+    /// Shared secret by which members authenticate each other. Nothing is encrypted. Default: none.
     pub secret: Option<Secret>,
     /// A follower campaigns after one to two times this much silence. Default: 1 s. Range: twice
     /// `heartbeat_period` to 10 min.
     pub election_timeout: Duration,
     /// Time between the leader's heartbeats. Default: 100 ms. Range: 10 ms to 1 min.
     pub heartbeat_period: Duration,
-    /// Entries in one request to a follower. Default: 1024. Range: 1 to 16,384.
+    /// Maximum number of entries in one append request. Default: 1024. Range: 1 to 16,384.
     pub request_entries_max: usize,
     /// A snapshot is taken when the log since the last one has this size, and at least the size of
     /// that snapshot. Default: 64 MiB. Range: 1 byte to 1 TiB.
@@ -46,11 +46,12 @@ pub struct Options {
     /// A snapshot is also taken this long after the last one, if the log has grown. Default: 1 h.
     /// Range: from 10 ms; [`Duration::MAX`] means never.
     pub snapshot_period: Duration,
-    /// Size of a file of the log. Default: 16 MiB. Range: multiples of 4 KiB, 64 KiB to 1 GiB.
+    /// Size of a log segment. Default: 16 MiB. Range: multiples of 4 KiB, 64 KiB to 1 GiB.
     pub segment_bytes: u64,
     /// Time limit of `replicate` and `read`. Default: 10 s. Range: 10 ms to 24 h.
     pub call_timeout: Duration,
-    /// Time limit of a change of members or of the leader. Default: 60 s. Range: 10 ms to 24 h.
+    /// Time limit of a membership change or leadership transfer. Default: 60 s. Range: 10 ms to 24
+    /// h.
     pub change_timeout: Duration,
     /// Limit of the memory for calls in progress, and likewise for entries that wait to be applied.
     /// One call alone may exceed it. Default: 64 MiB. Range: 4 KiB to 1 GiB.
@@ -96,7 +97,7 @@ impl Options {
         }
     }
 
-    /// The length of the longest command: half a segment, and at most 8 MiB.
+    /// Maximum length of a command: half a segment, and at most 8 MiB.
     pub fn command_bytes_max(&self) -> usize {
         (self.segment_bytes / 2).min(8 << 20) as usize
     }

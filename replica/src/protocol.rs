@@ -1,4 +1,4 @@
-//! The content of log entries, and what members say to each other beside Raft's messages.
+//! Encoding of log entries, and of the control messages that members exchange beside Raft's.
 
 use coracle_raft::{Entry, EntryKind, GroupId, Membership, NodeId, Payload, Term};
 
@@ -6,10 +6,10 @@ use crate::codec::{Reader, Writer, payload_of};
 use crate::error::ChangeError;
 use crate::options::Members;
 
-/// How a cluster began.
+/// The identity and the initial members of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Founding {
-    /// Keeps apart clusters that have the same name, but were founded separately.
+    /// Distinguishes clusters that have the same name, but were founded separately.
     pub(crate) group: GroupId,
     pub(crate) founders: Members,
 }
@@ -24,16 +24,17 @@ impl Founding {
     }
 }
 
-/// The membership before the first entry. Its number makes members with a lost disk ask the leader.
+/// The membership before the first entry. Its configuration number makes members with a lost disk
+/// ask the leader.
 pub(crate) fn first_membership(founders: &Members) -> Membership {
     let voters = founders.keys().copied().map(NodeId::new);
     Membership { configuration: 1, ..Membership::of_voters(voters) }
 }
 
-/// Names a call.
+/// Unique id of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CallId {
-    /// The random number that its member drew when it started.
+    /// The random id of the start of the member that was called.
     pub(crate) start: u64,
     pub(crate) number: u64,
 }
@@ -51,7 +52,7 @@ impl CallId {
 /// The content of an entry of the kind `Command`.
 pub(crate) enum Content<'a> {
     Command(CallId, &'a [u8]),
-    /// Precedes a membership with a new member.
+    /// Member addresses. This entry precedes a membership entry with a new member.
     Addresses(Members),
 }
 
@@ -77,7 +78,7 @@ impl<'a> Content<'a> {
     }
 }
 
-/// What is to become of a member.
+/// The goal of a membership change or leadership transfer, for one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
     Voter { address: String },
@@ -85,18 +86,18 @@ pub(crate) enum Goal {
     Leader,
 }
 
-/// What the leader did about a goal.
+/// The leader's progress towards a goal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Reached,
-    /// A part of the change is made.
+    /// One step of the change was taken.
     Working,
-    /// Nothing for now.
+    /// No step is possible now; ask again.
     Later,
     Refused(ChangeError),
 }
 
-/// A message outside of Raft.
+/// A control message outside of Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
     /// The sender's directory is empty: is the cluster new?

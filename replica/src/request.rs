@@ -1,4 +1,4 @@
-//! Calls on their way from a handle to its member, and the bound of their memory.
+//! Requests from a handle to the event loop, and admission control by memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::protocol::Goal;
 use crate::status::Status;
 
-/// What a call costs beside its command.
+/// Memory charged for a call in addition to its command.
 const CALL_BYTES: usize = 512;
 
 pub(crate) enum Request<T> {
@@ -23,7 +23,7 @@ pub(crate) enum Request<T> {
 
 pub(crate) type Answer<T> = flume::Receiver<Result<T, Error>>;
 
-/// The memory of the calls in progress.
+/// Memory budget of the calls in progress.
 pub(crate) struct Budget {
     used_bytes: Arc<AtomicUsize>,
     limit_bytes: usize,
@@ -48,7 +48,7 @@ impl Budget {
     }
 }
 
-/// Somebody who waits for a result.
+/// The reply channel, deadline and memory permit of a waiting call.
 pub(crate) struct Caller<T> {
     pub(crate) deadline: Instant,
     reply: flume::Sender<Result<T, Error>>,
@@ -57,9 +57,9 @@ pub(crate) struct Caller<T> {
 
 impl<T> Caller<T> {
     pub(crate) fn answer(self, result: Result<T, Error>) {
-        // The caller's next call must find the room.
+        // Released before the reply, so that the caller's next call finds the room.
         drop(self.permit);
-        // It may have dropped its future.
+        // The caller may have dropped its future.
         let _ = self.reply.send(result);
     }
 }

@@ -1,40 +1,40 @@
-//! What a member says about itself.
+//! The status that a member reports: role, term, log indexes and members.
 
 /// One member's view of the cluster. It may lag behind the leader's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Status {
-    /// This member.
+    /// This member's id.
     pub id: u32,
-    /// Its role.
+    /// This member's role.
     pub role: Role,
-    /// The leader, if it knows one.
+    /// The leader's id, if known.
     pub leader: Option<u32>,
-    /// Its Raft term.
+    /// The current Raft term.
     pub term: u64,
-    /// The last entry known to be committed.
+    /// Index of the last entry known to be committed.
     pub commit_index: u64,
-    /// The last entry that is applied here.
+    /// Index of the last entry applied on this member.
     pub applied_index: u64,
-    /// The last entry that its snapshot covers; 0 without one.
+    /// Index of the last entry that the snapshot covers; 0 without a snapshot.
     pub snapshot_index: u64,
-    /// Size of the log's files, including those made ahead.
+    /// Size of the log segments, including preallocated ones.
     pub log_bytes: u64,
     /// All members, by ascending id.
     pub members: Vec<MemberStatus>,
 }
 
-/// What a member is doing.
+/// The role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
-    /// It has no vote yet: it waits for the other founders, waits to be added, or catches up.
+    /// Has no vote yet: waits for the other founders, waits to be added, or catches up.
     Joining,
-    /// It follows a leader, or waits for one.
+    /// Follows a leader, or waits for one.
     Follower,
-    /// It asks for votes.
+    /// Campaigns in an election.
     Candidate,
-    /// It leads.
+    /// Leads the cluster.
     Leader,
 }
 
@@ -42,12 +42,12 @@ pub enum Role {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberStatus {
-    /// Its id.
+    /// The member's id.
     pub id: u32,
-    /// Its address, as last heard.
+    /// The member's last known address.
     pub address: String,
-    /// False while it is being added.
+    /// False while the member is a learner, during its addition.
     pub is_voter: bool,
-    /// Why this member cannot work with it, such as a failed connection or another secret.
+    /// Why the reporting member cannot work with it, such as a failed connection or another secret.
     pub problem: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! A thread for work that blocks.
+//! Worker threads for blocking work.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
@@ -47,7 +47,7 @@ impl<T: Send + 'static> Worker<T> {
     }
 }
 
-/// A thread that is waited for when this is dropped.
+/// A thread that is joined on drop.
 pub(crate) struct Joined(Option<JoinHandle<()>>);
 
 impl Joined {

@@ -1,4 +1,4 @@
-//! The work of the state machine's thread: applying entries, taking snapshots and receiving them.
+//! The apply thread: applies committed entries, takes snapshots, and installs the leader's.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -29,11 +29,11 @@ enum Done<T> {
     Received(SnapshotPiece, Receipt),
 }
 
-/// What became of a piece.
+/// Result of storing a snapshot piece.
 enum Receipt {
     Stored,
     Installed(Box<Snapshot>),
-    /// The transfer has to begin again, for this reason.
+    /// The transfer must restart, for this reason.
     Discarded(String),
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Applier<S: StateMachine> {
     state: Arc<State<S>>,
     worker: Worker<Done<S::Output>>,
     path: PathBuf,
-    /// Where the state will be when the worker is done.
+    /// The last entry handed to the worker: the applied position once it is done.
     delivered: LogPosition,
     batches: usize,
     /// Entries that are logged and not applied, with their sizes: Raft keeps them in memory.
@@ -100,7 +100,8 @@ impl<S: StateMachine> Applier<S> {
         })
     }
 
-    /// Whether more entries may come. With nothing to apply they must: a commit may need them.
+    /// Whether the apply backlog has room for more entries. With nothing to apply it always has: a
+    /// commit may need them.
     pub(super) fn has_room(&self, context: &Context) -> bool {
         self.backlog_bytes < context.options.pending_bytes_max
             || context.raft.commit() == context.raft.applied_index()
@@ -118,7 +119,7 @@ impl<S: StateMachine> Applier<S> {
         self.backlog_bytes += entry.size_bytes();
     }
 
-    /// Takes the worker's results, and gives it what is due.
+    /// Collects the worker's results, and gives it committed entries and a snapshot that is due.
     pub(super) fn advance(
         &mut self,
         commands: &mut Commands<S::Output>,
@@ -251,7 +252,8 @@ impl<S: StateMachine> Applier<S> {
     }
 }
 
-/// Stores a piece. The last one replaces the snapshot at `path`, once the state machine accepts it.
+/// Stores a snapshot piece. After the last one the new snapshot replaces that at `path`, once the
+/// state machine accepts it.
 fn receive<S: StateMachine>(
     piece: &SnapshotPiece,
     path: &Path,

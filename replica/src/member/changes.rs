@@ -1,4 +1,5 @@
-//! The caller's side of changes: it asks the leader for one step after the other.
+//! The caller's side of membership changes and leadership transfers: it asks the leader for one
+//! step at a time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use crate::error::{ChangeError, Error};
 use crate::protocol::{CallId, Goal, Note, Step};
 use crate::request::Caller;
 
-/// A request that is repeated while its answer is only late makes a refusal uncertain.
+/// Time before a request is repeated. If its answer was only late, a refusal becomes uncertain.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
 
 struct Change {
@@ -22,7 +23,7 @@ struct Change {
     asked: Option<(NodeId, Instant)>,
     /// Requests for a step that were carried out, or have had no answer.
     possible_steps: u32,
-    /// Since when the leader says that a member is down, which may pass.
+    /// Since when the leader reports a member as down, which may be temporary.
     blocked_since: Option<Instant>,
 }
 

@@ -1,8 +1,9 @@
-//! Commands from their call to their result.
+//! Proposals: forwarding commands to the leader, retrying them, and returning their results.
 //!
-//! An entry names its call, so the member that was called finds the result when it applies the
-//! entry. A command is offered to a leader for one term only. Terms ascend in the log: once an
-//! entry of a later term is applied, a command that has not come never will, and is offered again.
+//! An entry contains its call id, so the member that was called finds the result when it applies
+//! the entry. A command is offered to a leader for one term only. Terms ascend in the log: once an
+//! entry of a later term is applied, a command that has not been applied never will be, and is
+//! offered again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +59,7 @@ impl<T> Commands<T> {
         self.unsent.insert(id.number);
     }
 
-    /// Gives the leader the commands that it has room for.
+    /// Proposes or forwards unsent commands, as far as the leader has room.
     pub(super) fn offer(&mut self, context: &mut Context) {
         let term = context.raft.term();
         let Some(leader) = context.raft.leader() else { return };
@@ -108,7 +109,7 @@ impl<T> Commands<T> {
         }
     }
 
-    /// Whether a follower should hear the commit index now, rather than with the next heartbeat.
+    /// Whether a follower needs the commit index now, rather than with the next heartbeat.
     pub(super) fn take_commit_news(&mut self, context: &Context) -> bool {
         let (raft, mut has_news) = (&context.raft, false);
         self.followers.retain(|&id, waiting| {
@@ -120,7 +121,8 @@ impl<T> Commands<T> {
         has_news
     }
 
-    /// Entries up to one of `term` were applied, with these results for calls of this member.
+    /// Answers this member's applied calls. `term` is that of the last applied entry; commands
+    /// offered in earlier terms are lost, and are offered again.
     pub(super) fn applied(&mut self, outputs: Vec<(u64, T)>, term: Term) {
         for (number, output) in outputs {
             if let Some(call) = self.calls.remove(&number) {
@@ -138,7 +140,8 @@ impl<T> Commands<T> {
         }
     }
 
-    /// A snapshot that ends in `term` was installed. It does not say which commands it includes.
+    /// Fails the calls that an installed snapshot ending in `term` may include: their outcome is
+    /// unknown.
     pub(super) fn skipped(&mut self, term: Term) {
         let covered =
             self.calls.extract_if(.., |_, call| call.offered_in.is_some_and(|it| it <= term));

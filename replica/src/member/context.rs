@@ -1,4 +1,4 @@
-//! What all parts of a member work with.
+//! State shared by all parts of a member: options, Raft, the network and the time.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ pub(super) struct Context {
     pub(super) founding: Option<Founding>,
     pub(super) network: Network,
     pub(super) now: Instant,
-    /// A random number for this start.
+    /// A random id of this start of the member.
     pub(super) start: u64,
     last_number: u64,
 }

@@ -1,4 +1,5 @@
-//! A start on an empty directory: is the cluster new, or may this member have forgotten something?
+//! Bootstrap on an empty directory: decides whether the cluster is new or this member may have lost
+//! its disk.
 //!
 //! Nobody votes or acknowledges an entry before some candidate has entered a term. So if every
 //! other founder was in term 0 at some time after this start, this member has promised nothing.
@@ -100,7 +101,8 @@ impl FirstStart {
         }
     }
 
-    /// A batch is durable. The member file follows the first one, so that it shows a lost log.
+    /// Completes the bootstrap once the first batch is durable. The member file is written after
+    /// that batch, so a member file without a log proves that the log was lost.
     pub(super) fn persisted(
         &mut self,
         context: &mut Context,

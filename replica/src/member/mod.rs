@@ -1,5 +1,5 @@
-//! The event loop of a member: completions, messages and calls in, one turn of Raft, operations
-//! out. The application's code runs here only at the start.
+//! The event loop of a member: completions, messages and calls in, one turn of Raft, I/O operations
+//! out. The application's code runs on this thread only during startup.
 
 mod applier;
 mod changes;
@@ -144,7 +144,7 @@ impl<S: StateMachine> Member<S> {
             return false;
         }
         let Context { raft, network, .. } = &self.context;
-        // A new leader has yet to hear which followers are fit.
+        // A new leader has yet to hear which followers are able to vote.
         let has_followers = raft.progress().any(|(id, _)| network.is_connected(id));
         // The next leader may need this member's vote.
         !has_followers && (!self.has_handed_over || raft.leader().is_some())
@@ -278,7 +278,7 @@ impl<S: StateMachine> Member<S> {
     }
 
     fn tick(&mut self) -> Result<(), Failure> {
-        // Ticks that a stall has swallowed are not made up for: they would start an election.
+        // Ticks missed during a stall are skipped: catching up would start an election.
         self.tick_at = (self.tick_at + TICK).max(self.context.now + TICK / 2);
         if self.context.now >= self.heartbeat_at {
             self.heartbeat();
@@ -311,7 +311,7 @@ impl<S: StateMachine> Member<S> {
         Ok(())
     }
 
-    /// What is repeated once per heartbeat period.
+    /// Periodic work, once per heartbeat period.
     fn heartbeat(&mut self) {
         let context = &mut self.context;
         self.heartbeat_at = context.now + context.options.heartbeat_period;
@@ -363,7 +363,8 @@ impl<S: StateMachine> Member<S> {
         Ok(())
     }
 
-    /// Gives the log its part of what Raft wants done, if it is ready. Returns the rest.
+    /// Drains Raft's `Ready` and appends its records to the log, if that can take a batch. Returns
+    /// the rest.
     fn drain(&mut self) -> Result<Ready, Failure> {
         let (raft, mut ready) = (&mut self.context.raft, Ready::default());
         let batch = self.log.begin_batch();

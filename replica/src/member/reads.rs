@@ -1,5 +1,5 @@
-//! Reads that wait for their read index (thesis §6.4). Reads and requests for an index take their
-//! numbers from one counter: an index serves all reads with lower numbers.
+//! Linearizable reads with ReadIndex (thesis §6.4). Reads and read index requests take their
+//! numbers from one counter: a read index serves all reads with lower numbers.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use crate::request::Caller;
 pub(super) struct Reads {
     unconfirmed: VecDeque<(u64, Caller<()>)>,
     confirmed: VecDeque<(LogIndex, Caller<()>)>,
-    /// The newest request for an index; 0 if another one is needed.
+    /// Number of the newest read index request; 0 if another one is needed.
     asked: u64,
     was_refused: bool,
 }
@@ -23,7 +23,8 @@ impl Reads {
         self.unconfirmed.push_back((context.next_call().number, caller));
     }
 
-    /// Asks for an index if reads need one, or if `wants_round`: the leader sends heartbeats then.
+    /// Requests a read index if reads need one, or if `wants_round`: the request makes the leader
+    /// send heartbeats.
     pub(super) fn ask(&mut self, wants_round: bool, context: &mut Context) {
         let is_needed = self.unconfirmed.back().is_some_and(|(number, _)| *number > self.asked);
         let is_reachable = |id| id == context.raft.node() || context.network.is_connected(id);

@@ -1,4 +1,5 @@
-//! The leader's side of changes. It derives each step from the membership, so any leader can go on.
+//! The leader's side of membership changes and leadership transfers. Each step is derived from the
+//! current membership, so a new leader can continue a change.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -45,7 +46,8 @@ impl Steps {
         step.unwrap_or_else(Step::Refused)
     }
 
-    /// If this member leads, hands over to the fittest voter. Returns whether there is one.
+    /// On a leader, transfers leadership to the most up-to-date eligible voter. Returns whether
+    /// there is one.
     pub(super) fn hand_over(&self, context: &mut Context) -> bool {
         let able = context.raft.progress().filter(|it| self.may_lead(it.0, context));
         let Some((to, _)) = able.max_by_key(|it| it.1.matched) else { return false };
@@ -106,8 +108,8 @@ impl Steps {
         }
     }
 
-    /// A transfer stops all commands until its target has the whole log, so the target must be
-    /// taking entries.
+    /// Whether `id` may be the target of a leadership transfer. A transfer blocks all commands
+    /// until its target has the whole log, so the target must be accepting entries.
     fn may_lead(&self, id: NodeId, context: &Context) -> bool {
         let raft = &context.raft;
         raft.membership().voters.contains(&id)

@@ -1,4 +1,5 @@
-//! The leader sends its snapshot file, one piece at a time, and keeps the log that must follow it.
+//! Snapshot transfer and log compaction. The leader sends its snapshot file one piece at a time,
+//! and keeps the log entries that follow it.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
@@ -20,7 +21,7 @@ use crate::worker::Worker;
 const PIECE_BYTES: u64 = 512 << 10;
 
 struct Transfer {
-    /// Stays readable when a newer snapshot takes its name.
+    /// The open file, which stays readable when a newer snapshot replaces it.
     snapshot: Option<Arc<Snapshot>>,
     piece: u64,
     /// When to send the piece, or to repeat it; `None` while it is being read.
@@ -49,7 +50,7 @@ impl Transfers {
         }
     }
 
-    /// Sends what is due. Returns whether a new snapshot is needed.
+    /// Sends the pieces that are due. Returns whether a new snapshot is needed.
     pub(super) fn advance(
         &mut self,
         newest: Newest,
@@ -60,7 +61,7 @@ impl Transfers {
             needs_snapshot |= !self.send(to, piece, context);
         }
         let Context { raft, network, now, .. } = &*context;
-        // A transfer outlasts Raft's patience with it, so that a slow one does not begin again.
+        // A transfer outlasts Raft's timeout for it, so that a slow one does not restart.
         self.open.retain(|&to, transfer| {
             let index = transfer.index().unwrap_or(newest.index);
             let is_lacked = raft.progress().any(|(id, it)| id == to && it.matched < index);
@@ -92,8 +93,8 @@ impl Transfers {
         Ok(needs_snapshot)
     }
 
-    /// Forgets the log that the snapshot covers. What followers lack is kept, within a bound: else
-    /// a slow one would need the next snapshot as soon as it has one.
+    /// Compacts the log up to the snapshot. Entries that followers lack are kept, within a bound:
+    /// otherwise a slow follower would need the next snapshot as soon as it has installed one.
     pub(super) fn compact(&self, newest: Newest, log_bytes: u64, context: &mut Context) {
         let Context { raft, options, .. } = context;
         let kept_bytes_max =
@@ -107,7 +108,7 @@ impl Transfers {
         raft.compact(index);
     }
 
-    /// Returns whether the piece could be read.
+    /// Sends a piece that the worker has read. Returns whether the read succeeded.
     fn send(&mut self, to: NodeId, piece: Piece, context: &mut Context) -> bool {
         let transfer = self.open.get_mut(&to).expect("it is kept while a piece is read");
         transfer.due = Some(context.now + 2 * context.options.election_timeout);

@@ -1,6 +1,6 @@
-//! How two members prove who they are.
+//! Mutual authentication of two members: challenge and response, with an HMAC of the secret.
 //!
-//! Both send a challenge. The one who dialled answers with its introduction, and gets the other's
+//! Both send a challenge. The dialling member answers with its introduction, and gets the other's
 //! or a refusal. An introduction is signed together with the challenge and the sender's side.
 
 use coracle_net::frame::Challenge;
@@ -27,7 +27,7 @@ pub(super) fn introduce(
     fields.raw(&signature).payload()
 }
 
-/// Returns the sender's id and address, or why it is refused.
+/// Verifies an introduction. Returns the sender's id and address, or the reason for refusing it.
 pub(super) fn check(
     options: &Options,
     introduction: &[u8],

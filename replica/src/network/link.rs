@@ -1,4 +1,4 @@
-//! One connection, without its socket. Only the member that dialled sends messages on it.
+//! The state of one connection, without I/O. Only the member that dialled sends messages on it.
 
 use std::time::{Duration, Instant};
 
@@ -11,9 +11,9 @@ use super::handshake;
 use crate::options::Options;
 use crate::protocol::random;
 
-/// Both ends send a sign of life this often, since TCP takes minutes to notice a dead host.
+/// Keepalive period of both ends. TCP alone takes minutes to notice a dead host.
 const PING_PERIOD: Duration = Duration::from_secs(1);
-/// The longest silence, and the longest handshake.
+/// Idle timeout, and time limit of the handshake.
 const PATIENCE: Duration = Duration::from_secs(5);
 const HANDSHAKE_BYTES_MAX: usize = 4096;
 const QUEUED_BYTES_MAX: usize = 48 << 20;
@@ -24,7 +24,7 @@ enum Stage {
     AwaitsChallenge,
     AwaitsIntroduction(Challenge),
     Open,
-    /// Kept until the other end has read why.
+    /// The link stays open until the other end has read the reason.
     Refused,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// A link to `dialled`, or one that was accepted.
+    /// An outbound link to `dialled`, or an inbound one for `None`.
     pub(super) fn new(dialled: Option<NodeId>) -> Self {
         Self {
             peer: dialled,
@@ -86,7 +86,7 @@ impl Link {
         self.queue.take_parts().map(chunk).collect()
     }
 
-    /// Returns why the link must be closed, if it must.
+    /// Sends a keepalive if one is due. Returns the reason if the link must be closed.
     pub(super) fn tick(&mut self, now: Instant) -> Option<&'static str> {
         if self.is_open() && now - self.pinged >= PING_PERIOD {
             self.pinged = now;
@@ -132,7 +132,7 @@ impl Link {
         Ok(received)
     }
 
-    /// Does nothing while it is not known who has dialled.
+    /// Sends this member's introduction. Does nothing while the peer of an inbound link is unknown.
     fn introduce(&mut self, theirs: &Challenge, options: &Options) {
         if let Some(to) = self.peer {
             let introduction = handshake::introduce(options, to, theirs, self.is_outbound);

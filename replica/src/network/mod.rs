@@ -1,7 +1,7 @@
 //! Connections to other members, and their addresses.
 //!
-//! A message arrives at most once and in order, or is lost. A member's own word on its address
-//! counts most, so that it can move by restarting.
+//! A message arrives at most once and in order, or is lost. The address that a member announces
+//! itself takes precedence, so that it can move by restarting.
 
 mod handshake;
 mod link;
@@ -21,10 +21,10 @@ use crate::options::{MEMBERS_MAX, Members, Options};
 use crate::worker::Worker;
 
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
-/// How long the address of somebody who is no member is kept and dialled after its last use.
+/// How long the address of a non-member is kept and dialled after its last use.
 const KEPT_FOR: Duration = Duration::from_secs(10);
 const LINKS_MAX: usize = 8 * MEMBERS_MAX;
-/// Commands and snapshots wait while this much is queued for a member.
+/// Backpressure: commands and snapshots wait while this much is queued for a member.
 const BULK_BYTES_MAX: usize = 4 << 20;
 
 struct Peer {
@@ -32,7 +32,7 @@ struct Peer {
     outbound: Option<Key>,
     inbound: Option<Key>,
     is_resolving: bool,
-    /// Chooses among the addresses of a name.
+    /// Number of connection attempts; selects among the addresses of a host name.
     attempts: usize,
     dial_at: Instant,
     used: Instant,
@@ -67,7 +67,7 @@ impl Network {
         })
     }
 
-    /// Takes addresses, except for members that are connected and so known better.
+    /// Updates addresses, except those of connected members, which are known first-hand.
     pub(crate) fn learn(&mut self, addresses: &Members) {
         for (&id, address) in addresses {
             let node = NodeId::new(id);
@@ -111,7 +111,7 @@ impl Network {
         }
     }
 
-    /// Takes an event of a socket. Returns the messages that it completes.
+    /// Handles a socket event. Returns the messages that it completes.
     pub(crate) fn handle(&mut self, event: Event, ring: &mut Ring) -> Vec<(NodeId, PeerMessage)> {
         match event {
             Event::Accepted { fd, .. } if self.links.len() < LINKS_MAX => {

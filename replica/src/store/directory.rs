@@ -1,4 +1,4 @@
-//! A member's directory: its lock, the names in it, and the file that says whose it is.
+//! A member's data directory: its lock, its file names, and the file that identifies its owner.
 
 use std::fs::{self, File, TryLockError};
 use std::path::PathBuf;
@@ -46,7 +46,7 @@ impl Directory {
         self.path(name).try_exists().map_err(|error| Failure::file(&self.path(name), error))
     }
 
-    /// Checks whose directory it is. `None`: it has not been part of a cluster.
+    /// Verifies the directory's owner. `None` if it has never been part of a cluster.
     pub(crate) fn founding(&self, options: &Options) -> Result<Option<Founding>, Failure> {
         if !self.has(MEMBER)? {
             return self.check_unused().map(|()| None);
@@ -72,7 +72,7 @@ impl Directory {
         written.map(drop).map_err(|error| Failure::file(&path, error))
     }
 
-    /// Removes what a crash has left. What stays is overwritten later.
+    /// Removes temporary files left by a crash. Any that remain are overwritten later.
     pub(crate) fn remove_drafts(&self) {
         for name in DRAFTS {
             let _ = fs::remove_file(self.path(name));
@@ -95,7 +95,8 @@ impl Directory {
 }
 
 impl Drop for Directory {
-    /// Closing is not enough while a child process that is just starting shares the descriptor.
+    /// Unlocks explicitly: closing is not enough while a starting child process shares the
+    /// descriptor.
     fn drop(&mut self) {
         let _ = self.lock.unlock();
     }

@@ -1,4 +1,4 @@
-//! Files that are written whole: magic, format, header, body, and a checksum of all that.
+//! Checksummed files that are replaced atomically: magic, format, header, body, and a CRC-32C.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
@@ -17,7 +17,7 @@ const FIXED_BYTES: u64 = 16;
 const CHECKSUM_BYTES: u64 = 4;
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// A file that has passed its checks.
+/// An open file whose magic, checksum and format are verified.
 pub(crate) struct Checked {
     pub(crate) file: File,
     pub(crate) bytes: u64,
@@ -96,7 +96,7 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     sync_parent(to)
 }
 
-/// Makes the name of a file with an absolute path durable.
+/// Makes a file's directory entry durable with an fsync of its parent. `path` must be absolute.
 pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }

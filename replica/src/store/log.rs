@@ -1,4 +1,4 @@
-//! The log driver on a ring and real files.
+//! The write-ahead log: runs the log driver on io_uring and real files.
 
 use std::fs::File;
 use std::io;
@@ -48,9 +48,9 @@ impl Log {
         self.driver.wal()
     }
 
-    /// The time until a batch may be made; `None` while the disk is busy.
+    /// Time until the next batch may be sealed; `None` while the disk is busy.
     pub(crate) fn next_batch_in(&self, raft: &Raft) -> Option<Duration> {
-        // With much under way the disk is to be kept busy, as for a large batch.
+        // With many uncommitted bytes the disk is to be kept busy, as for a large batch.
         self.driver
             .may_seal_at(raft.uncommitted_bytes())
             .map(|at| at.saturating_sub(self.opened.elapsed()))
@@ -65,7 +65,7 @@ impl Log {
         self.driver.append(self.batch, &Record::HardState { group: GROUP, hard_state });
     }
 
-    /// Forgets the entries up to `base`, and all others if the log has another term there.
+    /// Discards the entries up to `base`, and all others if the log has another term there.
     pub(crate) fn purge(&mut self, base: LogPosition) {
         if std::mem::replace(&mut self.purged, base) != base {
             self.driver.append(self.batch, &Record::Purge { group: GROUP, base });
@@ -83,8 +83,8 @@ impl Log {
         Ok(())
     }
 
-    /// What the log has grown by since the last call, beside new entries. A batch takes whole
-    /// blocks, so with small commands this is most of it.
+    /// Growth of the log since the last call, excluding new entries. A batch is padded to whole
+    /// blocks, so with small commands this is most of the growth.
     pub(crate) const fn take_overhead(&mut self) -> u64 {
         let bytes = self.written_bytes.saturating_sub(self.counted_bytes);
         self.counted_bytes += bytes;
@@ -135,7 +135,7 @@ impl Log {
         self.driver.settle()
     }
 
-    /// Starts all operations that the driver wants.
+    /// Submits the driver's pending reads, writes and segment jobs.
     pub(crate) fn submit(&mut self, ring: &mut Ring) -> Result<(), Failure> {
         while let Some(read) = self.driver.next_read() {
             let file = self.share(read.segment, ring);

@@ -1,4 +1,4 @@
-//! What a member keeps: its directory, log, snapshot and state. Nothing here knows the network.
+//! A member's storage: directory, log, snapshot and state. Nothing here knows the network.
 
 pub(crate) mod directory;
 pub(crate) mod file;

@@ -1,4 +1,5 @@
-//! From a directory to what Raft starts with. Nothing is written until all checks have passed.
+//! Crash recovery: rebuilds Raft's state from a directory. Nothing is written until all checks have
+//! passed.
 
 use std::path::Path;
 
@@ -18,7 +19,7 @@ use crate::machine::StateMachine;
 use crate::options::{Members, Options};
 use crate::protocol::{Content, Founding, first_membership};
 
-/// What a directory holds.
+/// The state recovered from a directory.
 pub(crate) struct Found {
     pub(crate) founding: Option<Founding>,
     pub(crate) recovered: Recovered,
@@ -119,7 +120,7 @@ fn explain(log: &Path, error: RecoverError) -> Failure {
     }
 }
 
-/// Wants no record, which saves reading them again.
+/// A visitor that skips all records, which saves reading them again.
 struct Skip;
 
 impl Visitor for Skip {
@@ -132,7 +133,7 @@ impl Visitor for Skip {
     fn lost(&mut self, _: coracle_raft::LogLocation, _: coracle_raft::GroupId, _: LogPosition) {}
 }
 
-/// The log without its commands, which are read when they are applied.
+/// Log metadata collected during replay. Commands are read later, when they are applied.
 #[derive(Default)]
 struct Replay {
     hard_state: Option<HardState>,
@@ -179,8 +180,9 @@ impl Replay {
         (index <= self.last).then_some(LogPosition { term: run.term, index })
     }
 
-    /// The log after a snapshot. A crash may have come between installing the snapshot and purging
-    /// a log that disagrees with it: then no entry counts (Raft paper §7).
+    /// Raft's state for the log after the snapshot at `base`. A crash may have come between
+    /// installing the snapshot and purging a log that conflicts with it: then all entries are
+    /// discarded (Raft paper §7).
     fn after(mut self, base: LogPosition, membership: Membership) -> Recovered {
         if self.position(base.index) != Some(base) {
             self.truncate(LogIndex::ZERO);

@@ -1,4 +1,4 @@
-//! The snapshot file. Members send it to each other as it is.
+//! The snapshot file format. Members send the file to each other unchanged.
 
 use std::io;
 use std::path::Path;
@@ -13,19 +13,19 @@ use crate::options::Members;
 
 const MAGIC: [u8; 8] = *b"CORASNAP";
 
-/// What a snapshot holds beside the state.
+/// Snapshot metadata.
 #[derive(Clone, Debug)]
 pub(crate) struct Header {
     pub(crate) group: GroupId,
     pub(crate) version: u32,
     /// The last entry that it covers.
     pub(crate) last: LogPosition,
-    /// As of that entry.
+    /// The membership as of that entry.
     pub(crate) membership: Membership,
     pub(crate) addresses: Members,
 }
 
-/// An open snapshot that has passed its checks.
+/// An open snapshot whose checksum and header are verified.
 pub(crate) struct Snapshot {
     pub(crate) header: Header,
     pub(crate) content: Checked,

@@ -1,4 +1,4 @@
-//! The application's state: one thread changes it, and callers read it.
+//! The application's state machine behind a lock: the apply thread writes it, and callers read it.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +18,7 @@ pub(crate) struct State<S>(RwLock<Applied<S>>);
 struct Applied<S> {
     machine: S,
     index: LogIndex,
-    /// False after a snapshot was read in part.
+    /// False after a snapshot was only partly restored.
     is_whole: bool,
 }
 
@@ -27,13 +27,13 @@ impl<S: StateMachine> State<S> {
         Self(RwLock::new(Applied { machine, index: LogIndex::ZERO, is_whole: true }))
     }
 
-    /// `None` if a panic or an error has left the state half changed.
+    /// Reads the state; `None` if a panic or an error has left it half changed.
     pub(crate) fn look<R>(&self, look: impl FnOnce(&S) -> R) -> Option<R> {
         let state = self.0.read().ok()?;
         state.is_whole.then(|| look(&state.machine))
     }
 
-    /// Returns the results of the calls of this `start`, with their numbers.
+    /// Applies entries. Returns the results of the calls of this `start`, with their numbers.
     pub(crate) fn apply(&self, entries: &[Entry], start: u64) -> Vec<(u64, S::Output)> {
         let mut state = self.0.write().expect(UNPOISONED);
         let mut outputs = Vec::new();
@@ -57,7 +57,7 @@ impl<S: StateMachine> State<S> {
         Snapshot::write(path, header, &state.machine)
     }
 
-    /// Reads the snapshot if it is ahead of the state. Returns whether it was.
+    /// Restores the snapshot if it is ahead of the state. Returns whether it was.
     pub(crate) fn restore(&self, snapshot: &Snapshot) -> Result<bool, Failure> {
         let mut state = self.0.write().expect(UNPOISONED);
         if snapshot.header.last.index <= state.index {
