@@ -1,4 +1,4 @@
-//! The handle: deadlines, the limit on calls, and the work in the background.
+//! The client handle: deadlines, the limit on concurrent calls, and background tasks.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use crate::request::Request;
 use crate::retry::{Call, Shared, Stats};
 use crate::router::Router;
 
-/// Time between two questions for the layout. An idle client asks too, to learn of new nodes
-/// before the old ones are gone.
+/// Time between two topology refreshes. An idle client refreshes too, to learn of new nodes before
+/// the old ones are gone.
 const DISCOVERY_PAUSE_MIN: Duration = Duration::from_millis(100);
 const DISCOVERY_PAUSE_MAX: Duration = Duration::from_secs(2);
 
@@ -28,9 +28,9 @@ pub struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(crate) timeout: Duration,
     calls: Arc<Semaphore>,
-    /// Apart from `calls`, because whoever holds a watch makes calls to finish it.
+    /// Separate from `calls`, because the holder of a watch makes calls to finish it.
     pub(crate) watches: Arc<Semaphore>,
-    /// Ends with the last clone.
+    /// Background tasks, which are aborted when the last clone is dropped.
     _background: Arc<JoinSet<()>>,
 }
 
@@ -114,7 +114,7 @@ impl Client {
     }
 }
 
-/// Without the addresses, which may hold a password.
+/// Omits the addresses, which may contain a password.
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client").field("timeout", &self.timeout).finish_non_exhaustive()
@@ -130,7 +130,8 @@ pub(crate) fn convert<T: FromRedisValue>(reply: Value) -> Result<T, Error> {
     T::from_redis_value_ref(&reply).map_err(|why| Error::Conversion { why: why.to_string(), reply })
 }
 
-/// Calls use the old session until there is a new one, so they do not need the controller.
+/// Renews the session periodically. Calls use the old session until there is a new one, so they do
+/// not depend on the controller.
 async fn renew_sessions(shared: Arc<Shared>) {
     let period = shared.options.session_renewal;
     loop {
@@ -142,7 +143,8 @@ async fn renew_sessions(shared: Arc<Shared>) {
     }
 }
 
-/// Failures are left to the calls that they concern. Those use plain ports meanwhile.
+/// Keeps the layout and the cluster connection up to date. Failures are left to the affected calls,
+/// which use plain ports meanwhile.
 async fn follow_layout(shared: Arc<Shared>) {
     let (router, patience) = (&shared.router, shared.options.attempt_timeout);
     loop {

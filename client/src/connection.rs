@@ -1,4 +1,4 @@
-//! The two ways on which one attempt can reach the cluster.
+//! The two kinds of connection for an attempt: to the leader of a slot, or to a plain port.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ pub(crate) enum Connection {
 pub(crate) type Answer = Result<Vec<Value>, String>;
 
 impl Connection {
-    /// Sends once, with no other command in between. After an error it may have been executed.
+    /// Sends the pipeline once, with no other command in between. After an error it may have been
+    /// executed.
     pub(crate) async fn send(&self, pipeline: Pipeline) -> RedisResult<Answer> {
         let count = pipeline.len();
         let replies = match self {

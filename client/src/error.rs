@@ -1,8 +1,8 @@
-//! Why a call has no result.
+//! The client's error type.
 
 use redis::Value;
 
-/// Why a call has no result, and what the caller can do.
+/// Error of a call. Each variant says whether the command was executed and what the caller can do.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -29,8 +29,8 @@ pub enum Error {
          only if twice does no harm"
     )]
     Uncertain(String),
-    /// The write may have been executed, but the cluster has forgotten the session that could
-    /// tell. Read the data to find out. Later calls use a new session.
+    /// The write may have been executed, but the session that deduplicates it is lost. Read the
+    /// data to find out. Later calls use a new session.
     #[error("the session was lost ({0}); read the data to see whether the write was executed")]
     SessionLost(String),
     /// Not executed: in each round of [`Client::update`](crate::Client::update) a watched key
@@ -51,7 +51,7 @@ pub enum Error {
     /// The command was executed, but its reply does not fit the type that was asked for.
     #[error("the command was executed, but its reply has another type ({why}); ask for that type")]
     Conversion {
-        /// What does not fit.
+        /// Description of the type mismatch.
         why: String,
         /// The reply, which may be the only copy of a deleted value.
         reply: Value,

@@ -1,4 +1,5 @@
-//! The nodes of a cluster. `CLUSTER SLOTS` would name only leaders, and none of their plain ports.
+//! Cluster topology: the nodes and their plain ports, from `KV.CONFIG GET`. `CLUSTER SLOTS` would
+//! name only leaders, and none of their plain ports.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -31,8 +32,8 @@ impl Layout {
         Pipeline::new().cmd("KV.CONFIG").arg("GET").clone()
     }
 
-    /// The layout in the reply to [`Self::question`]. Known nodes keep their connections; new
-    /// ones get the password and the TLS settings of `template`.
+    /// Parses the reply to [`Self::question`]. Known nodes keep their connections; new ones get the
+    /// password and the TLS settings of `template`.
     pub(crate) fn next(&self, replies: &[Value], template: &ConnectionInfo) -> Option<Self> {
         let [Value::BulkString(json)] = replies else { return None };
         let Configuration { nodes } = serde_json::from_slice(json).ok()?;

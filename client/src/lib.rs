@@ -10,9 +10,9 @@
 //! # Ok(()) }
 //! ```
 //!
-//! A call is retried across leader failures, shard moves and lost connections until it has a
-//! result or its [timeout](Options::timeout) has passed. Writes carry a session and a number, by
-//! which the cluster recognizes a retry and repeats its reply. Each [`Error`] says whether the
+//! A call is retried across leader failures, shard moves and lost connections until it has a result
+//! or its [timeout](Options::timeout) has passed. Writes carry a session id and a sequence number,
+//! by which the cluster deduplicates a retry and repeats the reply. Each [`Error`] says whether the
 //! command was executed.
 //!
 //! Contract: the client runs on Tokio. Concurrent calls take effect in any order. A write whose
@@ -42,7 +42,8 @@ pub use redis::{self, Cmd, cmd};
 pub use retry::Stats;
 pub use watch::Watch;
 
-/// No code that holds one of this crate's locks can leave its data half changed.
+/// Locks a mutex and ignores poisoning: no holder of this crate's locks can leave the data half
+/// changed.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -9,10 +9,10 @@ use redis::{AsyncConnectionConfig, ConnectionInfo, RedisResult};
 
 use crate::lock;
 
-/// Connections of finished watches that are kept, per node.
+/// Size of a node's pool of idle connections for watches.
 const IDLE_COUNT_MAX: usize = 16;
 
-/// The pointer tells a connection from its successor.
+/// A connection. Pointer equality tells it from its replacement.
 pub(crate) type Socket = Arc<MultiplexedConnection>;
 
 pub(crate) struct Node {
@@ -50,7 +50,8 @@ impl Node {
         Ok(Arc::clone(lock(&self.shared).insert(socket)))
     }
 
-    /// Later calls get another connection. Those that wait on this one may still be answered.
+    /// Discards the shared connection, so that later calls reconnect. Calls in flight on it may
+    /// still be answered.
     pub(crate) fn abandon(&self, socket: &Socket) {
         lock(&self.shared).take_if(|shared| Arc::ptr_eq(shared, socket));
     }
@@ -63,7 +64,7 @@ impl Node {
         self.connect().await
     }
 
-    /// Offers an exclusive connection, which must watch nothing, to later watches.
+    /// Returns an exclusive connection, which must watch nothing, to the pool.
     pub(crate) fn release(&self, socket: Socket) {
         let mut idle = lock(&self.idle);
         if idle.len() < IDLE_COUNT_MAX {

@@ -1,10 +1,10 @@
-//! What can be chosen about a client.
+//! Client options and their validation.
 
 use std::time::Duration;
 
 use crate::error::Error;
 
-/// A bucket keeps so many unacknowledged replies of a session.
+/// Maximum number of unacknowledged replies that a bucket keeps for one session.
 const CALLS_MAX: usize = 2048;
 
 /// Settings of a [`Client`](crate::Client). No duration may be zero.
@@ -12,14 +12,14 @@ const CALLS_MAX: usize = 2048;
 pub struct Options {
     /// How long a call may take with all its retries. Default: 30 s.
     pub timeout: Duration,
-    /// How long a node may be silent before another one is asked. Within a call it doubles each
+    /// Timeout of one attempt, after which another node is tried. Within a call it doubles each
     /// time, so that large values get through slow links. Default: 2 s.
     pub attempt_timeout: Duration,
-    /// Calls in flight; more wait for their turn. The same limit applies to open watches.
-    /// Default: 256. Range: 1..=2048.
+    /// Maximum number of calls in flight; further calls wait. The same limit applies to open
+    /// watches. Default: 256. Range: 1..=2048.
     pub call_count_max: usize,
-    /// How often new commands get a new session. The cluster may refuse a session that is older
-    /// than 10 minutes. Default: 5 minutes.
+    /// Interval at which the session for new commands is replaced. The cluster may refuse a session
+    /// that is older than 10 minutes. Default: 5 minutes.
     pub session_renewal: Duration,
     /// Whether to learn the nodes from the cluster, and send commands straight to leaders. Turn it
     /// off behind a proxy; the given addresses must then lead to plain ports. Default: on.

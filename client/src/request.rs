@@ -1,19 +1,20 @@
-//! What a call sends: which commands need a session, and how they are wrapped.
+//! Request encoding: which commands need a session, and how `KV.ONCE` and `MULTI` wrap them.
 
 use redis::{Arg, Cmd, Pipeline};
 
 use crate::error::Error;
 use crate::session::Ticket;
 
-/// Reads of keys. Any other command with an argument goes into `KV.ONCE`, where the cluster
-/// refuses what it cannot repeat. So a gap in these lists never executes anything twice.
+/// Read-only commands on keys. Any other command with an argument goes into `KV.ONCE`, where the
+/// cluster refuses what it cannot deduplicate. So a gap in these lists never executes anything
+/// twice.
 const READS: &str = "GET MGET STRLEN GETRANGE SUBSTR EXISTS TOUCH TYPE TTL PTTL EXPIRETIME \
                      PEXPIRETIME GETBIT BITCOUNT BITPOS BITFIELD_RO DUMP LCS OBJECT MEMORY";
 
-/// Commands with another word before their first key.
+/// Commands with a subcommand before their first key.
 const WITH_SUBCOMMAND: &str = "BITOP OBJECT MEMORY";
 
-/// Commands without a key that change nothing.
+/// Read-only commands without a key.
 const QUESTIONS: &str = "SCAN KEYS DBSIZE RANDOMKEY PING ECHO TIME INFO COMMAND CLUSTER KV.STATUS";
 
 /// Within `MULTI` these are not queued, and could let the rest run outside of the session.
@@ -30,7 +31,7 @@ enum Form {
     Watched,
 }
 
-/// Commands that were checked.
+/// The validated commands of one call.
 #[derive(Debug)]
 pub(crate) struct Request<'a> {
     commands: &'a [Cmd],
@@ -40,7 +41,7 @@ pub(crate) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// A command that any node answers, and that does no harm when repeated.
+    /// A request for an idempotent command that any node answers.
     pub(crate) const fn question(command: &'a Cmd) -> Self {
         let commands = std::slice::from_ref(command);
         Self { commands, form: Form::Single, key: None, needs_session: false }
@@ -80,7 +81,7 @@ impl<'a> Request<'a> {
         Ok(Self { commands, form, key, needs_session })
     }
 
-    /// What one attempt sends. The last reply is the result.
+    /// Builds the pipeline of one attempt. Its last reply is the result.
     pub(crate) fn encode(&self, ticket: Option<&Ticket>, is_retry: bool) -> Pipeline {
         let (mut pipeline, mut last) = (Pipeline::new(), Cmd::new());
         if let Some(ticket) = ticket {
@@ -90,7 +91,7 @@ impl<'a> Request<'a> {
             words(&self.commands[0]).fold(&mut last, Cmd::arg);
         } else {
             self.commands.iter().cloned().fold(pipeline.cmd("MULTI"), Pipeline::add_command);
-            // The watch has ended with the first attempt, so a retry only asks what became of it.
+            // The watch has ended with the first attempt, so a retry only asks for the outcome.
             last.arg(if self.form == Form::Watched && is_retry { "DISCARD" } else { "EXEC" });
         }
         pipeline.add_command(last);

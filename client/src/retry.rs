@@ -1,7 +1,7 @@
-//! The attempts of one call, and what each outcome allows.
+//! The retry loop of a call: attempts, timeouts, backoff, and which errors may be retried.
 //!
-//! The rule: once an attempt may have been executed, the write keeps its session and its number,
-//! and only a result ends that doubt. A refusal speaks of its own attempt alone.
+//! Invariant: once an attempt may have been executed, the write keeps its session and sequence
+//! number, and only a result ends that doubt. A refusal applies to its own attempt only.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::request::Request;
 use crate::router::Router;
 use crate::session::{Session, Ticket};
 
-/// What a client and its clones have been through.
+/// Retry and session counters of a client and its clones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
@@ -31,7 +31,7 @@ pub struct Stats {
     pub sessions: u64,
 }
 
-/// What the calls of a client share.
+/// State shared by all calls of a client.
 pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) router: Router,
@@ -51,7 +51,7 @@ pub(crate) struct Call<'a> {
     is_in_doubt: bool,
     /// The last attempt went to a leader with keys of several buckets.
     needs_plain_port: bool,
-    /// What has not answered yet, and since when.
+    /// The pending connect or reply, and when the wait began.
     waiting: Option<(Awaited, Instant)>,
     attempt_timeout: Duration,
     failure_count: u32,
@@ -84,7 +84,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// The result of a request. If there is a `watch`, the first attempt uses that connection.
+    /// Retries a request until it has a result. If there is a `watch`, the first attempt uses that
+    /// connection.
     pub(crate) async fn run(
         &mut self,
         request: &Request<'_>,
@@ -121,7 +122,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// A connection on which this `WATCH` has succeeded.
+    /// Retries a `WATCH` until it succeeds, and returns its connection.
     pub(crate) async fn watch(&mut self, command: &Cmd) -> Result<Connection, Error> {
         let pipeline = Request::question(command).encode(None, false);
         loop {
@@ -135,7 +136,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Gives the router a new layout.
+    /// Fetches the cluster's layout for the router.
     pub(crate) async fn discover(&mut self) -> Result<(), Error> {
         loop {
             let node = self.shared.router.informant();
@@ -164,7 +165,8 @@ impl<'a> Call<'a> {
     /// The error of a call whose deadline has passed.
     pub(crate) fn timed_out(mut self) -> Error {
         let earlier = self.last_failure.take();
-        // Or calls with a deadline below the attempt timeout would never leave a silent node.
+        // Otherwise calls with a deadline below the attempt timeout would never leave a silent
+        // node.
         self.give_up("no answer", true);
         let why = earlier.or(self.last_failure.take());
         let why = why.unwrap_or_else(|| "it waited for earlier calls".to_owned());
@@ -225,7 +227,7 @@ impl<'a> Call<'a> {
                 self.needs_plain_port = true;
                 return Ok(None);
             }
-            // A saved result, or what every attempt must have been told.
+            // A saved result, or an error that every attempt gets.
             "ERR" | "WRONGTYPE" | "CROSSSLOT" | "SESSIONCOMMAND" => {
                 return Err(Error::Rejected(line));
             }
@@ -246,7 +248,7 @@ impl<'a> Call<'a> {
         Ok(None)
     }
 
-    /// Waits for one step, and gives up on it after an error or silence.
+    /// Awaits a connect or a reply, and gives up on it after an error or the attempt timeout.
     async fn wait<T>(
         &mut self,
         awaited: Awaited,
@@ -265,8 +267,8 @@ impl<'a> Call<'a> {
         result
     }
 
-    /// The cluster connection repairs itself, unless it `is_stuck` on a silent leader or has lost
-    /// all the nodes that it knows.
+    /// Records the failure of the pending step. The cluster connection repairs itself, unless it
+    /// `is_stuck` on a silent leader or has lost all the nodes that it knows.
     fn give_up(&mut self, why: &str, is_stuck: bool) {
         match self.waiting.take() {
             Some((Awaited::Connect(node), _)) => self.fail(Some(&node), why),
@@ -304,7 +306,8 @@ impl Drop for Call<'_> {
     }
 }
 
-/// Waits for a random time, whose limit doubles with each failure up to a quarter of a second.
+/// Exponential backoff with jitter: the limit doubles with each failure, up to a quarter of a
+/// second.
 pub(crate) async fn back_off(failure_count: &mut u32) {
     *failure_count = (*failure_count + 1).min(8);
     sleep(Duration::from_millis(fastrand::u64(..1 << *failure_count))).await;

@@ -1,5 +1,5 @@
-//! Where an attempt goes. The cluster connection of `redis` takes commands to their leaders,
-//! follows moves and reconnects.
+//! Routing of attempts. The cluster connection of `redis` sends commands to their leaders, follows
+//! redirections and reconnects.
 //!
 //! Plain ports take the rest: commands without a key or with keys of several buckets, watches, and
 //! retries. The cluster connection sends nothing while it asks for the slots, which takes a timeout
@@ -55,24 +55,24 @@ impl Router {
         })
     }
 
-    /// `None` while there is no cluster connection.
+    /// The connection to the leader of `key`; `None` while there is no cluster connection.
     pub(crate) fn leader(&self, key: &[u8]) -> Option<Connection> {
         let cluster = lock(&self.cluster).clone()?;
         Some(Connection::Leader(cluster, Route::with_key(key, SlotAddr::Master)))
     }
 
-    /// A seed may be the port of a core, so discovered nodes are preferred.
+    /// Chooses a plain port. A seed may be the port of a core, so discovered nodes are preferred.
     pub(crate) fn plain(&self) -> Arc<Node> {
         let discovered = healthiest(lock(&self.layout).nodes());
         discovered.or_else(|| healthiest(self.seeds.iter())).expect("there is a seed")
     }
 
-    /// Whom to ask for the layout. The name of a seed may lead to a new node by now.
+    /// Chooses the node to ask for the layout. A seed's name may resolve to a new node by now.
     pub(crate) fn informant(&self) -> Arc<Node> {
         healthiest(lock(&self.layout).nodes().chain(&self.seeds)).expect("there is a seed")
     }
 
-    /// Takes the reply to [`Layout::question`]; whether it held a layout.
+    /// Updates the layout from the reply to [`Layout::question`]. Returns whether it held one.
     pub(crate) fn learn(&self, replies: &[Value], from: &Node) -> bool {
         let mut layout = lock(&self.layout);
         layout.next(replies, &from.info).map(|next| *layout = next).is_some()
@@ -99,7 +99,8 @@ impl Router {
         *lock(&self.cluster) = None;
     }
 
-    /// Later calls get another connection. Those that wait on this one may still be answered.
+    /// Discards a connection, so that later calls reconnect. Calls in flight on it may still be
+    /// answered.
     pub(crate) fn abandon(&self, connection: &Connection) {
         match connection {
             Connection::Leader(old, _) => {
@@ -110,7 +111,7 @@ impl Router {
     }
 }
 
-/// The node that has never failed, or longest ago. While all fail, they take turns.
+/// The node that has never failed, or least recently. While all fail, this is round robin.
 fn healthiest<'a>(nodes: impl Iterator<Item = &'a Arc<Node>>) -> Option<Arc<Node>> {
     nodes.min_by_key(|node| node.failed_at()).cloned()
 }

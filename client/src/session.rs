@@ -1,11 +1,11 @@
-//! The numbers of a session's commands, and which of them are acknowledged.
+//! Client sessions for deduplication: the sequence numbers of writes, and their acknowledgement.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use crate::lock;
 
-/// A client id from `KV.SESSION`.
+/// A client id from `KV.SESSION`, with its sequence numbers.
 #[derive(Debug)]
 pub(crate) struct Session {
     id: u64,
@@ -15,12 +15,12 @@ pub(crate) struct Session {
 #[derive(Debug, Default)]
 struct Numbers {
     last: u64,
-    /// Those that may be sent again: at most one per call in flight.
+    /// Sequence numbers that may be sent again: at most one per call in flight.
     open: BTreeSet<u64>,
 }
 
-/// The number of one command. Dropping it lets later commands acknowledge it, however its call
-/// has ended.
+/// The sequence number of one command. Dropping it lets later commands acknowledge the number,
+/// however its call has ended.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     session: Arc<Session>,
@@ -42,7 +42,7 @@ impl Session {
 }
 
 impl Ticket {
-    /// Client, number and acknowledged number, as `KV.ONCE` takes them.
+    /// Client id, sequence number and acknowledged number, as `KV.ONCE` takes them.
     pub(crate) fn arguments(&self) -> (u64, u64, u64) {
         let oldest = *lock(&self.session.numbers).open.first().expect("this ticket is open");
         (self.session.id, self.number, oldest - 1)

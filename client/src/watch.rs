@@ -1,4 +1,4 @@
-//! Optimistic transactions.
+//! Optimistic transactions with `WATCH`.
 
 use std::fmt;
 
