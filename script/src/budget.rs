@@ -1,4 +1,4 @@
-//! The limits of a run, and why one was stopped.
+//! Time and memory limits of a script run, and the reasons for aborting one.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -7,41 +7,41 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
 
-/// Largest reply of a script, as [`Reply::bytes`] counts. Twice the longest value.
+/// Maximum size of a script's reply, as [`Reply::bytes`] counts it: twice the longest value.
 pub const REPLY_BYTES_MAX: usize = 16 << 20;
-/// Most tables inside each other in a reply.
+/// Maximum nesting depth of tables in a reply.
 pub const REPLY_DEPTH_MAX: usize = 64;
 
-/// What a script may use.
+/// Resource limits of a script.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Time from [`Call::started`](crate::Call::started).
+    /// Time limit, counted from [`Call::started`](crate::Call::started).
     pub time: Duration,
-    /// Memory of Lua, including garbage that has not been collected yet.
+    /// Limit of Lua's heap, including garbage that has not been collected yet.
     pub memory_bytes: usize,
 }
 
-/// Why a script did not run to its end. The caller must drop its writes.
+/// Why a script was aborted. The caller must discard its writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stopped {
-    /// It is not Lua; this is the message of the compiler.
+    /// The script does not compile; this is the compiler's message.
     Syntax(String),
-    /// Somebody asked for it.
+    /// The kill flag was set, as by `SCRIPT KILL`.
     Killed,
-    /// It ran for longer than this.
+    /// The script exceeded this time limit.
     Time(Duration),
-    /// It needed more than so many bytes.
+    /// The script exceeded this memory limit, in bytes.
     Memory(usize),
-    /// Its reply is larger than [`REPLY_BYTES_MAX`].
+    /// The reply is larger than [`REPLY_BYTES_MAX`].
     ReplySize,
-    /// Its reply is deeper than [`REPLY_DEPTH_MAX`].
+    /// The reply is nested deeper than [`REPLY_DEPTH_MAX`].
     ReplyDepth,
     /// The interpreter failed, with this message.
     Failed(String),
 }
 
 impl Stopped {
-    /// What the client is told.
+    /// The error reply for the client.
     pub fn reply(&self) -> Reply {
         let why = match self {
             Self::Syntax(text) => {
@@ -66,8 +66,8 @@ impl Stopped {
     }
 }
 
-/// Watches the current run. Once it has stopped the run, every later check fails too, so a script
-/// gains nothing by catching the error.
+/// Enforces the limits of the current run. Once it has stopped the run, every later check fails
+/// too, so a script gains nothing by catching the error.
 pub(crate) struct Budget {
     limits: Limits,
     kill: Arc<AtomicBool>,
@@ -80,12 +80,12 @@ impl Budget {
         Self { limits, kill, started: Cell::new(Instant::now()), stopped: Cell::new(None) }
     }
 
-    /// A run begins, whose time counts from `started`.
+    /// Begins a run, whose time counts from `started`.
     pub(crate) fn begin(&self, started: Instant) {
         self.started.set(started);
     }
 
-    /// Fails if the script must not go on.
+    /// Fails if the script was stopped or killed, or has exceeded its time limit.
     pub(crate) fn check(&self) -> mlua::Result<()> {
         if let Some(why) = self.stopped.take() {
             Err(self.stop(why))
@@ -98,7 +98,7 @@ impl Budget {
         }
     }
 
-    /// Fails if a buffer outside of Lua must not grow to `bytes`.
+    /// Fails if a buffer of `bytes` outside of Lua's heap would exceed the memory limit.
     pub(crate) fn check_size(&self, bytes: usize) -> mlua::Result<()> {
         if bytes > self.limits.memory_bytes { Err(self.out_of_memory()) } else { Ok(()) }
     }
@@ -108,7 +108,7 @@ impl Budget {
         self.stop(Stopped::Memory(self.limits.memory_bytes))
     }
 
-    /// Stops the run; the first reason stays. Returns the error that unwinds the script.
+    /// Stops the run; the first reason is kept. Returns the error that unwinds the script.
     pub(crate) fn stop(&self, why: Stopped) -> mlua::Error {
         self.stopped.set(self.stopped.take().or(Some(why)));
         mlua::Error::runtime("the script was stopped")

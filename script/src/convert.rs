@@ -1,4 +1,4 @@
-//! Replies as Lua values and back (Redis, "Lua API reference", "Data type conversion").
+//! Conversion between replies and Lua values (Redis, "Lua API reference", "Data type conversion").
 
 use coracle_engine::Reply;
 use coracle_engine::command::format_double;
@@ -6,7 +6,7 @@ use mlua::{IntoLua, Lua, Result, Table, Value};
 
 use crate::budget::{Budget, REPLY_BYTES_MAX, REPLY_DEPTH_MAX, Stopped};
 
-/// What an element of a reply counts for beside its content, as in [`Reply::bytes`].
+/// Size charged for an element of a reply in addition to its content, as in [`Reply::bytes`].
 const ELEMENT_BYTES: usize = 16;
 
 /// Converts in the protocol that a script has chosen with `redis.setresp`.
@@ -22,7 +22,7 @@ impl<'a> Converter<'a> {
         Self { lua, budget, is_resp3, reply_bytes: 0 }
     }
 
-    /// The reply of a command, as the script sees it.
+    /// Converts the reply of a command to a Lua value.
     pub(crate) fn value(&self, reply: &Reply) -> Result<Value> {
         let string = |bytes: &[u8]| self.lua.create_string(bytes).map(Value::String);
         match reply {
@@ -75,7 +75,7 @@ impl<'a> Converter<'a> {
         Ok(Value::Table(table))
     }
 
-    /// What a script returns, as a reply. `depth` tables are around it. No metamethod is called.
+    /// Converts a script's result to a reply, at nesting level `depth`. No metamethod is called.
     pub(crate) fn reply(&mut self, value: &Value, depth: usize) -> Result<Reply> {
         self.budget.check()?;
         self.count(ELEMENT_BYTES)?;
@@ -169,9 +169,9 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// A number as an argument of a command. Lua's own conversion keeps only 14 digits.
+/// Formats a number as an argument of a command. Lua's own conversion keeps only 14 digits.
 pub(crate) fn argument_text(number: f64) -> String {
-    // In these two, Redis writes an argument otherwise than a double in a reply.
+    // In these two cases, Redis formats an argument differently from a double in a reply.
     if number == 0.0 {
         "0".to_owned()
     } else if number.is_nan() && number.is_sign_negative() {

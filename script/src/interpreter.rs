@@ -1,4 +1,4 @@
-//! Compiles scripts, keeps them compiled, and runs them.
+//! The interpreter: compiles scripts, caches the compiled functions, and runs them.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -16,13 +16,13 @@ use crate::convert::{Converter, argument_text, number, type_name};
 use crate::library::{self, Run, SCRIPT_NAME, cause};
 use crate::source::{Sha, code};
 
-/// Lines that one run may log; further ones are dropped.
+/// Maximum number of lines that one run may log; further ones are dropped.
 pub const LOG_LINES_MAX: usize = 16;
 /// A log line, and the text of an uncaught error, are cut to this length.
 const TEXT_BYTES_MAX: usize = 1024;
-/// Text of the scripts that stay compiled; beyond it the interpreter starts afresh.
+/// Limit of the source text of cached compiled scripts; beyond it the Lua state is recreated.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
-/// What a compiled script counts for beside its text.
+/// Size charged for a compiled script in addition to its text.
 const COMPILED_EACH_BYTES: usize = 512;
 /// A run that leaves more garbage than this is followed by a full collection.
 const GARBAGE_BYTES_MAX: usize = 1 << 20;
@@ -38,7 +38,7 @@ pub enum LogLevel {
     Warning,
 }
 
-/// All that a script can reach.
+/// The callbacks of a script: its only access to anything outside the sandbox.
 pub trait Host {
     /// Executes a command. `args` has at least its name.
     fn call(&mut self, args: &[&[u8]]) -> Reply;
@@ -55,15 +55,15 @@ pub struct Call<'a> {
     pub keys: &'a [&'a [u8]],
     /// `ARGV`.
     pub args: &'a [&'a [u8]],
-    /// When its time began; the scripts of one transaction share it.
+    /// Start of the time limit; the scripts of one transaction share it.
     pub started: Instant,
 }
 
-/// Runs one script at a time, on the thread that made it. That needs 8 MiB of stack.
+/// Runs one script at a time, on the thread that created it. That thread needs 8 MiB of stack.
 pub struct Interpreter {
     limits: Limits,
     kill: Arc<AtomicBool>,
-    /// Made when it is needed, and dropped after a run that was stopped or that panicked.
+    /// Created on demand, and dropped after a run that was stopped or that panicked.
     machine: Option<Machine>,
 }
 
@@ -78,8 +78,8 @@ impl Interpreter {
         self.with_machine(Instant::now(), |machine| machine.compiled(body).map(drop))
     }
 
-    /// Runs a script. An error that it raises is a reply like any other: as in Redis, what it has
-    /// written until then stays.
+    /// Runs a script. An error that it raises is a reply like any other: as in Redis, its earlier
+    /// writes are not rolled back.
     pub fn run(&mut self, call: Call<'_>, host: &mut dyn Host) -> Result<Reply, Stopped> {
         self.with_machine(call.started, |machine| machine.run(call, host))
     }
@@ -123,7 +123,8 @@ impl Interpreter {
 struct Machine {
     /// Runs a compiled script in the sandbox.
     enter: Function,
-    /// By their text. They are in the registry because `mlua` can hold only 8,000 values directly.
+    /// Compiled scripts by source text. They are in the registry because `mlua` can hold only 8,000
+    /// values directly.
     compiled: HashMap<Box<[u8]>, RegistryKey>,
     compiled_bytes: usize,
     run: Rc<Run>,

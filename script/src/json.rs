@@ -7,7 +7,7 @@ use crate::budget::Budget;
 use crate::convert::{number, type_name};
 use crate::library::Library;
 
-/// Most arrays and objects inside each other.
+/// Maximum nesting depth of arrays and objects.
 const DEPTH_MAX: usize = 1000;
 /// An array may have any number of holes up to this length; a longer one must be half full.
 const SPARSE_LENGTH_MAX: usize = 10;

@@ -1,4 +1,6 @@
-//! Runs the Lua 5.1 scripts of Redis clients (Redis, "Scripting with Lua" and "Lua API reference").
+//! Internal to the `coracle` binary: a sandbox for the Lua 5.1 scripts of Redis clients.
+//!
+//! It follows Redis, "Scripting with Lua" and "Lua API reference".
 //!
 //! In: a script with its keys and arguments, and a [`Host`] that executes its commands. Out: a
 //! [`Reply`](coracle_engine::Reply), or the reason why the script was stopped.

@@ -13,14 +13,14 @@ use crate::budget::Budget;
 use crate::source::Sha;
 use crate::{bit, json, pack, strings};
 
-/// What messages call a script; the `@` makes Lua show it like the name of a file.
+/// The chunk name of a script in error messages; the `@` makes Lua show it like a file name.
 pub(crate) const SCRIPT_NAME: &str = "@user_script";
 /// Instructions between two checks of the limits. One instruction can copy megabytes.
 const CHECK_INSTRUCTIONS: u32 = 200;
 /// Frames that are searched for the script's own, from the innermost.
 const FRAMES_MAX: usize = 16;
 
-/// What the functions in Rust know about the current run.
+/// State of the current run, for the functions written in Rust.
 pub(crate) struct Run {
     pub(crate) budget: Budget,
     /// `redis.setresp(3)` was called.
@@ -38,15 +38,15 @@ impl Run {
         Self { budget, is_resp3, error_line, buffer_bytes, random }
     }
 
-    /// Forgets the last run.
+    /// Clears the state of the previous run.
     pub(crate) fn reset(&self) {
         self.is_resp3.set(false);
         self.error_line.set(None);
-        // Redis goes on with one sequence. Here no run may see the seed that another has chosen.
+        // Redis continues one sequence. Here no run may see the seed that another has chosen.
         self.random.set(RandomState::new().hash_one(()));
     }
 
-    /// As `srand48` of POSIX, whose generator Redis uses.
+    /// Seeds the generator like `srand48` of POSIX, which Redis uses.
     fn seed(&self, seed: u32) {
         self.random.set(u64::from(seed) << 16 | 0x330E);
     }
@@ -100,7 +100,8 @@ impl Library<'_> {
     }
 }
 
-/// Returns the function of `sandbox.lua` that runs scripts.
+/// Installs the libraries and the limit hook. Returns the function of `sandbox.lua` that runs
+/// scripts.
 pub(crate) fn install(lua: &Lua, run: &Rc<Run>) -> Result<Function> {
     let native = Library { lua, run, table: lua.create_table()? };
     native.add("check", |_, run, ()| run.budget.check())?;
@@ -133,8 +134,8 @@ pub(crate) fn install(lua: &Lua, run: &Rc<Run>) -> Result<Function> {
     Ok(enter)
 }
 
-/// An error was caught. Fails if the script must not go on, and otherwise returns the error as the
-/// script may see it.
+/// Handles an error that the script has caught. Fails if the script must stop, and otherwise
+/// returns the error as the script may see it.
 fn caught(lua: &Lua, run: &Run, error: Value) -> Result<Value> {
     run.budget.check()?;
     match error {
@@ -151,7 +152,7 @@ fn caught(lua: &Lua, run: &Run, error: Value) -> Result<Value> {
     }
 }
 
-/// An error without the callbacks that it has passed through.
+/// The root cause of an error, without the callbacks that it has passed through.
 pub(crate) fn cause(mut error: &Error) -> &Error {
     loop {
         match error {
@@ -164,7 +165,7 @@ pub(crate) fn cause(mut error: &Error) -> &Error {
     }
 }
 
-/// An error in the words of Lua's own functions.
+/// A "bad argument" error, worded as by Lua's own functions.
 pub(crate) fn bad_argument(position: usize, function: &str, why: &str) -> Error {
     Error::runtime(format!("bad argument #{position} to '{function}' ({why})"))
 }

@@ -20,9 +20,9 @@ enum Kind {
     Unsigned,
     Float,
     Padding,
-    /// `cN`: so many bytes, or any number of them if N is 0.
+    /// `cN`: N bytes, or any number of them if N is 0.
     Chars,
-    /// `s`: bytes up to a zero.
+    /// `s`: a zero-terminated string.
     Terminated,
 }
 
@@ -30,12 +30,12 @@ enum Kind {
 struct Field {
     kind: Kind,
     bytes: usize,
-    /// Bytes before it, for its alignment.
+    /// Padding bytes before the field, for alignment.
     gap: usize,
     is_big_endian: bool,
 }
 
-/// The rest of a format string, and what its beginning has set.
+/// Parser of a format string: the unread rest, and the byte order and alignment set so far.
 struct Format<'a> {
     rest: &'a [u8],
     is_big_endian: bool,

@@ -9,17 +9,17 @@ use mlua::{Error, Result};
 
 use crate::budget::Budget;
 
-/// Most captures of a pattern, as in Lua.
+/// Maximum number of captures in a pattern, as in Lua.
 const CAPTURES_MAX: usize = 32;
-/// Most repetitions and parentheses that are being tried at once.
+/// Maximum recursion depth: repetitions and parentheses that are being tried at once.
 const DEPTH_MAX: usize = 1000;
 /// Bytes of text and pattern that are looked at between two checks of the limits.
 const CHECK_STEPS: usize = 16 << 10;
 
-/// What a pair of parentheses has captured.
+/// A capture of a pattern.
 #[derive(Clone, Debug)]
 pub(crate) enum Capture {
-    /// It begins here and has not ended yet.
+    /// An unfinished capture that begins at this offset.
     Open(usize),
     /// `()`: an offset in the text.
     Position(usize),
@@ -27,13 +27,13 @@ pub(crate) enum Capture {
     Text(Range<usize>),
 }
 
-/// Looks for one pattern in one text.
+/// A backtracking matcher for one pattern and one text.
 pub(crate) struct Matcher<'a> {
     text: &'a [u8],
     pattern: &'a [u8],
     budget: &'a Budget,
     steps: usize,
-    /// Those of the last match.
+    /// The captures of the last match.
     pub(crate) captures: Vec<Capture>,
 }
 
@@ -53,7 +53,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Where a match of `pattern` ends that begins at `at`.
+    /// Matches `pattern` at offset `at`, and returns the end of the match.
     fn rest(&mut self, mut at: usize, mut pattern: &[u8], depth: usize) -> Result<Option<usize>> {
         if depth > DEPTH_MAX {
             return Err(Error::runtime("pattern too complex"));
@@ -199,7 +199,7 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// Splits off what stands for one byte: `x`, `.`, `%a` or `[set]`.
+/// Splits off the first character class: `x`, `.`, `%a` or `[set]`.
 fn split_class(pattern: &[u8]) -> Result<(&[u8], &[u8])> {
     let length = match pattern {
         [b'%'] => return Err(Error::runtime("malformed pattern (ends with '%')")),

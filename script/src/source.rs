@@ -1,10 +1,10 @@
-//! What is known about a script without Lua: its name, and the flags of its first line.
+//! Script metadata that needs no interpreter: the SHA-1 digest, and the flags of the shebang line.
 
 use std::fmt;
 
 use coracle_engine::Reply;
 
-/// Longest script. It bounds the time that a core spends on the digest.
+/// Maximum length of a script. It bounds the time that a core spends on the digest.
 pub const SCRIPT_BYTES_MAX: usize = 1 << 20;
 
 /// The name of a script: the SHA-1 digest of its text.
@@ -17,7 +17,7 @@ impl Sha {
         Self(sha1_smol::Sha1::from(bytes).digest().bytes())
     }
 
-    /// As `SCRIPT LOAD` answers it.
+    /// The digest as the reply of `SCRIPT LOAD`.
     pub fn reply(self) -> Reply {
         Reply::Bulk(self.to_string().into_bytes())
     }
@@ -40,14 +40,14 @@ impl fmt::Display for Sha {
     }
 }
 
-/// What a first line such as `#!lua flags=no-writes` declares.
+/// The flags of a shebang line such as `#!lua flags=no-writes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
     /// Whether the script has such a line.
     pub is_declared: bool,
-    /// `no-writes`: it only reads.
+    /// `no-writes`: the script is read-only.
     pub no_writes: bool,
-    /// `no-cluster`: it must not run in a cluster.
+    /// `no-cluster`: the script must not run in a cluster.
     pub no_cluster: bool,
 }
 

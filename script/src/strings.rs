@@ -1,5 +1,5 @@
-//! The functions of Lua's library `string` whose time does not depend on memory alone, written so
-//! that the limits of a run stop them.
+//! Interruptible replacements for the functions of Lua's `string` library whose running time the
+//! memory limit does not bound.
 
 use std::ops::Range;
 
