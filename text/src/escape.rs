@@ -1,15 +1,15 @@
-//! Text from users, made safe to print: it cannot control a terminal, or forge a line of a log.
+//! Escaping of untrusted text, against terminal control sequences and log injection.
 
 use std::borrow::Cow;
 use std::ffi::OsStr;
 
-/// For a terminal: writes control characters other than line feeds and tabs, and bytes that are not
-/// UTF-8, as `\x1b`.
+/// Escapes text for a terminal: control characters other than line feeds and tabs, and bytes that
+/// are not UTF-8, are written like `\x1b`.
 pub fn printable(bytes: &[u8]) -> Cow<'_, str> {
     escaped(bytes, &['\n', '\t'], hex)
 }
 
-/// For a value within a line: as [`printable`], and escapes line feeds and tabs too.
+/// Escapes a value within a line: as [`printable`], and line feeds and tabs too.
 pub fn one_line(bytes: &[u8]) -> Cow<'_, str> {
     escaped(bytes, &[], hex)
 }
@@ -45,8 +45,8 @@ fn escaped<'a>(bytes: &'a [u8], kept: &[char], escape: fn(char) -> String) -> Co
     Cow::Owned(text)
 }
 
-/// C0 and C1 controls, Unicode's line separators, and what changes the direction of the text after
-/// it (Unicode Standard Annex 9).
+/// Whether `c` is a C0 or C1 control, a Unicode line separator, or a bidirectional control (Unicode
+/// Standard Annex 9).
 fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

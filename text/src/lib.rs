@@ -1,4 +1,7 @@
-//! Text as people save, type and mount it: configuration, passwords, ledgers, piped commands.
+//! Internal to Coracle's binaries: decoding of text files, and escaping of text for output.
+//!
+//! The texts are those that people save, type and mount: configuration, passwords, ledgers, piped
+//! commands.
 //!
 //! ```
 //! // UTF-16 with a byte-order mark, as Windows PowerShell writes it.
@@ -6,7 +9,7 @@
 //! ```
 //!
 //! In: files and streams in UTF-8, or in UTF-16 with a byte-order mark. Out: UTF-8 without the
-//! mark, or what is wrong with a file and what helps. Also any bytes as text that is safe to print.
+//! mark, or an error with its cause and fix. Also any bytes as text that is safe to print.
 //!
 //! Not here: what a text means.
 
@@ -25,13 +28,13 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 pub use escape::{has_unprintable_input, one_line, printable, printable_json};
 pub use secret::read_secret;
 
-/// Longest file that is read as a whole.
+/// Maximum size of a file that is read as a whole.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Why a file cannot be used, and what helps.
+/// Error for a file that cannot be used, with a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unusable {
-    /// Why not.
+    /// What is wrong with the file.
     pub cause: String,
     /// What to do about it.
     pub fix: String,
@@ -51,14 +54,14 @@ impl fmt::Display for Unusable {
 
 impl std::error::Error for Unusable {}
 
-/// The bytes of `source` without a byte-order mark; if that tells UTF-16, as UTF-8. Without a mark
-/// they are what they are.
+/// Strips the byte-order mark of `source`, and transcodes to UTF-8 if the mark says UTF-16. Without
+/// a mark the bytes pass through unchanged.
 pub fn decoded(source: impl Read) -> impl BufRead {
     let mut decoder = DecodeReaderBytesBuilder::new();
     BufReader::new(decoder.utf8_passthru(true).strip_bom(true).build(source))
 }
 
-/// The same for bytes that are at hand.
+/// Like `decoded`, for bytes in memory.
 pub fn decode(bytes: &[u8]) -> Vec<u8> {
     let mut text = Vec::with_capacity(bytes.len());
     decoded(bytes).read_to_end(&mut text).expect("memory can be read");
@@ -116,8 +119,8 @@ fn unreadable(error: &io::Error, path: &Path) -> Unusable {
     Unusable::new(error.to_string(), fix)
 }
 
-/// The first character that looks like one of the keyboard's and is none, with its name: text that
-/// was copied from a web page or a word processor has them.
+/// Names the first character that only looks like ASCII or is invisible, as in text copied from a
+/// web page or a word processor.
 pub fn lookalike(text: &str) -> Option<String> {
     text.chars().find_map(|c| {
         let name = match c {

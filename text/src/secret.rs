@@ -8,10 +8,10 @@ use rustix::fs::{StatVfsMountFlags, fstatvfs};
 
 use crate::{Unusable, open, read, unreadable};
 
-/// Reads the first line of a file that not everybody may read.
+/// Reads a password: the first line of a file, whose permissions are checked.
 ///
 /// # Errors
-/// It cannot be read, its first line is empty, or it is open to others without need.
+/// The file cannot be read, its first line is empty, or others have needless access to it.
 pub fn read_secret(path: &Path) -> Result<Vec<u8>, Unusable> {
     let file = open(path)?;
     check_mode(&file, path)?;
@@ -27,7 +27,7 @@ pub fn read_secret(path: &Path) -> Result<Vec<u8>, Unusable> {
     Ok(line.to_vec())
 }
 
-/// Who may change a file's mode keeps it to himself.
+/// Checks the file's permissions. A user who can change its mode must keep it private.
 fn check_mode(file: &File, path: &Path) -> Result<(), Unusable> {
     let about = file.metadata().map_err(|error| unreadable(&error, path))?;
     let mode = about.permissions().mode() & 0o777;
@@ -46,9 +46,9 @@ fn check_mode(file: &File, path: &Path) -> Result<(), Unusable> {
     Err(Unusable::new(format!("its mode is {mode:o}: others may read it"), fix))
 }
 
-/// Whether nobody reads a file of this mode who should not. Container platforms mount secrets
-/// read-only and with modes of their choice, and administrators give a file to the group of a
-/// service: they have decided who reads it, and the service could not change it.
+/// Whether this mode is acceptable for a secret. Container platforms mount secrets read-only and
+/// with modes of their choice, and administrators give a file to the group of a service: they have
+/// decided who reads it, and the service could not change it.
 const fn is_private(mode: u32, is_ours: bool, is_read_only: bool) -> bool {
     mode & 0o077 == 0 || is_read_only || (!is_ours && mode & 0o037 == 0)
 }
