@@ -1,4 +1,4 @@
-//! Whether every recorded write is still there.
+//! The check for lost writes (`--check-acked`): reads back every key of a ledger file.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -22,34 +22,35 @@ use crate::password::Password;
 use crate::request::{Encoder, filler};
 use crate::stamp::{STAMP_BYTES, read_stamp};
 
-/// Keys asked for at once.
+/// Number of keys read in one pipeline.
 const BATCH: usize = 128;
 
-/// Losses described in the report; all are counted.
+/// Maximum number of losses described in the report; all are counted.
 const EXAMPLES_MAX: usize = 20;
 
 /// How long a key may be unavailable before the check gives up.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What became of the recorded writes. Counts are of keys.
+/// Result of the check for lost writes. Counts are of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CheckReport {
     /// Keys with a record.
     pub keys: u64,
     /// The value is the last acknowledged one.
     pub exact: u64,
-    /// The value is newer than it: a write of unknown outcome, or of a later run.
+    /// The value is newer than the last acknowledged one: a write of unknown outcome, or of a later
+    /// run.
     pub newer: u64,
     /// The value is older, but its write had an unknown outcome: either it happened late, or the
     /// acknowledged write is lost. Which of the two cannot be told.
     pub late: u64,
-    /// Nothing was acknowledged and nothing is there.
+    /// No write was acknowledged, and the key is missing.
     pub empty: u64,
     /// The last acknowledged value is gone: the key is missing or has an older value.
     pub lost: u64,
     /// The value is not what this generator wrote to this key.
     pub damaged: u64,
-    /// The first lost and damaged ones.
+    /// Descriptions of the first lost and damaged keys.
     pub examples: Vec<String>,
 }
 
@@ -65,7 +66,7 @@ impl CheckReport {
         }
     }
 
-    /// Counts one key.
+    /// Classifies and counts one key.
     fn judge(&mut self, key: &str, number: u64, record: &KeyRecord, value: Value<'_>) {
         self.keys += 1;
         let acked = record.acked;
@@ -225,7 +226,7 @@ impl Reader {
         self.encoder.key()
     }
 
-    /// Learns who owns what. Without `--cluster` one endpoint that answers owns everything;
+    /// Finds the owner of each slot. Without `--cluster` one endpoint that answers owns everything;
     /// `attempt` rotates through them.
     fn locate(&mut self, attempt: usize) -> Result<(), Unreachable> {
         if self.cluster {
@@ -298,11 +299,11 @@ impl Reader {
             if started.elapsed() > PATIENCE {
                 return Err(Unreachable(format!("{} keys: {trouble}", open.len())).into());
             }
-            // Two endpoints that name each other are waited for, too.
+            // Also backs off in a redirection loop between two endpoints.
             if !redirected || attempt > 8 {
                 std::thread::sleep(pause);
                 pause = (pause * 2).min(Duration::from_secs(1));
-                // Nobody answering now is what the patience is for.
+                // A failure here is retried until `PATIENCE` runs out.
                 let _ = self.locate(attempt + 1);
             }
         }
@@ -326,7 +327,7 @@ impl Reader {
         numbers.iter().map(|_| client.receive()).collect()
     }
 
-    /// Follows a `MOVED`; whether the error was one.
+    /// Follows a `MOVED` redirection. Returns whether the error was one.
     fn redirect(&mut self, error: &str, asked: SocketAddr) -> bool {
         match parse_moved(error, asked.ip()) {
             Some((slot, Some(owner))) if owner != asked => {

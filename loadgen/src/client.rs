@@ -1,4 +1,5 @@
-//! A small blocking client for what happens beside the load: asking for the layout, checking.
+//! A small blocking client for requests outside the load: greeting, cluster layout, and the check
+//! for lost writes.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -17,7 +18,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an endpoint may take to answer a greeting.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Nobody answers where somebody should.
+/// Error: the endpoints do not answer. The text says which, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreachable(pub String);
 
@@ -29,8 +30,8 @@ impl fmt::Display for Unreachable {
 
 impl std::error::Error for Unreachable {}
 
-/// The address of `host:port`, of several the first that accepts a connection; the text of the
-/// error names the endpoint.
+/// Resolves `host:port`; of several addresses, the first that accepts a connection. The error names
+/// the endpoint.
 pub(crate) fn resolve(endpoint: &str) -> Result<SocketAddr, Unreachable> {
     let addrs = endpoint.to_socket_addrs();
     let why = match addrs.map(|addrs| choose(&addrs.collect::<Vec<_>>())) {
@@ -41,7 +42,8 @@ pub(crate) fn resolve(endpoint: &str) -> Result<SocketAddr, Unreachable> {
     Err(Unreachable(format!("{endpoint}: {why}")))
 }
 
-/// If none accepts, it is the first: whoever connects to it learns why.
+/// The first address that accepts a connection. Otherwise the first one, so that connecting to it
+/// reports why.
 fn choose(addrs: &[SocketAddr]) -> Option<SocketAddr> {
     let (&first, others) = addrs.split_first()?;
     let accepts = |addr: &&SocketAddr| TcpStream::connect_timeout(addr, PROBE_TIMEOUT).is_ok();
@@ -49,8 +51,8 @@ fn choose(addrs: &[SocketAddr]) -> Option<SocketAddr> {
     Some(chosen.copied().unwrap_or(first))
 }
 
-/// Greets every endpoint: the ones that answer, and why each of the others does not. A password
-/// that is missing or wrong is one error here, and not one for each request.
+/// Greets every endpoint. Returns those that answer, and an error for each of the others. A missing
+/// or wrong password is one error here, and not one for each request.
 pub(crate) fn greet(options: &Options) -> anyhow::Result<(Vec<String>, Vec<Unreachable>)> {
     let (mut answering, mut silent) = (Vec::new(), Vec::new());
     for endpoint in &options.endpoints {
@@ -93,7 +95,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Connects and gives the password; `timeout` also bounds every later wait for an answer.
+    /// Connects and authenticates; `timeout` also bounds every later wait for an answer.
     pub(crate) fn connect(
         addr: SocketAddr,
         timeout: Duration,
@@ -143,7 +145,7 @@ impl Client {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(count) => self.input.extend_from_slice(&more[..count]),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // What the kernel calls a timeout of a socket says nothing to a person.
+                // The kernel reports a socket timeout as `EAGAIN`, whose text would mislead.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time"));
                 }

@@ -82,14 +82,14 @@ pub fn main(program: &str, args: impl IntoIterator<Item = OsString>) -> ExitCode
             Err(_) => ExitCode::from(1),
         },
         Err(error) => {
-            // Nothing is left to tell a closed stderr to.
+            // A closed stderr is ignored.
             let _ = print(io::stderr(), &format!("error: {error:#}\n"));
             ExitCode::from(exit_code(&error))
         }
     }
 }
 
-/// Servers and files supply some of the text, and must not control the terminal.
+/// Prints escaped text: servers and files supply some of it, and must not control the terminal.
 fn print(mut stream: impl Write, text: &str) -> io::Result<()> {
     stream.write_all(printable(text.as_bytes()).as_bytes())
 }
@@ -99,7 +99,7 @@ fn parse(program: &str, args: impl IntoIterator<Item = OsString>) -> Result<Line
     Line::from_arg_matches(&command.try_get_matches_from(args)?)
 }
 
-/// The text for stdout, and the exit code.
+/// Runs the load. Returns the text for stdout, and the exit code.
 fn load(mut options: Options) -> anyhow::Result<(String, u8)> {
     if options.password.is_none() {
         options.password = std::env::var_os("CORACLE_REQUIREPASS").map(Password::new);
@@ -129,7 +129,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
     }
 }
 
-/// The first signal sets the flag; one that comes when it is set ends the process.
+/// Installs the signal handlers: the first signal sets the flag, a second one ends the process.
 fn stop_on_signals() -> anyhow::Result<Arc<AtomicBool>> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {

@@ -1,7 +1,8 @@
-//! The loop: one thread, one ring, all connections.
+//! The event loop of a load: one thread, one io_uring, all connections.
 //!
-//! A turn: make what is due, give it to connections, submit and wait, look at what arrived.
-//! Answers carry the time at which the wait ended, so their own handling is not counted.
+//! A turn generates the requests that are due, gives them to connections, submits and waits, and
+//! handles the completions. Replies are timestamped at the end of the wait, so their own handling
+//! is not counted.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +27,7 @@ use crate::request::{Encoder, Op};
 use crate::session::{self, Session};
 use crate::source::{Load, Source};
 
-/// How often connections and deadlines are looked after.
+/// Period of the checks of connections and timeouts.
 const CHORES_NS: u64 = 20_000_000;
 
 /// Requests due within this time of each other leave together: at 200,000 a second a wait per
@@ -36,15 +37,15 @@ const COALESCE_NS: u64 = 50_000;
 /// How long the first connections may take.
 const CONNECT_NS_MAX: u64 = 3_000_000_000;
 
-/// A stopped run does not wait longer than this for answers.
+/// Longest wait for outstanding answers after a run is stopped.
 const STOPPED_DRAIN_NS: u64 = 1_000_000_000;
 
-/// Least time between two questions for the layout.
+/// Minimum time between two refreshes of the cluster layout.
 const REFRESH_NS: u64 = 200_000_000;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Everything a running load needs.
+/// State of a running load.
 pub(crate) struct Driver<'a> {
     pub(crate) options: &'a Options,
     stop: &'a AtomicBool,
@@ -60,19 +61,19 @@ pub(crate) struct Driver<'a> {
     refreshed_at_ns: u64,
     /// Whether something hinted that the layout has changed.
     pub(crate) refresh_wanted: bool,
-    /// Redirected requests that must not go round in circles at full speed: due time, request.
-    /// All wait equally long, so the queue is in order.
+    /// Requests that wait for a retry, with their due times, so that redirections do not loop at
+    /// full speed. All wait equally long, so the queue is in order.
     pub(crate) delayed: std::collections::VecDeque<(u64, Request)>,
     chores_at_ns: u64,
     second_at_ns: u64,
-    /// What is unanswered then is given up.
+    /// Deadline for outstanding requests at the end of a run.
     drain_until_ns: u64,
     first_sequence: u64,
     connect_error: Option<String>,
     pub(crate) warnings: Vec<String>,
 }
 
-/// The generator's processor time in the measured window.
+/// The generator's CPU time in the measured window.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OwnTime {
     before: Option<ThreadTime>,
@@ -80,7 +81,7 @@ pub(crate) struct OwnTime {
 }
 
 impl<'a> Driver<'a> {
-    /// Connects. Fails if nobody answers.
+    /// Opens the connections. Fails if no endpoint answers.
     pub(crate) fn connect(
         options: &'a Options,
         stop: &'a AtomicBool,
@@ -155,7 +156,7 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// Makes the load. The meter holds the result; also returns what the thread cost meanwhile.
+    /// Runs the load. The meter holds the result; returns the thread's CPU time.
     pub(crate) fn load(&mut self, progress: &mut Progress) -> anyhow::Result<OwnTime> {
         let start_ns = self.now_ns();
         let nanos = |seconds: f64| (seconds * 1e9) as u64;
@@ -201,7 +202,7 @@ impl<'a> Driver<'a> {
         self.origin.elapsed().as_nanos() as u64
     }
 
-    /// Asks for the layout soon; the connections go on meanwhile.
+    /// Schedules a refresh of the cluster layout; the load continues meanwhile.
     pub(crate) fn wish_refresh(&mut self) {
         if !self.refresh_wanted {
             self.refresh_wanted = true;
@@ -209,7 +210,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Gives a connection up and accounts for what was in flight on it.
+    /// Closes a connection and fails the requests that were in flight on it.
     pub(crate) fn lose(&mut self, index: usize, kind: &str, text: &str, now_ns: u64) {
         if self.fleet.conns[index].state == State::Open {
             self.meter.connections_lost += 1;
@@ -223,7 +224,7 @@ impl<'a> Driver<'a> {
         self.wish_refresh();
     }
 
-    /// Counts a failed request. `refused`: it certainly did not and will not happen.
+    /// Counts a failed request. `refused` means that it was not and will not be executed.
     pub(crate) fn fail(&mut self, request: Request, kind: &str, text: &str, refused: bool) {
         self.meter.failed(kind, text, request.intended_ns);
         match (&mut self.ledger, request.op) {
@@ -385,7 +386,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Gives the password and asks for a session, where those are needed.
+    /// Authenticates and requests a session, where those are needed.
     fn introduce(&mut self, index: usize, socket: SocketId) {
         let mut request = self.options.password.as_ref().map_or_else(Vec::new, Password::request);
         if self.lacks_session(index) {
@@ -398,7 +399,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// A part of the answers to that, which are one line each.
+    /// Handles bytes of the replies to `introduce`, which are one line each.
     fn introduced(&mut self, index: usize, socket: SocketId, data: &[u8], now_ns: u64) {
         let partial = &mut self.fleet.conns[index].partial;
         partial.extend_from_slice(data);
@@ -430,7 +431,7 @@ impl<'a> Driver<'a> {
         (socket.is_none() || conn.socket == socket).then_some(index)
     }
 
-    /// What need not happen in every turn.
+    /// Periodic work: timeouts, layout refreshes and reconnecting.
     fn chores(&mut self, now_ns: u64) {
         self.chores_at_ns = now_ns + CHORES_NS;
         let timeout_ns = self.timeout_ns();
@@ -455,7 +456,7 @@ impl<'a> Driver<'a> {
         self.fleet.connect_due(&mut self.ring, now_ns);
     }
 
-    /// Requests that were due before `before_ns` and still wait for a free key have failed.
+    /// Fails the requests that were due before `before_ns` and still wait for a free key.
     fn expire_keyless(&mut self, source: &mut Source, before_ns: u64, kind: &str) {
         for intended_ns in source.expire(before_ns) {
             self.meter.failed(kind, "every key tried had a write in flight", intended_ns);
@@ -500,7 +501,7 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// The load is over; what is still open has failed.
+    /// Fails all requests that are outstanding at the end of the load.
     fn abandon_rest(&mut self, source: &mut Source) {
         let now_ns = self.now_ns();
         for index in 0..self.fleet.conns.len() {

@@ -1,6 +1,6 @@
-//! The connections: where they lead, what is in flight on each, what waits for one.
+//! The connection pool: routing by slot, pipelines of requests in flight, and the backlog.
 //!
-//! Not here: time (every call is told it), what replies mean (`driver`), the schedule (`source`).
+//! Not here: the clock (every call gets the time), replies (`driver`), the schedule (`source`).
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -14,27 +14,27 @@ use crate::options::Options;
 use crate::request::{Encoder, Op, Outgoing, Pool};
 use crate::session::Session;
 
-/// Different owners of slots that are remembered.
+/// Maximum number of distinct slot owners.
 const TARGETS_MAX: usize = 4096;
 
 const RETRY_NS_MIN: u64 = 20_000_000;
 const RETRY_NS_MAX: u64 = 1_000_000_000;
 
-/// Where requests wait whose slot has no owner; has no address. Without `--cluster` the only
-/// target, and it has all addresses.
+/// The target for slots without an owner, which has no address. Without `--cluster` it is the only
+/// target, and has all addresses.
 const FIRST_TARGET: usize = 0;
 
 /// One request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) key: u64,
-    /// Of a write: its own number. Of a read: the least number it must find.
+    /// For a write, its sequence number. For a read, the lowest sequence number that it may find.
     pub(crate) sequence: u64,
     pub(crate) intended_ns: u64,
     /// When it was sent; before that, when it was made or began to wait for a free key.
     pub(crate) sent_ns: u64,
     pub(crate) op: Op,
-    /// How often it was sent elsewhere.
+    /// Number of redirections and retries so far.
     pub(crate) redirects: u8,
     /// The connection it was sent on; before that, 0.
     pub(crate) conn: u32,
@@ -58,7 +58,7 @@ pub(crate) struct Conn {
     pub(crate) target: usize,
     pub(crate) state: State,
     pub(crate) socket: Option<SocketId>,
-    /// Sent or about to be, oldest first.
+    /// Requests that are sent or about to be, oldest first.
     pub(crate) window: VecDeque<Request>,
     /// How many of the last in `window` have not been given to the kernel.
     unsent: usize,
@@ -67,9 +67,9 @@ pub(crate) struct Conn {
     pub(crate) sending: bool,
     /// The beginning of a reply whose rest has not arrived.
     pub(crate) partial: Vec<u8>,
-    /// `partial` must be at least this long to be looked at again.
+    /// Minimum length of `partial` before it is parsed again.
     pub(crate) partial_min: usize,
-    /// Goes to this target when its window is empty; gets no new requests.
+    /// The target to move to once the window is empty; until then it gets no new requests.
     moving_to: Option<usize>,
     /// Failures since the last success.
     failures: u32,
@@ -78,7 +78,7 @@ pub(crate) struct Conn {
     in_ready: bool,
 }
 
-/// An owner of slots, or everything.
+/// The owner of some slots, or all endpoints without `--cluster`.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) addrs: Vec<SocketAddr>,
@@ -86,15 +86,15 @@ pub(crate) struct Target {
     conns: Vec<usize>,
     /// Connections that may have room, the next one first.
     ready: VecDeque<usize>,
-    /// Where overfilling goes on.
+    /// Round-robin position for overfilling.
     turn: usize,
     owned_slots: u32,
 }
 
-/// What was lost with a connection.
+/// The requests that were lost with a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Lost {
-    /// Given to the kernel and not answered: the outcome is unknown.
+    /// Given to the kernel and not answered: their outcome is unknown.
     pub(crate) unknown: Vec<Request>,
 }
 
@@ -111,7 +111,7 @@ pub(crate) struct Fleet {
     pipeline: usize,
     /// A closed loop over several owners keeps the total exact, not the depth of each pipeline.
     overfill: bool,
-    /// Open connections.
+    /// Number of open connections.
     pub(crate) open: usize,
     pub(crate) in_flight: usize,
     pub(crate) backlog: usize,
@@ -169,12 +169,12 @@ impl Fleet {
         (self.open * self.pipeline).saturating_sub(self.in_flight)
     }
 
-    /// Every known address, for asking who owns what.
+    /// Every known address, for refreshing the layout.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         self.targets.iter().flat_map(|target| target.addrs.iter().copied())
     }
 
-    /// Lets a request wait for a connection to the owner of its key.
+    /// Queues a request for a connection to the owner of its key.
     pub(crate) fn enqueue(&mut self, request: Request, encoder: &mut Encoder) {
         let target = match &self.owners {
             None => FIRST_TARGET,
@@ -218,7 +218,7 @@ impl Fleet {
     /// Takes the oldest unanswered request of a connection: its reply has arrived.
     pub(crate) fn pop(&mut self, index: usize) -> Option<Request> {
         let conn = &mut self.conns[index];
-        // A reply to something that was never sent is no reply.
+        // A reply to a request that was never sent is a protocol error.
         if conn.window.len() == conn.unsent {
             return None;
         }
@@ -235,7 +235,7 @@ impl Fleet {
         self.dirty.push(index);
     }
 
-    /// Starts connecting everything that is due.
+    /// Starts connecting the connections whose retry time has come.
     pub(crate) fn connect_due(&mut self, ring: &mut Ring, now_ns: u64) {
         for index in 0..self.conns.len() {
             let State::Down { retry_at_ns } = self.conns[index].state else { continue };
@@ -253,7 +253,7 @@ impl Fleet {
         }
     }
 
-    /// A connect succeeded, but the server has to answer `request` first.
+    /// Sends the handshake `request` on a new connection, which opens when it is answered.
     pub(crate) fn introduce(
         &mut self,
         index: usize,
@@ -265,7 +265,7 @@ impl Fleet {
         self.conns[index].sending = true;
     }
 
-    /// Requests may be sent.
+    /// Marks a connection as open for requests.
     pub(crate) fn opened(&mut self, index: usize, socket: SocketId) {
         let conn = &mut self.conns[index];
         conn.socket = Some(socket);
@@ -275,8 +275,8 @@ impl Fleet {
         self.make_ready(index);
     }
 
-    /// Gives a connection up. What was not sent waits for another one; what was sent and not
-    /// answered is returned.
+    /// Closes a connection. Unsent requests wait for another one; those sent and not answered are
+    /// returned.
     pub(crate) fn lose(&mut self, index: usize, ring: &mut Ring, now_ns: u64) -> Lost {
         let conn = &mut self.conns[index];
         if let Some(socket) = conn.socket.take() {
@@ -303,7 +303,7 @@ impl Fleet {
         Lost { unknown }
     }
 
-    /// Requests that waited since before `before_ns` leave the queues.
+    /// Removes and returns the waiting requests that were due before `before_ns`.
     pub(crate) fn expire(&mut self, before_ns: u64) -> Vec<Request> {
         let mut expired = Vec::new();
         for target in &mut self.targets {
@@ -317,14 +317,14 @@ impl Fleet {
         expired
     }
 
-    /// A new owner of one slot, told by `MOVED`; `None` when it cannot be known yet.
+    /// Records the new owner of a slot from `MOVED`; `None` if it is not known yet.
     pub(crate) fn moved(&mut self, slot: SlotId, owner: Option<SocketAddr>, now_ns: u64) {
         let target = owner.and_then(|addr| self.target_of(addr)).unwrap_or(FIRST_TARGET);
         self.set_owner(slot, target);
         self.spread(now_ns);
     }
 
-    /// A new layout: everything that waits is routed again.
+    /// Adopts a new layout, and routes all waiting requests again.
     pub(crate) fn relocate(&mut self, ranges: &[Range], encoder: &mut Encoder, now_ns: u64) {
         self.own(ranges);
         self.spread(now_ns);
@@ -348,7 +348,7 @@ impl Fleet {
         }
     }
 
-    /// Everything that waits, taken out.
+    /// Removes and returns all waiting requests.
     pub(crate) fn take_pending(&mut self) -> Vec<Request> {
         self.backlog = 0;
         self.targets.iter_mut().flat_map(|target| target.pending.drain(..)).collect()
@@ -498,8 +498,8 @@ impl Fleet {
         }
     }
 
-    /// Gives all owners as many connections, within one. With only the one from [`Self::spread`],
-    /// a node that was added would limit the load.
+    /// Balances the connections over the owners, to within one. With only the one from
+    /// [`Self::spread`], a node that was added would limit the load.
     fn even_out(&mut self) {
         let count = |fleet: &Self, target| fleet.future_conns(target).count();
         while let Some(target) = self.owning().min_by_key(|&target| count(self, target))
@@ -534,7 +534,7 @@ impl Fleet {
         if crowd(&donor) == 0 { None } else { settled(donor).last() }
     }
 
-    /// A connection that is down and whose target owns nothing goes where there is work.
+    /// Moves a connection that is down to an owner of slots, if its target owns none.
     fn leave_ownerless(&mut self, index: usize) {
         let here = self.conns[index].target;
         if !self.is_cluster() || self.targets[here].owned_slots > 0 {

@@ -1,4 +1,4 @@
-//! The text form of a histogram that HdrHistogram's plotter and its relatives read (`.hgrm`).
+//! The `.hgrm` text format of a histogram, as HdrHistogram's plotter reads it.
 
 use std::io::{self, Write};
 

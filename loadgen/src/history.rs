@@ -1,4 +1,5 @@
-//! What every request asked and was told, and when: for a check of linearizability.
+//! The operation history (`--history`) for a linearizability check: each request with its result
+//! and times.
 //!
 //! One line of JSON per operation, in the order in which they ended:
 //!
@@ -32,7 +33,8 @@ use crate::request::{Encoder, Op};
 #[derive(Debug)]
 pub(crate) struct History {
     path: PathBuf,
-    /// The file while it is not complete: a part of a history may look wrong though all was right.
+    /// The file's name until it is complete: a partial history may fail the check although the
+    /// server was correct.
     partial: PathBuf,
     out: BufWriter<File>,
     failure: Option<io::Error>,
@@ -76,7 +78,7 @@ impl History {
         })
     }
 
-    /// The server answered, and not with an error.
+    /// Records an operation that succeeded.
     pub(crate) fn answered(&mut self, request: &Request, reply: &ReplyKind<'_>, now_ns: u64) {
         let result = match *reply {
             ReplyKind::Status(text) | ReplyKind::Value(text) => Some(Value::Text(escape(text))),
@@ -86,18 +88,18 @@ impl History {
         self.write(request, result, Some(now_ns));
     }
 
-    /// It cannot be known whether the request took effect, or will.
+    /// Records an operation whose outcome is unknown.
     pub(crate) fn unknown(&mut self, request: &Request) {
         self.write(request, None, None);
     }
 
-    /// Hands everything to the operating system; fails if any line could not be written.
+    /// Flushes the buffer to the operating system; fails if any line could not be written.
     pub(crate) fn flush(&mut self) -> anyhow::Result<()> {
         let result = self.failure.take().map_or_else(|| self.out.flush(), Err);
         result.with_context(|| format!("cannot write {}", self.partial.display()))
     }
 
-    /// The run is over: gives the file its name.
+    /// Flushes the complete history, and renames the file to its final name.
     pub(crate) fn finish(mut self) -> anyhow::Result<()> {
         self.flush()?;
         std::fs::rename(&self.partial, &self.path)
@@ -132,7 +134,7 @@ impl History {
     }
 }
 
-/// Printable ASCII as it is, everything else and `%` as `%` and two digits.
+/// Percent-encodes `%` and all bytes that are not printable ASCII.
 fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for &byte in bytes {

@@ -1,22 +1,22 @@
-//! The machine the generator runs on, and what the generator's own thread costs it.
+//! Description of the generator's machine, and the CPU time of its thread.
 
 use std::fs;
 
 use serde::{Deserialize, Serialize};
 
-/// Where a result was measured.
+/// The machine on which the generator ran.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Host {
-    /// Processors this process may use.
+    /// Number of CPUs that this process may use.
     pub cpus: usize,
-    /// Their model, as the kernel names it.
+    /// CPU model, as the kernel names it.
     pub cpu_model: String,
     /// Kernel release.
     pub kernel: String,
 }
 
 impl Host {
-    /// Looks at this machine. What cannot be found out is empty.
+    /// Describes this machine. Unknown fields are empty.
     pub fn here() -> Self {
         let cpu_info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let model = cpu_info
@@ -32,12 +32,12 @@ impl Host {
     }
 }
 
-/// Processor time of the calling thread so far.
+/// CPU time of the calling thread so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ThreadTime {
-    /// Time on a processor.
+    /// Time on a CPU.
     pub(crate) running_ns: u64,
-    /// Time ready to run while other threads had the processors.
+    /// Time in the run queue, while other threads had the CPUs.
     pub(crate) waiting_ns: u64,
 }
 

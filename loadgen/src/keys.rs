@@ -1,4 +1,4 @@
-//! Which key comes next: uniform, Zipf-distributed, or a hot set.
+//! Key distributions: uniform, Zipf, or a hot set.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::rng::Rng;
 
-/// How requests spread over the keys.
+/// Distribution of the requests over the keys.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Distribution {
     /// Every key equally often.
@@ -19,9 +19,9 @@ pub enum Distribution {
     },
     /// A small part of the keys gets most of the requests.
     HotSet {
-        /// Part of the keys that is hot, above 0 and below 1.
+        /// Fraction of the keys that is hot, above 0 and below 1.
         keys: f64,
-        /// Part of the requests that goes to them, from 0 to 1.
+        /// Fraction of the requests that goes to the hot keys, from 0 to 1.
         requests: f64,
     },
 }

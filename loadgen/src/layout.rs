@@ -1,4 +1,4 @@
-//! Which endpoint owns which slot, as `CLUSTER SLOTS` and `MOVED` tell it.
+//! The cluster layout: the owner of each slot, from `CLUSTER SLOTS` and `MOVED`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -13,7 +13,7 @@ use crate::password::Password;
 /// How long one endpoint may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// More ranges than this are not a layout of 16384 slots.
+/// Maximum number of ranges in a layout of 16384 slots.
 const RANGES_MAX: usize = SLOT_COUNT as usize;
 
 /// Consecutive slots and the address of their owner.
@@ -48,8 +48,8 @@ fn ask_one(endpoint: &str, password: Option<&Password>) -> Result<Vec<Range>, St
     parse_slots(&reply, addr.ip()).map_err(|why| format!("{endpoint}: CLUSTER SLOTS: {why}"))
 }
 
-/// Understands the reply of `CLUSTER SLOTS`. An empty or unspecified host means the one that was
-/// asked (Redis documentation of CLUSTER SLOTS, "preferred endpoint").
+/// Parses the reply of `CLUSTER SLOTS`. An empty or unspecified host means the one that was asked
+/// (Redis documentation of CLUSTER SLOTS, "preferred endpoint").
 pub(crate) fn parse_slots(reply: &Reply, asked: IpAddr) -> Result<Vec<Range>, String> {
     let rows = match reply {
         Reply::Array(rows) => rows,
@@ -87,7 +87,8 @@ pub(crate) struct Refresher {
 }
 
 impl Refresher {
-    /// `waker` is called when an answer is there. The thread ends after the refresher.
+    /// Starts the thread, which ends when the refresher is dropped. It wakes `waker` with each
+    /// answer.
     pub(crate) fn start(waker: Waker, password: Option<Password>) -> std::io::Result<Self> {
         let (questions, inbox) = sync_channel::<Vec<String>>(1);
         let (outbox, answers) = sync_channel(1);
@@ -102,7 +103,7 @@ impl Refresher {
         Ok(Self { questions, answers, asked: false })
     }
 
-    /// Starts a question unless one is open; whether it did.
+    /// Starts a refresh unless one is in progress. Returns whether it did.
     pub(crate) fn ask(&mut self, endpoints: impl FnOnce() -> Vec<String>) -> bool {
         if self.asked {
             return false;
@@ -114,7 +115,7 @@ impl Refresher {
         self.asked
     }
 
-    /// The answer, once.
+    /// Takes the result of a finished refresh.
     pub(crate) fn answer(&mut self) -> Option<Result<Vec<Range>, Unreachable>> {
         let answer = self.answers.try_recv().ok()?;
         self.asked = false;

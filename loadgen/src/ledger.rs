@@ -1,4 +1,4 @@
-//! Which writes were acknowledged: kept exactly, so that a later check can prove a loss.
+//! The ledger of acknowledged writes (`--verify-acked`), by which a later check can prove a loss.
 //!
 //! The file is a journal of lines while the run goes on and one line per key after it, so what a
 //! killed generator leaves behind can be checked too:
@@ -25,10 +25,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::options::Options;
 
-/// Most writes of unknown outcome that are remembered.
+/// Maximum number of recorded writes of unknown outcome.
 const UNKNOWN_MAX: usize = 1 << 20;
 
-/// What a check run must know to find the values again.
+/// The first line of a ledger: the parameters that a check needs to rebuild keys and values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     format: String,
@@ -58,19 +58,20 @@ pub(crate) struct Ledger {
 #[derive(Clone, Copy, Debug)]
 struct Unknown {
     sequence: u64,
-    /// The newest write of any key when a read first found this one; until then the highest number.
+    /// The newest sequence number of any key when a read first found this write; until then
+    /// `u64::MAX`.
     seen_at: u64,
 }
 
 impl Unknown {
-    /// Whether it may have happened after this acknowledged write: not if it was seen before that
+    /// Whether this write may have happened after write `acked`: not if a read saw it before that
     /// one began.
     const fn may_follow(self, acked: u64) -> bool {
         self.seen_at >= acked
     }
 }
 
-/// What was recorded.
+/// Counts of the writes that `--verify-acked` recorded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Totals {
     /// Acknowledged writes.
@@ -79,7 +80,7 @@ pub struct Totals {
     pub unknown: u64,
 }
 
-/// What a ledger file says of one key.
+/// The record of one key in a ledger file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyRecord {
     pub(crate) acked: u64,
@@ -129,9 +130,9 @@ impl Ledger {
         self.acked[key as usize]
     }
 
-    /// Whether a read that had to find `floor` may find `found` (0: nothing): an older write is
-    /// right only if its outcome was unknown, because then it may have happened late. It happens
-    /// once: what was found is not right any more after a later acknowledged write.
+    /// Whether a read that had to find `floor` may find `found` (0: nothing). An older write is
+    /// allowed only if its outcome was unknown, because then it may have happened late. It happens
+    /// only once: after a read has found it, a later acknowledged write rules it out.
     pub(crate) fn may_read(&mut self, key: u64, floor: u64, found: u64) -> bool {
         let mut unknown = self.unknown.get_mut(&key).into_iter().flatten();
         let Some(write) = unknown.find(|write| write.sequence == found) else {
@@ -141,7 +142,7 @@ impl Ledger {
         found >= floor || write.may_follow(floor)
     }
 
-    /// The server acknowledged the write.
+    /// Records an acknowledged write.
     pub(crate) fn acked(&mut self, key: u64, sequence: u64) {
         self.end(key);
         let acked = &mut self.acked[key as usize];
@@ -151,7 +152,7 @@ impl Ledger {
         self.note(|file| writeln!(file, "[{key},{sequence},[]]"));
     }
 
-    /// It cannot be known whether the write happened, or will.
+    /// Records a write whose outcome is unknown.
     pub(crate) fn unknown(&mut self, key: u64, sequence: u64) {
         self.end(key);
         self.totals.unknown += 1;
@@ -164,12 +165,12 @@ impl Ledger {
         self.note(|file| writeln!(file, "[{key},0,[{sequence}]]"));
     }
 
-    /// The server said that the write did not happen.
+    /// Ends a write that the server refused.
     pub(crate) fn refused(&mut self, key: u64) {
         self.end(key);
     }
 
-    /// Hands everything to the operating system; fails if any record could not be written.
+    /// Flushes the buffer to the operating system; fails if any record could not be written.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         match self.failure.take() {
             Some(failure) => Err(failure),
@@ -177,7 +178,7 @@ impl Ledger {
         }
     }
 
-    /// Replaces the journal by one line per key.
+    /// Compacts the journal to one line per key.
     pub(crate) fn finish(mut self) -> io::Result<Totals> {
         self.flush()?;
         let mut compact = self.path.clone().into_os_string();
@@ -242,7 +243,8 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<(Header, BTreeMap<u64, KeyReco
         }
         let (key, acked, mut unknown): (u64, u64, Vec<u64>) = match serde_json::from_str(&line) {
             Ok(entry) => entry,
-            // A killed run did not finish it. A whole one has only lost its end in an editor.
+            // A killed run may leave its last line incomplete. A complete line without a line feed
+            // parses.
             Err(error) if error.is_eof() && !line.ends_with('\n') => break,
             Err(error) => {
                 return Err(error).context(format!("line {number} of {name} is damaged"));

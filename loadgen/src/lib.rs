@@ -1,4 +1,4 @@
-//! An open-loop load generator for Redis endpoints.
+//! Internal to the `loadgen` and `coracle` binaries: an open-loop load generator for Redis.
 //!
 //! ```no_run
 //! use coracle_loadgen::{Options, run};

@@ -1,4 +1,4 @@
-//! Counting: latencies, errors by kind, every second, and how late the generator itself was.
+//! Measurements: latency histograms, errors by kind, a series per second, and the generator's lag.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::request::Op;
 
-/// Longest latency that is told apart from longer ones.
+/// Upper bound of the latency histograms; longer latencies are capped.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
 
-/// Different error kinds that are told apart.
+/// Maximum number of error kinds that are counted separately.
 const ERROR_KINDS_MAX: usize = 64;
 
 /// Seconds kept for the series: about a day.
@@ -22,22 +22,22 @@ pub(crate) fn latency_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(100, LATENCY_NS_MAX, 3).expect("the bounds are far enough apart")
 }
 
-/// One line of the series.
+/// The measurements of one second of a load.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct Second {
     /// Seconds since the load started, at the end of this one.
     pub t: f64,
-    /// Whether it was (partly) before the measurement.
+    /// Whether this second belongs to the warm-up.
     pub warmup: bool,
     /// Requests answered.
     pub ops: u64,
-    /// Median latency of those, ms.
+    /// Median latency of the answered requests, ms.
     pub p50_ms: f64,
     /// 99th percentile, ms.
     pub p99_ms: f64,
     /// 99.9th percentile, ms.
     pub p99_9_ms: f64,
-    /// Longest, ms.
+    /// Maximum latency, ms.
     pub max_ms: f64,
     /// Requests failed.
     pub errors: u64,
@@ -45,38 +45,38 @@ pub struct Second {
     pub moved: u64,
     /// Scheduled requests dropped because too many waited.
     pub dropped: u64,
-    /// Unanswered requests at its end.
+    /// Unanswered requests at the end of the second.
     pub in_flight: u64,
-    /// Scheduled requests not sent yet at its end.
+    /// Scheduled requests not sent yet at the end of the second.
     pub backlog: u64,
 }
 
 /// Failed requests of one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct ErrorCount {
-    /// How many.
+    /// Number of failed requests.
     pub count: u64,
-    /// What the first one said.
+    /// The error text of the first one.
     pub example: String,
 }
 
-/// Everything that is counted. Only requests scheduled inside the measured window count for the
+/// All counters and histograms. Only requests scheduled inside the measured window count for the
 /// totals; the series counts every answer in the second it came.
 #[derive(Debug)]
 pub(crate) struct Meter {
     /// Measured window in nanoseconds since the load started.
     pub(crate) window: Range<u64>,
-    /// From the intended send time to the answer.
+    /// Latency from the intended send time to the answer.
     pub(crate) latency: Histogram<u64>,
-    /// From the actual send to the answer.
+    /// Service time, from the actual send to the answer.
     pub(crate) service: Histogram<u64>,
-    /// How late requests were sent though nothing but the generator held them up.
+    /// Send delay caused by the generator alone.
     pub(crate) lag: Histogram<u64>,
     pub(crate) reads: u64,
     pub(crate) writes: u64,
     /// Reads that found no value.
     pub(crate) missing: u64,
-    /// Reads that found less than was acknowledged before they were sent.
+    /// Stale reads: they found an older value than was acknowledged before they were sent.
     pub(crate) stale: u64,
     /// Answers that arrived inside the window.
     pub(crate) answers_in_window: u64,
@@ -123,7 +123,7 @@ impl Meter {
         }
     }
 
-    /// A request was answered with success.
+    /// Records a successful request.
     pub(crate) fn answered(&mut self, op: Op, intended_ns: u64, sent_ns: u64, now_ns: u64) {
         let latency = now_ns.saturating_sub(intended_ns);
         self.second.ops += 1;
@@ -140,7 +140,7 @@ impl Meter {
         }
     }
 
-    /// A request failed. `kind` is a short name, `text` what is known about this case.
+    /// Records a failed request. `kind` is a short name, `text` the detail of this case.
     pub(crate) fn failed(&mut self, kind: &str, text: &str, intended_ns: u64) {
         self.second.errors += 1;
         self.failures += 1;
@@ -160,46 +160,46 @@ impl Meter {
         }
     }
 
-    /// A read found no value.
+    /// Counts a read that found no value.
     pub(crate) fn found_nothing(&mut self, intended_ns: u64) {
         self.missing += u64::from(self.window.contains(&intended_ns));
     }
 
-    /// Bytes went out.
+    /// Counts sent bytes.
     pub(crate) fn sent(&mut self, bytes: usize, now_ns: u64) {
         if self.window.contains(&now_ns) {
             self.sent_bytes += bytes as u64;
         }
     }
 
-    /// Bytes came in.
+    /// Counts received bytes.
     pub(crate) fn received(&mut self, bytes: usize, now_ns: u64) {
         if self.window.contains(&now_ns) {
             self.received_bytes += bytes as u64;
         }
     }
 
-    /// A redirection was followed.
+    /// Counts a redirection that was followed.
     pub(crate) fn redirected(&mut self, intended_ns: u64) {
         self.second.moved += 1;
         self.moved += u64::from(self.window.contains(&intended_ns));
     }
 
-    /// A request was refused for the moment and will be sent again.
+    /// Counts a transient refusal, after which the request is sent again.
     pub(crate) fn retried(&mut self, code: &'static str, intended_ns: u64) {
         if self.window.contains(&intended_ns) {
             *self.retried.entry(code).or_default() += 1;
         }
     }
 
-    /// A scheduled request could not even wait.
+    /// Counts a scheduled request that was dropped because the backlog is full.
     pub(crate) fn drop_one(&mut self, intended_ns: u64) {
         self.second.dropped += 1;
         self.failures += 1;
         self.dropped += u64::from(self.window.contains(&intended_ns));
     }
 
-    /// A request found room at once but left this long after its intended time.
+    /// Records the generator's lag: the send delay of a request that found room at once.
     pub(crate) fn lagged(&mut self, intended_ns: u64, now_ns: u64) {
         if self.window.contains(&intended_ns) {
             self.lag.saturating_record(now_ns.saturating_sub(intended_ns));

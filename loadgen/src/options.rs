@@ -1,4 +1,4 @@
-//! What load to make: the command line, its defaults and its limits.
+//! Options of a load: the command line, its defaults and its limits.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -209,7 +209,7 @@ impl Default for Options {
     }
 }
 
-/// Options that contradict each other or their limits. The text names the option and the limit.
+/// Error for options that conflict or are out of range. The text names the option and the limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsageError(pub String);
 
@@ -222,16 +222,16 @@ impl fmt::Display for UsageError {
 impl std::error::Error for UsageError {}
 
 impl Options {
-    /// Most connections.
+    /// Maximum number of connections.
     pub const CONNECTIONS_MAX: usize = 10_000;
-    /// Deepest pipeline.
+    /// Maximum pipeline depth.
     pub const PIPELINE_MAX: usize = 10_000;
-    /// Most keys when writes are recorded: each needs a few bytes of memory.
+    /// Maximum number of keys when writes are recorded: each needs a few bytes of memory.
     pub const VERIFIED_KEYS_MAX: u64 = 1 << 24;
-    /// Longest run.
+    /// Maximum length of a run.
     pub const SECONDS_MAX: f64 = 7.0 * 86_400.0;
 
-    /// Checks every limit; the first broken one is the error.
+    /// Validates the options, and returns the first error.
     pub fn validate(&self) -> Result<(), UsageError> {
         let range = |name: &str, value: f64, min: f64, max: f64| {
             if (min..=max).contains(&value) {

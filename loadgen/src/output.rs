@@ -1,4 +1,4 @@
-//! Files for results. They are opened before the work, so that a wrong path costs no load.
+//! Output files for results. They are opened before the load, so that a wrong path fails at once.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -9,7 +9,7 @@ use anyhow::Context;
 
 use crate::options::UsageError;
 
-/// An open file that keeps what it holds until the result is there.
+/// An open file that keeps its old content until the result is written.
 pub(crate) struct Output {
     file: File,
     path: PathBuf,

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use coracle_net::resp;
 use coracle_text::{Unusable, read_secret};
 
-/// What every connection has to say first where nodes want it.
+/// The password with which every connection authenticates. `Debug` hides it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(Vec<u8>);
 
 impl Password {
-    /// The text itself, as `CORACLE_REQUIREPASS` holds it.
+    /// A password from its text, as `CORACLE_REQUIREPASS` holds it.
     pub fn new(text: OsString) -> Self {
         Self(text.into_encoded_bytes())
     }
@@ -22,7 +22,7 @@ impl Password {
         read_secret(&path).map(Self)
     }
 
-    /// The request that opens a connection; `+OK` is the answer to the right one.
+    /// The `AUTH` request, to which the reply is `+OK` if the password is right.
     pub(crate) fn request(&self) -> Vec<u8> {
         let mut request = Vec::new();
         resp::encode_request(&[b"AUTH", b"default", &self.0], &mut request);

@@ -34,16 +34,16 @@ const ANSWERED_SHARE_MIN: f64 = 0.95;
 /// How much waiting to be sent may add to the 99th percentile.
 const WAIT_MS_MAX: f64 = 50.0;
 
-/// What one short load of [`sustainable_rate`] found. Its `Display` is a line of progress.
+/// Result of one short load of [`sustainable_rate`]. Its `Display` is a line of progress.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Probe {
-    /// Requests per second that were asked for; `None` is the closed loop.
+    /// Requested rate per second; `None` for the closed loop.
     pub rate: Option<f64>,
     /// Answers per second.
     pub answers_per_second: f64,
     /// 99th percentile of the latency.
     pub p99_ms: f64,
-    /// Whether it had a schedule and kept it, without a failed request.
+    /// Whether it was an open loop that kept its schedule, without a failed request.
     pub kept: bool,
 }
 

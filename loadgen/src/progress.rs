@@ -1,4 +1,4 @@
-//! What a person sees while the load runs: a line per second, on stderr.
+//! Progress output during a load: a line per second, on stderr.
 
 use std::io::{IsTerminal, Write};
 
@@ -33,7 +33,7 @@ impl Progress {
         ProgressBar::with_draw_target(Some(len), target).with_style(style).with_message(name)
     }
 
-    /// One second is over.
+    /// Prints the line of a finished second.
     pub(crate) fn second(&mut self, second: &Second) {
         if !self.enabled {
             return;
@@ -50,7 +50,7 @@ impl Progress {
 const HEADING: &str =
     "      s   ops/s  p50 ms  p99 ms p99.9 ms  max ms errors  moved in flight waiting";
 
-/// Its cells never grow, so that it fits 80 columns whatever happens.
+/// Formats a second. The cells have fixed widths, so that the line always fits 80 columns.
 fn line(second: &Second) -> String {
     let mut line = format!(
         "{:>7} {:>7} {:>7} {:>7} {:>8} {:>7} {:>6} {:>6} {:>9} {:>7}",

@@ -1,4 +1,4 @@
-//! What the server says to each request, and what follows from it.
+//! Reply handling: successes, errors, retries and redirections.
 
 use coracle_net::resp::{ProtocolError, ReplyKind, Skipped, skip_reply};
 
@@ -9,23 +9,24 @@ use crate::options::Command;
 use crate::request::Op;
 use crate::stamp::read_stamp;
 
-/// A request is sent elsewhere, or once more after "not now", this often at most.
+/// Maximum number of redirections and retries of one request.
 const REDIRECTS_MAX: u8 = 32;
 
-/// Later redirections wait: two endpoints that name each other are between two leaders.
+/// Redirections followed without a delay. Later ones wait: two endpoints that name each other are
+/// in a leader change.
 const REDIRECTS_AT_ONCE: u8 = 2;
 const REDIRECT_DELAY_NS: u64 = 20_000_000;
 
-/// The code of a refusal that says "not now": the request is sent again after the same delay.
+/// The code of a transient refusal: the request is sent again after the same delay.
 pub(crate) const NOT_NOW: &str = "TRYAGAIN";
 
 const EXPIRED: &str = "SESSIONEXPIRED";
 
-/// Refusals that pass. A full session has acknowledged more by the next attempt.
+/// Codes of transient refusals. A full session has acknowledged more by the next attempt.
 const RETRIED: [&str; 3] = [NOT_NOW, EXPIRED, "SESSIONFULL"];
 
-/// Codes of errors that say that the command certainly did not happen. All others may stand for
-/// anything.
+/// Error codes that guarantee that the command was not executed. After any other error the outcome
+/// is unknown.
 const REFUSALS: &[&str] = &[
     "ASK",
     "CLUSTERDOWN",
@@ -61,7 +62,7 @@ impl std::fmt::Display for Broken {
 }
 
 impl Driver<'_> {
-    /// Bytes arrived on a connection.
+    /// Handles bytes received on a connection.
     pub(crate) fn received(
         &mut self,
         index: usize,
@@ -89,7 +90,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Handles every complete reply: how many bytes that took, and how many the next one lacks.
+    /// Handles every complete reply. Returns the bytes consumed, and how many the next reply lacks.
     fn consume(
         &mut self,
         index: usize,

@@ -23,7 +23,7 @@ pub(crate) const RATE_SHARE_MIN: f64 = 0.98;
 /// Points of the distribution per halving of the distance to 100 %.
 const POINTS_PER_HALF_DISTANCE: u32 = 4;
 
-/// What a run found.
+/// The result of a run: of a load, or of a check for lost writes.
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// Version of the generator.
@@ -32,7 +32,7 @@ pub struct Report {
     pub started_unix_ms: u64,
     /// Where the generator ran.
     pub host: Host,
-    /// What was asked for; of the endpoints, those that answered.
+    /// The options of the run, with only those endpoints that answered.
     pub options: Options,
     /// The load, unless this was a check.
     pub load: Option<LoadReport>,
@@ -42,7 +42,7 @@ pub struct Report {
     pub check: Option<CheckReport>,
 }
 
-/// What a load found. Counts are of requests scheduled inside the measured window.
+/// The measurements of a load. Counts are of requests scheduled inside the measured window.
 #[derive(Debug, Serialize)]
 pub struct LoadReport {
     /// Length of the measured window.
@@ -51,30 +51,30 @@ pub struct LoadReport {
     pub reads: u64,
     /// Answered reads that found no value.
     pub reads_missing: u64,
-    /// Reads that found less than was acknowledged before they were sent (only looked for with
-    /// `--verify-acked`, in the whole run): each is a violation of linearizability.
+    /// Stale reads, which found an older value than was acknowledged before they were sent: each
+    /// violates linearizability. Counted only with `--verify-acked`, over the whole run.
     pub reads_stale: u64,
     /// Answered writes.
     pub writes: u64,
     /// Answers per second of the window.
     pub answers_per_second: f64,
-    /// Bytes sent per second, with the protocol's.
+    /// Bytes sent per second, including protocol overhead.
     pub sent_bytes_per_second: f64,
-    /// Bytes received per second, with the protocol's.
+    /// Bytes received per second, including protocol overhead.
     pub received_bytes_per_second: f64,
-    /// From the intended send time to the answer.
+    /// Latency from the intended send time to the answer, which avoids coordinated omission.
     pub latency: Latency,
-    /// From the actual send to the answer.
+    /// Service time, from the actual send to the answer.
     pub service: Latency,
     /// Failed requests by kind.
     pub errors: BTreeMap<String, ErrorCount>,
-    /// Their sum.
+    /// Total of the failed requests in `errors`.
     pub error_count: u64,
     /// Failed and dropped requests of the whole run, with those of preload and warm-up.
     pub failures: u64,
     /// Redirections followed.
     pub moved: u64,
-    /// Refusals that said "not now", by their code; the requests were sent again.
+    /// Transient refusals by error code; the requests were sent again.
     pub retried: BTreeMap<&'static str, u64>,
     /// Scheduled requests dropped because `--backlog` were waiting.
     pub dropped: u64,
@@ -82,9 +82,9 @@ pub struct LoadReport {
     pub connections_lost: u64,
     /// Attempts to connect that failed, also outside the window.
     pub connects_failed: u64,
-    /// The generator's own part.
+    /// CPU use and lag of the generator itself.
     pub generator: Generator,
-    /// What makes the numbers doubtful, in sentences.
+    /// Warnings about the validity of the results, as sentences.
     pub warnings: Vec<String>,
     /// Every second from the start of the load.
     pub series: Vec<Second>,
@@ -104,49 +104,49 @@ pub struct Latency {
     pub mean_ms: f64,
     /// Standard deviation.
     pub stdev_ms: f64,
-    /// Percentiles.
+    /// Median.
     pub p50_ms: f64,
-    /// 75th.
+    /// 75th percentile.
     pub p75_ms: f64,
-    /// 90th.
+    /// 90th percentile.
     pub p90_ms: f64,
-    /// 95th.
+    /// 95th percentile.
     pub p95_ms: f64,
-    /// 99th.
+    /// 99th percentile.
     pub p99_ms: f64,
-    /// 99.9th.
+    /// 99.9th percentile.
     pub p99_9_ms: f64,
-    /// 99.99th.
+    /// 99.99th percentile.
     pub p99_99_ms: f64,
-    /// Longest.
+    /// Maximum.
     pub max_ms: f64,
 }
 
 /// One point of a latency distribution.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 pub struct Percentile {
-    /// Part of the answers, from 0 to 100.
+    /// Percentage of the answers, from 0 to 100.
     pub percent: f64,
-    /// They took at most this long.
+    /// Latency at that percentile, ms.
     pub ms: f64,
 }
 
-/// What the generator itself cost and how well it kept its schedule.
+/// The generator's own CPU use, and how well it kept its schedule.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Generator {
-    /// Processor seconds of its thread in the window.
+    /// CPU seconds of the load thread in the measured window.
     pub cpu_seconds: f64,
-    /// The same per answer.
+    /// CPU microseconds per answer.
     pub cpu_micros_per_answer: f64,
-    /// Share of the window on a processor.
+    /// Share of the window in which the thread ran on a CPU.
     pub running_share: f64,
-    /// Share of the window in which it was ready but other threads had the processors.
+    /// Share of the window in which the thread was runnable but waited for a CPU.
     pub waiting_share: f64,
-    /// How late requests left that nothing but the generator held up (open loop).
+    /// Median send delay caused by the generator alone (open loop).
     pub lag_p50_ms: f64,
-    /// 99th percentile of that.
+    /// 99th percentile of that delay.
     pub lag_p99_ms: f64,
-    /// Longest of that.
+    /// Maximum of that delay.
     pub lag_max_ms: f64,
 }
 
@@ -208,7 +208,7 @@ impl Latency {
 }
 
 impl LoadReport {
-    /// Finds what makes the numbers doubtful.
+    /// Adds the warnings about the validity of the results.
     pub(crate) fn judge(&mut self, options: &Options) {
         let generator = &self.generator;
         let busy = generator.running_share + generator.waiting_share;
@@ -257,8 +257,8 @@ impl LoadReport {
 }
 
 impl Report {
-    /// 0 when everything was well, 1 when acknowledged writes are lost or damaged, a read was
-    /// stale, or requests failed and `--fail-on-error` asks to say so.
+    /// The exit code: 1 if acknowledged writes are lost or damaged, a read was stale, or requests
+    /// failed with `--fail-on-error`; otherwise 0.
     pub fn exit_code(&self) -> u8 {
         let lost = self.check.as_ref().is_some_and(|check| !check.is_clean());
         let failed = self.load.as_ref().is_some_and(|load| load.failures > 0);

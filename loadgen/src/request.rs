@@ -1,4 +1,4 @@
-//! Requests as bytes: prepared once, patched per request.
+//! Request encoding: RESP templates that are prepared once and patched per request.
 //!
 //! A large value is never copied: its constant part is one shared allocation that every request
 //! refers to, and only its stamp (which key, which write) is made for each.
@@ -21,14 +21,14 @@ const SHARE_BYTES_MIN: usize = 1024;
 /// Digits of the largest key number, 10^12.
 const DIGITS_MAX: usize = 13;
 
-/// What a request does to its key.
+/// Whether a request reads or writes its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Op {
     Read,
     Write,
 }
 
-/// Makes request bytes.
+/// Encodes requests from templates.
 #[derive(Debug)]
 pub(crate) struct Encoder {
     read: Template,
@@ -57,7 +57,7 @@ pub(crate) struct Outgoing {
     bytes: usize,
 }
 
-/// Empty buffers that came back from finished sends. Bounded by what was in flight at once.
+/// Buffer pool: empty buffers from finished sends. Bounded by what was in flight at once.
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
     buffers: Vec<Vec<u8>>,
@@ -111,7 +111,7 @@ impl Encoder {
         &self.key
     }
 
-    /// Where the chosen key belongs.
+    /// The slot of the chosen key.
     pub(crate) fn slot(&self) -> SlotId {
         SlotId::of_key(&self.key)
     }
@@ -133,7 +133,7 @@ impl Encoder {
         value
     }
 
-    /// Appends what precedes every write under `--sessions`.
+    /// Appends the `KV.ONCE` prefix of a write under `--sessions`.
     pub(crate) fn once(&self, once: Once, out: &mut Outgoing) {
         out.copy(&self.once, &self.key);
         for number in [once.client, once.number, once.acknowledged] {
@@ -172,19 +172,19 @@ impl Template {
 }
 
 impl Outgoing {
-    /// Bytes waiting.
+    /// Number of bytes waiting.
     pub(crate) const fn len(&self) -> usize {
         self.bytes
     }
 
-    /// Takes everything, in order.
+    /// Takes all waiting chunks, in order.
     pub(crate) fn take(&mut self, pool: &mut Pool) -> Vec<Chunk> {
         self.seal(pool);
         self.bytes = 0;
         std::mem::replace(&mut self.chunks, pool.lists.pop().unwrap_or_default())
     }
 
-    /// Forgets everything.
+    /// Discards all waiting bytes.
     pub(crate) fn clear(&mut self, pool: &mut Pool) {
         let chunks = self.take(pool);
         pool.give_back(chunks);

@@ -21,14 +21,14 @@ use crate::progress::Progress;
 use crate::report::{Generator, Latency, LoadReport, Percentile, Report};
 use crate::show::{self, Run};
 
-/// Makes the load, or the check, that the options ask for, and writes the files they name.
+/// Runs the load, or the check, that the options ask for, and writes the files they name.
 ///
 /// Returns soon after `stop` is set, with what was measured until then.
 ///
 /// # Errors
-/// [`UsageError`](crate::UsageError) for options outside their limits,
-/// [`Unreachable`](crate::Unreachable) when nobody answers, else the operating system's reasons.
-/// Failed requests are no error here: they are counted in the report.
+/// [`UsageError`](crate::UsageError) for invalid options, [`Unreachable`](crate::Unreachable) if no
+/// endpoint answers, or an error of the operating system. Failed requests are no error here: they
+/// are counted in the report.
 pub fn run(options: Options, stop: Arc<AtomicBool>) -> anyhow::Result<Report> {
     options.validate()?;
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -64,7 +64,7 @@ pub fn run(options: Options, stop: Arc<AtomicBool>) -> anyhow::Result<Report> {
     Ok(report)
 }
 
-/// The files that take the report.
+/// The output files of the report.
 struct Files {
     json: Option<Output>,
     hgrm: Option<Output>,
@@ -107,7 +107,7 @@ fn load(
 ) -> anyhow::Result<()> {
     let options = &report.options;
     let mut driver = Driver::connect(options, stop, first_sequence)?;
-    // Not before somebody answers: what an earlier run recorded is still to be checked.
+    // Created only once an endpoint answers: an earlier run's ledger may still have to be checked.
     if let Some(path) = &options.verify_acked {
         let created = Ledger::create(path, options, first_sequence);
         driver.ledger = Some(created.with_context(|| format!("cannot create {}", path.display()))?);

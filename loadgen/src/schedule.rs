@@ -1,4 +1,4 @@
-//! When requests should be sent, independent of how fast they are answered.
+//! The open-loop schedule: send times that do not depend on how fast requests are answered.
 
 use crate::options::Arrival;
 use crate::rng::Rng;

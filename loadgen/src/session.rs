@@ -7,7 +7,7 @@
 /// Asks for a client id.
 pub(crate) const REQUEST: &[u8] = b"*1\r\n$10\r\nKV.SESSION\r\n";
 
-/// It outlives its socket, so that reconnecting does not need the controller.
+/// A client session. It outlives its socket, so that reconnecting does not need the controller.
 #[derive(Debug)]
 pub(crate) struct Session {
     client: u64,
@@ -15,7 +15,7 @@ pub(crate) struct Session {
     request_count: u64,
 }
 
-/// What `KV.ONCE` adds to a write.
+/// The arguments that `KV.ONCE` adds to a write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Once {
     pub(crate) client: u64,
@@ -24,12 +24,12 @@ pub(crate) struct Once {
 }
 
 impl Session {
-    /// From the line that answers [`REQUEST`]; `None` if that is no id.
+    /// Parses the reply line of [`REQUEST`]; `None` if it is no client id.
     pub(crate) fn from_reply(line: &str) -> Option<Self> {
         Some(Self { client: line.strip_prefix(':')?.parse().ok()?, request_count: 0 })
     }
 
-    /// Numbers a request that follows so many unanswered ones.
+    /// Assigns the next sequence number, and acknowledges all but the last `unanswered_count`.
     pub(crate) const fn next(&mut self, unanswered_count: usize) -> Once {
         let acknowledged = self.request_count - unanswered_count as u64;
         self.request_count += 1;

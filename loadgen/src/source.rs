@@ -1,4 +1,4 @@
-//! Which requests are made, and when.
+//! Request generation: open loop, closed loop, and the preload.
 
 use crate::fleet::Request;
 use crate::keys::KeyChooser;
@@ -9,24 +9,24 @@ use crate::request::Op;
 use crate::rng::Rng;
 use crate::schedule::Schedule;
 
-/// Requests made in one turn at most, so that answers are looked at in between.
+/// Maximum number of requests generated in one turn, so that replies are handled in between.
 const PER_TURN_MAX: usize = 1024;
 
 /// Neighbours tried for a write when the chosen key has one in flight.
 const PROBES_MAX: u64 = 64;
 
-/// What decides that a request is due.
+/// The pacing of requests.
 #[derive(Debug)]
 enum Pace {
-    /// The clock.
+    /// Open loop: by a schedule.
     Open(Schedule),
-    /// An answer: this many are always outstanding.
+    /// Closed loop: this many requests are always outstanding.
     Closed { in_flight: usize },
-    /// The same, but each key once, in order.
+    /// A closed loop that writes each key once, in order.
     Sweep { next: u64, end: u64, in_flight: usize },
 }
 
-/// Makes requests for a stretch of time.
+/// Generates the requests of one phase of a run.
 #[derive(Debug)]
 pub(crate) struct Source {
     pace: Pace,
@@ -41,12 +41,12 @@ pub(crate) struct Source {
     sequence: u64,
     /// Scheduled times of writes for which every key tried had one in flight, in order.
     keyless: std::collections::VecDeque<u64>,
-    /// What a closed loop has drawn and found no key for.
+    /// The operation that a closed loop has drawn and found no free key for.
     put_off: Option<Op>,
     backlog_max: usize,
 }
 
-/// What is outstanding when requests are made.
+/// Outstanding requests and free capacity, at the time when requests are generated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
     /// Sent and not answered.
@@ -58,7 +58,7 @@ pub(crate) struct Load {
 }
 
 impl Source {
-    /// The load that was asked for. `first_sequence` marks its writes when there is no ledger.
+    /// The source of the measured load. `first_sequence` marks its writes when there is no ledger.
     pub(crate) fn load(options: &Options, start_ns: u64, end_ns: u64, first_sequence: u64) -> Self {
         let pace = match options.rate {
             Some(rate) => Pace::Open(Schedule::new(rate, options.arrival, !options.seed)),
@@ -79,7 +79,7 @@ impl Source {
         }
     }
 
-    /// One write of every key.
+    /// The source of the preload: one write of every key.
     pub(crate) fn sweep(options: &Options, first_sequence: u64) -> Self {
         let in_flight = options.connections * options.pipeline;
         let mut source = Self::load(options, 0, u64::MAX, first_sequence);
@@ -110,18 +110,18 @@ impl Source {
         }
     }
 
-    /// Scheduled requests that found no key.
+    /// Number of scheduled writes that wait for a free key.
     pub(crate) fn keyless_count(&self) -> usize {
         self.keyless.len()
     }
 
-    /// Those of them that were due before `before_ns` do not wait any longer: their times.
+    /// Removes the writes that wait for a key and were due before `before_ns`; returns their times.
     pub(crate) fn expire(&mut self, before_ns: u64) -> impl Iterator<Item = u64> {
         let count = self.keyless.partition_point(|&intended_ns| intended_ns < before_ns);
         self.keyless.drain(..count)
     }
 
-    /// Keys not swept yet.
+    /// Number of keys not preloaded yet.
     pub(crate) fn keys_left(&self) -> u64 {
         match self.pace {
             Pace::Sweep { next, end, .. } => end - next,
@@ -129,7 +129,7 @@ impl Source {
         }
     }
 
-    /// Makes what is due and gives it to `take`.
+    /// Generates the requests that are due, and passes them to `take`.
     pub(crate) fn make(
         &mut self,
         now_ns: u64,

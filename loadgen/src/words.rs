@@ -1,4 +1,4 @@
-//! Numbers and sentences as people read them.
+//! Human-readable formatting of numbers and paragraphs.
 
 use std::fmt;
 

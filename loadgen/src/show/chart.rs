@@ -18,15 +18,15 @@ const DOTS_MAX: usize = 30;
 /// The bottom of a latency axis is not below this.
 const LATENCY_MS_MIN: f64 = 0.001;
 
-/// What the horizontal axis counts.
+/// Unit of the horizontal axis.
 #[derive(Clone, Copy)]
 pub(super) enum Across {
     Seconds,
-    /// Of a percentile: 2 is 99 %.
+    /// The number of nines of a percentile: 2 is 99 %.
     Nines,
 }
 
-/// What the vertical axis counts.
+/// Unit and scale of the vertical axis.
 #[derive(Clone, Copy)]
 pub(super) enum Up {
     /// Linear, from 0.

@@ -1,4 +1,4 @@
-//! Two runs side by side: what changed from A to B, and that as text.
+//! Comparison of two runs: the changes from A to B, and their text form.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use crate::words::{counted, duration, grouped, paragraph, rate, short};
 const SAME_RATE_SHARE: f64 = 0.02;
 const SAME_LATENCY_SHARE: f64 = 0.05;
 
-/// What the runs are called.
+/// Labels of the two runs.
 pub(super) const LETTERS: [&str; 2] = ["A", "B"];
 
 /// The rows of the table that also get bars.
@@ -24,7 +24,7 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// One sentence.
+    /// The comparison in one sentence.
     pub(super) fn conclusion(&self) -> String {
         let [a, b] = &self.runs;
         if let Some(who) = self.those(|run| run.load.reads_stale > 0) {

@@ -1,4 +1,4 @@
-//! What a run found, in one sentence.
+//! The one-sentence summary of a run.
 
 use super::run::Run;
 use crate::report::RATE_SHARE_MIN;
@@ -10,7 +10,7 @@ const DIP_SHARE: f64 = 0.5;
 /// Below this rate, random arrivals alone make dips.
 const DIP_RATE_MIN: f64 = 100.0;
 
-/// The worst news comes first: wrong answers, then none, then too few.
+/// Summarizes a run, worst news first: stale reads, then no answers, then too few.
 pub(super) fn conclusion(run: &Run) -> String {
     let load = &run.load;
     if load.reads_stale > 0 {

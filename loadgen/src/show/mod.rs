@@ -1,4 +1,4 @@
-//! Results for people: one run or two, in the terminal or as a page.
+//! Presentation of one run or two, in the terminal or as a web page.
 //!
 //! In: a [`Run`], made from a report or read from a file of `--json`. Out: text of at most 80
 //! columns, or HTML that needs nothing else. Both start with the same conclusion.

@@ -1,4 +1,4 @@
-//! Results as a page in one file, without scripts and without anything to fetch.
+//! The HTML report: one self-contained file, without scripts.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -87,7 +87,7 @@ fn started(run: &Run) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms)).to_string()
 }
 
-/// HTML so far. Its methods escape all text: servers and files supply some of it.
+/// An HTML page being built. Its methods escape all text: servers and files supply some of it.
 struct Page(String);
 
 impl Page {

@@ -1,4 +1,4 @@
-//! What is shown of a load, whether it just ended or comes from a file.
+//! The data of a load that is displayed, from a run that just ended or from a file.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ pub(super) struct Load {
     pub(super) distribution: Vec<Percentile>,
 }
 
-/// One or more seconds in a plot over time. Of several it has the worst, so that no stall is
+/// One or more seconds in a plot over time. Of several it has the worst values, so that no stall is
 /// averaged away.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Step {

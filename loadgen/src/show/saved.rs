@@ -18,14 +18,14 @@ const FIGURE_MAX: f64 = 1e12;
 
 const FIX: &str = "name a file that a load wrote with --json";
 
-/// Enough of a file to tell what it is.
+/// The keys that tell the result of a load from that of a check.
 #[derive(Deserialize)]
 struct Kind {
     load: Option<IgnoredAny>,
     check: Option<IgnoredAny>,
 }
 
-/// The error names the file, what is wrong with it, and what helps.
+/// Reads a saved result. The error names the file, the problem and a fix.
 pub(crate) fn read(path: &Path) -> Result<Run, UsageError> {
     let run = text(path).map_err(|error| format!("{error}; {FIX}")).and_then(|text| parse(&text));
     run.map_err(|why| UsageError(format!("cannot compare {}: {why}", path.display())))
