@@ -1,20 +1,20 @@
-//! What a core keeps of the hellos of other nodes.
+//! The incarnations of peers that a core has learned from their hellos.
 
 use coracle_net::peers::{KnownPeers, Start};
 use coracle_raft::NodeId;
 
-/// What one core knows of the other nodes.
+/// One core's record of the other nodes' incarnations.
 #[derive(Debug, Default)]
 pub(crate) struct Acquaintances {
     pub(crate) book: KnownPeers,
-    /// What is durable of it.
+    /// The durable part of `book`.
     pub(crate) durable: Vec<(NodeId, Start)>,
     /// A version of the book is being written.
     pub(crate) saving: bool,
 }
 
 impl Acquaintances {
-    /// Those of a new process on the same disk.
+    /// Resets the book to its durable part, as for a new process on the same disk.
     pub(crate) fn restart(&mut self) {
         self.book = KnownPeers::new(self.durable.iter().copied());
         self.saving = false;

@@ -1,4 +1,4 @@
-//! What reaches a core: it waits for the core's next turn.
+//! The inputs of a simulated core, which wait in its inbox for its next turn.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::orders::Order;
 use crate::session::Attempt;
 use crate::storage::{Job, Storage};
 
-/// Something that waits for a core's next turn.
+/// An input that waits for a core's next turn.
 #[derive(Debug)]
 pub(crate) enum Arrival {
     Tick,
@@ -25,7 +25,7 @@ pub(crate) enum Arrival {
         serial: u64,
     },
     Order(Order),
-    /// A script has had its time. It runs when the core takes its result.
+    /// A script's simulated running time is over. It is executed when the core takes its result.
     Job(Box<coracle_engine::Job>),
     ConfigurationSaved(Arc<Configuration>),
     Layout(Arc<ClusterMap>),
@@ -43,7 +43,7 @@ pub(crate) enum Arrival {
         link: usize,
         epoch: u64,
     },
-    /// A forwarded command never left.
+    /// A forwarded command was never sent.
     NotSent {
         to: CoreAddr,
         id: u64,
@@ -74,13 +74,13 @@ pub(crate) struct Commands {
     pub(crate) protocol: Protocol,
     pub(crate) bytes: Vec<u8>,
     pub(crate) count: usize,
-    /// They are one transaction: what a node keeps between `MULTI` and `EXEC`.
+    /// The commands are one transaction, as a node queues it between `MULTI` and `EXEC`.
     pub(crate) as_one: bool,
     /// What a client with a session or with transactions sends in place of `bytes`.
     pub(crate) attempts: Vec<Attempt>,
 }
 
-/// An operation of a disk, as the process sees it complete.
+/// A kind of disk operation, whose completion can trigger a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IoStep {
     Write,
@@ -94,7 +94,7 @@ impl IoStep {
     pub(crate) const ALL: &[Self] =
         &[Self::Write, Self::Read, Self::Checkpoint, Self::CheckpointEnd, Self::Segment];
 
-    /// What an arrival at a log completes.
+    /// The kind of disk operation that an arrival completes, if any.
     pub(crate) fn of(arrival: &Arrival, storage: &Storage) -> Option<Self> {
         match arrival {
             Arrival::WriteDone(_) => Some(Self::Write),
@@ -107,7 +107,7 @@ impl IoStep {
     }
 }
 
-/// A death that was planned: after so many more completions of this kind.
+/// A planned crash, after `after` more completions of this kind.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Death {
     pub(crate) step: IoStep,

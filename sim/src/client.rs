@@ -1,4 +1,4 @@
-//! Clients: they send commands, give up, go elsewhere, and write down what they were told.
+//! Simulated clients: their workload of commands, and the classification of the replies.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::plan::LoadPlan;
 use crate::queue::Micros;
 use crate::rng::Rng;
 
-/// What a client wants to know of an answer.
+/// The expected reply of a command, and how it is checked.
 #[derive(Clone, Debug)]
 pub(crate) enum Expect {
     /// An operation for the history.
@@ -21,11 +21,11 @@ pub(crate) enum Expect {
     Exactly(OpKind, Reply),
     /// Any answer but an error: keys with an expiry.
     Anything,
-    /// The same, or the error that the value is no number.
+    /// Any answer, or the error that the value is no number.
     AnyResult,
-    /// A lock for so many milliseconds, or none.
+    /// A lock for this many milliseconds, or none.
     Lock(u64),
-    /// Everything was removed.
+    /// The reply of `FLUSHALL`.
     Flushed,
     /// The names of all keys, from `KEYS`.
     Names,
@@ -42,35 +42,35 @@ pub(crate) struct Call {
     pub(crate) writes: bool,
 }
 
-/// A command under way.
+/// A command in flight.
 #[derive(Debug)]
 pub(crate) struct Open {
     pub(crate) call: Call,
     pub(crate) call_ns: u64,
-    /// It was sent behind another one.
+    /// It was pipelined behind another command.
     pub(crate) pipelined: bool,
-    /// If it sets a time to live: whether that is to be kept exactly.
+    /// Whether the time to live that it sets, if any, is checked exactly.
     pub(crate) times_count: bool,
-    /// What its answer means, once it is there.
+    /// The classification of its reply, once that has arrived.
     pub(crate) verdict: Option<Verdict>,
 }
 
 /// One client.
 pub(crate) struct Client {
     pub(crate) id: u64,
-    /// Where it is connected.
+    /// The host that it is connected to.
     pub(crate) host: usize,
     pub(crate) via: Via,
     pub(crate) read_mode: ReadMode,
     pub(crate) protocol: Protocol,
-    /// Counts connections and pipelines; answers to earlier ones are not listened to.
+    /// Counts connections and pipelines; replies to earlier ones are ignored.
     pub(crate) serial: u64,
     pub(crate) open: Vec<Open>,
     /// When its last pipeline reached the engine.
     pub(crate) arrived: Micros,
-    /// Does what it is told instead of what it likes.
+    /// It sends only probes, instead of its random workload.
     pub(crate) probing: bool,
-    /// What is open was sent as one transaction.
+    /// The open commands were sent as one transaction.
     pub(crate) as_one: bool,
     /// It reads from the replica that it is connected to.
     pub(crate) stays_with_replica: bool,
@@ -86,22 +86,23 @@ pub(crate) struct Scan {
     pub(crate) names: BTreeSet<Vec<u8>>,
 }
 
-/// What an answer means.
+/// The classification of a reply.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Verdict {
     /// Done; for the history.
     Done(Outcome),
     /// Certainly not executed; go to this host name and port, if one is named.
     Refused(Option<(String, u16)>),
-    /// Nobody knows.
+    /// The outcome is unknown.
     Unknown,
     /// The names of all keys.
     Named(BTreeSet<Vec<u8>>),
     /// Where the scan goes on, and the names of some keys.
     Stepped(Vec<u8>, BTreeSet<Vec<u8>>),
-    /// Done, but not as a pipeline must be that was done from its start.
+    /// Executed, but with a result that is wrong if all earlier steps of the pipeline were
+    /// executed.
     Astray(Outcome, String),
-    /// Something that must never be answered.
+    /// A reply that is never correct.
     Wrong(String),
 }
 
@@ -126,7 +127,7 @@ impl Client {
         client
     }
 
-    /// A fresh connection.
+    /// Opens a new connection, with a random port, read mode and protocol.
     pub(crate) fn connect(&mut self, host: usize, rng: &mut Rng) {
         self.host = host;
         self.serial += 1;
@@ -142,7 +143,7 @@ impl Client {
         }
     }
 
-    /// What it does next: one command, or several at once on one key.
+    /// Draws the next commands: one, or a pipeline on one key.
     pub(crate) fn next(&mut self, plan: &LoadPlan, now: Micros, rng: &mut Rng) -> Vec<Call> {
         self.serial += 1;
         let tag = plan.tag(now);
@@ -161,7 +162,7 @@ impl Client {
         }
     }
 
-    /// A look at the whole keyspace, or the next step of a scan.
+    /// Draws a read of the whole keyspace, or the next step of a scan.
     fn look(&self, rng: &mut Rng) -> Call {
         if let Some(Scan { cursor, .. }) = &self.scan {
             return scan(&String::from_utf8_lossy(cursor), rng);
@@ -174,7 +175,7 @@ impl Client {
         }
     }
 
-    /// A value that nobody else writes.
+    /// A unique value.
     fn value(&mut self, plan: &LoadPlan, rng: &mut Rng) -> Vec<u8> {
         self.written += 1;
         let mut value = format!("{}.{};", self.id, self.written).into_bytes();
@@ -268,7 +269,7 @@ impl Client {
         Call { key: key.into(), args, expect: Expect::AnyResult, writes: true }
     }
 
-    /// A lock that others want too, and that nobody gives back.
+    /// An attempt to take a contended lock, which is never released.
     fn lock(&self, tag: &str, rng: &mut Rng) -> Call {
         let (key, ms) = (format!("{tag}xl{}", rng.below(5)).into_bytes(), rng.between(50, 5_000));
         let (me, time) = (self.id.to_string().into_bytes(), ms.to_string().into_bytes());
@@ -345,7 +346,7 @@ pub(crate) fn op(key: &[u8], kind: OpKind) -> Call {
     Call { key, args, expect: Expect::Op(kind), writes }
 }
 
-/// What an answer to a call means.
+/// Classifies the reply to a call.
 pub(crate) fn judge(call: &Call, reply: &Reply) -> Verdict {
     if let Reply::Error(text) = reply
         && !(matches!(call.expect, Expect::AnyResult) && text.starts_with("ERR value is not"))
@@ -373,7 +374,7 @@ pub(crate) fn judge(call: &Call, reply: &Reply) -> Verdict {
     }
 }
 
-/// What the answer to a transaction means for each of its commands, all on one key.
+/// Classifies the reply to a transaction for each of its commands, all on one key.
 pub(crate) fn judge_all(open: &[Open], reply: &Reply) -> Vec<Verdict> {
     let answers = match reply {
         Reply::Array(answers) if answers.len() == open.len() => answers.iter().collect(),
@@ -404,7 +405,7 @@ pub(crate) fn judge_all(open: &[Open], reply: &Reply) -> Vec<Verdict> {
     verdicts
 }
 
-/// What an answer to a step of a scan means.
+/// Classifies the reply to a step of a scan.
 fn judge_step(reply: &Reply) -> Option<Verdict> {
     let Reply::Array(fields) = reply else { return None };
     let [Reply::Bulk(cursor), list] = &fields[..] else { return None };
@@ -428,7 +429,7 @@ fn wrong_list(reply: &Reply) -> Verdict {
     Verdict::Wrong(format!("a list of keys is answered {reply:?}"))
 }
 
-/// What an answer to an operation means, whatever was before it.
+/// Classifies the reply to an operation by its type alone.
 fn judge_answer(kind: &OpKind, reply: &Reply) -> Verdict {
     let answer = match reply {
         Reply::Status("OK") => Some(Answer::Ok),
@@ -450,7 +451,7 @@ fn judge_answer(kind: &OpKind, reply: &Reply) -> Verdict {
     }
 }
 
-/// What an error means, whatever the command was.
+/// Classifies an error reply to any command.
 pub(crate) fn judge_error(text: &str) -> Verdict {
     let mut words = text.split(' ');
     match words.next() {
@@ -470,7 +471,7 @@ pub(crate) fn judge_error(text: &str) -> Verdict {
     }
 }
 
-/// The line of an operation for the history, if it belongs there.
+/// The history entry of an operation, if it belongs in the history.
 pub(crate) fn history(client: u64, open: &Open, outcome: Outcome, now_ns: u64) -> Option<Op> {
     let (Expect::Op(kind) | Expect::Exactly(kind, _)) = &open.call.expect else { return None };
     let return_ns = (outcome != Outcome::Unknown).then_some(now_ns);

@@ -1,6 +1,7 @@
-//! No node gives a result before another one has heard from it since the command arrived (thesis
-//! §6.4). A history shows a missing confirmation only if a new leader has written in that moment.
-//! With leases a read may instead arrive shortly after that.
+//! Checks leadership confirmation: no node gives a result before another one has heard from it
+//! since the command arrived (thesis §6.4). A history shows a missing confirmation only if a new
+//! leader has written in that moment. With leader leases, a read may instead arrive shortly after
+//! the node was heard.
 
 use coracle_engine::{PROMISE_MS, Reply};
 
@@ -10,7 +11,7 @@ use crate::plan::MS;
 use crate::world::World;
 
 impl World {
-    /// A core answers a client.
+    /// Checks a reply that a core sends to a client.
     pub(crate) fn check_confirmed(&self, host: usize, asker: &Asker, reply: &Reply) -> Step {
         let client = &self.clients[asker.client];
         let open = client.open.get(asker.step).filter(|_| client.serial == asker.serial);

@@ -1,4 +1,4 @@
-//! Where a healed cluster must end up: all nodes follow the newest configuration, each group has
+//! Convergence of a healed cluster: all nodes follow the newest configuration, each group has
 //! exactly the desired replicas, and those agree.
 
 use std::time::Duration;
@@ -14,13 +14,13 @@ use crate::roster::{id_of, index_of};
 use crate::run::overwrite_phantom_key;
 use crate::world::World;
 
-/// Most time that healed replicas may need to agree.
+/// Time limit for the convergence of healed replicas.
 const CONVERGENCE_MAX: Micros = 120 * SECOND;
-/// When an operator looks at a move that does not end.
+/// Time after which an operator repairs a move that is stuck.
 const REPAIR_AFTER: Micros = 20 * SECOND;
 
 impl World {
-    /// Runs until nothing is open and all replicas have applied the same.
+    /// Runs until no command is pending and all replicas have applied the same entries.
     pub(crate) fn settle(&mut self) -> Step {
         let (end, repair_at) = (self.now + CONVERGENCE_MAX, self.now + REPAIR_AFTER);
         while let Some(what) = self.unfinished_change().or_else(|| self.disagreement()) {

@@ -1,12 +1,12 @@
-//! Damage at rest that replicas repair from each other: values in old segments, which recovery
-//! does not read, on every node.
+//! Injects corruption at rest that replicas repair from each other: values in old segments, which
+//! recovery does not read, on every node.
 //!
-//! What cannot be repaired by anybody proves nothing. So the values of a key are damaged on one of
-//! the group's replicas only, which one depends on the key: never on the node that other damage may
-//! hit, and only while a third replica has the same value durably.
+//! Damage that no replica can repair proves nothing. So the values of a key are damaged on one of
+//! the group's replicas only, chosen by the key: never on the node that other damage may hit, and
+//! only while a third replica has the same value durably.
 //!
-//! And damage that no other replica is needed for: the newest checkpoint, while the one before is
-//! whole.
+//! Also injects corruption that needs no other replica: of the newest checkpoint, while the
+//! previous one is intact.
 
 use coracle_engine::testing::Stored;
 use coracle_engine::{CoreAddr, CoreId};
@@ -18,7 +18,7 @@ use crate::event::{Event, Step};
 use crate::plan::{Fault, SECOND};
 use crate::world::World;
 
-/// Values damaged at once, at most.
+/// Maximum number of values damaged at once.
 const AT_ONCE_MAX: u64 = 8;
 /// Bytes before the payload of a record.
 const RECORD_HEADER_BYTES: u64 = 48;
@@ -28,7 +28,7 @@ const BLOCK: u64 = 4096;
 const SEVERAL_VALUES_BYTES: u64 = 256 << 10;
 
 impl World {
-    /// Damages some values on some core. Whether there were any.
+    /// Damages some values on some core. Returns whether there were any.
     pub(crate) fn damage_old_values(&mut self) -> bool {
         let first = self.rng.below(self.hosts.len() as u64) as usize;
         for location in 0..self.hosts.len() {
@@ -70,8 +70,8 @@ impl World {
         true
     }
 
-    /// A checkpoint was finished, and the one before it, which must be kept, is gone: that needs
-    /// a reason.
+    /// Fails unless injected damage explains why the previous checkpoint is gone when a new one is
+    /// finished.
     pub(crate) fn explain_lost_checkpoint(&self, host: usize) -> Step {
         let state = &self.hosts[host];
         if state.damaged || state.bad_checkpoint.is_some() {

@@ -1,4 +1,4 @@
-//! Messages on their way between cores: into mailboxes, onto links, off them.
+//! Delivery of messages between cores: through mailboxes within a node, and links between nodes.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ impl World {
         }
     }
 
-    /// Puts a frame on its way.
+    /// Sends a frame, and schedules its arrivals.
     pub(crate) fn travel(&mut self, mut frame: Frame) {
         frame.sent = self.now;
         let link = frame.link;
@@ -70,7 +70,7 @@ impl World {
         }
     }
 
-    /// A connection ends; both ends learn it, at their own time.
+    /// Breaks a connection; each end learns it after its own delay.
     pub(crate) fn break_link(&mut self, link: usize) {
         if !self.net.break_link(link) {
             return;
@@ -88,7 +88,7 @@ impl World {
         self.queue.push(later, Event::ArriveAny { host: receiver, arrival });
     }
 
-    /// A frame has reached its host.
+    /// Handles a frame that has reached its host.
     pub(crate) fn take_frame(&mut self, host: usize, frame: Frame) -> Step {
         let (link, sent) = (frame.link, frame.sent);
         match self.net.arrive(frame) {
@@ -116,8 +116,8 @@ impl World {
         }
     }
 
-    /// Whoever waits for an answer of one of these nodes that went without a word is told: by the
-    /// machine itself, which is up again.
+    /// Resets the half-open connections to these nodes, as their machines do once they are up
+    /// again.
     pub(crate) fn end_silence(&mut self, nodes: &[usize]) {
         for link in self.net.broken() {
             let (epoch, from, to) = {

@@ -1,5 +1,5 @@
-//! The disk of one core: what survives a crash, and what a crash of the process in the middle of
-//! file work leaves behind.
+//! The simulated disk of one core: power loss, torn writes, corruption, I/O errors, a full disk,
+//! and crashes in the middle of file operations.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,16 +8,16 @@ use coracle_wal::{Disk, MemDisk, MemFile, MemMap, SECTOR_BYTES, Unsynced};
 
 use crate::rng::Rng;
 
-/// How a write goes wrong of which the disk says that it is done.
+/// A fault of a write that the disk reports as successful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SilentWriteError {
-    /// It lands elsewhere in its segment.
+    /// A misdirected write: it lands elsewhere in its segment.
     Misdirect,
-    /// A block of it keeps what it held.
+    /// A lost write: one of its blocks keeps the old content.
     Stale,
 }
 
-/// What a disk without a limit says that it has.
+/// The free space that a disk without a limit reports.
 const UNLIMITED_BYTES: u64 = 1 << 40;
 
 /// A directory in memory, with faults.
@@ -29,12 +29,12 @@ pub(crate) struct SimDisk {
 
 #[derive(Clone, Debug, Default)]
 struct State {
-    /// File operations until the process dies; none: it lives.
+    /// File operations until the process dies; `None` if no crash is planned.
     left: Option<u32>,
     /// Bytes by which files may still grow; none: no limit.
     free: Option<u64>,
     unreadable: bool,
-    /// Takes what an error hides: operations after the death change nothing.
+    /// The process has died, which an error alone would hide: later operations change nothing.
     died: bool,
 }
 
@@ -44,17 +44,17 @@ impl SimDisk {
         Self { mem: MemDisk::new(), state: Arc::default() }
     }
 
-    /// A copy of what it holds now.
+    /// A copy of the disk's current content.
     pub(crate) fn copy(&self) -> Self {
         Self { mem: self.mem.fork(), state: Arc::default() }
     }
 
-    /// The process dies during the file operation after `left` more.
+    /// Plans a crash of the process, during the file operation after `left` more.
     pub(crate) fn die_after(&self, left: u32) {
         self.lock().left = Some(left);
     }
 
-    /// A new process: file operations work again.
+    /// Lets file operations work again, for a new process.
     pub(crate) fn revive(&self) {
         let mut state = self.lock();
         state.left = None;
@@ -66,12 +66,12 @@ impl SimDisk {
         self.lock().died
     }
 
-    /// How many bytes are left for new files; none: as many as they want.
+    /// Sets the free space in bytes; `None` is unlimited.
     pub(crate) fn set_free(&self, free: Option<u64>) {
         self.lock().free = free;
     }
 
-    /// Whether reading fails.
+    /// Sets whether reads fail.
     pub(crate) fn set_unreadable(&self, unreadable: bool) {
         self.lock().unreadable = unreadable;
     }
@@ -80,7 +80,7 @@ impl SimDisk {
         self.lock().unreadable
     }
 
-    /// Power fails: each unsynced sector and directory change is kept or lost by chance.
+    /// Simulates a power loss: each unsynced sector and directory change is kept or lost at random.
     pub(crate) fn lose_power(&self, rng: &mut Rng) {
         let keep = match rng.below(3) {
             0 => 0.0,
@@ -90,7 +90,7 @@ impl SimDisk {
         self.mem.crash(&mut |_: Unsynced<'_>| rng.chance(keep));
     }
 
-    /// Changes bits of a few bytes somewhere in one of the files, durably. Returns where.
+    /// Bit rot: durably corrupts a few bytes in one of the files. Returns where.
     pub(crate) fn rot(&self, rng: &mut Rng) -> Option<String> {
         let (name, at, used) = self.any_written_offset(rng)?;
         let len = *rng.pick(&[1usize, 1, 8, SECTOR_BYTES, 4096]);
@@ -140,8 +140,8 @@ impl SimDisk {
         self.mem.make_unreadable(name, range);
     }
 
-    /// A file and a place in it where something is written, or damage would be of a kind that
-    /// nobody can ever see; and where its content ends.
+    /// A random file, an offset in its written part, and the end of that part. Damage elsewhere
+    /// could never be detected.
     fn any_written_offset(&self, rng: &mut Rng) -> Option<(String, usize, usize)> {
         let name = self.any_file(rng)?;
         let bytes = self.mem.contents(&name)?;
@@ -163,7 +163,7 @@ impl SimDisk {
         (!names.is_empty()).then(|| rng.pick(&names).clone())
     }
 
-    /// A batch write reaches the medium and is durable.
+    /// Writes a batch durably.
     ///
     /// # Errors
     /// When the disk is dead.
@@ -176,7 +176,7 @@ impl SimDisk {
         self.mem.write_dsync(file, offset, bytes)
     }
 
-    /// A batch write that the disk says it has done, and has not done so.
+    /// Writes a batch with a silent error, and reports success.
     ///
     /// # Errors
     /// When the disk is dead.
@@ -211,8 +211,8 @@ impl SimDisk {
         Ok(bytes.len())
     }
 
-    /// A batch write that was under way when the process or the power went: it arrives whole, in
-    /// part, or not at all.
+    /// A torn write: a batch that was in flight at a crash or power loss arrives whole, in part, or
+    /// not at all.
     pub(crate) fn write_torn(&self, file: &MemFile, offset: u64, bytes: &[u8], rng: &mut Rng) {
         let keep = match rng.below(4) {
             0 => 0.0,

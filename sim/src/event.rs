@@ -1,13 +1,13 @@
-//! What is planned in a run, and what comes of it.
+//! The events in the queue of a run.
 
 use crate::arrival::Arrival;
 use crate::plan::Fault;
 use crate::report::Failure;
 
-/// What most of a run returns: the first failure ends it.
+/// Result of a step of a run: the first failure ends the run.
 pub(crate) type Step = Result<(), Failure>;
 
-/// Something that happens at a time.
+/// A scheduled event. One with a `generation` is dropped if that process has ended.
 #[derive(Debug)]
 pub(crate) enum Event {
     Tick {
@@ -24,7 +24,7 @@ pub(crate) enum Event {
         generation: u64,
         arrival: Arrival,
     },
-    /// Enough has gathered for a batch.
+    /// The next batch may be sealed.
     Seal {
         host: usize,
         generation: u64,
@@ -34,7 +34,7 @@ pub(crate) enum Event {
         generation: u64,
         arrival: Arrival,
     },
-    /// For whatever process runs there by then.
+    /// An arrival for whichever process runs on the host by then.
     ArriveAny {
         host: usize,
         arrival: Arrival,
@@ -75,7 +75,7 @@ pub(crate) enum Event {
 /// The end of a fault.
 #[derive(Clone, Debug)]
 pub(crate) enum Undo {
-    /// Nothing is cut in these directions any more.
+    /// The partition ends in these directions.
     Heal(Vec<(usize, usize)>),
     /// A link that flaps changes its state once more.
     Flap {
@@ -84,7 +84,7 @@ pub(crate) enum Undo {
         cut: bool,
         left: u32,
     },
-    /// A spell of this kind at a node ends, unless a later one of its kind goes on.
+    /// A temporary fault of this kind at a node ends, unless a later one of its kind continues.
     Spell(Fault, usize),
     CrashAgain(usize),
     Churn(u32),

@@ -1,4 +1,4 @@
-//! Faults and how they end.
+//! Fault injection, and the end of temporary faults.
 
 use coracle_raft::{GroupId, Role};
 
@@ -14,7 +14,7 @@ use crate::world::World;
 const FIRST_AGAIN: Micros = 20 * MS;
 
 impl World {
-    /// One more fault, and plans the next.
+    /// Injects a random fault, and schedules the next.
     pub(crate) fn fault(&mut self) -> Step {
         if !self.faulty {
             return Ok(());
@@ -31,20 +31,20 @@ impl World {
         Ok(())
     }
 
-    /// One more fault beside the regular ones.
+    /// Injects a random fault at a node, in addition to the regular ones.
     pub(crate) fn aimed_fault(&mut self, node: usize) {
         let fault = *self.operators.rng.pick(&self.plan.faults);
         self.strike(fault, node);
     }
 
-    /// A fault outside of the plan's pace.
+    /// Injects a given fault at a node, in addition to the regular ones.
     pub(crate) fn strike(&mut self, fault: Fault, node: usize) {
         if self.faulty && self.inject(fault, node) {
             self.counters.count_fault(fault);
         }
     }
 
-    /// Does it, if that is possible now.
+    /// Injects a fault if that is possible now. Returns whether it counts as injected.
     fn inject(&mut self, fault: Fault, node: usize) -> bool {
         let nodes = self.nodes.len();
         let other = (node + 1 + self.rng.below(nodes as u64 - 1) as usize) % nodes;
@@ -204,8 +204,8 @@ impl World {
         true
     }
 
-    /// Damage by a silent write error can be told from a torn write only once a later write says
-    /// that the earlier one is durable.
+    /// Whether a node may crash now. Damage by a silent write error can be told from a torn write
+    /// only once a later write says that the earlier one is durable.
     pub(crate) fn may_crash(&self, node: usize) -> bool {
         let needs_proof = |host: usize| {
             self.hosts[host].storage.as_ref().is_some_and(|storage| storage.needs_proof())
@@ -218,8 +218,8 @@ impl World {
         *paused_until = until.max(*paused_until);
     }
 
-    /// Plans the end of something that has just begun at a node. Where such spells overlap, the
-    /// last end counts.
+    /// Schedules the end of a temporary fault (a spell) at a node. If spells overlap, the last end
+    /// counts.
     fn spell(&mut self, fault: Fault, node: usize, long: Micros) {
         let node = Self::spell_node(fault, node);
         let end = self.now + long;
@@ -228,7 +228,7 @@ impl World {
         self.queue.push(end, Event::Undo(Undo::Spell(fault, node)));
     }
 
-    /// Where a spell is kept: some are the whole cluster's.
+    /// The node under which a spell is recorded: some apply to the whole cluster.
     const fn spell_node(fault: Fault, node: usize) -> usize {
         if matches!(fault, Fault::Corrupt) { 0 } else { node }
     }
@@ -306,7 +306,7 @@ impl World {
         self.queue.push(self.now + again, Event::Undo(Undo::CrashAgain(node)));
     }
 
-    /// A disk that was stuck goes on.
+    /// Resumes the stuck disks of a node.
     pub(crate) fn release_disk(&mut self, node: usize) {
         for host in self.hosts_of(node) {
             let state = &mut self.hosts[host];
@@ -332,7 +332,7 @@ impl World {
         }
     }
 
-    /// Asks a leader to hand over to some other replica.
+    /// Starts a leadership transfer to a random replica.
     fn transfer(&mut self) -> bool {
         let groups = self.plan.groups + u32::from(self.plan.changes.is_some());
         let group = GroupId::new(self.rng.below(groups.into()) as u32);
@@ -348,7 +348,7 @@ impl World {
         began
     }
 
-    /// Asks some leader to hand over, and again soon.
+    /// Starts a leadership transfer, and schedules the next of `left`.
     fn churn(&mut self, left: u32) {
         if left == 0 || !self.faulty {
             return;
@@ -388,7 +388,7 @@ impl World {
         false
     }
 
-    /// A write of a core went wrong without a word.
+    /// Records that a write of a core has met a silent error.
     pub(crate) fn failed_silently(&mut self, host: usize, error: SilentWriteError) {
         let fault = match error {
             SilentWriteError::Misdirect => Fault::Misdirect,
@@ -398,7 +398,7 @@ impl World {
         self.damaged(host, format!("a write: {}", fault.name()));
     }
 
-    /// The log of a core is damaged from now on.
+    /// Marks the log of a core as damaged, and schedules a restart that reads it.
     fn damaged(&mut self, host: usize, what: String) {
         let node = self.node_of(host);
         let state = &mut self.hosts[host];
@@ -411,7 +411,7 @@ impl World {
         self.queue.push(soon, Event::Undo(Undo::ReadAgain(node)));
     }
 
-    /// The end of a fault.
+    /// Ends a fault, or takes its next step.
     pub(crate) fn undo(&mut self, undo: Undo) -> Step {
         match undo {
             Undo::Heal(cuts) => cuts.into_iter().for_each(|(from, to)| self.heal(from, to)),

@@ -1,6 +1,6 @@
-//! Hellos: who is met, who is refused, and what is kept of it on disk. The same judgement as in
-//! the node (`coracle_net::admission`), and the same order: a start that is new is written down
-//! durably before anything else is taken from its link.
+//! The peer handshake: admission and refusal of nodes, and the durable record of their
+//! incarnations. It uses the same decision as the node (`coracle_net::admission`), and the same
+//! order: a new start is made durable before anything else is taken from its link.
 
 use std::sync::Arc;
 
@@ -21,14 +21,14 @@ use crate::world::World;
 const REFUSED_STARTS: u32 = 3;
 
 impl World {
-    /// Whether a core belongs to a node that may have forgotten what it promised. Nothing holds
-    /// for its replicas: leaders that count on what it had may make it commit anything. It must
-    /// only not be listened to.
+    /// Whether a core belongs to a node that may have forgotten its promises. No invariant holds
+    /// for its replicas: leaders that rely on what it had may make it commit anything. It only must
+    /// not be admitted.
     pub(crate) fn is_amnesiac(&self, addr: CoreAddr) -> bool {
         self.nodes[self.node_of_addr(addr)].amnesiac
     }
 
-    /// A node is about to talk to others.
+    /// Records a new start in a node's incarnations, before it talks to others.
     pub(crate) fn count_start(&mut self, node: usize) {
         let nonce = self.rng.next();
         let state = &mut self.nodes[node];
@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// Judges the hello that waits on a link.
+    /// Admits or refuses the hello that waits on a link.
     pub(crate) fn meet(&mut self, link: usize) -> Step {
         let (from, to) = (self.net.links[link].from, self.net.links[link].to);
         let (sender, host) = (self.host_at(from), self.host_at(to));
@@ -103,8 +103,8 @@ impl World {
         Ok(())
     }
 
-    /// Judges the hellos of the nodes that a new layout has made known to a core, and tells those
-    /// that it has removed.
+    /// After a new layout, decides on the hellos of the nodes that it adds, and refuses the nodes
+    /// that it removes.
     pub(crate) fn review_links(&mut self, host: usize) -> Step {
         let map = Arc::clone(self.hosts[host].layout());
         for sender in 0..self.hosts.len() {
@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// A version of a core's book has become durable.
+    /// Handles the completed write of a version of a core's known peers.
     pub(crate) fn book_saved(
         &mut self,
         host: usize,
@@ -173,7 +173,7 @@ impl World {
         Ok(())
     }
 
-    /// Another node refuses this one. The error ends the process.
+    /// Handles a refusal of this node by another. The inner error ends the process.
     pub(crate) fn peer_refused(
         &mut self,
         host: usize,

@@ -1,4 +1,4 @@
-//! Nodes and their cores as a run keeps them.
+//! The state of simulated nodes and of their cores (hosts).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const ANSWER_PARTS: u64 = 10;
 /// still fetch, prepare, decide and inquire, each with a deadline of its own.
 const COORDINATED_PARTS: u64 = 5;
 
-/// A client's connection as its node keeps it.
+/// A client's connection, on the node's side.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Connection {
     client: usize,
@@ -41,7 +41,7 @@ pub(crate) struct Connection {
     unanswered: usize,
 }
 
-/// Who waits for the answer to a token.
+/// The client that waits for the reply to a token.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Asker {
     connection: ClientId,
@@ -53,14 +53,14 @@ pub(crate) struct Asker {
     pub(crate) due: u64,
 }
 
-/// A replica as the trace saw it last.
+/// The state of a replica at its last trace event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) group: GroupId,
     pub(crate) role: Role,
     pub(crate) term: Term,
     pub(crate) commit: LogIndex,
-    /// The entry of its membership.
+    /// Index of its membership entry.
     pub(crate) membership: LogIndex,
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Host {
     pub(crate) acquaintances: Acquaintances,
     pub(crate) core: Option<Core>,
     pub(crate) storage: Option<Storage>,
-    /// Counts processes; what an earlier one began is nobody's.
+    /// Counts the processes of this host; events of an earlier one are dropped.
     pub(crate) generation: u64,
     pub(crate) inbox: VecDeque<Arrival>,
     pub(crate) turn_planned: bool,
@@ -92,18 +92,18 @@ pub(crate) struct Host {
     /// Ticks that its cores have seen.
     pub(crate) ticks: u64,
     pub(crate) seen: Vec<Seen>,
-    /// Nothing that the disk does completes; what would have done so waits.
+    /// The disk is stuck: completions wait in `held`.
     pub(crate) stuck: bool,
     pub(crate) held: Vec<Arrival>,
     pub(crate) disk_slowness: u64,
     pub(crate) write_fails: bool,
-    /// Something in its log was damaged on purpose.
+    /// Damage was injected into its log.
     pub(crate) damaged: bool,
-    /// Values in its old segments were, which other replicas have.
+    /// Values or entries that other replicas have were damaged.
     pub(crate) values_damaged: bool,
-    /// What was damaged is one checkpoint, once, and no more: recovery takes the one before.
+    /// The only damage is to one checkpoint: recovery uses the previous one.
     pub(crate) only_checkpoint: bool,
-    /// A checkpoint that was damaged, of which nothing may be missed.
+    /// The file name of a damaged checkpoint, which must not cause any loss.
     pub(crate) bad_checkpoint: Option<String>,
 }
 
@@ -136,7 +136,7 @@ impl Host {
         }
     }
 
-    /// Takes commands of a connection. An error is the text of what went wrong.
+    /// Parses and submits the commands of a connection. The error describes a protocol failure.
     pub(crate) fn take(
         &mut self,
         commands: &Commands,
@@ -231,7 +231,7 @@ impl Host {
         }
     }
 
-    /// A client has closed the connection by which it sent this pipeline.
+    /// Closes the connection by which a client sent this pipeline.
     pub(crate) fn client_gone(&mut self, client: usize, serial: u64) {
         let sent = |open: &Connection| (open.client, open.serial) == (client, serial);
         if let Some(index) = self.connections.iter().position(sent) {
@@ -239,14 +239,13 @@ impl Host {
         }
     }
 
-    /// A tick has passed. Returns a command that should have been answered long ago, whatever
-    /// became of it.
+    /// Counts a tick. Returns a command whose reply is overdue, if any.
     pub(crate) fn tick(&mut self) -> Option<Asker> {
         self.ticks += 1;
         self.askers.values().find(|asker| self.ticks > asker.due).copied()
     }
 
-    /// An answer as bytes, and who gets it.
+    /// Encodes a reply, and returns it with its recipient.
     pub(crate) fn answer(&mut self, token: Token, reply: &Reply) -> Option<(Asker, Vec<u8>)> {
         let asker = self.askers.remove(&token)?;
         self.connections[asker.connection.0 as usize].unanswered -= 1;
@@ -269,29 +268,29 @@ pub(crate) struct Copy {
 pub(crate) struct Node {
     pub(crate) service: Service,
     pub(crate) up: bool,
-    /// Counts what was planned for it, so that an old plan to start it is ignored.
+    /// Counts the node's crashes, so that a start planned before the last one is ignored.
     pub(crate) generation: u64,
     pub(crate) paused_until: Micros,
     /// When it sent the newest frame that another node has taken.
     pub(crate) last_heard: Micros,
     /// How many times slower than usual its cores are.
     pub(crate) slowness: u64,
-    /// When each executor is free. Fewer than cores: one runs several.
+    /// The time at which each executor is free. With fewer executors than cores, one runs several.
     pub(crate) busy: Vec<Micros>,
     /// The version of the protocol that it speaks.
     pub(crate) version: u16,
-    /// Wall clock minus true time, and how its length of a second differs.
+    /// Offset of the wall clock from true time, and the drift of the node's clocks.
     pub(crate) clock_ms: i64,
     pub(crate) drift_ppm: i64,
-    /// Of its last process, in runs with leases.
+    /// The lease settings of its last process, in runs with leases.
     pub(crate) leases: Option<LeaseSetup>,
-    /// What its disk remembers of its starts; nothing before the first.
+    /// The starts that its disk records; `None` before the first.
     pub(crate) incarnations: Option<Incarnations>,
     /// The newest configuration on its disk.
     pub(crate) configuration: Option<Arc<Configuration>>,
     /// An older state of its disk.
     pub(crate) copy: Option<Copy>,
-    /// Something on its disk was damaged on purpose: in the log of one of its cores, or all of it.
+    /// Damage was injected into its disk: into the log of one of its cores, or all of it.
     pub(crate) damaged: bool,
     /// It has another disk than before, or an old copy of it.
     pub(crate) amnesiac: bool,
@@ -304,10 +303,10 @@ pub(crate) struct Node {
     /// Nodes that refuse the running process, and how often a process gave up because of it.
     pub(crate) refused_by: BTreeSet<NodeId>,
     pub(crate) refused_starts: u32,
-    /// Why it does not start again.
+    /// The reason why it does not start again.
     pub(crate) refused: Option<String>,
     pub(crate) crash_loops: u32,
-    /// When it dies next.
+    /// Its next planned crash.
     pub(crate) death: Option<Death>,
 }
 
@@ -352,7 +351,7 @@ impl Node {
         }
     }
 
-    /// What its boot clock shows, in milliseconds.
+    /// The boot clock, in milliseconds.
     pub(crate) fn boot(&self, now: Micros) -> u64 {
         let offset = self.leases.map_or(0, |leases| leases.boot_offset_ms);
         offset + now.saturating_add_signed(self.drift(now)) / 1000
@@ -366,7 +365,7 @@ impl Node {
         }
     }
 
-    /// What its wall clock shows.
+    /// The wall clock.
     pub(crate) fn wall(&self, now: Micros) -> WallMillis {
         let drifted = now.cast_signed() + self.drift(now);
         let ms = 1_700_000_000_000 + drifted / 1000 + self.clock_ms;

@@ -1,4 +1,4 @@
-//! What the disks of a run do for their cores: operations begin here, and complete as arrivals.
+//! Simulated disk I/O: operations start here, and complete as arrivals.
 
 use coracle_driver::Event as Told;
 use coracle_wal::LoadError;
@@ -10,20 +10,20 @@ use crate::plan::Fault;
 use crate::storage::{Job, Storage};
 use crate::world::World;
 
-/// A planned death waits for up to so many completions.
+/// Maximum number of completions that a planned crash waits for.
 const STEPS_MAX: u64 = 12;
 
 impl World {
-    /// Plans the death of a node by its disk.
+    /// Plans a crash of a node at the completion of a disk operation.
     pub(crate) fn plan_death(&mut self, node: usize) {
         let (step, after) = (*self.rng.pick(IoStep::ALL), self.rng.below(STEPS_MAX) as u32);
         self.nodes[node].death = Some(Death { step, after });
     }
 
-    /// A core has finished a checkpoint, and its node rather dies soon than at other times: with
-    /// the write to the log that is under way, which the checkpoint must not need; some writes
-    /// later, if it still needs what came by a snapshot, because one checkpoint is not enough or
-    /// this one was begun before. Then the checkpoint rather goes bad, too.
+    /// Makes faults more likely just after a core has finished a checkpoint. The node may crash
+    /// with the log write in flight, which the checkpoint must not need; or some writes later, if
+    /// it still needs data from a snapshot, because one checkpoint is not enough or this one began
+    /// earlier. In that case the checkpoint may be damaged, too.
     pub(crate) fn harm_checkpointer(&mut self, host: usize) {
         let (core, storage) = (&self.hosts[host].core, &self.hosts[host].storage);
         let (Some(core), Some(storage), true) = (core, storage, self.faulty) else { return };
@@ -44,7 +44,7 @@ impl World {
         self.nodes[node].death = Some(Death { step: IoStep::Write, after });
     }
 
-    /// Whether the node has died because this completed.
+    /// Crashes the node if that was planned for this completion. Returns whether it did.
     pub(crate) fn dies_at(&mut self, node: usize, step: IoStep) -> bool {
         let Some(death) = self.nodes[node].death.as_mut().filter(|death| death.step == step) else {
             return false;
@@ -88,7 +88,7 @@ impl World {
         done.map(|_| ()).map_err(|error| error.to_string())
     }
 
-    /// What the disk gives is what the core has written there, unless the run has damaged it.
+    /// Completes a read, which must return what the core has written unless damage was injected.
     pub(crate) fn read_done(&mut self, host: usize, job: Job) {
         let state = &mut self.hosts[host];
         let (Some(core), Some(storage)) = (&mut state.core, &mut state.storage) else { return };
@@ -104,7 +104,7 @@ impl World {
         assert!(is_taken || is_damaged, "{} read another value", state.addr);
     }
 
-    /// Begins everything that the driver of a core wants done.
+    /// Starts all disk operations that the driver of a core has pending.
     pub(crate) fn start_io(&mut self, host: usize) {
         let now = self.now;
         while let Some(job) = self.hosts[host].storage.as_mut().and_then(|s| s.start_write(now)) {
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    /// Looks at what the driver of a core has to tell: damage needs a reason.
+    /// Handles the events of a core's driver. Any damage that it reports must have been injected.
     pub(crate) fn hear(&mut self, host: usize) -> Step {
         let state = &mut self.hosts[host];
         let (addr, is_damaged) = (state.addr, state.damaged || state.values_damaged);
@@ -148,7 +148,7 @@ impl World {
         Ok(())
     }
 
-    /// When a disk operation that starts now completes.
+    /// Schedules the completion of a disk operation that starts now.
     pub(crate) fn plan_disk(&mut self, host: usize, arrival: Arrival) {
         let (shortest, longest) = self.plan.disk.latency;
         // A slow disk is not equally slow with everything: what was asked for later may be done

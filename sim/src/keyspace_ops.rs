@@ -1,4 +1,4 @@
-//! Commands on the whole keyspace, as the history of each key has them.
+//! Translates commands on the whole keyspace into operations in the history of each key.
 //!
 //! A flush clears every key at some moment between its call and its answer. A complete list of
 //! names has looked at every key at one such moment: it was there, which is what a `SETNX` that did
@@ -23,7 +23,7 @@ pub(crate) struct KeyspaceOp {
     pub(crate) did: Did,
 }
 
-/// What it did.
+/// The effect or result of a command on the whole keyspace.
 #[derive(Debug)]
 pub(crate) enum Did {
     /// Removed all keys.
@@ -44,8 +44,8 @@ impl Did {
 }
 
 impl KeyspaceOp {
-    /// What it did to a key or saw of it, if anything. It overlaps with what its client, one of
-    /// `clients`, does otherwise; so that no pipeline goes on from it, it is another one's here.
+    /// The command as an operation on one key, if any. It overlaps the other operations of its
+    /// client, one of `clients`, so it gets another client id and is part of no pipeline.
     fn op(&self, key: &Bytes, clients: u64) -> Option<Op> {
         let (kind, reply) = match &self.did {
             Did::Clear => (OpKind::Clear, Reply::Ok),
@@ -63,8 +63,8 @@ impl KeyspaceOp {
     }
 }
 
-/// Writes what commands on the whole keyspace did into the histories of all keys. An error says
-/// what no history explains.
+/// Adds the commands on the whole keyspace to the histories of all keys. The error names a listed
+/// key that was never written.
 pub(crate) fn spread(
     keyspace_ops: Vec<KeyspaceOp>,
     history: &mut Vec<Op>,

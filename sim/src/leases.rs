@@ -1,7 +1,7 @@
-//! Nodes with leases: their settings and clocks, and what must hold between them (thesis §6.4.1).
+//! Leader leases: the settings and clocks of nodes, and the safety checks (thesis §6.4.1).
 //!
 //! A history shows a lease that lasts too long only if a client reads in just that moment. So the
-//! leaders are asked what they would do now, also those that stand still.
+//! leaders are inspected directly, including paused ones.
 
 use coracle_engine::{Core, CoreAddr, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS, PeerMessage};
 use coracle_raft::{Body, GroupId, Role, Term};
@@ -12,12 +12,12 @@ use crate::queue::Micros;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// What a process of a run with leases was started with.
+/// The lease settings of one process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaseSetup {
     pub(crate) is_on: bool,
     is_impatient: bool,
-    /// What its boot clock would have shown at the beginning of the run.
+    /// The value of its boot clock at the beginning of the run.
     pub(crate) boot_offset_ms: u64,
     ended_at: Micros,
 }
@@ -79,7 +79,7 @@ impl World {
         });
     }
 
-    /// After a turn of `host`, which hands out `sends`.
+    /// Checks the lease invariants after a turn of `host`, which sends `sends`.
     pub(crate) fn check_leases(&self, host: usize, sends: &[(CoreAddr, PeerMessage)]) -> Step {
         if self.plan.leases.is_none() {
             return Ok(());
@@ -94,7 +94,7 @@ impl World {
         Ok(())
     }
 
-    /// Few elections are over before the old leader hears of them, so this looks at their starts.
+    /// Checks the starts of elections, because few are over before the old leader hears of them.
     fn check_elections(&self, core: &Core, now: u64, sends: &[(CoreAddr, PeerMessage)]) -> Step {
         let at = core.config().addr;
         for (group, raft) in core.rafts() {

@@ -1,4 +1,4 @@
-//! The whole cluster in one thread under a seed.
+//! A deterministic simulator: the whole cluster in one thread, driven by a seed.
 //!
 //! Real `raft`, `engine`, `wal` and `net` code on a fake tick, network and disk. One seed gives one
 //! run; a run that fails is replayed by its seed. See `sim/FAULTS.md`.

@@ -1,4 +1,4 @@
-//! Processes end and start again.
+//! Crashes, restarts and recovery of simulated processes.
 
 use coracle_driver::Newest;
 use coracle_engine::{Core, CoreConfig, Effects, Recovery};
@@ -28,14 +28,14 @@ const RESTART: (Micros, Micros) = (100 * MS, 3 * SECOND);
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Crash {
-    /// The process is gone, the machine is not.
+    /// The process crashes; the machine keeps running.
     Process,
-    /// The machine is.
+    /// The machine loses power.
     Power,
 }
 
 impl World {
-    /// A process ends because of its disk.
+    /// Ends a process that exits because of its disk, and schedules its restart.
     pub(crate) fn died(&mut self, host: usize, why: String) {
         let addr = self.hosts[host].addr;
         self.trace.node(self.now, addr, "Exit", why);
@@ -87,7 +87,7 @@ impl World {
         self.drop_connections(node, power);
     }
 
-    /// Power fails on a machine on which no process runs.
+    /// Simulates a power loss of a machine on which no process runs.
     fn lose_power(&mut self, node: usize) {
         let addr = self.hosts[self.hosts_of(node).start].addr;
         self.trace.node(self.now, addr, "PowerLoss", "no process runs".to_owned());
@@ -124,7 +124,7 @@ impl World {
         }
     }
 
-    /// How long others do not notice that a process is gone.
+    /// The delay until others notice that a process is gone.
     fn silence(&mut self, power: bool) -> Micros {
         if power { self.rng.between(100 * MS, 10 * SECOND) } else { self.rng.between(50, 5 * MS) }
     }
@@ -294,7 +294,8 @@ impl World {
         Ok(Ok(()))
     }
 
-    /// What a core has recovered refers to nothing that its log lacks, unless somebody took it.
+    /// Checks that a core's log has every value that its recovered index refers to, unless damage
+    /// was injected.
     fn expect_values(&self, host: usize, core: &Core, wal: &Wal<SimDisk>) -> Step {
         let state = &self.hosts[host];
         if state.damaged || state.values_damaged {
@@ -327,7 +328,7 @@ fn read_checkpoints(
     Ok(newest.map(|newest| Newest { number: newest.number, bytes: newest.section_bytes }))
 }
 
-/// What the node does: most commands are taken note of without their content.
+/// Feeds recovery as the node does: most commands are noted without their payload.
 struct Collect<'a>(&'a mut Recovery);
 
 impl Visitor for Collect<'_> {
@@ -344,7 +345,7 @@ impl Visitor for Collect<'_> {
     }
 }
 
-/// Every record. Those whose contents are lost have none.
+/// Collects every record. Lost entries get an empty payload.
 #[derive(Default)]
 struct All(Vec<Record>);
 

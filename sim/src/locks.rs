@@ -1,6 +1,6 @@
-//! Locks that clients take with `SET … NX PX`: nobody gets one before the time of its holder is
-//! over, whatever wall clocks, crashes and leaders do. Boot clocks may differ a little, as real
-//! ones do.
+//! Checks mutual exclusion of locks taken with `SET … NX PX`: no client gets one before its
+//! holder's time to live is over, whatever wall clocks, crashes and leaders do. Boot clocks may
+//! drift a little, as real ones do.
 
 use std::collections::BTreeMap;
 
@@ -29,13 +29,13 @@ impl Lock {
 #[derive(Debug, Default)]
 pub(crate) struct Locks {
     held: BTreeMap<Bytes, Vec<Lock>>,
-    /// Those that were asked for before this do not count.
+    /// Locks that were requested before this time are not checked.
     since: u64,
 }
 
 impl Locks {
-    /// A client was given a lock for `ms` milliseconds, between these two times. Clocks are fast by
-    /// at most `drift_ppm`.
+    /// Checks a lock granted for `ms` milliseconds between these two times. Clocks are fast by at
+    /// most `drift_ppm`.
     pub(crate) fn given(
         &mut self,
         key: &Bytes,
@@ -48,7 +48,7 @@ impl Locks {
         self.take(key, Lock { call, answer, least })
     }
 
-    /// What was asked for before this time may be over or not.
+    /// Stops checking locks that were requested before this time.
     pub(crate) fn forget(&mut self, since: u64) {
         self.held.clear();
         self.since = since;
@@ -70,7 +70,7 @@ impl Locks {
     }
 }
 
-/// A tick of a core. Returns whether it has measured an outage by wall clocks.
+/// Ticks a core. Returns whether it has measured an outage by wall clocks.
 pub(crate) fn tick(core: &mut Core, at: WallMillis) -> bool {
     let before = core.outages_measured();
     core.handle(Input::Tick { at });

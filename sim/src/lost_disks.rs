@@ -1,4 +1,4 @@
-//! The victim loses its disks, or gets an old copy of them, and later new ones.
+//! Disk loss: the victim's disks are wiped or replaced by an old copy, and later by new ones.
 
 use coracle_net::peers::{Incarnations, REPLACED_MAX, Start};
 use coracle_raft::GroupId;
@@ -91,8 +91,8 @@ impl World {
         true
     }
 
-    /// The operator of a node that is refused for good gives it new disks, and says what they
-    /// replace. Returns whether there is an operator.
+    /// Gives a node that is refused for good new disks, and tells it which ones they replace, as an
+    /// operator would. Returns whether this run has such an operator.
     pub(crate) fn replace_lost_disks(&mut self, node: usize) -> bool {
         if !self.gets_disks(node) {
             return false;

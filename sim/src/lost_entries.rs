@@ -1,4 +1,4 @@
-//! Entries of the log proper that are lost on every node, and that replicas give each other.
+//! Injects the loss of log entries on every node, which replicas repair from each other.
 //!
 //! An entry of one index is damaged on one of the group's replicas only, which one depends on the
 //! index: never on the node that other damage may hit, and only while a third replica has the entry
@@ -14,21 +14,21 @@ use crate::event::Undo;
 use crate::plan::{Fault, SECOND};
 use crate::world::World;
 
-/// Entries damaged at once, at most.
+/// Maximum number of entries damaged at once.
 const AT_ONCE_MAX: u64 = 12;
 /// Bytes before the payload of a record.
 const RECORD_HEADER_BYTES: u64 = 48;
-/// What a disk reads at once.
+/// The unit of disk reads.
 const BLOCK_BYTES: u64 = coracle_wal::BLOCK_BYTES as u64;
-/// So many later batches prove that one was durable: four are in flight at most, and the one after
-/// them says so.
+/// This many later batches prove that one was durable: at most four are in flight, and the one
+/// after them says so.
 const BATCHES_BEHIND: usize = 6;
 
 /// The headers of a batch are copied only if it has at most one part for so many bytes of a segment
 /// (`docs/wal-format.md`). Without the copies, a lost header costs the whole replica.
 const SEGMENT_BYTES_PER_PART: u64 = 64 * 40;
 
-/// An entry on a disk.
+/// The location of an entry on a disk.
 struct Stood {
     group: GroupId,
     index: LogIndex,
@@ -67,7 +67,7 @@ impl Parts {
 }
 
 impl World {
-    /// Damages some entries in the log proper of some core. Whether there were any.
+    /// Damages some entries in the log proper of some core. Returns whether there were any.
     pub(crate) fn lose_entries(&mut self) -> bool {
         let first = self.rng.below(self.hosts.len() as u64) as usize;
         for location in 0..self.hosts.len() {

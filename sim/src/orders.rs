@@ -1,4 +1,4 @@
-//! What operators ask of nodes, and what they still wait for.
+//! Operators' requests to nodes (orders), and those still unanswered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::rng::Rng;
 /// The number that operators have among clients.
 pub(crate) const OPERATOR: usize = usize::MAX;
 
-/// What an operator asks of a node.
+/// An operator's request to a node.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
     Store(Arc<Configuration>),
@@ -30,7 +30,7 @@ pub(crate) struct Operators {
     pub(crate) serial: u64,
     /// Changes that are still to follow each other without a pause.
     pub(crate) storm: u64,
-    /// What reverses the last change.
+    /// The change that reverses the last one.
     pub(crate) reversal: Option<Change>,
     /// Some group may have fewer than three voters, and so need all of them.
     pub(crate) has_shrunk: bool,

@@ -1,5 +1,6 @@
-//! A key in the memory of one replica that no entry of the log has put there: what a bug or bad
-//! memory would do. The replicas' comparison must find it, and who holds it must not show it.
+//! Injects replica divergence: a key in the memory of one replica that no log entry has written, as
+//! after a bug or bad memory. The consistency check must find it, and the replica that holds it
+//! must not serve it.
 
 use coracle_engine::Core;
 use coracle_raft::GroupId;
@@ -13,7 +14,7 @@ use crate::world::World;
 /// of all keys may show it as long as nobody knows better.
 pub(crate) const KEY: &[u8] = b"xstray";
 
-/// How long replicas that all work may take to compare what they hold, once they are asked to.
+/// Time limit for healthy replicas to finish a consistency check that was requested.
 const COMPARED_MAX: Micros = 20 * SECOND;
 
 impl World {
@@ -96,7 +97,7 @@ impl World {
         Some(holders)
     }
 
-    /// Whether a replica has heard that it holds something else than the others.
+    /// Whether a replica knows that it has diverged.
     fn is_found(&self, node: usize, group: GroupId) -> bool {
         let host = self.hosts_of(node).start + usize::from(self.map.core_of(group).0);
         let core = self.hosts[host].core.as_ref();

@@ -1,5 +1,4 @@
-//! What is to happen, in the order of its time; what is due at the same time, in the order in
-//! which it was planned.
+//! The event queue: ordered by time, and first in, first out at equal times.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -23,7 +22,7 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Plans an event.
+    /// Schedules an event.
     pub(crate) fn push(&mut self, at: Micros, event: T) {
         let slot = match self.free.pop() {
             Some(slot) => {

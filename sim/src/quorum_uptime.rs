@@ -1,10 +1,9 @@
-//! How much a run could have done: for how long every group had a quorum that nothing kept from
-//! working. What has to happen in the first phase of a run is said in these terms, because a run
-//! whose quorums are down most of the time rightly does little.
+//! Measures how long every group had a working quorum. The activity required of a run's first phase
+//! depends on it, because a run whose quorums are mostly down rightly does little.
 
 use crate::queue::Micros;
 
-/// Times at which every group could work.
+/// Tracks the periods in which every group had a working quorum.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct QuorumUptime {
     since: Option<Micros>,
@@ -12,7 +11,7 @@ pub(crate) struct QuorumUptime {
 }
 
 impl QuorumUptime {
-    /// The longest time at a stretch so far.
+    /// The longest such period so far.
     pub(crate) const fn longest(&self) -> Micros {
         self.longest
     }

@@ -1,7 +1,7 @@
-//! Who has a quorum: groups that have one must get something done, and a leader that hears none
-//! steps down within an election timeout (CheckQuorum, thesis §6.2).
+//! Quorum checks: groups that have a quorum must make progress, and a leader that hears none steps
+//! down within an election timeout (CheckQuorum, thesis §6.2).
 //!
-//! The invariants see one replica at a time; who can hear whom only the world knows.
+//! The invariants see one replica at a time; only the world knows which nodes can reach each other.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,13 @@ use crate::queue::Micros;
 use crate::roster::index_of;
 use crate::world::World;
 
-/// How often leaders are looked at.
+/// Period of the check of leaders.
 const EVERY: Micros = 100 * MS;
 /// Two election timeouts, slow ticks, and answers that were on their way, several times over.
 const PATIENCE: Micros = 4 * SECOND;
 
 impl World {
-    /// Looks at all leaders, and plans the next look.
+    /// Checks all leaders, and schedules the next check.
     pub(crate) fn check_quorums(&mut self) -> Step {
         self.queue.push(self.now + EVERY, Event::CheckQuorum);
         let mut without_quorum = BTreeMap::new();
@@ -57,7 +57,7 @@ impl World {
         })
     }
 
-    /// Looks whether all groups can work now.
+    /// Samples whether all groups have a working quorum now.
     pub(crate) fn sample_quorum_uptime(&mut self) {
         let mut groups = (0..self.plan.groups).map(GroupId::new);
         let is_up = groups.all(|group| self.has_working_quorum(group));
@@ -81,7 +81,7 @@ impl World {
         })
     }
 
-    /// Whether nothing goes on at a node that would keep it from taking part.
+    /// Whether no fault keeps a node from taking part.
     fn is_undisturbed(&self, node: usize) -> bool {
         let state = &self.nodes[node];
         let well = state.up && !state.damaged && state.paused_until <= self.now;

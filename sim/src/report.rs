@@ -1,4 +1,4 @@
-//! What a run has met, and what was wrong with it.
+//! The counters and the failure of a run.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,11 +11,11 @@ use crate::queue::Micros;
 /// Why a run failed.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Which rule was broken.
+    /// The name of the violated rule.
     pub kind: &'static str,
-    /// How.
+    /// Description of the violation.
     pub text: String,
-    /// When.
+    /// Simulated time of the failure.
     pub at: Micros,
 }
 
@@ -27,7 +27,7 @@ impl fmt::Display for Failure {
 
 macro_rules! counters {
     ($( $(#[$doc:meta])* $name:ident, )*) => {
-        /// What happened in one run or in many.
+        /// Event counts of one run or of many.
         #[derive(Clone, Debug, Default)]
         pub struct Counters {
             $( $(#[$doc])* pub $name: u64, )*
@@ -36,7 +36,7 @@ macro_rules! counters {
         }
 
         impl Counters {
-            /// Adds those of another run.
+            /// Adds the counters of another run.
             pub fn merge(&mut self, other: &Self) {
                 $( self.$name += other.$name; )*
                 for (fault, count) in &other.faults {
@@ -87,7 +87,7 @@ counters! {
     cross_shard_reads,
     /// Attempts of coordinators that met a lock or a changed key.
     transaction_conflicts,
-    /// Times a leader went to end a transaction that its coordinator had not.
+    /// Times a leader recovered a transaction that its coordinator had not ended.
     transactions_recovered,
     /// Reads of all accounts of a bank whose total was checked.
     totals_checked,
@@ -105,7 +105,7 @@ counters! {
     elections,
     /// Processes started.
     starts,
-    /// Processes ended from outside.
+    /// Injected process crashes and power losses.
     crashes,
     /// Power losses of machines on which no process ran.
     idle_power_losses,
@@ -121,27 +121,27 @@ counters! {
     scans,
     /// Values found damaged, for which other replicas were asked.
     values_damaged,
-    /// Damaged values that stood in the log again.
+    /// Damaged values that were repaired.
     values_repaired,
     /// Times that all other replicas were asked for a value in vain.
     repairs_failed,
     /// Bucket snapshots made durable.
     checkpoints,
-    /// Snapshots taken over from leaders.
+    /// Snapshots installed from leaders.
     snapshots,
     /// Buckets that snapshots left out because their followers held them.
     buckets_spared,
-    /// Commands sent on to other cores.
+    /// Commands forwarded to other cores.
     forwards,
     /// Writes whose index in the log another leader took.
     lost_proposals,
-    /// Replicas of which a log had lost something for good: they are rebuilt.
+    /// Replicas whose log was damaged beyond repair, and that are rebuilt.
     groups_damaged,
-    /// Entries that recovery knew to have stood in damaged places.
+    /// Entries that recovery found to be lost in damaged parts of a log.
     entries_lost,
-    /// Damaged batches of which the next one told what stood there.
+    /// Damaged batches whose headers were restored from the next batch.
     batches_restored,
-    /// Entries that came from other replicas because the own disk does not give them.
+    /// Entries fetched from other replicas because the local disk could not read them.
     entries_fetched,
     /// Nodes that were given new disks and rebuilt.
     disks_replaced,
@@ -157,7 +157,7 @@ counters! {
     configurations,
     /// Changes that were refused because another one came first.
     changes_outdated,
-    /// Times a group arrived at other voters, which a configuration wanted.
+    /// Completed moves: times a group reached other voters that a configuration wanted.
     moves_completed,
     /// Replicas that running cores deleted.
     replicas_deleted,
@@ -172,7 +172,7 @@ counters! {
 }
 
 impl Counters {
-    /// Takes over what a core has counted.
+    /// Adds the statistics of a core.
     pub(crate) fn add(&mut self, stats: &CoreStats) {
         self.commits += stats.committed;
         self.lease_reads += stats.lease_reads;
@@ -205,7 +205,7 @@ impl Counters {
     }
 }
 
-/// What makes a phase of a run worth something.
+/// The activity in one phase of a run; too little of it fails the run.
 #[derive(Clone, Copy, Debug)]
 pub struct Activity {
     /// Entries committed, over all replicas.

@@ -1,11 +1,11 @@
-//! Where all randomness of a run comes from.
+//! The seeded random number generator, the only source of randomness in a run.
 
 /// SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators").
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// The generator of one purpose of one seed: different purposes do not disturb each other.
+    /// A random stream for one purpose of one seed: different purposes do not disturb each other.
     pub(crate) fn new(seed: u64, purpose: &str) -> Self {
         let salt = purpose.bytes().fold(0xCBF2_9CE4_8422_2325u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3)

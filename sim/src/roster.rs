@@ -1,5 +1,5 @@
-//! Which nodes belong to the cluster: they save configurations and follow them, spares start once
-//! they are listed, and removed nodes stop.
+//! Cluster membership of nodes: they save configurations and follow them, spares start once they
+//! are listed, and removed nodes stop.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl World {
         self.nodes[node].configuration.clone().map_or_else(|| self.map.clone(), ClusterMap::of)
     }
 
-    /// A core says that the controller has stored this configuration.
+    /// Traces and checks a configuration that a core reports as stored by the controller.
     pub(crate) fn saw_configuration(&mut self, host: usize, seen: &Arc<Configuration>) -> Step {
         if seen.number > self.invariants.configuration().number {
             let Configuration { number, sets, shards, controllers, removed, .. } = &**seen;
@@ -85,7 +85,8 @@ impl World {
         Ok(())
     }
 
-    /// A configuration is durable. The cores of the node get it, each at its own time.
+    /// Handles a configuration that has become durable: each core of the node gets it after a
+    /// delay.
     pub(crate) fn configuration_saved(&mut self, host: usize, saved: Arc<Configuration>) {
         let node = self.node_of(host);
         let state = &mut self.nodes[node];
@@ -113,8 +114,8 @@ impl World {
         self.review_links(host)
     }
 
-    /// Starts the spares that have registered. None starts beside a node with an outdated disk that
-    /// the configuration does not give away: it would have no way to tell.
+    /// Starts the spares that have registered. None starts while a node has an outdated disk that
+    /// the configuration does not expose: the spare could not detect it.
     pub(crate) fn start_spares(&mut self) -> Step {
         let newest = Arc::clone(self.invariants.configuration());
         let is_hidden = |(&id, listed): (&u32, &coracle_control::Node)| {
@@ -138,7 +139,7 @@ impl World {
         Ok(())
     }
 
-    /// A node that is no founder and has an empty disk asks the cluster for its configuration.
+    /// Gives the cluster's configuration to a node that is no founder and has an empty disk.
     pub(crate) fn fetch_configuration(&mut self, node: usize) {
         if node < self.plan.nodes as usize || self.nodes[node].configuration.is_some() {
             return;
@@ -149,7 +150,7 @@ impl World {
         }
     }
 
-    /// A node stops for good.
+    /// Stops a node for good.
     pub(crate) fn retire(&mut self, node: usize, why: Service) {
         let hosts = self.hosts_of(node);
         self.trace.node(self.now, self.hosts[hosts.start].addr, "Retired", format!("{why:?}"));

@@ -1,9 +1,9 @@
-//! One seed from start to verdict.
+//! Runs one seed: a safety phase, a liveness phase, and the final checks.
 //!
-//! First phase: faults everywhere; nothing wrong may ever be seen. Second phase: one quorum is
-//! left in peace, everything outside it stays as the faults left it; the quorum must serve every
-//! group again within a bound. Then all is healed, all replicas must agree, and the history of
-//! all clients must be linearizable.
+//! In the first phase faults are injected everywhere, and no invariant may be violated. In the
+//! second, the faults of one quorum end, and everything outside it stays as it is; the quorum must
+//! serve every group again within a bound. Then all faults are healed, all replicas must converge,
+//! and the history of all clients must be linearizable.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -27,16 +27,16 @@ use crate::report::{Activity, Counters, Failure};
 use crate::trace::Trace;
 use crate::{keyspace_ops, world::World};
 
-/// What the check of a history may cost: bursts on few keys are dear.
+/// Limits of the linearizability check: bursts on few keys are expensive.
 const CHECK: checker::Limits = checker::Limits { states_per_step: 5_000_000, states: 200_000_000 };
 
 /// Keys that are read at once at the end.
 const LAST_LOOK: usize = 16;
 
-/// What to run.
+/// Options of a run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Which faults.
+    /// The fault profile.
     pub profile: Profile,
     /// Simulated seconds of the first phase.
     pub seconds: u64,
@@ -46,30 +46,30 @@ pub struct Options {
     pub bug: Option<&'static str>,
 }
 
-/// What came of one seed.
+/// The result of one seed.
 #[derive(Debug)]
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
-    /// What it decided.
+    /// The plan drawn from the seed.
     pub plan: Plan,
-    /// What happened.
+    /// The event counts.
     pub counters: Counters,
-    /// What was wrong.
+    /// The failure, if any.
     pub failure: Option<Failure>,
-    /// The last events of every node, if something was wrong.
+    /// The last events of every node, if the run failed.
     pub story: String,
-    /// Of everything that happened.
+    /// Hash of all events, for checking determinism.
     pub trace_hash: u64,
     /// Simulated time.
     pub simulated: Micros,
     /// Real time.
     pub took: Duration,
-    /// Everything the clients saw.
+    /// The history of all clients.
     pub history: Vec<Op>,
-    /// How long the quorum that was left in peace took to serve every group again.
+    /// Time that the fault-free quorum took to serve every group again.
     pub recovery: Option<Micros>,
-    /// What happened in the first phase and in the second, as far as the run came.
+    /// The activity of the first and the second phase, as far as the run came.
     pub phases: Vec<Activity>,
 }
 
@@ -133,7 +133,7 @@ thread_local! {
     static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Keeps panics of runs for their reports instead of printing them.
+/// Installs a panic hook that keeps panics for the reports of runs instead of printing them.
 pub fn catch_panics() {
     panic::set_hook(Box::new(|info| {
         LAST_PANIC.with_borrow_mut(|last| *last = info.to_string());
@@ -172,7 +172,7 @@ fn phases(world: &mut World) -> Step {
     check_history(world)
 }
 
-/// A phase in which too little happened shows nothing.
+/// Ends a phase. It fails if too little happened, because such a phase shows nothing.
 fn end_phase(world: &mut World, before: &Counters) -> Result<Counters, Failure> {
     let now = world.totals();
     let seen = Activity::between(before, &now);
@@ -184,8 +184,8 @@ fn end_phase(world: &mut World, before: &Counters) -> Result<Counters, Failure> 
         let text = format!("too little happened, at least {least} of each: {seen:?}");
         return Err(world.failure("idle", text));
     }
-    // A lie needs a write that it can be told about, and an idle core has none; a value must be
-    // old, and a checkpoint there.
+    // These faults may never be possible: a silent error needs a write, and an idle core has none;
+    // a value must be old, and a checkpoint must exist.
     let perhaps = |fault: &Fault| {
         matches!(
             fault,
@@ -250,7 +250,7 @@ fn leave_in_peace(world: &mut World) -> Vec<usize> {
     whole
 }
 
-/// Ends what goes on at one node.
+/// Ends all faults of one node.
 fn end_faults(world: &mut World, node: usize) {
     world.set_full(node, false);
     world.set_unreadable(node, false);
@@ -320,7 +320,7 @@ fn prove_progress(world: &mut World, quorum: &[usize]) -> Step {
     world.run_until(end)
 }
 
-/// Sends commands and waits until they are answered or given up; whether all were done.
+/// Sends commands and waits until they are answered or given up. Returns whether all were done.
 fn ask(world: &mut World, prober: usize, calls: Vec<Call>) -> Result<bool, Failure> {
     // In turn, not by chance: a node that is cut off from a leader outside the quorum does not
     // serve, and may come up many times in a row.
@@ -340,7 +340,7 @@ fn ask(world: &mut World, prober: usize, calls: Vec<Call>) -> Result<bool, Failu
     Ok(world.probed)
 }
 
-/// Everything works again, everywhere.
+/// Ends all faults, everywhere.
 fn heal_everything(world: &mut World) {
     for node in 0..world.nodes.len() {
         end_faults(world, node);
@@ -357,7 +357,7 @@ fn heal_everything(world: &mut World) {
     world.trace.cluster(world.now, "Healed", String::new());
 }
 
-/// One last look at every key: an acknowledged write that is gone shows here.
+/// Reads every key a last time: a lost acknowledged write shows here.
 fn read_everything(world: &mut World) -> Step {
     let prober = world.clients.len() - 1;
     // Also those that a pipeline alone has ever used.
@@ -379,7 +379,7 @@ fn read_everything(world: &mut World) -> Step {
     Ok(())
 }
 
-/// A replica that is known to hold something else than the others does not show it.
+/// Checks that a replica that is known to have diverged does not serve the phantom key.
 fn read_phantom_key(world: &mut World) -> Step {
     let Some(node) = world.lone_holder()? else { return Ok(()) };
     // Nor after a restart.
@@ -394,7 +394,7 @@ fn read_phantom_key(world: &mut World) -> Step {
     read_all(world, prober, &[Bytes::from(phantom_key::KEY)])
 }
 
-/// What the manual tells operators to do about replicas that differ.
+/// Repairs diverged replicas as the manual tells operators to.
 pub(crate) fn overwrite_phantom_key(world: &mut World) -> Step {
     let write = op(phantom_key::KEY, OpKind::Set(b"repaired".as_slice().into()));
     let prober = world.clients.len() - 1;
@@ -402,7 +402,7 @@ pub(crate) fn overwrite_phantom_key(world: &mut World) -> Step {
     world.run_until(world.now + SECOND)
 }
 
-/// What a disk has forgotten shows only at a start.
+/// Restarts all nodes after a power loss: data that was not durable is missed only at a start.
 fn restart_all(world: &mut World) -> Step {
     for node in 0..world.nodes.len() {
         if world.is_whole(node) && world.may_crash(node) {

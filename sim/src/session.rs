@@ -1,4 +1,4 @@
-//! What a client with a session remembers, and what it sends.
+//! The state of clients with a session, and the requests that they send.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ pub(crate) const DISCARD_VERSION: i64 = -1;
 pub(crate) struct Sessions {
     /// By the index of the client.
     pub(crate) clients: BTreeMap<usize, Session>,
-    /// When each id was asked for.
+    /// The time at which each id was requested.
     pub(crate) issued: BTreeMap<u64, Micros>,
     /// When a wall clock that may have jumped last measured an outage, and so moved log time.
     pub(crate) time_jumped: Option<Micros>,
@@ -43,7 +43,7 @@ pub(crate) struct Session {
     /// For new commands.
     pub(crate) id: Option<u64>,
     pub(crate) last_number: u64,
-    /// All that is not acknowledged, by number.
+    /// All unacknowledged requests, by sequence number.
     pub(crate) requests: BTreeMap<u64, Request>,
     /// The requests to send again until they are answered.
     pub(crate) due: BTreeSet<u64>,
@@ -55,7 +55,7 @@ pub(crate) struct Session {
     pub(crate) watching: Option<(Vec<Call>, i64)>,
 }
 
-/// What a reply is for.
+/// The purpose of an awaited reply.
 pub(crate) enum Awaited {
     /// A new id, which must be above this one.
     Id(u64),
@@ -109,7 +109,7 @@ impl Session {
         (Attempt { form, tag, commands, watched }, Awaited::Request { number, acknowledged })
     }
 
-    /// Never repeats the oldest answered requests, so that `kept` are left.
+    /// Acknowledges the oldest answered requests, so that `kept` are left to be repeated.
     pub(crate) fn acknowledge(&mut self, kept: usize) {
         let mut excess = (self.requests.len() - self.due.len()).saturating_sub(kept);
         self.requests.retain(|number, _| {

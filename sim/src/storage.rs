@@ -1,5 +1,5 @@
-//! The log of one simulated core: the driver of the nodes, on a disk whose operations complete when
-//! the run says so, and with what the run does to them.
+//! The storage of one simulated core: the node's driver on a disk whose operations complete when
+//! the run says so, with injected faults.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::disk::{SilentWriteError, SimDisk};
 use crate::queue::Micros;
 use crate::rng::Rng;
 
-/// What is under way has this number.
+/// The id of a disk operation in flight.
 pub(crate) type Job = u64;
 
-/// A log and what is under way on its disk.
+/// A log and the operations in flight on its disk.
 pub(crate) struct Storage {
     driver: Driver<SimDisk>,
     writes: BTreeMap<Job, WriteOp>,
@@ -24,7 +24,7 @@ pub(crate) struct Storage {
     segment: Option<SegmentJob<SimDisk>>,
     checkpoint: Option<CheckpointJob<SimDisk>>,
     ledger: Ledger,
-    /// What the driver had to tell, and the run has not asked for.
+    /// Events of the driver that the run has not taken yet.
     events: Vec<Event>,
     /// Since the last [`Storage::execute`].
     appended: Vec<Record>,
@@ -38,7 +38,7 @@ pub(crate) struct Storage {
     starts: [u64; 3],
 }
 
-/// What is durable, counted from the writes themselves and not from what the log says.
+/// Tracks what is durable from the writes themselves, independently of what the log reports.
 #[derive(Default)]
 struct Ledger {
     /// Where each batch ends, in bytes handed to the log, and how many of those each write takes
@@ -75,7 +75,7 @@ impl LogWriter for Storage {
 }
 
 impl Storage {
-    /// A log as recovery left it, with the files that it needs to begin.
+    /// Opens the driver on a recovered log, with the files that it needs to begin.
     pub(crate) fn open(
         wal: Wal<SimDisk>,
         newest: Option<Newest>,
@@ -100,7 +100,7 @@ impl Storage {
         })
     }
 
-    /// The log, to look at.
+    /// The write-ahead log.
     pub(crate) const fn wal(&self) -> &Wal<SimDisk> {
         self.driver.wal()
     }
@@ -110,7 +110,7 @@ impl Storage {
         &self.appended
     }
 
-    /// What the driver has to tell.
+    /// Takes the driver's events.
     pub(crate) fn take_events(&mut self) -> Vec<Event> {
         let mut events = std::mem::take(&mut self.events);
         events.extend(self.driver.take_events());
@@ -128,13 +128,12 @@ impl Storage {
         found.map(coracle_wal::SegmentId::file_name)
     }
 
-    /// The next write goes wrong, and the disk does not say so. Until then, and if there is none,
-    /// nothing is damaged.
+    /// Arms a silent error for the next write. Until that happens, if ever, nothing is damaged.
     pub(crate) fn fail_silently(&mut self, error: SilentWriteError) {
         self.silent_error = Some(error);
     }
 
-    /// Writes go right again.
+    /// Disarms a pending silent error.
     pub(crate) fn end_silent_errors(&mut self) {
         self.silent_error = None;
     }
@@ -144,12 +143,12 @@ impl Storage {
         self.happened.take()
     }
 
-    /// The disk has changed something without a word.
+    /// Notes that silent corruption was injected into the disk.
     pub(crate) fn was_damaged(&mut self) {
         self.proof = Proof::Missing;
     }
 
-    /// Whether a crash now would leave damage that looks like an unfinished write.
+    /// Whether a crash now would leave damage that looks like a torn write.
     pub(crate) fn needs_proof(&self) -> bool {
         self.proof != Proof::NotNeeded
     }
@@ -164,7 +163,7 @@ impl Storage {
         self.driver.may_seal_at(core).map(|at| at.as_nanos().div_ceil(1000) as Micros)
     }
 
-    /// Does what the core wants of its log, but for reads.
+    /// Executes the core's effects on its log, except reads.
     pub(crate) fn execute(&mut self, effects: &mut Effects) {
         let batch = effects.batch;
         self.driver.execute(effects);
@@ -186,12 +185,12 @@ impl Storage {
         self.driver.read(effects, core);
     }
 
-    /// Goes on with checkpoints and with emptying old segments. Returns whether more is due.
+    /// Advances checkpoints and garbage collection. Returns whether more is due.
     pub(crate) fn upkeep(&mut self, core: &mut Core) -> bool {
         self.driver.upkeep(core)
     }
 
-    /// A tick has passed.
+    /// Ticks the driver.
     pub(crate) fn tick(&mut self, core: &mut Core, now: Micros) {
         self.driver.tick(core, time(now));
     }
@@ -215,8 +214,8 @@ impl Storage {
         !self.writes.is_empty()
     }
 
-    /// A write reaches the disk, or fails: then any part of it may be there all the same. Returns
-    /// the records that became durable.
+    /// Completes a write. If it fails, any part of it may still have reached the disk. Returns the
+    /// records that became durable.
     pub(crate) fn write_done(
         &mut self,
         job: Job,
@@ -265,8 +264,8 @@ impl Storage {
         Some(job)
     }
 
-    /// The disk has read. Returns whether it gave a record: a segment may be used again while a
-    /// value is read that has moved out of it.
+    /// Completes a read. Returns whether it gave a record: a segment may be recycled while a value
+    /// that has moved out of it is read.
     pub(crate) fn read_done(&mut self, job: Job, core: &mut Core) -> bool {
         let Some((mut read, file)) = self.reads.remove(&job) else { return false };
         let buffer = &mut read.buffer[..read.len];
@@ -286,7 +285,7 @@ impl Storage {
         starts
     }
 
-    /// It is done.
+    /// Completes the segment job.
     pub(crate) fn segment_job_done(&mut self) -> Result<(), WalError> {
         let Some(job) = self.segment.take() else { return Ok(()) };
         // How long it takes is up to the run.
@@ -309,14 +308,14 @@ impl Storage {
         self.checkpoint.as_ref().is_some_and(CheckpointJob::ends_file)
     }
 
-    /// It is done.
+    /// Completes the checkpoint job.
     pub(crate) fn checkpoint_job_done(&mut self, core: &mut Core, now: Micros) {
         if let Some(job) = self.checkpoint.take() {
             self.driver.checkpoint_done(job.run(), core, time(now));
         }
     }
 
-    /// The process or its power goes while all this is under way.
+    /// Simulates a crash or a power loss with these operations in flight.
     pub(crate) fn crash(mut self, power: bool, rng: &mut Rng) {
         let disk = self.wal().disk().clone();
         for op in self.writes.values() {
@@ -355,8 +354,8 @@ impl Ledger {
         }
     }
 
-    /// The log says that all up to this batch is durable. Returns the records of which it says so
-    /// for the first time.
+    /// Checks the log's report that all up to this batch is durable. Returns the records that are
+    /// newly durable.
     fn durable(&mut self, batch: BatchSeq) -> Vec<Record> {
         assert!(
             batch <= self.on_medium,

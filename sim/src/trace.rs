@@ -1,5 +1,5 @@
-//! What happened in a run: a hash of everything, the last events of every node, and a file of all
-//! of them if one is wanted. Names of events follow the tracer of etcd-io/raft.
+//! The event trace of a run: a hash of all events, the last events of every node, and optionally a
+//! file of all of them. Names of events follow the tracer of etcd-io/raft.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -17,21 +17,21 @@ const KEPT: usize = 40;
 /// One event.
 #[derive(Clone, Debug, Serialize)]
 pub struct Event {
-    /// When.
+    /// Simulated time.
     pub at_us: Micros,
-    /// Where; none: the whole cluster.
+    /// The node; `None` for the whole cluster.
     pub node: Option<u32>,
-    /// On which core of it.
+    /// The node's core.
     pub core: u16,
-    /// In which group, if in one.
+    /// The group, if any.
     pub group: Option<u32>,
-    /// What.
+    /// The name of the event.
     pub event: &'static str,
-    /// Its term, if it has one.
+    /// The term, or 0.
     pub term: u64,
-    /// Its log index, if it has one.
+    /// The log index, or 0.
     pub index: u64,
-    /// What else there is to say.
+    /// Further details, as text.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub detail: String,
 }
@@ -91,7 +91,7 @@ impl Trace {
         self.events
     }
 
-    /// Takes an event.
+    /// Records an event.
     pub fn push(&mut self, event: Event) {
         self.events += 1;
         self.mix(event.at_us);
@@ -113,19 +113,19 @@ impl Trace {
         kept.push_back(event);
     }
 
-    /// Something about the whole cluster.
+    /// Records an event of the whole cluster.
     pub fn cluster(&mut self, at_us: Micros, event: &'static str, detail: String) {
         let (node, core, group, term, index) = (None, 0, None, 0, 0);
         self.push(Event { at_us, node, core, group, event, term, index, detail });
     }
 
-    /// Something about a node.
+    /// Records an event of a node.
     pub fn node(&mut self, at_us: Micros, addr: CoreAddr, event: &'static str, detail: String) {
         let (node, core) = (Some(addr.node.get()), addr.core.0);
         self.push(Event { at_us, node, core, group: None, event, term: 0, index: 0, detail });
     }
 
-    /// Something about a replica.
+    /// Records an event of a replica.
     pub fn replica(
         &mut self,
         at_us: Micros,
@@ -147,7 +147,7 @@ impl Trace {
         lines.join("\n")
     }
 
-    /// Everything is in the file.
+    /// Flushes the trace file.
     pub fn finish(&mut self) -> std::io::Result<()> {
         self.file.as_mut().map_or(Ok(()), |file| file.flush())
     }
@@ -163,7 +163,7 @@ pub(crate) fn members(membership: &Membership) -> String {
     format!("{lists}for {configuration}")
 }
 
-/// What a change of role is called.
+/// The event name of a change to this role.
 pub const fn role_event(role: Role) -> &'static str {
     match role {
         Role::Follower => "BecomeFollower",

@@ -1,4 +1,4 @@
-//! What clients do in a run: send, wait, give up, reconnect, write down.
+//! Client traffic: sending, timeouts, reconnecting, and recording the history.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +17,11 @@ use crate::report::Failure;
 use crate::session::Attempt;
 use crate::world::World;
 
-/// When a probe is given up: it asks the next host then, so that a host that cannot serve does
-/// not hide that another can.
+/// Timeout of a probe. The next host is tried then, so that a host that cannot serve does not hide
+/// that another can.
 const PROBE_TIMEOUT: Micros = 500 * MS;
 
-/// Where clocks differ by more in their pace, nobody can measure time.
+/// With more clock drift than this, times to live are not checked.
 const DRIFT_PPM_MAX: u64 = 1000;
 
 impl World {
@@ -176,7 +176,7 @@ impl World {
         Ok(())
     }
 
-    /// Everything a client waited for has been answered.
+    /// Records the results of a client whose whole pipeline is answered.
     fn client_answered(&mut self, client: usize) -> Result<(), Failure> {
         let open = std::mem::take(&mut self.clients[client].open);
         let id = self.clients[client].id;
@@ -246,7 +246,7 @@ impl World {
         })
     }
 
-    /// A client has seen names of keys.
+    /// Records the key names that a client has seen.
     fn saw(&mut self, client: u64, call_ns: u64, did: Did) {
         let return_ns = Some(self.moment());
         self.keyspace_ops.push(KeyspaceOp { client, call_ns, return_ns, did });
@@ -304,7 +304,7 @@ impl World {
         }
     }
 
-    /// The connection is gone: what was not answered may have happened or not.
+    /// Handles a lost connection: unanswered commands have an unknown outcome.
     fn client_lost(&mut self, client: usize, by_client: bool) {
         let open = std::mem::take(&mut self.clients[client].open);
         let (id, host) = (self.clients[client].id, self.clients[client].host);
@@ -345,7 +345,7 @@ impl World {
         }
     }
 
-    /// A number for the next moment of a history: later than all before it.
+    /// The next timestamp for a history: later than all before it.
     pub(crate) fn moment(&mut self) -> u64 {
         self.ns = (self.ns + 1).max(self.now * 1000);
         self.ns

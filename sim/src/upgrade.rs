@@ -1,5 +1,5 @@
-//! Versions of the protocol between nodes. An old node runs the same code as a new one, but learns
-//! of no version that can move shards.
+//! Rolling upgrades of the protocol between nodes. An old node runs the same code as a new one, but
+//! learns of no version that can move shards.
 
 use coracle_control::Configuration;
 use coracle_engine::{CoreAddr, Input, PROTOCOL_DYNAMIC, PeerMessage, feature_level};
@@ -35,7 +35,7 @@ impl World {
         }
     }
 
-    /// All nodes speak the newest version of the run from now on, and know that of each other.
+    /// Upgrades all nodes to the newest version of the run, and tells each of the others.
     pub(crate) fn upgrade(&mut self) {
         let version = if self.plan.changes.is_some() { PROTOCOL } else { PROTOCOL_FIXED };
         if self.nodes.iter().all(|node| node.version == PROTOCOL) {
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// The link from one core to another is up.
+    /// Tells a core the version negotiated on its link to another.
     pub(crate) fn tell_version(&mut self, sender: usize, host: usize) {
         let known = self.nodes[self.node_of(sender)].version.max(PROTOCOL_FIXED);
         let version = self.nodes[self.node_of(host)].version.min(known);
@@ -61,7 +61,7 @@ impl World {
         self.queue.push(soon, Event::Arrive { host: sender, generation, arrival });
     }
 
-    /// No configuration has a higher feature level than one of its nodes.
+    /// Checks that a configuration's feature level is not above that of any of its nodes.
     pub(crate) fn check_level(&self, configuration: &Configuration) -> Step {
         let is_below =
             |id: &&u32| feature_level(self.nodes[**id as usize - 1].version) < configuration.level;
@@ -71,7 +71,7 @@ impl World {
         })
     }
 
-    /// An old node is sent nothing that it could not read.
+    /// Checks that an old node is sent nothing that it could not decode.
     pub(crate) fn check_versions(&self, sends: &[(CoreAddr, PeerMessage)]) -> Step {
         // No id is issued while a node is old, so tags have the invented one, also within batches.
         let has_tag = |payload: &Payload| {

@@ -1,12 +1,12 @@
-//! Whether a log has the values that an index refers to.
+//! Checks that a log has the values that an index refers to.
 
 use coracle_engine::testing::Stored;
 use coracle_wal::{AlignedBuf, Decoded, Disk, Wal};
 
 use crate::disk::SimDisk;
 
-/// Why the log does not have a value where an index says, if so. What cannot be read now says
-/// nothing.
+/// The reason why the log lacks a value at its indexed location, if it does. A read error counts as
+/// no finding.
 pub(crate) fn missing(wal: &Wal<SimDisk>, stored: &Stored) -> Option<String> {
     let len = stored.payload_len as usize;
     let mut read = wal.locate_value(stored.location, len).map_err(|error| error.to_string());

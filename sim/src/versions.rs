@@ -1,4 +1,4 @@
-//! Which version of the protocol each node speaks at first.
+//! The initial protocol version of each node.
 
 use coracle_engine::PROTOCOL_DYNAMIC;
 use coracle_net::frame::PROTOCOL;

@@ -1,5 +1,5 @@
-//! What may be destroyed. At any time one node, the victim, may lose anything. Beside that, each
-//! entry or value may be damaged on one other node.
+//! The fault model for permanent damage. At any time one node, the victim, may lose anything. In
+//! addition, each entry or value may be damaged on one other node.
 
 use coracle_raft::GroupId;
 

@@ -29,7 +29,7 @@ use crate::versions::first_versions;
 
 /// Arrivals of one turn, as in the node.
 const TURN_ARRIVALS_MAX: usize = 16;
-/// What a turn costs, and each arrival in it.
+/// Simulated CPU time of a turn, and of each arrival in it.
 const TURN_COST: Micros = 20;
 const ARRIVAL_COST: Micros = 4;
 
@@ -68,7 +68,7 @@ pub(crate) struct World {
     /// When the faults that last for a while end, by kind and node.
     pub(crate) spells: BTreeMap<(Fault, usize), Micros>,
     pub(crate) phases: Vec<Activity>,
-    /// How long the quorum that was left in peace took to serve every group again.
+    /// Time that the fault-free quorum took to serve every group again.
     pub(crate) recovery: Option<Micros>,
     /// Nodes that alone have an entry which another one has lost. One node at least is none.
     pub(crate) keepers: BTreeSet<usize>,
@@ -76,12 +76,12 @@ pub(crate) struct World {
     pub(crate) faulty: bool,
     /// Whether all commands of the client that probes were done.
     pub(crate) probed: bool,
-    /// Operations are numbered so that no two happen at the same time.
+    /// The last timestamp of the history; no two operations get the same one.
     pub(crate) ns: u64,
 }
 
 impl World {
-    /// All founders are started; nothing has happened yet.
+    /// Creates the cluster of a plan, and starts all founders.
     pub(crate) fn new(plan: Plan, trace: Trace) -> Result<Self, Failure> {
         let map = testing::map_of(plan.nodes, plan.cores, plan.buckets, plan.groups);
         let cores = usize::from(plan.cores);
@@ -157,7 +157,7 @@ impl World {
         Ok(world)
     }
 
-    /// Lets time pass.
+    /// Processes events until the simulated time `end`.
     pub(crate) fn run_until(&mut self, end: Micros) -> Step {
         while let Some((at, event)) = self.queue.pop(end) {
             self.now = at;
@@ -231,9 +231,8 @@ impl World {
         host / usize::from(self.plan.cores)
     }
 
-    /// Whether a node has all that it should have, in the end. What a disk has lost can be had from
-    /// others; but a node without its own disk is refused, and so is a log that nothing can be made
-    /// of.
+    /// Whether a node must have all its data at the end. Lost data can be repaired from other
+    /// nodes; but a node without its own disk is refused, and so is a log that cannot be recovered.
     pub(crate) fn is_whole(&self, node: usize) -> bool {
         let state = &self.nodes[node];
         let belongs = self.is_in_service(node) && !self.is_removed(node);
@@ -395,8 +394,8 @@ impl World {
         Ok(Ok(()))
     }
 
-    /// Wall clocks have said how long all replicas of a group were down. Where they are wrong,
-    /// anything may be right.
+    /// Relaxes the checks of time after wall clocks have measured how long all replicas of a group
+    /// were down: with wrong clocks, any result may be right.
     fn outage_measured(&mut self) {
         if self.counters.faults.contains_key(&Fault::ClockJump) {
             self.sessions.time_jumped = Some(self.now);
@@ -406,7 +405,7 @@ impl World {
         }
     }
 
-    /// Executes what the engine wants done, as the node's event loop does.
+    /// Executes the engine's effects, as the node's event loop does.
     fn act(&mut self, host: usize) -> Step {
         let state = &mut self.hosts[host];
         let (Some(core), Some(storage)) = (&mut state.core, &mut state.storage) else {
@@ -511,7 +510,7 @@ impl World {
         }
     }
 
-    /// Checks what a turn has changed.
+    /// Checks the invariants on what a turn has changed.
     fn observe(&mut self, host: usize) -> Step {
         let Host { addr, core: Some(core), storage: Some(storage), .. } = &self.hosts[host] else {
             return Ok(());
@@ -524,7 +523,7 @@ impl World {
         checked.map_err(|violation| self.violation(&violation))
     }
 
-    /// The costly checks.
+    /// Runs the expensive invariant checks.
     pub(crate) fn deep_check(&mut self) -> Step {
         let (nodes, per_node) = (&self.nodes, usize::from(self.plan.cores));
         let whole = |host: usize| !nodes[host / per_node].amnesiac;
@@ -534,7 +533,7 @@ impl World {
         checked.map_err(|violation| self.violation(&violation))
     }
 
-    /// How long bytes travel between a client and a node.
+    /// A random network delay between a client and a node.
     pub(crate) fn client_way(&mut self) -> Micros {
         self.rng.between(30, 1500)
     }

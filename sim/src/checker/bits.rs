@@ -1,6 +1,6 @@
-//! A small set of numbers.
+//! A small bit set.
 
-/// Numbers from 0, one bit each. Equal sets are equal words: the last word is never 0.
+/// A set of numbers from 0, one bit each. Equal sets have equal words: the last word is never 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Bits(Vec<u64>);
 

@@ -1,6 +1,6 @@
-//! Is a history linearizable?
+//! The linearizability checker for histories of single-key operations.
 //!
-//! In: the operations of a [`history`](crate::history). Out: a [`Summary`], or why not.
+//! In: the operations of a [`history`](crate::history). Out: a [`Summary`], or a failure.
 //!
 //! Every key is a register of its own that starts absent; a history is linearizable if each of
 //! its keys is (Herlihy and Wing, "Linearizability", 1990, "locality"). An operation whose outcome
@@ -8,11 +8,11 @@
 //! count. Operations that touch each other in time are concurrent, but those of a pipeline take
 //! effect in their order.
 //!
-//! Contract: the same operations give the same verdict, also by the same steps. Time and memory
-//! are bounded by [`Limits`]; a history that is not decided within them is [`Undecided`], which is
-//! a failure.
+//! Contract: the check is deterministic, in its verdict and in its steps. Time and memory are
+//! bounded by [`Limits`]; a history that is not decided within them is [`Undecided`], which is a
+//! failure.
 //!
-//! Not here: the formats (`history`), who made the history.
+//! Not here: the file format (`history`), and recording a history.
 
 mod bits;
 mod model;
@@ -33,13 +33,13 @@ use crate::history::{Op, Outcome, Reader};
 use plan::Plan;
 use search::{Search, Stuck};
 
-/// How much a check may cost.
+/// Limits of the time and memory of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Configurations looked at for one return of one operation: bounds the memory.
+    /// Maximum number of configurations visited for one return of one operation: bounds the memory.
     /// Default: 200,000.
     pub states_per_step: u64,
-    /// Configurations looked at for one key: bounds the time. Default: 50,000,000.
+    /// Maximum number of configurations visited for one key: bounds the time. Default: 50,000,000.
     pub states: u64,
 }
 
@@ -49,16 +49,15 @@ impl Default for Limits {
     }
 }
 
-/// Checks with the default limits.
+/// Checks a history for linearizability, with the default limits.
 ///
 /// # Errors
-/// [`Failure::NotLinearizable`] for the first key, in order of bytes, that is not; if there is
-/// none, [`Failure::Undecided`] for the first key at which a limit was reached.
+/// [`Failure::NotLinearizable`] for the first key, in byte order, that is not linearizable; if
+/// there is none, [`Failure::Undecided`] for the first key at which a limit was reached.
 ///
 /// # Panics
-/// If an operation contradicts itself, which the [`Reader`] does not let pass: its answer is of
-/// another operation's type, it returned before its call, or it has no return time just though
-/// its outcome is known.
+/// If an operation is inconsistent, which the [`Reader`] rejects: its answer has another
+/// operation's type, it returned before its call, or its return time contradicts its outcome.
 pub fn check(ops: &[Op]) -> Result<Summary, Failure> {
     check_within(ops, Limits::default())
 }

@@ -1,21 +1,21 @@
-//! What each operation does to the value of its key.
+//! The sequential specification: the effect of each operation on the value of its key.
 
 use crate::history::Bytes;
 
 /// The value of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum State {
-    /// There is none.
+    /// The key does not exist.
     Absent,
-    /// One that no answer in the whole history shows. All of them are alike.
+    /// A value that no answer in the whole history shows. All such values are equivalent.
     Unread,
-    /// One that some answer shows, by its number. Only where no value is derived from another.
+    /// A value that some answer shows, by its number. Only if no value is derived from another.
     Known(u32),
-    /// Any. Only where values are derived from others.
+    /// Any value. Only if values are derived from others.
     Bytes(Bytes),
 }
 
-/// What an operation does.
+/// An operation of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Act {
     Set(State),
@@ -28,12 +28,12 @@ pub(super) enum Act {
     GetDel,
 }
 
-/// What the client was told.
+/// The result that the client observed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Told {
     /// Nothing that depends on the value.
     Nothing,
-    /// The value before.
+    /// The previous value.
     State(State),
     /// A number.
     Integer(i64),
@@ -52,7 +52,7 @@ impl State {
         }
     }
 
-    /// The number that it stands for, as INCR sees it.
+    /// The value as an integer, as INCR reads it.
     pub(super) fn number(&self) -> Option<i64> {
         match self {
             Self::Absent => Some(0),
@@ -63,8 +63,8 @@ impl State {
 }
 
 impl Act {
-    /// The value afterwards; `None` if that contradicts what was told, or if there is no effect
-    /// because of an error.
+    /// Applies the operation and returns the new value; `None` if that contradicts the observed
+    /// result, or if the operation fails without an effect.
     pub(super) fn apply(&self, state: &State, told: &Told) -> Option<State> {
         let is_told = |number: i64| match told {
             Told::Nothing => true,
@@ -97,12 +97,12 @@ impl Act {
         }
     }
 
-    /// Whether the value afterwards is the same whatever it was before.
+    /// Whether the new value is independent of the old one.
     pub(super) const fn overwrites(&self) -> bool {
         matches!(self, Self::Set(_) | Self::Del | Self::GetSet(_) | Self::GetDel)
     }
 
-    /// Whether it can only have looked, given what was told.
+    /// Whether the operation was read-only, given its observed result.
     pub(super) fn only_reads(&self, told: &Told) -> bool {
         match self {
             Self::Get => true,

@@ -6,24 +6,24 @@ use hashbrown::HashMap;
 use super::model::{Act, State, Told};
 use crate::history::{Bytes, Op, OpKind, Outcome, Reply};
 
-/// What the search must know of one key.
+/// The events and precomputed facts of one key's history.
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
     pub(super) ops: Vec<&'a Op>,
     /// In order of time.
     pub(super) events: Vec<Event>,
-    /// What each operation does and what was told, by the number of the operation.
+    /// Action and observed result of each operation, by its number.
     pub(super) steps: Vec<Step>,
     /// The answered operation that took effect before this one because it was ahead in a pipeline.
     pub(super) ahead: Vec<Option<u32>>,
-    /// Operations of unknown outcome: those that do the same are one class.
+    /// Operations of unknown outcome, in classes of those with the same effect.
     pub(super) classes: Vec<Class>,
     /// The values that answers show, by the number in [`State::Known`].
     pub(super) values: Vec<Value>,
     /// No value is derived from another one (no APPEND, no INCR), so that states are
     /// [`State::Known`] or [`State::Unread`].
     pub(super) exact: bool,
-    /// Also, no answer tells only whether there is a value.
+    /// The history is `exact`, and no answer tells only whether there is a value.
     pub(super) register: bool,
     /// The value only grows: all operations are GET and INCR by no less than 0, or GET and APPEND.
     pub(super) growing: bool,
@@ -48,7 +48,7 @@ pub(super) enum Event {
     Return(u32),
 }
 
-/// What operations that are still to be called need to find.
+/// The least that the operations still to be called must find.
 #[derive(Clone, Copy, Debug)]
 struct Future {
     size: i64,
@@ -95,7 +95,7 @@ impl Step {
 }
 
 impl<'a> Plan<'a> {
-    /// Of the operations of one key, those apart that were refused.
+    /// Prepares the operations of one key, which must not include refused ones.
     pub(super) fn new(ops: Vec<&'a Op>) -> Self {
         let is_known = |op: &&Op| op.outcome != Outcome::Unknown;
         let derives = |op: &&Op| matches!(op.kind, OpKind::Append(_) | OpKind::Incr(_));
@@ -137,7 +137,7 @@ impl<'a> Plan<'a> {
             && read.is_none_or(|read| self.is_within_step(read, state))
     }
 
-    /// The same for one operation.
+    /// Whether a growing value can still become what one operation observed.
     pub(super) fn is_within_step(&self, op: u32, state: &State) -> bool {
         match &self.steps[op as usize].told {
             Told::State(State::Bytes(bytes)) if !self.counting => bytes.starts_with(state.bytes()),
@@ -148,7 +148,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// How far a growing value has come.
+    /// The size of a growing value: its number or its length.
     fn size(&self, state: &State) -> Option<i64> {
         if self.counting { state.number() } else { i64::try_from(state.bytes().len()).ok() }
     }
@@ -219,7 +219,7 @@ impl<'a> Plan<'a> {
             let act = match &op.kind {
                 OpKind::Set(value) => Act::Set(state(value)),
                 OpKind::Get => Act::Get,
-                // Who clears is told nothing, see `Told`.
+                // A clear has no observed result, see `Told`.
                 OpKind::Del | OpKind::Clear => Act::Del,
                 OpKind::Append(value) => Act::Append(Bytes::clone(value)),
                 OpKind::Incr(by) => Act::Incr(*by),
@@ -237,8 +237,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Finds out what is ahead of what; an operation of unknown outcome is passed over, for it may
-    /// take effect later.
+    /// Computes the order within pipelines. An operation of unknown outcome is skipped, because it
+    /// may take effect later.
     fn add_pipelines(&mut self) {
         let mut order: Vec<u32> = (0..self.ops.len() as u32).collect();
         order.sort_by_key(|&number| self.ops[number as usize].call_ns);
@@ -282,7 +282,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// What an operation of unknown outcome does, if anybody could ever notice.
+    /// The effect of an operation of unknown outcome, if any answer could show it.
     fn unknown_act(&self, number: u32) -> Option<Act> {
         match &self.steps[number as usize].act {
             Act::Get => None,
@@ -320,7 +320,7 @@ fn is_growing(ops: &[&Op]) -> bool {
     ops.iter().all(counts) || ops.iter().all(appends)
 }
 
-/// Always the same, so that runs are alike.
+/// A hasher with fixed seeds, so that checks are deterministic.
 pub(super) fn hasher() -> RandomState {
     RandomState::with_seeds(1, 2, 3, 4)
 }

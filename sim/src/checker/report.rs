@@ -1,4 +1,4 @@
-//! What a check found, for people.
+//! Results of a linearizability check, and their human-readable form.
 
 use std::fmt;
 
@@ -18,23 +18,23 @@ const TRIED_MAX: usize = 8;
 const SCANNED_MAX: usize = 100;
 /// Characters of a value that a report shows.
 const VALUE_CHARS_MAX: usize = 48;
-/// A search that looked at more than this is not repeated to learn the order.
+/// A search that visited more states is not repeated to learn the order.
 const TRACED_STATES_MAX: u64 = 1_000_000;
 
-/// What was checked.
+/// Statistics of a check that passed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// All operations.
+    /// Number of operations.
     pub operations: u64,
-    /// Those of unknown outcome.
+    /// Operations of unknown outcome.
     pub unknown: u64,
-    /// Those that were refused, which do not count.
+    /// Refused operations, which are not checked.
     pub refused: u64,
-    /// Keys.
+    /// Number of keys.
     pub keys: u64,
-    /// Configurations looked at.
+    /// Number of configurations visited.
     pub states: u64,
-    /// Most configurations that were possible at one moment for one key.
+    /// Largest number of configurations that were possible at one moment for one key.
     pub configurations_max: u64,
 }
 
@@ -43,16 +43,16 @@ pub struct Summary {
 pub enum Failure {
     /// No order of the operations explains the answers.
     NotLinearizable(Box<NotLinearizable>),
-    /// A limit was reached before that was known.
+    /// A limit was reached before the search could decide.
     Undecided(Box<Undecided>),
 }
 
-/// The proof, in parts: an operation that has no place in any order.
+/// A counterexample: an operation that has no linearization point in any order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotLinearizable {
     /// The key.
     pub key: Bytes,
-    /// The operation that returned without a place. The history before its return is linearizable.
+    /// The operation that cannot be linearized. The history before its return is linearizable.
     pub op: Op,
     /// Whether answers after that return were needed for the proof, because it would have cost
     /// too much without them.
@@ -61,16 +61,16 @@ pub struct NotLinearizable {
     pub order: Vec<Op>,
     /// How many operations precede `order`.
     pub before_order: u64,
-    /// What was called and had not returned when `op` returned, `op` apart; the oldest first.
+    /// The other operations that were pending when `op` returned, oldest first.
     pub open: Vec<Open>,
-    /// What the value may have been, and still `op` had no place.
+    /// Values that the key may have had, none of which explains `op`.
     pub tried: Vec<Tried>,
-    /// How many configurations were looked at for `op`. One may stand for several values, if no
-    /// answer tells them apart.
+    /// Number of configurations visited for `op`. One may stand for several values, if no answer
+    /// tells them apart.
     pub tried_count: u64,
 }
 
-/// An operation that overlaps the one without a place.
+/// An operation that is concurrent with the one that cannot be linearized.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Open {
     /// The operation.
@@ -84,22 +84,22 @@ pub struct Open {
 pub struct Tried {
     /// The value; `?` stands for all that no answer shows, if `after` is not known.
     pub value: Option<Bytes>,
-    /// The operation that led there.
+    /// The operation that wrote the value.
     pub after: Option<Op>,
 }
 
-/// Where a check gave up.
+/// The point at which a check reached its limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undecided {
     /// The key.
     pub key: Bytes,
     /// The operation whose return was reached.
     pub op: Op,
-    /// Configurations looked at for this key.
+    /// Number of configurations visited for this key.
     pub states: u64,
 }
 
-/// Repeats a search that failed, to learn why.
+/// Repeats a failed search with tracing, to build the counterexample.
 pub(super) fn explain(plan: &Plan<'_>, limits: Limits, states: u64) -> Failure {
     // Without foresight the operation is the first one that is wrong, and not a write that later
     // answers rule out; but that may cost too much.
@@ -309,7 +309,7 @@ impl fmt::Display for ShortValue<'_> {
     }
 }
 
-/// Readable, and not longer than a line. Long values mostly differ at their start or their end.
+/// Escapes a value and shortens it to a line. Long values mostly differ at their start or end.
 fn short(bytes: &[u8]) -> String {
     let half = VALUE_CHARS_MAX / 2;
     if bytes.len() <= VALUE_CHARS_MAX {

@@ -9,7 +9,7 @@
 //! only, so the cost of a step depends on how many overlap, not on how long the history is. What is
 //! behind another operation in a pipeline waits for it.
 //!
-//! What is left out, because another configuration can do whatever this one can:
+//! The search prunes a configuration if another one can do whatever it can:
 //!
 //! - **Reads are greedy.** An open operation that only looks takes effect as soon as the state
 //!   is what it was told: this changes nothing for the others.
@@ -36,7 +36,7 @@ use super::bits::Bits;
 use super::model::{Act, State, Told, number};
 use super::plan::{Class, Event, Plan, Step, hasher};
 
-/// Where a history may be after the events so far.
+/// A configuration: one possible state of the search after the events so far.
 #[derive(Clone, Debug)]
 pub(super) struct Config {
     pub(super) state: State,
@@ -54,8 +54,8 @@ pub(super) struct Config {
 type Used = Vec<(u32, u32)>;
 
 const NO_TRAIL: u32 = u32::MAX;
-/// Bytes of values that the states of one step may have between them. Most of them are shared: one
-/// search that came to several GiB took 1.2 GiB of memory.
+/// Limit of the total size of the values in the states of one step. Most of them are shared, so the
+/// memory in use is much lower.
 const STEP_BYTES_MAX: usize = 8 << 30;
 
 /// One step of an order of operations.
@@ -66,7 +66,7 @@ struct Placed {
     depth: u32,
 }
 
-/// What the search knows about the operations of unknown outcome that do the same.
+/// Counts for one class of operations of unknown outcome.
 #[derive(Clone, Copy, Debug, Default)]
 struct Unknown {
     /// Called, and not known to have taken effect in every configuration.
@@ -78,7 +78,7 @@ struct Unknown {
 /// How a search ended early.
 #[derive(Debug)]
 pub(super) enum Stuck {
-    /// This operation has no place before its return.
+    /// This operation cannot be linearized before its return.
     At(u32),
     /// The limit was reached at the return of this operation.
     Limit(u32),
@@ -110,7 +110,7 @@ pub(super) struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// A search that is as quick as it can be.
+    /// A search with all pruning and without tracing.
     pub(super) fn new(plan: &'a Plan<'a>, limits: Limits) -> Self {
         Self::with(plan, limits, true, false)
     }
@@ -143,7 +143,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Takes all events.
+    /// Processes all events.
     pub(super) fn run(&mut self) -> Result<(), Stuck> {
         for (at, &event) in self.plan.events.iter().enumerate() {
             self.at = at;
@@ -174,7 +174,7 @@ impl<'a> Search<'a> {
         self.ahead[slot] = ahead;
     }
 
-    /// An operation returned: it took effect before now.
+    /// Handles the return of an operation, which must have taken effect by now.
     fn give_back(&mut self, op: u32) -> Result<(), Stuck> {
         let slot = self.open.iter().position(|open| *open == Some(op)).expect("it was called");
         let mut configs = self.linearize(op, slot)?;
@@ -253,7 +253,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Everything that one more operation leads to.
+    /// The configurations that one more operation leads to.
     fn successors(&mut self, config: &Config) -> Vec<Config> {
         let plan = self.plan;
         let mut next = Vec::new();
@@ -305,7 +305,7 @@ impl<'a> Search<'a> {
         next
     }
 
-    /// Lets every open operation that only looks take effect if it was told this state.
+    /// Linearizes every open read whose result matches this state.
     fn settle(&mut self, config: &mut Config) {
         let mut slot = 0;
         while slot < self.open.len() {
@@ -525,8 +525,8 @@ impl Config {
     }
 }
 
-/// Configurations seen; of those that differ only in the unknown operations that they used, the
-/// ones that used least.
+/// Visited configurations. Of those that differ only in the unknown operations that they used, it
+/// keeps the minimal ones.
 #[derive(Debug)]
 struct Frontier {
     least: HashMap<(State, Bits, bool), Vec<Used>, RandomState>,

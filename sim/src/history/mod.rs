@@ -1,4 +1,4 @@
-//! Histories: what clients asked, what they were told, and when.
+//! Operation histories: the calls of clients with their results and times, and the file format.
 //!
 //! In and out: newline-delimited JSON, one operation per line, in any order:
 //!
@@ -30,7 +30,7 @@
 //! other byte, and `%`, is written as `%` and two hexadecimal digits. JSON's own escapes apply on
 //! top of that. A line with `"refused":true` is an operation that certainly was not executed.
 //!
-//! Not here: what a history must fulfil (`checker`).
+//! Not here: the linearizability check (`checker`).
 
 mod text;
 
@@ -42,7 +42,7 @@ use serde_json::Value;
 
 pub use text::{escape, unescape};
 
-/// Longest line: two values of 8 MiB with every byte escaped, a key, and the rest.
+/// Maximum length of a line: two values of 8 MiB with every byte escaped, a key, and the rest.
 pub const LINE_BYTES_MAX: usize = 52 << 20;
 
 /// Bytes of a key or a value, shared by everything that mentions them.
@@ -51,16 +51,16 @@ pub type Bytes = Arc<[u8]>;
 /// One operation of one client on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Op {
-    /// Who asked. The operations of one client may overlap.
+    /// The client's id. The operations of one client may overlap.
     pub client: u64,
     /// Sent behind the client's operation before it, on one connection and without waiting for its
     /// answer: if both were answered, they took effect in this order.
     pub pipelined: bool,
-    /// On which key.
+    /// The key.
     pub key: Bytes,
-    /// What was asked.
+    /// The command and its argument.
     pub kind: OpKind,
-    /// What came of it.
+    /// The result.
     pub outcome: Outcome,
     /// When the request was sent, or earlier.
     pub call_ns: u64,
@@ -68,7 +68,7 @@ pub struct Op {
     pub return_ns: Option<u64>,
 }
 
-/// What an operation does, with its arguments.
+/// The command of an operation, with its argument.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum OpKind {
     /// `SET key value`.
@@ -91,7 +91,7 @@ pub enum OpKind {
     Clear,
 }
 
-/// What came of an operation.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It happened between call and return, and this was the answer.
@@ -108,13 +108,13 @@ pub enum Outcome {
 pub enum Reply {
     /// `+OK`.
     Ok,
-    /// A value, or that there is none.
+    /// A value, or `None` for a missing key.
     Value(Option<Bytes>),
     /// A number.
     Integer(i64),
 }
 
-/// Why a history cannot be read.
+/// Error in reading a history.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum HistoryError {
@@ -122,9 +122,9 @@ pub enum HistoryError {
     Io(io::Error),
     /// A line is not an operation.
     Line {
-        /// Its number, from 1.
+        /// The line number, from 1.
         number: u64,
-        /// What is wrong with it.
+        /// The problem with the line.
         what: String,
     },
 }
@@ -140,7 +140,7 @@ impl std::fmt::Display for HistoryError {
 
 impl std::error::Error for HistoryError {}
 
-/// A line as JSON has it.
+/// The JSON form of an operation.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
@@ -161,7 +161,7 @@ struct Line {
 }
 
 impl Op {
-    /// The line of this operation, without its end.
+    /// Serializes the operation as a line, without the line feed.
     ///
     /// # Panics
     /// If outcome and return time contradict each other.
@@ -202,10 +202,10 @@ impl Op {
         serde_json::to_string(&line).expect("a line has only strings and numbers")
     }
 
-    /// The operation of a line.
+    /// Parses the line of an operation.
     ///
     /// # Errors
-    /// What is wrong with the line.
+    /// A description of the problem with the line.
     pub fn from_line(line: &str) -> Result<Self, String> {
         let line: Line = serde_json::from_str(line).map_err(|error| error.to_string())?;
         let kind = kind(&line.op, line.arg)?;
@@ -249,8 +249,8 @@ impl OpKind {
 
 /// Reads operations one by one; stops after the first error.
 ///
-/// A last line without its end is an error: whoever wrote the history did not finish, and the
-/// operations that are missing could make a right history look wrong.
+/// A last line without a line feed is an error: the recorder did not finish, and the missing
+/// operations could make a correct history look wrong.
 #[derive(Debug)]
 pub struct Reader<R> {
     input: R,
@@ -266,7 +266,7 @@ impl<R: BufRead> Reader<R> {
         Self::with_limit(input, LINE_BYTES_MAX)
     }
 
-    /// Reads lines of up to this many bytes, their end apart.
+    /// Reads lines of up to this many bytes, excluding the line feed.
     pub fn with_limit(input: R, line_bytes_max: usize) -> Self {
         Self { input, line: Vec::new(), number: 0, line_bytes_max, failed: false }
     }

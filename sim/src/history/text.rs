@@ -1,9 +1,9 @@
-//! Bytes as readable text without loss.
+//! Percent-encoding of bytes as readable text.
 
-/// Stands before two hexadecimal digits.
+/// The character before two hexadecimal digits.
 const ESCAPE: u8 = b'%';
 
-/// Printable ASCII as it is, everything else as `%` and two digits.
+/// Percent-encodes `%` and all bytes that are not printable ASCII.
 pub fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for &byte in bytes {
@@ -19,7 +19,7 @@ pub fn escape(bytes: &[u8]) -> String {
     text
 }
 
-/// The bytes of such a text.
+/// Decodes percent-encoded text.
 ///
 /// # Errors
 /// Says where the text is not what [`escape`] makes.

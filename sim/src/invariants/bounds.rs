@@ -1,4 +1,5 @@
-//! Every queue and memory stays within its limit (`docs/decisions.md`, "Every queue has a limit").
+//! Invariant: every queue and memory stays within its limit
+//! (`docs/decisions.md`, "Every queue has a limit").
 
 use coracle_engine::testing::Levels;
 use coracle_engine::{CoreAddr, CoreConfig};
@@ -38,7 +39,7 @@ impl Limits {
         Self { levels, inflight_bytes_max: inflight }
     }
 
-    /// The levels of a core.
+    /// Checks the fill levels of a core.
     pub(crate) fn check(&self, at: CoreAddr, levels: &Levels) -> Result<(), Violation> {
         let max = &self.levels;
         let all = [
@@ -56,7 +57,7 @@ impl Limits {
         Err(Violation { invariant: RULE.name, source: RULE.source, at, group: None, text })
     }
 
-    /// The bytes of a replica's log.
+    /// Checks the size of a replica's log.
     pub(crate) fn check_log(
         &self,
         (at, group): (CoreAddr, GroupId),

@@ -1,5 +1,5 @@
-//! A number stands for one configuration, the one that was acknowledged, and no node that it has
-//! removed is a member of any group.
+//! Invariant: a number stands for one configuration, the one that was acknowledged, and no node
+//! that it has removed is a member of any group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl Configurations {
         self.compare_with_request(at, asked.number)
     }
 
-    /// `committed` is the newest committed membership of a group.
+    /// Checks that `committed`, the newest committed membership of a group, has no removed node.
     pub(crate) fn check_members(
         &self,
         (at, group): (CoreAddr, GroupId),

@@ -1,5 +1,5 @@
-//! Replicas that have applied the same entries hold the same: keys, values, expiries, log clock
-//! (Raft paper §2, "Replicated state machines").
+//! Invariant: replicas that have applied the same entries have the same keys, values, expiries and
+//! log clock (Raft paper §2, "Replicated state machines").
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(crate) const RULE: Rule =
 /// Applied indexes of a group whose content is remembered.
 const CONTENTS_MAX: usize = 1024;
 
-/// What one group's replicas held.
+/// The contents of one group's replicas, by applied index.
 #[derive(Debug, Default)]
 pub(crate) struct Digests {
     by_applied: BTreeMap<LogIndex, (CoreAddr, Content)>,

@@ -1,11 +1,11 @@
-//! What is durable on one core's disk of one group, by the batches that completed.
+//! A model of the durable state of one replica, built from the batches that completed.
 
 use coracle_raft::{HardState, LogIndex, LogPosition, Record, Term};
 
 use super::seen::Seen;
 use super::terms::Terms;
 
-/// Term, vote and log as they are on a disk.
+/// The durable term, vote and log.
 #[derive(Clone, Debug, Default)]
 struct Image {
     hard_state: HardState,
@@ -16,7 +16,7 @@ struct Image {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     now: Image,
-    /// What was durable when something was lost on purpose: others may count on it still, for an
+    /// The durable state before an injected loss. Others may still rely on it, because an
     /// acknowledgement is as old as its message.
     lost: Option<Image>,
     /// The log of the last replica that was deleted, for the same reason.
@@ -27,7 +27,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// A batch with this record completed.
+    /// Applies a record of a completed batch.
     pub(crate) fn write(&mut self, record: &Record) {
         match record {
             // A snapshot holds it already: recovery passes over it as well.
@@ -42,17 +42,17 @@ impl Disk {
         }
     }
 
-    /// A replica replaced entries from `first` on; the disk still has to follow.
+    /// Notes that the replica replaced its entries from `first` on, which is not durable yet.
     pub(crate) fn replacing(&mut self, first: LogIndex) {
         self.unsure_from = Some(self.unsure_from.map_or(first, |from| from.min(first)));
     }
 
-    /// A replica knows all of its log to be durable: no write of it is under way.
+    /// Notes that all of the replica's log is durable: no write is in flight.
     pub(crate) const fn settled(&mut self) {
         self.unsure_from = None;
     }
 
-    /// Something was lost or damaged on purpose.
+    /// Notes an injected loss or damage.
     pub(crate) fn forget(&mut self) {
         let now = std::mem::take(&mut self.now);
         // If it had forgotten already, others count on what it had before that.
@@ -62,12 +62,12 @@ impl Disk {
         self.unsure_from = None;
     }
 
-    /// The replica was deleted; the disk still has to follow.
+    /// Notes that the replica was deleted, which is not durable yet.
     pub(crate) fn deleting(&mut self) {
         self.deleted = self.now.log.clone();
     }
 
-    /// A replica was made from this disk: what it has is what is there.
+    /// Resets the model to the state of a replica that was recovered from this disk.
     pub(crate) fn recovered(&mut self, seen: &Seen, log: &Terms) {
         self.now.hard_state = HardState { term: seen.term, vote: seen.vote };
         self.now.log = log.clone();

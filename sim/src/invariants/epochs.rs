@@ -1,5 +1,6 @@
-//! A core confirms reads only for leaders that it still follows: once it has spoken in a newer
-//! term, it does not answer a shared read round with an epoch that stands for the older one.
+//! Invariant: a core confirms reads only for leaders that it still follows. Once it has sent a
+//! message in a newer term, it does not answer a shared read round with an epoch that stands for
+//! the older one.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use super::seen::{Rule, Violation};
 
 const RULE: Rule = Rule { name: "an epoch ends with its terms", source: "thesis §6.4" };
 
-/// What one running core has told others.
+/// The terms and epochs that one running core has sent to others.
 #[derive(Default)]
 pub(crate) struct Epochs {
     /// By leader: the epoch and the term in which the core follows it.
@@ -21,7 +22,7 @@ pub(crate) struct Epochs {
 }
 
 impl Epochs {
-    /// The messages of one turn leave together, so their order says nothing.
+    /// Begins a turn. The messages of one turn leave together, so their order means nothing.
     pub(crate) const fn next_turn(&mut self) {
         self.turn += 1;
     }

@@ -1,5 +1,5 @@
-//! One group: its replicas as they were seen last, and the order in which the rules look at what
-//! has changed.
+//! The checks of one group: the last observed state of its replicas, and the order in which the
+//! rules see a change.
 
 use coracle_engine::CoreAddr;
 use coracle_engine::testing::Content;
@@ -22,7 +22,7 @@ const KEPT_ENTRIES: u64 = 1024;
 
 struct Replica {
     node: NodeId,
-    /// While it runs: how it was found last.
+    /// The last observed state, while the replica runs.
     seen: Option<Seen>,
     log: Terms,
     disk: Disk,
@@ -41,7 +41,7 @@ pub(crate) struct Group {
     committed: StateMachineSafety,
     completeness: LeaderCompleteness,
     digests: Digests,
-    /// What its replicas hold is not compared any more.
+    /// Its replicas were made to diverge, so their contents are not compared any more.
     differs: bool,
 }
 
@@ -65,7 +65,7 @@ impl Group {
         group
     }
 
-    /// The place of a node's replicas, whether it has one now or not.
+    /// The index of a node's replica, whether the node has one now or not.
     pub(crate) fn replica_index(&mut self, node: NodeId) -> usize {
         let index = node.get() as usize - 1;
         for number in self.replicas.len()..=index {
@@ -80,7 +80,7 @@ impl Group {
         &self.members
     }
 
-    /// A running core has created a replica; [`Self::look`] follows.
+    /// Checks a replica that a running core has created; [`Self::look`] follows.
     pub(crate) fn create(&mut self, replica_index: usize, now: &Seen) -> Result<(), Violation> {
         let Replica { disk, log, tenure, .. } = &mut self.replicas[replica_index];
         *log = Terms::default();
@@ -88,7 +88,7 @@ impl Group {
         tenure.created(now, &self.members, self.has_begun)
     }
 
-    /// A running core has no replica, perhaps since its last turn.
+    /// Notes that a running core has no replica, and checks the deletion if it is new.
     pub(crate) fn absent(&mut self, replica_index: usize) -> Result<(), Violation> {
         let Replica { seen, disk, tenure, .. } = &mut self.replicas[replica_index];
         let Some(last) = seen.take() else { return Ok(()) };
@@ -96,12 +96,12 @@ impl Group {
         tenure.deleted(&last, &self.members)
     }
 
-    /// A core resets the log of the group to this term.
+    /// Checks that a core may reset the group's log to this term.
     pub(crate) fn reset(&mut self, replica_index: usize, term: Term) -> Result<(), Violation> {
         self.replicas[replica_index].tenure.reset(term)
     }
 
-    /// How a running replica was found last.
+    /// The last observed state of a running replica.
     pub(crate) fn seen(&self, replica_index: usize) -> Option<&Seen> {
         self.replicas[replica_index].seen.as_ref()
     }
@@ -120,7 +120,7 @@ impl Group {
         self.replicas[replica_index].tenure.stopped();
     }
 
-    /// A replica starts with `log`; `entries` are the last ones of it.
+    /// Checks a replica that starts with `log`; `entries` are its last entries.
     pub(crate) fn start(
         &mut self,
         replica_index: usize,
@@ -137,7 +137,7 @@ impl Group {
         self.look(replica_index, now, entries, memberships)
     }
 
-    /// A replica has changed; the last of its entries, `entries`, are new in their place.
+    /// Checks a replica that has changed; `entries`, its last entries, are new at their indexes.
     pub(crate) fn look(
         &mut self,
         replica_index: usize,
@@ -172,7 +172,7 @@ impl Group {
         Ok(())
     }
 
-    /// Entries that a replica has in memory, the last of its log, whether new or not.
+    /// Checks all entries that a replica has in memory, the last of its log, whether new or not.
     pub(crate) fn look_again(&mut self, now: &Seen, entries: &[EntryId]) -> Result<(), Violation> {
         let first = first_new(now, entries);
         let mut before = None;
@@ -187,12 +187,12 @@ impl Group {
         Ok(())
     }
 
-    /// Replicas were made to differ on purpose.
+    /// Notes that divergence was injected into the replicas.
     pub(crate) const fn will_differ(&mut self) {
         self.differs = true;
     }
 
-    /// What a replica's state machine holds.
+    /// Compares the content of a replica's state machine with that of the others.
     pub(crate) fn content(
         &mut self,
         at: CoreAddr,
@@ -201,7 +201,7 @@ impl Group {
         if self.differs { Ok(()) } else { self.digests.check(at, self.id, content) }
     }
 
-    /// A replica sends a message.
+    /// Checks a message that a replica sends.
     pub(crate) fn sent(&mut self, at: CoreAddr, message: &Message) -> Result<(), Violation> {
         let (replica_index, to) = (self.replica_index(at.node), self.replica_index(message.to));
         self.replicas[to].tenure.told(message);
@@ -238,7 +238,7 @@ impl Group {
         Ok(())
     }
 
-    /// Compares what is newly known to be committed, and looks whether leaders have it.
+    /// Checks newly committed entries for state machine safety and leader completeness.
     fn commit(
         &mut self,
         replica_index: usize,

@@ -10,12 +10,12 @@ pub(crate) const RULE: Rule = Rule {
     source: "Raft paper fig. 2, persistent state, and §5.2",
 };
 
-/// `before` is what the replica had earlier in the same generation.
+/// Compares with `before`, the replica's state earlier in the same generation.
 pub(crate) fn check_since(before: &Seen, now: &Seen) -> Result<(), Violation> {
     compare(HardState { term: before.term, vote: before.vote }, now, "had")
 }
 
-/// `durable` is what stood on the disk when it stopped.
+/// Compares with `durable`, the hard state on the disk when the replica stopped.
 pub(crate) fn check_recovered(durable: HardState, now: &Seen) -> Result<(), Violation> {
     compare(durable, now, "had made durable")
 }

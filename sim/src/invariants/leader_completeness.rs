@@ -16,7 +16,7 @@ pub(crate) const RULE: Rule =
 /// Newest terms that are told apart.
 const TERMS_MAX: usize = 256;
 
-/// What was committed in one group by when.
+/// The committed positions of one group, by term.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderCompleteness {
     /// The last entry committed in a term or before; both ascend.
@@ -24,7 +24,7 @@ pub(crate) struct LeaderCompleteness {
 }
 
 impl LeaderCompleteness {
-    /// Everything up to `position` is committed, as a replica says whose term is `term`.
+    /// Records that a replica in `term` has committed everything up to `position`.
     pub(crate) fn committed(&mut self, term: Term, position: LogPosition) {
         if self.by(term).is_some_and(|known| known.index >= position.index) {
             return;

@@ -1,5 +1,5 @@
-//! Each replica knows the members that the committed log has made, also after a restart or a
-//! snapshot, and no change of members goes back to an older configuration (thesis §4.1, §5.1).
+//! Invariant: each replica has the membership of the committed log, also after a restart or a
+//! snapshot, and no membership change goes back to an older configuration (thesis §4.1, §5.1).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -36,7 +36,7 @@ impl Members {
         self.at(self.commit)
     }
 
-    /// All of them, oldest first.
+    /// All committed memberships, oldest first.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Membership> {
         self.by_index.values()
     }

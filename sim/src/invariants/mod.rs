@@ -1,4 +1,4 @@
-//! What must hold after every event of a run, over all replicas and disks at once.
+//! Safety invariants, checked after every event of a run, over all replicas and disks at once.
 //!
 //! One file per rule, each with the place in the Raft paper (Ongaro and Ousterhout, extended
 //! version) or in Ongaro's thesis that states it. The rules compare plain values; translating a
@@ -11,7 +11,7 @@
 //! Limits: what happens and is undone between two drains is not seen. A replica's entries are
 //! compared when their position is new; [`Invariants::observe_deep`] compares all in memory.
 //!
-//! Not here: what clients see (linearizability), progress.
+//! Not here: linearizability of the clients' history, and liveness.
 
 mod bounds;
 mod configurations;
@@ -52,22 +52,22 @@ pub use self::seen::Violation;
 use self::seen::{EntryId, Seen, new_entries};
 use self::terms::Terms;
 
-/// Everything that is checked after every event of a run.
+/// The state of all invariant checks of a run.
 pub struct Invariants {
     map: ClusterMap,
-    /// By number.
+    /// The groups, by number.
     groups: Vec<Group>,
     configurations: Configurations,
     epochs: BTreeMap<CoreAddr, Epochs>,
     running: Vec<CoreAddr>,
     /// All cores of one number hold the same groups.
     same_groups: bool,
-    /// Spare list.
+    /// A reused buffer.
     entries: Vec<EntryId>,
 }
 
 impl Invariants {
-    /// Nothing has happened yet.
+    /// The checks for a new cluster with this layout.
     pub fn new(map: &ClusterMap) -> Self {
         let group = |id| Group::new(id, map.replicas(id));
         let groups: Vec<_> = (0..=map.group_count()).map(GroupId::new).map(group).collect();
@@ -77,7 +77,7 @@ impl Invariants {
         Self { groups, configurations, epochs, running, same_groups, map: map.clone(), entries }
     }
 
-    /// Core `at` starts (again): `core` was just made from what is on its disk.
+    /// Checks core `at`, which has just been recovered from its disk.
     pub fn started(&mut self, at: CoreAddr, core: &Core) -> Result<(), Violation> {
         self.stopped(at);
         ownership::check(&self.map, &core.config().map, at)?;
@@ -98,7 +98,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// Core `at` stopped or crashed.
+    /// Notes that core `at` has stopped or crashed.
     pub fn stopped(&mut self, at: CoreAddr) {
         self.running.retain(|&other| other != at);
         self.epochs.remove(&at);
@@ -109,7 +109,7 @@ impl Invariants {
         }
     }
 
-    /// Core `at` has handled inputs and been drained; only what changed since is looked at.
+    /// Checks core `at` after it was drained. Only what has changed is examined.
     pub fn observe(&mut self, at: CoreAddr, core: &Core) -> Result<(), Violation> {
         let limits =
             Limits::new(core.config(), self.same_groups && self.configuration().number <= 1);
@@ -141,7 +141,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// Core `at` has handed out these messages, and was observed after that.
+    /// Checks the messages that core `at` has sent. The core must have been observed since.
     pub fn sent(
         &mut self,
         at: CoreAddr,
@@ -170,7 +170,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// Core `at` has appended these records to its log, and was observed after that.
+    /// Checks the records that core `at` has appended. The core must have been observed since.
     pub fn written(&mut self, at: CoreAddr, records: &[Record]) -> Result<(), Violation> {
         for record in records {
             if let Record::Reset { group, hard_state } = record
@@ -182,14 +182,14 @@ impl Invariants {
         Ok(())
     }
 
-    /// Core `at` says that the controller holds this configuration.
+    /// Checks a configuration that core `at` reports as stored by the controller.
     pub fn configured(&mut self, at: CoreAddr, seen: &Arc<Configuration>) -> Result<(), Violation> {
         self.configurations.stored(at, seen)?;
         let mut ids = (0..=self.map.group_count()).map(GroupId::new);
         ids.try_for_each(|id| self.configurations.check_members((at, id), self.membership(id)))
     }
 
-    /// Core `at` has told an operator that this configuration is stored.
+    /// Checks a configuration that core `at` has acknowledged to an operator.
     pub fn acknowledged(&mut self, at: CoreAddr, asked: &Configuration) -> Result<(), Violation> {
         self.configurations.acknowledged(at, asked)
     }
@@ -209,7 +209,8 @@ impl Invariants {
         self.groups[id.get() as usize].members().commit()
     }
 
-    /// How often a group has arrived at other voters, which a configuration wanted.
+    /// Number of completed moves: times a group has reached other voters that a configuration
+    /// wanted.
     pub fn moves_completed(&self) -> u64 {
         let moves = |(id, group): (u32, &Group)| {
             let is_goal = |it: &&Membership| {
@@ -222,7 +223,7 @@ impl Invariants {
         (0..).zip(&self.groups).map(moves).sum()
     }
 
-    /// These records are now durable on the disk of `at` (the batch completed), in log order.
+    /// Notes that these records, in log order, are now durable on the disk of `at`.
     pub fn durable(&mut self, at: CoreAddr, records: &[Record]) {
         for record in records {
             if let Some((group, replica_index)) = replica(&mut self.groups, record.group(), at) {
@@ -231,8 +232,8 @@ impl Invariants {
         }
     }
 
-    /// A disk lost or damaged data of these groups on purpose (wiped, restored from an old copy,
-    /// rotten): their replicas know nothing, or are not looked at.
+    /// Notes an injected loss of these groups' data (a wiped, outdated or corrupt disk): their
+    /// replicas know nothing, or are not checked.
     pub fn forgot(&mut self, at: CoreAddr, groups: &[GroupId]) {
         for &id in groups {
             if let Some((group, replica_index)) = replica(&mut self.groups, id, at) {
@@ -241,15 +242,15 @@ impl Invariants {
         }
     }
 
-    /// Replicas of a group were made to differ on purpose.
+    /// Notes that divergence was injected into the replicas of a group.
     pub fn will_differ(&mut self, id: GroupId) {
         if let Some(group) = self.groups.get_mut(id.get() as usize) {
             group.will_differ();
         }
     }
 
-    /// Costly checks, for now and then and for the end of a run: digests, every entry in memory,
-    /// every relation within a replica.
+    /// Expensive checks, run periodically and at the end of a run: digests, every entry in memory,
+    /// and the internal invariants of each replica.
     ///
     /// # Panics
     /// If a relation within one replica does not hold: [`Raft::check_invariants`].

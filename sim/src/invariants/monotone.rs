@@ -1,12 +1,12 @@
-//! Commit index and applied index only grow while a process lives, and the parts of a log keep
-//! their order: base, applied, commit, last (Raft paper fig. 2, "Volatile state on all servers").
+//! Invariant: commit index and applied index only grow while a process lives, and base, applied,
+//! commit and last index keep this order (Raft paper fig. 2, "Volatile state on all servers").
 
 use super::seen::{Rule, Seen, Violation};
 
 pub(crate) const RULE: Rule =
     Rule { name: "commit and applied only grow", source: "Raft paper fig. 2, volatile state" };
 
-/// The parts of one replica's log against each other.
+/// Checks the order of one replica's log indexes.
 pub(crate) fn check(now: &Seen) -> Result<(), Violation> {
     let Seen { base, applied, commit, last, durable, .. } = *now;
     let order = [base.index, applied, commit, last.index];
@@ -19,7 +19,7 @@ pub(crate) fn check(now: &Seen) -> Result<(), Violation> {
     Err(now.broken(&RULE, text))
 }
 
-/// One replica against itself, earlier in the same generation.
+/// Checks a replica against its state earlier in the same generation.
 pub(crate) fn check_since(before: &Seen, now: &Seen) -> Result<(), Violation> {
     let parts = [
         ("base", before.base.index, now.base.index),

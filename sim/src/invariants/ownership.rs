@@ -1,6 +1,6 @@
-//! Every bucket is served by one group, on the same core of each of its nodes (Redis Cluster spec,
-//! "Key distribution model"). Until there is a configuration, those are the nodes of the first
-//! start.
+//! Invariant: every bucket is served by one group, on the same core of each of its nodes (Redis
+//! Cluster spec, "Key distribution model"). Until there is a configuration, those are the nodes of
+//! the first start.
 
 use coracle_engine::{BucketId, ClusterMap, CoreAddr};
 use coracle_raft::GroupId;
@@ -10,7 +10,7 @@ use super::seen::{Rule, Violation};
 pub(crate) const RULE: Rule =
     Rule { name: "one owner per bucket", source: "Redis Cluster spec, \"Key distribution model\"" };
 
-/// A core serves buckets by the layout it has, `theirs`.
+/// Checks that a core's layout, `theirs`, maps buckets to groups as `map` does.
 pub(crate) fn check(map: &ClusterMap, theirs: &ClusterMap, at: CoreAddr) -> Result<(), Violation> {
     let broken =
         |text| Err(Violation { invariant: RULE.name, source: RULE.source, at, group: None, text });
@@ -28,7 +28,7 @@ pub(crate) fn check(map: &ClusterMap, theirs: &ClusterMap, at: CoreAddr) -> Resu
     Ok(())
 }
 
-/// A core with the layout `map` has a replica of a group.
+/// Checks that the layout `map` allows a core to have a replica of a group.
 pub(crate) fn check_replica(
     map: &ClusterMap,
     at: CoreAddr,

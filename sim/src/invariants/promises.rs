@@ -1,4 +1,4 @@
-//! What a message promises is durable before it is sent: the term, a vote, acknowledged entries
+//! Invariant: the term, a vote and acknowledged entries are durable before a message promises them
 //! (Raft paper fig. 2, "Updated on stable storage before responding to RPCs").
 
 use coracle_raft::{AppendOutcome, Body, LogPosition, Message, NodeId};

@@ -1,5 +1,5 @@
-//! What was durable is there again after a restart (Raft paper fig. 2, "Persistent state on all
-//! servers"), unless it was being replaced or was lost on purpose.
+//! Invariant: durable entries are recovered after a restart (Raft paper fig. 2, "Persistent state
+//! on all servers"), unless they were being replaced or their loss was injected.
 
 use coracle_engine::CoreAddr;
 use coracle_raft::{GroupId, LogIndex};
@@ -11,7 +11,7 @@ use super::terms::Terms;
 pub(crate) const RULE: Rule =
     Rule { name: "durable entries are recovered", source: "Raft paper fig. 2, persistent state" };
 
-/// A replica starts with `log`, from `disk`.
+/// Checks the recovered `log` of a replica against `disk`.
 pub(crate) fn check(disk: &Disk, now: &Seen, log: &Terms) -> Result<(), Violation> {
     let (durable, last) = disk.log();
     let base = log.base();
@@ -31,7 +31,7 @@ pub(crate) fn check(disk: &Disk, now: &Seen, log: &Terms) -> Result<(), Violatio
     Ok(())
 }
 
-/// A core starts without a replica of a group.
+/// Checks that a core that starts without a replica of a group had no durable entries of it.
 pub(crate) fn check_absent(disk: &Disk, at: CoreAddr, group: GroupId) -> Result<(), Violation> {
     match disk.log().1 {
         LogIndex::ZERO => Ok(()),

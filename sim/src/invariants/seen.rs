@@ -1,4 +1,4 @@
-//! What is looked at, as plain values: the rules do not know a [`Raft`].
+//! Observed replica state as plain values, and violations: the rules do not know a [`Raft`].
 
 use std::fmt;
 
@@ -7,18 +7,18 @@ use coracle_raft::{Entry, EntryKind, GroupId, LogIndex, LogPosition, NodeId, Raf
 
 use super::terms::Terms;
 
-/// Something that must never happen has happened.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which rule is broken.
+    /// The name of the invariant.
     pub invariant: &'static str,
-    /// Where the rule is stated.
+    /// The paper or page that states it.
     pub source: &'static str,
-    /// The core at which it shows.
+    /// The core at which the violation was found.
     pub at: CoreAddr,
     /// The group, if it is about one.
     pub group: Option<GroupId>,
-    /// What was found and what should have been.
+    /// The observed and the expected state.
     pub text: String,
 }
 
@@ -34,7 +34,7 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// A rule and where it comes from.
+/// The name and the source of an invariant.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rule {
     pub(crate) name: &'static str,
@@ -42,13 +42,13 @@ pub(crate) struct Rule {
 }
 
 impl Rule {
-    /// The rule is broken by a replica.
+    /// A violation of this rule by a replica.
     pub(crate) const fn broken(&self, at: CoreAddr, group: GroupId, text: String) -> Violation {
         Violation { invariant: self.name, source: self.source, at, group: Some(group), text }
     }
 }
 
-/// What an entry is, apart from its position.
+/// The identity of an entry: term, kind and payload checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryId {
     pub(crate) term: Term,
@@ -78,7 +78,7 @@ impl fmt::Display for EntryId {
     }
 }
 
-/// One replica as it was found after its core was drained.
+/// The observed state of one replica after its core was drained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) at: CoreAddr,

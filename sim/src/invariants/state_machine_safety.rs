@@ -16,7 +16,7 @@ pub(crate) const RULE: Rule =
 /// Newest committed entries of a group that are remembered, 16 bytes each.
 const ENTRIES_MAX: usize = 1 << 20;
 
-/// Everything that is committed in one group, by whoever says so.
+/// The entries that any replica of one group has reported as committed.
 #[derive(Debug, Default)]
 pub(crate) struct StateMachineSafety {
     /// Entries up to here are forgotten.
@@ -25,7 +25,7 @@ pub(crate) struct StateMachineSafety {
 }
 
 impl StateMachineSafety {
-    /// At `seen` the entry `id` is committed at `index`.
+    /// Checks that `seen` commits the same entry `id` at `index` as all others.
     pub(crate) fn check(
         &mut self,
         seen: &Seen,

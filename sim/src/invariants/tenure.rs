@@ -1,5 +1,5 @@
-//! How a replica begins, comes back from a lost disk, and ends: no older promise of its node is
-//! broken on the way (thesis §4.2.1; Viewstamped Replication Revisited, §4.3 and §7).
+//! Invariants of a replica's creation, recovery from a lost disk, and deletion: none of them breaks
+//! an earlier promise of its node (thesis §4.2.1; Viewstamped Replication Revisited, §4.3 and §7).
 
 use coracle_raft::{Body, HardState, LogIndex, Message, NodeId, Term};
 
@@ -21,7 +21,7 @@ pub(crate) const BORN: Rule =
 /// The replicas of one group that one node has, one after the other.
 #[derive(Debug, Default)]
 pub(crate) struct Tenure {
-    /// What was committed when the last one was created.
+    /// The group's commit index when the last replica was created.
     filled_at: LogIndex,
     /// The last one that was deleted, until its log says so.
     deleted: Option<Seen>,
@@ -31,7 +31,8 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    /// A running core has created a replica. `has_begun`: the group has ever had a term.
+    /// Checks a replica that a running core has created. `has_begun`: the group has ever had a
+    /// term.
     pub(crate) fn created(
         &mut self,
         now: &Seen,
@@ -63,7 +64,7 @@ impl Tenure {
         Err(now.broken(&FILLED, format!("it may vote with {last}; {filled_at} was committed")))
     }
 
-    /// A message is sent to the replica. A leader answers for a quorum.
+    /// Notes a message to the replica. A leader's answer stands for a quorum.
     pub(crate) fn told(&mut self, message: &Message) {
         let Some(unheard) = &mut self.unheard else { return };
         match message.body {
@@ -73,7 +74,7 @@ impl Tenure {
         }
     }
 
-    /// The replica is gone. It may be a learner again by now, if it has not heard of that.
+    /// Checks a deletion. The replica may be a learner again by now, without having heard of that.
     pub(crate) fn deleted(&mut self, last: &Seen, members: &Members) -> Result<(), Violation> {
         (self.deleted, self.was_deleted, self.unheard) = (Some(*last), true, None);
         let (node, newest) = (last.at.node, members.newest());
@@ -83,13 +84,13 @@ impl Tenure {
         Ok(())
     }
 
-    /// The log is reset to this term.
+    /// Checks that a reset of the log to this term keeps the deleted replica's term.
     pub(crate) fn reset(&mut self, term: Term) -> Result<(), Violation> {
         let Some(last) = self.deleted.take().filter(|last| last.term > term) else { return Ok(()) };
         Err(last.broken(&TERM, format!("it had {}, and keeps {term}", last.term)))
     }
 
-    /// Its process has ended, and with it what was not durable.
+    /// Notes the end of the process, and with it of all that was not durable.
     pub(crate) const fn stopped(&mut self) {
         self.deleted = None;
     }

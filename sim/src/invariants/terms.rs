@@ -1,4 +1,4 @@
-//! Where the terms of a log begin: as much of a log as the rules about positions need.
+//! The terms of a log, run-length encoded: all that the rules about positions need.
 
 use coracle_raft::{LogIndex, LogPosition, Term};
 
@@ -41,12 +41,12 @@ impl Terms {
         }
     }
 
-    /// Whether the entry is there, or is covered by what has replaced the log up to the base.
+    /// Whether the log has the entry, or its base covers it.
     pub(crate) fn holds(&self, position: LogPosition) -> bool {
         position.index <= self.base.index || self.at(position.index) == Some(position.term)
     }
 
-    /// Puts an entry in the place of what stood at its index and after it.
+    /// Appends an entry, replacing those from its index on.
     pub(crate) fn append(&mut self, position: LogPosition) {
         if position.index > self.last.next() || position.index <= self.base.index {
             // What lies between is not known.
@@ -68,7 +68,7 @@ impl Terms {
         self.last = self.last.min(last.max(self.base.index));
     }
 
-    /// The log starts after `base`. If it holds something else there, nothing of it is left.
+    /// Compacts the log up to `base`. If it has another term there, all entries are discarded.
     pub(crate) fn cut(&mut self, base: LogPosition) {
         if base.index <= self.base.index {
             return;

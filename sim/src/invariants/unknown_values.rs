@@ -1,5 +1,5 @@
-//! A replica that goes on without the bytes of a value has been told at which entry it will know
-//! them again, and does.
+//! Invariant: a replica that continues without the bytes of a value has been told at which entry it
+//! will know them again, and does.
 
 use coracle_engine::CoreAddr;
 use coracle_raft::{GroupId, LogIndex};

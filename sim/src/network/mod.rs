@@ -1,8 +1,8 @@
-//! Links between the cores of different nodes: real frames, really encoded and decoded.
+//! The simulated network between the cores of different nodes, with the real frame codec.
 //!
-//! A link is one direction of a core pair, a connection that its sender dials. Its bytes arrive
-//! in order or not at all. With datagrams on, consensus messages leave the stream and may be
-//! lost, doubled or overtaken: raft has to stand that whatever carries it.
+//! A link is one direction of a core pair, a connection that its sender dials. Its bytes arrive in
+//! order or not at all. With datagrams on, Raft messages leave the stream and may be lost,
+//! duplicated or reordered: Raft must tolerate that on any transport.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub(crate) const CLUSTER_ID: u128 = 0xC0_4A_C1_E5;
 pub(crate) struct Link {
     pub(crate) from: CoreAddr,
     pub(crate) to: CoreAddr,
-    /// Counts connections and their ends; frames of another one are nobody's.
+    /// Counts connects and disconnects; frames of another epoch are dropped.
     pub(crate) epoch: u64,
     /// A connection whose sender died, until its receiver learns that: what the sender had
     /// handed to its kernel still arrives.
@@ -31,13 +31,13 @@ pub(crate) struct Link {
     state: State,
     decoder: Decoder,
     greeted: bool,
-    /// Its receiver has to write this down before it takes anything else.
+    /// A hello that the receiver must make durable before it takes anything else.
     pub(crate) hello: Option<Hello>,
     /// The hello of a node that the receiver does not know yet: only configurations pass.
     pub(crate) newcomer: Option<Hello>,
     /// Its other messages, which wait until it is admitted.
     pub(crate) withheld: Vec<PeerMessage>,
-    /// What arrived since.
+    /// Frames that arrived after the pending hello.
     waiting: Vec<Frame>,
     due: Micros,
     held: Vec<Frame>,
@@ -54,7 +54,7 @@ enum State {
     Broken,
 }
 
-/// Bytes on their way.
+/// A frame in transit.
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) link: usize,
@@ -63,19 +63,19 @@ pub(crate) struct Frame {
     pub(crate) sent: Micros,
     bytes: Vec<u8>,
     datagram: bool,
-    /// What it held before its bytes were changed.
+    /// The original messages, if the bytes were corrupted.
     damaged: Option<Vec<PeerMessage>>,
 }
 
-/// What a frame turned out to be at its receiver.
+/// The result of decoding a frame at its receiver.
 pub(crate) enum Arrived {
     Messages(CoreAddr, Vec<PeerMessage>),
-    /// A hello that is to be judged.
+    /// A hello that is to be admitted or refused.
     Hello,
     Nothing,
-    /// The bytes make no sense: the receiver closes the link.
+    /// The bytes do not decode: the receiver closes the link.
     Refused,
-    /// Changed bytes were taken for messages that nobody sent.
+    /// Corrupt bytes were decoded as messages that were never sent.
     Forged(String),
 }
 
@@ -84,10 +84,9 @@ pub(crate) struct Network {
     pub(crate) links: Vec<Link>,
     plan: NetPlan,
     hosts: usize,
-    /// Directions between nodes, by index, in which nothing passes, and how many faults see to
-    /// that.
+    /// Partitions: blocked directions between nodes, by index, with the number of faults on each.
     cut: BTreeMap<(usize, usize), u32>,
-    /// Nodes whose messages take this much longer.
+    /// Additional delay of each node's messages.
     slow: Vec<Micros>,
     pub(crate) corrupting: bool,
     /// No faults at all between these nodes.
@@ -158,7 +157,7 @@ impl Network {
             .collect()
     }
 
-    /// Lets nothing pass from one node to another, until [`Network::heal`] has been called as
+    /// Partitions one direction between two nodes, until [`Network::heal`] has been called as
     /// often.
     pub(crate) fn cut(&mut self, from: usize, to: usize) {
         if from != to {
@@ -218,7 +217,7 @@ impl Network {
         self.is_joined(from / self.cores, to / self.cores)
     }
 
-    /// Dials if needed; whether messages can be handed to the link.
+    /// Dials a link that is down, if that is possible now. Returns its hello frame.
     pub(crate) fn connect(
         &mut self,
         link: usize,
@@ -314,7 +313,7 @@ impl Network {
         spared(from) && spared(to)
     }
 
-    /// When a frame arrives: never, once, or twice. Broken: the connection gives up.
+    /// Decides when a frame arrives (never, once or twice), and whether its connection breaks.
     pub(crate) fn travel(&mut self, frame: Frame, now: Micros) -> Travel {
         let link = frame.link;
         let (from, to) = self.ends(link);
@@ -337,7 +336,7 @@ impl Network {
             }
             way += self.slow[from] + self.slow[to];
         }
-        // In peace nothing is overtaken either.
+        // Between spared nodes datagrams are not reordered either.
         if !frame.datagram || spared {
             let state = &mut self.links[link];
             state.due = state.due.max(now + way);
@@ -406,7 +405,7 @@ impl Network {
         }
     }
 
-    /// The hello of a link was accepted. Returns what has arrived meanwhile.
+    /// Admits a link whose hello was accepted. Returns the frames that arrived meanwhile.
     pub(crate) fn greet(&mut self, link: usize) -> Vec<Frame> {
         let link = &mut self.links[link];
         link.greeted = true;
@@ -424,7 +423,7 @@ impl Network {
         is_open
     }
 
-    /// The connection of a link ends. Whether there was one.
+    /// Breaks the connection of a link. Returns whether there was one.
     pub(crate) fn break_link(&mut self, link: usize) -> bool {
         let state = &mut self.links[link];
         state.orphan = None;
@@ -438,7 +437,7 @@ impl Network {
         true
     }
 
-    /// The sender has learned that its connection ended. Whether that was news.
+    /// Tells the sender that its connection has ended. Returns whether that was news.
     pub(crate) fn sender_knows(&mut self, link: usize, epoch: u64, now: Micros) -> bool {
         let state = &mut self.links[link];
         if state.state != State::Broken || state.epoch != epoch {
@@ -473,7 +472,7 @@ impl Network {
         }
     }
 
-    /// A message came through: the next attempt after a loss is made soon.
+    /// Resets the reconnect backoff after a message has come through.
     pub(crate) fn works(&mut self, link: usize) {
         self.links[link].backoff = 0;
     }
@@ -487,7 +486,7 @@ impl Link {
     }
 }
 
-/// A frame of a sender that has died since. Damage to it is nothing that a dead link could show.
+/// Decodes a frame whose sender has died since. A corrupt one is dropped.
 fn last_words(from: CoreAddr, frame: Frame) -> Arrived {
     let mut decoder = Decoder::new();
     decoder.push(&frame.bytes);
@@ -501,7 +500,7 @@ fn last_words(from: CoreAddr, frame: Frame) -> Arrived {
     }
 }
 
-/// Where a frame goes.
+/// The arrivals of a frame, and whether it broke its connection.
 #[derive(Default)]
 pub(crate) struct Travel {
     pub(crate) arrivals: Vec<(Micros, Frame)>,

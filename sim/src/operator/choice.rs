@@ -1,4 +1,4 @@
-//! Which change an operator asks for next.
+//! The random choice of an operator's next configuration change.
 
 use coracle_control::{Change, Configuration, Node, NodeState, Policy, Role};
 
@@ -6,9 +6,9 @@ use crate::plan::ChangePlan;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// Changes that are drawn until one is possible, at most.
+/// Maximum number of draws to find a possible change.
 const ATTEMPTS: usize = 20;
-/// Sets that operators name, at most.
+/// Maximum number of sets that operators name.
 const SETS_MAX: u64 = 4;
 
 impl World {
@@ -101,7 +101,7 @@ pub(super) fn fewest_replicas(configuration: &Configuration) -> usize {
     configuration.sets.values().map(Vec::len).fold(configuration.controllers.len(), usize::min)
 }
 
-/// What brings shards back to the nodes that `change` takes them from.
+/// The change that moves shards back to the nodes that `change` takes them from.
 fn reversal(change: &Change, before: &Configuration) -> Option<Change> {
     Some(match change {
         &Change::Move { shard, .. } => Change::Move { shard, set: before.shards[shard as usize] },

@@ -20,7 +20,7 @@ use crate::world::World;
 const HURRY: Micros = 25 * MS;
 
 impl World {
-    /// One more action of an operator, and plans the next.
+    /// Performs an operator's action, and schedules the next.
     pub(crate) fn operate(&mut self) -> Step {
         let Some(plan) = self.plan.changes.clone().filter(|_| self.faulty) else { return Ok(()) };
         self.start_spares()?;
@@ -89,7 +89,7 @@ impl World {
         self.arrive(host, Arrival::Order(Order::Store(Arc::new(next))));
     }
 
-    /// An order has reached a core.
+    /// Submits an order that has reached a core.
     pub(crate) fn take_order(&mut self, host: usize, order: Order) -> Step {
         let at = self.nodes[self.node_of(host)].wall(self.now);
         let Some(core) = &self.hosts[host].core else { return Ok(()) };

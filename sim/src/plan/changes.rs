@@ -1,5 +1,5 @@
-//! How the cluster of a run changes. It is drawn from a stream of its own, so the rest of a plan is
-//! the same with and without changes.
+//! The plan for reconfiguration. It is drawn from a random stream of its own, so the rest of a plan
+//! is the same with and without changes.
 
 use std::fmt;
 
@@ -7,12 +7,12 @@ use super::{Fault, MS, Plan, Profile};
 use crate::queue::Micros;
 use crate::rng::Rng;
 
-/// What operators do to a cluster.
+/// Parameters of the operators' configuration changes.
 #[derive(Clone, Debug)]
 pub struct ChangePlan {
     /// Nodes that may join the founders.
     pub spares: u32,
-    /// Those of them that register as soon as they can.
+    /// Number of spares that register as soon as they can.
     pub early_spares: u32,
     /// Mean time between two changes, outside of storms.
     pub every: Micros,
@@ -83,7 +83,8 @@ impl Plan {
         now < self.faulty && lull.is_some_and(|length| now / length % 2 == 1)
     }
 
-    /// Fewer commands, which are most of what a run costs, and more of all else in each second.
+    /// Condenses a run: fewer commands, which are most of its cost, and more of all else per
+    /// second.
     fn condense(&mut self, rng: &mut Rng) {
         self.load.clients = self.load.clients / 4 + 1;
         self.load.think = self.load.think / 2 + 25 * MS;

@@ -1,4 +1,4 @@
-//! What a seed decides about sessions.
+//! Drawing the session parameters of a plan.
 
 use coracle_engine::command::SessionLimits;
 

@@ -1,4 +1,4 @@
-//! Runs with lease reads. Only their profile has this.
+//! The plan for lease reads.
 
 use std::fmt;
 

@@ -1,8 +1,8 @@
-//! What a seed decides before a run begins: the shape of the cluster, its load, and which faults
-//! it will meet how often.
+//! The plan of a run, drawn from its seed: the shape of the cluster, the load, and the kinds and
+//! rates of faults.
 //!
-//! Not every kind of fault in every run: a swarm of differently crippled runs finds more than one
-//! run that does everything (Groce et al., "Swarm Testing", ISSTA 2012).
+//! A run gets only some kinds of faults: a swarm of different runs finds more bugs than one run
+//! that does everything (Groce et al., "Swarm Testing", ISSTA 2012).
 
 mod changes;
 mod draw_sessions;
@@ -131,18 +131,18 @@ kinds! {
     CrashLoop "crash-loop" Mix Crash Amnesia Rot,
     /// A node dies at the moment at which an operation of its disk has completed.
     DeathAtIo "death-at-io" Mix Crash Disk Rot Amnesia,
-    /// A node's threads stand still, its disk and network do not.
+    /// A node's threads are paused; its disk and network are not.
     Pause "pause" Mix Crash Network Amnesia Rot Clocks,
-    /// A node is cut off and stands still, and wakes up still cut off: it has missed everything
+    /// A node is partitioned and paused, and resumes still partitioned: it has missed everything
     /// and does not know it.
     Nap "nap" Mix Crash Network Rot Clocks,
-    /// A node is cut off from all others.
+    /// A node is partitioned from all others.
     Isolate "isolate" Mix Network Amnesia Rot Clocks,
-    /// The cluster falls into two parts.
+    /// The cluster is partitioned into two parts.
     Split "split" Mix Network Amnesia Rot Clocks,
-    /// Two nodes cannot reach each other, everyone else can reach both.
+    /// A partial partition: two nodes cannot reach each other, but all others can reach both.
     Cut "cut" Mix Network Rot,
-    /// Messages pass in one direction only.
+    /// An asymmetric partition: messages pass in one direction only.
     OneWay "one-way" Mix Network Rot,
     /// A link breaks and heals again and again.
     Flap "flap" Mix Network Rot,
@@ -152,7 +152,7 @@ kinds! {
     Reset "reset" Mix Network Amnesia Rot,
     /// All messages of a node are slow for a while.
     SlowNet "slow-net" Mix Network Amnesia Rot,
-    /// Bytes of peer frames are changed on the way.
+    /// Peer frames are corrupted in transit.
     Corrupt "corrupt" Mix Network Rot,
     /// Disk operations of a node do not complete for a while.
     StuckDisk "stuck-disk" Mix Disk Amnesia Rot,
@@ -168,22 +168,22 @@ kinds! {
     SlowCore "slow-core" Mix Crash Rot,
     /// A node's wall clock jumps, and may come back after a while.
     ClockJump "clock-jump" Mix Crash Rot Clocks,
-    /// A leader is asked to hand over.
+    /// A leadership transfer is started.
     Transfer "transfer" Mix Crash Network Amnesia Rot Clocks,
-    /// Leaderships change hands again and again.
+    /// Leadership is transferred again and again.
     Churn "churn" Mix Crash Network Disk Rot Clocks,
     /// Bits of one node's log are changed at rest.
     BitRot "bit-rot" Rot,
     /// A write of one node lands in the wrong place of its segment.
     Misdirect "misdirected-write" Rot,
-    /// A part of one node's log silently keeps what it held before.
+    /// A lost write: a part of one node's log silently keeps its old content.
     StaleBlock "stale-block" Rot,
     /// A few sectors of one node's log cannot be read any more.
     BadSector "bad-sector" Rot,
     /// Values in old segments of any node are damaged, different ones on different nodes.
     OldValue "old-value" Mix Crash Network Disk Rot,
-    /// The newest checkpoint of a core goes bad, on any node: everything it held is there still,
-    /// in the one before and the log.
+    /// The newest checkpoint of a core is corrupted, on any node. The previous checkpoint and the
+    /// log still hold all its data.
     BadCheckpoint "bad-checkpoint" Mix Crash Network Disk,
     /// Entries in the log proper of any node are damaged, different ones on different nodes.
     LostEntry "lost-entry" Mix Crash Network Disk Rot,
@@ -199,53 +199,52 @@ kinds! {
     Reconfigure "reconfigure",
 }
 
-/// How messages travel.
+/// Parameters of the simulated network.
 #[derive(Clone, Debug)]
 pub struct NetPlan {
-    /// Shortest and longest way.
+    /// Minimum and maximum delay.
     pub delay: (Micros, Micros),
     /// Share of frames that take up to a hundred times as long.
     pub spikes: f64,
-    /// Consensus messages travel one by one, as datagrams would.
+    /// Raft messages travel one by one, as datagrams would.
     pub datagrams: bool,
     /// Share of datagrams that are lost.
     pub loss: f64,
-    /// Share of datagrams that arrive twice.
+    /// Share of datagrams that are duplicated.
     pub duplicates: f64,
-    /// Share of datagrams that others overtake.
+    /// Share of datagrams that are reordered.
     pub reorder: f64,
     /// Share of frames with changed bytes while [`Fault::Corrupt`] is on.
     pub corrupt: f64,
 }
 
-/// How disks behave.
+/// Parameters of the simulated disks and of the log.
 #[derive(Clone, Debug)]
 pub struct DiskPlan {
-    /// Shortest and longest operation.
+    /// Minimum and maximum latency of an operation.
     pub latency: (Micros, Micros),
     /// Share of operations that take 10 to 640 times as long, as when a device stops to erase.
     pub hiccups: f64,
     /// Size from which a batch does not wait for the writes before it.
     pub overlap_bytes: usize,
-    /// A segment file.
+    /// Size of a segment file.
     pub segment_bytes: u64,
-    /// Segments that the log is to have at most.
+    /// Maximum number of segments that the log should have.
     pub log_segments: u64,
-    /// Records kept in memory because their values may be read.
+    /// Size of the value cache.
     pub value_cache_bytes: usize,
-    /// Computed values that are kept in memory only.
+    /// Limit of the computed values that are kept in memory only.
     pub computed_bytes: usize,
     /// Bytes appended between two checkpoints.
     pub checkpoint_bytes: u64,
     /// Longest time between two checkpoints.
     pub checkpoint_period: Micros,
-    /// How many times smaller than in a node the steps of checkpoints and of the emptying of old
-    /// segments are.
+    /// Factor by which the steps of checkpoints and garbage collection are smaller than in a node.
     pub scale_down: u64,
 }
 
 impl DiskPlan {
-    /// What the drivers of the cores go by.
+    /// The configuration of the cores' drivers.
     pub(crate) fn driver(&self) -> coracle_driver::Config {
         coracle_driver::Config {
             overlap_bytes: self.overlap_bytes,
@@ -258,14 +257,14 @@ impl DiskPlan {
     }
 }
 
-/// What clients do.
+/// Parameters of the clients' workload.
 #[derive(Clone, Debug)]
 pub struct LoadPlan {
     /// Clients, each with one command or one pipeline under way.
     pub clients: u32,
     /// Mean time between an answer and the next command.
     pub think: Micros,
-    /// When a client gives up on an answer.
+    /// Time after which a client gives up on an answer.
     pub timeout: Micros,
     /// Keys that all clients share, with each tag.
     pub keys: u64,
@@ -276,34 +275,34 @@ pub struct LoadPlan {
     pub value_bytes_max: usize,
     /// Share of values that are longer than a few bytes.
     pub long_values: f64,
-    /// Share of commands that look at the whole keyspace.
+    /// Share of commands that read the whole keyspace.
     pub whole: f64,
-    /// Share of commands that remove everything.
+    /// Share of commands that are `FLUSHALL`.
     pub flush: f64,
 }
 
-/// What one seed decides.
+/// All parameters of a run, as drawn from its seed.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The seed.
     pub seed: u64,
     /// Nodes at the first start.
     pub nodes: u32,
-    /// Cores of each.
+    /// Cores per node.
     pub cores: u16,
-    /// Groups.
+    /// Number of groups, without the controller.
     pub groups: u32,
-    /// Buckets.
+    /// Number of buckets.
     pub buckets: u16,
     /// Time between ticks.
     pub tick: Micros,
-    /// How far tick lengths and clocks of nodes differ, in parts of a million.
+    /// Maximum clock drift of the nodes, in parts per million.
     pub drift_ppm: u64,
     /// Bytes of applied entries a core keeps in memory.
     pub cache_bytes: usize,
     /// Length of the first phase, with faults everywhere.
     pub faulty: Micros,
-    /// Most time one quorum may need to serve every group again once it is left in peace.
+    /// Time limit for a quorum to serve every group again once its faults have ended.
     pub recovery_max: Micros,
     /// Mean time between two faults.
     pub fault_every: Micros,
@@ -311,13 +310,13 @@ pub struct Plan {
     pub haste: u64,
     /// Kinds of faults of this run. One that is listed several times happens more often.
     pub faults: Vec<Fault>,
-    /// Which node permanent damage may hit: one with replicas, or a spare that may get some.
+    /// The node that permanent damage may hit: one with replicas, or a spare that may get some.
     pub victim: u32,
-    /// Messages.
+    /// The network.
     pub net: NetPlan,
     /// Disks.
     pub disk: DiskPlan,
-    /// Clients.
+    /// The clients' workload.
     pub load: LoadPlan,
     /// Operators; none in a cluster that stays as it is.
     pub changes: Option<ChangePlan>,
@@ -340,12 +339,12 @@ impl LoadPlan {
     /// How long one tag is in use.
     const TAG_TIME: Micros = 4 * SECOND;
 
-    /// What keys begin with at a time.
+    /// The key prefix at a time.
     pub fn tag(&self, now: Micros) -> String {
         self.tag_of(now / Self::TAG_TIME % self.tags)
     }
 
-    /// What keys begin with while this tag is in use.
+    /// The key prefix of a tag.
     pub fn tag_of(&self, number: u64) -> String {
         if self.tags == 1 { String::new() } else { format!("{{{number}}}") }
     }
@@ -403,7 +402,7 @@ impl Plan {
         if faults.contains(&Fault::BadCheckpoint) && !faults.contains(&Fault::DeathAtIo) {
             faults.push(Fault::DeathAtIo);
         }
-        // What both damage, nobody might have any more.
+        // With both faults, no replica might have an intact copy left.
         let loses = Fault::LostEntry.in_profile(profile) && !faults.contains(&Fault::OldValue);
         if loses && Rng::new(seed, "lost entries").chance(0.3) {
             faults.push(Fault::LostEntry);

@@ -1,13 +1,13 @@
-//! How clients use sessions. Only the profiles with sessions draw it.
+//! The plan for client sessions. Only the profiles with sessions draw it.
 
 use std::fmt;
 
 use coracle_engine::command::SessionLimits;
 
-/// What clients with a session do.
+/// Parameters of the clients with a session.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionPlan {
-    /// What each bucket keeps.
+    /// Limits of each bucket's session table.
     pub limits: SessionLimits,
     /// Answered commands that a client leaves unacknowledged, to repeat them later.
     pub kept: usize,

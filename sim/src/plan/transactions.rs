@@ -1,4 +1,4 @@
-//! How clients use transactions and scripts. Only the profiles with transactions draw it.
+//! The plan for transactions and scripts. Only the profiles with transactions draw it.
 
 use std::fmt;
 
@@ -6,10 +6,10 @@ use super::{Fault, MS, Plan, Profile};
 use crate::queue::Micros;
 use crate::rng::Rng;
 
-/// What the clients with transactions do. They come on top of the other clients.
+/// Parameters of the clients with transactions, which come on top of the other clients.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionPlan {
-    /// How many there are.
+    /// Number of such clients.
     pub clients: u32,
     /// How many of them write in a session.
     pub sessions: u32,
@@ -21,9 +21,9 @@ pub struct TransactionPlan {
     pub script_time: Micros,
     /// Share of attempts that their client may give up before the reply comes.
     pub impatience: f64,
-    /// What is aimed at the steps of transactions, whatever the other faults are.
+    /// The fault that is aimed at the steps of transactions, whatever the other faults are.
     pub threat: Fault,
-    /// Share of the writes on several shards that meet it.
+    /// Share of the cross-shard writes that meet this fault.
     pub threatened: f64,
 }
 

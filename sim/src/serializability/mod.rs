@@ -1,9 +1,10 @@
-//! Is a history of transactions on a few keys strictly serializable?
+//! The strict serializability checker for histories of transactions on a few keys.
 //!
-//! It is if it is linearizable with all its keys as one object (Herlihy and Wing,
-//! "Linearizability", 1990, section 3.3). So this searches for an order of the transactions that
-//! keeps real time and gives every answer. A transaction without an answer may come anywhere after
-//! its call, or nowhere. One that was refused is not in the history, so any effect of it shows.
+//! A history is strictly serializable if it is linearizable with all its keys as one object
+//! (Herlihy and Wing, "Linearizability", 1990, section 3.3). So this searches for an order of the
+//! transactions that respects real time and gives every answer. A transaction without an answer may
+//! come anywhere after its call, or nowhere. One that was refused is not in the history, so any
+//! effect of it shows.
 
 mod model;
 
@@ -13,20 +14,20 @@ use std::fmt::Write as _;
 
 pub(crate) use self::model::{Answer, Command, KEYS_MAX, Key, State, Ttl, Value};
 
-/// What a guess costs in the order of the search, in transactions placed: that a key has expired,
-/// or that a transaction without an answer took effect.
+/// The penalty of a guess in the best-first search, in transactions placed. A guess is that a key
+/// has expired, or that a transaction without an answer took effect.
 const GUESS_COST: i64 = 3;
 
-/// Commands that took effect at one moment.
+/// Commands that took effect atomically.
 #[derive(Clone, Debug)]
 pub(crate) struct Transaction {
-    /// What keys must hold for it to be executed.
+    /// The values that keys must have for the transaction to be executed.
     pub(crate) guards: Vec<(Key, Option<Value>)>,
     pub(crate) commands: Vec<Command>,
     pub(crate) call_ns: u64,
     /// Those of one pipeline that share a key take effect in the order of their calls.
     pub(crate) pipeline: Option<u64>,
-    /// When it was answered, and what; `None` if nobody knows whether it was executed.
+    /// Return time and answers; `None` if the outcome is unknown.
     pub(crate) result: Option<(u64, Vec<Answer>)>,
 }
 
@@ -74,7 +75,7 @@ pub(crate) enum Rejection {
     Undecided,
 }
 
-/// Checks a history whose keys are missing at first, by a look at `points_max` points at most.
+/// Checks a history whose keys are missing at first, and visits at most `points_max` points.
 pub(crate) fn check(history: &[Transaction], points_max: usize) -> Result<(), Rejection> {
     let mut sorted: Vec<&Transaction> = history.iter().collect();
     sorted.sort_by_key(|transaction| transaction.call_ns);
@@ -158,7 +159,7 @@ impl Search<'_> {
         Err(Rejection::NotSerializable(self.explain()))
     }
 
-    /// A point is useless beside an equal one that has used up less.
+    /// Queues a point, unless an equal one has used only a subset of its unanswered transactions.
     fn reach(&mut self, point: Point) {
         let others = self.seen.entry((point.placed.clone(), point.state)).or_default();
         if others.iter().all(|other| other & !point.used != 0) {

@@ -1,6 +1,6 @@
-//! What commands on a few keys do when nothing runs beside them.
+//! The sequential specification of commands on a few keys.
 
-/// Keys of one history, at most.
+/// Maximum number of keys in one history.
 pub(crate) const KEYS_MAX: usize = 6;
 
 /// The position of a key among those of its history.
@@ -22,7 +22,7 @@ pub(crate) enum Ttl {
     None,
     /// Longer than any run.
     Long,
-    /// So many milliseconds. Clocks differ, so the key may go at any moment.
+    /// This many milliseconds. Clocks differ, so the key may expire at any moment.
     Short(u32),
 }
 
@@ -101,7 +101,7 @@ impl State {
         self.0[key].map(|(value, _)| value)
     }
 
-    /// What is left after one key has expired, for each key that can.
+    /// The states after one key has expired, for each key that can.
     pub(crate) fn expirations(self) -> impl Iterator<Item = Self> {
         let can_expire = move |&key: &Key| matches!(self.0[key], Some((_, Ttl::Short(_))));
         (0..KEYS_MAX).filter(can_expire).map(move |key| {

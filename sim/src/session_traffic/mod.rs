@@ -1,4 +1,4 @@
-//! What clients with a session send: new commands, retries, and repeats of answered commands.
+//! The workload of clients with a session: new commands, retries, and repeats of answered commands.
 
 mod replies;
 
@@ -9,7 +9,7 @@ use crate::plan::{MS, SessionPlan};
 use crate::session::{Attempt, Awaited, Form, INVENTED_ID, Request};
 use crate::world::World;
 
-/// With so many requests due a client sends no new ones: long operations are costly to check.
+/// With this many requests due a client sends no new ones: long operations are costly to check.
 const DUE_MAX: usize = 3;
 /// Retries in one pipeline.
 const RETRIES_MAX: usize = 16;
@@ -64,7 +64,8 @@ impl World {
         }
     }
 
-    /// A healthy cluster answers every unacknowledged request, for the first time or once more.
+    /// Checks that a healthy cluster answers every unacknowledged request, for the first time or
+    /// again.
     pub(crate) fn repeat_everything(&mut self) -> Step {
         let clients: Vec<usize> = self.sessions.clients.keys().copied().collect();
         for client in clients {

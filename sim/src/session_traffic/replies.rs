@@ -1,4 +1,4 @@
-//! What the replies in a session must be.
+//! Checks the replies in sessions for exactly-once execution.
 //!
 //! A command enters the history once, from its first attempt to its first result. So the history is
 //! not linearizable if a second execution shows, or a first one is missing.
@@ -43,7 +43,7 @@ impl World {
         Ok(())
     }
 
-    /// The connection is gone, with the replies that were still to come.
+    /// Handles a lost connection: the awaited requests have an unknown outcome and are retried.
     pub(crate) fn session_lost(&mut self, client: usize) {
         let Some(session) = self.sessions.clients.get_mut(&client) else { return };
         for awaited in std::mem::take(&mut session.awaited).into_values() {
@@ -116,7 +116,7 @@ impl World {
         Ok(())
     }
 
-    /// Takes an error that any command may get; whether it was certainly not executed.
+    /// Handles an error that any command may get. Returns whether it was certainly not executed.
     fn refused(&mut self, client: usize, error: &str) -> Result<bool, String> {
         match client::judge_error(error) {
             Verdict::Refused(target) => {
@@ -188,7 +188,7 @@ impl World {
         }
     }
 
-    /// No retry can give the result any more.
+    /// Gives up a request whose result no retry can return any more.
     fn give_up(&mut self, request: &Request) {
         if request.is_uncertain && request.reply.is_none() {
             self.counters.unknown += 1;

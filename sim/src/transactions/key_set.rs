@@ -7,21 +7,21 @@ use coracle_raft::GroupId;
 use crate::rng::Rng;
 use crate::serializability::{Answer, Command, KEYS_MAX, Key, Transaction, Value};
 
-/// What each account of a bank has at first.
+/// The initial balance of each account of a bank.
 pub(super) const OPENING_BALANCE: i64 = 100;
 /// Each unknown outcome may double the cost of the check, so a set is given up after a few.
 const UNKNOWN_MAX: usize = 4;
 const HISTORY_MAX: usize = 300;
 const PREFIX: &str = "t";
 
-/// What the keys of a set hold.
+/// The workload of a key set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Accounts, whose total never changes.
     Bank,
-    /// Anything.
+    /// Any values.
     Registers,
-    /// Anything, for a short time or a long one.
+    /// Any values, with short or long times to live.
     Expiring,
     /// Locks that are taken with `SET … NX PX`, and never given back.
     Locks,
@@ -72,7 +72,7 @@ impl KeySet {
         groups.next().is_some_and(|first| groups.any(|group| group != first))
     }
 
-    /// Checks the total, if a transaction has read all accounts of a bank; whether it has.
+    /// Checks the total, if a transaction has read all accounts of a bank. Returns whether it has.
     pub(super) fn audit(&self, commands: &[Command], answers: &[Answer]) -> Result<bool, String> {
         let mut balances = vec![None; self.names.len()];
         for pair in commands.iter().zip(answers) {

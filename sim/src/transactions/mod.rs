@@ -1,4 +1,4 @@
-//! Clients that send transactions and scripts on keys of any shards, and what they remember.
+//! Clients that send transactions and scripts on keys of any shards, and their state.
 
 mod key_set;
 mod replies;
@@ -21,9 +21,9 @@ use crate::serializability::{Command, Key, Transaction, Value};
 pub(crate) struct Transactions {
     /// By the index of the client.
     clients: BTreeMap<usize, Teller>,
-    /// Those that sent their last commands while a core had no configuration.
+    /// Clients that sent their last commands while a core had no configuration.
     early: BTreeSet<usize>,
-    /// All that were ever in use.
+    /// All key sets that were ever in use.
     sets: Vec<KeySet>,
     /// Positions of those that clients write to now.
     in_use: Vec<usize>,
@@ -62,7 +62,7 @@ struct Teller {
     results: u64,
 }
 
-/// What a reply is for.
+/// The purpose of an awaited reply.
 enum Awaited {
     SessionId,
     Versions,
@@ -80,7 +80,7 @@ struct Watch {
 /// How commands are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
-    /// One, by itself.
+    /// A single command.
     Alone,
     /// Between `MULTI` and `EXEC`.
     Multi,
@@ -90,7 +90,7 @@ enum Shape {
     KilledScript,
 }
 
-/// Commands that take effect at once, from their first attempt until their client forgets them.
+/// Commands that take effect atomically, from their first attempt until their client drops them.
 struct Request {
     set: usize,
     shape: Shape,

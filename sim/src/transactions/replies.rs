@@ -1,4 +1,4 @@
-//! What the replies to transactions must be, and what they leave in the histories.
+//! Checks the replies to transactions, and records them in the histories.
 //!
 //! A request in a session enters its history once, from its first attempt to its first result. So
 //! the history is not serializable if a second execution shows, or a first one is missing.
@@ -49,7 +49,7 @@ impl World {
         Ok(())
     }
 
-    /// The connection is gone, with the replies that were still to come.
+    /// Handles a lost connection: the awaited requests have an unknown outcome.
     pub(crate) fn transactions_lost(&mut self, client: usize) {
         let Some(teller) = self.transactions.clients.get_mut(&client) else { return };
         teller.watch = None;
@@ -90,7 +90,7 @@ impl World {
         cores.any(|core| core.is_none_or(|core| core.config().map.number() == 0))
     }
 
-    /// Takes an error that any command may get; whether it was certainly not executed.
+    /// Handles an error that any command may get. Returns whether it was certainly not executed.
     fn is_refusal(&mut self, client: usize, error: &str) -> Result<bool, crate::report::Failure> {
         let is_early = self.transactions.early.contains(&client) || self.lacks_configuration();
         let is_too_early = error.starts_with("CROSSSLOT") && is_early;

@@ -1,4 +1,4 @@
-//! What clients with transactions send, and when.
+//! The traffic of clients with transactions: new requests, watches, retries and repeats.
 
 use coracle_engine::command::{SessionLimits, SessionTag};
 use coracle_engine::{Job, Via};
@@ -59,7 +59,7 @@ impl World {
         self.begin_something(client);
     }
 
-    /// Runs a script somewhere else, which takes a while.
+    /// Schedules a script as if it ran on another thread, for a random time.
     pub(crate) fn start_job(&mut self, host: usize, job: Job) {
         let mean = self.transaction_plan().script_time;
         let mean = if self.faulty && self.rng.chance(0.01) { 300 * MS } else { mean };

@@ -1,4 +1,5 @@
-//! What must hold of transactions once the cluster is healed, and of their histories.
+//! Final checks of transactions: progress and cleanup in a healed cluster, and strict
+//! serializability.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +12,14 @@ use crate::queue::Micros;
 use crate::serializability::{self, Answer, Command, Rejection, Transaction, Value};
 use crate::world::World;
 
-/// What the check of one set may cost.
+/// Search limit of the check of one set.
 const POINTS_MAX: usize = 1_000_000;
-/// Most time until no shard keeps anything of a transaction. The decision for a coordinator that is
-/// gone stays for up to 512 ticks, or 13 seconds.
+/// Time limit until no shard keeps any state of a transaction. The decision for a coordinator that
+/// is gone stays for up to 512 ticks, or 13 seconds.
 const CLEANUP_MAX: Micros = 60 * SECOND;
 
 impl World {
-    /// A healthy cluster gives the result of every request in a session, and reads every set.
+    /// Checks that a healthy cluster answers every request in a session, and reads every set.
     pub(crate) fn read_all_sets(&mut self) -> Step {
         let clients: Vec<usize> = self.transactions.clients.keys().copied().collect();
         let Some(&reader) = clients.first().filter(|_| self.has_transactions()) else {
@@ -41,7 +42,7 @@ impl World {
         Ok(())
     }
 
-    /// No key stays locked, and nothing else of a transaction stays either.
+    /// Checks that no key stays locked, and no other state of a transaction remains.
     pub(crate) fn expect_no_leftovers(&mut self) -> Step {
         let writer = self.transactions.clients.keys().next().copied();
         let Some(writer) = writer.filter(|_| self.has_transactions()) else { return Ok(()) };

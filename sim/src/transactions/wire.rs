@@ -1,4 +1,4 @@
-//! Requests as a node gets them, and replies as the checker needs them.
+//! Encoding of transactions as requests, and decoding of replies for the checker.
 
 use coracle_engine::Reply;
 use coracle_engine::command::{SessionTag, Watched};
@@ -15,7 +15,7 @@ const LONG_MS: i64 = 10_000_000_000;
 type Args = Vec<Vec<u8>>;
 
 impl Request {
-    /// Its next attempt.
+    /// Encodes the request's next attempt.
     pub(super) fn attempt(&self, set: &KeySet, tag: Option<SessionTag>) -> Attempt {
         let mut commands: Vec<Args> =
             self.transaction.commands.iter().map(|command| set.args(command)).collect();
@@ -34,7 +34,7 @@ impl Request {
         Attempt { form, tag, commands, watched }
     }
 
-    /// What a reply says of each command, if it is of the right kind.
+    /// Decodes a reply into an answer per command; `None` if it has the wrong type.
     pub(super) fn answers(&self, reply: &Reply) -> Option<Vec<Answer>> {
         let commands = &self.transaction.commands;
         let replies = match (self.shape, reply) {

@@ -1,4 +1,4 @@
-//! Which commands clients choose for a set of keys.
+//! The random choice of commands for a set of keys.
 
 use super::key_set::{KeySet, Kind, OPENING_BALANCE};
 use super::{Request, Shape};
@@ -44,7 +44,7 @@ impl Workload<'_> {
         self.shaped(commands)
     }
 
-    /// What a client writes after it has seen these values of keys that it watches.
+    /// Draws the transaction of a client that has read these values of its watched keys.
     pub(super) fn after_watch(&mut self, keys: &[Key], values: &[Option<Value>]) -> Request {
         let amount = self.amount();
         let commands = match (self.set.kind, keys, values) {
