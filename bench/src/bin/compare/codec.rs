@@ -1,5 +1,5 @@
-//! What the load needs of a protocol. Keys, values and clocks stay outside, so that they are the
-//! same for every system.
+//! The interface between the load and a wire protocol. Keys, values and clocks stay outside, so
+//! that they are the same for every system.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -10,13 +10,13 @@ use anyhow::{Context as _, Result, ensure};
 /// Bytes of a key: a prefix and eight digits.
 pub(crate) const KEY_BYTES: usize = 12;
 
-/// No answer here comes near this; a longer one is another protocol, and would never end.
+/// Maximum reply size. Real replies are far smaller; a longer one means another protocol.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// How long a server may stall a socket before the run is given up.
+/// Socket timeout, after which the run is aborted.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A request that ended.
+/// A completed request.
 pub(crate) struct Done<T = Instant> {
     pub(crate) tag: T,
     /// Why the write is not acknowledged, if it is not.
@@ -25,7 +25,7 @@ pub(crate) struct Done<T = Instant> {
 
 /// The client's end of one connection: bytes in, bytes out, no socket.
 pub(crate) trait Codec: Send {
-    /// Requests without an answer.
+    /// Number of requests without an answer.
     fn in_flight(&self) -> usize;
 
     /// Whether the handshake is over and the peer takes another write.
@@ -34,10 +34,10 @@ pub(crate) trait Codec: Send {
     /// Queues a write of the connection's value; `due` comes back as the tag of its answer.
     fn send(&mut self, key: &str, due: Instant);
 
-    /// What is to be written to the socket.
+    /// Takes the bytes to be written to the socket.
     fn take_output(&mut self) -> Vec<u8>;
 
-    /// Takes what the socket yielded; adds to `done` what has ended.
+    /// Decodes bytes from the socket, and adds the completed requests to `done`.
     fn receive(&mut self, bytes: &[u8], done: &mut Vec<Done>) -> Result<()>;
 }
 
@@ -83,7 +83,8 @@ pub(crate) fn split_line(bytes: &[u8]) -> Result<Option<(&str, &[u8])>> {
     Ok(Some((line, &bytes[end + 2..])))
 }
 
-/// Sends `count` writes and feeds `answers` in pieces: which writes ended, and whether well.
+/// Sends `count` writes and feeds `answers` in pieces. Returns the completed writes, each with its
+/// success.
 #[cfg(test)]
 pub(crate) fn outcomes(
     codec: &mut dyn Codec,

@@ -1,4 +1,4 @@
-//! The sliver of HTTP/2 and gRPC that `Put` on etcd takes (RFC 9113; etcd's `rpc.proto`).
+//! A minimal HTTP/2 and gRPC client for etcd's `Put` (RFC 9113; etcd's `rpc.proto`).
 //!
 //! Requests are headers without compression and one data frame. Of the answers only the frame
 //! headers are read: a stream that carried data before its end succeeded, because gRPC sends
@@ -10,13 +10,13 @@ use std::time::Instant;
 
 use crate::codec::{Codec, Done, KEY_BYTES};
 
-/// What a client says first, with empty settings (RFC 9113 §3.4).
+/// The client's connection preface, with empty settings (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// Window that both sides start with (RFC 9113 §6.9.2).
+/// Initial flow-control window of both sides (RFC 9113 §6.9.2).
 const INITIAL_WINDOW: i64 = 65_535;
 
-/// Received bytes after which the peer is told that it may send more.
+/// Received bytes after which a `WINDOW_UPDATE` is sent.
 const RETURN_WINDOW: u32 = 32_768;
 
 /// Largest frame that may be sent and must be accepted without asking (RFC 9113 §4.2).
@@ -34,7 +34,7 @@ const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// One write that is on its way.
+/// One write in flight.
 struct Stream<T> {
     id: u32,
     has_data: bool,
@@ -102,12 +102,12 @@ impl<T> Connection<T> {
         }
     }
 
-    /// Requests without an answer.
+    /// Number of requests without an answer.
     pub(crate) fn in_flight(&self) -> usize {
         self.open.len()
     }
 
-    /// Whether the peer takes this many more bytes now.
+    /// Whether the flow-control window has room for this many bytes.
     pub(crate) fn may_send(&self, message_bytes: usize) -> bool {
         self.send_window >= message_bytes as i64
     }
@@ -126,12 +126,12 @@ impl<T> Connection<T> {
         self.open.push_back(Stream { id, has_data: false, tag });
     }
 
-    /// What is to be written to the socket.
+    /// Takes the bytes to be written to the socket.
     pub(crate) fn take_output(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.output)
     }
 
-    /// Takes what the socket yielded; adds to `done` what has ended.
+    /// Decodes bytes from the socket, and adds the completed requests to `done`.
     pub(crate) fn receive(&mut self, bytes: &[u8], done: &mut Vec<Done<T>>) -> Result<(), String> {
         self.input.extend_from_slice(bytes);
         let input = std::mem::take(&mut self.input);
@@ -222,7 +222,7 @@ fn put_headers(authority: &str) -> Vec<u8> {
     block
 }
 
-/// A `PutRequest` behind gRPC's five bytes; the key starts at the returned offset.
+/// A `PutRequest` with gRPC's five-byte prefix; the key starts at the returned offset.
 pub(crate) fn put_message(key_bytes: usize, value: &[u8]) -> (Vec<u8>, usize) {
     let mut request = Vec::new();
     let mut field = |tag: u8, len: usize| {

@@ -1,4 +1,4 @@
-//! The load: one thread per connection reads, in open loop a second one sends on schedule.
+//! The write load: one thread per connection reads; in open loop a second one sends on schedule.
 
 use std::collections::VecDeque;
 use std::io::{Read as _, Write as _};
@@ -16,15 +16,15 @@ use crate::codec::{self, Codec, NewCodec};
 /// Requests that may wait for their turn on one connection; more are counted as dropped.
 const WAITING_MAX: usize = 100_000;
 
-/// How long answers are waited for once the time is over.
+/// How long to wait for answers after the run has ended.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// What is to be done.
+/// Parameters of a load.
 pub(crate) struct Load {
     pub(crate) new_codec: NewCodec,
     pub(crate) endpoint: SocketAddr,
     pub(crate) connections: usize,
-    /// In flight per connection.
+    /// Requests in flight per connection.
     pub(crate) streams: usize,
     pub(crate) warmup: Duration,
     pub(crate) measured: Duration,
@@ -34,11 +34,11 @@ pub(crate) struct Load {
     pub(crate) rate: u64,
 }
 
-/// What came of it, on one connection or on all.
+/// Latencies and failures, of one connection or of all.
 struct Tally {
     latency_ns: Histogram<u64>,
     failed: u64,
-    /// Why one of them failed.
+    /// The reason of one failed write, as an example.
     failure: Option<String>,
     dropped: u64,
     error: Option<String>,
@@ -70,7 +70,7 @@ struct Lane {
 }
 
 impl Lane {
-    /// Sends what waits, as far as limits allow.
+    /// Sends waiting requests, as far as the limits allow.
     fn pump(&mut self, load: &Load) -> std::io::Result<()> {
         while self.connection.in_flight() < load.streams
             && self.connection.may_send()
@@ -105,8 +105,8 @@ fn lock(lane: &Mutex<Lane>) -> MutexGuard<'_, Lane> {
     lane.lock().expect("the other thread of this connection does not panic")
 }
 
-/// From when to when requests are made, and answers counted. It is the answers' time that decides:
-/// a server that falls behind ever further answers, in the end, nothing that was asked recently.
+/// Start, end of the warm-up, and end of a run. Answers count by their arrival time: a server that
+/// falls ever further behind answers, in the end, nothing that was sent recently.
 #[derive(Clone, Copy)]
 struct Window {
     start: Instant,
@@ -115,7 +115,7 @@ struct Window {
 }
 
 impl Load {
-    /// Runs it and returns the result in the shape of `loadgen --json`.
+    /// Runs the load and returns the result in the shape of `loadgen --json`.
     pub(crate) fn run(&self) -> Result<Value> {
         let lanes = (0..self.connections).map(|i| self.connect(i)).collect::<Result<Vec<_>>>()?;
         let start = Instant::now();
@@ -252,7 +252,7 @@ impl Load {
 }
 
 impl Lane {
-    /// Sends what waits before the end, only acknowledgements after it.
+    /// Sends waiting requests before the end of the run, and only acknowledgements after it.
     fn pump_until(&mut self, load: &Load, now: Instant, window: Window) -> std::io::Result<()> {
         if now < window.end {
             return self.pump(load);

@@ -1,4 +1,4 @@
-//! What the scripts in `bench/compare` need beside a shell: free ports, one load client for every
+//! The helper program of the scripts in `bench/compare`: free ports, one load client for every
 //! system, and tables of results.
 //!
 //! Not here: reads, routing and checks of Redis endpoints (`loadgen`).

@@ -1,4 +1,4 @@
-//! The sliver of the NATS client protocol that a put into a key-value bucket takes.
+//! A minimal NATS client for puts into a key-value bucket.
 //!
 //! A bucket is a stream that keeps the last message of each subject. A put is a publication with a
 //! subject for the reply; it succeeded if the reply gives it a sequence number.
@@ -47,7 +47,8 @@ pub(crate) fn create_bucket(endpoint: SocketAddr) -> Result<String> {
     leader(&nats.call(&mut stream, "INFO", "")?)
 }
 
-/// A load that began before both followers were there would measure fewer than three members.
+/// The bucket's leader, once both followers are current: an earlier load would measure fewer than
+/// three members.
 fn leader(info: &Value) -> Result<String> {
     let cluster = &info["cluster"];
     let followers = cluster["replicas"].as_array().into_iter().flatten();

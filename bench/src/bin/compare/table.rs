@@ -1,4 +1,4 @@
-//! Results side by side.
+//! Tables that compare the results of load runs.
 
 use std::collections::HashSet;
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ pub(crate) struct Run {
     values: Vec<f64>,
 }
 
-/// What is shown: its title, digits after the point, and where it stands in the JSON.
+/// The reported figures: title, decimal places, and JSON pointer.
 const ROWS: &[(&str, usize, &str)] = &[
     ("writes/s", 0, "/load/answers_per_second"),
     ("P50 ms", 2, "/load/latency/p50_ms"),

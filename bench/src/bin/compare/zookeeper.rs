@@ -1,4 +1,4 @@
-//! The sliver of the `ZooKeeper` client protocol that `create` and `setData` take.
+//! A minimal `ZooKeeper` client for `create` and `setData`.
 //!
 //! Numbers are big-endian; packets, strings and buffers follow their length. Answers come in the
 //! order of the requests. There are no pings, because the load itself keeps the session alive.
@@ -21,7 +21,7 @@ const PERSISTENT: i32 = 0;
 const NO_NODE: i32 = -101;
 const NODE_EXISTS: i32 = -110;
 
-/// The most that a server with ticks of 2 s grants.
+/// The longest session timeout that a server with ticks of 2 s grants.
 const SESSION_MILLIS: i32 = 40_000;
 
 /// Enough to share syncs, and few enough that the answers fit the socket while we write.
