@@ -13,7 +13,7 @@
 //! that the outcome is unknown: no answer in time, a lost connection, `-UNCERTAIN`, or an error
 //! that does not say that nothing happened. What certainly did not happen has no line. In keys
 //! and values, bytes that are not printable ASCII, and `%`, are written as `%` and two
-//! hexadecimal digits. The simulator's checker (`coracle-sim`) reads this format; `testdata` has an
+//! hexadecimal digits. The simulator's checker (`sim`) reads this format; `testdata` has an
 //! example that the tests of both programs use.
 
 use std::ffi::OsString;
