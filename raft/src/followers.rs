@@ -78,9 +78,9 @@ impl Followers {
         self.list.iter_mut().map(|it| &mut it.1)
     }
 
-    /// See [`crate::Raft::footprint`].
+    /// See [`crate::Raft::prefetch`].
     #[inline]
-    pub(crate) fn footprint(&self) -> Range<*const u8> {
+    pub(crate) fn prefetch_range(&self) -> Range<*const u8> {
         let Range { start, end } = self.list.as_ptr_range();
         start.cast()..end.cast()
     }

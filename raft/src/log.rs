@@ -339,9 +339,9 @@ impl Log {
         agrees
     }
 
-    /// See [`crate::Raft::footprint`].
+    /// See [`crate::Raft::prefetch`].
     #[inline]
-    pub(crate) fn footprint(&self, visit: &mut impl FnMut(*const u8)) {
+    pub(crate) fn prefetch(&self, visit: &mut impl FnMut(*const u8)) {
         if let (Some(oldest), Some(newest)) = (self.cache.front(), self.cache.back()) {
             let (oldest, newest) = (std::ptr::from_ref(oldest), std::ptr::from_ref(newest));
             [oldest, newest, newest.wrapping_add(1)].into_iter().for_each(|it| visit(it.cast()));

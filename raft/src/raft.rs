@@ -546,9 +546,9 @@ impl Raft {
         !self.hard_state_dirty && self.hard_state_batch <= self.persisted
     }
 
-    /// See [`Self::footprint`].
+    /// See [`Self::prefetch`].
     #[inline]
-    pub(crate) fn held_footprint(&self, visit: &mut impl FnMut(*const u8)) {
+    pub(crate) fn prefetch_held(&self, visit: &mut impl FnMut(*const u8)) {
         let [oldest, next] = queue_ends(&self.held);
         [oldest, next, next.wrapping_add(size_of::<Held>())].into_iter().for_each(visit);
     }

@@ -22,7 +22,7 @@ impl Group {
     /// The second stage before a step.
     #[inline]
     pub(crate) fn prefetch_raft_queues(&self) {
-        self.raft.footprint(prefetch);
+        self.raft.prefetch(prefetch);
     }
 
     /// The first stage before a turn.
@@ -45,7 +45,7 @@ impl Group {
 
     /// The third stage before a turn.
     pub(crate) fn prefetch_payloads(&self) {
-        self.raft.payload_footprint(prefetch);
+        self.raft.prefetch_payloads(prefetch);
     }
 }
 

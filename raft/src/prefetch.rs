@@ -10,12 +10,12 @@ impl Raft {
     /// Names the memory outside this struct that a step or a drain will probably touch. The
     /// addresses are hints for a prefetch: they need not point to a value.
     #[inline]
-    pub fn footprint(&self, mut visit: impl FnMut(*const u8)) {
-        self.log.footprint(&mut visit);
-        let mut followers = self.progress.footprint();
+    pub fn prefetch(&self, mut visit: impl FnMut(*const u8)) {
+        self.log.prefetch(&mut visit);
+        let mut followers = self.progress.prefetch_range();
         if followers.is_empty() {
             visit(self.out.messages.as_ptr().cast());
-            self.held_footprint(&mut visit);
+            self.prefetch_held(&mut visit);
         }
         while !followers.is_empty() {
             visit(followers.start);
@@ -23,10 +23,10 @@ impl Raft {
         }
     }
 
-    /// As [`Self::footprint`], for the reference counts of the payloads that a drain and the next
+    /// As [`Self::prefetch`], for the reference counts of the payloads that a drain and the next
     /// committed entries will probably touch. It reads some of the memory that the other names.
     #[inline]
-    pub fn payload_footprint(&self, mut visit: impl FnMut(*const u8)) {
+    pub fn prefetch_payloads(&self, mut visit: impl FnMut(*const u8)) {
         self.log.next_touched(|entry| {
             // An `Arc` keeps its two counts in front of its content.
             visit(entry.payload.bytes().as_ptr().wrapping_sub(2 * size_of::<usize>()));
