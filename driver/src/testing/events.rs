@@ -10,7 +10,7 @@ pub(super) enum Event {
     /// A message between cores, over the link that was cut so many times before.
     Message { from: CoreAddr, to: CoreAddr, link: u64, message: PeerMessage },
     /// The disk has done something for a process.
-    Arrival { at: CoreAddr, life: u64, arrival: Arrival },
+    Arrival { at: CoreAddr, generation: u64, arrival: Arrival },
 }
 
 impl Cluster {
@@ -21,9 +21,9 @@ impl Cluster {
                     self.give(to, Input::Peer { from, message });
                 }
             }
-            Event::Arrival { at, life, arrival } => {
+            Event::Arrival { at, generation, arrival } => {
                 let machine = self.machine(at);
-                if machine.life != life || machine.process.is_none() {
+                if machine.generation != generation || machine.process.is_none() {
                     return;
                 }
                 match arrival {

@@ -41,8 +41,8 @@ pub(super) struct Machine {
     /// The disk has taken the place of a lost one.
     pub(super) is_replacement: bool,
     pub(super) process: Option<Process>,
-    /// Counts its starts: what was begun in an earlier life is void.
-    pub(super) life: u64,
+    /// Counts its starts: what was begun in an earlier generation is void.
+    pub(super) generation: u64,
     /// Damaged entries, since the last start.
     pub(super) bad_entries: BTreeSet<Flip>,
     /// Damaged values, since the last start.
@@ -98,7 +98,7 @@ impl Machine {
             saves_configurations: true,
             is_replacement: false,
             process: None,
-            life: 0,
+            generation: 0,
             bad_entries: BTreeSet::new(),
             bad_values: BTreeSet::new(),
             unsure: BTreeSet::new(),
@@ -162,7 +162,7 @@ impl Machine {
             ..Config::default()
         };
         let driver = Driver::open(wal, newest, driver_config, now).expect("the disk has space");
-        self.life += 1;
+        self.generation += 1;
         self.process = Some(Process {
             core: Core::new(config, recovery),
             driver,

@@ -317,9 +317,9 @@ impl Cluster {
                 }
                 process.execute();
             }
-            let (begun, life) = (process.begin(now), machine.life);
+            let (begun, generation) = (process.begin(now), machine.generation);
             for arrival in begun {
-                let event = Event::Arrival { at, life, arrival };
+                let event = Event::Arrival { at, generation, arrival };
                 self.schedule((at, at), self.options.disk_steps.clone(), event);
             }
             if !has_drained {
@@ -349,8 +349,9 @@ impl Cluster {
             *slot = Some(reply);
         }
         for job in effects.jobs.drain(..) {
-            let (life, done) = (self.machines[&at].life, job.run(&mut scripts::run));
-            let event = Event::Arrival { at, life, arrival: Arrival::Input(Input::JobDone(done)) };
+            let (generation, done) = (self.machines[&at].generation, job.run(&mut scripts::run));
+            let event =
+                Event::Arrival { at, generation, arrival: Arrival::Input(Input::JobDone(done)) };
             self.schedule((at, at), self.options.disk_steps.clone(), event);
         }
         let learned = effects.configuration.take();

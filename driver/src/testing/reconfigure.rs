@@ -55,11 +55,11 @@ impl Cluster {
     /// Restarts a node on an empty disk that knows itself to be a replacement.
     pub fn replace_disk(&mut self, node: u32) {
         self.kill(node);
-        let life = self.machines[&addr(node, 0)].life;
+        let generation = self.machines[&addr(node, 0)].generation;
         self.insert_machines(node);
         for core in 0..self.options.cores {
             let machine = self.machine(addr(node, core));
-            (machine.life, machine.is_replacement) = (life, true);
+            (machine.generation, machine.is_replacement) = (generation, true);
         }
         self.start(node);
     }
