@@ -1,8 +1,9 @@
-//! How a replica finds out that it has caught up with its group.
+//! Catch-up detection: how a replica learns that it no longer lags behind its group.
 //!
-//! Heartbeats do not tell: their commit index is capped at what the follower has. So the replica
-//! asks for a read index. It has caught up if it gets there within an election timeout, as in the
-//! rounds for new members (thesis §4.2.1); otherwise the group may be far ahead again.
+//! Heartbeats cannot tell, because their commit index is capped at the follower's match index. So
+//! the replica requests a read index. It has caught up if it reaches that index within an election
+//! timeout, as in the catch-up rounds for new members (thesis §4.2.1); otherwise the group may be
+//! far ahead again.
 
 use crate::LogIndex;
 
@@ -11,7 +12,7 @@ use crate::LogIndex;
 pub(crate) enum CatchUp {
     /// No round is under way.
     Unknown,
-    /// A read index was asked for at tick `since`; `goal` is the answer.
+    /// A read index was requested at tick `since`; `goal` is the answer.
     Round {
         context: u64,
         since: u64,
@@ -21,7 +22,7 @@ pub(crate) enum CatchUp {
 }
 
 impl CatchUp {
-    /// The answer to a read of the replica itself; `None` if it was refused.
+    /// Records the answer to the replica's own ReadIndex request; `None` if it was refused.
     pub(crate) fn answered(&mut self, answered: u64, index: Option<LogIndex>) {
         if let Self::Round { context, since, .. } = *self
             && context == answered

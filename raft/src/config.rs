@@ -1,23 +1,24 @@
-//! Timing and bounds of one replica.
+//! Timeouts and limits of one replica.
 
 use std::fmt;
 
 use crate::NodeId;
 
-/// How a leader makes sure it still leads before a read.
+/// How a leader confirms its leadership before it serves a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadPolicy {
-    /// By echoes of a quorum sent after the read arrived (thesis §6.4). Needs no clock.
+    /// ReadIndex: a quorum acknowledges a round sent after the read arrived (thesis §6.4). Needs no
+    /// clock.
     Quorum,
-    /// By a lease: echoes of a quorum to a round sent less than an election timeout ago
-    /// (thesis §6.4.1). Correct only while clocks of all replicas run alike within the bound.
+    /// Leader lease: a quorum has acknowledged a round sent less than an election timeout ago
+    /// (thesis §6.4.1). Correct only while the clock drift between replicas stays within the bound.
     Lease {
-        /// Ticks taken off the lease for clocks that run apart.
+        /// Ticks by which the lease is shortened to allow for clock drift.
         drift_ticks: u32,
     },
 }
 
-/// Timing and bounds of one replica.
+/// Timeouts and limits of one replica.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This replica's node.
@@ -26,27 +27,28 @@ pub struct Config {
     pub election_timeout_ticks: u32,
     /// Ticks between heartbeats. Default: 4. Range: 1..election_timeout_ticks.
     pub heartbeat_ticks: u32,
-    /// Payload bytes of one `Append`; a single larger entry still goes. Default: 1 MiB.
+    /// Payload bytes of one `Append`; a single larger entry is still sent. Default: 1 MiB.
     pub append_bytes_max: usize,
     /// Entries of one `Append`. Default: 1024.
     pub append_entries_max: usize,
-    /// Unacknowledged bytes per follower. Default: 8 MiB.
+    /// Flow control: unacknowledged bytes per follower. Default: 8 MiB.
     pub inflight_bytes_max: usize,
-    /// Unacknowledged messages per follower. Default: 128.
+    /// Flow control: unacknowledged messages per follower. Default: 128.
     pub inflight_messages_max: usize,
-    /// Bytes proposed and not committed; beyond it proposals are refused. Default: 64 MiB.
+    /// Backpressure: proposals are refused beyond this many uncommitted bytes. Default: 64 MiB.
     pub uncommitted_bytes_max: usize,
     /// Bytes of applied entries kept in memory for followers that lag. Default: 8 MiB.
     pub cache_bytes_max: usize,
-    /// Bytes of applied entries kept in memory though no follower lacks them. Little is better:
-    /// memory that is used again soon is still in the CPU's cache. Default: 128 KiB.
+    /// Bytes of applied entries kept in memory although no follower needs them. Keep it small:
+    /// memory that is reused soon is still in the CPU cache. Default: 128 KiB.
     pub recent_bytes_max: usize,
-    /// Read indexes under way; beyond it they are refused. Default: 65536.
+    /// Pending ReadIndex requests; further ones are refused. Default: 65536.
     pub reads_max: usize,
     /// How reads are confirmed. Default: by quorum.
     pub read: ReadPolicy,
-    /// Spreads election timeouts, and names the replica's questions. It must differ from the seeds
-    /// of this node's earlier replicas of the group, or a late answer to one of them would count.
+    /// Seeds the randomized election timeouts and the ids of the replica's requests. It must differ
+    /// from the seeds of this node's earlier replicas of the group, or a late response to one of
+    /// them would be accepted.
     pub seed: u64,
 }
 
@@ -99,12 +101,12 @@ impl Config {
     }
 }
 
-/// A value outside its range.
+/// A configuration value outside its range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// Which value.
+    /// Name of the field.
     pub what: &'static str,
-    /// What was given.
+    /// The rejected value.
     pub value: u64,
     /// Smallest legal value.
     pub min: u64,

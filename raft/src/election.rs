@@ -1,5 +1,5 @@
-//! Elections: PreVote, votes, stickiness, terms (Raft paper §5.2, §5.4.1; thesis §4.2.3, §9.6),
-//! and leadership transfer (thesis §3.10).
+//! Leader election: PreVote, voting, leader stickiness, terms (Raft paper §5.2, §5.4.1;
+//! thesis §4.2.3, §9.6), and leadership transfer (thesis §3.10).
 
 use crate::planted::{Bug, planted};
 use crate::raft::{Needs, Raft, Role};
@@ -12,15 +12,15 @@ use crate::{
 const ASIDE_TIMEOUTS: u32 = 4;
 
 impl Raft {
-    /// Starts an election now, as if the timeout had passed: first asks whether it could be won.
-    /// Does nothing on a leader, a replica that hears one, or one without a vote.
+    /// Starts an election now, beginning with PreVote, as if the election timeout had passed. Does
+    /// nothing on a leader, on a replica that has recently heard from one, or on a non-voter.
     pub fn campaign(&mut self) {
-        // As long as it hears a leader it has promised to elect nobody else.
+        // Leader stickiness: while it hears a leader, it has promised to elect no other.
         if self.is_loyal() {
             return;
         }
         self.reset_timeout();
-        // Also without a vote: the new timeout must not renew loyalty to a leader that is gone.
+        // Also on a non-voter: the new timeout must not renew stickiness to a leader that is gone.
         self.leader = None;
         self.drop_reads();
         if !self.may_campaign() {
@@ -41,26 +41,27 @@ impl Raft {
         }
     }
 
-    /// While this is set it neither campaigns nor votes, in any term, except in an election that a
-    /// leader has asked for by a transfer. It is for drivers that keep leases on a clock of their
-    /// own, instead of [`crate::ReadPolicy::Lease`].
+    /// While set, the replica neither campaigns nor votes, in any term, except in an election
+    /// started by a leadership transfer. For drivers that keep leader leases on their own clock
+    /// instead of using [`crate::ReadPolicy::Lease`].
     pub const fn withhold_vote(&mut self, withholds: bool) {
         self.withholds_vote = withholds;
     }
 
-    /// Whether it leads, and nobody can replace it while a quorum withholds its votes. That ends
-    /// for the rest of the term when it tells the target of a transfer to campaign.
+    /// Whether this replica is the leader and cannot be replaced while a quorum withholds its
+    /// votes. False for the rest of the term once it has sent `TimeoutNow` for a leadership
+    /// transfer.
     pub fn may_use_lease(&self) -> bool {
         self.role == Role::Leader && !self.lease_void
     }
 
-    /// Ticks since a follower has heard of its leader.
+    /// Ticks since this follower last heard from its leader.
     pub const fn silent_ticks(&self) -> u64 {
         self.now - self.heard_at
     }
 
-    /// Hands leadership to another voter: it is brought up to date, then told to campaign.
-    /// Proposals are refused meanwhile, for at most an election timeout.
+    /// Transfers leadership to another voter, which is brought up to date and then told to
+    /// campaign. Proposals are refused meanwhile, for at most an election timeout.
     ///
     /// # Errors
     /// See [`TransferError`].
@@ -80,20 +81,20 @@ impl Raft {
         Ok(())
     }
 
-    /// Tells the target of a transfer to campaign once it has everything.
+    /// Sends `TimeoutNow` to the target of a leadership transfer once its log is up to date.
     pub(crate) fn finish_transfer(&mut self) {
         let Some((to, _)) = self.transfer else { return };
         if self.progress.get(to).is_some_and(|p| p.matched == self.log.last()) {
-            // It may arrive at any later time, so there is no lease for the rest of the term.
+            // `TimeoutNow` may arrive at any later time, so the lease is void for this term.
             self.lease_void = true;
             self.send(to, Body::TimeoutNow);
         }
     }
 
-    /// A message of a higher term has come. Returns whether to look at its content.
+    /// Handles the term of a message from a higher term. Returns whether to process its body.
     pub(crate) fn meet_higher_term(&mut self, message: &Message) -> bool {
         match message.body {
-            // Asks about a term that does not exist yet.
+            // PreVote carries a term that has not begun yet.
             Body::PreVote { .. } | Body::PreVoteResponse { granted: true } => true,
             // A removed or cut-off replica must not disturb a group that has a leader.
             Body::Vote { transfer: false, .. } if self.is_loyal() => false,
@@ -104,7 +105,7 @@ impl Raft {
         }
     }
 
-    /// A message of a lower term has come: its sender must learn ours.
+    /// Answers a message from a lower term, so that its sender learns the current term.
     pub(crate) fn answer_lower_term(&mut self, message: &Message) {
         let body = match message.body {
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {
@@ -149,7 +150,7 @@ impl Raft {
     }
 
     pub(crate) fn handle_vote(&mut self, from: NodeId, last: LogPosition, transfer: bool) {
-        // In the same term a vote already given stands, whoever asks.
+        // Within one term, a vote is never changed.
         let unbound = self.vote.is_none() || planted(Bug::VoteTwiceInTerm);
         let free = unbound && self.leader.is_none();
         let granted = self.remembers()
@@ -192,7 +193,7 @@ impl Raft {
         }
     }
 
-    /// The sender leads this term. Returns whether that is possible.
+    /// Accepts `leader` as the leader of this term. Returns false if the term has another leader.
     pub(crate) fn follow(&mut self, leader: NodeId, round: u64) -> bool {
         if self.role == Role::Leader || self.leader.is_some_and(|known| known != leader) {
             return false;
@@ -237,7 +238,7 @@ impl Raft {
         self.drop_reads();
     }
 
-    /// Stops leading and lets the others try, though none of them may have as long a log.
+    /// Steps down and delays the next campaign, so that others can win even with a shorter log.
     pub(crate) fn stand_aside(&mut self) {
         self.step_down();
         self.timeout_ticks += ASIDE_TIMEOUTS * self.config.election_timeout_ticks;
@@ -270,8 +271,8 @@ impl Raft {
         self.append_own(EntryKind::Empty, Payload::empty());
     }
 
-    /// Whether its log may be the one that must win. A replica that a change removes is needed
-    /// until the change is committed, though its own vote does not count (thesis §4.2.2).
+    /// Whether this replica may campaign. One that a membership change removes may be needed as
+    /// leader until the change is committed, though its own vote does not count (thesis §4.2.2).
     fn may_campaign(&self) -> bool {
         let (id, commit) = (self.config.id, self.log.commit());
         // After a restart little is known to be committed, so several may be open.
@@ -280,7 +281,7 @@ impl Raft {
         self.remembers() && self.memberships.range(settled..).any(is_voter)
     }
 
-    /// Whether a leader was heard of so recently that nobody else is to be elected.
+    /// Leader stickiness: whether a leader was heard from so recently that no other may be elected.
     fn is_loyal(&self) -> bool {
         match self.role {
             Role::Leader => true,

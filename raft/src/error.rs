@@ -1,4 +1,4 @@
-//! Why something was refused.
+//! Errors of proposals, membership changes and leadership transfers.
 
 use std::fmt;
 
@@ -8,9 +8,9 @@ use crate::{InvalidMembership, LogIndex, NodeId};
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProposeError {
-    /// This replica does not lead; `hint` is the leader it heard from in this term.
+    /// This replica is not the leader; `hint` is the leader it heard from in this term.
     NotLeader {
-        /// Whom to ask.
+        /// The leader to retry at, if known.
         hint: Option<NodeId>,
     },
     /// Uncommitted bytes reached the limit; back off until some commit.
@@ -18,7 +18,7 @@ pub enum ProposeError {
         /// The limit.
         limit_bytes: usize,
     },
-    /// Leadership is being handed over; ask `to` in a moment.
+    /// A leadership transfer is in progress; retry at `to` in a moment.
     Transferring {
         /// The next leader.
         to: NodeId,
@@ -44,16 +44,16 @@ impl std::error::Error for ProposeError {}
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipError {
-    /// As for any proposal.
+    /// Refused for a reason that applies to any proposal.
     Propose(ProposeError),
     /// An earlier change has not been applied yet; wait for it.
     InProgress {
-        /// Its entry.
+        /// Index of that change's entry.
         at: LogIndex,
     },
     /// No entry of the leader's own term is committed yet; try again soon (Ongaro, raft-dev 2015).
     NoOwnCommit,
-    /// The change makes no sense.
+    /// The resulting membership would be invalid.
     Invalid(InvalidMembership),
 }
 
@@ -70,17 +70,17 @@ impl fmt::Display for MembershipError {
 
 impl std::error::Error for MembershipError {}
 
-/// Why leadership cannot be handed over.
+/// Why a leadership transfer was refused.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferError {
-    /// This replica does not lead.
+    /// This replica is not the leader.
     NotLeader,
     /// The target is this replica, or not a voter.
     NotAVoter(NodeId),
     /// Another transfer is under way; it ends within an election timeout.
     InProgress {
-        /// Its target.
+        /// The target of that transfer.
         to: NodeId,
     },
 }

@@ -1,20 +1,20 @@
-//! The other members of a group, as its leader tracks them.
+//! The leader's table of replication progress for the other members of its group.
 
 use std::ops::Range;
 
 use crate::{Membership, NodeId, Progress};
 
-/// The progress of each follower, in the order of their ids. They are few, so a list is faster
-/// than a map, and lies in one piece of memory.
+/// The progress of each follower, ordered by id. There are few, so a contiguous list is faster than
+/// a map.
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
     list: Vec<(NodeId, Progress)>,
-    /// They and the leader are the voters, and no change is under way.
+    /// The followers and the leader are exactly the voters, and the membership is not joint.
     all_vote: bool,
 }
 
 impl Followers {
-    /// Starts and stops tracking followers of `leader` as the membership has it.
+    /// Adds and removes followers of `leader` to match `membership`.
     pub(crate) fn follow(&mut self, membership: &Membership, leader: NodeId, new: &Progress) {
         let members = membership.members();
         self.all_vote = Self::would_all_vote(membership, leader);
@@ -36,7 +36,7 @@ impl Followers {
         self.all_vote
     }
 
-    /// The followers of a group of just three voters. Its quorum needs no look at the membership.
+    /// Both followers of a group of exactly three voters: the fast path for computing a quorum.
     pub(crate) fn of_three_voters(&self) -> Option<[&Progress; 2]> {
         match &self.list[..] {
             [(_, first), (_, second)] if self.all_vote => Some([first, second]),

@@ -1,5 +1,5 @@
-//! For tests and the simulator: relations that always hold within one replica, in O(n), and views
-//! from which relations between replicas are checked.
+//! For tests and the simulator: O(n) checks of one replica's invariants, and accessors for checking
+//! invariants across replicas.
 
 use std::collections::VecDeque;
 
@@ -8,17 +8,17 @@ use crate::raft::{Raft, Role};
 use crate::{Config, Entry, LogIndex, LogPosition, Membership, SendState};
 
 impl Raft {
-    /// Its settings.
+    /// The replica's configuration.
     pub const fn config(&self) -> &Config {
         &self.config
     }
 
-    /// Where its last entry stands; the base if there are none.
+    /// Position of the last log entry; the base if the log is empty.
     pub fn last_position(&self) -> LogPosition {
         self.log.last_position()
     }
 
-    /// An entry of its log, if it is in memory: what is neither applied nor durable always is.
+    /// The entry at `index`, if it is in memory. Entries not yet applied or durable always are.
     pub fn entry(&self, index: LogIndex) -> Option<&Entry> {
         self.log.entry(index)
     }
@@ -28,8 +28,8 @@ impl Raft {
         self.log.runs()
     }
 
-    /// The memberships it knows by the entry that made them, ascending; the first is that of the
-    /// base or older, the last is in effect.
+    /// The known memberships with the indexes of their entries, ascending. The first is that of the
+    /// base or older; the last is in effect.
     pub const fn memberships(&self) -> &VecDeque<(LogIndex, Membership)> {
         &self.memberships
     }
@@ -39,16 +39,16 @@ impl Raft {
         self.log.cache_bytes()
     }
 
-    /// Bytes of the entries that must stay in memory, for they are not applied or not durable.
+    /// Bytes of the entries that cannot be evicted because they are not yet applied or not durable.
     pub fn unsettled_bytes(&self) -> usize {
         let settled = self.log.applied().min(self.log.durable());
         self.log.bytes_between(settled.next(), self.log.last())
     }
 
-    /// Checks every relation within this replica.
+    /// Checks every invariant of this replica.
     ///
     /// # Panics
-    /// If one does not hold: that is a bug.
+    /// If an invariant is violated, which is a bug.
     pub fn check_invariants(&self) {
         self.log.check();
         let base = self.log.base();

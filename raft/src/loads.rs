@@ -1,12 +1,12 @@
-//! Entries that are on disk only: what is asked for, and what comes back.
+//! Delivery of committed entries, loading of evicted entries from disk, and unreadable entries.
 
 use crate::planted::{Bug, planted};
 use crate::raft::{Needs, Raft, Role};
 use crate::{Body, Entry, LoadRange, LogIndex, LogPosition, NodeId, Term};
 
 impl Raft {
-    /// Committed entries after the last ones handed out. Empty when there are none, or when they
-    /// have to be read back first: then the next drain asks for them.
+    /// The next committed entries to apply. Empty if there are none, or if they must be loaded from
+    /// disk first; the next drain then requests the load.
     pub fn next_committed(&mut self, bytes_max: usize) -> Vec<Entry> {
         if let Some(entries) = self.log.deliver(bytes_max) {
             return entries;
@@ -16,7 +16,7 @@ impl Raft {
     }
 
     /// As [`Self::next_committed`], but one entry at a time and without an allocation. `bytes_max`
-    /// limits only what is read back.
+    /// limits only what is loaded from disk.
     #[inline]
     pub fn next_committed_entry(&mut self, bytes_max: usize) -> Option<Entry> {
         if self.log.delivered() == self.log.commit() {
@@ -39,8 +39,8 @@ impl Raft {
         }
     }
 
-    /// Entries asked for by [`crate::Ready::loads`], or why they cannot be read. Returns those the
-    /// state machine waits for, if it does.
+    /// Completes a load from [`crate::Ready::loads`] with the entries or the read error. Returns
+    /// the entries that the state machine is waiting to apply, if any.
     pub fn entries_loaded(
         &mut self,
         first: LogIndex,
@@ -49,7 +49,7 @@ impl Raft {
         let retry_at = self.now + u64::from(self.config.election_timeout_ticks);
         let entries = match entries {
             Ok(entries) if self.is_ours(first, &entries) => entries,
-            // Damage, or the log has moved on: those who wait ask again, a little later.
+            // A read error, or the log has changed: the waiters retry after a delay.
             _ => {
                 if self.apply_load == Some(first) {
                     self.apply_load = None;
@@ -80,21 +80,19 @@ impl Raft {
         entries
     }
 
-    /// Whether entries from `first` on were asked for because they are to be applied, and have not
-    /// come.
+    /// Whether a load of entries from `first` on is pending for the state machine.
     pub fn waits_to_apply(&self, first: LogIndex) -> bool {
         self.apply_load == Some(first)
     }
 
-    /// Whether it has lately failed to read entries that it has to apply. As a leader it could
-    /// serve nothing.
+    /// Whether a load of entries to apply has failed recently. Such a replica could serve nothing
+    /// as leader.
     pub fn fails_to_apply(&self) -> bool {
         let patience = u64::from(self.config.election_timeout_ticks);
         self.apply_load_after > 0 && self.now < self.apply_load_after + patience
     }
 
-    /// Whether entries from `first` on were asked for, to be applied or to be sent, and have not
-    /// come.
+    /// Whether a load of entries from `first` on is pending, for the state machine or a follower.
     pub fn waits_for(&self, first: LogIndex) -> bool {
         self.waits_to_apply(first)
             || self.progress.values().any(|progress| progress.loading == Some(first))
@@ -105,8 +103,8 @@ impl Raft {
         self.log.last_on_disk_only()
     }
 
-    /// Entries from `first` up to `last` that are in memory: at least one, and then while they fit
-    /// `bytes_max` and `count_max`. `None` if the first one is on disk only; none if there is none.
+    /// Cached entries from `first` up to `last`: at least one, then as many as fit `bytes_max` and
+    /// `count_max`. `None` if the first is on disk only; empty if the range has no entries.
     pub fn recent_entries(
         &self,
         first: LogIndex,
@@ -117,18 +115,18 @@ impl Raft {
         self.log.entries(first, last, bytes_max, count_max)
     }
 
-    /// Whether this log holds the entry at this position. Whoever has an entry of this index and
-    /// term has the same entry (Raft paper §5.3, log matching).
+    /// Whether the log contains the entry at this position. Entries with the same index and term
+    /// are identical (Raft paper §5.3, log matching).
     pub fn holds(&self, at: LogPosition) -> bool {
         self.log.term_of(at.index) == Some(at.term) || planted(Bug::FetchedEntryUnproven)
     }
 
-    /// Entries from `first` on can be read neither here nor at another replica. If they wait to be
-    /// applied here, the leader is asked for a snapshot. If followers wait for them, they get a
-    /// snapshot of what is applied here; where that is less, and what is lost may not even be
-    /// committed, this replica stands aside: it cannot commit anything, but others may.
+    /// Reports that entries from `first` on are unreadable here and on every other replica. If they
+    /// are waiting to be applied here, a snapshot is requested from the leader. If followers need
+    /// them, they get a snapshot of the applied state. If the lost entries may not even be
+    /// committed, this leader steps down: it cannot commit anything, but another replica may.
     ///
-    /// To be told before [`Raft::entries_loaded`], after which nobody waits for them.
+    /// Call this before [`Raft::entries_loaded`], which clears the pending load.
     pub fn lacks(&mut self, first: LogIndex) {
         if self.waits_to_apply(first) && self.role == Role::Follower {
             self.lacking = true;
@@ -148,35 +146,35 @@ impl Raft {
         }
     }
 
-    /// Its term, if this log certainly does not hold the entry at this position: it has another
-    /// one there or none, and has not compacted it away. Only once the term is on its disk: so it
-    /// will never again acknowledge the entry to the leader of an earlier term.
+    /// The current term, if the log certainly lacks the entry at this position: it has another
+    /// entry there or none, and has not compacted that index. `None` until the term is durable, so
+    /// that the replica can never again acknowledge the entry to the leader of an earlier term.
     pub fn denies(&self, at: LogPosition) -> Option<Term> {
         let is_absent = at.index > self.log.base().index && !self.holds(at);
         (is_absent && self.remembers() && self.is_hard_state_durable()).then_some(self.term)
     }
 
-    /// Entries from `first` on can be read neither here nor at another replica. Those in `denied`
-    /// have said in the term `led` that they do not hold the first one ([`Raft::denies`]). Drops
-    /// the entries and stops leading, if they cannot be committed, now or later; returns whether it
-    /// did. To be told before [`Raft::entries_loaded`], as [`Raft::lacks`].
+    /// Truncates the log at `first` and steps down, if the entries from there on can never be
+    /// committed; returns whether it did. They must be unreadable here and on every other replica.
+    /// The nodes in `denied` have stated in term `led` that they lack the first one
+    /// ([`Raft::denies`]). Like [`Raft::lacks`], call this before [`Raft::entries_loaded`].
     ///
-    /// Two replicas with such ends would else keep each other from leading for ever. It is safe
-    /// because nobody counts the copy that goes:
+    /// Otherwise two replicas with unreadable log tails could keep each other from leading forever.
+    /// It is safe because no leader counts the dropped copy towards a quorum:
     ///
     /// - This leader does not: `first` is not committed, and the term ends here.
-    /// - Assume that the leader of an earlier term does, to whom it was acknowledged. It needs a
-    ///   majority, and so another voter than this one. That voter acknowledged the entry before it
-    ///   denied it, since by then it was in this term for good. And it had it still: all leaders
-    ///   between had it, as they have everything that a majority holds (Raft paper §5.4.3). So it
-    ///   would not have denied it.
+    /// - Suppose the leader of an earlier term does, having received the acknowledgement. It needs
+    ///   a majority, hence another voter than this one. That voter acknowledged the entry before it
+    ///   denied it, since by then it was durably in this term. It also still had the entry: all
+    ///   leaders in between had it, as they have everything that a majority holds (Raft
+    ///   paper §5.4.3). So it would not have denied it.
     ///
-    /// That leader counts by a membership that this log knows, or by the next one, of which each
-    /// majority holds one of the voters before (thesis §4.3). So the members of all memberships
-    /// must have denied it, and none may have this replica as its only voter.
+    /// That leader counts by a membership in this log, or by the next one, in which every majority
+    /// includes one of the previous voters (thesis §4.3). So the members of all memberships must
+    /// have denied the entry, and no membership may have this replica as its only voter.
     ///
-    /// On the disk the entries stay until others take their place. After a restart they may be
-    /// back, as if they had not been dropped, and are as little counted as before.
+    /// The entries stay on disk until they are overwritten. They may reappear after a restart, as
+    /// if they had not been dropped, and still count towards no quorum.
     pub fn drop_unheld(&mut self, first: LogIndex, led: Term, denied: &[NodeId]) -> bool {
         let own = self.config.id;
         let still_leads = self.role == Role::Leader && self.term == led;
@@ -205,7 +203,7 @@ impl Raft {
         }
     }
 
-    /// Whether entries read back are still what the log holds there.
+    /// Whether loaded entries still match the log.
     fn is_ours(&self, first: LogIndex, entries: &[Entry]) -> bool {
         !entries.is_empty()
             && entries

@@ -1,7 +1,7 @@
-//! One group's log as consensus sees it: the terms of all of it, the entries of its recent part,
-//! and how far it is handed out, durable, committed, delivered and applied.
+//! The in-memory Raft log of one group: the terms of all entries, a cache of the recent entries,
+//! and the indexes up to which it is handed out, durable, committed, delivered and applied.
 //!
-//! Not here: bytes. Entries older than the cache are read back by the driver.
+//! Not here: storage. The driver loads entries that are older than the cache.
 
 use std::collections::VecDeque;
 
@@ -25,8 +25,7 @@ pub(crate) struct Log {
     handed: LogIndex,
     /// Entries up to here are on disk.
     durable: LogIndex,
-    /// What was handed out and is not durable: the batch, and the last of its entries that is
-    /// still part of the log.
+    /// Writes in flight: each batch, with the last of its entries that is still in the log.
     writing: ShortList<(BatchSeq, LogIndex), 4>,
     commit: LogIndex,
     delivered: LogIndex,
@@ -81,13 +80,13 @@ impl Log {
         self.delivered
     }
 
-    /// Where the last entry stands; the base if there are none.
+    /// Position of the last entry; the base if the log is empty.
     pub(crate) fn last_position(&self) -> LogPosition {
         let term = self.runs.last().map_or(self.base.term, |run| run.term);
         LogPosition { term, index: self.last }
     }
 
-    /// Term of an entry, if the log still knows it.
+    /// Term of an entry; `None` if it is compacted or does not exist.
     pub(crate) fn term_of(&self, index: LogIndex) -> Option<Term> {
         if index < self.base.index || index > self.last {
             return None;
@@ -129,7 +128,7 @@ impl Log {
         self.cache.push_back(entry);
     }
 
-    /// Drops `from` and everything after it. What was being written of it does not count.
+    /// Truncates the log from `from` on. Writes in flight no longer count for the dropped entries.
     pub(crate) fn truncate(&mut self, from: LogIndex) {
         assert!(from > self.commit, "truncation at {from} of what is committed to {}", self.commit);
         while self.cache.back().is_some_and(|entry| entry.index >= from) {
@@ -200,14 +199,14 @@ impl Log {
         self.cached(start, count).map(Entry::size_bytes).sum()
     }
 
-    /// Up to `count` entries in memory, after the first `start` ones. For the usual one or two this
-    /// is cheaper than the iterators of the queue.
+    /// Up to `count` cached entries, skipping the first `start`. For the usual one or two, indexing
+    /// is cheaper than the queue's iterators.
     #[inline]
     fn cached(&self, start: usize, count: usize) -> impl Iterator<Item = &Entry> {
         (start..self.cache.len().min(start + count)).map(|at| &self.cache[at])
     }
 
-    /// Last entry that is on disk only, when `first` is one of those.
+    /// Last entry that is on disk only; those after it are cached.
     pub(crate) fn last_on_disk_only(&self) -> LogIndex {
         self.cache_first().prev()
     }
@@ -217,7 +216,7 @@ impl Log {
         self.handed < self.last
     }
 
-    /// Hands out what is to be written as part of `batch`.
+    /// Hands out the unwritten entries, to be persisted as part of `batch`.
     pub(crate) fn hand_out(&mut self, batch: BatchSeq, into: &mut Vec<Entry>) {
         if !self.has_unhanded() {
             return;
@@ -230,7 +229,7 @@ impl Log {
         self.writing.push((batch, self.last));
     }
 
-    /// Everything handed out up to and including `batch` is on disk.
+    /// Marks everything handed out up to and including `batch` as durable.
     pub(crate) fn persisted(&mut self, batch: BatchSeq) {
         while let Some((_, last)) = self.writing.pop_front_if(|&(written, _)| written <= batch) {
             self.durable = self.durable.max(last.min(self.handed));
@@ -248,7 +247,7 @@ impl Log {
         self.commit = index;
     }
 
-    /// Committed entries the state machine has not got yet. `None` if they are on disk only.
+    /// Takes committed entries not yet delivered to the state machine. `None` if on disk only.
     pub(crate) fn deliver(&mut self, bytes_max: usize) -> Option<Vec<Entry>> {
         if self.delivered == self.commit {
             return Some(Vec::new());
@@ -258,21 +257,21 @@ impl Log {
         Some(entries)
     }
 
-    /// Takes over entries that were read back and are the next to deliver.
+    /// Advances the delivered index to `index`.
     pub(crate) fn delivered_to(&mut self, index: LogIndex) {
         assert!(index >= self.delivered, "delivery went back: {} -> {index}", self.delivered);
         assert!(index <= self.commit, "delivery of {index} past commit {}", self.commit);
         self.delivered = index;
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Advances the applied index to `index`.
     pub(crate) fn applied_to(&mut self, index: LogIndex) {
         assert!(index <= self.delivered, "{index} applied, {} delivered", self.delivered);
         self.applied = self.applied.max(index);
     }
 
-    /// Frees memory of entries that are applied and on disk. Those after `common` are lacked by
-    /// some follower and stay while there is room; of the others only a few do.
+    /// Evicts applied, durable entries from the cache. Those after `common` are still needed by a
+    /// follower and stay while there is room; of the others only a few stay.
     pub(crate) fn evict(&mut self, common: LogIndex) {
         let settled = self.applied.min(self.durable);
         while let Some(entry) = self.cache.front().filter(|entry| entry.index <= settled) {
@@ -286,7 +285,7 @@ impl Log {
         }
     }
 
-    /// Forgets everything up to `index`, which must be applied.
+    /// Log compaction: discards everything up to `index`, which must be applied.
     pub(crate) fn compact(&mut self, index: LogIndex) {
         if index <= self.base.index {
             return;
@@ -298,7 +297,7 @@ impl Log {
 
     fn forget(&mut self, base: LogPosition) {
         let kept_from = self.runs.partition_point(|run| run.index <= base.index);
-        // The run that `base` cuts goes on after it.
+        // The run that contains `base` may continue after it.
         let cut = kept_from.checked_sub(1).map_or(self.base.term, |run| self.runs[run].term);
         let next_run = self.runs.get(kept_from).map_or(self.last.next(), |run| run.index);
         let goes_on = next_run > base.index.next() && self.last > base.index;
@@ -309,13 +308,13 @@ impl Log {
             self.cache_bytes -= entry.size_bytes();
         }
         self.base = base;
-        // What is forgotten need not be written any more.
+        // Compacted entries need not be written any more.
         self.handed = self.handed.max(base.index);
         self.durable = self.durable.max(base.index);
     }
 
-    /// A snapshot covers everything up to `base`. Entries after it stay if the log agrees with
-    /// it there; otherwise the log starts again. Returns whether they stayed.
+    /// Installs a snapshot that covers everything up to `base`. Later entries are kept if the log
+    /// matches at `base`; otherwise the whole log is discarded. Returns whether they were kept.
     pub(crate) fn restore(&mut self, base: LogPosition) -> bool {
         let (index, delivered, commit) = (base.index, self.delivered, self.commit);
         let agrees = self.term_of(index) == Some(base.term);
@@ -359,7 +358,7 @@ impl Log {
         self.cached(after(self.handed), EACH as usize).for_each(visit);
     }
 
-    /// Every relation between the parts; O(n) over the cache and runs.
+    /// Checks the log's invariants; O(n) over the cache and runs.
     pub(crate) fn check(&self) {
         assert!(self.base.index <= self.applied, "{} > {}", self.base.index, self.applied);
         assert!(self.applied <= self.delivered, "{} > {}", self.applied, self.delivered);

@@ -1,5 +1,5 @@
-//! The members of a group: voters, learners, and the joint configuration between two sets of
-//! voters (thesis §4.3). A membership takes effect when its entry is appended.
+//! Group membership: voters, learners, and joint consensus between two sets of voters
+//! (thesis §4.3). A membership takes effect when its entry is appended.
 
 use std::fmt;
 
@@ -8,27 +8,28 @@ use crate::{NodeId, Payload};
 
 /// Version byte of the encoding.
 const FORMAT: u8 = 1;
-/// The same, followed by the number of a configuration that is not 0.
+/// Version byte of the encoding that continues with a configuration number other than 0.
 const FORMAT_NUMBERED: u8 = 2;
-/// Members one list may have.
+/// Maximum number of members in one list.
 const LIST_MAX: usize = 1024;
 
 /// The members of a group. Each list is ascending and without duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// They vote and are counted.
+    /// Members that vote and count towards a quorum.
     pub voters: Vec<NodeId>,
-    /// The voters before the change under way: not empty only while joint.
+    /// The old voters during joint consensus; empty otherwise.
     pub outgoing: Vec<NodeId>,
-    /// They receive the log and are never counted.
+    /// Members that receive the log but never count towards a quorum.
     pub learners: Vec<NodeId>,
     /// Outgoing voters that become learners once the change is complete.
     pub learners_next: Vec<NodeId>,
-    /// The configuration that asked for it, see [`crate::Raft::propose_membership_for`]; 0 if none.
+    /// Number of the cluster configuration that requested this membership, or 0; see
+    /// [`crate::Raft::propose_membership_for`].
     pub configuration: u64,
 }
 
-/// The members a group is to have. Voters and learners must not overlap.
+/// The target of a membership change. Voters and learners must not overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MembershipChange {
     /// All voters after the change; at least one.
@@ -37,7 +38,7 @@ pub struct MembershipChange {
     pub learners: Vec<NodeId>,
 }
 
-/// Why bytes are no membership, or a change is impossible.
+/// Why a membership cannot be decoded, or a change is invalid.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidMembership {
@@ -49,12 +50,12 @@ pub enum InvalidMembership {
     NodeZero,
     /// A list is longer than its bound.
     TooLong {
-        /// Its length.
+        /// Length of the list.
         count: usize,
         /// The bound.
         max: usize,
     },
-    /// The bytes are cut, too long, or of an unknown version.
+    /// The bytes are truncated, too long, or of an unknown version.
     Encoding,
 }
 
@@ -81,7 +82,7 @@ impl Membership {
         Self { voters, ..Self::default() }
     }
 
-    /// Whether a change of voters is under way.
+    /// Whether the group is in joint consensus: a change of voters is in progress.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
@@ -96,7 +97,7 @@ impl Membership {
         self.is_voter(node) || self.learners.contains(&node) || self.learners_next.contains(&node)
     }
 
-    /// Everybody who receives the log, ascending.
+    /// All voters and learners, ascending.
     pub fn members(&self) -> Vec<NodeId> {
         let lists = [&self.voters, &self.outgoing, &self.learners, &self.learners_next];
         let mut members: Vec<_> = lists.into_iter().flatten().copied().collect();
@@ -131,7 +132,7 @@ impl Membership {
         Ok(joint)
     }
 
-    /// The final membership of a joint one.
+    /// The membership that results from leaving joint consensus.
     pub fn leave(&self) -> Self {
         let mut learners = self.learners.clone();
         learners.extend(&self.learners_next);
@@ -143,7 +144,7 @@ impl Membership {
         }
     }
 
-    /// Bytes for an entry or a snapshot.
+    /// Encodes the membership for a log entry or a snapshot.
     pub fn encode(&self) -> Payload {
         let mut bytes = match self.configuration {
             0 => vec![FORMAT],
@@ -160,7 +161,7 @@ impl Membership {
         Payload::new(bytes, checksum)
     }
 
-    /// Reads what [`Self::encode`] wrote. Any bytes may be given.
+    /// Decodes the output of [`Self::encode`]. Accepts untrusted bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, InvalidMembership> {
         let (configuration, mut rest) = match bytes {
             [FORMAT, rest @ ..] => (0, rest),

@@ -1,25 +1,25 @@
-//! A replica asks the leader whether it is a member: because it hears nothing and may have been
-//! removed, or because it has lost its disk and does not know who the members are by now.
+//! Membership queries: a replica asks the leader whether it is still a member. It does so when it
+//! hears no leader and may have been removed, or has lost its disk and with it the membership.
 //!
 //! The leader appends an empty entry and answers once that is committed. The entry proves that the
-//! leader's membership was the newest one after the question was asked. It also ends every election
-//! that began before the question: such a candidate lacks the entry, and a quorum without the asker
+//! leader's membership was the newest one after the query was sent. It also ends every election
+//! that began before the query: such a candidate lacks the entry, and a quorum without the asker
 //! has it (Raft paper §5.4.1). So no vote that the asker has forgotten, or is about to delete, can
 //! count any more, and nobody has to wait for members that are down.
 //!
-//! From then on the asker must not listen to lower terms, whose leaders may count it by an older
-//! membership. A removed replica therefore keeps the term of the answer when it deletes the rest.
+//! From then on the asker must ignore lower terms, whose leaders may count it under an older
+//! membership. A removed replica therefore keeps the term of the answer when it deletes its data.
 
 use crate::planted::{Bug, planted};
 use crate::raft::{Raft, Role};
 use crate::{Body, EntryKind, Message, NodeId, Payload, Term};
 
-/// Questions that a leader keeps open; more are dropped and asked again.
+/// Maximum number of pending queries at a leader; further ones are dropped and retried.
 const OPEN_MAX: usize = 1024;
 
 impl Raft {
-    /// Asks `leader` whether this replica is a member. To be repeated while it hears no leader:
-    /// members that remember get no answer, nor do those who ask the wrong node.
+    /// Asks `leader` whether this replica is a member. Repeat it while no leader is heard: members
+    /// with intact state get no answer, and neither do those that ask the wrong node.
     pub fn ask_membership(&mut self, leader: NodeId) {
         if self.role == Role::Leader || leader == self.config.id {
             return;
@@ -29,8 +29,8 @@ impl Raft {
         self.send(leader, Body::MembershipQuery { context, is_lost: self.durable_state.is_lost() });
     }
 
-    /// If it is certainly no member any more: the term to keep, see [`Raft::joining`]. Everything
-    /// else may be deleted, and this instance takes no further messages.
+    /// `Some` once the replica is known to be removed: the term to keep, see [`Raft::joining`].
+    /// Everything else may be deleted, and this instance ignores further messages.
     pub const fn removed_in(&self) -> Option<Term> {
         self.queries.removed_in
     }
@@ -47,7 +47,7 @@ impl Raft {
         self.queries.open.insert(from, (context, entry.index));
     }
 
-    /// Answers the questions whose entries are committed, unless the membership is not.
+    /// Answers the queries whose entries are committed, once the membership is committed too.
     pub(crate) fn answer_membership_queries(&mut self) {
         let commit = self.log.commit();
         if self.queries.open.is_empty() || self.membership_index() > commit {

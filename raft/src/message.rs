@@ -1,4 +1,4 @@
-//! What replicas of one group say to each other.
+//! Raft messages between the replicas of one group.
 
 use crate::{Entry, LogIndex, LogPosition, NodeId, Payload, Term};
 
@@ -9,8 +9,8 @@ pub struct Message {
     pub from: NodeId,
     /// Receiver.
     pub to: NodeId,
-    /// The sender's term. In a `PreVote` it is the term the sender would campaign in; in a
-    /// granting `PreVoteResponse` it echoes that term; in a refusal it is the refuser's own.
+    /// The sender's term. In a `PreVote` it is the term the sender would campaign in; in a granting
+    /// `PreVoteResponse` it echoes that term; in a refusal it is the responder's own.
     pub term: Term,
     /// The content.
     pub body: Body,
@@ -23,7 +23,7 @@ pub struct Message {
 /// round was sent, which is all that ReadIndex (thesis §6.4) and CheckQuorum (§6.2) need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// Would you vote for me? Changes nothing at the receiver (thesis §9.6).
+    /// PreVote request: would the receiver grant a vote? Changes no state there (thesis §9.6).
     PreVote {
         /// The candidate's last entry.
         last: LogPosition,
@@ -33,11 +33,11 @@ pub enum Body {
         /// Whether a real vote would be given.
         granted: bool,
     },
-    /// Vote for me (Raft paper §5.2, §5.4.1).
+    /// RequestVote (Raft paper §5.2, §5.4.1).
     Vote {
         /// The candidate's last entry.
         last: LogPosition,
-        /// A leadership transfer asked for this election: stickiness does not apply
+        /// A leadership transfer started this election, so leader stickiness does not apply
         /// (thesis §4.2.3).
         transfer: bool,
     },
@@ -46,7 +46,7 @@ pub enum Body {
         /// Whether the vote was given.
         granted: bool,
     },
-    /// Entries that follow `prev` (Raft paper §5.3). May be empty (a probe).
+    /// AppendEntries: the entries that follow `prev` (Raft paper §5.3). May be empty (a probe).
     Append {
         /// The entry before the first one sent.
         prev: LogPosition,
@@ -59,12 +59,12 @@ pub enum Body {
     },
     /// Answer to `Append` and to a completed snapshot; sent only once the entries are on disk.
     AppendResponse {
-        /// What became of the entries.
+        /// Whether the entries were accepted.
         outcome: AppendOutcome,
         /// Echo of the round.
         round: u64,
     },
-    /// I lead; carries no entries.
+    /// The leader's heartbeat; carries no entries.
     Heartbeat {
         /// The leader's commit index, capped at what the receiver is known to hold.
         commit: LogIndex,
@@ -78,19 +78,20 @@ pub enum Body {
     },
     /// A follower asks for a read index (thesis §6.4). `context` is unique per asker and process.
     ReadIndex {
-        /// The asker's number for this batch of reads.
+        /// The follower's id for this batch of reads.
         context: u64,
     },
     /// Answer to `ReadIndex`.
     ReadIndexResponse {
-        /// The asker's number.
+        /// The `context` of the request.
         context: u64,
         /// Reads may be served once this is applied; `None`: refused, ask again later.
         index: Option<LogIndex>,
     },
-    /// Campaign at once (thesis §3.10).
+    /// Leadership transfer: the receiver starts an election at once (thesis §3.10).
     TimeoutNow,
-    /// One piece of a snapshot, sent when the log no longer reaches back far enough (paper §7).
+    /// InstallSnapshot: one piece of a snapshot, for a follower that needs entries that are already
+    /// compacted (paper §7).
     Snapshot {
         /// The receiver's log restarts after this entry once the last piece is in.
         base: LogPosition,
@@ -107,56 +108,58 @@ pub enum Body {
     },
     /// Answer to `Snapshot`: pieces below `next_piece` of the transfer for `base` are on disk.
     SnapshotResponse {
-        /// Which transfer.
+        /// Identifies the transfer.
         base: LogPosition,
         /// The piece wanted next.
         next_piece: u64,
         /// Echo of the round.
         round: u64,
     },
-    /// The sender has forgotten everything, and needs to know the receiver's term. Its own is 0.
+    /// The sender has lost its persistent state and asks for the receiver's term. Its own is 0.
     Recovery,
     /// Answer to `Recovery`; sent only once the term is on disk.
     RecoveryResponse {
-        /// Whether the sender has a memory: if not, its term means nothing.
+        /// Whether the sender's persistent state is intact. If not, its term is meaningless.
         knows: bool,
     },
-    /// Am I a member? See [`crate::Raft::ask_membership`]. Its term means nothing.
+    /// Asks whether the sender is a member; see [`crate::Raft::ask_membership`]. The term is
+    /// unused.
     MembershipQuery {
-        /// The asker's random number for the question.
+        /// Random id of the query.
         context: u64,
-        /// The asker has forgotten everything.
+        /// The sender has lost its persistent state.
         is_lost: bool,
     },
     /// Answer to `MembershipQuery`, once an entry that was appended after it is committed.
     MembershipAnswer {
-        /// The asker's number.
+        /// The `context` of the query.
         context: u64,
         /// Whether the asker is in the committed membership.
         is_member: bool,
     },
-    /// A follower has lost the content of an entry that it has to apply, and no replica can give
-    /// it any more: only a snapshot helps, though its log reaches further.
+    /// A follower requests a snapshot although its log is long enough: it cannot read an entry that
+    /// it has to apply, and no replica can supply it.
     SnapshotWanted {
-        /// The entry.
+        /// Index of the unreadable entry.
         first: LogIndex,
     },
 }
 
-/// What a follower did with an `Append`.
+/// A follower's result for an `Append`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// Its log agrees with the leader's up to and including this index, on disk.
+    /// The follower's log durably matches the leader's up to and including `matched`.
     Accepted {
-        /// Last entry known to agree.
+        /// The follower's match index.
         matched: LogIndex,
     },
-    /// It has no entry at `prev`, or one of another term (Raft paper §5.3, "optimization").
+    /// The follower has no entry at `prev`, or one of another term (Raft paper §5.3,
+    /// "optimization").
     Rejected {
-        /// `prev.index` of the refused message, so that a stale refusal can be told.
+        /// `prev.index` of the rejected message, so that a stale rejection can be recognised.
         prev: LogIndex,
-        /// The largest position at or before `prev` that may still agree: the leader continues
-        /// from the last entry of its own log whose term is at most this term.
+        /// The largest position at or before `prev` that may still match: the leader continues from
+        /// the last entry of its own log whose term is at most this term.
         hint: LogPosition,
     },
 }

@@ -1,4 +1,4 @@
-//! Planted bugs: faults of the code itself, to see whether the tests would find them.
+//! Planted bugs: deliberate faults in the code, to check that the tests detect them.
 //!
 //! Each crate lists its own in `planted.rs`. A bug is one short condition beside the rule that it
 //! breaks. Without the crate's feature `planted` that condition is a constant `false`, and nothing
@@ -17,10 +17,10 @@ macro_rules! planted_bugs {
         }
 
         impl Bug {
-            /// All of them.
+            /// All bugs of this crate.
             pub const ALL: &[Self] = &[$( Self::$bug, )*];
 
-            /// Its name, in kebab case.
+            /// The bug's name, in kebab case.
             pub const fn name(self) -> &'static str {
                 match self { $( Self::$bug => $name, )* }
             }
@@ -37,7 +37,7 @@ macro_rules! planted_bugs {
             }
         }
 
-        /// Plants a bug in everything this thread runs, or takes it away.
+        /// Activates a bug for the current thread; `None` deactivates it.
         #[cfg(feature = "planted")]
         pub fn plant(bug: Option<Bug>) {
             $crate::plant_named(bug.map(Bug::name));
@@ -64,7 +64,7 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<&'static str>> = const { std::cell::Cell::new(None) };
 }
 
-/// Plants a bug of any crate in everything this thread runs, or takes it away.
+/// Activates a bug of any crate, by name, for the current thread; `None` deactivates it.
 #[cfg(feature = "planted")]
 pub fn plant_named(name: Option<&'static str>) {
     PLANTED.set(name);

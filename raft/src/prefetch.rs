@@ -1,14 +1,14 @@
-//! Where the next step of a replica will find its queues.
+//! Prefetch hints: the heap addresses that a replica's next step will probably touch.
 //!
-//! A driver with many groups can prefetch these addresses. This crate only names them.
+//! A driver with many groups can prefetch them into the CPU cache. This crate only lists them.
 
 use crate::Raft;
 
 const CACHE_LINE_BYTES: usize = 64;
 
 impl Raft {
-    /// Names the memory outside this struct that a step or a drain will probably touch. The
-    /// addresses are hints for a prefetch: they need not point to a value.
+    /// Calls `visit` with addresses outside this struct that a step or a drain will probably touch.
+    /// They are prefetch hints only and need not point to a value.
     #[inline]
     pub fn prefetch(&self, mut visit: impl FnMut(*const u8)) {
         self.log.prefetch(&mut visit);
@@ -24,7 +24,7 @@ impl Raft {
     }
 
     /// As [`Self::prefetch`], for the reference counts of the payloads that a drain and the next
-    /// committed entries will probably touch. It reads some of the memory that the other names.
+    /// committed entries will probably touch. Reads some of the memory that `prefetch` lists.
     #[inline]
     pub fn prefetch_payloads(&self, mut visit: impl FnMut(*const u8)) {
         self.log.next_touched(|entry| {

@@ -1,47 +1,47 @@
-//! What a leader knows of one follower, and how much it may send it.
+//! Replication progress and flow control of one follower, as tracked by the leader.
 
 use crate::short_list::ShortList;
 use crate::{LogIndex, LogPosition};
 
-/// How a leader sends to a follower.
+/// The replication mode of a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendState {
-    /// The agreement point is unknown: one message at a time.
+    /// The match index is unknown: one message at a time.
     Probe,
     /// Entries are pipelined ahead of acknowledgements.
     Replicate,
-    /// The follower needs a snapshot; the log waits.
+    /// The follower needs a snapshot; log replication is paused.
     Snapshot {
-        /// What the snapshot covers.
+        /// Last entry that the snapshot covers.
         base: LogPosition,
     },
 }
 
-/// What a leader knows of one follower.
+/// The replication progress of one follower.
 #[derive(Clone, Debug)]
 pub struct Progress {
-    /// Last entry known to be on the follower's disk and to agree.
+    /// Match index: the last entry known to be durable on the follower and to match the leader's.
     pub matched: LogIndex,
     /// Next entry to send.
     pub next: LogIndex,
-    /// How it is sent to.
+    /// The replication mode.
     pub state: SendState,
-    /// The newest round it has echoed.
+    /// The newest round that the follower has echoed.
     pub echoed: u64,
-    /// A probe is under way.
+    /// A probe is in flight.
     pub(crate) paused: bool,
-    /// A read of older entries is under way, for this index.
+    /// A load of entries from this index on is pending for the follower.
     pub(crate) loading: Option<LogIndex>,
-    /// The follower has asked for the snapshot that it is sent, when this was the newest round.
-    /// What it answers to earlier rounds does not show that it has it.
+    /// The newest round at the time when the follower requested the current snapshot. Responses up
+    /// to that round do not prove that the snapshot is installed.
     pub(crate) asked_in: Option<u64>,
-    /// No reads of older entries before this tick, after one failed.
+    /// After a failed load, the tick before which none is retried.
     pub(crate) load_after: u64,
-    /// Tick of the last sign of progress; a silent window or snapshot is started again.
+    /// Tick of the last progress; a stalled in-flight window or snapshot transfer is restarted.
     pub(crate) moved_at: u64,
-    /// What it answers to earlier rounds was said before it forgot everything.
+    /// Responses to rounds before this one are ignored: the follower has lost its state since.
     pub(crate) since: u64,
-    /// The last entry and the bytes of each message under way, oldest first.
+    /// Last index and size in bytes of each in-flight message, oldest first.
     inflight: ShortList<(LogIndex, usize), 4>,
     inflight_bytes: usize,
 }
@@ -64,12 +64,12 @@ impl Progress {
         }
     }
 
-    /// A follower that has forgotten everything, and answers from this round on.
+    /// Progress of a follower that has lost its state; only responses from `round` on count.
     pub(crate) fn restarted(round: u64, next: LogIndex, now: u64) -> Self {
         Self { since: round, ..Self::new(next, now) }
     }
 
-    /// Back to probing from `next`.
+    /// Returns to probing, from `next`.
     pub(crate) fn probe(&mut self, next: LogIndex, now: u64) {
         self.state = SendState::Probe;
         self.next = next.max(self.matched.next());
@@ -81,8 +81,8 @@ impl Progress {
         self.inflight_bytes = 0;
     }
 
-    /// The follower agrees up to `matched`, it says in answer to `round`; returns whether that is
-    /// news.
+    /// Records the follower's acknowledgement of `matched` in response to `round`. Returns whether
+    /// the match index advanced.
     pub(crate) fn accept(&mut self, matched: LogIndex, round: u64, now: u64) -> bool {
         self.moved_at = now;
         while let Some((_, bytes)) = self.inflight.pop_front_if(|&(last, _)| last <= matched) {
@@ -109,7 +109,7 @@ impl Progress {
         news
     }
 
-    /// Notes a message under way that ends with `last`.
+    /// Records an in-flight message that ends with entry `last`.
     pub(crate) fn sent(&mut self, last: LogIndex, bytes: usize, now: u64) {
         match self.state {
             SendState::Probe => self.paused = true,
@@ -124,7 +124,7 @@ impl Progress {
         }
     }
 
-    /// Whether another message may be sent.
+    /// Whether flow control allows another message.
     pub(crate) fn has_room(&self, messages_max: usize, bytes_max: usize) -> bool {
         match self.state {
             SendState::Probe => !self.paused,
@@ -135,7 +135,7 @@ impl Progress {
         }
     }
 
-    /// Whether acknowledgements are awaited.
+    /// Whether any message is unacknowledged.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.inflight.is_empty()
     }

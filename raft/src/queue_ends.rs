@@ -1,8 +1,8 @@
-//! Where a queue pops and pushes next, for a prefetch.
+//! Prefetch hints for the two ends of a queue.
 
 use std::collections::VecDeque;
 
-/// The addresses of a queue's first item, and of the place behind its last one.
+/// The addresses of a queue's first item and of the slot after its last one.
 #[inline]
 pub fn queue_ends<T>(queue: &VecDeque<T>) -> [*const u8; 2] {
     let (front, back) = queue.as_slices();

@@ -1,6 +1,6 @@
-//! A replica with nothing to do needs no ticks, if its driver watches the other members for it.
+//! Quiescence: an idle replica needs no ticks, if its driver does the failure detection for it.
 //!
-//! No safety depends on this: without leases, a replica that is not ticked is only a slow one.
+//! Safety does not depend on this: without leases, a replica that gets no ticks is merely slow.
 
 use crate::raft::{Raft, Role};
 use crate::{Drain, LogIndex, NodeId, ReadPolicy, Term};
@@ -21,8 +21,8 @@ impl Raft {
             && !self.needs_drain(Drain::All)
     }
 
-    /// Ticks begin again after a pause that began while it was idle. A follower has not heard of
-    /// its leader for `silent_ticks`.
+    /// Resumes ticking after the replica was quiescent. On a follower, `silent_ticks` is the time
+    /// since it last heard from its leader.
     pub fn resume(&mut self, silent_ticks: u64) {
         if self.role == Role::Leader {
             self.heartbeat_at = self.now;
@@ -32,9 +32,8 @@ impl Raft {
         }
     }
 
-    /// Takes a heartbeat of the leader that it follows already, and leaves the answer to the
-    /// caller, who may send it at once. Returns false for any other: that one is for
-    /// [`Raft::step`].
+    /// Fast path for a heartbeat from the current leader; the caller may send the response at once.
+    /// Returns false for any other heartbeat, which must go to [`Raft::step`].
     pub fn take_heartbeat(
         &mut self,
         from: NodeId,

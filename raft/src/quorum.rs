@@ -1,4 +1,4 @@
-//! Majorities, plain and joint (Raft paper §5.3, thesis §4.3).
+//! Quorum computation for simple majorities and joint consensus (Raft paper §5.3, thesis §4.3).
 
 use crate::{Membership, NodeId};
 
@@ -30,18 +30,18 @@ pub fn quorum_value(membership: &Membership, value_of: impl Fn(NodeId) -> u64 + 
     incoming.min(majority_value(&membership.outgoing, value_of))
 }
 
-/// Where an election stands.
+/// The state of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteResult {
-    /// A quorum has granted.
+    /// A quorum has granted its votes.
     Won,
-    /// No quorum can grant any more.
+    /// Too many voters have refused for a quorum to be possible.
     Lost,
     /// Not decided.
     Pending,
 }
 
-/// Counts votes: `vote_of` tells what a voter has answered, if it has.
+/// Tallies an election. `vote_of` returns a voter's answer, or `None` if it has not answered.
 pub fn vote_result(
     membership: &Membership,
     vote_of: impl Fn(NodeId) -> Option<bool> + Copy,

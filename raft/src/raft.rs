@@ -1,4 +1,4 @@
-//! One replica: its state, the dispatch of what comes in, and what is handed out.
+//! The `Raft` state machine: a replica's state, message dispatch, and draining of its output.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,27 +16,26 @@ use crate::{
     queue_ends,
 };
 
-/// What a replica is in its term (Raft paper §5.1), with the step before candidacy that changes
-/// nothing (thesis §9.6).
+/// A replica's role in its term (Raft paper §5.1), including the PreVote phase (thesis §9.6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Follows a leader or waits for one.
     Follower,
-    /// Asks whether an election could be won.
+    /// Runs PreVote to learn whether it could win an election.
     PreCandidate,
     /// Asks for votes.
     Candidate,
-    /// Leads.
+    /// Is the leader of its term.
     Leader,
 }
 
-/// Terms and indexes beyond this are not reached by counting: whoever names one is no replica.
+/// Upper bound on terms and indexes. Counting never reaches it, so larger values are invalid.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX / 2;
 
-/// Stands for the batch of the next full drain, which has no number yet.
+/// Placeholder for the batch of the next full drain, which has no number yet.
 const NEXT_BATCH: BatchSeq = BatchSeq::new(u64::MAX);
 
-/// What must be durable before something is said.
+/// The state that must be durable before a message is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Needs {
     /// The term and vote.
@@ -45,7 +44,7 @@ pub(crate) enum Needs {
     Log,
 }
 
-/// Something that waits for the disk.
+/// An action that is held back until a batch is durable.
 #[derive(Debug)]
 enum Held {
     Message(Message),
@@ -53,14 +52,15 @@ enum Held {
     SelfVote(Term),
 }
 
-/// Questions about membership that are not answered yet, and the answer that ends a replica.
+/// Pending membership queries, and the answer that this replica has been removed.
 #[derive(Debug, Default)]
 pub(crate) struct MembershipQueries {
-    /// Its own question. Any message of a leader withdraws it: it may be a member again.
+    /// Id of this replica's pending query. Any message from a leader cancels it: the replica may be
+    /// a member again.
     pub(crate) asked: Option<u64>,
-    /// A leader of this term has said that it is no member.
+    /// The term in which a leader confirmed that this replica is not a member.
     pub(crate) removed_in: Option<Term>,
-    /// Leader only: the question of each asker, and the entry that it waits for.
+    /// Leader only: each sender's query id, and the entry that must commit before the answer.
     pub(crate) open: BTreeMap<NodeId, (u64, LogIndex)>,
 }
 
@@ -75,33 +75,32 @@ pub struct Raft {
     pub(crate) leader: Option<NodeId>,
     /// Ticks since the start.
     pub(crate) now: u64,
-    /// Tick at which a leader was last heard of, a vote given, or a campaign started.
+    /// Tick at which a leader was last heard from, a vote given, or a campaign started.
     pub(crate) heard_at: u64,
     pub(crate) timeout_ticks: u32,
     pub(crate) rng: Rng,
     pub(crate) votes: BTreeMap<NodeId, bool>,
-    /// Memberships by the entry that made them; the first is that of the base or older.
+    /// Memberships with the indexes of their entries; the first is that of the base or older.
     pub(crate) memberships: VecDeque<(LogIndex, Membership)>,
     /// Leader only: all other members.
     pub(crate) progress: Followers,
     pub(crate) uncommitted_bytes: usize,
     /// Leader only: the target of a transfer, and when it started.
     pub(crate) transfer: Option<(NodeId, u64)>,
-    /// Leader only: the target of a transfer may campaign at any time.
+    /// Leader only: no lease, because the target of a transfer may campaign at any time.
     pub(crate) lease_void: bool,
-    /// With leases: what was promised to a leader before a restart is kept until this tick.
+    /// With leases: no vote before this tick, since a lease granted before the restart may hold.
     pub(crate) sworn_until: u64,
     /// See [`Self::withhold_vote`].
     pub(crate) withholds_vote: bool,
     pub(crate) reads: Reads,
     /// Leader only: number of the newest send.
     pub(crate) round: u64,
-    /// Follower only: the newest round heard of the leader in this term.
+    /// Follower only: the newest round received from the leader of this term.
     pub(crate) heard_round: u64,
-    /// Follower only: the newest commit index heard of the leader in this term. The log may not
-    /// have got there yet.
+    /// Follower only: the newest commit index received in this term. It may be beyond the log.
     pub(crate) heard_commit: LogIndex,
-    /// Follower only: up to here the log is that of the leader of this term.
+    /// Follower only: the log matches that of this term's leader up to here.
     pub(crate) agreed: LogIndex,
     pub(crate) heartbeat_at: u64,
     /// Leader only: when CheckQuorum looks next, and the round a quorum must have passed then.
@@ -117,15 +116,15 @@ pub struct Raft {
     persisted: BatchSeq,
     /// Tick at which a write last completed, or none was under way.
     disk_moved_at: u64,
-    /// What waits for a batch, in their order.
+    /// Actions that wait for a batch to be durable, in batch order.
     held: VecDeque<(BatchSeq, Held)>,
-    /// So many at its end wait for the next full drain to get their batch.
+    /// Number of items at the end of `held` that get their batch from the next full drain.
     unbatched: usize,
     pub(crate) out: Ready,
     /// The state machine needs entries that are on disk only, and is waiting for this one.
     pub(crate) apply_load: Option<LogIndex>,
     pub(crate) apply_load_after: u64,
-    /// Since the last snapshot there was an entry to apply that no replica could give.
+    /// Since the last snapshot, an entry to apply was unreadable on every replica.
     pub(crate) lacking: bool,
     /// See [`Raft::fill_learners_by_snapshot`].
     pub(crate) withholds_history: bool,
@@ -135,7 +134,7 @@ pub struct Raft {
 }
 
 impl Raft {
-    /// A replica as its disk left it: a follower that knows no leader.
+    /// Creates a replica from its recovered state, as a follower without a leader.
     ///
     /// # Errors
     /// If a value of `config` is outside its range.
@@ -227,7 +226,7 @@ impl Raft {
         }
     }
 
-    /// A tick has passed.
+    /// Advances the replica's logical clock by one tick.
     pub fn tick(&mut self) {
         self.now += 1;
         let written = self.hard_state_batch.max(self.log_batch);
@@ -247,7 +246,7 @@ impl Raft {
         self.tick_memory();
     }
 
-    /// Takes a message of another replica. Any message may come; impossible ones are ignored.
+    /// Processes a message from another replica. Any message is safe; invalid ones are ignored.
     pub fn step(&mut self, message: Message) {
         let addressed = message.to == self.config.id && message.from != self.config.id;
         if !addressed || message.term.get() > NUMBER_MAX || self.removed_in().is_some() {
@@ -264,7 +263,7 @@ impl Raft {
             Body::MembershipAnswer { context, is_member } => {
                 return self.handle_membership_answer(&message, context, is_member);
             }
-            // Any leader could have been replaced with its own vote.
+            // After losing its state it cannot tell whether a leader has been replaced.
             _ if self.durable_state.is_lost() => return,
             _ => {}
         }
@@ -325,7 +324,7 @@ impl Raft {
         self.propose_entry(EntryKind::Command, payload)
     }
 
-    /// Everything drained with this batch or an earlier one is on disk.
+    /// Reports that everything drained with this batch or an earlier one is durable.
     pub fn persisted(&mut self, batch: BatchSeq) {
         self.persisted = self.persisted.max(batch);
         self.disk_moved_at = self.now;
@@ -335,7 +334,7 @@ impl Raft {
             self.release(held);
         }
         if self.held.is_empty() {
-            // It begins again at the start of its memory, which is still in the cache.
+            // Resets the queue to the start of its buffer, which is still in the CPU cache.
             self.held.clear();
         }
         if self.role == Role::Leader {
@@ -353,10 +352,10 @@ impl Raft {
         urgent || (mode == Drain::All && full)
     }
 
-    /// Hands out what is pending; `batch` numbers what is to be written. Batches must ascend.
+    /// Moves pending output into `ready`. `batch` numbers the writes and must ascend.
     pub fn drain(&mut self, mode: Drain, batch: BatchSeq, ready: &mut Ready) {
         if self.role == Role::Leader {
-            // With many groups the driver's list is in the cache, and the own one is not.
+            // With many groups the driver's list is in the CPU cache, and this one is not.
             ready.take_messages_from(&mut self.out);
             std::mem::swap(&mut self.out.messages, &mut ready.messages);
             self.send_round(mode);
@@ -373,7 +372,7 @@ impl Raft {
         self.out.messages.drain(..)
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Reports that the state machine has applied everything up to `index`.
     pub fn applied(&mut self, index: LogIndex) {
         self.log.applied_to(index);
         let held = self.progress.values().map(|progress| progress.matched).min();
@@ -381,7 +380,7 @@ impl Raft {
         self.after_apply();
     }
 
-    /// Forgets the log up to `index`, which must be applied and held durably by the state machine.
+    /// Compacts the log up to `index`, which must be applied and durable in the state machine.
     pub fn compact(&mut self, index: LogIndex) {
         self.log.compact(index);
         let base = self.log.base().index;
@@ -390,52 +389,52 @@ impl Raft {
         }
     }
 
-    /// Its role.
+    /// The current role.
     pub const fn role(&self) -> Role {
         self.role
     }
 
-    /// Its own node.
+    /// This replica's node id.
     pub const fn node(&self) -> NodeId {
         self.config.id
     }
 
-    /// Its term.
+    /// The current term.
     pub const fn term(&self) -> Term {
         self.term
     }
 
-    /// The leader of its term, if it knows one.
+    /// The leader of the current term, if known.
     pub const fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// Whom it voted for in its term.
+    /// The node that this replica voted for in the current term.
     pub const fn vote(&self) -> Option<NodeId> {
         self.vote
     }
 
-    /// Last entry known to be committed.
+    /// The commit index: the last entry known to be committed.
     pub const fn commit(&self) -> LogIndex {
         self.log.commit()
     }
 
-    /// Last entry of its log.
+    /// Index of the last log entry.
     pub const fn last_index(&self) -> LogIndex {
         self.log.last()
     }
 
-    /// Last entry of its log that is on its disk.
+    /// Index of the last durable log entry.
     pub const fn durable_index(&self) -> LogIndex {
         self.log.durable()
     }
 
-    /// Last entry its state machine has applied.
+    /// Index of the last entry that the state machine has applied.
     pub const fn applied_index(&self) -> LogIndex {
         self.log.applied()
     }
 
-    /// Its log starts after this.
+    /// The compaction point: the log starts after this position.
     pub const fn base(&self) -> LogPosition {
         self.log.base()
     }
@@ -445,22 +444,22 @@ impl Raft {
         self.log.entry(index)
     }
 
-    /// Term of an entry; `None` if it is forgotten or does not exist.
+    /// Term of an entry; `None` if it is compacted or does not exist.
     pub fn term_of(&self, index: LogIndex) -> Option<Term> {
         self.log.term_of(index)
     }
 
-    /// Bytes proposed in its term and not committed.
+    /// Bytes proposed in the current term and not yet committed.
     pub const fn uncommitted_bytes(&self) -> usize {
         self.uncommitted_bytes
     }
 
-    /// Whether it leads and has committed an entry of its term: the precondition of reads.
+    /// Whether this replica is the leader and has committed an entry of its term, as reads require.
     pub fn can_read(&self) -> bool {
         self.role == Role::Leader && self.log.term_of(self.log.commit()) == Some(self.term)
     }
 
-    /// What it knows of each other member while it leads.
+    /// The replication progress of every other member; empty unless this replica is the leader.
     pub fn progress(&self) -> impl Iterator<Item = (NodeId, &Progress)> {
         self.progress.iter()
     }
@@ -481,7 +480,7 @@ impl Raft {
         &self.memberships[after.saturating_sub(1)].1
     }
 
-    /// Sends a message once what it needs is on disk; at once if it is.
+    /// Sends a message as soon as the state in `needs` is durable.
     pub(crate) fn send_after(&mut self, needs: Needs, to: NodeId, body: Body) {
         let message = Message { from: self.config.id, to, term: self.term, body };
         self.hold(needs, Held::Message(message));
@@ -493,18 +492,18 @@ impl Raft {
         self.out.messages.push(message);
     }
 
-    /// Counts the own vote once it is on disk.
+    /// Counts the candidate's own vote once it is durable.
     pub(crate) fn vote_for_self(&mut self) {
         self.hold(Needs::HardState, Held::SelfVote(self.term));
     }
 
-    /// Ticks have passed in which it was idle.
+    /// Advances the clock by the ticks that passed while the replica was quiescent.
     pub(crate) const fn skip(&mut self, ticks: u64) {
         self.now += ticks;
         self.disk_moved_at = self.now;
     }
 
-    /// Term or vote have changed.
+    /// Marks term and vote as changed, to be persisted with the next batch.
     pub(crate) fn touch_hard_state(&mut self) {
         self.hard_state_dirty = true;
     }
@@ -532,7 +531,7 @@ impl Raft {
 
     fn release(&mut self, held: Held) {
         match held {
-            // What was promised in an earlier term is void: the log may have changed since.
+            // A response from an earlier term is void: the log may have changed since.
             Held::Message(message) if message.term == self.term => self.out.messages.push(message),
             Held::SelfVote(term) if term == self.term && self.role == Role::Candidate => {
                 self.record_vote(self.config.id, true);
@@ -541,7 +540,7 @@ impl Raft {
         }
     }
 
-    /// Whether its term and vote are on its disk.
+    /// Whether term and vote are durable.
     pub(crate) fn is_hard_state_durable(&self) -> bool {
         !self.hard_state_dirty && self.hard_state_batch <= self.persisted
     }
@@ -568,7 +567,7 @@ impl Raft {
             self.log_batch = batch;
             self.log.hand_out(batch, &mut ready.entries);
         }
-        // What waits may have been truncated away: then it waits for what was written before.
+        // If the awaited entries were truncated, wait for the earlier writes instead.
         let batch = self.hard_state_batch.max(self.log_batch);
         let first = self.held.len() - std::mem::take(&mut self.unbatched);
         if batch > self.persisted {

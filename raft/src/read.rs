@@ -19,19 +19,19 @@ struct Asker {
     context: u64,
 }
 
-/// Reads on their way.
+/// Pending ReadIndex requests.
 #[derive(Debug)]
 pub(crate) struct Reads {
     max: usize,
-    /// Leader: they wait for the first commit of the term.
+    /// Leader: reads that wait for the first commit of the term.
     early: Vec<Asker>,
-    /// Leader: they wait for the next send.
+    /// Leader: reads that wait for the next round to be sent.
     unsent: Vec<(Asker, LogIndex)>,
-    /// Leader: they wait for a quorum's echo of a round; ascending.
+    /// Leader: reads that wait for a quorum to echo their round; ascending.
     sent: VecDeque<(u64, Asker, LogIndex)>,
     /// Leader, with leases: rounds and the ticks they were sent at; ascending.
     rounds: VecDeque<(u64, u64)>,
-    /// Follower: passed on to the leader at a tick.
+    /// Follower: reads forwarded to the leader, as context and tick.
     forwarded: VecDeque<(u64, u64)>,
 }
 
@@ -52,7 +52,7 @@ impl Reads {
         !self.unsent.is_empty()
     }
 
-    /// A round goes out now: it will confirm what has arrived until now.
+    /// Assigns the waiting reads to `round`, which is being sent now.
     pub(crate) fn round_sent(&mut self, round: u64, now: u64, policy: ReadPolicy) {
         if self.wants_round() {
             self.sent.extend(self.unsent.drain(..).map(|(asker, index)| (round, asker, index)));
@@ -76,10 +76,10 @@ impl Reads {
 }
 
 impl Raft {
-    /// Asks for an index such that reads served after applying it are linearizable. The answer
-    /// comes in [`crate::Ready::reads`], exactly once; its index is `None` when leadership or
-    /// term changed or the leader did not answer: ask again. Contexts must not be used twice, and
-    /// are below 2^63: the others are for reads of its own.
+    /// Requests a read index: reads served after applying it are linearizable. The answer arrives
+    /// exactly once in [`crate::Ready::reads`]. Its index is `None` if leadership or term changed
+    /// or the leader did not answer; retry then. Contexts must be unique and below 2^63; larger
+    /// ones are reserved for the replica's internal reads.
     pub fn read_index(&mut self, context: u64) {
         let asker = Asker { node: None, context };
         if self.role == Role::Leader {
@@ -97,9 +97,9 @@ impl Raft {
         }
     }
 
-    /// Whether this replica, at some time since the first call, had on disk and applied all that
-    /// its group had committed an election timeout before. Until then, call it every few ticks and
-    /// drain afterwards: it may ask the leader.
+    /// Whether this replica has caught up: at some time since the first call, it had persisted and
+    /// applied all that its group had committed an election timeout earlier. Until then, call this
+    /// every few ticks and drain afterwards, because it may send a request to the leader.
     pub fn poll_caught_up(&mut self) -> bool {
         let reached = self.log.applied().min(self.log.durable());
         if let CatchUp::Round { since, goal: Some(goal), .. } = self.catch_up
@@ -158,7 +158,7 @@ impl Raft {
         }
     }
 
-    /// The first commit of the term may have come: reads can start.
+    /// Starts the reads that were waiting for the first commit of the term, if it has happened.
     pub(crate) fn admit_reads(&mut self) {
         if !self.reads.early.is_empty() && self.can_read() {
             for asker in std::mem::take(&mut self.reads.early) {
@@ -183,7 +183,7 @@ impl Raft {
         }
     }
 
-    /// Followers' reads that the leader does not answer are refused after an election timeout.
+    /// Refuses forwarded reads that the leader has not answered within an election timeout.
     pub(crate) fn expire_forwarded_reads(&mut self) {
         let patience = u64::from(self.config.election_timeout_ticks);
         while let Some(&(context, since)) = self.reads.forwarded.front() {
@@ -195,7 +195,7 @@ impl Raft {
         }
     }
 
-    /// Leadership or term have changed: no read under way can be confirmed any more.
+    /// Refuses all pending reads after a change of leader or term: none can be confirmed any more.
     pub(crate) fn drop_reads(&mut self) {
         let Reads { early, unsent, sent, forwarded, rounds, .. } = &mut self.reads;
         let askers = early
@@ -209,7 +209,7 @@ impl Raft {
         refused.into_iter().for_each(|context| self.tell(context, None));
     }
 
-    /// An answer for this replica.
+    /// Delivers the answer to a local read.
     fn tell(&mut self, context: u64, index: Option<LogIndex>) {
         if !self.take_own_read(context, index) {
             self.out.reads.push(ReadState { context, index });
@@ -224,8 +224,8 @@ impl Raft {
         }
     }
 
-    /// Whether a quorum is bound to follow this leader for now (thesis §6.4.1). A transfer frees
-    /// its target of that, so it ends the lease.
+    /// Whether the leader lease is valid (thesis §6.4.1). A leadership transfer lets its target
+    /// campaign, so it ends the lease.
     fn has_lease(&self) -> bool {
         let ReadPolicy::Lease { drift_ticks } = self.config.read else { return false };
         // A follower's last tick before it heard the round may be nearly over: one tick less.

@@ -1,8 +1,8 @@
-//! What a replica wants done.
+//! The output of a replica: writes, messages and other work for the driver.
 
 use crate::{Entry, HardState, LogIndex, LogPosition, Membership, Message, NodeId, Payload};
 
-/// What a replica wants done; all of it may be done at once and in any order. Filled by
+/// Work for the driver, which may do all of it at once and in any order. Filled by
 /// [`crate::Raft::drain`], which appends; the driver clears it.
 #[derive(Debug, Default)]
 pub struct Ready {
@@ -15,18 +15,18 @@ pub struct Ready {
     pub messages: Vec<Message>,
     /// Answers to [`crate::Raft::read_index`].
     pub reads: Vec<ReadState>,
-    /// Entries to read back; answer with [`crate::Raft::entries_loaded`].
+    /// Entries to load from disk; answer with [`crate::Raft::entries_loaded`].
     pub loads: Vec<LoadRange>,
     /// Followers that need a snapshot; send pieces by [`crate::Raft::send_snapshot_piece`].
     pub snapshots_wanted: Vec<NodeId>,
-    /// Followers' acknowledgements of pieces.
+    /// Followers' acknowledgements of snapshot pieces.
     pub snapshot_acks: Vec<SnapshotAck>,
-    /// Pieces that arrived; answer by [`crate::Raft::snapshot_piece_persisted`] once durable.
+    /// Received snapshot pieces; call [`crate::Raft::snapshot_piece_persisted`] once durable.
     pub snapshot_pieces: Vec<SnapshotPiece>,
 }
 
 impl Ready {
-    /// Whether it has anything beside what is to be written and the messages.
+    /// Whether there is any work besides writes and messages.
     #[inline]
     pub const fn has_other_work(&self) -> bool {
         self.reads.len()
@@ -37,7 +37,7 @@ impl Ready {
             != 0
     }
 
-    /// Takes over what is not to be written.
+    /// Moves everything but the writes from `other` into `self`.
     pub(crate) fn take_from(&mut self, other: &mut Self) {
         self.take_messages_from(other);
         if !other.has_other_work() {
@@ -65,31 +65,31 @@ fn append<T>(to: &mut Vec<T>, from: &mut Vec<T>) {
 /// The answer to a read index request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadState {
-    /// The caller's number.
+    /// The `context` of the request.
     pub context: u64,
     /// Serve the reads once this is applied; `None`: refused, ask again.
     pub index: Option<LogIndex>,
 }
 
-/// Entries that are on disk only.
+/// A range of entries to load from disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoadRange {
-    /// First one wanted.
+    /// First entry to load.
     pub first: LogIndex,
-    /// Last one wanted (inclusive).
+    /// Last entry to load (inclusive).
     pub last: LogIndex,
     /// Stop after the entry that reaches this many bytes; at least one is returned.
     pub bytes_max: usize,
 }
 
-/// A follower has pieces of a snapshot on its disk.
+/// A follower's acknowledgement that snapshot pieces are durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotAck {
-    /// Which follower.
+    /// The follower.
     pub from: NodeId,
-    /// Which snapshot.
+    /// Identifies the snapshot.
     pub base: LogPosition,
-    /// The piece it wants next.
+    /// The next piece that the follower expects.
     pub next_piece: u64,
 }
 
@@ -98,16 +98,16 @@ pub struct SnapshotAck {
 pub struct SnapshotPiece {
     /// The leader.
     pub from: NodeId,
-    /// What the snapshot covers.
+    /// Last entry that the snapshot covers.
     pub base: LogPosition,
     /// Membership as of `base`.
     pub membership: Membership,
     /// Number of this piece, from 0.
     pub piece: u64,
-    /// Whether it is the last one.
+    /// Whether this is the last piece.
     pub done: bool,
     /// Content, opaque here.
     pub payload: Payload,
-    /// Goes back with the acknowledgement.
+    /// The leader's round, to be echoed in the acknowledgement.
     pub round: u64,
 }

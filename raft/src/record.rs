@@ -1,16 +1,16 @@
-//! What a core writes to its log on disk: the vocabulary shared by `engine` and `wal`.
+//! Records and locations in a core's write-ahead log: the types shared by `engine` and `wal`.
 
 use std::fmt;
 
 use crate::{Entry, GroupId, HardState, LogPosition, Payload};
 
-/// Where a record stands in a core's log: the number of its segment and the offset in the file.
-/// Records are never moved, and start at multiples of 8, so one number names any of them.
+/// The location of a record in a core's log: segment number and file offset. Records never move and
+/// start at multiples of 8, so a single number identifies each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogLocation(u64);
 
 impl LogLocation {
-    /// Where no record ever stands: a segment begins with its header.
+    /// The null location. No record has it, because a segment begins with its header.
     pub const NOWHERE: Self = Self(0);
 
     /// A record at byte `offset` of segment `segment`. Panics if the offset is no multiple of 8
@@ -30,12 +30,12 @@ impl LogLocation {
         self.0 & 0xFFFF_FFFF
     }
 
-    /// As one number, for storing it: segments by their order, then offsets.
+    /// The location as one number, for storage. Ordered by segment, then offset.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The location that [`LogLocation::get`] gave as a number; `None` for other numbers.
+    /// The inverse of [`LogLocation::get`]; `None` if `raw` is not a valid location.
     pub const fn from_raw(raw: u64) -> Option<Self> {
         if raw.is_multiple_of(8) { Some(Self(raw)) } else { None }
     }
@@ -47,51 +47,51 @@ impl fmt::Display for LogLocation {
     }
 }
 
-/// One record of a core's write-ahead log. Records of many groups share one log; the order of a
-/// group's own records is their meaning.
+/// One record of a core's write-ahead log. Many groups share one log; only the order of each
+/// group's own records matters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
     /// An entry. It replaces whatever the group's log held at this index and after it.
     Entry {
-        /// Whose log.
+        /// The group that the record belongs to.
         group: GroupId,
         /// The entry.
         entry: Entry,
     },
-    /// Term and vote; the newest one counts.
+    /// Term and vote; the newest record wins.
     HardState {
-        /// Whose.
+        /// The group that the record belongs to.
         group: GroupId,
         /// Term and vote.
         hard_state: HardState,
     },
     /// A piece of a state machine's durable state, written by `engine`, opaque to `wal`.
     State {
-        /// Whose state.
+        /// The group that the record belongs to.
         group: GroupId,
         /// The piece, in `engine`'s encoding.
         payload: Payload,
     },
-    /// A value that the index refers to by its location: moved out of an old segment, computed by a
+    /// A value that the index refers to by location: relocated from an old segment, computed by a
     /// command, or received in a snapshot. Written by `engine`, opaque to `wal`. Unlike
-    /// [`Record::State`] it does not keep its segment in the part of the log that recovery reads:
-    /// what it means stands elsewhere.
+    /// [`Record::State`] it does not keep its segment in the part of the log that recovery replays,
+    /// because the reference to it is stored elsewhere.
     Value {
-        /// Whose value.
+        /// The group that the record belongs to.
         group: GroupId,
         /// The value, in `engine`'s encoding.
         payload: Payload,
     },
-    /// The log of this group starts after `base`: what is at or before it is forgotten.
+    /// Log compaction: the group's entries up to and including `base` are discarded.
     Purge {
-        /// Whose log.
+        /// The group that the record belongs to.
         group: GroupId,
-        /// Last forgotten entry.
+        /// Last discarded entry.
         base: LogPosition,
     },
-    /// Nothing that the log says of this group before this record counts any more, damage included.
+    /// Invalidates all earlier records of this group, including damaged ones.
     Reset {
-        /// Whose log.
+        /// The group that the record belongs to.
         group: GroupId,
         /// Term and vote from here on.
         hard_state: HardState,

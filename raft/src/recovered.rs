@@ -1,17 +1,17 @@
-//! What a replica starts from.
+//! The persistent state that a replica starts from.
 
 use crate::{Entry, HardState, LogIndex, LogPosition, Membership};
 
-/// What the log on disk says about one group.
+/// The state of one group, as recovered from the write-ahead log.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// The disk does not tell all that the replica has promised: it may have voted, and
-    /// acknowledged entries. The rest is as for a new one. Its first batch says so, as
-    /// [`HardState::FORGOTTEN`], which a restart takes for the same.
+    /// Persistent state was lost: the replica may have cast votes and acknowledged entries that the
+    /// disk does not show. The other fields are as for a new replica. The first batch records this
+    /// as [`HardState::FORGOTTEN`], so that it survives a restart.
     pub has_forgotten: bool,
     /// Newest term and vote.
     pub hard_state: HardState,
-    /// The log starts after this.
+    /// The compaction point: the log starts after this position.
     pub base: LogPosition,
     /// Membership as of `base`.
     pub membership: Membership,
@@ -20,10 +20,10 @@ pub struct Recovered {
     pub runs: Vec<LogPosition>,
     /// Last entry; `base.index` if there are none.
     pub last: LogIndex,
-    /// All entries up to here are known to be committed; anything up to `base` says nothing new.
+    /// The known commit index. Values up to `base` have no effect.
     pub commit: LogIndex,
-    /// The state machine holds the effects of all entries up to here, which are committed: they are
-    /// not delivered again. Anything up to `base` says nothing new.
+    /// The applied index: entries up to here are committed and are not delivered again. Values up
+    /// to `base` have no effect.
     pub applied: LogIndex,
     /// Contiguous entries that end with `last`, kept in memory; older ones are loaded on demand.
     pub tail: Vec<Entry>,

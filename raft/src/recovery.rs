@@ -1,22 +1,21 @@
-//! A replica whose disk is new or damaged, though the group knows it: how it takes part again
-//! without breaking what it promised (after Liskov and Cowling, *Viewstamped Replication
-//! Revisited*, §4.3).
+//! Recovery from state loss: how a member with a new or damaged disk rejoins its group without
+//! breaking its promises (after Liskov and Cowling, *Viewstamped Replication Revisited*, §4.3).
 //!
-//! What it has forgotten are votes, and entries that it acknowledged. So it first asks all other
-//! members for their terms: whoever it may have voted for entered that term before asking for the
-//! vote. Nothing of a lower term is listened to from then on. Then it follows like any other, but
-//! gives no vote until its log holds all that was committed when it came back. No election since
-//! could be won with its help, so each later leader has what was committed.
+//! The replica has lost its votes and the entries that it acknowledged. So it first asks all other
+//! members for their terms: any candidate it voted for entered that term before requesting the
+//! vote. From then on it ignores lower terms. It follows the leader as usual, but does not vote
+//! until its log holds all that was committed when it came back. No election since then could be
+//! won with its help, so every later leader has the committed entries.
 //!
-//! Others that do not remember either are left out as long as a majority does: a term that one of
-//! them led is known to somebody in there. What they have been given back meanwhile does not make
-//! them count, or two of three could rely on each other.
+//! Members that have lost their state too are left out, provided that a majority is intact: some
+//! member of that majority knows any term that one of them led. State that they have recovered in
+//! part does not make them count, or two of three could rely on each other.
 //!
-//! All this needs the members to be those that the replica was set up with. Once they have changed,
-//! nobody answers, and it has to ask the leader: see `membership_query`.
+//! This works only with the membership that the replica was set up with. After a membership change
+//! nobody answers, and the replica has to ask the leader: see `membership_query`.
 //!
-//! Questions and answers have no number: an answer is of this life, because a link between replicas
-//! keeps the order and ends with either process.
+//! Requests and responses carry no id. A response cannot stem from before a restart, because a link
+//! between replicas is ordered and ends with either process.
 
 use std::collections::BTreeMap;
 
@@ -27,30 +26,30 @@ use crate::{
     VoteResult, vote_result,
 };
 
-/// Who gets the vote of a replica that must not give any: node 0 does not exist. So the disk knows
-/// that its memory has gaps until they are filled.
+/// The vote of a replica that must not vote; node 0 does not exist. Persisting it records that
+/// recovery is incomplete.
 const NOBODY: NodeId = NodeId::new(0);
-/// The driver's reads have smaller numbers, see [`Raft::read_index`].
+/// First context of internal reads; the driver's are smaller, see [`Raft::read_index`].
 const OWN_READS: u64 = 1 << 63;
 
-/// What a replica knows of what it has promised.
+/// How much of its persistent state (votes and acknowledged entries) a replica still has.
 #[derive(Debug)]
 pub(crate) enum DurableState {
-    /// Everything.
+    /// Nothing is lost.
     Intact,
-    /// Nothing. The terms of others that have answered; none of those who do not remember either.
+    /// All is lost. Holds the terms of the members that have answered; `None` if not intact either.
     Lost(BTreeMap<NodeId, Option<Term>>),
-    /// No vote that it has given can count any more, but entries may be missing.
+    /// No lost vote can count any more, but entries may be missing.
     Recovering {
-        /// The question to the leader that is under way.
+        /// Context of the pending ReadIndex request to the leader.
         asked: Option<u64>,
-        /// With everything up to here there are no gaps.
+        /// Recovery is complete once the log reaches this index.
         filled_at: Option<LogIndex>,
     },
 }
 
 impl DurableState {
-    /// As its disk has it.
+    /// Derives the state from what was recovered from disk.
     pub(crate) fn new(has_forgotten: bool, hard_state: HardState) -> Self {
         match hard_state {
             _ if has_forgotten && !planted(Bug::ForgottenAsNew) => Self::Lost(BTreeMap::new()),
@@ -62,12 +61,12 @@ impl DurableState {
         }
     }
 
-    /// Whether it knows nothing, and so must listen to no leader.
+    /// Whether all state is lost, so that the replica must ignore every leader.
     pub(crate) const fn is_lost(&self) -> bool {
         matches!(self, Self::Lost(_))
     }
 
-    /// The vote in a term that begins.
+    /// The initial vote in a new term.
     pub(crate) const fn first_vote(&self) -> Option<NodeId> {
         match self {
             Self::Intact => None,
@@ -77,9 +76,10 @@ impl DurableState {
 }
 
 impl Raft {
-    /// A new replica of a group that exists. It gives no vote until it holds what was committed,
-    /// because an older membership may list its node as a voter. `membership` is the group's first
-    /// one, and `term` is at least 1 and at least the last [`Raft::removed_in`] of this node.
+    /// Creates a new replica of an existing group. It does not vote until it holds the committed
+    /// entries, because an older membership may list its node as a voter. `membership` is the
+    /// group's first one, and `term` is at least 1 and at least the last [`Raft::removed_in`] of
+    /// this node.
     ///
     /// # Panics
     /// If a value of `config` is outside its range.
@@ -92,18 +92,18 @@ impl Raft {
         raft
     }
 
-    /// Whether it remembers all that it has promised. Otherwise it has no vote, and that it does
-    /// not hold an entry means nothing.
+    /// Whether the replica's persistent state is intact. Otherwise it does not vote, and the
+    /// absence of an entry from its log proves nothing.
     pub const fn remembers(&self) -> bool {
         matches!(self.durable_state, DurableState::Intact)
     }
 
-    /// Goes on with what it has to find out.
+    /// Advances recovery from state loss; called on every tick.
     pub(crate) fn tick_memory(&mut self) {
         match &self.durable_state {
             DurableState::Intact => {}
             DurableState::Lost(terms) => {
-                // A replica that did not remember either may do so now.
+                // A member that had lost its state too may have recovered by now.
                 let is_told = |id: &NodeId| matches!(terms.get(id), Some(Some(_)));
                 let mut to_ask = self.membership().members();
                 to_ask.retain(|id| *id != self.config.id && !is_told(id));
@@ -121,7 +121,7 @@ impl Raft {
         }
     }
 
-    /// Another replica knows nothing and asks for the term.
+    /// Answers a replica that has lost its state and asks for the term.
     pub(crate) fn handle_recovery(&mut self, from: NodeId) {
         if !self.remembers() {
             return self.send(from, Body::RecoveryResponse { knows: false });
@@ -133,7 +133,7 @@ impl Raft {
         self.send_after(Needs::HardState, from, Body::RecoveryResponse { knows: true });
     }
 
-    /// What a follower said before stands for nothing that it has now.
+    /// Resets a follower's progress, because its earlier acknowledgements no longer hold.
     pub(crate) fn forget_progress(&mut self, of: NodeId) {
         if let Some(progress) = self.progress.get_mut(of) {
             *progress = Progress::restarted(self.round + 1, self.log.last().next(), self.now);
@@ -141,7 +141,7 @@ impl Raft {
         }
     }
 
-    /// An answer to [`Body::Recovery`].
+    /// Handles a response to [`Body::Recovery`].
     pub(crate) fn handle_recovery_response(&mut self, message: &Message, knows: bool) {
         let membership = self.membership().clone();
         let members = membership.members();
@@ -159,7 +159,8 @@ impl Raft {
         self.recover_in(term);
     }
 
-    /// No vote that it has forgotten can count in a term above `term`: it may follow a leader.
+    /// Lets the replica follow leaders again, given that no lost vote counts in a term above
+    /// `term`.
     pub(crate) fn recover_in(&mut self, term: Term) {
         self.durable_state = DurableState::Recovering { asked: None, filled_at: None };
         self.term = term;
@@ -168,13 +169,13 @@ impl Raft {
         self.heard_at = self.now;
     }
 
-    /// A context for a read that this replica makes for itself.
+    /// A context for an internal ReadIndex request.
     pub(crate) fn own_read_context(&mut self) -> u64 {
         OWN_READS | u64::from(self.rng.below(u32::MAX))
     }
 
-    /// The leader has answered a read of this replica itself, or one of the driver.
-    /// Returns whether it was the former.
+    /// Consumes the answer to an internal ReadIndex request. Returns false if `context` belongs to
+    /// the driver.
     pub(crate) fn take_own_read(&mut self, context: u64, index: Option<LogIndex>) -> bool {
         if context < OWN_READS {
             return false;
@@ -188,7 +189,7 @@ impl Raft {
         true
     }
 
-    /// Takes part in full once it holds what was committed, and its disk says so.
+    /// Ends recovery once the committed entries are in the log and that fact is durable.
     fn fill_gaps(&mut self) {
         let DurableState::Recovering { filled_at: Some(index), .. } = self.durable_state else {
             return;
@@ -197,7 +198,7 @@ impl Raft {
         if self.vote != Some(NOBODY) && self.is_hard_state_durable() {
             self.durable_state = DurableState::Intact;
         } else if self.vote == Some(NOBODY) && is_filled {
-            // In this term it may have voted.
+            // It may already have voted in this term, so it must not grant another vote.
             self.vote = Some(self.config.id);
             self.touch_hard_state();
         }

@@ -1,5 +1,5 @@
-//! Replication: appends, acknowledgements, commitment, flow control, and the leader's duties that
-//! come with time (Raft paper §5.3, §5.4.2; thesis §6.2, §10.2.1).
+//! Log replication: appends, acknowledgements, commitment, flow control, and the leader's timers
+//! for heartbeats and CheckQuorum (Raft paper §5.3, §5.4.2; thesis §6.2, §10.2.1).
 
 use crate::planted::{Bug, planted};
 use crate::raft::{NUMBER_MAX, Needs, Raft, Role};
@@ -13,8 +13,8 @@ use crate::{
 const SNAPSHOT_PATIENCE: u64 = 10;
 
 impl Raft {
-    /// Appends a change of members; returns its position. Voters change through a joint
-    /// configuration, which the leader leaves by itself (thesis §4.3).
+    /// Proposes a membership change; returns its position. Voters change through joint consensus,
+    /// which the leader leaves automatically (thesis §4.3).
     ///
     /// # Errors
     /// See [`MembershipError`]; nothing was appended.
@@ -25,9 +25,9 @@ impl Raft {
         self.propose_membership_for(change, self.membership().configuration)
     }
 
-    /// As [`Self::propose_membership`], and records the number of the configuration that asks for
-    /// it. Groups whose replicas may lose their disks must give one above 0: it tells the members
-    /// that such a replica has to use [`Self::ask_membership`].
+    /// As [`Self::propose_membership`], and records the number of the configuration that requests
+    /// the change. Groups whose replicas may lose their disks must give one above 0: it tells the
+    /// members that such a replica has to use [`Self::ask_membership`].
     ///
     /// # Errors
     /// See [`MembershipError`]; nothing was appended.
@@ -61,7 +61,7 @@ impl Raft {
         Ok(self.append_own(kind, payload))
     }
 
-    /// Whether this replica leads and would append what is proposed to it, within its limits.
+    /// Whether this replica is the leader and no transfer is in progress. Size limits still apply.
     pub fn accepts_proposals(&self) -> bool {
         self.may_propose().is_ok()
     }
@@ -76,7 +76,7 @@ impl Raft {
         }
     }
 
-    /// Appends to the own log as leader.
+    /// Appends a new entry to the leader's own log.
     pub(crate) fn append_own(&mut self, kind: EntryKind, payload: Payload) -> LogPosition {
         assert!(self.role == Role::Leader, "a {:?} appends nothing of its own", self.role);
         let entry = Entry { term: self.term, index: self.log.last().next(), kind, payload };
@@ -99,7 +99,7 @@ impl Raft {
         }
     }
 
-    /// Starts and stops tracking followers as the membership has it.
+    /// Adds and removes tracked followers to match the membership.
     fn follow_membership(&mut self) {
         if self.role != Role::Leader {
             return;
@@ -114,7 +114,7 @@ impl Raft {
         self.expect_quorum();
     }
 
-    /// Tracks the other members, of which those that were not tracked begin as `new`.
+    /// Tracks the progress of all other members; new ones start as `new`.
     pub(crate) fn track_followers(&mut self, new: &Progress) {
         let (_, membership) = self.memberships.back().expect("the base's one is never dropped");
         self.progress.follow(membership, self.config.id, new);
@@ -151,7 +151,7 @@ impl Raft {
         self.send_after(needs, from, Body::AppendResponse { outcome, round });
     }
 
-    /// Appends what the log lacks. What contradicts the leader is dropped first (§5.3).
+    /// Appends the missing entries, after truncating any that conflict with the leader's (§5.3).
     fn accept_entries(&mut self, entries: Vec<Entry>) {
         for entry in entries {
             if entry.index <= self.log.commit() {
@@ -238,7 +238,7 @@ impl Raft {
                 };
                 if !stale && prev > progress.matched && hint.index <= prev {
                     let base = self.log.base();
-                    // Where they part is forgotten here: then only a snapshot helps.
+                    // The logs diverge in the compacted part: only a snapshot helps.
                     let forgotten = hint.index < base.index || hint.term < base.term;
                     let agree = self.log.last_at_most(hint).index;
                     progress.probe(if forgotten { base.index } else { agree.next() }, now);
@@ -249,8 +249,8 @@ impl Raft {
         }
     }
 
-    /// Whether a follower answers to what this leader has sent to it, and not to what it has
-    /// forgotten since.
+    /// Whether this replica is the leader and the response does not predate the follower's loss of
+    /// state.
     pub(crate) fn is_answer(&self, from: NodeId, round: u64) -> bool {
         self.role == Role::Leader && self.progress.get(from).is_none_or(|p| round >= p.since)
     }
@@ -271,7 +271,7 @@ impl Raft {
         }
     }
 
-    /// A member has answered the send of this round.
+    /// Records that a member has echoed `round`.
     pub(crate) fn echo(&mut self, from: NodeId, round: u64) {
         if round > self.round {
             return;
@@ -299,7 +299,8 @@ impl Raft {
         })
     }
 
-    /// Commits what a quorum has on disk, if its last entry is of this term (§5.4.2).
+    /// Advances the commit index to the quorum's match index, if that entry is of this term
+    /// (§5.4.2).
     pub(crate) fn advance_commit(&mut self) {
         let unwritten = planted(Bug::UnwrittenCounted);
         let durable = if unwritten { self.log.last() } else { self.log.durable() };
@@ -310,15 +311,14 @@ impl Raft {
         }
     }
 
-    /// The leader has committed everything up to `commit`: so has this replica, as far as its log
-    /// is known to be the same, and the rest as soon as it comes. A read that asked the leader must
-    /// not wait for the next heartbeat to hear the same again.
+    /// Adopts the leader's commit index as far as the log is known to match, and remembers the rest
+    /// for when more entries arrive. This spares a follower read the wait for the next heartbeat.
     pub(crate) fn follow_commit(&mut self, commit: LogIndex) {
         self.heard_commit = self.heard_commit.max(commit);
         self.commit_to(self.heard_commit.min(self.agreed).min(self.log.last()));
     }
 
-    /// Moves the commit index forward, if this is forward.
+    /// Advances the commit index to `index`; a lower one is ignored.
     pub(crate) fn commit_to(&mut self, index: LogIndex) {
         if index <= self.log.commit() {
             return;
@@ -335,7 +335,7 @@ impl Raft {
         }
     }
 
-    /// The leader's duties that come with time.
+    /// Runs the leader's timers: heartbeats, transfer timeout, stalled followers and CheckQuorum.
     pub(crate) fn tick_leader(&mut self) {
         if self.now >= self.heartbeat_at {
             self.heartbeat_at = self.now + u64::from(self.config.heartbeat_ticks);
@@ -369,7 +369,7 @@ impl Raft {
         }
     }
 
-    /// A quorum must echo a round sent after this within an election timeout.
+    /// Restarts CheckQuorum: a quorum must echo a later round within an election timeout.
     pub(crate) fn expect_quorum(&mut self) {
         self.check_at = self.now + u64::from(self.config.election_timeout_ticks);
         self.check_round = self.round;
@@ -397,7 +397,7 @@ impl Raft {
         }
         if pulse {
             self.heartbeat_due = false;
-            // Alone, there is nobody to wait for.
+            // A group of one has no echoes to wait for.
             self.confirm_reads();
         }
     }
@@ -464,7 +464,7 @@ impl Raft {
         self.load(LoadRange { first, last, bytes_max });
     }
 
-    /// Sends entries that were read back to those who wait for them.
+    /// Sends entries loaded from disk to the followers that wait for them.
     pub(crate) fn send_loaded(&mut self, first: LogIndex, entries: &[Entry]) {
         let waiting: Vec<_> = self
             .progress
@@ -483,9 +483,9 @@ impl Raft {
         }
     }
 
-    /// The state machine has caught up: a change of members may go on.
+    /// Continues a membership change once its entry is applied.
     pub(crate) fn after_apply(&mut self) {
-        // Where all vote, no change is under way and this leader stays.
+        // If all members vote, no change is in progress and this leader stays.
         let may_go_on = self.role == Role::Leader && !self.progress.all_vote();
         if !may_go_on || self.membership_index() > self.log.applied() {
             return;

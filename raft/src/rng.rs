@@ -1,6 +1,6 @@
-//! A small seeded generator (SplitMix64, Steele et al. 2014), for timeouts and question numbers.
+//! A small seeded random generator (SplitMix64, Steele et al. 2014), for timeouts and request ids.
 
-/// Same seed, same numbers.
+/// A deterministic generator: the same seed gives the same numbers.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 

@@ -1,6 +1,6 @@
-//! A list that lies inside its owner while it is short.
+//! A small vector with inline storage.
 //!
-//! With many groups, each list in an allocation of its own is one more cache miss in every step.
+//! With many groups, every separately allocated list costs one more cache miss per step.
 
 use std::ops::{Deref, DerefMut};
 

@@ -1,4 +1,4 @@
-//! Snapshots as messages (Raft paper §7): pieces go out and come in, the log starts again.
+//! Snapshot transfer (InstallSnapshot, Raft paper §7): sending, receiving and installing.
 //!
 //! Not here: what is in a piece, and where it is stored.
 
@@ -30,8 +30,8 @@ impl Raft {
         self.send(to, Body::Snapshot { base, membership, piece, done, payload, round });
     }
 
-    /// From now on a new learner gets a snapshot, also while the whole log is in memory. For a
-    /// state machine that may hold something else than what applying the log again would give.
+    /// Makes new learners start from a snapshot, even while the whole log is in memory. For a state
+    /// machine whose state may differ from the result of replaying the log.
     pub const fn fill_learners_by_snapshot(&mut self) {
         self.withholds_history = true;
     }
@@ -42,8 +42,8 @@ impl Raft {
         progress.is_some_and(|progress| matches!(progress.state, SendState::Snapshot { .. }))
     }
 
-    /// Whether a snapshot of this base brings what this replica needs: entries that it does not
-    /// know to be committed, or that it cannot read any more.
+    /// Whether a snapshot at `base` is useful here: it covers entries that this replica does not
+    /// know to be committed, or cannot read any more.
     pub fn takes_snapshot(&self, base: LogPosition) -> bool {
         let lacks = self.lacking
             && base.index > self.log.delivered()
@@ -51,7 +51,7 @@ impl Raft {
         base.index > self.log.commit() || lacks
     }
 
-    /// Only a snapshot helps this follower.
+    /// Switches a follower from log replication to a snapshot transfer.
     pub(crate) fn begin_snapshot(&mut self, to: NodeId) {
         let base = self.log.base();
         let progress = self.progress.get_mut(to).expect("only called for members");
@@ -61,8 +61,8 @@ impl Raft {
         self.out.snapshots_wanted.push(to);
     }
 
-    /// A follower cannot apply an entry. Its log is whole but for the content: what it has
-    /// acknowledged counts as before.
+    /// Handles a follower's request for a snapshot. Only an entry's payload is lost there, so its
+    /// acknowledgements still count.
     pub(crate) fn handle_snapshot_wanted(&mut self, from: NodeId, first: LogIndex) {
         let Some(progress) = self.progress.get_mut(from) else { return };
         let has_begun = matches!(progress.state, SendState::Snapshot { .. });
@@ -75,7 +75,8 @@ impl Raft {
         self.begin_snapshot(from);
     }
 
-    /// The pieces below `next_piece` of the snapshot at `base` are durable; tells the leader.
+    /// Acknowledges to the leader that the pieces below `next_piece` of the snapshot at `base` are
+    /// durable.
     pub fn snapshot_piece_persisted(
         &mut self,
         from: NodeId,
@@ -90,8 +91,8 @@ impl Raft {
         }
     }
 
-    /// The state machine holds the snapshot at `base` durably: the log starts after it. Returns
-    /// whether it was news; an outdated snapshot changes nothing.
+    /// Reports that the state machine has durably installed the snapshot at `base`; the log now
+    /// starts after it. Returns false for an outdated snapshot, which changes nothing.
     pub fn snapshot_installed(
         &mut self,
         from: NodeId,
@@ -118,8 +119,8 @@ impl Raft {
         news
     }
 
-    /// The round of a piece, if it was heard in this term. Meanwhile the leader may have led an
-    /// earlier term, and started to count again; the smaller number is certainly true.
+    /// Caps a piece's round at the newest round received in this term. The piece may stem from an
+    /// earlier term of the same leader, and rounds may have restarted; the smaller number is safe.
     fn heard_of(&self, round: u64) -> u64 {
         round.min(self.heard_round)
     }

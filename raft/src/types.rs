@@ -1,4 +1,4 @@
-//! The words of Raft as types: who, when, where in the log, and what is in it.
+//! Basic Raft types: ids, terms, log indexes, entries and the hard state.
 
 use std::fmt;
 use std::sync::Arc;
@@ -88,20 +88,20 @@ impl LogIndex {
     }
 }
 
-/// An entry's index and the term that made it; what the log matching property compares
-/// (Raft paper §5.3). Ordered by term, then index: the "more up to date" order of §5.4.1.
+/// An entry's index and term; what the log matching property compares (Raft paper §5.3). Ordered by
+/// term, then index: the "more up to date" order of §5.4.1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
     /// Term of the leader that created the entry.
     pub term: Term,
-    /// Its index in the log.
+    /// Index in the log.
     pub index: LogIndex,
 }
 
-/// What an entry is for.
+/// The type of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EntryKind {
-    /// The entry a leader appends at the start of its term (Raft paper §8). No payload.
+    /// The no-op entry that a leader appends at the start of its term (Raft paper §8). No payload.
     Empty,
     /// A command of the state machine; opaque here.
     Command,
@@ -120,8 +120,8 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// Bytes whose CRC32C is `checksum`. Copies them next to their reference count: whoever
-    /// touches the one has the other in its cache, and there is one allocation to miss, not two.
+    /// Wraps bytes whose CRC32C is `checksum`. They are copied next to their reference count, so
+    /// that touching both costs one cache miss instead of two.
     pub fn new(bytes: impl Into<Arc<[u8]>>, checksum: u32) -> Self {
         Self { bytes: bytes.into(), checksum }
     }
@@ -168,49 +168,50 @@ impl fmt::Debug for Payload {
 pub struct Entry {
     /// Term of the leader that created it.
     pub term: Term,
-    /// Its index in the log.
+    /// Index in the log.
     pub index: LogIndex,
-    /// What it is for.
+    /// The type of the entry.
     pub kind: EntryKind,
-    /// Its content.
+    /// The command or encoded membership.
     pub payload: Payload,
 }
 
 impl Entry {
-    /// Bytes an entry costs in windows and buffers beside its payload.
+    /// Bytes that an entry counts for in flow control and caches, in addition to its payload.
     pub const OVERHEAD_BYTES: usize = 48;
 
-    /// What this entry counts for in byte windows.
+    /// The entry's size for flow control and cache limits.
     pub fn size_bytes(&self) -> usize {
         Self::OVERHEAD_BYTES + self.payload.len()
     }
 
-    /// Its position.
+    /// The entry's term and index.
     pub const fn position(&self) -> LogPosition {
         LogPosition { term: self.term, index: self.index }
     }
 }
 
-/// What a replica must never forget (Raft paper fig. 2, "Persistent state"; the log is the rest).
+/// Term and vote, which must survive a restart like the log (Raft paper fig. 2, "Persistent
+/// state").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
     /// Latest term this replica has seen.
     pub term: Term,
-    /// Whom it voted for in that term.
+    /// The node that this replica voted for in that term.
     pub vote: Option<NodeId>,
 }
 
 impl HardState {
-    /// Of a replica that has forgotten what it promised and has not been told yet: a vote for
-    /// node 0, which does not exist, before the first term.
+    /// Marks a replica that has lost its state and not yet learned the term: a vote for node 0,
+    /// which does not exist, before the first term.
     pub const FORGOTTEN: Self = Self { term: Term::new(0), vote: Some(NodeId::new(0)) };
 }
 
-/// How much of what is pending a drain hands out.
+/// Selects how much pending output a drain hands out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drain {
     /// Only what needs no new disk batch: replies, acknowledgements, votes already persisted,
-    /// heartbeats. New entries stay inside and gather. For turns in which the disk is busy.
+    /// heartbeats. New entries accumulate. For turns in which the disk is busy.
     Urgent,
     /// Everything; new records become the next disk batch.
     All,
