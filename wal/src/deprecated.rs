@@ -1,4 +1,4 @@
-//! Names of earlier releases, so that programs written for them compile.
+//! Deprecated names of earlier releases, kept so that programs written for them compile.
 
 #![expect(deprecated, reason = "the old items refer to each other")]
 
@@ -67,12 +67,12 @@ pub fn open_checkpoints<D: Disk>(
 }
 
 impl<D: Disk> Checkpoint<D> {
-    /// Its number.
+    /// The checkpoint's number.
     pub const fn number(&self) -> u64 {
         self.number
     }
 
-    /// The name of its file in error messages.
+    /// The file name, for error messages.
     pub fn file(&self) -> &str {
         &self.file
     }

@@ -1,4 +1,4 @@
-//! The errors of the log, and what the caller can do about them.
+//! Errors of the write-ahead log, and what the caller can do about them.
 
 use std::io;
 
@@ -8,9 +8,9 @@ use crate::{Identity, OptionsError};
 
 /// Why the log cannot make records durable, or cannot make a new segment for now.
 ///
-/// Unless the error [is passing](WalError::is_passing), the log is latched: no record that is in
-/// flight or appended later is ever acknowledged. End the process; recovery finds out what is on
-/// disk.
+/// Unless the error is [transient](WalError::is_passing), the log is latched (fail-stop): no record
+/// that is in flight or appended later is ever acknowledged. Exit the process; recovery determines
+/// what is on disk.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WalError {
@@ -23,10 +23,10 @@ pub enum WalError {
         offset: u64,
         /// Length of the write.
         len: usize,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A batch was written in part.
+    /// Only part of a batch was written.
     #[error("only {written} of {len} bytes were written at {offset} of {file}")]
     ShortWrite {
         /// The segment.
@@ -43,7 +43,7 @@ pub enum WalError {
     Segment {
         /// The segment.
         file: String,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The file system is full: no new segment can be created.
@@ -51,7 +51,7 @@ pub enum WalError {
     NoSpace {
         /// The segment.
         file: String,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The process, or the whole system, has no file descriptor left for a segment.
@@ -59,18 +59,18 @@ pub enum WalError {
     NoDescriptor {
         /// The segment.
         file: String,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The log has reported a final error before.
+    /// The log has already reported a fatal error.
     #[error("the log has failed before and acknowledges nothing any more")]
     Latched,
 }
 
 impl WalError {
-    /// Whether the only problem is that no new segment can be made for now. The log is not latched:
-    /// records that fit into the segments that are ready still become durable. Ask for segment work
-    /// again later.
+    /// Whether the error is transient: only a new segment cannot be created for now. The log is not
+    /// latched, and records that fit into the prepared segments still become durable. Request
+    /// segment work again later.
     pub const fn is_passing(&self) -> bool {
         matches!(self, Self::NoSpace { .. } | Self::NoDescriptor { .. })
     }
@@ -84,27 +84,27 @@ pub enum RecoverError {
     /// An option is out of its range.
     #[error(transparent)]
     Options(#[from] OptionsError),
-    /// The log is of another cluster, node or core: the directory is in the wrong place.
+    /// The log belongs to another cluster, node or core: the directory is in the wrong place.
     #[error("{file} belongs to {found}, this is {wanted}")]
     Identity {
         /// The segment.
         file: String,
-        /// The core in its header.
+        /// The identity in the segment's header.
         found: Identity,
-        /// The core that opens it.
+        /// The identity of the core that opens the log.
         wanted: Identity,
     },
-    /// Written by a version of this program whose format this one does not know.
+    /// The segment has a format version that this program cannot read.
     #[error("{file} has format version {found}, this program reads version {known}")]
     Version {
         /// The segment.
         file: String,
-        /// Its version.
+        /// The segment's format version.
         found: u32,
         /// The version this code reads.
         known: u32,
     },
-    /// Segments are missing from the directory: acknowledged writes went with them.
+    /// Segments are missing from the directory, so acknowledged writes are lost.
     #[error("segments {first_missing}..={last_missing} are missing before {file}")]
     Gap {
         /// The first segment after the gap.
@@ -114,16 +114,17 @@ pub enum RecoverError {
         /// Last number missing.
         last_missing: u64,
     },
-    /// The header does not fit the name or the neighbours: files were renamed or mixed.
+    /// The header does not match the file name or the adjacent segments: files were renamed or
+    /// mixed up.
     #[error("{file} is in the wrong place: {what} is {found}, must be {wanted}")]
     Misplaced {
         /// The segment.
         file: String,
-        /// The field that does not fit.
+        /// The mismatching field.
         what: &'static str,
-        /// Its value.
+        /// The value found.
         found: u64,
-        /// The value that would fit.
+        /// The expected value.
         wanted: u64,
     },
     /// More groups have records than the options allow.
@@ -134,14 +135,14 @@ pub enum RecoverError {
         /// Number of groups that are allowed.
         limit: usize,
     },
-    /// The disk refuses an operation on a file or on the directory.
+    /// An I/O operation on a file or on the directory failed.
     #[error("cannot {action} {file}: {source}")]
     Io {
         /// The file.
         file: String,
         /// The operation.
         action: &'static str,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The log cannot be written.
@@ -173,7 +174,7 @@ pub enum LoadError {
     /// is durable.
     #[error("the record in {location} is not on disk yet")]
     NotDurableAt {
-        /// Its location.
+        /// The record's location.
         location: LogLocation,
     },
     /// The log has never put a record there: the caller has a wrong location.
@@ -189,7 +190,7 @@ pub enum LoadError {
         /// The segment.
         file: String,
     },
-    /// The bytes on disk fail their checks.
+    /// The bytes on disk are corrupt.
     #[error("{file} is damaged at {offset}")]
     Damaged {
         /// The segment.

@@ -1,7 +1,7 @@
 //! The bytes of segments, batches and records, as described in `docs/wal-format.md`.
 //!
-//! Everything is little-endian and written by hand: nothing here depends on a compiler's layout.
-//! Decoders take any bytes and never panic.
+//! The on-disk format is little-endian and encoded explicitly, independent of the compiler's
+//! layout. Decoders accept arbitrary bytes and never panic.
 
 use std::fmt;
 
@@ -44,7 +44,8 @@ const _: () =
     assert!(RECORD_HEADER_BYTES.is_multiple_of(8) && BATCH_HEADER_BYTES.is_multiple_of(8));
 const _: () = assert!(SEGMENT_HEADER_BYTES <= 512, "a copy must fit into one sector");
 
-/// A byte position in the endless log: the first position of a segment plus the offset in it.
+/// Log sequence number: a byte position in the log, counted across segments. It is a segment's
+/// first position plus the offset in that segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lsn(u64);
 
@@ -62,7 +63,7 @@ impl Lsn {
         self.0
     }
 
-    /// This position moved forward, at most to the end of the number range.
+    /// This position advanced by `bytes`, saturating at the maximum.
     pub const fn plus(self, bytes: u64) -> Self {
         Self(self.0.saturating_add(bytes))
     }
@@ -84,7 +85,7 @@ pub(crate) const fn record_bytes(payload_len: usize) -> usize {
     RECORD_HEADER_BYTES + payload_len.next_multiple_of(8)
 }
 
-/// Number of a segment. Numbers grow by one along the log.
+/// Number of a segment. Consecutive segments have consecutive numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SegmentId(u64);
 
@@ -191,7 +192,7 @@ impl SegmentHeader {
 pub(crate) struct BatchHeader {
     pub(crate) salt: u64,
     pub(crate) lsn: Lsn,
-    /// Everything before this position was on disk when the batch was sealed.
+    /// The watermark: everything before this position was durable when the batch was sealed.
     pub(crate) durable: Lsn,
     /// Start of the batch before this one; [`Lsn::ZERO`] for the first batch of the log.
     pub(crate) prev: Lsn,
@@ -251,8 +252,7 @@ impl BatchHeader {
     }
 }
 
-/// Start value of the record header checksums of one batch. It makes a record valid in that batch
-/// only.
+/// Seed of the record header checksums of one batch. It makes a record valid in that batch only.
 pub(crate) fn record_seed(salt: u64, lsn: Lsn) -> u32 {
     let mut position = [0; 16];
     put_u64(&mut position, 0, salt);
@@ -269,13 +269,13 @@ pub(crate) enum RecordKind {
     },
     HardState(HardState),
     State,
-    /// The group's log starts after `base`. With `restart` it held another term there or ended
-    /// before it, so no older entry counts.
+    /// Log compaction: the group's log starts after `base`. With `restart`, the log had another
+    /// term there or ended before it, so all older entries are void.
     Purge {
         base: LogPosition,
         restart: bool,
     },
-    /// No older record of the group counts. Holds its term and vote from here on.
+    /// All older records of the group are void. Holds the group's term and vote from here on.
     Reset(HardState),
     Value,
     /// The log proper starts with this segment; older ones are kept for their values only. The
@@ -293,7 +293,7 @@ pub(crate) enum RecordKind {
 }
 
 impl RecordKind {
-    /// Encodes it as the bytes for kind and detail, and two numbers.
+    /// Encodes the kind as a kind byte, a detail byte and two numbers.
     pub(crate) const fn to_raw(self) -> (u8, u8, u64, u64) {
         match self {
             Self::Entry { kind, position } => {
@@ -339,7 +339,7 @@ impl RecordKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
     pub(crate) group: GroupId,
-    /// Counts the records of this group, from 1: a missing number is a missing record.
+    /// Sequence number within the group, from 1; a gap reveals a lost record.
     pub(crate) seq: u64,
     pub(crate) kind: RecordKind,
     pub(crate) payload_len: u32,
@@ -403,7 +403,7 @@ impl RecordHeader {
         record_bytes(self.payload_len as usize)
     }
 
-    /// The record for other crates; `None` if it is [internal](RecordKind::is_internal).
+    /// Converts to the public record type; `None` if it is [internal](RecordKind::is_internal).
     pub(crate) fn to_record(self, payload: &[u8]) -> Option<Record> {
         let group = self.group;
         let owned = |payload: &[u8]| Payload::new(payload, self.payload_crc);

@@ -1,4 +1,4 @@
-//! Which core of which node a file belongs to.
+//! The identity of the cluster, node and core that own a file.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use coracle_raft::NodeId;
 /// detected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// Random number of the cluster, chosen when it was created.
+    /// Random id of the cluster, chosen when it was created.
     pub cluster: u128,
     /// The node.
     pub node: NodeId,

@@ -28,10 +28,11 @@
 //! the driver writes; [`Wal::written`] takes the result and says which batch numbers are durable.
 //! [`recover`] opens a log, returns its records, and distinguishes damage from a torn write.
 //!
-//! The log is also the store of the values. [`Wal::append`] returns the location of each record,
+//! The log also stores the values. [`Wal::append`] returns the location of each record,
 //! [`Wal::locate_value`] reads a record back, and [`Wal::locate_scan`] reads a whole segment in
-//! order, to move values that are still needed out of it. Segments before [`Wal::log_start`] are
-//! kept for their values only, until [`Wal::release_values_before`].
+//! order, so that garbage collection can relocate its live values. The *log proper*, which recovery
+//! replays, begins at [`Wal::log_start`]. Older segments are kept for their values only, until
+//! [`Wal::release_values_before`].
 //!
 //! | module | job |
 //! |---|---|
@@ -42,20 +43,20 @@
 //! | `recovery` | opening a log after a stop or a crash; reading one offline |
 //! | `checkpoint` | checkpoint files in the same directory (`docs/checkpoint-format.md`) |
 //!
-//! A module imports only those above it, but for `checkpoint`, which needs only `format` and
+//! A module imports only those above it, except for `checkpoint`, which needs only `format` and
 //! `disk`.
 //!
 //! Driver contract: each [`WriteOp`] becomes one durable write (`RWF_DSYNC`). Completions may come
 //! in any order. After an error the driver retries nothing. It runs each [`SegmentTask`] on a
 //! thread that may block. When [`Wal::take_released`] names a segment, it closes its handle of that
-//! file after the reads under way.
+//! file after the reads in flight.
 //!
 //! Not here: rings and sockets (`ring`), the meaning of records (`raft`, `engine`). This crate
 //! blocks only in [`recover`], [`inspect`], [`Examination`], [`SegmentTask::run`] and
 //! [`Wal::prepare_segments`], and where checkpoints are written and read.
 
-/// A named place where tests can end or stop the process (tests/README.md): nothing without the
-/// feature `failpoints`.
+/// A named point where tests can kill or pause the process (tests/README.md). Expands to nothing
+/// without the feature `failpoints`.
 macro_rules! failpoint {
     ($name:literal) => {
         #[cfg(feature = "failpoints")]

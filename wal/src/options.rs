@@ -1,11 +1,11 @@
-//! Layout and limits of a log.
+//! Configuration of a write-ahead log: segment size and limits.
 
 use crate::Identity;
 use crate::format::{
     BATCH_HEADER_BYTES, BLOCK_BYTES, COPIES_PART_BYTES, RECORD_HEADER_BYTES, aligned, record_bytes,
 };
 
-/// Layout and bounds of one core's log.
+/// Segment size and limits of one core's log.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The core that the log belongs to.
@@ -52,7 +52,7 @@ impl Options {
     /// Checks every range.
     ///
     /// # Errors
-    /// Names the option, its value and its range.
+    /// If an option is out of range; the error names the option, its value and its range.
     pub fn validate(&self) -> Result<(), OptionsError> {
         let block = BLOCK_BYTES as u64;
         let refuse = |text: String| Err(OptionsError(text));

@@ -1,4 +1,4 @@
-//! The errors of checkpoint files. Damage inside a file is reported, not an error.
+//! Errors of checkpoint files. Corruption inside a file goes into a report and is not an error.
 
 use std::io;
 
@@ -7,27 +7,29 @@ use crate::{Disk, Identity};
 
 /// Why a checkpoint cannot be written, or the checkpoints cannot be opened.
 ///
-/// A failed checkpoint does not count, wherever it failed, and its number is never used again. The
-/// older ones and the log are not affected: continue with them, and take another checkpoint later.
+/// A failed checkpoint is void, at whichever step it failed, and its number is never used again.
+/// The older ones and the log are not affected: continue with them, and take another checkpoint
+/// later.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckpointError {
-    /// The checkpoint is of another cluster, node or core: the directory is in the wrong place.
+    /// The checkpoint belongs to another cluster, node or core: the directory is in the wrong
+    /// place.
     #[error("{file} belongs to {found}, this is {wanted}")]
     Identity {
         /// The file.
         file: String,
-        /// The core in its header.
+        /// The identity in the file's header.
         found: Identity,
-        /// The core that opens it.
+        /// The identity of the core that opens the file.
         wanted: Identity,
     },
-    /// Written by a version of this program whose format this one does not know.
+    /// The file has a format version that this program cannot read.
     #[error("{file} has checkpoint format version {found}, this program reads version {known}")]
     Version {
         /// The file.
         file: String,
-        /// Its version.
+        /// The file's format version.
         found: u32,
         /// The version this code reads.
         known: u32,
@@ -45,28 +47,28 @@ pub enum CheckpointError {
     NoSpace {
         /// The file.
         file: String,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The disk refuses an operation on a file or on the directory.
+    /// An I/O operation on a file or on the directory failed.
     #[error("cannot {action} {file}: {source}")]
     Io {
         /// The file.
         file: String,
         /// The operation.
         action: &'static str,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The checkpoint has failed before: abandon it.
     #[error("checkpoint {number} has failed before")]
     Failed {
-        /// Its number.
+        /// The checkpoint's number.
         number: u64,
     },
 }
 
-/// Turns an error of the disk into one that names file and operation.
+/// Wraps an I/O error with the file name and the operation.
 pub(super) fn io<D: Disk>(
     disk: &D,
     name: &str,

@@ -1,7 +1,7 @@
 //! The bytes of checkpoint files, as described in `docs/checkpoint-format.md`.
 //!
-//! Everything is little-endian and written by hand: nothing here depends on a compiler's layout.
-//! Decoders take any bytes and never panic.
+//! The on-disk format is little-endian and encoded explicitly, independent of the compiler's
+//! layout. Decoders accept arbitrary bytes and never panic.
 
 use coracle_raft::{GroupId, NodeId};
 
@@ -46,8 +46,8 @@ pub(super) enum HeaderError {
 }
 
 impl Header {
-    /// Writes both copies into the first block. Returns the start value of all other checksums in
-    /// the file.
+    /// Writes both copies into the first block. Returns the seed of all other checksums in the
+    /// file.
     pub(super) fn encode(&self, block: &mut [u8]) -> u32 {
         let mut copy = [0; COPY_BYTES];
         copy[..8].copy_from_slice(&HEADER_MAGIC);
@@ -59,8 +59,7 @@ impl Header {
         seal(&mut copy, 0, block)
     }
 
-    /// Reads the first undamaged copy. Returns it with the start value of all other checksums in
-    /// the file.
+    /// Reads the first undamaged copy. Returns it with the seed of all other checksums in the file.
     pub(super) fn decode(block: &[u8]) -> Result<(Self, u32), HeaderError> {
         let copy = undamaged_copy(block, HEADER_MAGIC, 0).ok_or(HeaderError::Damaged)?;
         // Magic, version and checksum have these offsets in every version.
@@ -147,7 +146,7 @@ impl Section {
         (self.group, self.bucket)
     }
 
-    /// Start value of a section's checksum, to be continued with the bytes of the section.
+    /// Seed of a section's checksum, to be continued with the bytes of the section.
     pub(super) fn seed(seed: u32, number: u64, group: GroupId, bucket: u16, len: u64) -> u32 {
         let mut section_id = [0; 24];
         put_u64(&mut section_id, 0, number);
@@ -178,7 +177,7 @@ impl Section {
     }
 }
 
-/// Reads one copy of the directory; `None` if it is not exactly as a writer makes it.
+/// Reads one copy of the directory; `None` if its checksum or layout is invalid.
 pub(super) fn decode_directory(bytes: &[u8], seed: u32, trailer: &Trailer) -> Option<Vec<Section>> {
     if bytes.len() != trailer.directory_bytes()
         || crc32c::crc32c_append(seed, bytes) != trailer.directory_crc

@@ -1,4 +1,4 @@
-//! Reads checkpoints once, section by section, past the page cache where the disk allows it.
+//! The checkpoint reader: one pass, section by section, bypassing the page cache where possible.
 
 use coracle_raft::GroupId;
 use coracle_ring::AlignedBuf;
@@ -15,33 +15,33 @@ const KEPT: usize = 2;
 /// Bytes of one read, unless a section is longer.
 const WINDOW_BYTES: u64 = 4 << 20;
 
-/// A section that has passed its checks.
+/// A section whose checksum has been verified.
 #[derive(Clone, Copy, Debug)]
 pub struct SectionRead<'a> {
-    /// The number of its checkpoint.
+    /// The number of the checkpoint.
     pub checkpoint: u64,
-    /// The name of its file in error messages.
+    /// The file name, for error messages.
     pub file: &'a str,
-    /// Its group.
+    /// The group that the section belongs to.
     pub group: GroupId,
-    /// Its bucket.
+    /// The bucket that the section holds.
     pub bucket: u16,
-    /// Its content. Starts at a multiple of 64 bytes in memory.
+    /// The section's content, aligned to 64 bytes in memory.
     pub bytes: &'a [u8],
 }
 
 /// A checkpoint that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointRead {
-    /// Its number.
+    /// The checkpoint's number.
     pub number: u64,
-    /// Length of its file.
+    /// Length of the file in bytes.
     pub file_bytes: u64,
     /// Total length of the sections that passed their checks.
     pub section_bytes: u64,
 }
 
-/// What is wrong with the checkpoints of a directory.
+/// The corruption found in the checkpoints of a directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointReport {
     /// The highest number of a file, damaged or not; 0 if there is none. The next checkpoint must
@@ -76,7 +76,7 @@ pub enum FileDamage {
         /// The number in the header.
         found: u64,
     },
-    /// Both copies of the trailer are damaged or cannot be read, or the file is cut short.
+    /// Both copies of the trailer are damaged or cannot be read, or the file is truncated.
     #[error("no valid trailer at its end, {file_bytes} bytes from its start")]
     Trailer {
         /// Length of the file.
@@ -91,17 +91,17 @@ pub enum FileDamage {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file}: {group} bucket {bucket}, {len} bytes at {offset}, {damage}")]
 pub struct DamagedSection {
-    /// The number of its checkpoint.
+    /// The number of the checkpoint.
     pub checkpoint: u64,
     /// The file.
     pub file: String,
-    /// Its group.
+    /// The group that the section belongs to.
     pub group: GroupId,
-    /// Its bucket.
+    /// The bucket that the section holds.
     pub bucket: u16,
-    /// Its offset in the file.
+    /// Offset of the section in the file.
     pub offset: u64,
-    /// Its length.
+    /// Length of the section in bytes.
     pub len: u64,
     /// The damage.
     pub damage: SectionDamage,
@@ -111,20 +111,20 @@ pub struct DamagedSection {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SectionDamage {
-    /// It cannot be read from disk.
+    /// Reading the section failed with an I/O error.
     #[error("cannot be read: {error}")]
     Unreadable {
-        /// The error of the system.
+        /// The operating system's error.
         error: String,
     },
-    /// Its checksum is wrong.
+    /// The section's checksum does not match.
     #[error("fails its checksum")]
     Checksum,
 }
 
-/// Reads the two newest usable checkpoints, the newest one first, and passes every section that
-/// passes its checks to `visit`. Returns the checkpoints in the same order. It changes nothing, and
-/// needs memory for a few MiB or the longest section.
+/// Reads the two newest usable checkpoints, newest first, and calls `visit` with every section
+/// whose checksum matches. Returns the checkpoints in the same order. Modifies no file, and needs
+/// memory for a few MiB or the longest section.
 ///
 /// # Errors
 /// See [`CheckpointError`]. Damage is not an error: see [`CheckpointReport`].
@@ -179,7 +179,7 @@ impl CheckpointReport {
     }
 }
 
-/// Everything in a file but the content of its sections.
+/// A file's metadata: everything but the content of its sections.
 pub(super) struct Frame<F> {
     file: F,
     file_bytes: u64,

@@ -1,4 +1,4 @@
-//! Writes a checkpoint, one section at a time.
+//! The checkpoint writer: appends sections to a temporary file, then fsyncs and renames it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,9 +29,9 @@ pub struct CheckpointWriter<D: Disk> {
     disk: D,
     file: D::File,
     number: u64,
-    /// Name of the file to remove if the checkpoint fails; `None` once it counts.
+    /// Name of the file to remove if the checkpoint fails; `None` once it is complete.
     unfinished: Option<String>,
-    /// Start value of all checksums except that of the header.
+    /// Seed of all checksums except that of the header.
     seed: u32,
     buffer: AlignedBuf,
     /// Number of bytes in the buffer.
@@ -43,25 +43,25 @@ pub struct CheckpointWriter<D: Disk> {
     stage: Stage,
 }
 
-/// How far a checkpoint has come.
+/// The progress of a checkpoint towards durability.
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     /// Sections may be added.
     Open,
     /// All bytes are written.
     Written,
-    /// They are durable.
+    /// The file is fsynced.
     Synced,
-    /// They have their final name, durably.
+    /// The file is renamed, and the directory is fsynced.
     Named,
 }
 
 /// A checkpoint that is on disk under its final name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finished {
-    /// Its number.
+    /// The checkpoint's number.
     pub number: u64,
-    /// Length of its file.
+    /// Length of the file in bytes.
     pub bytes: u64,
     /// Number of sections.
     pub sections: usize,
@@ -103,12 +103,12 @@ impl<D: Disk> CheckpointWriter<D> {
         })
     }
 
-    /// The number it was created with.
+    /// The checkpoint's number.
     pub const fn number(&self) -> u64 {
         self.number
     }
 
-    /// Length of the file so far, with the bytes that are not written yet.
+    /// Length of the file so far, including buffered bytes.
     pub const fn bytes(&self) -> u64 {
         self.offset + self.filled as u64
     }
@@ -156,8 +156,8 @@ impl<D: Disk> CheckpointWriter<D> {
         }
     }
 
-    /// Does the next part of [`Self::finish`], which waits for the disk once or twice. Returns
-    /// `None` until all of it is done; after that, and after an error, drop the writer.
+    /// Runs the next step of [`Self::finish`], which waits for the disk once or twice. Returns
+    /// `None` until all steps are done; after that, and after an error, drop the writer.
     ///
     /// # Errors
     /// See [`CheckpointError`].

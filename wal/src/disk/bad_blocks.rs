@@ -7,7 +7,7 @@ use coracle_ring::AlignedBuf;
 
 use crate::format::BLOCK_BYTES;
 
-/// The progress of one [`ReadOp`](crate::ReadOp). While [`ReadAround::wanted`] names a part, the
+/// The progress of one [`ReadOp`](crate::ReadOp). While [`ReadAround::wanted`] returns a range, the
 /// driver reads it and passes the result to [`ReadAround::take`]. The first read is for everything.
 /// A part that cannot be read is split into halves, down to single blocks; a block that still
 /// cannot be read counts as zeros.
@@ -32,8 +32,8 @@ impl ReadAround {
         self.left.last().map(|part| (self.offset + part.start as u64, part.len()))
     }
 
-    /// Takes the result of the read that was [`wanted`](Self::wanted), or `None` if it failed. If
-    /// the file ends early there may be fewer bytes, or zeros after them.
+    /// Accepts the result of the [`wanted`](Self::wanted) read; `None` if it failed. If the file
+    /// ends early there may be fewer bytes, or zeros after them.
     pub fn take(&mut self, read: Option<AlignedBuf>) {
         let Some(part) = self.left.pop() else { return };
         match read {

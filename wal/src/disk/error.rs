@@ -1,4 +1,4 @@
-//! Which errors of a disk pass by themselves.
+//! Classification of transient I/O errors.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! What the log and its checkpoints need of a disk: [`Disk`], which [`RealDisk`] implements with
-//! files and [`MemDisk`] in memory, for tests and the simulator.
+//! The storage interface of the log and its checkpoints: [`Disk`]. [`RealDisk`] implements it with
+//! files, and [`MemDisk`] in memory for tests and the simulator.
 
 mod bad_blocks;
 mod error;
@@ -28,34 +28,34 @@ pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 pub trait Disk: Clone + Send + 'static {
     /// An open file.
     type File: Send + 'static;
-    /// The content of a file as bytes, which start at a multiple of 4 KiB in memory.
+    /// A memory map of a file, aligned to 4 KiB.
     type Map: Deref<Target = [u8]> + Send + Sync + 'static;
 
     /// Names of all files, in any order.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn list(&self) -> io::Result<Vec<String>>;
 
     /// Opens an existing file for the writes and reads of the log.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn open(&self, name: &str) -> io::Result<Self::File>;
 
     /// Opens an existing file for reading it from start to end; alignment does not matter.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn open_for_scan(&self, name: &str) -> io::Result<Self::File> {
         self.open(name)
     }
 
-    /// Opens an existing file for reading much of it, once: length, offset and memory of each read
-    /// are multiples of 4 KiB.
+    /// Opens an existing file for one large sequential read, as with direct I/O: length, offset and
+    /// buffer address of each read must be multiples of 4 KiB.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn open_for_bulk(&self, name: &str) -> io::Result<Self::File> {
         self.open_for_scan(name)
     }
@@ -69,14 +69,14 @@ pub trait Disk: Clone + Send + 'static {
     /// Creates an empty file, open for the writes of the log. Replaces a file of that name.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn create(&self, name: &str) -> io::Result<Self::File>;
 
-    /// Gives an empty file space for `len` bytes that read as zeros, without writing them. Returns
-    /// false if the file system cannot do that.
+    /// Preallocates `len` bytes of an empty file (`fallocate`), which read as zeros. Returns false
+    /// if the file system does not support that.
     ///
     /// # Errors
-    /// Any other error of the system.
+    /// Any other I/O error.
     fn allocate(&self, _file: &Self::File, _len: u64) -> io::Result<bool> {
         Ok(false)
     }
@@ -84,67 +84,67 @@ pub trait Disk: Clone + Send + 'static {
     /// Length of a file in bytes.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn len(&self, file: &Self::File) -> io::Result<u64>;
 
     /// Reads at `offset` until the buffer is full or the file ends.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn read_at(&self, file: &Self::File, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
-    /// Writes at `offset`; may be short. Start, length and offset are multiples of 4 KiB. Durable
-    /// only after [`Disk::sync_data`].
+    /// Writes at `offset`; may be short. Buffer address, length and offset are multiples of 4 KiB.
+    /// Durable only after [`Disk::sync_data`].
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn write_at(&self, file: &Self::File, offset: u64, buffer: &[u8]) -> io::Result<usize>;
 
-    /// Makes everything written to the file durable, and its length.
+    /// Makes the file's data and length durable (`fdatasync`).
     ///
     /// # Errors
-    /// Any error of the system. The call must not be repeated: after a failure the system may
-    /// report success for data that it has dropped.
+    /// Any I/O error. Never retry a failed fsync: the kernel may then report success for data that
+    /// it has dropped.
     fn sync_data(&self, file: &Self::File) -> io::Result<()>;
 
-    /// The content of a file that is never written again.
+    /// Memory-maps a file that is never written again.
     ///
-    /// Read a part with [`Disk::read_at`] before touching it through the map: a read error under a
-    /// map ends the process.
+    /// Read a range with [`Disk::read_at`] before accessing it through the map: an I/O error on a
+    /// mapped page kills the process (`SIGBUS`).
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn map(&self, name: &str) -> io::Result<Self::Map>;
 
-    /// Cuts the file to `len` bytes.
+    /// Truncates the file to `len` bytes.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn truncate(&self, name: &str, len: u64) -> io::Result<()>;
 
     /// Renames a file. Replaces a file that has the new name.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Makes creations, renames and removals durable.
+    /// Fsyncs the directory, which makes creations, renames and removals durable.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn sync_dir(&self) -> io::Result<()>;
 
     /// Free space for new files in bytes, or `None` if it is not known. Other programs may write to
     /// the same disk, so the answer can be outdated at once.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     fn available_bytes(&self) -> io::Result<Option<u64>> {
         Ok(None)
     }
@@ -153,7 +153,7 @@ pub trait Disk: Clone + Send + 'static {
     fn display(&self, name: &str) -> String;
 }
 
-/// Writes the whole buffer. A disk that runs full accepts the whole blocks that still fit, and
+/// Writes the whole buffer. A disk that fills up accepts the whole blocks that still fit, and
 /// reports the error with the next write; so a short write is continued, not reported.
 pub(crate) fn write_all<D: Disk>(
     disk: &D,

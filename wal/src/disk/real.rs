@@ -1,4 +1,4 @@
-//! A directory of the file system, written past the page cache.
+//! A directory of the real file system, written with direct I/O.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -20,7 +20,7 @@ use crate::format::BLOCK_BYTES;
 pub struct RealDisk {
     dir: Arc<PathBuf>,
     direct: bool,
-    /// Every operation that would change something fails.
+    /// If set, every modifying operation fails.
     read_only: bool,
 }
 
@@ -39,7 +39,7 @@ pub enum OpenError {
         dir: PathBuf,
         /// Type of the file system, as in `/proc/self/mountinfo`.
         filesystem: String,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The directory cannot be created, read or written.
@@ -47,7 +47,7 @@ pub enum OpenError {
     Io {
         /// The directory.
         dir: PathBuf,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
 }
@@ -55,8 +55,8 @@ pub enum OpenError {
 const PROBE_NAME: &str = "probe.tmp";
 
 impl RealDisk {
-    /// Opens the directory, creates it if it is missing, and tries a write and a read there. On a
-    /// full disk the trial is skipped: a log on it can still be read.
+    /// Opens the directory, creates it if it is missing, and probes it with a write and a read. A
+    /// full disk does not fail the probe: a log on it can still be read.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -78,8 +78,8 @@ impl RealDisk {
         Ok(disk)
     }
 
-    /// A directory that is only read, not even probed: every operation that would change something
-    /// fails. It need not exist; then every read fails.
+    /// Opens a directory read-only, without a probe: every modifying operation fails. The directory
+    /// need not exist; then every read fails.
     pub fn read_only(dir: &Path) -> Self {
         Self { dir: Arc::new(dir.to_owned()), direct: false, read_only: true }
     }
@@ -130,7 +130,7 @@ impl RealDisk {
 }
 
 impl Disk for RealDisk {
-    /// Shared with the driver, which reads and writes the file by its own means.
+    /// Shared with the driver, which reads and writes the file directly.
     type File = Arc<File>;
     type Map = FileMap;
 

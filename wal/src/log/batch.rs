@@ -1,4 +1,4 @@
-//! One batch: filled with records, sealed into one write, then in flight.
+//! A batch, the unit of group commit: filled with records, sealed into one write, then in flight.
 
 use coracle_raft::{BatchSeq, GroupId, LogIndex};
 use coracle_ring::AlignedBuf;
@@ -54,7 +54,7 @@ pub(super) struct InFlight {
     pub(super) len: usize,
     pub(super) end: Lsn,
     pub(super) has_records: bool,
-    /// The durable position in its header.
+    /// The watermark in the batch's header.
     pub(super) recorded: Lsn,
     pub(super) promise: Promise,
     pub(super) done: bool,
@@ -63,14 +63,14 @@ pub(super) struct InFlight {
 /// What becomes durable together with a batch.
 #[derive(Debug, Default)]
 pub(super) struct Promise {
-    /// The newest batch number whose last record is in it.
+    /// The newest batch number whose last record is in this batch.
     pub(super) batch: Option<BatchSeq>,
     pub(super) effects: Vec<DurableEffect>,
-    /// Set if it completes the start of a segment.
+    /// Set if this batch completes the restating at the start of a segment.
     pub(super) restated: Option<Restated>,
 }
 
-/// A change of what the log needs, for the time when the record that causes it is durable.
+/// A release of log space that takes effect once the record that causes it is durable.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum DurableEffect {
     Purge(GroupId, LogIndex),
@@ -149,7 +149,7 @@ impl Batch {
         }
     }
 
-    /// Adds a record of `size` bytes, header and padding included.
+    /// Adds a record of `size` bytes, including header and padding.
     pub(super) fn put(&mut self, header: &RecordHeader, payload: &[u8], size: usize) {
         let record = &mut self.buffer[self.used..self.used + size];
         let (head, body) = record.split_at_mut(RECORD_HEADER_BYTES);
@@ -163,8 +163,8 @@ impl Batch {
         self.used += size;
     }
 
-    /// Ends the batch with its header. `durable` is the position that the header records, `prev`
-    /// the start of the batch before it.
+    /// Seals the batch by writing its header. `durable` is the watermark to record, `prev` the
+    /// start of the previous batch.
     pub(super) fn seal(mut self, id: u64, durable: Lsn, prev: Lsn) -> (WriteOp, InFlight) {
         let len = aligned(self.used as u64) as usize;
         self.buffer[self.used..len].fill(0);

@@ -1,5 +1,5 @@
-//! What the log knows of each group: the state to restate, the segments that it needs, and where
-//! its entries are.
+//! Per-group state of the log: the term, vote and base to restate, the segments in use, and the
+//! index from entries to their locations.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -51,7 +51,7 @@ pub(crate) struct Run {
     pub(crate) start: u32,
     /// End of the last record, relative to the batch; `start` if the records are lost.
     pub(crate) end: u32,
-    /// The records are lost, but the entries were empty: term and index are all of them.
+    /// The records are lost, but the entries had no payload, so term and index restore them fully.
     pub(crate) is_empty: bool,
 }
 
@@ -62,7 +62,7 @@ impl Run {
     }
 }
 
-/// Where one record is.
+/// The location and length of one record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) segment: SegmentId,
@@ -76,13 +76,13 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// The same for other crates.
+    /// The extent's public form.
     pub(crate) const fn location(&self) -> LogLocation {
         LogLocation::new(self.segment.number(), self.batch as u64 + self.offset as u64)
     }
 }
 
-/// What one segment holds of one group that is not restated.
+/// A group's entries and state records in one segment, which keep that segment in use.
 #[derive(Clone, Copy, Debug)]
 struct SegmentUse {
     segment: SegmentId,
@@ -99,14 +99,14 @@ pub(super) enum Before {
     Batch(BatchSeq),
 }
 
-/// One group.
+/// The log's state for one group.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
-    /// Number of its newest record.
+    /// Sequence number of the group's newest record.
     pub(crate) seq: u64,
     pub(crate) hard_state: Option<HardState>,
     pub(crate) base: Option<LogPosition>,
-    /// Its newest entry.
+    /// Index of the group's newest entry.
     last: LogIndex,
     /// Offset of the batch with that entry.
     last_batch: u32,
@@ -121,7 +121,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// A group whose first record has the number after `seq`.
+    /// A group whose first record gets the sequence number after `seq`.
     pub(super) fn starting_at(seq: u64) -> Self {
         Self { seq, ..Self::default() }
     }
@@ -172,7 +172,7 @@ impl Group {
         self.used(extent.segment, |used| used.max_index = used.max_index.max(index))
     }
 
-    /// Brings into the cache what [`Group::add_entry`] touches.
+    /// Prefetches the memory that [`Group::add_entry`] touches.
     pub(super) fn prefetch(&self) {
         let ([_, next_run], [_, next_use]) = (queue_ends(&self.runs), queue_ends(&self.uses));
         let own = [std::ptr::from_ref(&self.seq).cast(), std::ptr::from_ref(&self.last).cast()];
@@ -229,8 +229,8 @@ impl Group {
         }
     }
 
-    /// Handles a reset record in `segment`: no older record counts. Returns whether the group has
-    /// stopped using that segment; [`Group::reset_durable`] releases the older ones.
+    /// Handles a reset record in `segment`: all older records are void. Returns whether the group
+    /// has stopped using that segment; [`Group::reset_durable`] releases the older ones.
     pub(super) fn reset(&mut self, segment: SegmentId, hard_state: HardState) -> bool {
         self.hard_state = Some(hard_state);
         self.base = None;
@@ -245,7 +245,7 @@ impl Group {
         used
     }
 
-    /// Handles that a purge is on disk. Returns the segments that this group no longer needs.
+    /// Records that a purge is durable. Returns the segments that this group no longer needs.
     pub(crate) fn purge_durable(&mut self, base: LogIndex) -> Vec<SegmentId> {
         // A purge from before a reset does not apply to the entries after the reset.
         let known = self.base.map_or(LogIndex::ZERO, |base| base.index);
@@ -253,7 +253,7 @@ impl Group {
         self.unused()
     }
 
-    /// Handles that older state records are superseded on disk. Returns the same as
+    /// Records that older state records are durably superseded. Returns the same as
     /// [`Group::purge_durable`].
     pub(super) fn state_released(&mut self, before: Before) -> Vec<SegmentId> {
         match before {
@@ -263,7 +263,7 @@ impl Group {
         self.unused()
     }
 
-    /// Handles that the reset in `segment` is on disk. Returns the same as
+    /// Records that the reset in `segment` is durable. Returns the same as
     /// [`Group::purge_durable`].
     pub(super) fn reset_durable(&mut self, segment: SegmentId) -> Vec<SegmentId> {
         self.pin = None;
@@ -276,8 +276,8 @@ impl Group {
         freed
     }
 
-    /// Releases segments from the oldest on only: a later one may hold what replaced entries in an
-    /// older one.
+    /// Releases segments strictly oldest first: a later one may hold entries that replaced those in
+    /// an older one.
     fn unused(&mut self) -> Vec<SegmentId> {
         let mut freed = Vec::new();
         while let Some(used) = self.uses.front() {

@@ -22,12 +22,12 @@ pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
 /// eight groups.
 const WINDOW_PARTS: usize = 32;
 
-/// The headers of consecutive records of one group that differ in their numbers only; or a mark for
-/// the start of a segment.
+/// The headers of consecutive records of one group that differ in sequence number and index only;
+/// or a mark for the start of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
     group: GroupId,
-    /// Number of the first record.
+    /// Sequence number of the first record.
     seq: u64,
     /// Kind of the first record.
     kind: RecordKind,
@@ -108,8 +108,8 @@ pub(crate) struct HeaderCopies {
     /// The headers of the batch that is being filled, and whether they are complete.
     open: Vec<Part>,
     is_whole: bool,
-    /// Has bit `group % 128` of each group in `open`. With many groups most records are the first
-    /// of their group, and need no search.
+    /// A filter with bit `group % 128` set for each group in `open`. With many groups most records
+    /// are the first of their group, and need no search.
     open_groups: u128,
 }
 

@@ -1,4 +1,4 @@
-//! An open log: the writer, and what it remembers of segments and groups.
+//! An open write-ahead log: the writer, and its in-memory state for segments and groups.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | `batch` | one batch, from its first record to its write |
 //! | `header_copies` | repeats the record headers of earlier batches, against damage |
 //! | `groups` | per group: what is needed of the log, and where the entries are |
-//! | `segment` | one segment, and the slow work on its file |
+//! | `segment` | one segment, and the blocking work on its file |
 //! | `space` | prepares segments ahead of use and releases old ones |
 //!
 //! To *restate* is to write the newest term, vote and base of every group again at the start of a
@@ -36,10 +36,10 @@ pub(crate) use self::header_copies::{HeaderCopies, Part, WINDOW_BYTES, decode, f
 pub(crate) use self::segment::{Retired, Segment};
 pub use self::segment::{SegmentDone, SegmentTask};
 
-/// One core's log, open for writing.
+/// One core's write-ahead log, open for writing.
 ///
-/// It does no disk work by itself: the driver gets batch writes and entry reads as
-/// [`WriteOp`] and [`ReadOp`](crate::ReadOp), and slow file work as [`SegmentTask`].
+/// It does no I/O itself: the driver gets batch writes and entry reads as [`WriteOp`] and
+/// [`ReadOp`](crate::ReadOp), and blocking file work as [`SegmentTask`].
 /// [`recover`](crate::recover) opens a log.
 pub struct Wal<D: Disk> {
     disk: D,
@@ -70,7 +70,7 @@ pub struct Wal<D: Disk> {
     durable: Lsn,
     /// End of the last batch on disk that holds records.
     data_end: Lsn,
-    /// The highest durable position that a batch on disk records.
+    /// The highest watermark recorded in a durable batch.
     recorded: Lsn,
     /// The newest segment whose start is on disk: older ones are not needed for terms, votes and
     /// bases.
@@ -81,8 +81,8 @@ pub struct Wal<D: Disk> {
     log_start: SegmentId,
     /// The same, as the newest segment start on disk records it.
     recorded_log_start: SegmentId,
-    /// Segments that lost records of unknown groups. The record numbers in the segments before them
-    /// prove which groups lost nothing.
+    /// Segments that lost records of unknown groups. The sequence numbers in the segments before
+    /// them prove which groups lost nothing.
     unattributed: Vec<SegmentId>,
     /// No value is needed in segments before this one.
     values_from: SegmentId,
@@ -108,7 +108,7 @@ pub struct Wal<D: Disk> {
     payload_bytes_max: usize,
 }
 
-/// Something that is not needed once the log is durable up to a position.
+/// A release of log space that takes effect once the log is durable up to a position.
 #[derive(Clone, Copy, Debug)]
 enum Release {
     State(GroupId, groups::Before),
@@ -126,9 +126,9 @@ pub(crate) struct Recovered<F> {
     /// The end of the log, and of the last batch with records.
     pub(crate) durable: Lsn,
     pub(crate) data_end: Lsn,
-    /// The highest durable position that a batch records.
+    /// The highest watermark recorded in a batch.
     pub(crate) recorded: Lsn,
-    /// The batch that the next one names as the one before it.
+    /// Start of the last batch; the next one links back to it.
     pub(crate) prev: Lsn,
     pub(crate) header_copies: HeaderCopies,
     pub(crate) groups: GroupMap<Group>,
@@ -136,7 +136,7 @@ pub(crate) struct Recovered<F> {
     pub(crate) uses: Vec<SegmentId>,
     /// Segments that lost records of unknown groups.
     pub(crate) unattributed: Vec<SegmentId>,
-    /// Number before that of the first record of a new group.
+    /// The sequence number before that of a new group's first record.
     pub(crate) first_seq: u64,
     /// Unused files that may become new segments.
     pub(crate) retired: VecDeque<Retired<F>>,
@@ -210,7 +210,7 @@ impl<D: Disk> Wal<D> {
         self.segment(segment)?.file.as_ref()
     }
 
-    /// Whether an error was reported: nothing is acknowledged any more.
+    /// Whether a fatal error has occurred, after which nothing is acknowledged any more.
     pub const fn is_latched(&self) -> bool {
         self.latched
     }
@@ -220,7 +220,7 @@ impl<D: Disk> Wal<D> {
         self.durable
     }
 
-    /// The position of the next record, or a little before it: never after it.
+    /// A lower bound for the position of the next record, exact or slightly before it.
     pub fn position(&self) -> Lsn {
         match (&self.open, self.active.and_then(|id| self.segment(id))) {
             (Some(batch), _) => batch.position(),
@@ -286,8 +286,8 @@ impl<D: Disk> Wal<D> {
         active + ahead.map(|segment| segment.header.segment_bytes - BLOCK_BYTES as u64).sum::<u64>()
     }
 
-    /// The oldest segment of the log proper, from which on recovery reads everything. Older ones,
-    /// if there are any, are kept for their values only.
+    /// The oldest segment of the log proper, where recovery starts to replay. Any older segments
+    /// are kept for their values only.
     pub const fn log_start(&self) -> SegmentId {
         self.log_start
     }
@@ -299,7 +299,7 @@ impl<D: Disk> Wal<D> {
         ids.filter(move |&id| Some(id) <= active)
     }
 
-    /// What the log knows of a group.
+    /// The log's state for a group.
     pub(crate) fn group(&self, id: GroupId) -> Option<&Group> {
         self.groups.get(&id)
     }

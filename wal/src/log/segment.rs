@@ -1,4 +1,4 @@
-//! One segment: what the log knows of it, and the slow work on its file.
+//! Segment files: their in-memory state, and the blocking work to create, recycle and remove them.
 
 use std::io;
 
@@ -16,7 +16,7 @@ pub(crate) struct Segment<F> {
     pub(crate) file: Option<F>,
     /// Length of the file.
     pub(crate) file_bytes: u64,
-    /// Whether its header was found on disk: without one nothing in it can be checked.
+    /// Whether the header was readable. Without it no record in the segment can be verified.
     pub(crate) readable: bool,
     /// Number of groups that need something in it.
     pub(super) groups: usize,
@@ -39,7 +39,7 @@ impl<F> Segment<F> {
     }
 }
 
-/// A file that the log does not need any more.
+/// A segment file that is no longer needed and waits to be recycled or removed.
 ///
 /// A read of it may be under way. The file stays open until it is reused, and it loses its name
 /// before its bytes change, so the read ends on this file. Decoding its result then fails with
@@ -63,9 +63,9 @@ fn spare_name(number: u64) -> String {
 /// waits for all writes that the device has queued.
 const ZERO_BYTES: usize = 256 << 10;
 
-/// A piece of slow disk work, to be run on a thread that may block.
+/// Blocking file work (preparing or removing a segment), to be run on a thread that may block.
 ///
-/// The result goes back by [`Wal::segment_ready`](crate::Wal::segment_ready).
+/// Pass the result to [`Wal::segment_ready`](crate::Wal::segment_ready).
 #[derive(Debug)]
 pub struct SegmentTask {
     pub(super) job: Job,
@@ -88,28 +88,28 @@ pub struct SegmentDone<F> {
 }
 
 impl<F> SegmentDone<F> {
-    /// Whether a segment was made without an old file, so that it took space from the file system.
+    /// Whether a new file was created instead of recycling one, which consumed file system space.
     pub const fn took_space(&self) -> bool {
         matches!(self.job, Job::Prepare { recycle: None, .. }) && self.result.is_ok()
     }
 }
 
 impl SegmentTask {
-    /// A new file is allocated instead of filled with zeros. That halves what the disk has to
-    /// write, and makes small writes into this segment slower.
+    /// Sets whether a new file is preallocated instead of filled with zeros. That halves the bytes
+    /// written, but makes small writes into this segment slower.
     #[must_use]
     pub const fn for_bulk(mut self, is_for_bulk: bool) -> Self {
         self.is_for_bulk = is_for_bulk;
         self
     }
 
-    /// Does the work at full speed.
+    /// Runs the task without rate limiting.
     pub fn run<D: Disk>(self, disk: &D) -> SegmentDone<D::File> {
         self.run_paced(disk, &mut |_| {})
     }
 
-    /// Does the work. Before each write of zeros to a new file it calls `pace` with the number of
-    /// bytes, which may block.
+    /// Runs the task with rate limiting: before each write of zeros to a new file it calls `pace`,
+    /// which may block, with the number of bytes.
     pub fn run_paced<D: Disk>(self, disk: &D, pace: &mut dyn FnMut(u64)) -> SegmentDone<D::File> {
         let result = match &self.job {
             Job::Prepare { header, recycle } => {

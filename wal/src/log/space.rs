@@ -1,4 +1,4 @@
-//! Disk space: segments are prepared ahead of use, and released when nothing in them is needed.
+//! Disk space management: segments are preallocated, and recycled once nothing in them is needed.
 
 use std::io;
 
@@ -14,7 +14,7 @@ use crate::planted::{Bug, planted};
 use crate::{Disk, WalError};
 
 impl<D: Disk> Wal<D> {
-    /// Slow file work for another thread, see [`SegmentTask`]; its result goes to
+    /// Blocking file work for another thread, see [`SegmentTask`]; its result goes to
     /// [`Wal::segment_ready`]. Call it in each turn of the driver's loop: only one task is handed
     /// out at a time, because the order of operations on the files matters.
     pub fn wanted_segments(&mut self) -> Vec<SegmentTask> {
@@ -75,29 +75,29 @@ impl<D: Disk> Wal<D> {
         self.files_kept = count;
     }
 
-    /// Sets whether the log takes as little space from the disk as it can: then it creates a new
-    /// file only when no segment is ready. It still reuses files that it does not need any more.
+    /// Sets whether the log minimises its disk usage: it then creates a new file only when no
+    /// segment is ready. It still recycles files that it no longer needs.
     pub const fn save_space(&mut self, is_saving: bool) {
         self.is_saving_space = is_saving;
     }
 
-    /// Bytes that can be written without taking space from the disk: into segments that are ready,
-    /// and into those that can be made from unneeded files.
+    /// Bytes that can be written without allocating disk space: into prepared segments, and into
+    /// files that can be recycled.
     pub fn reserved_bytes(&self) -> u64 {
         let reusable = self.retired.iter().filter(|retired| retired.reusable).count() as u64;
         self.free_bytes() + reusable * (self.options.segment_bytes - BLOCK_BYTES as u64)
     }
 
-    /// Whether a new file is being created, which takes its space from the disk bit by bit.
+    /// Whether a new file is being created, which gradually consumes disk space.
     pub const fn is_taking_space(&self) -> bool {
         self.is_taking_space
     }
 
-    /// Takes the result of a [`SegmentTask`].
+    /// Completes a [`SegmentTask`] with its result.
     ///
     /// # Errors
-    /// After an error that [is passing](WalError::is_passing) the task is handed out again, and the
-    /// driver chooses when to run it. Every other error is final.
+    /// After a [transient](WalError::is_passing) error the task is handed out again, and the driver
+    /// chooses when to run it. Every other error is fatal.
     pub fn segment_ready(&mut self, done: SegmentDone<D::File>) -> Result<(), WalError> {
         (self.task_running, self.is_taking_space) = (false, false);
         let (file, recycled) = match &done.job {
@@ -141,7 +141,7 @@ impl<D: Disk> Wal<D> {
         error
     }
 
-    /// Runs all segment work on this thread; for the start and for drivers that may block.
+    /// Runs all segment work on this thread; for startup and for drivers that may block.
     ///
     /// # Errors
     /// As [`Wal::segment_ready`].
@@ -248,12 +248,12 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Counts a group that needs this segment.
+    /// Increments the number of groups that need this segment.
     pub(super) fn add_use(&mut self, id: SegmentId) {
         self.segment_mut(id).expect("a record lies in a known segment").groups += 1;
     }
 
-    /// Counts a group that does not need this segment any more.
+    /// Decrements the number of groups that need this segment.
     pub(super) fn release_use(&mut self, id: SegmentId) {
         let segment = self.segment_mut(id).expect("a segment in use is known");
         assert!(segment.groups > 0, "{id} is released more often than it was used");
@@ -264,7 +264,7 @@ impl<D: Disk> Wal<D> {
     /// never passes a segment that is needed, because that one may hold what overwrote entries in
     /// an older one.
     ///
-    /// It does not stop at a segment that lost records of unknown groups: without the record
+    /// It does not stop at a segment that lost records of unknown groups: without the sequence
     /// numbers before the loss, no group could be proven to have lost nothing.
     fn advance_log_start(&mut self) {
         let spared = usize::from(planted(Bug::SegmentRecycledInUse));
@@ -281,7 +281,7 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Whether the next recovery may need the record numbers in this segment as proof, see
+    /// Whether the next recovery may need the sequence numbers in this segment as proof, see
     /// [`Wal::advance_log_start`]: it starts to read where the newest segment start on disk says,
     /// or at the oldest segment.
     fn is_needed_as_proof(&self, id: SegmentId) -> bool {
@@ -311,10 +311,10 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Cuts the file of a segment to `end` bytes, if it is longer.
+    /// Truncates the file of a segment to `end` bytes, if it is longer.
     ///
     /// # Errors
-    /// Any error of the system.
+    /// Any I/O error.
     pub(crate) fn truncate(&mut self, id: SegmentId, end: u64) -> io::Result<()> {
         let disk = self.disk.clone();
         if let Some(segment) = self.segment_mut(id)

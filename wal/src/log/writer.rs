@@ -1,4 +1,5 @@
-//! The writer: records go in, writes come out, and their completion makes the records durable.
+//! The write path: records are appended to batches, each batch becomes one write, and its
+//! completion makes the records durable.
 
 use std::io;
 
@@ -21,7 +22,7 @@ impl<D: Disk> Wal<D> {
     /// The record is durable once [`Wal::written`] returns this batch number or a later one.
     ///
     /// Append all records of one batch number before the next call of [`Wal::next_write`], which
-    /// takes the number for complete.
+    /// treats that number as complete.
     ///
     /// A latched log drops the record: it never becomes durable, and its location means nothing.
     ///
@@ -55,7 +56,7 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Brings into the cache what [`Wal::append`] needs for records of these groups.
+    /// Prefetches the memory that [`Wal::append`] touches for records of these groups.
     pub fn prefetch(&self, groups: &[GroupId]) {
         groups.iter().filter_map(|id| self.groups.get(id)).for_each(Group::prefetch);
     }
@@ -81,11 +82,11 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Opens a batch without records if the log is idle and no batch on disk records that the last
-    /// records are durable. Returns whether there is something to write.
+    /// Opens an empty batch to persist the watermark, if the log is idle and no batch on disk says
+    /// that the last records are durable. Returns whether there is something to write.
     ///
-    /// Recovery needs this to distinguish damage from a write that a power failure cut short: only
-    /// what is recorded as durable can be damaged.
+    /// Recovery needs the watermark to distinguish corruption from a torn write: only a bad batch
+    /// below it counts as damage.
     pub fn idle_watermark(&mut self) -> bool {
         if self.latched || !self.is_idle() || self.recorded >= self.data_end {
             return false;
@@ -126,8 +127,8 @@ impl<D: Disk> Wal<D> {
         Some(op)
     }
 
-    /// Takes the result of a write. Returns the newest batch number that became durable, if one
-    /// did: all batches up to it are on disk.
+    /// Completes a write with its result. Returns the newest batch number that became durable, if
+    /// any: all batches up to it are on disk.
     ///
     /// # Errors
     /// An error or a short write, the first time; from then on [`WalError::Latched`].
@@ -198,8 +199,8 @@ impl<D: Disk> Wal<D> {
         newest
     }
 
-    /// Adds one record to the open batch, which is the only copy that the log makes of a payload.
-    /// Returns the record's location.
+    /// Copies one record into the open batch; the log makes no other copy of a payload. Returns the
+    /// record's location.
     fn put(&mut self, group: GroupId, kind: RecordKind, payload: Option<&Payload>) -> LogLocation {
         let bytes = payload.map_or(&[][..], |payload| payload.bytes());
         let limit = self.payload_bytes_max;
@@ -322,7 +323,7 @@ impl<D: Disk> Wal<D> {
         self.open = Some(Batch::new(buffer, &header, self.next_offset, limit));
     }
 
-    /// Continues in the next segment, and restates there.
+    /// Rolls over to the next segment, and restates every group there.
     fn roll(&mut self) {
         assert!(
             !self.restating,

@@ -1,4 +1,4 @@
-//! Reading the entries of a group by their indexes.
+//! Reading a group's Raft log entries by index.
 
 use std::ops::Deref;
 
@@ -18,7 +18,7 @@ pub struct ReadOp {
     pub segment: SegmentId,
     /// Offset in the file.
     pub offset: u64,
-    /// Number of bytes; 0 if nothing need be read.
+    /// Number of bytes to read; 0 if no I/O is needed.
     pub len: usize,
     group: GroupId,
     run: Run,

@@ -1,4 +1,4 @@
-//! Finding the records in the bytes of a batch or segment, damaged or not.
+//! Parsing and verifying the records of a batch or segment, which may be corrupt.
 
 use std::ops::Range;
 
@@ -17,14 +17,14 @@ pub(crate) enum Piece<'a> {
     Lost(Range<usize>),
 }
 
-/// What is known of a batch before its records are read.
+/// The context needed to parse the records of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Frame {
     pub(crate) salt: u64,
     pub(crate) lsn: Lsn,
     /// End of the records, relative to the batch.
     pub(crate) len: usize,
-    /// Whether the payload checksums need no check.
+    /// Whether verification of the payload checksums is skipped.
     pub(crate) verified: bool,
 }
 
@@ -62,8 +62,8 @@ fn record_at(bytes: &[u8], seed: u32, at: usize, end: usize) -> Option<(RecordHe
     (header.record_bytes() <= end - at).then_some((header, payload))
 }
 
-/// Whether the batch passes every check. Adds its record headers to `headers`; if it fails, only
-/// the first ones.
+/// Whether all checksums of the batch match. Appends its record headers to `headers`; on failure,
+/// only the first ones.
 pub(crate) fn is_whole(
     bytes: &[u8],
     frame: &Frame,

@@ -1,4 +1,4 @@
-//! Reading old segments in order, to move values that are still needed out of them.
+//! Sequential scans of old segments, so that garbage collection can relocate their live values.
 
 use coracle_raft::{EntryKind, GroupId, LogLocation, Record};
 
@@ -27,14 +27,14 @@ pub struct ScanRead {
     from: Cursor,
 }
 
-/// A command or a value that a scan has found. The checksum of its payload is not checked yet.
+/// A command or a value that a scan has found. The checksum of its payload is not verified yet.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanCandidate<'a> {
-    /// Its location.
+    /// The record's location.
     pub location: LogLocation,
-    /// The group it belongs to.
+    /// The group that the record belongs to.
     pub group: GroupId,
-    /// Whether it is a command; otherwise it is a value.
+    /// True for a command, false for a value.
     pub is_command: bool,
     /// The payload as it was read.
     pub payload: &'a [u8],
@@ -104,8 +104,8 @@ impl<D: Disk> Wal<D> {
         Some(ScanRead { segment: id, offset, len, from })
     }
 
-    /// Decodes the commands and values for which `wants` returns true. It searches damaged places
-    /// as recovery does, and returns only records that pass every check.
+    /// Decodes the commands and values for which `wants` returns true. Searches damaged regions as
+    /// recovery does, and returns only fully verified records.
     pub fn decode_scan(
         &self,
         read: &ScanRead,

@@ -1,4 +1,4 @@
-//! Reading single records by their locations: the log is also the store of the values.
+//! Reading single records by location: the log also stores the values.
 
 use coracle_raft::{LogLocation, Record};
 
@@ -14,9 +14,9 @@ use crate::{Disk, LoadError, Wal};
 /// The result goes to [`Wal::decode_value`]; it may be shorter if the file ends early.
 ///
 /// The log may release the segment during the read. Its file stays open until
-/// [`Wal::take_released`] names it; then the driver closes its own handle after the reads under
-/// way. A read that comes too late fails with [`LoadError::Recycled`]. It never returns bytes of a
-/// later use of the file, because the check of a record depends on the salt of that use.
+/// [`Wal::take_released`] returns it; then the driver closes its own handle after the reads in
+/// flight. A read that comes too late fails with [`LoadError::Recycled`]. It never returns bytes of
+/// a later use of the file, because a record's checksum depends on the salt of that use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueRead {
     /// The segment, whose file is [`Wal::file`].
@@ -33,7 +33,7 @@ pub struct ValueRead {
 pub enum Decoded {
     /// The record.
     Record(Record),
-    /// The payload is longer than expected: read this instead.
+    /// The payload is longer than expected: issue this read instead.
     Longer(ValueRead),
 }
 

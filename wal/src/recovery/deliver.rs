@@ -1,4 +1,4 @@
-//! Third step: delivers the records in log order, and rebuilds what the writer knows of the groups.
+//! Recovery step 3: replays the records in log order, and rebuilds the writer's per-group state.
 
 use coracle_raft::{BatchSeq, EntryKind, HardState, LogLocation, Record};
 
@@ -14,7 +14,7 @@ use crate::planted::{Bug, planted};
 use crate::read::records::Piece;
 use crate::{Disk, RecoverError};
 
-/// What the writer continues with.
+/// The rebuilt state for the writer.
 #[derive(Debug, Default)]
 pub(super) struct Delivered {
     pub(super) groups: GroupMap<Group>,
@@ -22,7 +22,7 @@ pub(super) struct Delivered {
     pub(super) uses: Vec<SegmentId>,
 }
 
-/// Calls `visitor` with every record that counts, and builds the state of the groups.
+/// Calls `visitor` with every record that is still valid, and builds the state of the groups.
 pub(super) fn deliver<D: Disk>(
     reader: &mut Reader<'_, D>,
     survey: &Survey,

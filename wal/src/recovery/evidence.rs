@@ -1,10 +1,9 @@
-//! Second step: finds out which groups lost something.
+//! Recovery step 2: attributes damage to the groups that lost records.
 //!
-//! Usually the header copies in the next batch say which records a damaged place held. Then only
-//! the contents of entries, values and states are lost. Without these copies, the record numbers
-//! help: each group counts its records. Where records of unknown groups are lost, the damage
-//! therefore affects only the groups with a gap in their numbers there, and those without later
-//! records.
+//! Usually the header copies in the next batch identify the records of a damaged region. Then only
+//! the payloads of entries, values and states are lost. Without these copies, the per-group
+//! sequence numbers help. Where records of unknown groups are lost, the damage affects only the
+//! groups with a gap in their sequence numbers there, and those without later records.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +18,7 @@ use crate::planted::{Bug, planted};
 use crate::read::records::Piece;
 use crate::{Disk, RecoverError};
 
-/// What the log proves about its groups.
+/// The result of attributing damage to groups.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) groups: BTreeMap<GroupId, GroupEvidence>,
@@ -30,22 +29,23 @@ pub(super) struct Evidence {
     records: u64,
 }
 
-/// What the log proves about one group.
+/// The recovered state and the losses of one group.
 #[derive(Debug, Default)]
 pub(super) struct GroupEvidence {
-    /// Number of its newest record.
+    /// Sequence number of the group's newest record.
     pub(super) seq: u64,
     /// Position of that record.
     last_lsn: Lsn,
-    /// Its newest base.
+    /// The group's newest base.
     pub(super) base: Option<LogPosition>,
     /// Entries before this position do not count, even if their indexes are after the base: the
     /// entries that replaced them are at or before the base and are not delivered.
     pub(super) entries_from: Lsn,
-    /// Its newest entry, and the runs of consecutive entries that no later entry has replaced.
+    /// The group's newest entry, and the runs of consecutive entries that no later entry has
+    /// replaced.
     last: LogIndex,
     runs: Vec<Run>,
-    /// Position of its newest reset: no older record counts.
+    /// Position of the group's newest reset, which voids all older records.
     pub(super) reset_at: Lsn,
     /// Losses that cannot be restored.
     pub(super) losses: Vec<Loss>,
@@ -61,7 +61,7 @@ struct Run {
     lsn: Lsn,
 }
 
-/// One loss.
+/// A place where records were lost.
 #[derive(Clone, Debug)]
 pub(super) struct Loss {
     pub(super) lsn: Lsn,
@@ -76,7 +76,7 @@ impl GroupEvidence {
     }
 }
 
-/// Reads the headers of all records.
+/// Reads all record headers and determines each group's losses.
 pub(super) fn gather<D: Disk>(
     reader: &mut Reader<'_, D>,
     survey: &Survey,

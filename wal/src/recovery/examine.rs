@@ -1,9 +1,9 @@
 //! Reading a log offline, for checks and dumps: every segment, batch and record, including the
 //! segments that are kept for their values only; and single values by their locations.
 //!
-//! It changes nothing. It holds one segment at a time in memory, and a few dozen bytes per batch.
-//! Single values are read through maps of the files: there may be millions, and a call to the
-//! system for each costs several times what is done with the value.
+//! It modifies no file. It holds one segment at a time in memory, and a few dozen bytes per batch.
+//! Single values are read through memory maps: there may be millions, and a system call for each
+//! would cost several times as much as processing the value.
 
 use std::collections::BTreeMap;
 
@@ -19,30 +19,31 @@ use crate::options::RECOVERY_HEADERS_MAX;
 use crate::read::records::{Piece, self_located};
 use crate::{Disk, Identity, LoadError, RecoverError};
 
-/// An item of a log.
+/// An item that an offline read of a log finds.
 #[derive(Debug)]
 pub enum Found {
     /// The start of a segment.
     Segment {
-        /// Its number.
+        /// The segment's number.
         number: u64,
-        /// Length of its file.
+        /// Length of the file in bytes.
         file_bytes: u64,
-        /// Whether it is kept for its values only.
+        /// Whether the segment is kept for its values only.
         values_only: bool,
     },
     /// A batch with a valid header.
     Batch,
     /// A record that passed every check.
     Record {
-        /// Its location.
+        /// The record's location.
         location: LogLocation,
         /// The record.
         record: Record,
-        /// Whether it is a purge that ends the group's old log: then no older entry counts.
+        /// Whether the record is a purge that discards the group's whole log, voiding all older
+        /// entries.
         ends_log: bool,
     },
-    /// Damage.
+    /// A damaged region.
     Damage(Damage),
 }
 
@@ -53,7 +54,7 @@ pub enum ValueError {
     /// There is no valid record at the location.
     #[error(transparent)]
     Load(#[from] LoadError),
-    /// The disk cannot read it.
+    /// Reading the value failed with an I/O error.
     #[error(transparent)]
     Io(RecoverError),
 }
@@ -68,7 +69,7 @@ pub struct Examination<'a, D: Disk> {
 }
 
 impl<'a, D: Disk> Examination<'a, D> {
-    /// Finds the structure of the log and its damage. If `identity` is given, the log must have it.
+    /// Scans the log for its structure and damage. If `identity` is given, the log must match it.
     ///
     /// # Errors
     /// See [`RecoverError`].
@@ -170,7 +171,7 @@ impl<'a, D: Disk> Examination<'a, D> {
         Ok(())
     }
 
-    /// The record at a location. It makes the same checks as recovery.
+    /// Reads the record at a location, with the same checks as recovery.
     ///
     /// # Errors
     /// See [`ValueError`].

@@ -42,7 +42,7 @@ pub(super) struct CachedRun<'a> {
 }
 
 impl HeaderCache {
-    /// Its memory, counted in full headers.
+    /// Memory use, in units of full headers.
     pub(super) const fn len(&self) -> usize {
         self.runs.len() + self.followers.len().div_ceil(FOLLOWERS_PER_HEADER)
     }

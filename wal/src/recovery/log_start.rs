@@ -1,4 +1,5 @@
-//! Finds the start of the log proper, and its structure.
+//! Part of recovery step 1: finds the segment where replay starts (the start of the log proper),
+//! and the batches from there on.
 //!
 //! The first record of each segment names the segment with which the log proper started at that
 //! time. The newest such record that belongs to the log counts. Recovery looks for it from the

@@ -1,11 +1,12 @@
-//! Opening a log: reads it, finds damage, and prepares it for the writer.
+//! Crash recovery: reads a log, cuts off a torn write, detects corruption, and opens it for
+//! writing.
 //!
 //! | step | files | what it does |
 //! |---|---|---|
 //! | 1 | `scan`, `log_start` | finds the segments and batches, checks every byte, finds the end |
 //! | 2 | `restore`, `evidence` | restores damaged batches, finds out which groups lost something |
 //! | 3 | `deliver` | passes the records to the visitor |
-//! | 4 | `repair` | puts the files in order and opens the log for writing |
+//! | 4 | `repair` | cleans up the files and opens the log for writing |
 //!
 //! `survey` holds the result of step 1. Recovery reads the log proper once, and only the headers of
 //! older segments, which are kept for their values. Steps 2 and 3 use the record headers that step
@@ -42,7 +43,8 @@ use crate::{Disk, Identity, Options, RecoverError, Wal};
 /// For each group, `visit` sees first a purge, if the group's log does not start at 1; then its
 /// hard states, entries after the base, state records and values, in the order in which they were
 /// appended. For a damaged group it sees only the records before the damage, and all later hard
-/// states. The location of that first purge has no meaning, because it may sum up several records.
+/// states. The location of that first purge has no meaning, because it may stand for several
+/// records.
 ///
 /// Values before the log proper may still be needed. No segment is released before
 /// [`Wal::release_values_before`] says which values are not.

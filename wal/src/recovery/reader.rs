@@ -199,7 +199,7 @@ impl<'a, D: Disk> Reader<'a, D> {
         Ok(bytes)
     }
 
-    /// Calls `each` with the records of a span that can be trusted, and with the bytes between
+    /// Calls `each` with the records of a span whose headers are valid, and with the bytes between
     /// them.
     pub(super) fn each_piece(
         &mut self,

@@ -1,4 +1,4 @@
-//! Last step: puts the files in order, and opens the log for writing.
+//! Recovery step 4: cleans up the files, truncates a torn tail, and opens the log for writing.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use crate::format::{BLOCK_BYTES, BatchHeader, Lsn, SegmentHeader, SegmentId, ali
 use crate::log::{HeaderCopies, Recovered, Retired, Segment};
 use crate::{Disk, Options, RecoverError, Wal, WalError};
 
-/// Added to the record number of a group that lost records: the gap stays visible in the log, so
+/// Added to the sequence number of a group that lost records: the gap stays visible in the log, so
 /// that later records do not make the group look undamaged.
 const SEQ_JUMP: u64 = 1 << 32;
 
@@ -97,7 +97,7 @@ fn next_segment(survey: &Survey, kept: usize, end: Lsn) -> (u64, Lsn) {
     }
 }
 
-/// Takes over what the log proves about damaged groups.
+/// Copies the groups' sequence numbers and damage into the writer's state.
 fn mark_damage(delivered: &mut Delivered, evidence: &Evidence) {
     for (&id, proof) in &evidence.groups {
         let group = delivered.groups.entry(id).or_default();
@@ -109,7 +109,7 @@ fn mark_damage(delivered: &mut Delivered, evidence: &Evidence) {
     }
 }
 
-/// Cuts the files after the end of the log, once the log itself records the watermark.
+/// Truncates the files after the end of the log, once the log itself records the watermark.
 pub(super) fn cut_tail<D: Disk>(wal: &mut Wal<D>, survey: &Survey) -> Result<(), RecoverError> {
     let Some(last) = survey.spans.last() else { return Ok(()) };
     if !has_watermark(survey) && !write_watermark(wal)? {
@@ -133,8 +133,8 @@ fn cut<D: Disk>(wal: &mut Wal<D>, file: &SegmentFile, end: u64) -> Result<(), Re
     wal.truncate(file.id, end).map_err(io(&disk, &file.name, "truncate"))
 }
 
-/// Writes a batch that records what is durable. Returns `false` if there is no space for it; then
-/// it waits like any other batch.
+/// Writes a batch that records the watermark. Returns `false` if there is no space for it; then it
+/// waits like any other batch.
 fn write_watermark<D: Disk>(wal: &mut Wal<D>) -> Result<bool, WalError> {
     if !wal.idle_watermark() {
         return Ok(true);

@@ -1,4 +1,4 @@
-//! The report of recovery.
+//! The recovery report: the size of the log, torn writes and damage.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ pub struct RecoveryReport {
     /// Number of segments that are kept for their values only: the oldest ones. Recovery reads only
     /// their headers, and counts batches, records and bytes in the others.
     pub value_segments: usize,
-    /// Number of batches, with damaged ones.
+    /// Number of batches, including damaged ones.
     pub batches: u64,
     /// Number of undamaged records.
     pub records: u64,
@@ -32,7 +32,7 @@ pub struct RecoveryReport {
     /// off. Nothing in it was acknowledged.
     pub torn: Option<Torn>,
     /// Groups that lost unknown records, or may have lost some: they must not vote or lead on the
-    /// basis of this log. A [`Record::Reset`](coracle_raft::Record) ends the damage.
+    /// basis of this log. A [`Record::Reset`](coracle_raft::Record) clears the damage.
     pub damaged: BTreeMap<GroupId, Vec<Damage>>,
     /// Groups that lost only the contents of these entries, which they must fetch from other
     /// replicas.
@@ -48,10 +48,9 @@ pub struct RecoveryReport {
     /// Segments that are kept for their values and have no readable header, so that their values
     /// cannot be read either. This damages no group.
     pub values_damaged: Vec<Damage>,
-    /// Number of damaged places that held only records that were overwritten or purged later.
+    /// Number of damaged regions that held only records that were overwritten or purged later.
     pub healed: u64,
-    /// Bytes of segments that were read: the log proper and the segments prepared ahead, and again
-    /// everything that was read twice.
+    /// Bytes read from the log proper and the preallocated segments. Bytes read twice count twice.
     pub bytes_read: u64,
     /// Number of blocks of 4 KiB that could not be read.
     pub unreadable_blocks: u64,
@@ -81,18 +80,18 @@ impl RecoveryReport {
 /// An entry whose content is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostEntry {
-    /// Its term and index.
+    /// The entry's term and index.
     pub position: LogPosition,
     /// The damage.
     pub damage: Damage,
 }
 
-/// A torn write.
+/// A torn write that recovery has cut off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Torn {
     /// The segment.
     pub file: String,
-    /// Offset at which the log was cut.
+    /// Offset at which the log was truncated.
     pub offset: u64,
     /// Number of undamaged batches after it that were dropped too.
     pub batches_dropped: u64,
@@ -108,7 +107,7 @@ impl fmt::Display for Torn {
     }
 }
 
-/// One damaged place.
+/// One corrupt or unreadable region of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The segment.
@@ -137,7 +136,7 @@ pub enum DamageKind {
     Batch,
     /// The header of a segment, and with it the whole segment.
     Segment,
-    /// Records are missing, but there is no damaged place where they could have been.
+    /// Records are missing, but there is no damaged region where they could have been.
     Missing,
 }
 

@@ -1,5 +1,5 @@
-//! Restores the records of damaged places: from what can still be read there, and from the header
-//! copies in the next batch.
+//! Part of recovery step 2: restores the records of damaged regions from what is still readable
+//! there, and from the header copies in the next batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,20 +14,20 @@ use crate::log::{HeaderCopies, Part, WINDOW_BYTES, decode, from_segment};
 use crate::read::records::{Piece, self_located};
 use crate::{Disk, RecoverError};
 
-/// A record of a damaged place, or between two of them.
+/// A record of a damaged region, or between two of them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Restored {
-    /// Its offset is 0 if the record was not found.
+    /// The record's header; its offset is 0 if the record was not found.
     pub(super) header: RecordHeader,
     /// Index of the segment.
     pub(super) segment: usize,
     /// Offset of its batch in the segment. If it was not found, start of the damage.
     pub(super) batch: u64,
-    /// Its position. If it was not found, a position just after the previous record of its group.
+    /// The record's position. If it was not found, one just after its group's previous record.
     pub(super) lsn: Lsn,
     /// Whether the record itself could be read; otherwise it is known from header copies.
     pub(super) is_found: bool,
-    /// Whether all of it is known: its content was read, or it has none.
+    /// Whether the record is complete: its payload was read, or it has none.
     pub(super) is_whole: bool,
 }
 

@@ -1,5 +1,5 @@
-//! First step: finds the segments and their batches, how they follow each other, and the end of the
-//! log.
+//! Recovery step 1: finds the segments and their batches, verifies their checksums and links, and
+//! finds the end of the log.
 
 use std::ops::Range;
 
@@ -335,7 +335,8 @@ fn drop_remains(spans: &mut Vec<Span>, prev: Lsn) {
     }
 }
 
-/// Cuts the log at the first bad span that was in flight. Bad spans before it are damage.
+/// Truncates the log at a torn write: the first bad span that was still in flight. Bad spans before
+/// it are damage.
 pub(super) fn cut_torn_tail<D: Disk>(survey: &mut Survey, disk: &D) -> Option<Torn> {
     let watermark = survey.watermark;
     let spans = &survey.spans;

@@ -1,4 +1,4 @@
-//! What recovery knows of the structure of a log: its segments and their batches.
+//! The structure of a log as found by recovery step 1: its segments and their batches.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(super) struct SegmentFile {
     pub(super) file_bytes: u64,
 }
 
-/// A part of a segment.
+/// A byte range of a segment: one batch, or a damaged region.
 #[derive(Clone, Debug)]
 pub(super) struct Span {
     /// Index in [`Survey::segments`].
@@ -35,7 +35,7 @@ pub(super) struct Span {
     pub(super) kind: SpanKind,
 }
 
-/// What is known of a [`Span`].
+/// The condition of a [`Span`].
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SpanKind {
     /// A batch that passed every check.

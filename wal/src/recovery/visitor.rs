@@ -1,36 +1,36 @@
-//! The receiver of the records that recovery finds.
+//! The visitor interface through which recovery replays records.
 
 use coracle_raft::{GroupId, LogLocation, LogPosition, Record};
 
-/// A command or a value without its content, which has passed its checks.
+/// The metadata of a verified command or value, without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Brief {
-    /// Its location.
+    /// The record's location.
     pub location: LogLocation,
-    /// Its group.
+    /// The group that the record belongs to.
     pub group: GroupId,
-    /// The entry with the command; `None` for a value.
+    /// Position of the command's entry; `None` for a value.
     pub position: Option<LogPosition>,
-    /// Length of its payload in bytes.
+    /// Length of the payload in bytes.
     pub payload_len: usize,
-    /// Bytes from its start to the end of the log, as a measure of its age.
+    /// Bytes from the record to the end of the log, as a measure of its age.
     pub bytes_behind: u64,
 }
 
 /// Receives the records that [`recover_into`](super::recover_into) finds, in the order described at
 /// [`recover`](super::recover).
 pub trait Visitor {
-    /// A record of the log proper.
+    /// Receives a record of the log proper.
     fn record(&mut self, location: LogLocation, record: Record);
 
-    /// A command or value without its content. Returns whether that is enough. If not, the visitor
-    /// gets the whole record too, which usually costs a second read of its segment.
+    /// Offers a command or value without its payload. Returns whether that is enough. If not, the
+    /// visitor gets the whole record too, which usually costs a second read of its segment.
     fn brief(&mut self, _: &Brief) -> bool {
         false
     }
 
-    /// An entry of the log proper whose content is lost. Like any entry, it replaces all entries of
-    /// the group from its index on. `location` is close to the place where it was.
+    /// Reports an entry of the log proper whose payload is lost. Like any entry, it replaces all
+    /// entries of the group from its index on. `location` is approximate.
     fn lost(&mut self, location: LogLocation, group: GroupId, position: LogPosition);
 }
 

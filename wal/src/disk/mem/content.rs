@@ -1,4 +1,4 @@
-//! The bytes of a file in memory. Pages of zeros take no memory.
+//! Sparse storage for an in-memory file: pages of zeros take no memory.
 //!
 //! The log fills segments with zeros before it uses them, and most are never full: simulated
 //! clusters would spend a fifth of their time on these zeros.
@@ -8,7 +8,7 @@ use std::ops::Range;
 const PAGE_BYTES: usize = 4096;
 const ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
-/// Bytes from 0 to a length.
+/// The bytes of one file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
     /// As many as the length needs; bytes after the length are zero. `None` is a page of zeros.
@@ -48,7 +48,7 @@ impl Content {
         }
     }
 
-    /// Cuts the content to `len` bytes, or extends it with zeros.
+    /// Truncates the content to `len` bytes, or extends it with zeros.
     pub(super) fn resize(&mut self, len: usize) {
         if len < self.len
             && let Some(Some(page)) = self.pages.get_mut(len / PAGE_BYTES)

@@ -1,4 +1,5 @@
-//! A disk in memory that loses unsynced data in a crash, for tests and the simulator.
+//! An in-memory disk with fault injection, for tests and the simulator. A crash loses unsynced
+//! data.
 
 mod content;
 
@@ -51,9 +52,9 @@ impl Deref for MemMap {
 pub enum Unsynced<'a> {
     /// A sector written and not synced.
     Sector {
-        /// Name of the file, as it is after the crash.
+        /// Name of the file after the crash.
         file: &'a str,
-        /// Which sector of 512 bytes.
+        /// Number of the sector, in units of 512 bytes.
         sector: u64,
     },
     /// A directory change. [`MemDisk::crash`] asks for them in order; losing one loses all later
@@ -154,7 +155,7 @@ impl MemDisk {
     /// Writes and makes durable, as a write with `RWF_DSYNC` does.
     ///
     /// # Errors
-    /// An injected one.
+    /// If a fault was injected.
     pub fn write_dsync(&self, file: &MemFile, offset: u64, bytes: &[u8]) -> io::Result<usize> {
         self.fault(DiskOp::Write)?;
         let written = self.lock().fits(offset, bytes)?;
@@ -178,8 +179,8 @@ impl MemDisk {
         self.lock().faults.push((op, after, error));
     }
 
-    /// Limits the length of files. As on a real file system, a write beyond it is cut to the whole
-    /// blocks that fit, and fails as on a full disk if none fits. `None` removes the limit.
+    /// Limits the length of files. As on a real file system, a write beyond it is shortened to the
+    /// whole blocks that fit, and fails as on a full disk if none fits. `None` removes the limit.
     pub fn bound_files(&self, bytes_max: Option<u64>) {
         self.lock().file_bytes_max = bytes_max;
     }
