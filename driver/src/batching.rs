@@ -1,25 +1,25 @@
-//! When the next batch is sealed.
+//! Group commit: decides when the next batch is sealed and written.
 //!
-//! A short write costs the disk a flush, however short it is. Beside a write that is under way, a
-//! second flush only makes both slower, so records gather until that write ends. They do not wait
-//! for a write that takes longer than usual, nor when they are so many that their bytes take the
-//! time: then the disk must not run idle between two writes.
+//! Every write costs a disk flush, however small it is. While one write is in flight, a second
+//! flush only slows both down, so records accumulate until that write completes. They do not wait
+//! for a write that takes longer than usual, nor when the batch is so large that its bytes dominate
+//! the cost: then the disk must not be idle between two writes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// What a write is taken to cost before one is measured.
+/// The assumed write latency until one has been measured.
 const FIRST_WRITE_TIME: Duration = Duration::from_micros(300);
-/// One write moves the estimate by at most this part of it. So it follows the median, and a pause
-/// of the disk leaves no trace.
+/// One write moves the latency estimate by at most its value divided by this. So the estimate
+/// follows the median and ignores a single stall of the disk.
 const STEP_PARTS: u32 = 16;
 
-/// The writes under way, and how long one usually takes.
+/// The writes in flight, and an estimate of the write latency.
 #[derive(Debug)]
 pub(crate) struct Batching {
     /// See [`Config::overlap_bytes`](crate::Config::overlap_bytes).
     overlap_bytes: usize,
-    /// Their ids and starts, oldest first.
+    /// Id and start time of each write in flight, oldest first.
     writes: VecDeque<(u64, Duration)>,
     usual_time: Duration,
     last_time: Duration,
@@ -37,7 +37,7 @@ impl Batching {
         }
     }
 
-    /// From when a batch of about so many bytes may be sealed, unless a write ends before.
+    /// The earliest time to seal a batch of about `waiting_bytes`, unless a write completes sooner.
     pub(crate) fn seal_from(&self, waiting_bytes: usize) -> Duration {
         let awaited = self.writes.back().filter(|_| waiting_bytes < self.overlap_bytes);
         let due = awaited.map_or(Duration::ZERO, |&(_, start)| start + self.usual_time);
@@ -57,12 +57,12 @@ impl Batching {
             self.last_time.clamp(self.usual_time.saturating_sub(step), self.usual_time + step);
     }
 
-    /// How long the write took that ended last.
+    /// Latency of the last completed write.
     pub(crate) const fn last_time(&self) -> Duration {
         self.last_time
     }
 
-    /// No batch is sealed before `time`.
+    /// Backpressure: seals no batch before `time`.
     pub(crate) fn pause_until(&mut self, time: Duration) {
         self.paused_until = self.paused_until.max(time);
     }

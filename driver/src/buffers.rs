@@ -1,15 +1,15 @@
-//! Buffers for reads.
+//! A pool of aligned read buffers.
 
 use coracle_wal::AlignedBuf;
 
-/// Smallest buffer that is kept for later reads.
+/// Size of the smallest pooled buffer.
 const BUFFER_BYTES_MIN: usize = 4096;
-/// Sizes of buffers that are kept, each twice the one before: up to 1 MiB.
+/// Number of size classes, each twice the one before: up to 1 MiB.
 const BUFFER_SIZES: usize = 9;
-/// Bytes of buffers that are kept.
+/// Maximum total size of the pooled buffers.
 const BUFFERS_BYTES_MAX: usize = 8 << 20;
 
-/// Buffers that are used again: making one means clearing it.
+/// A pool of read buffers, which saves zeroing a new one for each read.
 #[derive(Default)]
 pub(crate) struct Buffers {
     free: [Vec<AlignedBuf>; BUFFER_SIZES],
@@ -17,7 +17,7 @@ pub(crate) struct Buffers {
 }
 
 impl Buffers {
-    /// A buffer of at least `len` bytes with any content.
+    /// A buffer of at least `len` bytes with arbitrary content.
     pub(crate) fn take(&mut self, len: usize) -> AlignedBuf {
         let Some(size) = Self::size_of(len) else { return AlignedBuf::zeroed(len) };
         match self.free[size].pop() {
@@ -29,7 +29,7 @@ impl Buffers {
         }
     }
 
-    /// Keeps a buffer for later, if there is room.
+    /// Returns a buffer to the pool, if there is room.
     pub(crate) fn give(&mut self, buffer: AlignedBuf) {
         let Some(size) = Self::size_of(buffer.len()) else { return };
         let exact = buffer.len() == BUFFER_BYTES_MIN << size;

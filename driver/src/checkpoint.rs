@@ -1,7 +1,7 @@
-//! Checkpoint files: written by jobs, in the order of the work, one job at a time.
+//! Writing of checkpoint files by background jobs, in order and one job at a time.
 //!
-//! Nothing that goes wrong here ends the process: the file is given up, the log keeps what it would
-//! have replaced, and the next one is tried later.
+//! No error here is fatal: the file is abandoned, the log keeps what the checkpoint would have
+//! replaced, and another checkpoint is tried later.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,10 +12,10 @@ use coracle_wal::{CheckpointError, CheckpointWriter, Disk, Finished, Identity};
 
 use crate::event::Event;
 
-/// Sections are handed over in jobs of so many bytes: what a file is written with at once.
+/// Bytes of sections per job; equal to the size of one write to the file.
 const JOB_BYTES: usize = 256 << 10;
 
-/// A part of the work on checkpoint files, to be done where blocking hurts nothing.
+/// Blocking work on checkpoint files, to be run on a background thread.
 pub struct CheckpointJob<D: Disk> {
     disk: D,
     identity: Identity,
@@ -24,20 +24,20 @@ pub struct CheckpointJob<D: Disk> {
     outcomes: Vec<(u64, Result<Finished, CheckpointError>)>,
 }
 
-/// What a [`CheckpointJob`] gives back.
+/// The result of a [`CheckpointJob`].
 pub struct CheckpointDone<D: Disk> {
     writer: Option<CheckpointWriter<D>>,
     outcomes: Vec<(u64, Result<Finished, CheckpointError>)>,
-    /// Bytes for new files that the disk had afterwards.
+    /// Free disk space in bytes after the job.
     available: io::Result<Option<u64>>,
 }
 
 /// The newest checkpoint file that can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Newest {
-    /// Its number.
+    /// The checkpoint's number.
     pub number: u64,
-    /// Its length.
+    /// Length of the file in bytes.
     pub bytes: u64,
 }
 
@@ -45,14 +45,14 @@ pub struct Newest {
 pub(crate) struct CheckpointFiles<D: Disk> {
     /// Bytes of sections that make a job.
     job_bytes: usize,
-    /// What waits for the job before it, or for more.
+    /// Work that waits for the running job, or until there is enough for a job.
     queue: VecDeque<CheckpointWork>,
-    /// Bytes of the sections in it.
+    /// Bytes of the sections in `queue`.
     queued_bytes: usize,
     /// The file that is being written, unless a job has it.
     writer: Option<CheckpointWriter<D>>,
     is_running: bool,
-    /// The disk is to be asked for its space although there is no other work.
+    /// A job must measure the free disk space even if there is no other work.
     is_measuring: bool,
     available: Option<u64>,
     newest: Option<Newest>,
@@ -72,17 +72,17 @@ impl<D: Disk> CheckpointFiles<D> {
         }
     }
 
-    /// Asks the disk for its space when nothing else is under way.
+    /// Requests a measurement of the free disk space with the next job.
     pub(crate) const fn measure(&mut self) {
         self.is_measuring = true;
     }
 
-    /// Bytes for new files that the disk had, if it was asked since the last call.
+    /// The free disk space in bytes, if it was measured since the last call.
     pub(crate) const fn take_available(&mut self) -> Option<u64> {
         self.available.take()
     }
 
-    /// Whether there is room for more sections.
+    /// Whether the queue has room for more sections.
     pub(crate) const fn has_room(&self) -> bool {
         self.queued_bytes < self.job_bytes
     }
@@ -92,7 +92,7 @@ impl<D: Disk> CheckpointFiles<D> {
         self.newest.map_or(0, |newest| newest.bytes)
     }
 
-    /// Takes work.
+    /// Queues checkpoint work.
     pub(crate) fn push(&mut self, work: impl Iterator<Item = CheckpointWork>) {
         for work in work {
             if let CheckpointWork::Section { draft, .. } | CheckpointWork::Discard(draft) = &work {
@@ -102,13 +102,13 @@ impl<D: Disk> CheckpointFiles<D> {
         }
     }
 
-    /// Whether what waits is worth a job: a hand-over costs more than a section.
+    /// Whether the queued work is worth a job: handing one over costs more than a section.
     fn has_job(&self) -> bool {
         let is_end = matches!(self.queue.back(), Some(CheckpointWork::Finish { .. }));
         is_end || self.queued_bytes >= self.job_bytes || self.is_measuring
     }
 
-    /// What waits, if no job is under way.
+    /// The next job, if enough work is queued and no job is running.
     pub(crate) fn next_job(&mut self, disk: &D, identity: Identity) -> Option<CheckpointJob<D>> {
         if self.is_running || !self.has_job() {
             return None;
@@ -118,7 +118,7 @@ impl<D: Disk> CheckpointFiles<D> {
         Some(CheckpointJob { disk: disk.clone(), identity, work, writer, outcomes: Vec::new() })
     }
 
-    /// A job is done, `seconds` after the newest checkpoint began. Returns the answers for the
+    /// Completes a job, `seconds` after the newest checkpoint began. Returns the inputs for the
     /// core.
     pub(crate) fn done(
         &mut self,
@@ -139,9 +139,9 @@ impl<D: Disk> CheckpointFiles<D> {
         done.outcomes.into_iter().map(&mut answer).collect()
     }
 
-    /// A file is complete or was given up. The core may count on two files: this one and the one
-    /// that was the newest before. If that one has been damaged meanwhile and is gone, the core
-    /// goes on as if this one had not been made; the next one then has this one beside it.
+    /// Handles a file that is complete or was abandoned. The core relies on two files: this one and
+    /// the previous one. If the previous one turned out to be damaged and is gone, the core is told
+    /// that this checkpoint failed; the next one then has this one as its fallback.
     fn ended(
         &mut self,
         number: u64,
@@ -173,7 +173,7 @@ impl<D: Disk> CheckpointFiles<D> {
 }
 
 impl<D: Disk> CheckpointJob<D> {
-    /// Whether it completes a file, unless something goes wrong.
+    /// Whether the job completes a file, unless it fails.
     pub fn ends_file(&self) -> bool {
         self.work.iter().any(|work| matches!(work, CheckpointWork::Finish { .. }))
     }
@@ -183,7 +183,7 @@ impl<D: Disk> CheckpointJob<D> {
         matches!(self.work.front(), Some(CheckpointWork::Finish { .. }))
     }
 
-    /// Does all of the work at once.
+    /// Runs the whole job.
     pub fn run(mut self) -> CheckpointDone<D> {
         loop {
             match self.step() {
@@ -193,9 +193,9 @@ impl<D: Disk> CheckpointJob<D> {
         }
     }
 
-    /// Does the next piece of the work: a section, or an operation or two on the file. In between
-    /// the host may do what is more urgent. After a failure the rest of that file is skipped; last
-    /// the disk is asked for its space.
+    /// Runs the next step: one section, or one or two operations on the file. The host may do more
+    /// urgent work between steps. After a failure the rest of that file is skipped. The last step
+    /// measures the free disk space.
     pub fn step(mut self) -> ControlFlow<CheckpointDone<D>, Self> {
         let Some(work) = self.work.pop_front() else {
             let Self { disk, writer, outcomes, .. } = self;
@@ -204,7 +204,7 @@ impl<D: Disk> CheckpointJob<D> {
         };
         match work {
             CheckpointWork::Begin { number } => {
-                // The one before removes its file first.
+                // The previous writer must remove its temporary file first.
                 drop(self.writer.take());
                 match CheckpointWriter::create(self.disk.clone(), self.identity, number) {
                     Ok(created) => self.writer = Some(created),

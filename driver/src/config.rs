@@ -2,30 +2,30 @@
 
 use std::time::Duration;
 
-/// When the log of one core is written, checkpointed and emptied, and what it may take of the disk.
+/// Settings for group commit, checkpoints, garbage collection and the disk quota of one core's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// A batch of this size is written at once, beside the writes under way. A shorter one costs
-    /// mostly its flush, and gathers until they end or are overdue. Default: 128 KiB.
+    /// A batch of this size is written at once, concurrently with the writes in flight. A smaller
+    /// one costs mostly its flush, so it waits until they complete or are overdue. Default: 128
+    /// KiB.
     pub overlap_bytes: usize,
-    /// Size up to which the files of the log are made before the core serves. Default: 0, which
-    /// makes one segment.
+    /// Bytes of segment files to preallocate before the core serves. Default: 0, which creates one
+    /// segment.
     pub log_bytes_min: u64,
-    /// Size that the log keeps, all of its files included, unless the values in use take more than
-    /// about half of it. Default: 1 GiB, sixteen segments.
+    /// Target size of all log files together, kept unless live values take more than about half of
+    /// it. Default: 1 GiB, sixteen segments.
     pub log_bytes_max: u64,
     /// Bytes appended between two checkpoints, or ten times the length of the newest checkpoint
-    /// file if that is more; less if the log has no room for so much. Default: 128 MiB.
+    /// file if that is more; less if the log has no room for that. Default: 128 MiB.
     pub checkpoint_bytes: u64,
     /// Longest time between two checkpoints if anything is appended. Default: 300 s.
     pub checkpoint_period: Duration,
     /// Cores that share the disk. Default: 1.
     pub cores: u16,
-    /// Bytes that all of these cores may take. Default: `None`, what the disk has.
+    /// Disk quota in bytes for all of these cores together. Default: `None`, the whole disk.
     pub disk_bytes_max: Option<u64>,
-    /// How many times smaller than usual everything is: the fixed sizes and speeds of checkpoints
-    /// and of the emptying of old segments are divided by it. Default: 1. A simulator has small
-    /// segments, to see many of them.
+    /// Divisor for the fixed sizes and rates of checkpoints and garbage collection. Default: 1. A
+    /// simulator scales down, so that it goes through many small segments.
     pub scale_down: u64,
 }
 
@@ -45,7 +45,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The same for a log of the usual size, which the plans for its upkeep are made for.
+    /// The configuration scaled up to a full-size log, which upkeep is planned for.
     pub(crate) const fn in_full_size(self) -> Self {
         Self {
             log_bytes_max: self.full(self.log_bytes_max),
@@ -54,12 +54,12 @@ impl Config {
         }
     }
 
-    /// What so many bytes are for a log of the usual size.
+    /// Scales `bytes` of this log up to a full-size log.
     pub(crate) const fn full(&self, bytes: u64) -> u64 {
         bytes.saturating_mul(self.scale_down)
     }
 
-    /// What so many bytes of a log of the usual size are here.
+    /// Scales bytes of a full-size log down to this log.
     pub(crate) const fn scaled(&self, full_bytes: u64) -> u64 {
         full_bytes / self.scale_down
     }

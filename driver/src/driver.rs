@@ -1,4 +1,4 @@
-//! The driver of one core's log.
+//! The storage driver of one core: log writes, reads, checkpoints, garbage collection, disk space.
 
 use std::io;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::space::{FreeSpace, Sizes};
 use crate::upkeep::Upkeep;
 use crate::values::Values;
 
-/// The log of one core and everything that it has under way.
+/// Owns the write-ahead log of one core and tracks all of its I/O in flight.
 pub struct Driver<D: Disk> {
     log: LogDriver<D>,
     config: Config,
@@ -30,7 +30,7 @@ pub struct Driver<D: Disk> {
     space: FreeSpace,
     /// What the core has appended in its turn.
     drain: Option<Drained>,
-    /// Appended since the last one, without values that were there before.
+    /// Bytes appended since the last write, excluding relocated values.
     new_bytes: u64,
     /// Nothing was appended since the last tick.
     is_idle: bool,
@@ -38,32 +38,32 @@ pub struct Driver<D: Disk> {
 
 /// What one drain of the core has appended.
 struct Drained {
-    /// Bytes that waited for a write before it.
+    /// Bytes that were waiting for a write before the drain.
     pending_before: usize,
-    /// Bytes of values that were in the log before.
+    /// Bytes of relocated values.
     moved_bytes: u64,
 }
 
-/// Bytes on the disk.
+/// The disk usage of one core.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskUse {
-    /// Segments in use, made ahead and not yet used again.
+    /// Bytes of all segments: in use, preallocated, and waiting to be recycled.
     pub log_bytes: u64,
-    /// The newest checkpoint.
+    /// Length of the newest checkpoint file.
     pub checkpoint_bytes: u64,
-    /// What this core may still take of the disk.
+    /// Disk space still available to this core.
     pub free_bytes: u64,
     /// How full the disk is.
     pub space: DiskSpace,
 }
 
 impl<D: Disk> Driver<D> {
-    /// Takes over a recovered log, and its newest checkpoint. Makes the files that the log needs to
-    /// begin, here and now.
+    /// Takes over a recovered log and its newest checkpoint. Blocks while it creates the first
+    /// segment files.
     ///
     /// # Errors
-    /// Whatever ends the log. On a full disk it serves what can be read, and goes on when there is
-    /// space.
+    /// Any fatal error of the log. A full disk is not one: the core then serves reads, and resumes
+    /// writing when there is space.
     pub fn open(
         wal: Wal<D>,
         newest: Option<Newest>,
@@ -94,34 +94,34 @@ impl<D: Disk> Driver<D> {
         })
     }
 
-    /// The log, to look at.
+    /// Read-only access to the write-ahead log.
     pub const fn wal(&self) -> &Wal<D> {
         &self.log.wal
     }
 
-    /// The open file of a segment that a write or a read names.
+    /// The open file of the segment that a write or a read refers to.
     pub fn file(&self, segment: SegmentId) -> Option<&D::File> {
         self.log.wal.file(segment)
     }
 
-    /// Whether the core's next batch has gathered for long enough, and would go to the disk at
-    /// once: then [`Drain::All`](coracle_engine::Drain::All) is right.
+    /// Whether the core's next batch has accumulated for long enough and would be written at once.
+    /// If so, drain with [`Drain::All`](coracle_engine::Drain::All).
     pub fn may_seal(&self, core: &Core, now: Duration) -> bool {
         self.log.may_seal(now, core.unbatched_bytes())
     }
 
-    /// When [`Self::may_seal`] turns true by time alone.
+    /// The time at which [`Self::may_seal`] becomes true if nothing else happens.
     pub fn may_seal_at(&self, core: &Core) -> Option<Duration> {
         self.log.may_seal_at(core.unbatched_bytes())
     }
 
-    /// How long the write took that completed last.
+    /// Latency of the last completed write.
     pub const fn last_write_time(&self) -> Duration {
         self.log.batching.last_time()
     }
 
-    /// Does what the core wants of its log, but for reads: releases what it needs no more, and
-    /// takes its work on checkpoints.
+    /// Executes the core's storage effects, except reads: releases log space and queues checkpoint
+    /// work.
     pub fn execute(&mut self, effects: &mut Effects) {
         if !std::mem::take(&mut effects.deleted).is_empty() {
             self.upkeep.replica_deleted();
@@ -145,7 +145,7 @@ impl<D: Disk> Driver<D> {
         self.upkeep.appended(self.config.full(appended), self.config.full(moved_bytes));
     }
 
-    /// Begins the reads that the core asks for; answers that are there at once go to it.
+    /// Starts the reads that the core requests. Results that need no I/O go to the core at once.
     pub fn read(&mut self, effects: &mut Effects, core: &mut Core) {
         for Load { group, first, last, bytes_max } in effects.loads.drain(..) {
             if let Some(loaded) = self.log.load(group, LoadRange { first, last, bytes_max }) {
@@ -166,8 +166,8 @@ impl<D: Disk> Driver<D> {
         }
     }
 
-    /// Lets the core go on with its checkpoint and with emptying old segments, as much as is due.
-    /// Returns whether more is due already.
+    /// Advances the core's checkpoint and garbage collection by the amount that is due. Returns
+    /// whether more is due already.
     pub fn upkeep(&mut self, core: &mut Core) -> bool {
         let mut made = 0;
         // A step that comes after the end of a checkpoint would begin the next one.
@@ -186,9 +186,9 @@ impl<D: Disk> Driver<D> {
         made > 0 && self.upkeep.owes_sections()
     }
 
-    /// Bytes that the plans for upkeep ask for, of this log.
+    /// Scales an upkeep budget down to this log.
     fn scaled(&self, full_bytes: usize) -> usize {
-        // A step of nothing would end nothing.
+        // A step of zero bytes would make no progress.
         (self.config.scaled(full_bytes as u64) as usize).max(1)
     }
 
@@ -206,11 +206,11 @@ impl<D: Disk> Driver<D> {
         Some(op)
     }
 
-    /// A write has completed: tells the core what is durable now, and begins the reads that waited
-    /// for it. Returns the newest batch that became durable, if one did.
+    /// Completes a write: tells the core what is durable now, and starts the reads that waited for
+    /// it. Returns the newest batch that became durable, if any.
     ///
     /// # Errors
-    /// The write failed, or one before it has: nothing is acknowledged any more.
+    /// This write or an earlier one failed; nothing is acknowledged any more.
     pub fn written(
         &mut self,
         id: u64,
@@ -232,8 +232,8 @@ impl<D: Disk> Driver<D> {
         self.log.next_read()
     }
 
-    /// A read has completed: tells the core, if that was all of it. `result` is how many bytes were
-    /// read, fewer if the file ends before.
+    /// Completes a read, and passes the result to the core if no further read is needed. `result`
+    /// is the number of bytes read, which is short at the end of the file.
     pub fn read_done(
         &mut self,
         id: u64,
@@ -253,33 +253,34 @@ impl<D: Disk> Driver<D> {
         }
     }
 
-    /// The next work on segment files, if there is some and none is under way. Its result goes to
+    /// The next job on segment files, if one is needed and none is running. Its result goes to
     /// [`Self::segment_done`].
     pub fn next_segment_job(&mut self) -> Option<SegmentJob<D>> {
         self.log.next_segment_job()
     }
 
-    /// Work on segment files is done.
+    /// Completes a job on segment files.
     ///
     /// # Errors
-    /// Whatever ends the log. A full disk does not.
+    /// Any fatal error of the log. A full disk is not one.
     pub fn segment_done(&mut self, done: SegmentDone<D::File>) -> Result<(), WalError> {
         self.log.segment_done(done)
     }
 
-    /// Segments of which nothing is needed any more since the last call: the host forgets its
-    /// handles of their files, after the reads under way.
+    /// Segments released since the last call. The host closes its handles of their files once the
+    /// reads in flight have completed.
     pub fn take_released(&mut self) -> Vec<SegmentId> {
         self.log.take_released()
     }
 
-    /// The next work on checkpoint files, if there is some and none is under way. Its result goes
-    /// to [`Self::checkpoint_done`].
+    /// The next job on checkpoint files, if one is needed and none is running. Its result goes to
+    /// [`Self::checkpoint_done`].
     pub fn next_checkpoint_job(&mut self) -> Option<CheckpointJob<D>> {
         self.checkpoints.next_job(self.log.wal.disk(), self.log.wal.options().identity)
     }
 
-    /// Work on checkpoint files is done: tells the core what has ended.
+    /// Completes a job on checkpoint files, and tells the core which checkpoints finished or
+    /// failed.
     pub fn checkpoint_done(&mut self, done: CheckpointDone<D>, core: &mut Core, now: Duration) {
         let seconds = self.upkeep.since_begin(now).as_secs_f64();
         for input in self.checkpoints.done(done, seconds, &mut self.log.events) {
@@ -290,7 +291,8 @@ impl<D: Disk> Driver<D> {
         }
     }
 
-    /// A tick has passed.
+    /// Runs the periodic work: disk space checks, scheduling of checkpoints, and the idle
+    /// watermark.
     pub fn tick(&mut self, core: &mut Core, now: Duration) {
         self.log.segments.tick();
         self.log.segments.is_for_bulk = core.is_filling_replicas();
@@ -307,9 +309,8 @@ impl<D: Disk> Driver<D> {
         let files = files / self.log.wal.options().segment_bytes;
         self.log.wal.save_space(is_saving);
         self.log.wal.keep_files(usize::try_from(files).unwrap_or(usize::MAX));
-        // A log that has gone quiet says on disk that its last records are durable, so that
-        // later damage to them is not taken for an unfinished write.
-        // Then it says as well where the next start may begin.
+        // An idle log persists its watermark, so that later damage to its last records is not
+        // mistaken for a torn write. After that it records where the next recovery may start.
         let is_quiet = self.upkeep.is_quiet();
         if std::mem::replace(&mut self.is_idle, true) && !self.log.wal.idle_watermark() && is_quiet
         {
@@ -317,8 +318,8 @@ impl<D: Disk> Driver<D> {
         }
     }
 
-    /// Has the log say where the next start may begin. That takes the rest of a segment, which is
-    /// for writes if there is little space. Returns whether there is something to write.
+    /// Records where the next recovery may start. That wastes the rest of a segment, so it is
+    /// skipped when space is low. Returns whether there is something to write.
     fn restate_log_start(&mut self) -> bool {
         !self.space.is_pressed() && self.log.wal.restate_log_start()
     }
@@ -366,24 +367,24 @@ impl<D: Disk> Driver<D> {
         }
     }
 
-    /// What it takes of the disk.
+    /// The core's current disk usage.
     pub fn disk_use(&self) -> DiskUse {
         let checkpoint_bytes = self.checkpoints.newest_bytes();
         let (free_bytes, space) = (self.space.free_bytes(), self.space.level());
         DiskUse { log_bytes: self.log.wal.disk_bytes(), checkpoint_bytes, free_bytes, space }
     }
 
-    /// What there is to tell people since the last call.
+    /// The events since the last call, for the host to log.
     pub fn take_events(&mut self) -> Vec<Event> {
         self.log.take_events()
     }
 
-    /// For a core that serves no client any more: whether it still makes its next start shorter.
+    /// During shutdown: whether checkpoints that shorten the next recovery are still to be written.
     pub fn shortens_start(&mut self) -> bool {
         self.space.level() == DiskSpace::Ample && self.upkeep.end()
     }
 
-    /// For a core that ends: whether something is still to be written, or being written.
+    /// During shutdown: whether a write is still pending or in flight.
     pub fn is_finishing(&mut self) -> bool {
         let has_more = self.log.wal.idle_watermark() || self.restate_log_start();
         self.log.wal.inflight() > 0 || has_more

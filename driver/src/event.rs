@@ -1,92 +1,92 @@
-//! What a driver has to tell people; nothing is to be done about it by the host.
+//! Events that a driver reports for logging. They need no action from the host.
 
 use std::io;
 
 use coracle_engine::{DiskSpace, RepairNews};
 use coracle_wal::{LoadError, SegmentId, WalError};
 
-/// Something worth a line in a log.
+/// An event for the operator's log.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// No file could be made when the log was opened: the core serves what can be read, and goes
-    /// on when there is space.
+    /// No segment could be created when the log was opened. The core serves reads, and resumes
+    /// writing when there is space.
     NoFirstSegment(WalError),
-    /// A segment cannot be made for now, for another reason than space. It is tried again.
+    /// Creating a segment failed for a transient reason other than disk space. It will be retried.
     SegmentDelayed(WalError),
-    /// The disk has no space for a segment, for the first time since one was made. It is tried
-    /// again and again.
+    /// The disk has no space for a segment. Reported once until a segment is created again; the
+    /// driver keeps retrying.
     NoSpaceForSegment(WalError),
-    /// A segment was made where there was no space before.
+    /// A segment was created after the disk had been full.
     SegmentsAgain,
-    /// Nothing is needed of a segment any more, and its file was used again or removed.
+    /// A segment is no longer needed, and its file was recycled or removed.
     SegmentReleased {
-        /// Which one.
+        /// The released segment.
         segment: SegmentId,
-        /// Segments with content that the log has now.
+        /// Number of segments with content that remain.
         left: usize,
     },
-    /// The disk is fuller than before, or less full.
+    /// The disk space level has changed.
     SpaceChanged {
-        /// How full it is.
+        /// The new level.
         level: DiskSpace,
-        /// How full it was.
+        /// The previous level.
         before: DiskSpace,
-        /// Bytes that this core may still take of it.
+        /// Disk space in bytes still available to this core.
         free_bytes: u64,
-        /// Bytes that can be appended without taking any.
+        /// Bytes that can be appended without allocating disk space.
         reserved_bytes: u64,
     },
-    /// The disk does not say how much space it has.
+    /// Measuring the free disk space failed.
     SpaceUnknown(io::Error),
     /// A checkpoint is complete.
     CheckpointFinished {
-        /// Its number.
+        /// The checkpoint's number.
         number: u64,
         /// Length of the file.
         bytes: u64,
-        /// Sections in it.
+        /// Number of sections.
         sections: usize,
-        /// Since it began.
+        /// Time since the checkpoint began.
         seconds: f64,
     },
-    /// A checkpoint was given up; the next one is tried later.
+    /// A checkpoint failed and was abandoned; another one is tried later.
     CheckpointGivenUp {
-        /// Its number.
+        /// The checkpoint's number.
         number: u64,
-        /// Why.
+        /// The error message.
         error: String,
     },
     /// A checkpoint is complete, but a file that is not needed any more could not be removed.
     FileNotRemoved {
         /// Number of the checkpoint.
         number: u64,
-        /// Why.
+        /// The error message.
         error: String,
     },
-    /// The checkpoint before the one that was finished last was damaged: the log is kept until the
-    /// next one.
+    /// The checkpoint before the one just finished was damaged, so the log is kept until the next
+    /// checkpoint.
     OlderCheckpointDamaged {
-        /// The one that was finished.
+        /// Number of the finished checkpoint.
         number: u64,
-        /// The damaged one.
+        /// Number of the damaged checkpoint.
         damaged: u64,
     },
-    /// A part of an old segment is damaged: some of its values are read one by one.
+    /// Garbage collection found damage in an old segment; some of its values are read one by one.
     SegmentDamaged {
         /// Number of the segment.
         segment: u64,
     },
-    /// An old segment cannot be read as a whole: its values are read one by one.
+    /// Garbage collection cannot scan an old segment; its values are read one by one.
     SegmentUnreadable {
         /// Number of the segment.
         segment: u64,
-        /// Why.
+        /// The error message.
         error: String,
     },
-    /// The log does not have the value that the core has asked for. The core decides what that
-    /// means, and tells it by [`Event::Repair`].
+    /// A value that the core requested cannot be read from the log. The core decides how to react,
+    /// and reports that as [`Event::Repair`].
     ValueNotRead(LoadError),
-    /// The core has found a damaged value or entry, or has it again.
+    /// The core has found a damaged value or entry, or has repaired one.
     Repair(RepairNews),
 }

@@ -1,6 +1,6 @@
-//! Numbers of reads: what for, and which of these.
+//! Ids of reads: the kind of read and a number, packed into 64 bits.
 
-/// What a read is for.
+/// The kind of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Read {
     /// A piece of a load of entries.
@@ -13,13 +13,13 @@ pub(crate) enum Read {
 
 const SHIFT: u32 = 62;
 
-/// The key of a read and its number.
+/// Packs a kind of read and a number into an id.
 pub(crate) fn key(read: Read, number: u64) -> u64 {
     assert!(number < 1 << SHIFT, "number {number} does not fit a key");
     (read as u64) << SHIFT | number
 }
 
-/// What a key made by [`key`] is for, and the number.
+/// Splits an id made by [`key`] into kind and number.
 pub(crate) fn split(key: u64) -> (Read, u64) {
     let read = match key >> SHIFT {
         0 => Read::Entries,

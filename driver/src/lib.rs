@@ -1,5 +1,7 @@
-//! Executes what a core wants of its log and its disk. It does no I/O itself, but for the files
-//! that [`Driver::open`] makes.
+//! An internal crate of the `coracle` binary and `coracle-replica`: the storage driver of a core.
+//!
+//! It schedules log writes, reads, checkpoints and garbage collection. It does no I/O itself,
+//! except for the files that [`Driver::open`] creates.
 //!
 //! ```
 //! use std::time::Duration;
@@ -30,19 +32,19 @@
 //!
 //! In: the core's [`Effects`](coracle_engine::Effects), the time, and completions. Out: operations
 //! for the host, which are durable writes ([`WriteOp`](coracle_wal::WriteOp)), reads
-//! ([`BlockRead`]) and slow file work ([`SegmentJob`], [`CheckpointJob`]). What a completion means
-//! for the core, the driver tells the core itself. The host may be a node with its ring and its
-//! background threads, or a simulator with its faults: the decisions are the same.
+//! ([`BlockRead`]) and blocking file work ([`SegmentJob`], [`CheckpointJob`]). The driver turns
+//! completions into inputs for the core. The host may be a node with its ring and its background
+//! threads, or a simulator with its faults: the decisions are the same.
 //!
 //! Host contract, after each call that may have given the driver something to do:
-//! - do what [`Driver::next_write`], [`Driver::next_read`], [`Driver::next_segment_job`] and
-//!   [`Driver::next_checkpoint_job`] hand out, in any order, and give each result back once;
-//! - keep the file of a segment open for the reads under way, and forget its handle when
-//!   [`Driver::take_released`] names it;
-//! - tell people what [`Driver::take_events`] returns;
-//! - end the process after an error: nothing is acknowledged any more.
+//! - run what [`Driver::next_write`], [`Driver::next_read`], [`Driver::next_segment_job`] and
+//!   [`Driver::next_checkpoint_job`] hand out, in any order, and return each result exactly once;
+//! - keep a segment's file open for the reads in flight, and close its handle when
+//!   [`Driver::take_released`] returns the segment;
+//! - log the events that [`Driver::take_events`] returns;
+//! - exit the process after an error: nothing is acknowledged any more.
 //!
-//! Times are [`Duration`](std::time::Duration)s since any moment that the host has chosen.
+//! Times are [`Duration`](std::time::Duration)s since an origin of the host's choice.
 //!
 //! Not here: the format of the log and what is durable (`wal`), what a record or a checkpoint means
 //! (`engine`), threads, clocks and rings (`node`).

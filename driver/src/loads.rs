@@ -1,4 +1,4 @@
-//! Entries on their way back from the disk, for consensus and for other replicas.
+//! Loading Raft log entries from disk, to apply them or to send them to other replicas.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,32 +9,32 @@ use coracle_wal::{AlignedBuf, Disk, ReadAround, ReadOp};
 use crate::keys::{Read, key};
 use crate::reads::Log;
 
-/// Pieces of one load that the number of a read has room for.
+/// Bits of a read's id that number the pieces of one load.
 const PIECE_BITS: u32 = 16;
 
-/// The answer to [`LogDriver::load`](crate::LogDriver::load).
+/// The result of [`LogDriver::load`](crate::LogDriver::load).
 #[derive(Debug)]
 pub struct Loaded {
-    /// Whose entries.
+    /// The group that the entries belong to.
     pub group: GroupId,
-    /// The first one that was asked for.
+    /// Index of the first requested entry.
     pub first: LogIndex,
-    /// At least that one, or why it cannot be read.
+    /// The entries, at least the first one; or why that cannot be read.
     pub entries: Result<Vec<Entry>, String>,
 }
 
-/// Entries that are being read back; their pieces arrive one by one.
+/// A load in progress; its pieces arrive one by one.
 struct OpenLoad {
     group: GroupId,
     first: LogIndex,
     pieces: Vec<(ReadOp, ReadAround)>,
-    /// Reads under way.
+    /// Number of reads in flight.
     missing: usize,
-    /// Why the first of them that failed did.
+    /// The error of the first read that failed.
     failed: Option<String>,
 }
 
-/// All loads under way.
+/// All loads in progress.
 #[derive(Default)]
 pub(crate) struct Loads {
     open: BTreeMap<u64, OpenLoad>,
@@ -42,7 +42,7 @@ pub(crate) struct Loads {
 }
 
 impl Loads {
-    /// Starts to read entries back; gives the answer at once if that is impossible.
+    /// Starts a load. Returns the result at once if it needs no read or cannot be started.
     pub(crate) fn start<D: Disk>(
         &mut self,
         group: GroupId,
@@ -76,7 +76,7 @@ impl Loads {
         None
     }
 
-    /// A read has completed; gives the answer if that was all of it.
+    /// Completes a read. Returns the result of the load if this was its last read.
     pub(crate) fn read_done<D: Disk>(
         &mut self,
         key: u64,

@@ -1,4 +1,4 @@
-//! The part of a driver that knows no engine: log writes, their pacing, segments and entry reads.
+//! The engine-independent part of the driver: log writes, group commit, segments and entry loads.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,18 +21,18 @@ pub struct LogDriver<D: Disk> {
     pub(crate) wal: Wal<D>,
     pub(crate) segments: Segments,
     loads: Loads,
-    /// What the host has not taken yet.
+    /// Reads that the host has not taken yet.
     reads: VecDeque<BlockRead>,
     pub(crate) events: Vec<Event>,
     pub(crate) batching: Batching,
 }
 
 impl<D: Disk> LogDriver<D> {
-    /// Takes over a recovered log, and makes the files that it needs to begin. Uses
+    /// Takes over a recovered log, and creates its first segment files. Uses
     /// [`Config::overlap_bytes`] and [`Config::log_bytes_min`].
     ///
     /// # Errors
-    /// Whatever ends the log. A full disk does not.
+    /// Any fatal error of the log. A full disk is not one.
     pub fn open(mut wal: Wal<D>, config: &Config, now: Duration) -> Result<Self, WalError> {
         let no_file = make_files(&mut wal, config.log_bytes_min)?;
         Ok(Self {
@@ -45,18 +45,18 @@ impl<D: Disk> LogDriver<D> {
         })
     }
 
-    /// The log, to look at.
+    /// Read-only access to the write-ahead log.
     pub const fn wal(&self) -> &Wal<D> {
         &self.wal
     }
 
-    /// Whether a batch of about `waiting_bytes` has gathered for long enough, and would go to the
-    /// disk at once.
+    /// Whether a batch of about `waiting_bytes` has accumulated for long enough and would be
+    /// written at once.
     pub fn may_seal(&self, now: Duration, waiting_bytes: usize) -> bool {
         self.may_seal_at(waiting_bytes).is_some_and(|at| at <= now)
     }
 
-    /// When [`Self::may_seal`] turns true by time alone.
+    /// The time at which [`Self::may_seal`] becomes true if nothing else happens.
     pub fn may_seal_at(&self, waiting_bytes: usize) -> Option<Duration> {
         self.wal.can_seal().then(|| self.batching.seal_from(waiting_bytes))
     }
@@ -74,10 +74,10 @@ impl<D: Disk> LogDriver<D> {
         Some(op)
     }
 
-    /// A write has completed. Returns the newest batch that became durable, if one did.
+    /// Completes a write. Returns the newest batch that became durable, if any.
     ///
     /// # Errors
-    /// The write failed, or one before it has: nothing is acknowledged any more.
+    /// This write or an earlier one failed; nothing is acknowledged any more.
     pub fn written(
         &mut self,
         id: u64,
@@ -89,7 +89,7 @@ impl<D: Disk> LogDriver<D> {
         self.wal.written(id, result, buffer)
     }
 
-    /// Begins to read entries back. Returns the answer if it needs no read.
+    /// Starts to load entries from disk. Returns the result at once if it needs no read.
     pub fn load(&mut self, group: GroupId, range: LoadRange) -> Option<Loaded> {
         let Self { wal, reads, events, .. } = self;
         self.loads.start(group, range, &mut Log { wal, reads, events })
@@ -100,7 +100,7 @@ impl<D: Disk> LogDriver<D> {
         self.reads.pop_front()
     }
 
-    /// A read has completed. Returns the entries if it was the last read of its load.
+    /// Completes a read. Returns the entries if it was the last read of its load.
     pub fn read_done(
         &mut self,
         id: u64,
@@ -115,21 +115,21 @@ impl<D: Disk> LogDriver<D> {
         Log { wal: &self.wal, reads: &mut self.reads, events: &mut self.events }
     }
 
-    /// The next work on segment files. Its result goes to [`Self::segment_done`].
+    /// The next job on segment files. Its result goes to [`Self::segment_done`].
     pub fn next_segment_job(&mut self) -> Option<SegmentJob<D>> {
         self.segments.next_job(&mut self.wal)
     }
 
-    /// Work on segment files is done.
+    /// Completes a job on segment files.
     ///
     /// # Errors
-    /// Whatever ends the log. A full disk does not.
+    /// Any fatal error of the log. A full disk is not one.
     pub fn segment_done(&mut self, done: SegmentDone<D::File>) -> Result<(), WalError> {
         self.events.extend(self.segments.done(done, &mut self.wal)?);
         Ok(())
     }
 
-    /// Segments that were released since the last call: the host forgets its handles of them.
+    /// Segments released since the last call. The host closes its handles of their files.
     pub fn take_released(&mut self) -> Vec<SegmentId> {
         let released = self.wal.take_released();
         for &segment in &released {
@@ -139,27 +139,27 @@ impl<D: Disk> LogDriver<D> {
         released
     }
 
-    /// A tick has passed in a log without values: frees the segments whose entries are purged.
+    /// Periodic work for a log that stores no values: frees the segments whose entries are purged.
     pub fn tick(&mut self) {
         self.segments.tick();
         self.wal.keep_files(0);
         self.wal.release_values_before(self.wal.log_start().number());
     }
 
-    /// Has an idle log record that its end is durable, so that damage to it is not taken for an
-    /// unfinished write. Returns whether something is still to be written, or being written.
+    /// Makes an idle log persist its watermark, so that damage at its end is not mistaken for a
+    /// torn write. Returns whether a write is still pending or in flight.
     pub fn settle(&mut self) -> bool {
         self.wal.idle_watermark() || self.wal.inflight() > 0 || self.wal.pending_bytes() > 0
     }
 
-    /// What there is to tell people since the last call.
+    /// The events since the last call, for the host to log.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }
 }
 
-/// Makes a segment if none can be written, and more as long as the log's files are shorter than
-/// `bytes_min`. Returns why there are not enough, if the disk is full.
+/// Creates a segment if none is writable, and more until the log's files reach `bytes_min`. Returns
+/// the transient error, such as a full disk, that stopped it early.
 fn make_files<D: Disk>(wal: &mut Wal<D>, bytes_min: u64) -> Result<Option<WalError>, WalError> {
     let missing = bytes_min.saturating_sub(wal.disk_bytes()).div_ceil(wal.options().segment_bytes);
     wal.keep_ready(wal.spare_count() + usize::try_from(missing).unwrap_or(usize::MAX));

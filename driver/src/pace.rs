@@ -1,5 +1,5 @@
-//! How fast a new segment is filled with zeros: a little faster than the log grows, so that it is
-//! ready in time and the log's own writes do not wait behind it.
+//! Rate limiting for zero-filling a new segment: slightly faster than the log grows, so that the
+//! segment is ready in time and the log's own writes do not queue behind the zeros.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ const FILLED_PER_APPENDED: f64 = 1.5;
 /// Bytes filled per second while nothing is appended.
 const FILLED_PER_SECOND: f64 = 16e6;
 
-/// What the filling of a log's segments goes by; the driver tells, the job looks.
+/// The inputs of the rate limit, written by the driver and read by the job.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pace(Arc<Inner>);
 
@@ -22,24 +22,24 @@ struct Inner {
 }
 
 impl Pace {
-    /// The log has grown.
+    /// Records that the log has grown by `bytes`.
     pub(crate) fn appended(&self, bytes: u64) {
         self.0.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Whether to fill as fast as the disk can.
+    /// Sets whether the rate limit is lifted.
     pub(crate) fn hurry(&self, hurry: bool) {
         self.0.hurry.store(hurry, Ordering::Relaxed);
     }
 
-    /// The filling of one file, which begins now.
+    /// Starts the rate limit for one new file.
     pub(crate) fn begin(&self) -> Filling {
         let appended_before = self.0.appended_bytes.load(Ordering::Relaxed);
         Filling { pace: self.clone(), appended_before, filled_bytes: 0 }
     }
 }
 
-/// One file that is being filled with zeros, in pieces.
+/// The rate limiter for one file that is being filled with zeros, piece by piece.
 #[derive(Debug)]
 pub struct Filling {
     pace: Pace,
@@ -48,8 +48,8 @@ pub struct Filling {
 }
 
 impl Filling {
-    /// Whether the next piece may be written, `elapsed` after the job began. Turns true by time,
-    /// or when the log has grown or needs the file.
+    /// Whether the next piece may be written, `elapsed` after the job began. Becomes true as time
+    /// passes, or when the log has grown or needs the file.
     pub fn may_go_on(&self, elapsed: Duration) -> bool {
         let appended = self.pace.0.appended_bytes.load(Ordering::Relaxed) - self.appended_before;
         let allowed =
@@ -57,7 +57,7 @@ impl Filling {
         self.pace.0.hurry.load(Ordering::Relaxed) || self.filled_bytes as f64 <= allowed
     }
 
-    /// A piece is written.
+    /// Records that a piece of `bytes` is being written.
     pub(crate) const fn filled(&mut self, bytes: u64) {
         self.filled_bytes += bytes;
     }

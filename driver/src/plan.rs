@@ -1,70 +1,70 @@
-//! How the bytes of a log are shared out, so that all of its files keep its bound.
+//! The space budget of a log: how its size limit is divided between its parts.
 //!
-//! A segment goes through three parts of the log. First recovery needs it, until the older of two
-//! checkpoints is behind it. Then its values are used, until they are moved. Last it waits until
-//! the two newest checkpoints know that. So the first part and the last one are as long as some
-//! intervals between checkpoints, and these are shortened if the log would have no room for its
-//! values.
+//! A segment passes through three parts of the log. First recovery needs it, until the older of the
+//! two checkpoints covers it. Then it holds live values, until garbage collection relocates them.
+//! Last it waits until the two newest checkpoints reflect that. So the first and the last part each
+//! span a few checkpoint intervals, and the interval is shortened if the log would otherwise have
+//! no room for its values.
 
 use crate::config::Config;
 
-/// The interval between checkpoints grows with the file: at least this many times its length. A
-/// start reads up to two and three quarters intervals of log, and a write costs a tenth more.
+/// The checkpoint interval is at least this many times the checkpoint's length. Recovery reads up
+/// to two and three quarters intervals of log, and write amplification grows by a tenth.
 const INTERVAL_PER_FILE: u64 = 10;
-/// It is shortened so that the log keeps its bound, but not below so many times the file: a write
-/// costs a third more then.
+/// To keep the log within its limit the interval may shrink to this many times the checkpoint's
+/// length; write amplification then grows by a third.
 const INTERVAL_PER_FILE_MIN: u64 = 3;
-/// Nor below this.
+/// The interval never shrinks below this many bytes.
 const INTERVAL_BYTES_MIN: u64 = 4 << 20;
 
-/// Intervals that pass until recovery does not need a segment, and again until an emptied one can
-/// be used: until the two newest checkpoints are younger, of which the last one takes its time.
+/// Intervals until recovery no longer needs a segment, and again until an emptied one can be
+/// recycled: the two newest checkpoints must be younger, and the last one takes time to write.
 const INTERVALS_PER_PART: f64 = 2.5;
-/// A log that keeps its bound has at least so many times the bytes in use beside that: with less,
-/// moving them would take most of what is written.
+/// Minimum ratio of log size, without those parts, to live bytes for a log that keeps its limit.
+/// With less, garbage collection would cause most of the writes.
 const LOG_PER_LIVE_MIN: f64 = 1.5;
-/// One that cannot has so many, and moves less.
+/// The same ratio for a log that cannot keep its limit; it relocates less.
 const LOG_PER_LIVE: f64 = 2.25;
-/// Segments beside all that: the one that is written to, and two that are made ahead.
+/// Additional segments: the active one and two preallocated ones.
 const SEGMENTS_AHEAD: u64 = 3;
-/// Segments that values in use may take at least, however short the log is to be.
+/// Minimum number of segments for live values, however low the limit is.
 const IN_USE_SEGMENTS_MIN: u64 = 3;
 
-/// What upkeep goes by, looked at once per tick.
+/// The inputs for planning upkeep, sampled once per tick.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Levels {
-    /// The core writes a checkpoint.
+    /// The core is writing a checkpoint.
     pub(crate) is_checkpointing: bool,
     /// Length of the newest checkpoint file; 0 if there is none.
     pub(crate) newest_bytes: u64,
-    /// Bytes that a checkpoint may have if none was made so far.
+    /// Size of the index: the estimate for a checkpoint if none exists yet.
     pub(crate) index_bytes: u64,
-    /// Bytes of the log that hold values in use.
+    /// Bytes of live values in the log.
     pub(crate) live_bytes: u64,
-    /// Bytes of the log from the oldest value in use, or from where recovery begins, if that is
-    /// before it: what is older only waits for the next checkpoints.
+    /// Bytes of the log from the oldest live value or the start of recovery, whichever is earlier.
+    /// Older segments only wait for the next checkpoints.
     pub(crate) log_bytes: u64,
-    /// There are values in use in segments that recovery does not read.
+    /// There are live values in segments that recovery does not read.
     pub(crate) has_old_values: bool,
     /// Length of a segment file.
     pub(crate) segment_bytes: u64,
-    /// The disk has little space.
+    /// Disk space is low.
     pub(crate) is_pressed: bool,
 }
 
-/// The parts of one log, in bytes.
+/// The space budget of one log, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// Appended between two checkpoints.
+    /// Bytes appended between two checkpoints.
     pub(crate) interval: u64,
-    /// From the oldest value in use on: if there is more, values are moved.
+    /// Budget for the log from the oldest live value on; garbage collection keeps it.
     pub(crate) in_use: u64,
-    /// All files.
+    /// Budget for all segment files.
     pub(crate) files: u64,
 }
 
 impl Plan {
-    /// For a log that is to keep the bound of its configuration.
+    /// Computes the budget for the size limit in `config`.
     pub(crate) fn new(config: &Config, levels: &Levels) -> Self {
         let wanted = config.checkpoint_bytes.max(INTERVAL_PER_FILE * levels.newest_bytes);
         let least = INTERVAL_BYTES_MIN.max(INTERVAL_PER_FILE_MIN * levels.newest_bytes).min(wanted);
@@ -78,7 +78,7 @@ impl Plan {
         let fitting = (room - LOG_PER_LIVE_MIN * live) / parts(1);
         let interval = (fitting as u64).clamp(least, wanted);
         let in_use = (room - INTERVALS_PER_PART * interval as f64) as u64;
-        // Files are whole: an old one and the one that is written to are there in any case.
+        // Segments are indivisible: an old one and the active one always exist.
         let in_use = in_use.max(IN_USE_SEGMENTS_MIN * levels.segment_bytes);
         Self { interval, in_use, files: in_use.max(room as u64) + ahead }
     }

@@ -1,60 +1,60 @@
-//! While little is written, and when the node stops, the next start is made short: it reads the log
-//! from the older of two checkpoints on, and applies what is behind the newer one.
+//! Extra checkpoints while the log is quiet and at shutdown, to shorten the next recovery. That
+//! reads the log from the older of two checkpoints on, and applies what follows the newer one.
 //!
-//! Two checkpoints are made for that at most in the longest time between two others, and none for
-//! a log that is read in no time: what is written stays in proportion.
+//! At most two are made per checkpoint period, and none for a log that is short anyway, so that the
+//! extra writes stay in proportion.
 
 use std::time::Duration;
 
 use crate::config::Config;
 
-/// The log is quiet after so long with little new in it.
+/// The log counts as quiet after this long with few writes.
 const QUIET: Duration = Duration::from_secs(1);
-/// A part of the interval between checkpoints that a start may read. The log is quiet while it
-/// would take longer to grow by that part than two checkpoints may be apart.
+/// Recovery may read the checkpoint interval divided by this. The log is quiet while it would take
+/// more than a checkpoint period to grow by that much.
 const PARTS: u64 = 4;
-/// The log that a start reads may also have this part of the length of a checkpoint.
+/// Recovery may also read this fraction of a checkpoint's length in log.
 const LOG_PER_FILE: f64 = 0.5;
-/// Checkpoints made for the next start in a period.
+/// Maximum number of extra checkpoints per period.
 const CHECKPOINTS: u8 = 2;
-/// Bytes of sections written per second while the log is quiet...
+/// Write rate of checkpoint sections while the log is quiet.
 const BYTES_PER_SECOND: f64 = 64e6;
-/// ... and when no client is served any more: as many as can be.
+/// Write rate of checkpoint sections at shutdown: effectively unlimited.
 const LAST_BYTES_PER_SECOND: f64 = 1e12;
 
-/// How quiet one log is.
+/// Detects that a log is quiet, and limits the number of extra checkpoints.
 #[derive(Debug)]
 pub(crate) struct Quiet {
-    /// Appended since then.
+    /// Bytes appended since `counted_from`.
     bytes: u64,
     counted_from: Duration,
     is_quiet: bool,
-    /// The node stops.
+    /// The node is shutting down.
     is_last: bool,
-    /// Checkpoints that may be made for the next start until this time.
+    /// Extra checkpoints that are still allowed before `until`.
     left: u8,
     until: Duration,
 }
 
 impl Quiet {
-    /// Of a log that was busy until now.
+    /// Starts with a log that counts as busy.
     pub(crate) const fn new(now: Duration) -> Self {
         Self { bytes: 0, counted_from: now, is_quiet: false, is_last: false, left: 0, until: now }
     }
 
-    /// The node stops: there is no better time.
+    /// Enters shutdown: the log counts as quiet from now on.
     pub(crate) const fn end(&mut self) {
         if !self.is_last {
             (self.is_quiet, self.is_last, self.left) = (true, true, CHECKPOINTS);
         }
     }
 
-    /// The log has grown.
+    /// Records that the log has grown by `bytes`.
     pub(crate) const fn appended(&mut self, bytes: u64) {
         self.bytes += bytes;
     }
 
-    /// A tick has passed. Returns whether the log is quiet.
+    /// Updates the state on each tick. Returns whether the log is quiet.
     pub(crate) fn tick(&mut self, config: &Config, now: Duration) -> bool {
         if self.is_last {
             return true;
@@ -86,14 +86,14 @@ impl Quiet {
         }
     }
 
-    /// Whether a checkpoint is wanted for a start that would read `log_bytes`.
+    /// Whether an extra checkpoint is due, given that recovery would read `log_bytes`.
     pub(crate) fn wants(&self, config: &Config, log_bytes: u64, newest_bytes: u64) -> bool {
         let few =
             (newest_bytes as f64 * LOG_PER_FILE).max((config.checkpoint_bytes / PARTS) as f64);
         self.is_quiet && self.left > 0 && log_bytes as f64 > few
     }
 
-    /// One is begun that nothing else called for.
+    /// Counts an extra checkpoint against the limit.
     pub(crate) const fn takes(&mut self) {
         self.left -= 1;
     }

@@ -1,4 +1,4 @@
-//! Reads that the host is to do, and what a reader needs of the log to ask for them.
+//! Read requests for the host, and the context for issuing them.
 
 use std::collections::VecDeque;
 
@@ -10,19 +10,19 @@ use crate::event::Event;
 /// both are multiples of 4 KiB.
 #[derive(Debug)]
 pub struct BlockRead {
-    /// Names this read.
+    /// Identifies this read.
     pub id: u64,
-    /// Which file: [`Driver::file`](crate::Driver::file).
+    /// The segment, whose file is [`Driver::file`](crate::Driver::file).
     pub segment: SegmentId,
-    /// Where in the file.
+    /// Offset in the file.
     pub offset: u64,
-    /// At least `len` bytes, with any content.
+    /// At least `len` bytes, with arbitrary content.
     pub buffer: AlignedBuf,
-    /// How many bytes.
+    /// Number of bytes to read.
     pub len: usize,
 }
 
-/// The log, the reads of it that wait for the host, and what there is to tell.
+/// The context for issuing reads: the log, the host's read queue, and the event list.
 pub(crate) struct Log<'a, D: Disk> {
     pub(crate) wal: &'a Wal<D>,
     pub(crate) reads: &'a mut VecDeque<BlockRead>,
@@ -30,7 +30,7 @@ pub(crate) struct Log<'a, D: Disk> {
 }
 
 impl<D: Disk> Log<'_, D> {
-    /// Asks the host for a read; an error says that the file is gone.
+    /// Queues a read for the host. Fails if the segment's file is gone.
     pub(crate) fn read(
         &mut self,
         id: u64,

@@ -1,5 +1,4 @@
-//! Segment work of one log: handed out one job at a time, and not repeated in a loop while the disk
-//! is full.
+//! Scheduling of segment jobs: one at a time, with a pause between retries while the disk is full.
 
 use coracle_wal::{Disk, SegmentDone, SegmentTask, Wal, WalError};
 
@@ -9,7 +8,7 @@ use crate::pace::{Filling, Pace};
 /// Ticks between two attempts to make a segment on a full disk.
 const FULL_PAUSE_TICKS: u32 = 20;
 
-/// A segment file to be made, used again or removed; to be done where blocking hurts nothing.
+/// Blocking work that creates, recycles or removes a segment file; run it on a background thread.
 pub struct SegmentJob<D: Disk> {
     task: SegmentTask,
     disk: D,
@@ -17,8 +16,8 @@ pub struct SegmentJob<D: Disk> {
 }
 
 impl<D: Disk> SegmentJob<D> {
-    /// Does the work. Before each piece of a new file is written, `wait` is called, and returns
-    /// when [`Filling::may_go_on`] allows it; a host without a load beside it need not wait.
+    /// Runs the job. Calls `wait` before each piece of a new file is written; it should return once
+    /// [`Filling::may_go_on`] allows. A host without foreground load need not wait.
     pub fn run(self, wait: &mut dyn FnMut(&Filling)) -> SegmentDone<D::File> {
         let Self { task, disk, pace } = self;
         let mut filling = pace.begin();
@@ -29,20 +28,20 @@ impl<D: Disk> SegmentJob<D> {
     }
 }
 
-/// The segment work of one log.
+/// The scheduler of one log's segment jobs.
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
     /// The last attempt to make a segment found no space.
     full: bool,
     granted: Option<bool>,
     pause_ticks: u32,
-    /// Snapshots arrive, so the next segments will hold mostly long writes.
+    /// Snapshots are arriving, so the next segments will get mostly large writes.
     pub(crate) is_for_bulk: bool,
     pace: Pace,
 }
 
 impl Segments {
-    /// The next job, if one is wanted and the disk may be asked.
+    /// The next job, if one is needed and no retry pause is running.
     pub(crate) fn next_job<D: Disk>(&mut self, wal: &mut Wal<D>) -> Option<SegmentJob<D>> {
         self.pace.hurry(wal.spare_count() == 0);
         if self.pause_ticks > 0 {
@@ -52,18 +51,18 @@ impl Segments {
         Some(SegmentJob { task, disk: wal.disk().clone(), pace: self.pace.clone() })
     }
 
-    /// Whether the disk had space for the last segment that was to be made, if one was since the
-    /// last call.
+    /// Whether the disk had space for the last new segment, if one was attempted since the last
+    /// call.
     pub(crate) const fn take_granted(&mut self) -> Option<bool> {
         self.granted.take()
     }
 
-    /// The log has grown: new segments are filled at a pace that follows it.
+    /// Records that the log has grown, which raises the rate limit for filling new segments.
     pub(crate) fn appended(&self, bytes: u64) {
         self.pace.appended(bytes);
     }
 
-    /// A job is done; what there is to tell about it.
+    /// Completes a job. Returns the event to report, if any.
     pub(crate) fn done<D: Disk>(
         &mut self,
         done: SegmentDone<D::File>,
@@ -81,7 +80,7 @@ impl Segments {
                 Ok(Some(Event::SegmentsAgain))
             }
             Ok(()) => Ok(None),
-            // Its end is not told by space, so it must not hide a full disk.
+            // Not a matter of disk space, so it must not change `full`.
             Err(error @ WalError::NoDescriptor { .. }) => {
                 self.pause_ticks = FULL_PAUSE_TICKS;
                 Ok(Some(Event::SegmentDelayed(error)))
@@ -95,14 +94,14 @@ impl Segments {
         }
     }
 
-    /// A tick has passed.
+    /// Counts down the retry pause.
     pub(crate) const fn tick(&mut self) {
         self.pause_ticks = self.pause_ticks.saturating_sub(1);
     }
 }
 
 impl Drop for Segments {
-    /// The host may wait for the running job.
+    /// Lifts the rate limit, because the host may wait for the running job.
     fn drop(&mut self) {
         self.pace.hurry(true);
     }

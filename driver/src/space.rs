@@ -1,52 +1,53 @@
-//! How much the log of a core can still grow, and what that means: measured by jobs, kept up to
-//! date by what the log takes in between.
+//! Disk space accounting: how much a core's log can still grow, and the resulting space level.
+//! Background jobs measure the free space; in between it is estimated from the log's growth.
 
 use coracle_engine::{DiskSpace, SpaceGauge};
 
 use crate::config::Config;
 
-/// Ticks between two looks at the file system.
+/// Ticks between two measurements of the free space.
 const MEASURE_TICKS: u32 = 10;
-/// The next checkpoint is expected to be longer than the newest one by this part of it...
+/// The next checkpoint is expected to grow by the newest one's length divided by this.
 const CHECKPOINT_GROWTH: u64 = 4;
-/// ... and by this.
+/// Further bytes by which the next checkpoint is expected to grow.
 const CHECKPOINT_MORE_BYTES: u64 = 1 << 20;
-/// With room for fewer segments, old ones are emptied although the log is not too large.
+/// With room for fewer segments than this, garbage collection runs even if the log is not too
+/// large.
 const PRESSED_SEGMENTS: u64 = 8;
 
-/// Ticks for which a disk that had no space is not asked how much it has...
+/// Ticks for which measurements are ignored after the disk refused space that it had reported.
 const IGNORE_FREE_SPACE_TICKS: u32 = 40;
-/// ... at most, after several times in a row.
+/// Upper limit of that time, which doubles with each refusal in a row.
 const IGNORE_FREE_SPACE_TICKS_MAX: u32 = 2400;
 
-/// What is known at a tick.
+/// The sizes of a core's files at a tick.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sizes {
     /// Bytes of the log's files.
     pub(crate) log_bytes: u64,
     /// Bytes that can be appended without a new file.
     pub(crate) reserved_bytes: u64,
-    /// A segment is being made that is in neither: how much of it the disk has given is not known.
+    /// A segment is being created. Neither size includes it, and how much is allocated is unknown.
     pub(crate) is_taking_space: bool,
-    /// The newest checkpoint, or what the first one may have.
+    /// Length of the newest checkpoint, or an estimate for the first one.
     pub(crate) checkpoint_bytes: u64,
 }
 
-/// The room of one core's log.
+/// Tracks the disk space available to one core's log.
 #[derive(Debug)]
 pub(crate) struct FreeSpace {
     gauge: SpaceGauge,
     segment_bytes: u64,
     /// Cores of the node, which share its disk.
     cores: u64,
-    /// Bytes that this core may take; `None`: what the disk has.
+    /// This core's disk quota in bytes; `None` for the whole disk.
     bytes_max: Option<u64>,
-    /// The next checkpoint may be longer by this beside its growth.
+    /// Fixed allowance for the growth of the next checkpoint.
     checkpoint_more_bytes: u64,
-    /// Bytes that the file system had, and the log then.
+    /// The free space at the last measurement, and the log's size at that time.
     measured: Option<(u64, u64)>,
     measure_in_ticks: u32,
-    /// Ticks until the file system is believed again, and how long that took last.
+    /// Ticks until measurements are trusted again, and the length of the last such pause.
     ignore_free_space_ticks: u32,
     ignored_ticks_last: u32,
     free_bytes: u64,
@@ -73,7 +74,7 @@ impl FreeSpace {
         }
     }
 
-    /// Whether the file system is to be asked again now; called once per tick.
+    /// Whether the free space should be measured now; called once per tick.
     pub(crate) const fn is_measuring_due(&mut self) -> bool {
         self.ignore_free_space_ticks = self.ignore_free_space_ticks.saturating_sub(1);
         if self.measure_in_ticks == 0 {
@@ -84,7 +85,7 @@ impl FreeSpace {
         false
     }
 
-    /// The file system has so many bytes for new files.
+    /// Records a measurement of the file system's free space.
     pub(crate) fn measured(&mut self, available_bytes: u64, sizes: &Sizes) {
         if self.ignore_free_space_ticks > 0 {
             return;
@@ -93,8 +94,8 @@ impl FreeSpace {
         if sizes.is_taking_space
             && let Some(before) = self.estimate(sizes)
         {
-            // Between nothing and all of the segment is gone already: only what cannot be
-            // explained by that is news.
+            // An unknown part of the new segment is already allocated: accept only a change that
+            // this cannot explain.
             let least = before.saturating_sub(self.segment_bytes);
             if (least..=before).contains(&available) {
                 return;
@@ -104,8 +105,8 @@ impl FreeSpace {
         self.measured = Some((available, sizes.log_bytes));
     }
 
-    /// The disk had no space for a segment, whatever it says. If it had said that there is some, it
-    /// is not believed for a while, and that begins again with each refusal until then.
+    /// Records that the disk had no space for a segment. If it had reported enough, measurements
+    /// are ignored for a while, and each further refusal restarts that time.
     pub(crate) fn refused(&mut self, sizes: &Sizes) {
         let had_promised = self.estimate(sizes).is_some_and(|free| free >= self.segment_bytes);
         self.measured = Some((0, sizes.log_bytes));
@@ -120,19 +121,19 @@ impl FreeSpace {
         (self.ignore_free_space_ticks, self.ignored_ticks_last) = (longer, longer);
     }
 
-    /// The disk had space for a segment.
+    /// Records that the disk had space for a segment.
     pub(crate) const fn granted(&mut self) {
         (self.ignore_free_space_ticks, self.ignored_ticks_last) = (0, 0);
     }
 
-    /// Bytes that the file system has, without those of a segment that is being made.
+    /// Estimated free space of the file system, ignoring a segment that is being created.
     fn estimate(&self, sizes: &Sizes) -> Option<u64> {
         let (available, log_then) = self.measured?;
         let freed = log_then.saturating_sub(sizes.log_bytes);
         Some((available + freed).saturating_sub(sizes.log_bytes.saturating_sub(log_then)))
     }
 
-    /// Looks at the sizes; the new level if it is another one.
+    /// Recomputes the space level. Returns it if it has changed.
     pub(crate) fn look(&mut self, sizes: &Sizes) -> Option<DiskSpace> {
         let &Sizes { log_bytes, reserved_bytes, is_taking_space, checkpoint_bytes } = sizes;
         let coming = if is_taking_space { self.segment_bytes } else { 0 };
@@ -146,33 +147,34 @@ impl FreeSpace {
             checkpoint_bytes + checkpoint_bytes / CHECKPOINT_GROWTH + self.checkpoint_more_bytes;
         let for_log = free.saturating_sub(next);
         self.is_saving_space = for_log < self.segment_bytes;
-        // What is not a whole segment cannot be used.
+        // Only whole segments can be used.
         self.room_bytes =
             reserved_bytes + coming + for_log / self.segment_bytes * self.segment_bytes;
         self.gauge.update(self.room_bytes)
     }
 
-    /// The level now.
+    /// The current space level.
     pub(crate) const fn level(&self) -> DiskSpace {
         self.gauge.level()
     }
 
-    /// Bytes that this core may still take of the disk.
+    /// Disk space in bytes still available to this core.
     pub(crate) const fn free_bytes(&self) -> u64 {
         self.free_bytes
     }
 
-    /// Whether old segments are to be emptied, and checkpoints made, to gain space.
+    /// Whether space is low, so that garbage collection and checkpoints must run to free some.
     pub(crate) fn is_pressed(&self) -> bool {
         self.level() > DiskSpace::Ample || self.room_bytes < PRESSED_SEGMENTS * self.segment_bytes
     }
 
-    /// Whether what is free is needed for the next checkpoint, without which nothing gets free.
+    /// Whether the remaining space is reserved for the next checkpoint, without which none is
+    /// freed.
     pub(crate) const fn is_saving_space(&self) -> bool {
         self.is_saving_space
     }
 
-    /// Whether values may be written again to gain space.
+    /// Whether there is enough space for garbage collection to relocate values.
     pub(crate) fn may_move(&self) -> bool {
         self.level() < DiskSpace::Out
     }

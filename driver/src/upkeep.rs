@@ -1,9 +1,9 @@
-//! When a checkpoint is written, and when old segments are emptied: how much of either is done for
-//! what is appended to the log.
+//! Pacing of checkpoints and garbage collection in proportion to the bytes appended to the log, and
+//! backpressure on writers when either falls behind.
 //!
-//! A cycle of checkpoint sections is spread over most of the time until the next one begins, so
-//! that it is never felt as a burst. Values are moved out of old segments once the log is larger
-//! than it needs to be, the faster the larger it is.
+//! A checkpoint's sections are spread over most of the time until the next one, to avoid bursts.
+//! Garbage collection relocates values from old segments once the log is too large, and speeds up
+//! the larger the log is.
 
 use std::time::Duration;
 
@@ -11,67 +11,66 @@ use crate::config::Config;
 use crate::plan::{Levels, Plan};
 use crate::quiet::Quiet;
 
-/// A step of a checkpoint is at least this, unless a cycle is almost nothing.
+/// Minimum size of a checkpoint step, unless the whole checkpoint is tiny.
 const SECTIONS_BYTES_MIN: f64 = 16_384.0;
-/// And at most this: the core does nothing else meanwhile.
+/// Maximum size of a checkpoint step: the core does nothing else meanwhile.
 const SECTIONS_BYTES_MAX: f64 = 262_144.0;
-/// Bytes of sections written per second at least, while a checkpoint is under way.
+/// Minimum write rate of a checkpoint in progress.
 const SECTIONS_BYTES_PER_SECOND: f64 = 2e6;
-/// Part of an interval in which a cycle is written: while CPUs are busy, the slowest writes are
-/// those that wait for what is done in less time.
+/// Fraction of the interval over which a checkpoint is written. On busy CPUs, writing it in less
+/// time raises the tail latency of writes.
 const CYCLE_PER_INTERVAL: f64 = 0.75;
-/// A checkpoint that was given up is tried again after this time.
+/// Delay before a failed checkpoint is retried.
 const RETRY: Duration = Duration::from_secs(10);
-/// Replicas leave one after the other; their checkpoints wait until none has for so long.
+/// Replicas are deleted one after another; checkpoints for that wait this long after the last one.
 const AFTER_DELETION: Duration = Duration::from_secs(3);
 
-/// Values are moved when the log has this part of its bound: what is read for each byte appended
-/// grows from there on, and is enough before the bound.
+/// Garbage collection starts at this fraction of the log's budget. The bytes scanned per byte
+/// appended grow from there, and suffice before the budget is reached.
 const MOVED_FROM: f64 = 0.9;
-/// Bytes of an old segment that are read at once while the log is near its bound.
+/// Size of one scan of an old segment while the log is near its budget.
 const SCAN_BYTES: f64 = 262_144.0;
-/// And at most. One part is read at a time, and at full speed a turn of the core takes long: small
-/// parts cannot keep up with a log that grows at the speed of the disk, large ones are felt.
+/// Maximum size of one scan. Scans run one at a time, and turns are long at full load: small ones
+/// cannot keep up with a log that grows at disk speed, and large ones hurt latency.
 const SCAN_BYTES_MAX: f64 = 8_388_608.0;
-/// How many times more for each time that the log exceeds its bound by the bound itself.
+/// Linear growth of the scan size with the log's relative excess over its budget.
 const SCAN_BYTES_MORE: f64 = 16.0;
-/// And for the square of that: what small parts cannot keep up with needs much larger ones.
+/// Quadratic growth of the scan size: a load that outruns small scans needs much larger ones.
 const SCAN_BYTES_MORE_SQUARED: f64 = 64.0;
-/// Bytes of old segments read for each byte appended when the log has just become too large: as
-/// many as keep it that large while nothing of them is in use.
+/// Bytes scanned per byte appended when the log has just become too large: enough to hold its size
+/// if the old segments have no live values.
 const SCANNED_PER_APPENDED: f64 = 1.0;
-/// How many more for each time that the log exceeds its bound by the bound itself.
+/// Growth of that ratio with the log's relative excess over its budget.
 const SCANNED_MORE: f64 = 8.0;
-/// And at most so many.
+/// Maximum bytes scanned per byte appended.
 const SCANNED_PER_APPENDED_MAX: f64 = 16.0;
-/// Bytes of old segments read per second at least, while the log is too large.
+/// Minimum scan rate while the log is too large.
 const SCANNED_BYTES_PER_SECOND: f64 = 4e6;
-/// While the disk has little space, bytes of sections written and of segments read per second at
-/// least.
+/// Minimum rate of both checkpoint writes and scans while disk space is low.
 const PRESSED_BYTES_PER_SECOND: f64 = 32e6;
-/// And values are moved as long as the log has so many times the bytes in use...
+/// While space is low, garbage collection runs until the log is this many times the live bytes...
 const PRESSED_LOG_PER_LIVE: f64 = 1.125;
-/// ... and so many segments more: emptying the rest would gain nothing.
+/// ... plus this many segments: collecting the rest would gain nothing.
 const PRESSED_LOG_SEGMENTS: f64 = 2.0;
-/// What is needed no more is released when the two newest checkpoints know it.
+/// Log space is released only once the two newest checkpoints no longer need it.
 const CHECKPOINTS_KEPT: u8 = 2;
-/// Sections owed at most while the log is quiet, in seconds.
+/// Maximum backlog of checkpoint sections while the log is quiet, in seconds.
 const QUIET_SECONDS_MAX: f64 = 0.1;
-/// Bytes owed at most: what could not be done in time is not made up for by a burst.
+/// Maximum backlog of scans, so that a delay is not followed by a burst.
 const OWED_BYTES_MAX: f64 = 16e6;
 
-/// Writers are slowed down when what is in use has so many times its part of the log...
+/// Backpressure starts when the part of the log in use is this many times its budget...
 const BRAKED_FROM: f64 = 1.05;
-/// ... or a checkpoint takes so many intervals...
+/// ... or when a checkpoint takes this many intervals.
 const INTERVALS_PER_CYCLE_MAX: f64 = 2.0;
-/// ... to so many bytes per second when it is once more of that.
+/// The write rate that backpressure allows at a relative excess of one.
 const BRAKED_BYTES_PER_SECOND: f64 = 1e6;
-/// A batch waits no longer: elections need the disk as well.
+/// Maximum delay of a batch by backpressure: elections need the disk as well.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
-/// Old segments count as being emptied if something was read in them within this time.
+/// Garbage collection counts as active if it has read something within this time.
 const SCANS: Duration = Duration::from_secs(1);
 
-/// What is to be done for one log.
+/// The schedule of checkpoints and garbage collection for one log.
 #[derive(Debug)]
 pub(crate) struct Upkeep {
     config: Config,
@@ -84,34 +83,34 @@ pub(crate) struct Upkeep {
     cycles_left: u8,
     /// Checkpoints until none holds a replica that was deleted.
     cycles_to_forget: u8,
-    /// When the last one was deleted.
+    /// When the last replica was deleted.
     deleted_at: Duration,
     began: Duration,
-    /// Not before this time: the last one was given up.
+    /// The earliest time to retry a failed checkpoint.
     retry_at: Option<Duration>,
     /// Length of the newest checkpoint file, and of the index when that was new.
     newest_bytes: u64,
     index_then: u64,
     is_checkpointing: bool,
     sections_per_appended: f64,
-    /// Less than 0: more was made than was due.
+    /// Backlog of section bytes; negative if more was written than was due.
     sections_owed: f64,
-    /// What was taken of it last, until it is known what came of it.
+    /// Budget of the current checkpoint step, until its actual size is known.
     sections_asked: f64,
     /// 0 while the log is small enough.
     scanned_per_appended: f64,
     scan_owed: f64,
-    /// At most so many at once.
+    /// Current maximum size of one scan.
     scan_bytes: f64,
-    /// Some of what is old enough to be read is in use.
+    /// Segments old enough for garbage collection hold live values.
     may_scan: bool,
-    /// How long each part of the log may be.
+    /// The space budget of the log.
     plan: Plan,
-    /// Seconds that a batch waits for each new byte of the one before.
+    /// Backpressure: seconds that a batch waits per new byte of the previous one.
     brake: f64,
-    /// A part of an old segment was read, or a value in one, since the last tick...
+    /// Garbage collection has read from an old segment since the last tick.
     has_scanned: bool,
-    /// ... or before this one.
+    /// Time of the last tick at which `has_scanned` was set.
     scanned_at: Option<Duration>,
     looked_at: Duration,
 }
@@ -146,9 +145,8 @@ impl Upkeep {
         }
     }
 
-    /// After a start: recovery has begun `log_bytes` before the end of the log, at the checkpoint
-    /// before the newest one, whose length is `newest_bytes`. Starts in a row must not make that
-    /// longer and longer.
+    /// Accounts for the `log_bytes` that recovery has read, starting at the checkpoint before the
+    /// newest one. Repeated restarts must not make recovery longer and longer.
     pub(crate) fn started(&mut self, log_bytes: u64, levels: &Levels) {
         let interval = Plan::new(&self.config, levels).interval;
         let between = if levels.newest_bytes > 0 { interval } else { 0 };
@@ -156,8 +154,8 @@ impl Upkeep {
         self.bytes_between = log_bytes - self.appended_bytes;
     }
 
-    /// The log has grown by `bytes`, of which `moved` are values that were there before: these
-    /// call for no more moves.
+    /// Records that the log has grown by `bytes`. Of these, `moved` are relocated values, which
+    /// cause no further garbage collection.
     pub(crate) fn appended(&mut self, bytes: u64, moved: u64) {
         self.appended_bytes += bytes;
         self.quiet.appended(bytes);
@@ -169,7 +167,7 @@ impl Upkeep {
         self.scan_owed = (self.scan_owed + new * self.scanned_per_appended).min(OWED_BYTES_MAX);
     }
 
-    /// A tick has passed. Returns whether a checkpoint is to be begun.
+    /// Updates the schedule on each tick. Returns whether to start a checkpoint.
     pub(crate) fn tick(&mut self, levels: &Levels, now: Duration) -> bool {
         let seconds = now.saturating_sub(self.looked_at).as_secs_f64();
         self.looked_at = now;
@@ -186,7 +184,7 @@ impl Upkeep {
         self.brake = self.brake_for(levels, now);
         self.is_checkpointing = levels.is_checkpointing;
         if levels.is_checkpointing {
-            // A file is smaller than the index that it holds, so what has grown counts too much.
+            // A checkpoint is smaller than its index, so this overestimates the growth.
             let held = if self.newest_bytes > 0 { self.index_then } else { 0 };
             let grown = levels.index_bytes.saturating_sub(held);
             let cycle = (self.newest_bytes + grown) as f64;
@@ -220,26 +218,26 @@ impl Upkeep {
         due
     }
 
-    /// Whether a checkpoint is worth its while for the next start alone.
+    /// Whether a checkpoint is worthwhile just to shorten the next recovery.
     fn is_start_long(&self) -> bool {
         let log_bytes = self.appended_bytes + self.bytes_between;
         self.quiet.wants(&self.config, log_bytes, self.newest_bytes)
     }
 
-    /// The node serves no client any more. Returns whether checkpoints are still written, or to be,
-    /// that make its next start shorter.
+    /// Enters shutdown. Returns whether checkpoints that shorten the next recovery are in progress
+    /// or still due.
     pub(crate) fn end(&mut self) -> bool {
         self.quiet.end();
         self.is_checkpointing || (self.retry_at.is_none() && self.is_start_long())
     }
 
-    /// Whether little is written.
+    /// Whether the log gets few writes.
     pub(crate) const fn is_quiet(&self) -> bool {
         self.quiet.is_quiet()
     }
 
-    /// Whether a checkpoint would free something, and the last one is long enough ago: the longer
-    /// the larger it is.
+    /// Whether a checkpoint would free space, and the last one is old enough; larger ones wait
+    /// longer.
     fn is_due_for_space(&self, levels: &Levels, now: Duration) -> bool {
         let pause = 1.0 + 4.0 * levels.newest_bytes as f64 / PRESSED_BYTES_PER_SECOND;
         let forgets = self.cycles_to_forget > 0 && now >= self.deleted_at + AFTER_DELETION;
@@ -269,9 +267,9 @@ impl Upkeep {
         self.scan_owed = (self.scan_owed + seconds * per_second).min(OWED_BYTES_MAX);
     }
 
-    /// Seconds that a batch has to wait for each new byte of the one before it: writers are slowed
-    /// down when old segments are not emptied as fast as the log grows, or checkpoints not written,
-    /// though both go on. What else the log is kept for, writers cannot help.
+    /// Backpressure, in seconds that a batch waits per new byte of the previous one. It applies
+    /// when garbage collection or a checkpoint is running but falls behind the log's growth. If the
+    /// log is kept for other reasons, slowing down writers would not help.
     fn brake_for(&self, levels: &Levels, now: Duration) -> f64 {
         let mut over = 0.0_f64;
         if self.scanned_at.is_some_and(|at| now.saturating_sub(at) < SCANS) {
@@ -284,12 +282,12 @@ impl Upkeep {
         over.max(0.0) / BRAKED_BYTES_PER_SECOND
     }
 
-    /// How long the next batch waits after one with so many new bytes.
+    /// The backpressure delay after a batch with this many new bytes.
     pub(crate) fn pause_after(&self, bytes: u64) -> Duration {
         Duration::from_secs_f64(self.brake * bytes as f64).min(PAUSE_MAX)
     }
 
-    /// Bytes of files that the log may well need: no reason to remove any.
+    /// The budget for all segment files; no file is removed below it.
     pub(crate) fn files_bytes(&self) -> u64 {
         self.plan.files
     }
@@ -304,43 +302,43 @@ impl Upkeep {
         self.deleted_at = self.looked_at;
     }
 
-    /// A checkpoint was given up.
+    /// Schedules the retry of a failed checkpoint.
     pub(crate) fn checkpoint_failed(&mut self, now: Duration) {
         self.retry_at = Some(now + RETRY);
         self.appended_bytes += std::mem::take(&mut self.bytes_between);
     }
 
-    /// Bytes of sections to be written now; 0 if it is not time yet.
+    /// The budget in bytes for a checkpoint step; 0 if none is due yet.
     pub(crate) fn take_sections(&mut self) -> usize {
         if !self.is_checkpointing || self.sections_owed < SECTIONS_BYTES_MIN {
             return 0;
         }
         self.sections_asked = self.sections_owed.min(SECTIONS_BYTES_MAX);
-        // The rest is made up for only while that disturbs no client.
+        // The backlog is kept only while catching up disturbs no client.
         self.sections_owed =
             if self.is_quiet() { self.sections_owed - self.sections_asked } else { 0.0 };
         self.sections_asked as usize
     }
 
-    /// Whether more of them are due at once.
+    /// Whether another checkpoint step is due at once.
     pub(crate) fn owes_sections(&self) -> bool {
         self.is_checkpointing && self.sections_owed >= SECTIONS_BYTES_MIN
     }
 
-    /// So many came of it. A step may go beyond what was asked: the next one waits until that much
-    /// would have been due.
+    /// Records the actual size of a checkpoint step. If it exceeded its budget, the next step is
+    /// delayed accordingly.
     pub(crate) fn sections_made(&mut self, bytes: usize) {
         let beyond = bytes as f64 - std::mem::take(&mut self.sections_asked);
         self.sections_owed -= beyond.max(0.0);
     }
 
-    /// Bytes of an old segment to be read now, if so many are owed.
+    /// The size of the next garbage collection scan, if one is due.
     pub(crate) fn scan_bytes(&self) -> Option<usize> {
         let bytes = self.scan_owed.min(self.scan_bytes);
         (bytes >= SCAN_BYTES).then_some(bytes as usize)
     }
 
-    /// That many are being read.
+    /// Records that a scan of `bytes` has started.
     pub(crate) const fn scanned(&mut self, bytes: usize) {
         self.scan_owed -= bytes as f64;
         self.has_scanned = true;

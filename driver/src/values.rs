@@ -1,5 +1,5 @@
-//! Reads of single values and of parts of old segments: what is under way, and what waits until it
-//! is durable.
+//! Value reads and garbage collection scans: those in flight, and those that wait until their
+//! record is durable.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,21 +13,21 @@ use crate::event::Event;
 use crate::keys::{Read, key};
 use crate::reads::Log;
 
-/// What a core reads of its log besides entries.
+/// A core's pending value reads and its segment scan.
 #[derive(Default)]
 pub(crate) struct Values {
-    /// By the core's numbers, of which it has at most a few hundred open.
+    /// Reads in flight by the core's ids; it has at most a few hundred.
     reads: BTreeMap<u64, ValueRead>,
-    /// Asked for before they were on the disk; part of the same few hundred.
+    /// Reads of records that are not durable yet; part of the same few hundred.
     waiting: Vec<ReadValue>,
     scan: Option<(ScanSegment, ScanRead)>,
-    /// Trouble with this segment was told.
+    /// The last segment for which an error was reported, to avoid repeating it.
     told: Option<u64>,
     buffers: Buffers,
 }
 
 impl Values {
-    /// Begins to read a value; gives the answer at once if that is impossible.
+    /// Starts to read a value. Returns the error for the core at once if that is impossible.
     pub(crate) fn read<D: Disk>(
         &mut self,
         asked: ReadValue,
@@ -54,8 +54,7 @@ impl Values {
         }
     }
 
-    /// More is durable: begins the reads that waited. Answers that are there at once go to the
-    /// core.
+    /// Retries the waiting reads after more has become durable. Immediate results go to the core.
     pub(crate) fn retry<D: Disk>(&mut self, log: &mut Log<'_, D>, core: &mut Core) {
         if self.waiting.is_empty() {
             return;
@@ -67,7 +66,7 @@ impl Values {
         }
     }
 
-    /// The disk has answered a read of a value.
+    /// Completes the read of a value.
     pub(crate) fn read_done<D: Disk>(
         &mut self,
         id: u64,
@@ -91,7 +90,8 @@ impl Values {
         }
     }
 
-    /// Begins to read a part of an old segment; gives the answer at once if that is impossible.
+    /// Starts to scan a part of an old segment. Returns an empty result at once if that is
+    /// impossible.
     pub(crate) fn scan<D: Disk>(
         &mut self,
         scan: ScanSegment,
@@ -110,7 +110,7 @@ impl Values {
         }
     }
 
-    /// The disk has answered a read of a part of a segment.
+    /// Completes the scan of a part of a segment.
     pub(crate) fn scan_done<D: Disk>(
         &mut self,
         result: io::Result<usize>,
@@ -133,7 +133,8 @@ impl Values {
         Some(Input::Scanned { scan, records: scanned.records, next: scanned.next })
     }
 
-    /// What is in use in it is read value by value, and repaired where that fails.
+    /// Gives up scanning a segment. Its live values are then read one by one, and repaired if
+    /// needed.
     fn scan_failed<D: Disk>(
         &mut self,
         scan: ScanSegment,
@@ -147,7 +148,7 @@ impl Values {
     }
 }
 
-/// The log does not have the value: tells the host, and says why.
+/// Reports an unreadable value to the host, and returns the error message.
 fn not_read<D: Disk>(error: LoadError, log: &mut Log<'_, D>) -> String {
     let why = error.to_string();
     log.events.push(Event::ValueNotRead(error));

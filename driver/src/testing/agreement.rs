@@ -1,4 +1,4 @@
-//! Who leads in a test cluster, and whether its replicas agree.
+//! Finding the leaders of a test cluster, and checking that its replicas agree.
 
 use coracle_engine::CoreAddr;
 use coracle_raft::{GroupId, Role};

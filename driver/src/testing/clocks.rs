@@ -1,4 +1,4 @@
-//! The clocks of a test cluster, and which version of the protocol its nodes speak.
+//! The clocks of a test cluster, and the protocol versions of its nodes.
 
 use std::collections::BTreeMap;
 
@@ -7,40 +7,40 @@ use coracle_engine::{CoreAddr, Input, WallMillis};
 
 use crate::testing::Cluster;
 
-/// What is different on some nodes.
+/// Per-node clock skew and protocol versions.
 #[derive(Debug, Default)]
 pub(super) struct Clocks {
     /// Milliseconds by which wall clocks are ahead of the true time.
     ahead: BTreeMap<u32, i64>,
     versions: BTreeMap<u32, u16>,
-    /// The links over which a version was told, by how often they were cut before.
+    /// The links on which the version was announced, each with its number of cuts at that time.
     told: BTreeMap<(CoreAddr, CoreAddr), u64>,
 }
 
 impl Cluster {
-    /// What the wall clock of a node shows.
+    /// The wall clock time of a node.
     pub fn wall_of(&self, node: u32) -> WallMillis {
         let ahead = self.clocks.ahead.get(&node).copied().unwrap_or_default();
         WallMillis(self.wall().0.saturating_add_signed(ahead))
     }
 
-    /// Sets the wall clock of a node so many milliseconds ahead of the true time.
+    /// Sets a node's wall clock `ahead_ms` milliseconds ahead of the true time.
     pub fn set_clock(&mut self, node: u32, ahead_ms: i64) {
         self.clocks.ahead.insert(node, ahead_ms);
     }
 
-    /// From its next link on a node speaks this version of the protocol.
+    /// Sets the protocol version that a node announces from now on.
     pub fn speak(&mut self, node: u32, version: u16) {
         self.clocks.versions.insert(node, version);
         self.clocks.told.retain(|(_, to), _| to.node.get() != node);
     }
 
-    /// What the boot clock of a node shows. It counts from another moment on each.
+    /// The boot clock time of a node. Each node has a different origin.
     pub fn boot_ms(&self, node: u32) -> u64 {
         self.wall().0 - 1_000_000_000 * u64::from(node)
     }
 
-    /// Tells a core what its node's boot clock shows.
+    /// Passes its node's boot clock time to a core.
     pub(super) fn tell_boot(&mut self, at: CoreAddr) {
         let boot = self.boot_ms(at.node.get());
         if let Some(process) = &mut self.machine(at).process {

@@ -1,4 +1,4 @@
-//! What is on the disks of a test cluster, and how it is damaged.
+//! Inspecting the disks of a test cluster, and injecting corruption.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +29,8 @@ fn flip(disk: &MemDisk, (segment, offset): Flip) {
     }
 }
 
-/// Who reads entries finds damaged values whole. Tests damage one value here and another there, and
-/// the same entry may hold both: then it would be lost for good.
+/// Undoes the damage to values in a read of entries. Tests damage different values on different
+/// replicas, and one entry may hold both, so it would otherwise be lost for good.
 pub(super) fn mend(bytes: &mut [u8], (segment, from): Flip, bad_values: &BTreeSet<Flip>) {
     for (_, offset) in bad_values.range((segment, from)..(segment, from + bytes.len())) {
         bytes[offset - from] ^= MASK;
@@ -40,12 +40,12 @@ pub(super) fn mend(bytes: &mut [u8], (segment, from): Flip, bad_values: &BTreeSe
 /// An entry of the log proper.
 struct Found {
     position: LogPosition,
-    /// Where its content begins, if it has any and can be read.
+    /// Start of the payload, if there is one and it is readable.
     content: Option<Flip>,
     is_readable: bool,
 }
 
-/// The entries of a log that count.
+/// The entries of a log that have not been overwritten.
 #[derive(Default)]
 struct Entries(BTreeMap<(GroupId, LogIndex), Found>);
 
@@ -106,7 +106,7 @@ impl Machine {
         numbers.get(report.value_segments).copied().unwrap_or_default()
     }
 
-    /// Before a start: what the new process must not find damaged is as it was.
+    /// Before a restart, undoes the damage that recovery must not see.
     pub(super) fn mend_log(&mut self) {
         if !self.bad_values.is_empty() {
             let log_start = self.log_start();
@@ -118,8 +118,8 @@ impl Machine {
         if self.bad_entries.is_empty() {
             return;
         }
-        // Damage at the end, where nothing says yet that the records were durable, would be taken
-        // for an unfinished write: with all behind it, it would be forgotten.
+        // Damage beyond the watermark would be mistaken for a torn write, and recovery would drop
+        // everything after it.
         let bad = std::mem::take(&mut self.bad_entries);
         bad.iter().for_each(|&bad_byte| flip(&self.disk, bad_byte));
         let mut starts = Starts::default();
@@ -179,7 +179,7 @@ impl Cluster {
         (live.first().copied().unwrap_or_default()..newest, newest)
     }
 
-    /// Takes away the newest checkpoint file of every core of a node that is down.
+    /// Deletes the newest checkpoint file of every core of a node that is down.
     pub fn lose_newest_checkpoint(&mut self, node: u32) {
         for core in 0..self.options.cores {
             let machine = &self.machines[&addr(node, core)];
@@ -192,21 +192,21 @@ impl Cluster {
         }
     }
 
-    /// Loses records of a group on the disk of a core whose node is down, nobody knows which: each
-    /// start finds that out, until the log says that nothing before counts.
+    /// Simulates the loss of unknown records of a group, on a core whose node is down. Every start
+    /// reports the group as damaged until a reset record is durable.
     pub fn damage_group(&mut self, at: CoreAddr, group: GroupId) {
         let machine = self.machine(at);
         assert!(machine.process.is_none(), "the node is down");
         machine.unsure.insert(group);
     }
 
-    /// From now on a core cannot read entries of its log back, or can again.
+    /// Sets whether a core's loads of log entries fail.
     pub fn fail_loads(&mut self, at: CoreAddr, fails: bool) {
         self.machine(at).fails_loads = fails;
     }
 
-    /// Damages these bytes wherever they are in the segments of a core, for those who look for a
-    /// value: entries stay whole, and a restart mends what recovery reads.
+    /// Corrupts every occurrence of `bytes` in a core's segments, for value reads only: loads of
+    /// entries are unaffected, and a restart repairs the part that recovery reads.
     pub fn damage_values(&mut self, at: CoreAddr, bytes: &[u8]) {
         let (machine, finder) = (self.machine(at), memchr::memmem::Finder::new(bytes));
         for name in machine.disk.list().expect("the disk can be read") {
@@ -221,7 +221,7 @@ impl Cluster {
         }
     }
 
-    /// All values that were damaged since the core has started can be read again.
+    /// Repairs all values that were corrupted since the core started.
     pub fn mend_values(&mut self, at: CoreAddr) {
         let machine = self.machine(at);
         for bad_byte in std::mem::take(&mut machine.bad_values) {
@@ -229,10 +229,10 @@ impl Cluster {
         }
     }
 
-    /// Loses the content of commands in a core's log that are chosen: it cannot load them any more,
-    /// and a restart finds only where they stood. Returns how many there are.
+    /// Corrupts the payloads of the chosen commands in a core's log: they cannot be loaded any
+    /// more, and recovery finds only their positions. Returns their number.
     ///
-    /// A restart mends those at the end that the log does not say to be durable yet.
+    /// A restart repairs those at the end of the log, beyond its watermark.
     pub fn lose_entries(
         &mut self,
         at: CoreAddr,

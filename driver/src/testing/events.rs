@@ -1,15 +1,16 @@
-//! What happens in a cluster when its time has come.
+//! The scheduled events of a test cluster: message deliveries and I/O completions.
 
 use coracle_engine::{CoreAddr, Input, PeerMessage};
 
 use crate::testing::Cluster;
 use crate::testing::machine::Arrival;
 
-/// Something that is under way.
+/// An event that is scheduled for a later step.
 pub(super) enum Event {
-    /// A message between cores, over the link that was cut so many times before.
+    /// A message between cores. `link` is the number of times that the link had been cut when it
+    /// was sent.
     Message { from: CoreAddr, to: CoreAddr, link: u64, message: PeerMessage },
-    /// The disk has done something for a process.
+    /// An I/O or job completion for one generation of a process.
     Arrival { at: CoreAddr, generation: u64, arrival: Arrival },
 }
 

@@ -1,4 +1,4 @@
-//! Nodes that end and start, links that break, and disks that hang.
+//! Fault injection: crashes and restarts, network partitions, paused processes and stalled disks.
 
 use coracle_engine::testing::addr;
 use coracle_engine::{CoreAddr, CoreConfig, Input};
@@ -33,7 +33,7 @@ impl Cluster {
         self.machines[&addr(node, 0)].process.is_some()
     }
 
-    /// Stops a node at once; what is not durable is lost.
+    /// Crashes a node; whatever is not durable is lost.
     pub fn kill(&mut self, node: u32) {
         let gone: Vec<_> = (0..self.options.cores).map(|core| addr(node, core)).collect();
         for &at in &gone {
@@ -61,19 +61,19 @@ impl Cluster {
         }
     }
 
-    /// Cuts a node off from all others.
+    /// Partitions a node from all others.
     pub fn isolate(&mut self, node: u32) {
         for other in (1..=self.options.nodes).filter(|&other| other != node) {
             self.cut(node, other);
         }
     }
 
-    /// Joins all nodes again.
+    /// Heals all network partitions.
     pub fn heal(&mut self) {
         self.cut.clear();
     }
 
-    /// Stops a node where it is, or lets it go on: with all that was sent to it meanwhile.
+    /// Pauses a node, or resumes it and delivers all that was sent to it meanwhile.
     pub fn pause(&mut self, node: u32, is_paused: bool) {
         for core in 0..self.options.cores {
             let at = addr(node, core);
@@ -85,7 +85,7 @@ impl Cluster {
         }
     }
 
-    /// Lets no write to the logs of a node complete, or lets them complete again.
+    /// Stalls all log writes of a node, or lets them complete again.
     pub fn freeze_disk(&mut self, node: u32, is_frozen: bool) {
         for core in 0..self.options.cores {
             let at = addr(node, core);

@@ -14,14 +14,14 @@ use crate::keys::{Read, split};
 use crate::testing::damage::{Flip, mend};
 use crate::{BlockRead, CheckpointJob, Config, Driver, Newest, SegmentJob};
 
-/// Writes of one core that may be under way at once.
+/// Maximum number of writes in flight per core.
 const WRITES_IN_FLIGHT: usize = 2;
-/// So much of the log is never written: checkpoints and moves happen when a test says so.
+/// A log size that is never reached, so that only tests trigger checkpoints and garbage collection.
 const NEVER_BYTES: u64 = 1 << 40;
-/// Nor does a test take so long.
+/// A duration that no test reaches.
 const NEVER: Duration = Duration::from_secs(1 << 32);
 
-/// Something that has come, or is done, for a process.
+/// An input or an I/O completion for a process.
 pub(super) enum Arrival {
     Input(Input),
     Tick(Input),
@@ -31,23 +31,23 @@ pub(super) enum Arrival {
     CheckpointDone,
 }
 
-/// One core of the cluster: what stays when its process ends.
+/// One core of the cluster, with the state that survives a crash of its process.
 pub(super) struct Machine {
     pub(super) disk: MemDisk,
     pub(super) identity: Identity,
     /// The layout that its node has saved.
     pub(super) map: ClusterMap,
     pub(super) saves_configurations: bool,
-    /// The disk has taken the place of a lost one.
+    /// The disk replaces a lost one.
     pub(super) is_replacement: bool,
     pub(super) process: Option<Process>,
-    /// Counts its starts: what was begun in an earlier generation is void.
+    /// Number of starts; completions from an earlier generation are dropped.
     pub(super) generation: u64,
     /// Damaged entries, since the last start.
     pub(super) bad_entries: BTreeSet<Flip>,
     /// Damaged values, since the last start.
     pub(super) bad_values: BTreeSet<Flip>,
-    /// Groups of which records were lost, nobody knows which.
+    /// Groups that have lost unknown records.
     pub(super) unsure: BTreeSet<GroupId>,
     /// Entries cannot be read back.
     pub(super) fails_loads: bool,
@@ -55,12 +55,12 @@ pub(super) struct Machine {
     pub(super) is_frozen: bool,
     /// Writes that would be done if the disk were not frozen.
     pub(super) stalled: VecDeque<u64>,
-    /// The process stands still: what comes in waits.
+    /// The process is paused; arrivals wait in `inbox`.
     pub(super) is_paused: bool,
     pub(super) inbox: Vec<Arrival>,
 }
 
-/// A running core with the driver of its log, and what is under way on its disk.
+/// A running core with its driver and its I/O in flight.
 pub(super) struct Process {
     pub(super) core: Core,
     pub(super) driver: Driver<MemDisk>,
@@ -75,7 +75,7 @@ pub(super) struct Process {
 /// Records that are not durable yet, with their batches.
 type Appended = VecDeque<(BatchSeq, Record)>;
 
-/// The log, of which a test wants to know what becomes durable.
+/// A log writer that remembers records, so that tests learn which become durable.
 struct Log<'a> {
     driver: &'a mut Driver<MemDisk>,
     appended: &'a mut Appended,
@@ -89,7 +89,7 @@ impl LogWriter for Log<'_> {
 }
 
 impl Machine {
-    /// An empty disk.
+    /// A machine with an empty disk.
     pub(super) fn new(identity: Identity, map: ClusterMap) -> Self {
         Self {
             disk: MemDisk::new(),
@@ -175,7 +175,7 @@ impl Machine {
         });
     }
 
-    /// Ends the process at once; what is not durable is lost. Returns whether one ran.
+    /// Crashes the process; whatever is not durable is lost. Returns whether one was running.
     pub(super) fn stop(&mut self) -> bool {
         (self.inbox, self.stalled) = (Vec::new(), VecDeque::new());
         let ran = self.process.take().is_some();
@@ -185,7 +185,7 @@ impl Machine {
         ran
     }
 
-    /// Lets the process know. Returns the records that are durable now.
+    /// Delivers an arrival to the process. Returns the records that became durable.
     pub(super) fn take(&mut self, arrival: Arrival, now: Duration) -> Vec<Record> {
         let Some(process) = &mut self.process else { return Vec::new() };
         match arrival {
@@ -230,7 +230,7 @@ impl Process {
         true
     }
 
-    /// Has the driver do what the core wants of its disk.
+    /// Passes the core's storage effects to the driver.
     pub(super) fn execute(&mut self) {
         let Self { core, driver, effects, .. } = self;
         if let (Some(from), Some(oldest)) = (effects.values_from, core.oldest_arriving()) {
@@ -240,7 +240,7 @@ impl Process {
         driver.read(effects, core);
     }
 
-    /// Begins what the driver wants done. Returns what will come of it.
+    /// Starts the driver's pending operations. Returns their future completions.
     pub(super) fn begin(&mut self, now: Duration) -> Vec<Arrival> {
         let mut begun = Vec::new();
         while let Some(op) = self.driver.next_write(now) {
@@ -310,7 +310,7 @@ impl Process {
     }
 }
 
-/// What the node does: most commands are taken note of without their content.
+/// Recovers as the node does: most commands are recorded without their payloads.
 struct Collect<'a>(&'a mut Recovery);
 
 impl Visitor for Collect<'_> {

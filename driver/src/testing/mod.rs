@@ -1,12 +1,12 @@
-//! A whole cluster in one thread: cores joined by a fake network, each with the [`Driver`] of its
-//! log on a disk in memory.
+//! A test cluster in one thread: cores joined by a simulated network, each with the [`Driver`] of
+//! its log on an in-memory disk.
 //!
-//! Deterministic: the same options and calls give the same run. Time moves in steps; messages
-//! and disk operations take a number of steps drawn from a range. Links keep their order and
-//! deliver at most once; a cut link loses what is under way and both ends are told.
+//! Deterministic: the same options and calls give the same run. Time moves in steps; messages and
+//! disk operations take a number of steps drawn from a range. Links keep their order and deliver at
+//! most once; a cut link loses the messages in flight, and both ends are notified.
 //!
-//! Checkpoints are written and old segments emptied when the test says so, not by the driver's own
-//! plan: see [`Cluster::checkpoint`].
+//! Checkpoints and garbage collection run when the test says so, not on the driver's own schedule:
+//! see [`Cluster::checkpoint`].
 //!
 //! [`Driver`]: crate::Driver
 
@@ -37,14 +37,14 @@ pub use self::watch::Watch;
 use crate::testing::events::Event;
 use crate::testing::machine::{Arrival, Machine, Process};
 
-/// What a step is for the driver, which paces some of its work by time.
+/// The duration of a step for the driver, which rate-limits some of its work by time.
 const STEP: Duration = Duration::from_millis(5);
 
 /// Bytes of an old segment that are read at once at least. Each write takes 4 KiB, however little
 /// it holds.
 const SCAN_BYTES_MIN: usize = 64 << 10;
 
-/// The shape of a cluster and how slow its parts are.
+/// The size of a test cluster and its simulated latencies.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     /// Nodes. Default: 3.
@@ -90,7 +90,7 @@ impl Default for ClusterOptions {
     }
 }
 
-/// The cluster.
+/// A deterministic cluster in one thread, for tests.
 pub struct Cluster {
     options: ClusterOptions,
     map: ClusterMap,
@@ -108,7 +108,7 @@ pub struct Cluster {
     clocks: clocks::Clocks,
     random: u64,
     next_token: u64,
-    /// Made so far.
+    /// Number of connections opened so far.
     connections: u32,
     /// The connection that each command came by.
     clients: BTreeMap<Token, ClientId>,
@@ -157,7 +157,7 @@ impl Cluster {
         cluster
     }
 
-    /// Tells `watch` of everything from now on, and of every core that runs.
+    /// Installs an observer, and reports every running core to it as started.
     pub fn watch(&mut self, mut watch: Box<dyn Watch>) {
         for (&at, machine) in &self.machines {
             if let Some(core) = machine.core() {
@@ -206,7 +206,7 @@ impl Cluster {
         STEP * u32::try_from(self.step).expect("no test takes so long")
     }
 
-    /// Lets every core write a part of its checkpoint and move values out of old segments.
+    /// Advances every core's checkpoint and garbage collection by one step.
     pub fn checkpoint(&mut self, bytes_budget: usize) {
         for at in self.machines.keys().copied().collect::<Vec<_>>() {
             self.checkpoint_on(at, bytes_budget);
@@ -221,11 +221,11 @@ impl Cluster {
         }
     }
 
-    /// Lets a core move values out of old segments, if it runs.
+    /// Advances the garbage collection of one core, if it runs.
     pub fn move_values(&mut self, at: CoreAddr, bytes_budget: usize) {
         if let Some(Process { core, driver, .. }) = &mut self.machine(at).process {
-            // The driver's plan leaves alone what recovery reads as well. With it, more values move
-            // while they are written again.
+            // The driver's own schedule skips the segments that recovery reads. Including them here
+            // relocates more values while they are being overwritten.
             let newest = driver.wal().live_segments().last().map_or(0, SegmentId::number);
             core.gc_step(newest, bytes_budget.max(SCAN_BYTES_MIN));
             self.outbox.push_back(at);

@@ -1,4 +1,4 @@
-//! An operator who changes a test cluster, and the configurations that its nodes have saved.
+//! Reconfiguration of a test cluster, and the configurations that its nodes have saved.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl Cluster {
         self.start(id);
     }
 
-    /// Restarts a node on an empty disk that knows itself to be a replacement.
+    /// Restarts a node on an empty disk that is marked as a replacement.
     pub fn replace_disk(&mut self, node: u32) {
         self.kill(node);
         let generation = self.machines[&addr(node, 0)].generation;
@@ -64,7 +64,7 @@ impl Cluster {
         self.start(node);
     }
 
-    /// Keeps a node from saving configurations, as a full disk would, or lets it again.
+    /// Sets whether a node fails to save configurations, as on a full disk.
     pub fn block_configurations(&mut self, node: u32, is_blocked: bool) {
         self.machine(addr(node, 0)).saves_configurations = !is_blocked;
     }
@@ -99,7 +99,7 @@ impl Cluster {
         }
     }
 
-    /// What a node does with a configuration that one of its cores has learned.
+    /// Saves and applies a configuration that one of the node's cores has learned.
     pub(super) fn save_configuration(&mut self, node: u32, configuration: Arc<Configuration>) {
         if !self.machines[&addr(node, 0)].saves_configurations {
             return;

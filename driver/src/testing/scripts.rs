@@ -1,4 +1,4 @@
-//! The scripts of a test cluster: commands between semicolons, answered with a list.
+//! A minimal script language for tests: commands separated by semicolons, answered with an array.
 
 use coracle_engine::command::Script;
 use coracle_engine::{Reply, Workspace};

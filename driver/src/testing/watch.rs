@@ -4,9 +4,9 @@ use coracle_raft::Record;
 
 use coracle_engine::{Core, CoreAddr, Effects};
 
-/// Is told what happens to the cores and disks of a [`super::Cluster`], as it happens.
+/// Observes the cores and disks of a [`super::Cluster`] as the cluster runs.
 pub trait Watch {
-    /// A core was made from what is on its disk.
+    /// A core has recovered from its disk and started.
     fn started(&mut self, at: CoreAddr, core: &Core);
     /// A core was stopped; what is not durable is lost.
     fn stopped(&mut self, at: CoreAddr);
