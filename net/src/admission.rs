@@ -1,9 +1,10 @@
-//! Which nodes a core listens to under its configuration, and when a refused node gives up.
+//! Admission control for peers: which nodes a core accepts under its configuration, and when a
+//! refused node gives up.
 //!
-//! A configuration names a start of each node, so that a core recognizes an outdated disk even if
+//! A configuration records one start of each node, so that a core recognizes a stale disk even if
 //! it has never met that node.
 //!
-//! Not here: files, sockets, and the proof that a node belongs to the cluster (`node`).
+//! Not here: files, sockets, and the authentication of nodes (`node`).
 
 use std::collections::BTreeSet;
 
@@ -18,10 +19,10 @@ use crate::planted::{Bug, planted};
 /// Why a node must not take part. Retrying does not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The node was removed, and has to stop for good.
+    /// The node was removed from the cluster and must stop permanently.
     #[error("node {} was removed from this cluster, and its id is never used again", .0.get())]
     Removed(NodeId),
-    /// Its disk may have forgotten something.
+    /// The node's disk is stale: it may have lost votes or acknowledged entries.
     #[error(transparent)]
     Disk(#[from] StaleDisk),
 }
@@ -31,7 +32,7 @@ pub enum Refused {
 pub struct Refusals(BTreeSet<NodeId>);
 
 impl Refused {
-    /// What the refused node is told.
+    /// The kind of refusal to send to the node.
     pub const fn kind(&self) -> RefusalKind {
         match self {
             Self::Removed(_) => RefusalKind::Removed,
@@ -41,8 +42,8 @@ impl Refused {
 }
 
 /// Whether a node may have joined in a configuration that is not known here yet. `nodes` are the
-/// current ones. Nothing but configurations is taken from a newcomer, and its hello goes to
-/// [`admit`] only once one of them lists it: until then there is nothing to check its disk against.
+/// current ones. Only configurations are accepted from a newcomer, and its hello goes to [`admit`]
+/// only once one of them lists it: until then there is nothing to check its disk against.
 pub fn is_newcomer(node: NodeId, nodes: &[NodeInfo], configuration: &Configuration) -> bool {
     nodes.iter().all(|known| known.id != node) && !configuration.removed.contains(&node.get())
 }
@@ -77,17 +78,17 @@ pub fn admit(
 }
 
 impl Refusals {
-    /// A node refuses this one.
+    /// Records that `node` refuses this node.
     pub fn refused_by(&mut self, node: NodeId) {
         self.0.insert(node);
     }
 
-    /// A node admits this one.
+    /// Records that `node` admits this node.
     pub fn admitted_by(&mut self, node: NodeId) {
         self.0.remove(&node);
     }
 
-    /// Whether most of the current `nodes` other than `me` refuse it.
+    /// Whether a majority of the current `nodes` other than `me` refuses this node.
     pub fn are_majority(
         &self,
         me: NodeId,

@@ -1,4 +1,4 @@
-//! Names of earlier releases, so that programs written for them compile.
+//! Deprecated names of earlier releases, kept so that programs written for them compile.
 
 use coracle_raft::NodeId;
 

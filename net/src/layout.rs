@@ -1,28 +1,28 @@
-//! What has to be equal on all nodes of a cluster: nodes that cut the keys into different groups
-//! would each serve their own truth. Nodes show it to each other before any message is taken.
+//! The cluster layout: the settings that must be equal on all nodes. Nodes that partition the keys
+//! differently would serve conflicting data, so they compare layouts in the handshake.
 //!
-//! Not here: what is done about a difference (`node`).
+//! Not here: handling a mismatch (`node`).
 
 use coracle_control::{Founders, Role};
 use coracle_engine::{ClusterMap, NodeInfo};
 use coracle_raft::NodeId;
 
-/// Longest part of a host that is shown. No name that can be looked up is longer (RFC 1035, 2.3.4).
+/// Maximum length of a host in a layout. No DNS name is longer (RFC 1035, 2.3.4).
 pub const HOST_BYTES_MAX: usize = 255;
 
-/// Stands between the nodes with shards and those of the controller. No node has this id.
+/// Separates the data nodes from the controller's nodes in the list. No node has this id.
 const SEPARATOR: u32 = 0;
 
 /// The layout of a cluster at its first start. Later configurations do not change it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// Cores of each node.
+    /// Number of cores per node.
     pub cores: u32,
-    /// Shards.
+    /// Number of buckets (not of shards).
     pub shards: u32,
-    /// Groups.
+    /// Number of shards, each of which is one Raft group.
     pub groups: u32,
-    /// Replicas of each group.
+    /// Number of replicas per group.
     pub replicas: u32,
     /// The founders that held shards, in ascending order. If roles were given, node 0 and the
     /// founders of the controller follow. Addresses may differ elsewhere; removed nodes have none.
@@ -32,15 +32,15 @@ pub struct Layout {
 /// A setting that two nodes were started with differently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Its name, as in the configuration file.
+    /// Name of the setting, as in the configuration file.
     pub setting: &'static str,
-    /// What it is here.
+    /// The value on this node.
     pub here: String,
-    /// What it is there.
+    /// The value on the other node.
     pub there: String,
 }
 
-/// Whether roles have made the founders differ from nodes that may all do everything.
+/// Whether roles made the founders differ from the default, where every node may do everything.
 pub fn has_roles(founders: &Founders) -> bool {
     let plain: Vec<_> = founders.data.iter().map(|&id| (id, Role::All)).collect();
     *founders != Founders::of(&plain)
@@ -72,7 +72,8 @@ impl Layout {
         }
     }
 
-    /// In what `there` differs, addresses apart. Unless it is nothing, the two nodes must not talk.
+    /// The settings in which `there` differs, ignoring addresses. If there are any, the two nodes
+    /// must not communicate.
     pub fn differences(&self, there: &Self) -> Vec<Difference> {
         let numbers = |nodes: &[NodeInfo]| {
             let numbers: Vec<_> = nodes.iter().map(|node| node.id.get().to_string()).collect();
@@ -95,8 +96,8 @@ impl Layout {
             .collect()
     }
 
-    /// The nodes that have other addresses or ports `there`: what is known here, and there. That is
-    /// no reason not to talk, since addresses are changed on one node after the other.
+    /// The nodes with other addresses or ports in `there`, as pairs of the local and the remote
+    /// entry. This is no reason to refuse a link, since addresses are changed node by node.
     pub fn moved<'a>(
         &'a self,
         there: &'a Self,

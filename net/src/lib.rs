@@ -1,5 +1,7 @@
-//! Bytes on the wire, as pure codecs: the Redis protocol ([`resp`]) and peer frames ([`frame`]);
-//! and which peers must not be listened to ([`admission`], [`peers`], [`layout`], [`provenance`]).
+//! An internal crate of the `coracle` binary and `coracle-replica`: wire protocols, without I/O.
+//!
+//! It has codecs for the Redis protocol ([`resp`]) and for peer frames ([`frame`]), and the checks
+//! that decide which peers are refused ([`admission`], [`peers`], [`layout`], [`provenance`]).
 //!
 //! ```
 //! use coracle_net::frame::{Decoder, FrameBuf, Incoming, encode_challenge};

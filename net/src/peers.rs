@@ -1,15 +1,15 @@
-//! Detects nodes that have lost their disk, or run on an old copy of it. Such a node may have
-//! forgotten votes and acknowledged entries, and must not take part (Raft paper fig. 2, persistent
-//! state).
+//! Stale disk detection: finds nodes that have lost their disk, or run on an old copy of it. Such a
+//! node may have lost votes and acknowledged entries, and must not take part (Raft paper fig. 2,
+//! persistent state).
 //!
-//! A node numbers its starts and draws a random number for each. Its disk remembers the latest of
-//! them ([`Incarnations`]), and its hello shows them. Each core remembers the last start that it
-//! has seen of each other node ([`KnownPeers`]). A node that says hello later must have that start
-//! among its own: an empty disk has another number, and an old copy either has no start with that
-//! number or drew another random number for it. Counting alone would not be enough, since a copy
-//! that is started often enough reaches any count.
+//! A node counts its starts and draws a random nonce for each. Its disk stores the latest starts
+//! ([`Incarnations`]), and its hello carries them. Each core stores the last start that it has seen
+//! of every other node ([`KnownPeers`]). A later hello of that node must include this start: an
+//! empty disk has another id, and an old copy either lacks a start with that count or drew another
+//! nonce for it. Counting alone would not be enough, since a copy that is started often enough
+//! reaches any count.
 //!
-//! A node whose disk is lost for good gets a new one that names the lost one. Such a node knows
+//! A node whose disk is lost permanently gets a new one that names the lost one. Such a node knows
 //! that it has forgotten its promises and acts accordingly (`raft/src/recovery.rs`), so it is
 //! admitted.
 //!
@@ -33,14 +33,14 @@ pub const STARTS_MAX: usize = 1024;
 /// Number of lost disks that one disk can replace.
 pub const REPLACED_MAX: usize = 16;
 
-/// The starts that a node's disk remembers.
+/// The start history on a node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incarnations {
     disk: u64,
-    /// Numbers of the lost disks that this one replaces.
+    /// Ids of the lost disks that this one replaces.
     replaces: Vec<u64>,
     count: u64,
-    /// Of the latest starts, the newest last; never empty.
+    /// Nonces of the latest starts, the newest last; never empty.
     nonces: Vec<u64>,
 }
 
@@ -61,7 +61,7 @@ impl Incarnations {
         self.nonces.push(nonce);
     }
 
-    /// From the parts that were stored or sent; `None` if they contradict each other.
+    /// Builds the history from stored or received parts; `None` if they are inconsistent.
     pub fn from_parts(disk: u64, replaces: Vec<u64>, count: u64, nonces: Vec<u64>) -> Option<Self> {
         let plausible = (1..=STARTS_MAX).contains(&nonces.len())
             && nonces.len() as u64 <= count
@@ -69,22 +69,22 @@ impl Incarnations {
         plausible.then_some(Self { disk, replaces, count, nonces })
     }
 
-    /// Number of the disk.
+    /// The disk's random id.
     pub const fn disk(&self) -> u64 {
         self.disk
     }
 
-    /// Numbers of the lost disks that this one replaces.
+    /// Ids of the lost disks that this one replaces.
     pub fn replaces(&self) -> &[u64] {
         &self.replaces
     }
 
-    /// How many starts there were.
+    /// Total number of starts on this disk.
     pub const fn count(&self) -> u64 {
         self.count
     }
 
-    /// Random numbers of the latest starts, the newest last.
+    /// Nonces of the latest starts, the newest last.
     pub fn nonces(&self) -> &[u64] {
         &self.nonces
     }
@@ -134,7 +134,7 @@ pub enum Verdict {
     Unsaved,
 }
 
-/// Why a node must not take part. The text is sent to that node and written to both logs.
+/// Why a node's disk is refused as stale. The text is sent to that node and written to both logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StaleDisk {
     /// The node has another disk than it had before.
@@ -148,9 +148,9 @@ pub enum StaleDisk {
     OtherDisk {
         /// The node.
         node: NodeId,
-        /// Its last known start.
+        /// The node's last known start.
         known: Start,
-        /// The disk it has now.
+        /// Id of the disk that the node has now.
         found: u64,
     },
     /// The node's disk is in an older state than it was before.
@@ -165,7 +165,7 @@ pub enum StaleDisk {
     OldCopy {
         /// The node.
         node: NodeId,
-        /// Its last known start.
+        /// The node's last known start.
         known: Start,
         /// The number of starts that the disk remembers now.
         found: u64,
@@ -205,7 +205,7 @@ struct Entry {
 }
 
 impl KnownPeers {
-    /// What was saved earlier.
+    /// Restores the starts that were saved earlier.
     pub fn new(starts: impl IntoIterator<Item = (NodeId, Start)>) -> Self {
         let entry = |(node, start)| (node, Entry { start, version: 0 });
         Self { entries: starts.into_iter().map(entry).collect(), version: 0, saved: 0 }
@@ -234,7 +234,7 @@ impl KnownPeers {
         Ok(Verdict::Unsaved)
     }
 
-    /// Everything that has to be saved.
+    /// The last known start of every node, for the caller to persist.
     pub fn starts(&self) -> impl Iterator<Item = (NodeId, Start)> {
         self.entries.iter().map(|(&node, entry)| (node, entry.start))
     }
@@ -254,7 +254,7 @@ impl KnownPeers {
         self.saved == self.version
     }
 
-    /// What [`Self::starts`] returned at this version is durable now.
+    /// Records that the result of [`Self::starts`] at `version` is durable.
     pub fn saved(&mut self, version: u64) {
         self.saved = self.saved.max(version.min(self.version));
     }

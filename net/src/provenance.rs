@@ -1,4 +1,5 @@
-//! Whether another node belongs to this node's cluster, and to its present history.
+//! Cluster identity checks: whether a peer belongs to this node's cluster and to its current
+//! history.
 //!
 //! A name and a list of founders do not identify a cluster, because people reuse templates and
 //! addresses. The random id in its configurations does. A cluster that was restored from a backup
@@ -15,29 +16,29 @@ use crate::peers::{Incarnations, StaleDisk, Start};
 pub struct Provenance {
     /// The random id of the cluster; `None` before its first configuration.
     pub cluster_id: Option<u32>,
-    /// The start that it lists for the other node.
+    /// The start that the configuration lists for the other node.
     pub start: Option<Start>,
 }
 
-/// Why nothing may be taken from a node or a configuration.
+/// Why a node or a configuration is rejected as foreign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Foreign {
-    /// It is of another cluster.
+    /// It belongs to another cluster.
     #[error("the two clusters have the ids {theirs} and {ours}")]
     Cluster {
-        /// Its id.
+        /// The other cluster's id.
         theirs: u32,
         /// The id in this node's configuration.
         ours: u32,
     },
-    /// It knows this node by a start that its disk has not had. Either that disk is outdated, or
-    /// the other node is left over from an earlier cluster or from before a restore.
+    /// It lists a start of this node that this node's disk has never had. Either that disk is
+    /// stale, or the other node is left over from an earlier cluster or from before a restore.
     #[error(transparent)]
     History(StaleDisk),
 }
 
 impl Provenance {
-    /// What a configuration says to `node`.
+    /// The provenance to send to `node` under this configuration.
     pub fn of(configuration: &Configuration, node: NodeId) -> Self {
         Self {
             cluster_id: (configuration.number > 0).then_some(configuration.cluster_id),
@@ -45,10 +46,10 @@ impl Provenance {
         }
     }
 
-    /// Checks it at the node `me` that it is about, which has these starts and this configuration.
+    /// Checks a received provenance against the starts and the configuration of this node, `me`.
     ///
     /// # Errors
-    /// The first contradiction. Another disk comes first, because it tells an operator most.
+    /// The first mismatch. A mismatch of disks comes first, because it tells an operator most.
     pub fn check(
         &self,
         me: NodeId,

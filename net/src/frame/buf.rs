@@ -1,16 +1,16 @@
-//! Encoded frames, ready to be gathered by a vectored send.
+//! The output buffer for encoded frames, as parts for a vectored send.
 
 use coracle_raft::Payload;
 
 use super::SHARED_BYTES_MIN;
 use super::messages::Tables;
 
-/// A piece of encoded frames. The pieces one after the other are the bytes to send.
+/// A part of the encoded frames. The bytes to send are all parts in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     /// Headers and small payloads.
     Bytes(Vec<u8>),
-    /// A payload that stays where it is.
+    /// A large payload, sent without a copy.
     Shared(Payload),
 }
 
@@ -37,18 +37,18 @@ pub struct FrameBuf {
 
 /// Buffers kept for reuse.
 const SPARE_COUNT_MAX: usize = 8;
-/// A buffer that grew beyond this is not kept.
+/// Buffers larger than this are not reused.
 const SPARE_BYTES_MAX: usize = 256 * 1024;
 /// Capacity of a new buffer: the headers of a few busy turns.
 const BUFFER_BYTES: usize = 4096;
 
 impl FrameBuf {
-    /// Nothing encoded yet.
+    /// An empty buffer.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What to send, in order.
+    /// The parts to send, in order.
     pub fn parts(&self) -> &[Part] {
         &self.parts
     }
@@ -59,7 +59,7 @@ impl FrameBuf {
         self.parts.drain(..)
     }
 
-    /// Bytes of all parts.
+    /// Total length of all parts in bytes.
     pub const fn total_len(&self) -> usize {
         self.total_len
     }
@@ -69,7 +69,7 @@ impl FrameBuf {
         self.parts.is_empty()
     }
 
-    /// Forgets what is encoded and keeps its buffers.
+    /// Discards the encoded frames and keeps their buffers for reuse.
     pub fn clear(&mut self) {
         self.total_len = 0;
         while let Some(part) = self.parts.pop() {
@@ -79,7 +79,7 @@ impl FrameBuf {
         }
     }
 
-    /// Gives a buffer back, for instance one of [`Part::Bytes`] whose bytes have been sent.
+    /// Returns a buffer for reuse, such as that of a [`Part::Bytes`] that has been sent.
     pub fn recycle(&mut self, mut buffer: Vec<u8>) {
         if self.spare.len() < SPARE_COUNT_MAX && buffer.capacity() <= SPARE_BYTES_MAX {
             buffer.clear();

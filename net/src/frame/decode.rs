@@ -1,4 +1,4 @@
-//! Received bytes into messages.
+//! The frame decoder: turns received bytes into handshake frames and messages.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,32 +22,32 @@ use crate::provenance::Provenance;
 /// A received frame.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Incoming {
-    /// The other side says who it is.
+    /// The dialling core identifies itself.
     Hello(Hello),
-    /// The other side says who was dialled.
+    /// The dialled core identifies itself.
     Greeting(Greeting),
-    /// The other side wants a proof that we are of its cluster.
+    /// The peer's authentication challenge.
     Challenge(Challenge),
-    /// The other side's proof.
+    /// The peer's response to our challenge.
     Proof(Proof),
-    /// How the other side believes the cluster to be laid out.
+    /// The peer's view of the cluster layout.
     Layout(Layout),
-    /// Which cluster the other side belongs to, and how it knows us.
+    /// The peer's cluster id, and the start that its configuration lists for us.
     Provenance(Provenance),
-    /// The other side takes our messages.
+    /// The peer accepts our messages.
     Admission,
-    /// The other side does not want to talk, and says why.
+    /// The peer refuses the link, with a reason.
     Refusal(Refusal),
     /// Messages in the order they were sent.
     Messages(Vec<PeerMessage>),
 }
 
-/// Decoder of one link: bytes in pieces of any size in, frames out.
+/// Incremental frame decoder for one link. Accepts bytes in pieces of any size.
 ///
-/// The bytes of a payload that lies in one received piece are copied once, into the payload; those
-/// of one cut in two are gathered first, in a buffer that grows as bytes arrive, whatever length
-/// was declared. A frame is checked whole (checksums, then rkyv's checks, then its structure)
-/// before any of it is handed out.
+/// A payload that lies within one received piece is copied once. One that spans pieces is first
+/// collected in a buffer that grows as bytes arrive, whatever length was declared. A frame is
+/// validated completely (checksums, rkyv's checks, then its structure) before any of it is
+/// returned.
 #[derive(Debug)]
 pub struct Decoder {
     stage: Stage,
@@ -59,7 +59,7 @@ pub struct Decoder {
     wire: MessagesV1,
     /// Pieces of the tail that are complete.
     blobs: Vec<Arc<[u8]>>,
-    /// What has arrived of the next one.
+    /// The bytes received so far of the next blob.
     open: Vec<u8>,
 }
 
@@ -77,7 +77,7 @@ enum TailKind {
     Messages,
 }
 
-/// A buffer that grew beyond this is not kept.
+/// Buffers larger than this are not reused.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
 impl Decoder {
@@ -94,8 +94,8 @@ impl Decoder {
         }
     }
 
-    /// Takes received bytes. What they complete waits for [`Decoder::next`]; call that until it
-    /// returns `None` before pushing more, so that no more than one push waits.
+    /// Feeds received bytes to the decoder. Complete frames are queued for [`Decoder::next`]; call
+    /// that until it returns `None` before pushing more, to keep the queue bounded.
     pub fn push(&mut self, mut input: &[u8]) {
         while self.failed.is_none() {
             match self.advance(&mut input) {
@@ -106,8 +106,8 @@ impl Decoder {
         }
     }
 
-    /// The next frame; `None` if more bytes are needed. An error comes after all frames before
-    /// it, and stays.
+    /// The next frame; `None` if more bytes are needed. An error is returned after all frames
+    /// before it, and then on every call.
     #[expect(clippy::should_implement_trait, reason = "an iterator would promise to end")]
     pub fn next(&mut self) -> Result<Option<Incoming>, FrameError> {
         match (self.ready.pop_front(), &self.failed) {
@@ -180,7 +180,7 @@ impl Decoder {
         }
     }
 
-    /// Checks a complete header; what comes next.
+    /// Validates a complete header. Returns the next stage.
     fn read_header(&mut self, fixed: Fixed) -> Result<Stage, FrameError> {
         let checksum = crc32c::crc32c_append(fixed.own_checksum, &self.header);
         expect_checksum("frame header", checksum, fixed.checksum)?;

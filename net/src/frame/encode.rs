@@ -1,4 +1,4 @@
-//! Messages into frames.
+//! The frame encoder: turns messages into frames.
 
 use coracle_engine::PeerMessage;
 use coracle_raft::Body;
@@ -17,11 +17,11 @@ use super::{FRAME_BYTES_MAX, FrameBuf, HEADER_BYTES_MAX, TooLong};
 /// receiver can start on what it has, and needs less memory.
 const SPLIT_BYTES: usize = 1024 * 1024;
 
-/// Appends frames with all of `messages`, in order; messages of many groups share a frame.
-/// Payloads are not copied unless they are short, and their checksums are taken as they are.
+/// Appends frames with all of `messages`, in order; messages of many groups share a frame. Payloads
+/// are not copied unless they are short, and their checksums are not recomputed.
 ///
-/// A message that no frame can hold is left out and reported; all others are encoded. An answer
-/// to a forward that no frame can hold is replaced by an error answer.
+/// A message that no frame can hold is left out and reported; all others are encoded. An oversized
+/// reply to a forwarded command is replaced by an error reply.
 pub fn encode(messages: &[PeerMessage], frame: &mut FrameBuf) -> Result<(), TooLong> {
     let mut tables = std::mem::take(&mut frame.tables);
     let result = encode_all(messages, &mut tables, frame);
@@ -97,7 +97,7 @@ pub(super) fn to_rkyv(
     bytes
 }
 
-/// What a frame will measure; an upper bound for the header.
+/// The size of a frame; an upper bound for its header.
 #[derive(Clone, Copy)]
 struct Size {
     header_bytes: usize,

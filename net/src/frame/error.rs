@@ -1,11 +1,11 @@
-//! What can be wrong with a frame.
+//! Errors of frame decoding and encoding.
 
 /// Why received bytes are not a frame. The link must be closed; nothing after the error can be
 /// trusted.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The bytes do not begin a frame.
+    /// The bytes do not start with the frame magic.
     #[error(
         "not a peer frame: byte {offset} is {got:#04x}, expected {expected:#04x}{}",
         hint(*offset, *got)
@@ -13,9 +13,9 @@ pub enum FrameError {
     BadMagic {
         /// Position in the magic, from 0.
         offset: usize,
-        /// What is there.
+        /// The byte received.
         got: u8,
-        /// What a frame has there.
+        /// The byte expected.
         expected: u8,
     },
     /// The sender writes a format that this build does not know.
@@ -29,21 +29,21 @@ pub enum FrameError {
     /// A declared length is above its limit.
     #[error("{what} of {bytes} bytes, limit is {limit_bytes}")]
     TooLarge {
-        /// What is too long.
+        /// The part of the frame that is too long.
         what: &'static str,
         /// The declared length.
         bytes: u64,
         /// The limit.
         limit_bytes: u64,
     },
-    /// Bytes were damaged on the way.
+    /// A checksum does not match: bytes were corrupted in transit.
     #[error("checksum of {what} is {got:08x}, expected {expected:08x}")]
     BadChecksum {
         /// Which part of the frame.
         what: &'static str,
         /// CRC32C of the received bytes.
         got: u32,
-        /// CRC32C that the sender gave.
+        /// CRC32C stated by the sender.
         expected: u32,
     },
     /// The header contradicts itself or the tail; the text says how.
@@ -80,10 +80,10 @@ const fn looks_like_resp(offset: usize, got: u8) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("message {index} makes a frame of {bytes} bytes, limit is {limit_bytes}")]
 pub struct TooLong {
-    /// Its index among the messages given; the first one, if there are several.
+    /// Index of the message in the input; the first one, if there are several.
     pub index: usize,
-    /// Bytes of the frame it would need.
+    /// Size in bytes that its frame or header would need.
     pub bytes: usize,
-    /// The limit it breaks.
+    /// The limit that was exceeded.
     pub limit_bytes: usize,
 }

@@ -1,15 +1,16 @@
-//! The fixed header, written and read by hand.
+//! The fixed-size frame header, encoded without rkyv.
 
 use super::{FRAME_BYTES_MAX, FrameError, HEADER_BYTES_MAX, VERSION};
 
-/// No text begins with these bytes, so a client on the wrong port is found at its first byte.
+/// The frame magic. No text begins with it, so a client on the wrong port is detected at its first
+/// byte.
 pub(crate) const MAGIC: [u8; 4] = [0xc7, b'C', b'R', b'C'];
 
 /// Bytes of the fixed header.
 pub(crate) const FIXED_BYTES: usize = 32;
-/// Bytes of it that its checksum covers; the checksum follows.
+/// Bytes of the fixed header that the checksum covers; the checksum follows.
 const COVERED_BYTES: usize = 28;
-/// Bytes of it with content; zeros follow up to `COVERED_BYTES`.
+/// Bytes of the fixed header in use; zeros follow up to `COVERED_BYTES`.
 const USED_BYTES: usize = 16;
 /// The rkyv header is padded to a multiple of this.
 const HEADER_ALIGN: usize = 16;
@@ -18,7 +19,7 @@ const _: () = assert!(FIXED_BYTES.is_multiple_of(HEADER_ALIGN), "the rkyv header
 const _: () = assert!(COVERED_BYTES + 4 == FIXED_BYTES, "the checksum is the last field");
 const _: () = assert!(FRAME_BYTES_MAX <= u32::MAX as usize, "lengths have 32 bits");
 
-/// What a frame is for.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Hello,
@@ -69,7 +70,7 @@ pub(crate) struct Fixed {
     pub(crate) kind: Kind,
     pub(crate) header_bytes: usize,
     pub(crate) tail_bytes: usize,
-    /// Given by the sender; of this header and the rkyv header.
+    /// The sender's checksum over this header and the rkyv header.
     pub(crate) checksum: u32,
     /// CRC32C of the bytes covered in this header alone.
     pub(crate) own_checksum: u32,
@@ -114,7 +115,7 @@ pub(crate) fn push_headers(kind: Kind, header: &[u8], tail_bytes: usize, out: &m
     out.extend_from_slice(padding);
 }
 
-/// Checks as much of a fixed header as is there, so that a stranger is found at its first byte.
+/// Checks the magic in a possibly incomplete header, to detect another protocol at its first byte.
 pub(crate) fn check_magic(start: &[u8]) -> Result<(), FrameError> {
     for (offset, (&got, &expected)) in start.iter().zip(&MAGIC).enumerate() {
         if got != expected {

@@ -1,4 +1,4 @@
-//! The frames of the handshake.
+//! Encoding and decoding of the handshake frames.
 
 use coracle_engine::{CoreAddr, CoreId, NodeInfo};
 use coracle_raft::NodeId;
@@ -15,39 +15,40 @@ use crate::layout::Layout;
 use crate::peers::{Incarnations, REPLACED_MAX, STARTS_MAX, Start};
 use crate::provenance::Provenance;
 
-/// The first frame on a link. The dialling core names itself and the core that it wants to reach.
+/// The first frame on a link. The dialling core identifies itself and the core that it wants to
+/// reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// Newest version of the protocol that the sender reads ([`super::PROTOCOL`]).
     pub version: u16,
-    /// The cluster the sender belongs to.
+    /// The id of the sender's cluster.
     pub cluster_id: u128,
     /// The sender.
     pub from: CoreAddr,
     /// The core the sender believes to be at this address.
     pub to: CoreAddr,
-    /// What the sender's disk remembers of its starts, this one last.
+    /// The start history on the sender's disk; the current start is last.
     pub incarnations: Incarnations,
 }
 
-/// The first answer to a [`Hello`]: the core that was dialled names itself.
+/// The first answer to a [`Hello`]: the core that was dialled identifies itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeting {
     /// Newest version of the protocol that the sender reads ([`super::PROTOCOL`]).
     pub version: u16,
     /// The sender.
     pub from: CoreAddr,
-    /// Its start, as it will show it in its own hellos.
+    /// The sender's current start, as in its own hellos.
     pub start: Start,
 }
 
-/// Random bytes that the dialled core sends in answer to a [`Hello`].
+/// The authentication challenge: random bytes that the dialled core sends after a [`Hello`].
 pub type Challenge = [u8; 16];
 
-/// What the dialer makes of a [`Challenge`], as only a node of the cluster can.
+/// The dialler's response to a [`Challenge`], which only a node of the cluster can compute.
 pub type Proof = [u8; 32];
 
-/// Why a link is closed.
+/// The reason why a peer closes a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// What the refused node can do about it.
@@ -59,12 +60,11 @@ pub struct Refusal {
 /// Kinds of refusals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalKind {
-    /// Something else: it may help to try again later.
+    /// Any other reason; a later retry may succeed.
     Other,
-    /// The refused node's disk is not the one it had ([`crate::peers::StaleDisk`]): retrying does
-    /// not help.
+    /// The refused node's disk is stale ([`crate::peers::StaleDisk`]); retrying does not help.
     StaleDisk,
-    /// The refused node was removed from the cluster, and has to stop for good.
+    /// The refused node was removed from the cluster and must stop permanently.
     Removed,
 }
 
@@ -87,7 +87,7 @@ pub fn encode_hello(hello: &Hello, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Hello, &header, 0, out));
 }
 
-/// Appends a frame with `greeting`. Only for those who read version 2.
+/// Appends a frame with `greeting`. Only for peers with protocol version 2 or later.
 pub fn encode_greeting(greeting: &Greeting, frame: &mut FrameBuf) {
     let Greeting { version, from, start } = greeting;
     let wire = GreetingV2 {
@@ -102,7 +102,7 @@ pub fn encode_greeting(greeting: &Greeting, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Greeting, &header, 0, out));
 }
 
-/// Appends a frame with `layout`. Only for those who read version 2.
+/// Appends a frame with `layout`. Only for peers with protocol version 2 or later.
 pub fn encode_layout(layout: &Layout, frame: &mut FrameBuf) {
     let node = |node: &NodeInfo| NodeV2 {
         id: node.id.get(),
@@ -123,7 +123,7 @@ pub fn encode_layout(layout: &Layout, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Layout, &header, 0, out));
 }
 
-/// Appends a frame with `provenance`. Only for those who read version 4.
+/// Appends a frame with `provenance`. Only for peers with protocol version 4 or later.
 pub fn encode_provenance(provenance: &Provenance, frame: &mut FrameBuf) {
     let Start { disk, count, nonce } =
         provenance.start.unwrap_or(Start { disk: 0, count: 0, nonce: 0 });
@@ -138,12 +138,12 @@ pub fn encode_provenance(provenance: &Provenance, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Provenance, &header, 0, out));
 }
 
-/// Appends a frame that says that messages are taken. Only for those who read version 2.
+/// Appends an admission: messages are accepted. Only for peers with protocol version 2 or later.
 pub fn encode_admission(frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Admission, &[], 0, out));
 }
 
-/// Appends a frame that asks for a proof.
+/// Appends a frame with an authentication challenge.
 pub fn encode_challenge(challenge: &Challenge, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Challenge, challenge, 0, out));
 }
@@ -154,7 +154,7 @@ pub fn encode_proof(proof: &Proof, frame: &mut FrameBuf) {
 }
 
 /// Appends a frame that says why the link is about to be closed. A text longer than
-/// [`REFUSAL_BYTES_MAX`] is cut.
+/// [`REFUSAL_BYTES_MAX`] is truncated.
 pub fn encode_refusal(kind: RefusalKind, text: &str, frame: &mut FrameBuf) {
     let text = text.get(..text.floor_char_boundary(REFUSAL_BYTES_MAX)).unwrap_or_default();
     let wire = RefusalV1 {
@@ -251,7 +251,7 @@ pub(super) fn read_provenance(wire: &ArchivedProvenanceV4) -> Provenance {
     }
 }
 
-/// The kind of a refusal; one that this build does not know is like any other.
+/// Decodes the kind of a refusal; an unknown one counts as `Other`.
 pub(super) const fn read_refusal_kind(kind: u32) -> RefusalKind {
     match kind {
         refusal_kind::STALE_DISK => RefusalKind::StaleDisk,

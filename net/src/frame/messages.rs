@@ -1,4 +1,4 @@
-//! Messages as rows of the wire tables.
+//! Encoding of peer messages as rows of the wire tables.
 
 use coracle_engine::command::Access;
 use coracle_engine::{
@@ -17,7 +17,7 @@ use super::wire::{
 };
 use crate::resp::{Protocol, encode_reply};
 
-/// Longest encoded answer: what a frame holds beside generous headers.
+/// Maximum length of an encoded reply: a full frame minus ample room for headers.
 const ANSWER_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
 /// A buffer of answers that grew beyond this is not kept.
 const STAGED_KEPT_BYTES_MAX: usize = 256 * 1024;
@@ -35,7 +35,7 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    /// Forgets everything but the allocations.
+    /// Clears the tables and keeps their allocations.
     pub(super) fn clear(&mut self) {
         self.wire.clear();
         self.header.clear();
@@ -47,8 +47,8 @@ impl Tables {
         }
     }
 
-    /// Encodes an answer ahead of its frame, since the header needs its length and checksum. An
-    /// answer that no frame can hold becomes an error: somebody waits for it.
+    /// Encodes a reply ahead of its frame, since the header needs its length and checksum. An
+    /// oversized reply becomes an error reply, because a client is waiting for it.
     pub(super) fn stage(&mut self, outcome: &Outcome) -> usize {
         let before = self.staged.len();
         encode_reply(&to_reply(outcome), Protocol::Resp3, &mut self.staged);
@@ -191,7 +191,7 @@ pub(super) fn payloads_of(message: &PeerMessage) -> impl Iterator<Item = &Payloa
 }
 
 impl MessagesV1 {
-    /// Forgets everything but the allocations.
+    /// Clears the tables and keeps their allocations.
     pub(super) fn clear(&mut self) {
         self.runs.clear();
         self.raft.clear();
@@ -238,7 +238,7 @@ impl MessagesV1 {
         }
     }
 
-    /// Takes over tables that have passed rkyv's checks.
+    /// Copies tables that have passed rkyv's checks.
     pub(super) fn copy_from(&mut self, wire: &ArchivedMessagesV1) {
         self.clear();
         self.runs.extend(

@@ -1,7 +1,7 @@
-//! Peer frames: what one core of a node sends to a core of another node.
+//! The peer protocol: the frames that a core of one node sends to a core of another.
 //!
-//! A frame is a fixed header of 32 bytes, little-endian, written by hand; a header made by rkyv,
-//! padded with zeros to a multiple of 16; and a tail of raw bytes:
+//! A frame consists of a fixed little-endian header of 32 bytes; a header serialized by rkyv,
+//! padded with zeros to a multiple of 16; and a tail of raw bytes. The fixed header:
 //!
 //! | offset | bytes | what |
 //! |---|---|---|
@@ -17,27 +17,26 @@
 //! 8 admission and 9 provenance. In place of the rkyv header a challenge has 16 bytes, a proof 32,
 //! and an admission none.
 //!
-//! The one who dials sends, the other one only answers. A link begins like this:
+//! The dialling side sends, and the dialled side only answers. The handshake:
 //!
 //! | dials | is dialled | from [`PROTOCOL`] |
 //! |---|---|---|
 //! | hello | | 1 |
-//! | | greeting: who is here | 2 |
+//! | | greeting: identifies the dialled core | 2 |
 //! | | challenge | 1 |
 //! | proof | | 1 |
 //! | provenance | | 4 |
 //! | layout | | 2 |
 //! | messages, without waiting | | 1 |
-//! | | admission: they are taken | 2 |
+//! | | admission: messages are accepted | 2 |
 //!
-//! In place of any answer there may be a refusal. Nodes of version 1 close a link with a frame that
-//! they do not know, so each side leaves out what the other one does not read: a hello and a
-//! greeting say that.
+//! A refusal may replace any answer. Nodes of version 1 close a link on an unknown frame, so each
+//! side omits what the other cannot read; hello and greeting state the versions.
 //!
 //! The tail is the payloads of all messages, one after the other; the rkyv header has the length
 //! and the CRC32C of each. A payload's checksum is the one its creator computed: sending does not
-//! compute it again, receiving compares it. Payload bytes are never inside rkyv, so they are
-//! gathered from where they are and copied once at the receiver.
+//! compute it again, receiving verifies it. Payload bytes are never inside rkyv, so they are sent
+//! in place and copied once at the receiver.
 //!
 //! A new version gets new structs beside the old ones (see `wire`); version 1 stays readable.
 
@@ -65,8 +64,8 @@ pub use hello::{
 /// The format version that this build writes, and the newest it reads.
 pub const VERSION: u16 = 1;
 
-/// The newest version of the protocol between nodes that this build speaks: which kinds of frames
-/// and messages it knows. The format of frames stays the same.
+/// The newest version of the peer protocol that this build speaks, which determines the kinds of
+/// frames and messages. The frame format is the same in all versions.
 pub const PROTOCOL: u16 = 4;
 
 /// The first version of the protocol with a provenance in the handshake.
@@ -77,14 +76,14 @@ const _: () = assert!(
     "nodes report their feature level by their version of the protocol"
 );
 
-/// Longest frame that is sent or accepted, with everything.
+/// Maximum length of a frame that is sent or accepted, including headers.
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Longest rkyv header: 1 MiB is about 30,000 log entries, or 16,000 messages without entries.
 pub const HEADER_BYTES_MAX: usize = 1024 * 1024;
 
-/// Longest text of a refusal; a longer one is cut when it is sent.
+/// Longest text of a refusal; a longer one is truncated when it is sent.
 pub const REFUSAL_BYTES_MAX: usize = 1024;
 
-/// Payloads of at least this many bytes are sent from where they are instead of being copied.
+/// Payloads of at least this many bytes are sent without a copy.
 pub const SHARED_BYTES_MIN: usize = 1024;

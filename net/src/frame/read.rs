@@ -1,4 +1,4 @@
-//! Rows of the wire tables as messages, once they have passed all checks.
+//! Decoding of the wire tables into peer messages, after the frame's checksums have been verified.
 
 use coracle_engine::command::Access;
 use coracle_engine::{
@@ -71,7 +71,7 @@ fn space(level: u32) -> Result<PeerMessage, FrameError> {
     space.map(PeerMessage::Space).ok_or(FrameError::BadHeader("unknown fill level of a disk"))
 }
 
-/// What the messages read so far have left of the tables.
+/// The rows of the tables that have not been consumed yet.
 struct Reader<'a, P> {
     raft: std::slice::Iter<'a, RaftV1>,
     entries: &'a [EntryV1],

@@ -1,7 +1,7 @@
 //! The rkyv structs of format version 1. They never change; a new version gets new structs.
 //!
-//! Scalars and vectors only, without padding: what rkyv's checks have to understand is as little
-//! as possible, and a slice of these structs is written with one copy.
+//! They hold only scalars and vectors, without padding. That keeps rkyv's validation simple, and a
+//! slice of them is written with one copy.
 
 use rkyv::{Archive, Serialize};
 
@@ -13,9 +13,9 @@ pub(crate) struct HelloV1 {
     pub(crate) disk: u64,
     /// The disks that this one replaces.
     pub(crate) replaces: Vec<u64>,
-    /// Starts of the sender on that disk.
+    /// Number of starts of the sender on that disk.
     pub(crate) starts: u64,
-    /// Random numbers of the last of them, the newest last.
+    /// Nonces of the latest starts, the newest last.
     pub(crate) nonces: Vec<u64>,
     pub(crate) from_node: u32,
     pub(crate) from_core: u32,
@@ -41,7 +41,7 @@ pub(crate) mod refusal_kind {
     pub(crate) const STALE_DISK: u32 = 1;
 }
 
-/// Header of a `messages` frame. `runs` gives the order; each other table is used up in order.
+/// Header of a `messages` frame. `runs` gives the order; each other table is consumed in order.
 #[derive(Archive, Serialize, Clone, Debug, Default)]
 pub(crate) struct MessagesV1 {
     pub(crate) runs: Vec<RunV1>,
@@ -49,15 +49,15 @@ pub(crate) struct MessagesV1 {
     /// The entries of all appends.
     pub(crate) entries: Vec<EntryV1>,
     pub(crate) forwards: Vec<ForwardV1>,
-    /// The ids of all answers to forwards.
+    /// The ids of all replies to forwarded commands.
     pub(crate) replies: Vec<u64>,
     /// The groups of all `Leads`.
     pub(crate) led: Vec<LedV1>,
-    /// What the tail is made of, in the order of the messages.
+    /// Length and checksum of each payload in the tail, in the order of the messages.
     pub(crate) blobs: Vec<BlobV1>,
 }
 
-/// Messages of one kind in a row; for [`run::LEADS`] one message with `count` groups.
+/// Consecutive messages of one kind; for [`run::LEADS`] one message with `count` groups.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default)]
 #[repr(C)]
 pub(crate) struct RunV1 {
@@ -71,7 +71,7 @@ pub(crate) mod run {
     pub(crate) const FORWARD: u32 = 2;
     pub(crate) const REPLY: u32 = 3;
     pub(crate) const LEADS: u32 = 4;
-    /// Each is a blob.
+    /// One blob per message.
     pub(crate) const DIGESTS: u32 = 5;
     /// Rows of `forwards`, see [`super::ForwardV1`].
     pub(crate) const VALUE_WANTED: u32 = 6;
@@ -86,23 +86,22 @@ pub(crate) mod run {
     /// behind the index in `position`; without any it is 0. `flag`: whether the sender denies that
     /// it holds the first one, then `term`.
     pub(crate) const ENTRIES_ANSWER: u32 = 10;
-    /// Each is a blob.
+    /// One blob per message.
     pub(crate) const SHARDS_HELD: u32 = 11;
-    /// Each is a blob. From version 2 of the protocol on.
+    /// One blob per message. Since protocol version 2.
     pub(crate) const TIMES: u32 = 12;
     /// As [`FORWARD`], with a row of `led` each: `term`. From version 2 on.
     pub(crate) const FORWARD_IN: u32 = 13;
     /// `count`: ticks. From version 2 on.
     pub(crate) const SCANS: u32 = 14;
-    /// Each is a blob. From version 3 on.
+    /// One blob per message. Since protocol version 3.
     pub(crate) const CONTROL: u32 = 15;
-    /// Each is a blob. From version 3 on.
+    /// One blob per message. Since protocol version 3.
     pub(crate) const SIGNALS: u32 = 16;
 }
 
-/// A message of consensus, or one about entries, see [`run`]. Which of `position`, `number`,
-/// `round` and `flag` mean something, and what, depends on `kind`: see [`raft_kind`]. The others
-/// are zero.
+/// A Raft message, or a request for entries or its answer, see [`run`]. The meaning of `position`,
+/// `number`, `round` and `flag` depends on `kind`: see [`raft_kind`]. Unused fields are zero.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub(crate) struct RaftV1 {
@@ -151,11 +150,12 @@ pub(crate) mod raft_kind {
     pub(crate) const SNAPSHOT_RESPONSE: u32 = 14;
     /// `number`: first.
     pub(crate) const SNAPSHOT_WANTED: u32 = 15;
-    /// Nothing.
+    /// `Body::Recovery`; no fields.
     pub(crate) const FORGOTTEN: u32 = 16;
-    /// `flag`: whether the sender knows its term.
+    /// `Body::RecoveryResponse`. `flag`: whether the sender knows its term.
     pub(crate) const REMINDER: u32 = 17;
-    /// `number`: context. `flag`: whether the sender is lost. From version 3 of the protocol on.
+    /// `number`: context. `flag`: whether the sender has lost its state. From version 3 of the
+    /// protocol on.
     pub(crate) const MEMBERSHIP_QUERY: u32 = 18;
     /// `number`: context. `flag`: whether the receiver is a member. From version 3 on.
     pub(crate) const MEMBERSHIP_ANSWER: u32 = 19;
@@ -178,7 +178,7 @@ pub(crate) mod entry_kind {
     pub(crate) const MEMBERSHIP: u32 = 3;
 }
 
-/// A request with a number, or an answer to one. What the fields mean depends on the run:
+/// A request with an id, or the answer to one. The meaning of the fields depends on the run:
 ///
 /// | run | `at` | `slot` | `flags` | blob |
 /// |---|---|---|---|---|
@@ -206,7 +206,7 @@ pub(crate) mod answer_flag {
     pub(crate) const FOUND: u32 = 1;
 }
 
-/// A group and the term its leader leads in.
+/// A group and the term of its leader.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default)]
 #[repr(C)]
 pub(crate) struct LedV1 {
@@ -215,7 +215,7 @@ pub(crate) struct LedV1 {
     pub(crate) reserved: u32,
 }
 
-/// A piece of the tail.
+/// Length and checksum of one payload in the tail.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub(crate) struct BlobV1 {

@@ -3,7 +3,7 @@
 
 use rkyv::{Archive, Serialize};
 
-/// The kind of refusal that a removed node gets. Older versions take it for any other refusal.
+/// The kind of refusal for a removed node. Older versions treat it as a generic refusal.
 pub(crate) const REFUSAL_REMOVED: u32 = 2;
 
 /// Header of a `greeting` frame.
@@ -12,9 +12,9 @@ pub(crate) const REFUSAL_REMOVED: u32 = 2;
 pub(crate) struct GreetingV2 {
     /// The sender's disk.
     pub(crate) disk: u64,
-    /// Its starts on that disk.
+    /// Number of starts on that disk.
     pub(crate) starts: u64,
-    /// The random number of the last one.
+    /// The nonce of the last start.
     pub(crate) nonce: u64,
     pub(crate) node: u32,
     pub(crate) core: u32,
@@ -53,7 +53,7 @@ pub(crate) struct ProvenanceV4 {
     pub(crate) disk: u64,
     /// The count of its listed start; 0 if none is listed.
     pub(crate) starts: u64,
-    /// The random number of that start.
+    /// The nonce of that start.
     pub(crate) nonce: u64,
     pub(crate) cluster_id: u32,
     /// 1 if the sender has a configuration, and so a `cluster_id`; otherwise 0.

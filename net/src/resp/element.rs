@@ -1,4 +1,4 @@
-//! One element of a reply: the piece that [`super::parse_reply`] and [`super::skip_reply`] share.
+//! Parsing of one RESP element, shared by [`super::parse_reply`] and [`super::skip_reply`].
 
 use super::ProtocolError;
 use super::number::{Length, parse_integer, read_length};
@@ -21,15 +21,15 @@ pub(crate) enum Element<'a> {
     },
 }
 
-/// What the elements after an [`Element::Open`] are.
+/// The type of the aggregate that an [`Element::Open`] starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Aggregate {
-    /// An array, or a push: this client asks for none, so it takes one as an answer.
+    /// An array, or a push: this client subscribes to none, so it treats one as a reply.
     Array,
     Set,
-    /// Keys and values in turn.
+    /// Alternating keys and values.
     Map,
-    /// Keys and values in turn, about the reply that follows; not an element of its own.
+    /// Alternating keys and values that describe the next reply; not an element of its own.
     Attribute,
 }
 

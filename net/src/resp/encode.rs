@@ -1,4 +1,4 @@
-//! Replies and requests as bytes.
+//! RESP encoding of replies and requests.
 
 use coracle_engine::Reply;
 use coracle_engine::command::format_double;
@@ -67,8 +67,8 @@ pub fn encode_reply(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends what stands for a list that is not there: some clients take [`Reply::Null`] in RESP2 for
-/// a string that is not there, and refuse it as the answer to `EXEC`.
+/// Appends a null array. In RESP2 [`Reply::Null`] is a null bulk string, which some clients refuse
+/// as the reply to `EXEC`.
 pub fn encode_no_list(protocol: Protocol, out: &mut Vec<u8>) {
     out.extend_from_slice(match protocol {
         Protocol::Resp2 => b"*-1\r\n",
@@ -76,7 +76,7 @@ pub fn encode_no_list(protocol: Protocol, out: &mut Vec<u8>) {
     });
 }
 
-/// Appends a command as an array of bulks, the form every server understands.
+/// Appends a command as an array of bulk strings, the form every server understands.
 pub fn encode_request(args: &[&[u8]], out: &mut Vec<u8>) {
     push_head(b'*', args.len(), out);
     for arg in args {

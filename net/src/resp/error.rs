@@ -1,9 +1,9 @@
-//! Why bytes are not RESP.
+//! RESP protocol errors.
 
 use coracle_engine::Reply;
 
-/// Why the bytes of a connection cannot be understood. The connection must be closed; a server
-/// sends [`ProtocolError::reply`] first. Texts are those of Redis where Redis has one.
+/// A RESP protocol error. The connection must be closed; a server sends [`ProtocolError::reply`]
+/// first. The texts match those of Redis where Redis has one.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
@@ -34,7 +34,7 @@ pub enum ProtocolError {
     /// All arguments of one command together are too long.
     #[error("Protocol error: command of at least {bytes} bytes, limit is {limit_bytes}")]
     CommandTooLarge {
-        /// Bytes of the command up to and including the argument that went too far.
+        /// Bytes of the command up to and including the argument that exceeded the limit.
         bytes: usize,
         /// The limit.
         limit_bytes: usize,

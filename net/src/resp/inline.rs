@@ -7,9 +7,9 @@ use super::ProtocolError;
 /// The words of a line.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Line {
-    /// They stand in the line as they are; the ranges have been pushed.
+    /// No word is quoted; their ranges in the line have been pushed.
     Ranges,
-    /// Some were quoted, so all of them were copied. At least one.
+    /// Some words were quoted, so all were copied. At least one.
     Owned(Vec<Vec<u8>>),
 }
 

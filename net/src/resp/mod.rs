@@ -20,12 +20,12 @@ pub use skip::{ReplyKind, Skipped, skip_reply};
 /// Which version of the protocol a connection speaks; chosen by `HELLO`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
-    /// What every client understands.
+    /// RESP2, which every client understands.
     #[default]
     Resp2,
     /// Adds maps, sets, doubles, booleans, verbatim text and a null of its own.
     Resp3,
 }
 
-/// How deep arrays, sets and maps may be nested in a reply that is parsed.
+/// Maximum nesting depth of arrays, sets and maps in a parsed reply.
 pub const REPLY_DEPTH_MAX: usize = 8;

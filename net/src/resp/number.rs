@@ -5,7 +5,7 @@
 pub(crate) enum Length {
     /// The whole line is there.
     Number {
-        /// Its value.
+        /// The parsed number.
         value: i64,
         /// Where the next line begins.
         next: usize,
@@ -16,8 +16,8 @@ pub(crate) enum Length {
     Invalid,
 }
 
-/// Reads a length at `at`, as strictly as Redis' `string2ll`: no plus sign, no leading zeros.
-/// Reads at most 21 bytes, so beginning again with more input costs nothing to speak of.
+/// Reads a length at `at`, as strictly as Redis' `string2ll`: no plus sign, no leading zeros. Reads
+/// at most 21 bytes, so restarting with more input is cheap.
 pub(crate) fn read_length(input: &[u8], at: usize) -> Length {
     let rest = input.get(at..).unwrap_or_default();
     let mut magnitude: i64 = 0;

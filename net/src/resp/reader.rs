@@ -1,4 +1,4 @@
-//! Whole replies out of a stream of bytes, for blocking clients.
+//! Reading complete replies from a blocking stream, for simple clients.
 
 use std::io::{self, Read};
 
@@ -6,20 +6,20 @@ use coracle_engine::Reply;
 
 use super::ReplyParser;
 
-/// Asked of the stream at once.
+/// Size of one read from the stream.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Reads replies off a stream, whatever the pieces in which they arrive.
+/// Reads replies from a stream, however they are fragmented.
 #[derive(Debug)]
 pub struct ReplyReader {
     parser: ReplyParser,
-    /// Read and not taken yet.
+    /// Bytes that were read and not parsed yet.
     input: Vec<u8>,
     reply_bytes_max: usize,
 }
 
 impl ReplyReader {
-    /// At the beginning of a connection. Replies longer than about `reply_bytes_max` are refused.
+    /// A reader for a new connection. Replies longer than about `reply_bytes_max` are refused.
     pub const fn new(reply_bytes_max: usize) -> Self {
         Self { parser: ReplyParser::new(), input: Vec::new(), reply_bytes_max }
     }
@@ -27,7 +27,7 @@ impl ReplyReader {
     /// Waits for the next reply.
     ///
     /// # Errors
-    /// Those of the stream; `UnexpectedEof` at its end, `InvalidData` for what is no reply.
+    /// The stream's errors; `UnexpectedEof` at its end, `InvalidData` for an invalid reply.
     pub fn read(&mut self, stream: &mut impl Read) -> io::Result<Reply> {
         let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
         let mut piece = vec![0; PIECE_BYTES];
@@ -50,7 +50,7 @@ impl ReplyReader {
         }
     }
 
-    /// Takes out what was read behind the last reply.
+    /// Takes the bytes that were read beyond the last reply.
     pub fn take_rest(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.input)
     }

@@ -1,4 +1,4 @@
-//! Replies as values, for clients and for forwarded commands.
+//! Parsing of RESP replies into values, for clients and for forwarded commands.
 
 use coracle_engine::Reply;
 
@@ -13,14 +13,14 @@ pub fn parse_reply(input: &[u8]) -> Result<Option<(Reply, usize)>, ProtocolError
 
 /// Incremental parser of the replies on one connection.
 ///
-/// Each call gets all unconsumed input, beginning at the same reply as the call before until that
-/// one was consumed; elements that were complete then are not parsed again.
+/// Pass all unconsumed input to each call, starting at the same reply until that is consumed.
+/// Elements that were already complete are not parsed again.
 ///
 /// Statuses are fixed texts in [`Reply`]: those that servers of this project send keep their type,
 /// any other becomes a [`Reply::Bulk`]. Stored values come out as `Bulk`, attributes are skipped.
 #[derive(Debug, Default)]
 pub struct ReplyParser {
-    /// Where parsing goes on.
+    /// Offset at which parsing resumes.
     at: usize,
     /// Aggregates that are not complete yet, outermost first.
     open: Vec<Open>,
@@ -42,7 +42,7 @@ impl ReplyParser {
         Self { at: 0, open: Vec::new(), len_min: 0 }
     }
 
-    /// How many bytes beyond `input` are needed at least; 0 if a parse is worth trying.
+    /// The minimum number of bytes needed beyond `input`; 0 if parsing may make progress.
     pub const fn needed_bytes(&self, input: &[u8]) -> usize {
         self.len_min.saturating_sub(input.len())
     }

@@ -1,4 +1,4 @@
-//! Requests: what clients send to a server.
+//! Parsing of client requests: RESP arrays and inline commands.
 
 use std::ops::Range;
 
@@ -6,10 +6,10 @@ use super::ProtocolError;
 use super::inline::{Line, split_line};
 use super::number::{Length, read_length};
 
-/// What one command may cost before it is understood.
+/// Size limits that the parser enforces on one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Most arguments, the command's name among them.
+    /// Maximum number of arguments, including the command's name.
     pub args_max: usize,
     /// Longest single argument.
     pub bulk_bytes_max: usize,
@@ -24,7 +24,7 @@ pub struct Limits {
 
 impl Limits {
     /// For authenticated connections. Arguments may be longer than the longest value (8 MiB), so
-    /// that a value that is too long gets an answer of its own instead of a closed connection.
+    /// that a value that is too long gets an error reply instead of a closed connection.
     pub const DEFAULT: Self = Self {
         args_max: 1024 * 1024,
         bulk_bytes_max: 16 * 1024 * 1024,
@@ -54,29 +54,29 @@ impl Default for Limits {
 pub enum Parsed {
     /// A command of at least one argument; `args` holds the ranges.
     Complete {
-        /// Bytes of the input it took.
+        /// Number of input bytes consumed.
         consumed: usize,
     },
     /// An inline command with quotes, whose arguments are not plain ranges of the input.
     Quoted {
-        /// Bytes of the input it took.
+        /// Number of input bytes consumed.
         consumed: usize,
-        /// Its arguments, at least one.
+        /// The arguments, at least one.
         args: Vec<Vec<u8>>,
     },
     /// An empty line or an empty array: nothing to execute, nothing to answer.
     Empty {
-        /// Bytes of the input it took.
+        /// Number of input bytes consumed.
         consumed: usize,
     },
     /// More bytes are needed.
     Incomplete {
-        /// At least this many.
+        /// Minimum number of further bytes.
         needed_bytes: usize,
     },
 }
 
-/// Where parsing goes on when more input is there. Positions count from the command's first byte.
+/// Where parsing resumes with more input. Positions count from the command's first byte.
 #[derive(Debug)]
 enum State {
     Start,
@@ -100,9 +100,9 @@ enum State {
 
 /// Incremental parser of one connection's requests.
 ///
-/// Each call gets all unconsumed input of the connection, beginning at the same command as the
-/// call before until that one was consumed. The parser remembers how far it came: growing input
-/// is not scanned again, and between commands it holds no memory worth mentioning.
+/// Pass all unconsumed input of the connection to each call, starting at the same command until
+/// that is consumed. The parser remembers its progress, so growing input is not scanned again.
+/// Between commands it holds almost no memory.
 #[derive(Debug)]
 pub struct RequestParser {
     limits: Limits,
@@ -124,8 +124,8 @@ impl RequestParser {
         self.limits = limits;
     }
 
-    /// After an error: the declared length of an argument that was refused for it, else 0. A client
-    /// that knows nothing of the limit is still sending it.
+    /// After an error: the declared length of the argument that was too long, else 0. A client that
+    /// does not know the limit is still sending it.
     pub const fn refused_bytes(&self) -> usize {
         self.refused_bytes
     }
@@ -134,7 +134,7 @@ impl RequestParser {
     /// serve all connections. After [`Parsed::Complete`] it holds the arguments as ranges of
     /// `input`, otherwise nothing.
     ///
-    /// An error stays: all later calls return it again.
+    /// Errors are sticky: all later calls return the same one.
     pub fn parse(
         &mut self,
         input: &[u8],

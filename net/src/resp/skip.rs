@@ -1,4 +1,4 @@
-//! Looking at replies without making values of them, for load generators.
+//! Skipping over replies without allocating, for load generators.
 
 use super::element::{Aggregate, Element, Step, read_element};
 use super::{ProtocolError, REPLY_DEPTH_MAX};
@@ -10,13 +10,13 @@ pub enum ReplyKind<'a> {
     Status(&'a [u8]),
     /// An error, beginning with its code.
     Error(&'a [u8]),
-    /// No value.
+    /// A null reply.
     Null,
-    /// A bulk or verbatim text: its bytes.
+    /// The bytes of a bulk string or a verbatim string.
     Value(&'a [u8]),
     /// A number.
     Integer(i64),
-    /// An array, a set, a map, a double, a truth value.
+    /// An array, a set, a map, a double or a boolean.
     Other,
 }
 
@@ -25,20 +25,20 @@ pub enum ReplyKind<'a> {
 pub enum Skipped<'a> {
     /// The whole reply is there.
     Complete {
-        /// What it is.
+        /// The type of the reply.
         kind: ReplyKind<'a>,
-        /// Bytes of the input it took.
+        /// Number of input bytes consumed.
         consumed: usize,
     },
     /// More bytes are needed.
     Incomplete {
-        /// At least this many.
+        /// Minimum number of further bytes.
         needed_bytes: usize,
     },
 }
 
-/// Reads over the reply at the beginning of `input`. Allocates nothing and remembers nothing: an
-/// incomplete reply is read again from its beginning, so wait for `needed_bytes` first.
+/// Skips the reply at the beginning of `input`. Allocates nothing and keeps no state: an incomplete
+/// reply is scanned again from its start, so wait for `needed_bytes` first.
 pub fn skip_reply(input: &[u8]) -> Result<Skipped<'_>, ProtocolError> {
     let mut at = 0;
     let mut open = OpenAggregates::default();
