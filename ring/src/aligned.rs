@@ -1,11 +1,11 @@
-//! Memory that direct I/O accepts: start and length are multiples of 4 KiB.
+//! Aligned buffers for direct I/O: address and length are multiples of 4 KiB.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 
-/// What start, length and file offset of direct I/O are multiples of, in bytes.
+/// The alignment in bytes that direct I/O requires of address, length and file offset.
 pub const ALIGNMENT_BYTES: usize = 4096;
 
 /// A heap buffer for direct I/O: its start and its length are multiples of [`ALIGNMENT_BYTES`].
@@ -43,7 +43,7 @@ impl AlignedBuf {
         Self { start, len }
     }
 
-    /// A buffer without bytes and without memory.
+    /// An empty buffer, which does not allocate.
     #[must_use]
     pub const fn empty() -> Self {
         Self { start: NonNull::dangling(), len: 0 }

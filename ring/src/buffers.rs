@@ -1,4 +1,4 @@
-//! The receive buffers that the kernel picks from, and the ring in which they are handed to it.
+//! Provided buffers: the pool of receive buffers that the kernel picks from, and their buffer ring.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::cell::Cell;
@@ -14,7 +14,7 @@ use crate::aligned::ALIGNMENT_BYTES;
 
 /// Received bytes, in a buffer of the ring. Dropping it gives the buffer back to the kernel.
 ///
-/// It may outlive its ring; the memory stays until the last one is gone.
+/// It may outlive its ring; the pool's memory is freed with the last buffer.
 pub struct RecvBuf {
     pool: Rc<Pool>,
     id: u16,
@@ -60,7 +60,7 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    /// All buffers start on the kernel's side.
+    /// Creates a pool with all buffers owned by the kernel.
     ///
     /// `count` is a power of two up to 2^15, `size` is above zero.
     pub(crate) fn new(count: u16, size: u32) -> Rc<Self> {
@@ -80,7 +80,7 @@ impl Pool {
         pool
     }
 
-    /// Where the kernel finds the table.
+    /// The address of the table, for registering it with the kernel.
     pub(crate) fn table_address(&self) -> u64 {
         self.table.as_ptr().expose_provenance() as u64
     }
@@ -94,7 +94,7 @@ impl Pool {
         usize::from(self.in_kernel.get())
     }
 
-    /// Takes over a buffer that the kernel has filled with `len` bytes.
+    /// Takes ownership of a buffer that the kernel has filled with `len` bytes.
     ///
     /// # Safety
     /// The kernel named buffer `id` in a completion that was not used for another `take`.

@@ -1,18 +1,17 @@
-//! Sizes of a ring, and their ranges.
+//! Configuration of a ring: the sizes of its queues and receive buffers.
 
 use crate::error::SetupError;
 
-/// Sizes of a ring.
+/// The sizes of a ring's queues and receive buffers.
 #[derive(Clone, Copy, Debug)]
 pub struct RingConfig {
-    /// Operations handed to the kernel at once and completions taken per wait; the kernel rounds
-    /// it up to a power of two. Not a limit of operations in flight.
-    /// Default: 1024. Range: 8..=32768.
+    /// Size of the submission queue, and completions taken per wait; the kernel rounds it up to a
+    /// power of two. Not a limit of operations in flight. Default: 1024. Range: 8..=32768.
     pub entries: u32,
     /// Receive buffers shared by all sockets. The kernel takes them in turn: together they should
-    /// fit into a CPU's second-level cache. Default: 64. A power of two in 1..=32768.
+    /// fit into a CPU's L2 cache. Default: 64. A power of two in 1..=32768.
     pub recv_buffer_count: u16,
-    /// Size of each. Default: 32768. Range: 64..=1048576.
+    /// Size of each receive buffer. Default: 32768. Range: 64..=1048576.
     pub recv_buffer_bytes: u32,
 }
 

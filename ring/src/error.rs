@@ -1,4 +1,4 @@
-//! Why a ring could not be set up, with the way out.
+//! Errors of io_uring setup, each with advice on how to fix it.
 
 use std::io;
 
@@ -14,20 +14,20 @@ pub enum SetupError {
     Config {
         /// The field's name.
         field: &'static str,
-        /// What it was set to.
+        /// The rejected value.
         value: u64,
-        /// What is allowed.
+        /// The allowed range.
         must_be: &'static str,
     },
-    /// io_uring is there, but lacks what this crate builds on.
+    /// The kernel's io_uring lacks a feature that this crate needs.
     #[error(
         "io_uring of kernel {running} lacks {missing}; Linux 6.1 or newer is needed, 6.6 or newer \
          is recommended"
     )]
     KernelTooOld {
-        /// The running kernel's own name for its version.
+        /// The running kernel's release string.
         running: String,
-        /// The missing part.
+        /// The missing feature.
         missing: &'static str,
     },
     /// There is no io_uring at all.
@@ -37,7 +37,7 @@ pub enum SetupError {
          profile that allows io_uring_setup, io_uring_enter and io_uring_register)"
     )]
     Unavailable {
-        /// The running kernel's own name for its version.
+        /// The running kernel's release string.
         running: String,
     },
     /// The administrator or a sandbox forbids io_uring.
@@ -59,9 +59,9 @@ pub enum SetupError {
          cleaned up"
     )]
     OutOfMemory {
-        /// Asked-for queue entries.
+        /// The requested number of queue entries.
         entries: u32,
-        /// Asked-for receive buffers.
+        /// The requested number of receive buffers.
         buffers: u16,
         /// The limit in bytes, or `unlimited`.
         limit: String,
@@ -75,14 +75,14 @@ pub enum SetupError {
     /// Anything else.
     #[error("setting up io_uring, step {step}: {source}")]
     Other {
-        /// What was being done.
+        /// The setup step that failed.
         step: &'static str,
-        /// The kernel's answer.
+        /// The kernel's error.
         source: io::Error,
     },
 }
 
-/// Turns the kernel's answer into advice.
+/// Classifies the error of a setup step, to give specific advice.
 pub(crate) fn explain(
     step: &'static str,
     source: io::Error,

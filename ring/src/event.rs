@@ -1,4 +1,4 @@
-//! What goes into a ring and what comes out of it.
+//! The types of a ring's interface: ids, chunks to send, and completion events.
 
 use std::fmt;
 use std::io;
@@ -9,35 +9,35 @@ use crate::aligned::AlignedBuf;
 use crate::buffers::RecvBuf;
 use crate::slab::SlotId;
 
-/// Chosen by the caller, given back with every event; the ring does not look at it.
+/// User data: chosen by the caller and returned with every event. The ring does not interpret it.
 pub type Key = u64;
 
-/// Names a socket of one ring. Stale, and ignored by the ring, after the socket was closed.
+/// Identifies a socket of one ring. After the socket is closed, the id is stale and ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SocketId(pub(crate) SlotId);
 
 impl SocketId {
-    /// A small number, unique among the open sockets of the ring and reused later: for tables.
+    /// A small index for tables: unique among the ring's open sockets, and reused later.
     #[must_use]
     pub const fn slot(self) -> usize {
         self.0.index() as usize
     }
 }
 
-/// Names a file of one ring. Stale after the file was removed.
+/// Identifies a file of one ring. Stale after the file was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileId(pub(crate) SlotId);
 
-/// Names a listening socket of one ring. Stale after it was removed.
+/// Identifies a listening socket of one ring. Stale after it was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListenerId(pub(crate) SlotId);
 
-/// A piece of what is sent. Not copied: the ring keeps it until the kernel is done with it.
+/// A buffer to send. It is not copied: the ring keeps it until the kernel is done with it.
 #[derive(Clone)]
 pub enum Chunk {
-    /// Bytes of the sender; all of them are sent.
+    /// An owned buffer, sent in full.
     Owned(Vec<u8>),
-    /// A part of bytes that others share.
+    /// A range of a shared buffer.
     Shared {
         /// The shared allocation.
         bytes: Arc<[u8]>,
@@ -71,7 +71,7 @@ impl fmt::Debug for Chunk {
     }
 }
 
-/// What has happened. See [`crate::Ring::wait`].
+/// A completion or notification, returned by [`crate::Ring::wait`].
 #[derive(Debug)]
 pub enum Event {
     /// A peer connected to a listening socket.
@@ -87,21 +87,21 @@ pub enum Event {
         key: Key,
         /// The cause; EMFILE (`ulimit -n`) for example.
         error: io::Error,
-        /// Whether the ring goes on accepting after a pause; if not, the listener is closed.
+        /// Whether the ring resumes accepting after a pause; if not, the listener is closed.
         retrying: bool,
     },
     /// Bytes arrived.
     Received {
-        /// Where.
+        /// The socket.
         socket: SocketId,
         /// The socket's key.
         key: Key,
         /// The bytes, at least one. Drop it soon: receive buffers are few.
         data: RecvBuf,
     },
-    /// Nothing will be received any more. Sending may still work; [`crate::Ring::close`] is due.
+    /// End of stream or a receive error. Sending may still work; call [`crate::Ring::close`].
     ReceiveClosed {
-        /// Where.
+        /// The socket.
         socket: SocketId,
         /// The socket's key.
         key: Key,
@@ -110,18 +110,18 @@ pub enum Event {
     },
     /// All chunks of a [`crate::Ring::send`] were taken by the kernel.
     Sent {
-        /// Where.
+        /// The socket.
         socket: SocketId,
         /// The socket's key.
         key: Key,
-        /// Their length together.
+        /// Total length of the chunks.
         bytes: usize,
         /// The chunks, for reuse.
         chunks: Vec<Chunk>,
     },
-    /// A [`crate::Ring::send`] failed, perhaps in the middle. [`crate::Ring::close`] is due.
+    /// A [`crate::Ring::send`] failed, possibly after a partial send. Call [`crate::Ring::close`].
     SendFailed {
-        /// Where.
+        /// The socket.
         socket: SocketId,
         /// The socket's key.
         key: Key,
@@ -130,38 +130,38 @@ pub enum Event {
         /// The chunks, for reuse.
         chunks: Vec<Chunk>,
     },
-    /// A [`crate::Ring::connect`] ended.
+    /// A [`crate::Ring::connect`] has completed.
     Connected {
-        /// The key given to it.
+        /// The key passed to the call.
         key: Key,
-        /// The socket, or why there is none.
+        /// The connected socket, or the error.
         result: io::Result<SocketId>,
     },
-    /// A [`crate::Ring::write_dsync`] ended.
+    /// A [`crate::Ring::write_dsync`] has completed.
     Written {
-        /// The key given to it.
+        /// The key passed to the call.
         key: u64,
-        /// Bytes on stable storage; may be fewer than asked for.
+        /// Bytes on stable storage; the write may be short.
         result: io::Result<usize>,
-        /// The buffer given to it.
+        /// The buffer passed to the call.
         buf: AlignedBuf,
     },
-    /// A [`crate::Ring::read`] ended.
+    /// A [`crate::Ring::read`] has completed.
     Read {
-        /// The key given to it.
+        /// The key passed to the call.
         key: u64,
-        /// Bytes read; fewer than asked for at the end of the file.
+        /// Bytes read; the read is short at the end of the file.
         result: io::Result<usize>,
-        /// The buffer given to it.
+        /// The buffer passed to the call.
         buf: AlignedBuf,
     },
     /// A [`crate::Ring::close`] is complete. The last event of this socket.
     Closed {
-        /// Which.
+        /// The socket.
         socket: SocketId,
         /// The socket's key.
         key: Key,
     },
-    /// Somebody called [`crate::Waker::wake`].
+    /// [`crate::Waker::wake`] was called.
     Woken,
 }

@@ -1,4 +1,4 @@
-//! Files: durable writes and reads at given offsets, with buffers that travel through the ring.
+//! File I/O: durable writes and reads at given offsets. The ring owns each buffer while in flight.
 
 use std::fs::File;
 use std::io;
@@ -13,7 +13,7 @@ use crate::ring::{Op, Ring};
 use crate::slab::SlotId;
 
 impl Ring {
-    /// Takes a file over, or shares it, for [`Ring::write_dsync`] and [`Ring::read`].
+    /// Adds an owned or shared file, for [`Ring::write_dsync`] and [`Ring::read`].
     ///
     /// If it was opened with O_DIRECT, offsets and lengths must be multiples of the device's
     /// block size; multiples of [`crate::ALIGNMENT_BYTES`] always are.
@@ -21,7 +21,7 @@ impl Ring {
         FileId(self.files.insert(FileSlot::new(file.into())))
     }
 
-    /// Forgets a file and closes it after the operations in flight, which still report.
+    /// Removes a file, and closes it after the operations in flight, which still report events.
     pub fn remove_file(&mut self, file: FileId) {
         if self.files.get_mut(file.0).is_some_and(FileSlot::remove) {
             self.files.remove(file.0);

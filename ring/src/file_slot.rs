@@ -1,4 +1,4 @@
-//! A file of a ring, and how long its descriptor stays open.
+//! Keeps a file's descriptor open while operations on it are in flight.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use io_uring::types::Fd;
 
-/// The slot lives until the file is removed and its last operation has completed, so that the
-/// descriptor's number is not given to something else while an entry with it is still queued.
+/// A file of the ring. The slot lives until the file is removed and its last operation has
+/// completed, so that the descriptor is not reused while a queued entry still refers to it.
 pub(crate) struct FileSlot {
     file: Arc<File>,
     in_flight: usize,
@@ -28,13 +28,13 @@ impl FileSlot {
         Some(Fd(self.file.as_raw_fd()))
     }
 
-    /// An operation has completed. Returns whether the slot is over.
+    /// Counts a completed operation. Returns whether the slot can be freed.
     pub(crate) const fn end(&mut self) -> bool {
         self.in_flight -= 1;
         self.is_over()
     }
 
-    /// No more operations begin. Returns whether the slot is over.
+    /// Refuses further operations. Returns whether the slot can be freed.
     pub(crate) const fn remove(&mut self) -> bool {
         self.removed = true;
         self.is_over()

@@ -20,9 +20,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! In: calls that queue operations on sockets, files and listeners, named by ids that go stale
-//! when the thing is closed. Out: [`Event`]s from [`Ring::wait`], which submits everything queued
-//! and sleeps in one system call.
+//! In: calls that queue operations on sockets, files and listeners, identified by ids that go stale
+//! on close. Out: [`Event`]s from [`Ring::wait`], which submits everything queued and sleeps in one
+//! system call.
 //!
 //! Contract: the ring owns what the kernel works on (buffers, addresses, descriptors) from the
 //! call until the kernel's last completion for it; closing a socket or dropping the ring cancels

@@ -1,4 +1,4 @@
-//! Listening sockets, and what is done to sockets outside of the ring.
+//! Listening sockets with multishot accept, and socket helpers that do not use the ring.
 
 use std::io;
 use std::mem::size_of_val;
@@ -14,7 +14,7 @@ use crate::queue::Completion;
 use crate::ring::{Op, Ring};
 use crate::slab::SlotId;
 
-/// How long to leave a listener alone after an error that others must clear up.
+/// Delay before accepting again after an error such as running out of descriptors.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 pub(crate) struct Listener {
@@ -30,8 +30,8 @@ impl Ring {
     /// Accepts connections on a listening socket until [`Ring::stop_listening`]; each one is an
     /// [`Event::Accepted`] with `key`.
     ///
-    /// When descriptors or memory run out, that is an [`Event::AcceptFailed`], and accepting goes
-    /// on a little later.
+    /// When descriptors or memory run out, that is an [`Event::AcceptFailed`], and accepting
+    /// resumes a little later.
     pub fn listen(&mut self, key: Key, listener: impl Into<OwnedFd>) -> ListenerId {
         let fd = listener.into();
         let listener = Listener { key, fd, op: None, retry_at: None, removed: false };
@@ -74,7 +74,7 @@ impl Ring {
         match accepted {
             Ok(fd) => events.push(Event::Accepted { key, fd }),
             Err(error) => match error.raw_os_error() {
-                // The peer or the kernel changed its mind: the next one, please.
+                // The peer or the kernel aborted this accept: continue with the next.
                 Some(libc::ECONNABORTED | libc::ECANCELED | libc::EINTR) => {}
                 Some(libc::EBADF | libc::EINVAL | libc::ENOTSOCK | libc::EOPNOTSUPP) => {
                     self.listeners.remove(listener);
@@ -96,7 +96,7 @@ impl Ring {
         }
     }
 
-    /// Takes up accepting again where it is due.
+    /// Re-arms the listeners whose retry delay has passed.
     pub(crate) fn retry_accepts(&mut self, now: Instant) {
         let mut due = Vec::new();
         self.accept_retry_at = None;
@@ -178,7 +178,7 @@ pub fn nodelay(socket: impl AsFd) -> io::Result<()> {
 /// The address of this end of a TCP socket, listening or connected.
 ///
 /// # Errors
-/// Those of `getsockname`, or when no descriptor is left for the look.
+/// Those of `getsockname`, or when no descriptor is left to duplicate the socket.
 pub fn local_addr(socket: impl AsFd) -> io::Result<SocketAddr> {
     TcpListener::from(socket.as_fd().try_clone_to_owned()?).local_addr()
 }
@@ -186,7 +186,7 @@ pub fn local_addr(socket: impl AsFd) -> io::Result<SocketAddr> {
 /// The address of the other end of a TCP connection.
 ///
 /// # Errors
-/// Those of `getpeername`, or when no descriptor is left for the look.
+/// Those of `getpeername`, or when no descriptor is left to duplicate the socket.
 pub fn peer_addr(socket: impl AsFd) -> io::Result<SocketAddr> {
     TcpStream::from(socket.as_fd().try_clone_to_owned()?).peer_addr()
 }
@@ -213,7 +213,7 @@ fn set_option(socket: impl AsFd, level: i32, name: i32, value: libc::c_int) -> i
     if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// A socket address as the kernel wants it.
+/// A socket address in the kernel's representation.
 pub(crate) enum RawAddr {
     V4(libc::sockaddr_in),
     V6(libc::sockaddr_in6),

@@ -1,4 +1,4 @@
-//! Reading a file as memory.
+//! Read-only memory maps of files.
 
 use std::fmt;
 use std::fs::File;
@@ -11,19 +11,19 @@ use memmap2::Mmap;
 /// keep their alignment up to 4 KiB.
 ///
 /// For files that are complete: what is appended later is not seen. The file may be renamed and
-/// removed meanwhile; it must not be written or cut, by this process or by another one.
+/// removed meanwhile; it must not be written or truncated, by this process or by another one.
 ///
-/// Not for bytes that may be unreadable on the medium: touching those ends the process with
+/// Not for bytes that may be unreadable on the medium: accessing those kills the process with
 /// SIGBUS. Read the file through once, with read calls, and leave alone what cannot be read.
 pub struct FileMap {
     map: Mmap,
 }
 
 impl FileMap {
-    /// Maps the file as long as it is now.
+    /// Maps the file at its current length.
     ///
     /// # Errors
-    /// Whatever the system says: no regular file, no memory, a file system without maps.
+    /// Those of `mmap`: not a regular file, out of memory, or no support in the file system.
     pub fn of(file: &File) -> io::Result<Self> {
         // SAFETY: the bytes behind the returned slices must not change while they are borrowed.
         // A map made here is read-only, and the caller keeps the file as it is: the contract

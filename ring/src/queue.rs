@@ -1,4 +1,4 @@
-//! The two queues shared with the kernel: entries go down, completions come up.
+//! The submission queue and the completion queue, which are shared with the kernel.
 
 use std::collections::VecDeque;
 use std::io;
@@ -110,7 +110,7 @@ impl Queue {
         }));
     }
 
-    /// `false`: the kernel takes no more entries at the moment.
+    /// Moves the backlog to the submission queue. Returns false if the kernel takes no more now.
     fn move_backlog(&mut self) -> bool {
         while let Some(entry) = self.backlog.front() {
             // SAFETY: whoever called `push` with this entry made the promise.

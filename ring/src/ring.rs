@@ -1,4 +1,4 @@
-//! The ring itself: its parts, the wait, and the way of a completion to its operation.
+//! The `Ring` type: setup, submitting and waiting, and dispatch of completions to their operations.
 
 use std::io;
 use std::rc::Rc;
@@ -25,17 +25,17 @@ const CANCEL: u64 = 1 << 63;
 /// The only group of receive buffers.
 pub(crate) const BUFFER_GROUP: u16 = 0;
 
-/// How long a dropped ring waits for the kernel to let go of its memory before it leaks it.
+/// How long a dropped ring waits for the kernel to finish with its memory before it leaks it.
 const DROP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// One io_uring with the sockets and files of one core. Stays on the thread that made it.
 ///
-/// Calls queue operations; [`Ring::wait`] submits them and brings what has happened. Everything
-/// an operation needs (buffers, addresses, descriptors) is owned by the ring from the call until
-/// the kernel's last completion, also when the socket is closed in between or the ring dropped.
+/// Calls queue operations; [`Ring::wait`] submits them and returns the events. Everything an
+/// operation needs (buffers, addresses, descriptors) is owned by the ring from the call until the
+/// kernel's last completion, also when the socket is closed in between or the ring dropped.
 pub struct Ring {
     pub(crate) queue: Queue,
-    /// What the kernel works on. An entry is removed at its last completion, never before.
+    /// The operations in flight. An entry is removed at its last completion, never before.
     pub(crate) ops: Slab<Op>,
     pub(crate) sockets: Slab<Socket>,
     pub(crate) files: Slab<FileSlot>,
@@ -45,9 +45,9 @@ pub struct Ring {
     pub(crate) starving: Starving,
     /// The earliest moment at which some listener wants to be tried again.
     pub(crate) accept_retry_at: Option<Instant>,
-    /// Events that needed no kernel, for the next wait.
+    /// Events that needed no system call, to be returned by the next wait.
     pub(crate) ready: Vec<Event>,
-    /// Finished sends, for their memory.
+    /// Finished sends, kept to reuse their allocations.
     #[expect(clippy::vec_box, reason = "the kernel knows the address of what is in the box")]
     pub(crate) spare_outgoing: Vec<Box<Outgoing>>,
     waker: Waker,
@@ -127,17 +127,17 @@ impl Ring {
         Ok(ring)
     }
 
-    /// Something that ends this ring's sleep from any thread.
+    /// A handle that wakes this ring from any thread.
     pub fn waker(&self) -> Waker {
         self.waker.clone()
     }
 
     /// Submits all queued operations and sleeps until something happens, at most for `timeout`;
-    /// appends what has happened to `events`. Submitting and sleeping are one system call.
+    /// appends the events to `events`. Submitting and sleeping are one system call.
     ///
-    /// May return without events: at the timeout, on a signal, or when the kernel had something
-    /// to say that concerns only the ring. Handles a bounded number of completions; when more are
-    /// there the next call does not sleep.
+    /// May return without events: at the timeout, on a signal, or after a completion that is
+    /// internal to the ring. Handles a bounded number of completions; if more are pending, the next
+    /// call does not sleep.
     ///
     /// # Errors
     /// Only when the ring is unusable.
@@ -165,7 +165,7 @@ impl Ring {
         Ok(())
     }
 
-    /// Submits all queued operations and appends what has happened, without sleeping.
+    /// Submits all queued operations and appends the events, without sleeping.
     ///
     /// # Errors
     /// As [`Ring::wait`].
@@ -173,12 +173,12 @@ impl Ring {
         self.wait(Some(Duration::ZERO), events)
     }
 
-    /// Operations the kernel works on, the ring's own ones included.
+    /// Number of operations in flight, including the ring's internal ones.
     pub fn in_flight(&self) -> usize {
         self.ops.len()
     }
 
-    /// Asks the kernel to end an operation early. It still has its completion.
+    /// Cancels an operation. It still produces its completion.
     pub(crate) fn cancel(&mut self, op: SlotId) {
         let entry = opcode::AsyncCancel::new(op.to_bits())
             .build()
@@ -188,7 +188,7 @@ impl Ring {
         unsafe { self.queue.push(entry) };
     }
 
-    /// Takes up what had to pause. Returns how long to sleep at most.
+    /// Resumes paused receives and accepts. Returns the timeout for the next sleep.
     fn prepare(&mut self, timeout: Option<Duration>) -> Option<Duration> {
         self.feed_starving();
         let Some(at) = self.accept_retry_at else { return timeout };
@@ -265,7 +265,7 @@ impl Ring {
         unsafe { self.queue.push(entry.user_data(op.to_bits())) };
     }
 
-    /// Ends all operations. `false`: some would not end in time.
+    /// Cancels all operations and waits for them. Returns false if some do not end in time.
     fn reap_all(&mut self, patience: Duration) -> bool {
         let deadline = Instant::now() + patience;
         while self.ops.len() > 0 {
@@ -308,7 +308,7 @@ impl Drop for Ring {
         let done = self.reap_all(DROP_PATIENCE);
         let unregistered = self.queue.uring().submitter().unregister_buf_ring(BUFFER_GROUP);
         if !done || unregistered.is_err() {
-            // The kernel may still write to these: lost memory is better than foreign memory.
+            // The kernel may still write to these: leak them to avoid a use after free.
             std::mem::forget(std::mem::take(&mut self.ops));
             std::mem::forget(Rc::clone(&self.pool));
         }

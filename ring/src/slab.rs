@@ -1,6 +1,6 @@
-//! Numbered slots whose numbers go stale when a slot is emptied.
+//! A generational slab: slots whose ids go stale when a slot is emptied.
 
-/// Names one use of one slot. A later use of the same slot has another generation.
+/// Identifies one use of one slot. A later use of the same slot has another generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SlotId {
     index: u32,
@@ -11,7 +11,7 @@ pub(crate) struct SlotId {
 const GENERATION_MASK: u32 = u32::MAX >> 1;
 
 impl SlotId {
-    /// Both numbers in 63 bits.
+    /// Packs index and generation into 63 bits.
     pub(crate) const fn to_bits(self) -> u64 {
         ((self.generation as u64) << 32) | self.index as u64
     }
@@ -21,7 +21,7 @@ impl SlotId {
         Self { index: bits as u32, generation: (bits >> 32) as u32 & GENERATION_MASK }
     }
 
-    /// The slot's number: small, dense, reused.
+    /// The slot's index: small, dense and reused.
     pub(crate) const fn index(self) -> u32 {
         self.index
     }
@@ -32,7 +32,7 @@ enum Slot<T> {
     Free { generation: u32, next: Option<u32> },
 }
 
-/// A vector of slots with a list of the free ones. Memory follows the largest number of values.
+/// A vector of slots with a free list. Its memory follows the peak number of values.
 pub(crate) struct Slab<T> {
     slots: Vec<Slot<T>>,
     free: Option<u32>,
@@ -78,7 +78,7 @@ impl<T> Slab<T> {
         }
     }
 
-    /// An id that names nothing and never will.
+    /// An id that is never valid.
     pub(crate) const fn retired(&self) -> SlotId {
         SlotId { index: u32::MAX, generation: GENERATION_MASK }
     }

@@ -1,4 +1,4 @@
-//! Connections: receiving, sending, connecting, closing.
+//! Stream sockets: receiving, sending, connecting and closing.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,7 +16,7 @@ use crate::slab::SlotId;
 
 /// The kernel takes at most this many pieces at once (UIO_MAXIOV).
 const PIECES_MAX: usize = 1024;
-/// Sent at once: a completion counts in 31 bits.
+/// Maximum bytes per send operation: the result of a completion has 31 bits.
 const WINDOW_BYTES_MAX: usize = 1 << 30;
 /// Finished sends kept for their memory, at most 16 KiB each.
 const SPARE_MAX: usize = 64;
@@ -26,7 +26,7 @@ const SEND_FLAGS: i32 = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
 /// Sockets in the order in which they found no receive buffer.
 pub(crate) type Starving = VecDeque<SlotId>;
 
-/// The slot lives until the socket is closed and its last operation has completed.
+/// A socket of the ring. It lives until it is closed and its last operation has completed.
 pub(crate) struct Socket {
     key: Key,
     fd: OwnedFd,
@@ -66,7 +66,7 @@ impl Socket {
 }
 
 impl Ring {
-    /// Takes a connected stream socket over, in blocking mode or not. It is idle until told.
+    /// Takes ownership of a connected stream socket, blocking or not. Starts no operation on it.
     pub fn add_socket(&mut self, key: Key, fd: impl Into<OwnedFd>) -> SocketId {
         SocketId(self.sockets.insert(Socket::new(key, fd.into())))
     }
@@ -105,8 +105,8 @@ impl Ring {
         }
     }
 
-    /// Stops receiving, so that the peer is slowed down. What the kernel has already taken out of
-    /// the socket is still delivered.
+    /// Stops receiving, which applies backpressure to the peer. What the kernel has already taken
+    /// out of the socket is still delivered.
     pub fn pause_receive(&mut self, socket: SocketId) {
         let Some(slot) = self.sockets.get_mut(socket.0) else { return };
         slot.receive.wanted = false;
@@ -123,7 +123,7 @@ impl Ring {
         self.receive(socket);
     }
 
-    /// Whether a [`Ring::send`] of this socket has not reported yet.
+    /// Whether a [`Ring::send`] on this socket is still in flight.
     pub fn is_sending(&self, socket: SocketId) -> bool {
         self.sockets.get(socket.0).is_some_and(|socket| socket.sending.is_some())
     }
@@ -151,7 +151,7 @@ impl Ring {
     /// Connects to `addr` with TCP_NODELAY: [`Event::Connected`] with `key`, which becomes the
     /// socket's key.
     ///
-    /// The returned id allows to give up: after [`Ring::close`] there is only [`Event::Closed`].
+    /// Use the returned id to cancel: after [`Ring::close`] there is only [`Event::Closed`].
     pub fn connect(&mut self, key: Key, addr: SocketAddr) -> SocketId {
         let fd = match stream_socket(&addr).and_then(|fd| nodelay(&fd).map(|()| fd)) {
             Ok(fd) => fd,
@@ -172,8 +172,8 @@ impl Ring {
         SocketId(socket)
     }
 
-    /// Ends what is in flight and closes the socket. [`Event::Closed`] is its last event; until
-    /// then it has no others.
+    /// Cancels the operations in flight and closes the socket. [`Event::Closed`] is its last event;
+    /// until then it has no others.
     pub fn close(&mut self, socket: SocketId) {
         let Some(slot) = self.sockets.get_mut(socket.0).filter(|socket| !socket.closing) else {
             return;
@@ -198,7 +198,7 @@ impl Ring {
         }
     }
 
-    /// Gives sockets that found no receive buffer another try, as far as buffers are back.
+    /// Re-arms sockets that ran out of receive buffers, as far as buffers have been returned.
     pub(crate) fn feed_starving(&mut self) {
         let meals = self.pool.in_kernel().min(self.starving.len());
         for _ in 0..meals {

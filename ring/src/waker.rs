@@ -1,4 +1,4 @@
-//! Ends the sleep of a ring from another thread.
+//! Waking a ring from another thread, through an eventfd.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -6,17 +6,17 @@ use std::os::fd::{AsRawFd, FromRawFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// The ring's thread works; it looks at the state before it sleeps.
+/// The ring's thread is running; it checks the state before it sleeps.
 const AWAKE: u8 = 0;
-/// Somebody called `wake` since the ring looked last.
+/// `wake` was called since the ring last checked.
 const NOTIFIED: u8 = 1;
 /// The ring's thread sleeps or is about to: only now a system call is needed.
 const SLEEPING: u8 = 2;
 
-/// Makes the ring that gave it return [`crate::Event::Woken`] from its next or current wait.
+/// Makes its ring return [`crate::Event::Woken`] from the current or the next wait.
 ///
-/// Many calls before the ring looks again are one event. What the caller wrote before
-/// [`Waker::wake`] (a queue entry, say) is visible to the ring's thread at that event.
+/// Several calls before the ring checks again are coalesced into one event. What the caller wrote
+/// before [`Waker::wake`] (a queue entry, say) is visible to the ring's thread at that event.
 #[derive(Clone, Debug)]
 pub struct Waker {
     shared: Arc<Shared>,
@@ -43,7 +43,7 @@ impl Waker {
 
     /// Wakes the ring. Costs a system call only if the ring sleeps and nobody woke it yet.
     ///
-    /// Does nothing useful, and no harm, after the ring is gone.
+    /// Has no effect after the ring is dropped.
     pub fn wake(&self) {
         if self.shared.state.swap(NOTIFIED, Ordering::AcqRel) == SLEEPING {
             let written = (&self.shared.event).write(&1u64.to_ne_bytes());
@@ -55,13 +55,13 @@ impl Waker {
         self.shared.event.as_raw_fd()
     }
 
-    /// Announces sleep. `false`: somebody called `wake`, do not sleep.
+    /// Announces that the ring will sleep. Returns false if `wake` was called: do not sleep then.
     pub(crate) fn fall_asleep(&self) -> bool {
         let state = &self.shared.state;
         state.compare_exchange(AWAKE, SLEEPING, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 
-    /// Ends the sleep, if any. `true`: somebody called `wake` since the last call.
+    /// Marks the ring as awake. Returns whether `wake` was called since the last call.
     pub(crate) fn wake_up(&self) -> bool {
         let state = &self.shared.state;
         state.load(Ordering::Relaxed) != AWAKE && state.swap(AWAKE, Ordering::AcqRel) == NOTIFIED
