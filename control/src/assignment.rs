@@ -1,11 +1,11 @@
-//! The cheapest way to put items into bins: a minimum-cost flow by successive shortest paths.
+//! Minimum-cost assignment of items to bins: a minimum-cost flow by successive shortest paths.
 
 use std::collections::{BTreeMap, VecDeque};
 
 /// The bins that an item may go to, each with its cost, which is not negative.
 pub(crate) type Choices = Vec<(usize, i64)>;
 
-/// More than the costs of all items together.
+/// The penalty for exceeding a quota; more than the costs of all items together.
 const CROWDING_COST: i64 = 1 << 32;
 
 /// Items with the same choices are of one kind, which keeps the graph small.
@@ -16,8 +16,8 @@ struct Flow {
     loads: Vec<usize>,
 }
 
-/// The bin of each item. First of all, bins exceed their quotas as little and as evenly as
-/// possible. Of those results, it is one with the lowest cost. Each item needs a choice.
+/// Returns the bin of each item. The first goal is that bins exceed their quotas as little and as
+/// evenly as possible, the second is the lowest cost. Each item needs at least one choice.
 pub(crate) fn assign<K: Ord>(
     items: &[K],
     choices: impl Fn(&K) -> Choices,

@@ -1,4 +1,4 @@
-//! Spreads shards over given sets, and leaders and the controller over nodes.
+//! Balancing: spreads shards over given sets, and leaders and the controller's replicas over nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,8 +59,8 @@ impl Configuration {
         self.leaders = chosen.into_iter().map(|at| nodes[at]).collect();
     }
 
-    /// Five controllers if there are enough nodes, and otherwise up to three. Nodes made for it
-    /// come first, then those in a zone with fewer of them, then those that run it already.
+    /// Chooses five controller nodes if there are enough, otherwise up to three. Prefers dedicated
+    /// nodes, then those in a zone with fewer controllers, then the current controllers.
     pub(crate) fn choose_controllers(&mut self) {
         let mut rest = self.active_except(Role::Kv);
         let count = if rest.len() >= 5 { 5 } else { 3 };
@@ -82,13 +82,13 @@ impl Configuration {
         active.filter(|(_, node)| node.role != unfit).map(|(&id, _)| id).collect()
     }
 
-    /// How many of `others` share the zone of a node. A node without a zone fails alone.
+    /// How many of `others` share a node's zone. A node without a zone is its own failure domain.
     pub(crate) fn in_zone_of(&self, id: u32, others: &[u32]) -> usize {
         let zone = &self.nodes[&id].zone;
         others.iter().filter(|other| zone.is_some() && self.nodes[other].zone == *zone).count()
     }
 
-    /// How many shards a node is to hold.
+    /// Number of shards that the configuration assigns to a node.
     pub fn replica_count(&self, id: u32) -> usize {
         (0..self.shards.len() as u32).filter(|&shard| self.replicas(shard).contains(&id)).count()
     }

@@ -1,11 +1,12 @@
-//! What an operator or a new node may ask for, and the configuration that results.
+//! Configuration changes requested by an operator or a new node, and how the next configuration is
+//! computed from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::configuration::ALIVE_SECONDS;
 use crate::{Configuration, InvalidConfiguration, Node, NodeState, Policy, Role};
 
-/// Nodes of a set at most. More only make each write slower.
+/// Maximum number of nodes in a set. More would only make each write slower.
 const SET_NODES_MAX: usize = 7;
 
 /// A change of the configuration.
@@ -19,45 +20,45 @@ pub enum Change {
     Move {
         /// The shard.
         shard: u32,
-        /// The set that is to hold it.
+        /// The target set.
         set: u32,
     },
     /// Lets later changes move a shard again.
     Unpin(u32),
     /// Makes a new node a spare.
     Register {
-        /// Its id, which must never have been used.
+        /// The node's id, which must never have been used.
         id: u32,
-        /// Its description. The state is ignored.
+        /// The node's description. The state is ignored.
         node: Node,
-        /// Its number of cores.
+        /// The node's number of cores.
         cores: u16,
     },
     /// Gives a node other addresses or another zone. Nothing moves.
     Readdress {
-        /// Its id.
+        /// The node's id.
         id: u32,
-        /// Its description. The state and the role are ignored.
+        /// The node's new description. The state and the role are ignored.
         node: Node,
     },
-    /// Gives spare or drained nodes their share. With manual sets, data nodes only become spares.
+    /// Activates spare or drained nodes and rebalances. With manual sets, data nodes become spares.
     Add(Vec<u32>),
-    /// Moves everything away from nodes.
+    /// Moves all replicas off these nodes.
     Drain(Vec<u32>),
-    /// Puts one node in the place of another. Nothing else is copied.
+    /// Replaces one node with another. Only the old node's replicas are copied.
     Replace {
         /// An active node, which is then removed.
         old: u32,
         /// A spare or drained node.
         new: u32,
     },
-    /// Drains nodes, after which the cluster removes them for good.
+    /// Drains nodes, after which the cluster removes them permanently.
     Remove(Vec<u32>),
-    /// Sets what the cluster changes by itself.
+    /// Sets the policy for automatic changes.
     Policy(Policy),
 }
 
-/// Why a change is refused. Asking again helps only after [`Self::NotReady`].
+/// Why a change is refused. Retrying helps only after [`Self::NotReady`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChangeError {
@@ -76,10 +77,10 @@ pub enum ChangeError {
     /// No set has this number.
     #[error("there is no set {0}")]
     UnknownSet(u32),
-    /// No shard has the first number; the second is that of the last shard.
+    /// The shard does not exist. Holds its number and that of the last shard.
     #[error("there is no shard {0}: the shards are 0 to {1}")]
     UnknownShard(u32, usize),
-    /// This set cannot be created again.
+    /// A set with this number already exists.
     #[error("set {0} exists already")]
     SetExists(u32),
     /// A new set has number 0, or too many nodes.
@@ -91,16 +92,16 @@ pub enum ChangeError {
     /// Another node has this id.
     #[error("the cluster has a node {0} already")]
     NodeExists(u32),
-    /// This node is gone.
+    /// This node was removed.
     #[error("node {0} was removed, and an id is never used again")]
     Removed(u32),
-    /// This node is about to go.
+    /// This node is being removed.
     #[error("node {0} is being removed, which cannot be undone")]
     Leaving(u32),
-    /// This node is no spare.
+    /// This node is already active.
     #[error("node {0} is in use already")]
     InUse(u32),
-    /// This node has no place that another could take.
+    /// This node is not active, so it cannot be replaced.
     #[error("node {0} is not in use, so there is nothing to take over")]
     NotInUse(u32),
     /// This node may not hold shards.
@@ -109,7 +110,7 @@ pub enum ChangeError {
     /// This node may not run the controller.
     #[error("node {0} has the role 'kv', so it cannot run the controller")]
     ShardsOnly(u32),
-    /// A new node has the first number of cores, and the cluster the second.
+    /// A new node has the wrong number of cores. Holds its number and the cluster's.
     #[error("the node has {0} cores, but every node of this cluster needs {1}")]
     Cores(u16, u16),
     /// No node would hold the shards.
@@ -121,7 +122,7 @@ pub enum ChangeError {
     /// With this timeout, a node could count as both alive and failed.
     #[error("a timeout of {0} s is too short: it must be at least {ALIVE_SECONDS} s")]
     ShortTimeout(u32),
-    /// The result breaks a rule of all configurations.
+    /// The resulting configuration would be invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidConfiguration),
 }

@@ -1,4 +1,4 @@
-//! Which nodes a cluster has, and which of them are to hold each shard.
+//! The cluster configuration: the nodes, and the placement of each shard on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::FeatureLevel;
 
-/// Replicas of a shard when there are enough nodes.
+/// The replication factor of a shard when there are enough nodes.
 pub(crate) const REPLICAS: usize = 3;
-/// Nodes of a cluster at most.
+/// Maximum number of nodes in a cluster.
 pub(crate) const NODES_MAX: usize = 1024;
-/// A node is alive if it was heard less than so long ago.
+/// A node counts as alive if it was heard from within this time.
 pub const ALIVE_SECONDS: u32 = 3;
 
 /// The desired state of a cluster. The default is configuration 0, which is empty.
@@ -18,13 +18,13 @@ pub const ALIVE_SECONDS: u32 = 3;
 pub struct Configuration {
     /// One more than the number of the configuration that it was computed from.
     pub number: u64,
-    /// A random number that tells clusters of one name apart. Client ids depend on it. Never
+    /// A random id that distinguishes clusters of the same name. Client ids depend on it. Never
     /// changes.
     #[serde(default)]
     pub cluster_id: u32,
-    /// Cores of each node. Never changes.
+    /// Number of cores per node. Never changes.
     pub cores: u16,
-    /// Buckets of the key space. Never changes.
+    /// Number of buckets in the key space. Never changes.
     pub buckets: u16,
     /// The nodes of the first start. Never changes.
     pub founders: Founders,
@@ -44,9 +44,9 @@ pub struct Configuration {
     pub controllers: Vec<u32>,
     /// An operator has named sets, so they are no longer computed from the list of nodes.
     pub has_manual_sets: bool,
-    /// What the cluster changes by itself.
+    /// The policy for automatic changes.
     pub policy: Policy,
-    /// What all nodes understand. Only the cluster itself raises it.
+    /// The feature level that all nodes support. Only the cluster itself raises it.
     #[serde(default, skip_serializing_if = "FeatureLevel::is_implied")]
     pub level: FeatureLevel,
 }
@@ -54,13 +54,13 @@ pub struct Configuration {
 /// The nodes of the first start. They are the members of each group before its first entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founders {
-    /// Those that held shards, in ascending order.
+    /// The founders that held shards, in ascending order.
     pub data: Vec<u32>,
-    /// Those that ran the controller, in ascending order.
+    /// The founders that ran the controller, in ascending order.
     pub controllers: Vec<u32>,
 }
 
-/// A node as the others know it.
+/// A node's entry in the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     /// Advertised host: an IP address or a name.
@@ -71,13 +71,13 @@ pub struct Node {
     pub core_port: u16,
     /// The peer port of core 0.
     pub peer_port: u16,
-    /// What it may be used for.
+    /// What the node may be used for.
     pub role: Role,
-    /// Nodes of one zone may fail together.
+    /// The node's failure domain: nodes of one zone may fail together.
     pub zone: Option<String>,
-    /// Whether it is in use.
+    /// Whether the node is in use.
     pub state: NodeState,
-    /// Its newest known start, by which nodes that never met it recognize an outdated disk.
+    /// The node's newest known start, by which nodes that never met it recognize a stale disk.
     pub start: Option<Start>,
 }
 
@@ -98,43 +98,43 @@ pub enum Role {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
-    /// It forwards commands and waits to be used.
+    /// The node forwards commands and waits to be used.
     #[default]
     Spare,
-    /// It holds replicas.
+    /// The node holds replicas.
     Active,
-    /// An operator has taken it out of use, and no policy brings it back.
+    /// An operator has taken the node out of use, and no policy brings it back.
     Drained,
-    /// It is removed as soon as no group has it as a member. This cannot be undone.
+    /// The node is removed as soon as no group has it as a member. This cannot be undone.
     Leaving,
 }
 
-/// One start of a node.
+/// Identifies one start of a node, for detecting stale disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
-    /// The id of its disk.
+    /// The id of the node's disk.
     pub disk: u64,
-    /// Starts on that disk, this one included.
+    /// Number of starts on that disk, including this one.
     pub count: u64,
-    /// The random number of this start.
+    /// The random nonce of this start.
     pub nonce: u64,
 }
 
-/// What a cluster changes by itself.
+/// The policy for automatic configuration changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Policy {
-    /// Nothing.
+    /// No automatic changes.
     #[default]
     Manual,
-    /// It adds spares and replaces failed nodes.
+    /// The cluster adds spares and replaces failed nodes.
     Auto {
-        /// A node has failed when it has been silent for so long.
+        /// A node counts as failed after this long without a message.
         timeout_seconds: u32,
     },
 }
 
-/// Why bytes are no configuration, or one cannot follow another.
+/// Why a configuration cannot be decoded, is inconsistent, or may not follow another.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the configuration is invalid: {0}")]
 pub struct InvalidConfiguration(String);
@@ -159,7 +159,7 @@ impl Founders {
 }
 
 impl Configuration {
-    /// Configuration 1: everything is where the first start has put it.
+    /// Creates configuration 1, with the placement of the first start.
     ///
     /// # Panics
     /// If none of `nodes` may hold shards.
@@ -207,12 +207,12 @@ impl Configuration {
         next
     }
 
-    /// As JSON, which is how it is stored and sent.
+    /// Encodes the configuration as JSON, which is how it is stored and sent.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("plain fields become JSON")
     }
 
-    /// Reads and validates what [`Self::encode`] wrote. Any bytes may be given.
+    /// Decodes and validates the output of [`Self::encode`]. Accepts untrusted bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, InvalidConfiguration> {
         let read = serde_json::from_slice::<Self>(bytes);
         let configuration = read.map_err(|error| InvalidConfiguration(error.to_string()))?;
@@ -220,7 +220,7 @@ impl Configuration {
         Ok(configuration)
     }
 
-    /// Checks that its parts fit together.
+    /// Checks that the configuration is consistent.
     pub fn validate(&self) -> Result<(), InvalidConfiguration> {
         if self.number == 0 {
             return require(*self == Self::default(), "number 0 must be empty");
@@ -250,8 +250,8 @@ impl Configuration {
         require(self.pins.iter().all(|&pin| (pin as usize) < shards), "a pin names no shard")
     }
 
-    /// Checks that a client may store it after `before`. Only the cluster itself removes nodes,
-    /// because only it knows when they hold nothing.
+    /// Checks that a client may store this configuration after `before`. Only the cluster itself
+    /// removes nodes, because only it knows when they hold nothing.
     pub fn may_follow(&self, before: &Self) -> Result<(), InvalidConfiguration> {
         self.validate()?;
         require(self.number == before.number + 1, "its number is not the next one")?;

@@ -1,4 +1,4 @@
-//! Feature levels: what all nodes of a cluster understand.
+//! Feature levels: the version gate for rolling upgrades.
 
 use std::fmt;
 
@@ -18,7 +18,8 @@ impl FeatureLevel {
     pub const V0: Self = Self(0);
     /// Configurations, moves, log time, sessions, transactions over shards, and commands on bits.
     pub const V1: Self = Self(1);
-    /// Configurations state their level, and a replica stops at a log entry that it does not know.
+    /// Configurations state their level, and a replica stops at a log entry that it does not
+    /// understand.
     pub const V2: Self = Self(2);
     /// The level of this version.
     pub const NEWEST: Self = Self::V2;
@@ -28,12 +29,12 @@ impl FeatureLevel {
         Self(number)
     }
 
-    /// Its number.
+    /// The level's number.
     pub const fn get(self) -> u16 {
         self.0
     }
 
-    /// Whether a configuration leaves the level out.
+    /// Whether this is the default level, which an encoded configuration omits.
     pub(crate) fn is_implied(&self) -> bool {
         *self == Self::default()
     }

@@ -1,4 +1,4 @@
-//! Configurations of a cluster, and how one follows from another.
+//! An internal crate of the `coracle` binary: cluster configurations and shard placement.
 //!
 //! ```
 //! use coracle_control::{Change, Configuration, Node};
@@ -14,9 +14,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! In: a [`Configuration`] and a [`Change`]. Out: the next configuration, or why there is none.
-//! No sockets, files, clocks or randomness. Whoever asks for a change computes its result, and
-//! only the result is stored, so nodes of different versions cannot disagree about balancing.
+//! In: a [`Configuration`] and a [`Change`]. Out: the next configuration, or an error. No sockets,
+//! files, clocks or randomness. Whoever requests a change computes its result, and only the result
+//! is stored, so nodes of different versions cannot disagree about balancing.
 //!
 //! Not here: storing configurations and moving shards (`engine`), the command line (`node`).
 

@@ -1,4 +1,4 @@
-//! The changes that a cluster makes by itself.
+//! The auto policy: replaces failed nodes and adds spares without an operator.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use crate::configuration::{ALIVE_SECONDS, REPLICAS};
 use crate::{Change, Configuration, NodeState, Policy, Role};
 
 impl Configuration {
-    /// What the auto policy does now, if anything. `silence` says for how long nothing was heard
-    /// of a node.
+    /// The next configuration that the auto policy wants now, if any. `silence` returns the time
+    /// since a node was last heard from.
     ///
     /// A live spare replaces a failed node. Without one, the other nodes take over if they are
     /// enough, and the failed node becomes a spare. While all active nodes are alive, live spares

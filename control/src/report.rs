@@ -1,31 +1,32 @@
-//! The actual state of a cluster, as each core reports its part of it.
+//! Status reports: the actual state of a cluster, as each core reports its part.
 
 use serde::{Deserialize, Serialize};
 
-/// What one core holds and leads. The controller counts as the shard after the last one.
+/// The replicas that one core holds and leads. The controller counts as the shard after the last
+/// one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoreReport {
-    /// The id of its node.
+    /// The id of the core's node.
     pub node: u32,
-    /// Its number on that node.
+    /// The core's number on that node.
     pub core: u16,
-    /// The number of the configuration that it follows.
+    /// The number of the configuration that the core follows.
     pub configuration: u64,
     /// The cluster id in that configuration; `None` without one, and from earlier versions.
     #[serde(default)]
     pub cluster_id: Option<u32>,
-    /// Shards with a replica here, including replicas that are no members any more.
+    /// Shards with a replica here, including replicas that are no longer members.
     pub replicas: Vec<u32>,
-    /// Those of them that are still being filled, and do not vote.
+    /// Those of `replicas` that are still catching up and do not vote.
     pub filling: Vec<u32>,
-    /// Those of them that have stopped before a log entry that this version does not know.
+    /// Those of `replicas` that have stopped at a log entry that this version does not understand.
     #[serde(default)]
     pub stopped: Vec<u32>,
-    /// Shards led here.
+    /// The shards that this core leads.
     pub led: Vec<ShardReport>,
-    /// Its own part of the memory, and the disk of its whole node.
+    /// The free memory of this core, and the free disk space of its whole node.
     pub resources: Resources,
-    /// With its present settings, the node would not found a cluster on an empty directory.
+    /// With its current settings, the node would not bootstrap a cluster on an empty directory.
     #[serde(default)]
     pub forbids_founding: bool,
 }
@@ -33,19 +34,19 @@ pub struct CoreReport {
 /// A shard as its leader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardReport {
-    /// Its number.
+    /// The shard's number.
     pub shard: u32,
-    /// The leader's term. Of two reports, the one with the higher term counts.
+    /// The leader's term. Of two reports, the one with the higher term wins.
     pub term: u64,
-    /// Members that vote, the old and the new ones during a joint membership.
+    /// Members that vote, the old and the new ones during joint consensus.
     pub voters: Vec<u32>,
     /// Members that only receive the log.
     pub learners: Vec<u32>,
-    /// Its members are not yet those of the configuration, or that is not committed.
+    /// The membership does not match the configuration yet, or is not committed.
     pub is_moving: bool,
-    /// Members that are known to hold something else than the majority.
+    /// Members whose data is known to differ from the majority's.
     pub diverged: Vec<u32>,
-    /// Members hold different things, and no majority says which is right. No move begins then.
+    /// The members' data differs, and no majority agrees. No move starts in this state.
     #[serde(default)]
     pub is_undecided: bool,
     /// Bytes of memory that a replica needs.
@@ -58,25 +59,25 @@ pub struct ShardReport {
     pub obstacles: Vec<(u32, Obstacle)>,
 }
 
-/// Why a node does not take a replica now.
+/// Why a node cannot accept a replica now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
-    /// It does not answer.
+    /// The node does not answer.
     Unreachable,
-    /// It receives as many shards as it may at once, or has not learned of the move yet.
+    /// The node is at its limit of incoming shards, or has not learned of the move yet.
     Busy,
-    /// It has too little memory.
+    /// The node has too little memory.
     Memory,
-    /// It has too little disk space.
+    /// The node has too little disk space.
     Disk,
 }
 
-/// Room for more data.
+/// Free memory and disk space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
-    /// Bytes of memory that more data may take; `None` if that is not known.
+    /// Bytes of memory available for more data; `None` if unknown.
     pub memory_free_bytes: Option<u64>,
-    /// Bytes of disk that more data may take; `None` if that is not known.
+    /// Bytes of disk space available for more data; `None` if unknown.
     pub disk_free_bytes: Option<u64>,
 }

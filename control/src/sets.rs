@@ -1,4 +1,4 @@
-//! Computes the sets when nodes come and go.
+//! Computes the replica sets when nodes are added or removed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use crate::configuration::REPLICAS;
 use crate::{Configuration, Role};
 
 impl Configuration {
-    /// Makes the sets fit the active nodes, of which at least one may hold shards.
+    /// Adapts the sets to the active nodes, of which at least one may hold shards.
     pub(crate) fn fit_sets(&mut self) {
         if !self.has_manual_sets {
             return self.use_windows();
@@ -78,7 +78,8 @@ impl Configuration {
         set
     }
 
-    /// Each node of the ring with the next two. A node is skipped if that avoids a shared zone.
+    /// The windows: each node of the ring with the next two, skipping a node to avoid a shared
+    /// zone.
     fn windows(&self) -> Vec<Vec<u32>> {
         let mut ring = self.ring();
         let mut windows = Vec::new();
