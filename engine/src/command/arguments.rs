@@ -1,42 +1,97 @@
-//! Numbers and expiries, as the decoders of several commands read them.
+//! The cursor over a client's arguments that all parsers use.
 
-use crate::command::encoding::TIMED;
-use crate::command::{NOT_AN_INTEGER, Spec, parse_integer};
-use crate::{Reply, WallMillis};
+use crate::command::error::CommandError;
+use crate::command::spec::Spec;
 
-pub(super) const SYNTAX: &str = "ERR syntax error";
-
-pub(super) fn integer(text: &[u8]) -> Result<i64, Reply> {
-    parse_integer(text).ok_or_else(|| Reply::error(NOT_AN_INTEGER))
+/// The arguments of one call that are not parsed yet. The arity has been checked, so those that the
+/// row declares are there; any other that is missing is a syntax error.
+#[derive(Clone, Debug)]
+pub(super) struct Arguments<'a> {
+    pub(super) spec: &'a Spec,
+    rest: &'a [&'a [u8]],
 }
 
-pub(super) fn invalid_expire(spec: &Spec) -> Reply {
-    Reply::Error(format!("ERR invalid expire time in '{}' command", spec.name))
-}
-
-/// The flag of a command whose expiry was given as a time to live.
-pub(super) const fn time_to_live(relative_to: Option<WallMillis>) -> u8 {
-    if relative_to.is_some() { TIMED } else { 0 }
-}
-
-/// Absolute expiry in milliseconds of `text` units of `unit_ms`; must be positive.
-pub(super) fn positive_expiry(
-    spec: &Spec,
-    text: &[u8],
-    unit_ms: i64,
-    relative_to: Option<WallMillis>,
-) -> Result<i64, Reply> {
-    let number = integer(text)?;
-    if number <= 0 {
-        return Err(invalid_expire(spec));
+impl<'a> Arguments<'a> {
+    /// `call[0]` is the name of the command.
+    pub(super) fn new(spec: &'a Spec, call: &'a [&'a [u8]]) -> Self {
+        Self { spec, rest: &call[1..] }
     }
-    absolute(number, unit_ms, relative_to).ok_or_else(|| invalid_expire(spec))
+
+    /// The remaining arguments, which it does not take.
+    pub(super) const fn rest(&self) -> &'a [&'a [u8]] {
+        self.rest
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// Takes the next argument.
+    pub(super) fn bytes(&mut self) -> Result<&'a [u8], CommandError> {
+        self.array().map(|[arg]| arg)
+    }
+
+    /// Takes the next `N` arguments.
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[&'a [u8]; N], CommandError> {
+        let Some((taken, rest)) = self.rest.split_first_chunk() else {
+            return Err(CommandError::Syntax);
+        };
+        self.rest = rest;
+        Ok(*taken)
+    }
+
+    /// Takes the next argument as a number.
+    pub(super) fn integer(&mut self) -> Result<i64, CommandError> {
+        integer(self.bytes()?)
+    }
+
+    /// Takes the next argument as a number, if there is one.
+    pub(super) fn integer_or(&mut self, default: i64) -> Result<i64, CommandError> {
+        if self.is_empty() { Ok(default) } else { self.integer() }
+    }
+
+    /// Takes the next argument if it is `word`, in any case.
+    pub(super) fn keyword(&mut self, word: &str) -> bool {
+        self.choice(&[(word, ())]).is_some()
+    }
+
+    /// Takes the next argument if it is one of the words, in any case, and returns its meaning.
+    pub(super) fn choice<T: Copy>(&mut self, words: &[(&str, T)]) -> Option<T> {
+        let (next, rest) = self.rest.split_first()?;
+        let (_, meaning) =
+            words.iter().find(|(word, _)| next.eq_ignore_ascii_case(word.as_bytes()))?;
+        self.rest = rest;
+        Some(*meaning)
+    }
+
+    /// Refuses further arguments.
+    pub(super) const fn finish(&self) -> Result<(), CommandError> {
+        if self.is_empty() { Ok(()) } else { Err(CommandError::Syntax) }
+    }
 }
 
-pub(super) fn absolute(number: i64, unit_ms: i64, relative_to: Option<WallMillis>) -> Option<i64> {
-    let millis = number.checked_mul(unit_ms)?;
-    match relative_to {
-        Some(now) => millis.checked_add(i64::try_from(now.0).ok()?),
-        None => Some(millis),
+/// As [`parse_integer`], with the usual error.
+pub(super) fn integer(text: &[u8]) -> Result<i64, CommandError> {
+    parse_integer(text).ok_or(CommandError::NotAnInteger)
+}
+
+/// Parses an integer as Redis does: decimal, no sign but `-`, no leading zeros, no spaces.
+pub fn parse_integer(text: &[u8]) -> Option<i64> {
+    let (negative, digits) = match text.split_first()? {
+        (b'-', rest) => (true, rest),
+        _ => (false, text),
+    };
+    match digits {
+        [b'0'] if !negative => return Some(0),
+        [b'1'..=b'9', ..] if digits.len() <= 19 => {}
+        _ => return None,
     }
+    let mut magnitude: u64 = 0;
+    for &digit in digits {
+        if !digit.is_ascii_digit() {
+            return None;
+        }
+        magnitude = magnitude.checked_mul(10)?.checked_add(u64::from(digit - b'0'))?;
+    }
+    if negative { 0i64.checked_sub_unsigned(magnitude) } else { i64::try_from(magnitude).ok() }
 }

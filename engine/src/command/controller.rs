@@ -4,7 +4,8 @@
 use coracle_control::Configuration;
 
 use crate::command::Command;
-use crate::command::encoding::{Header, Op, set};
+use crate::command::encoding::{Header, Op};
+use crate::command::flags::set;
 use crate::{SlotId, WallMillis};
 
 /// The one other key: it counts the ids of sessions.

@@ -1,7 +1,7 @@
 //! Where a scan of the key space goes on.
 
 use crate::SlotId;
-use crate::command::decode::parse_integer;
+use crate::command::arguments::parse_integer;
 
 /// Bits of a position: with the 14 of a slot they fit into the 53 that the numbers of every
 /// language hold exactly.

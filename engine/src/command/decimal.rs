@@ -3,15 +3,10 @@
 
 use coracle_raft::Payload;
 
-use crate::Reply;
-use crate::command::encoding::Op;
-use crate::command::{Command, NOT_A_FLOAT};
-
-/// Flag of [`Op::IncrByFloat`]: both numbers are rounded to 17 decimal places. Without it they are
-/// truncated, as nodes below feature level 2 do with or without it.
-pub(crate) const ROUNDS: u8 = 1;
-
-pub(crate) const NOT_FINITE: &str = "ERR increment would produce NaN or Infinity";
+use crate::command::Command;
+use crate::command::error::CommandError;
+use crate::command::flags::ROUNDS;
+use crate::command::table::Op;
 
 /// Digits behind the point (redis `util.c`, `ld2string`: 17).
 const SCALE: u32 = 17;
@@ -104,16 +99,18 @@ impl Decimal {
 }
 
 /// Refuses an increment that cannot be added to any value.
-pub(super) fn check_increment(text: &[u8]) -> Result<(), Reply> {
+pub(super) fn check_increment(text: &[u8]) -> Result<(), CommandError> {
     if Decimal::parse(text).is_some() {
         return Ok(());
     }
     let size = str::from_utf8(text).ok().and_then(|text| text.parse().ok()).map_or(0.0, f64::abs);
-    Err(Reply::error(match size {
-        f64::INFINITY if !text.iter().any(u8::is_ascii_digit) => NOT_FINITE,
-        1e21.. => "ERR increment is out of range: at most 21 digits before the point are supported",
-        _ => NOT_A_FLOAT,
-    }))
+    Err(match size {
+        f64::INFINITY if !text.iter().any(u8::is_ascii_digit) => CommandError::NotFinite,
+        1e21.. => CommandError::other(
+            "increment is out of range: at most 21 digits before the point are supported",
+        ),
+        _ => CommandError::NotAFloat,
+    })
 }
 
 impl Command {

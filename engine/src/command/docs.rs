@@ -1,41 +1,34 @@
 //! Answers of `COMMAND` and its subcommands, made from the table.
 
 use crate::Reply;
+use crate::command::error::CommandError;
 use crate::command::glob::matches_name;
-use crate::command::{SPECS, Spec, lookup, parse_integer};
+use crate::command::{CommandId, SPECS, Spec, lookup, parse_integer};
 
 /// Answers `COMMAND …`. `args[0]` is the name.
 pub fn answer(args: &[&[u8]]) -> Reply {
-    let Some(sub) = args.get(1) else { return Reply::Array(SPECS.iter().map(row).collect()) };
-    let is = |name: &[u8]| sub.eq_ignore_ascii_case(name);
-    let rest = &args[2..];
-    if is(b"count") && rest.is_empty() {
-        Reply::Integer(i64::try_from(SPECS.len()).expect("a short table"))
-    } else if is(b"list") {
-        list(rest)
-    } else if is(b"info") {
-        if rest.is_empty() {
-            return Reply::Array(SPECS.iter().map(row).collect());
+    let all = || Reply::Array(SPECS.iter().map(row).collect());
+    let Some((&name, rest)) = args.get(1..).and_then(<[_]>::split_first) else { return all() };
+    let is = |word: &[u8]| name.eq_ignore_ascii_case(word);
+    match SPECS[CommandId::Command as usize].subcommand(name) {
+        None => CommandError::unknown_subcommand("command", name).into(),
+        Some(sub) if !sub.accepts(args.len()) => CommandError::WrongArity(sub.name).into(),
+        _ if is(b"count") => Reply::count(SPECS.len()),
+        _ if is(b"list") => list(rest),
+        _ if is(b"info") && rest.is_empty() => all(),
+        _ if is(b"info") => {
+            Reply::Array(rest.iter().map(|name| lookup(name).map_or(Reply::Null, row)).collect())
         }
-        Reply::Array(rest.iter().map(|name| lookup(name).map_or(Reply::Null, row)).collect())
-    } else if is(b"docs") {
-        let specs: Vec<&Spec> = if rest.is_empty() {
-            SPECS.iter().collect()
-        } else {
-            rest.iter().filter_map(|name| lookup(name)).collect()
-        };
-        Reply::Map(specs.into_iter().map(|spec| (bulk(spec.name), docs(spec))).collect())
-    } else if is(b"getkeys") {
-        keys(rest)
-    } else if is(b"help") && rest.is_empty() {
-        help()
-    } else if is(b"count") || is(b"help") {
-        let name = String::from_utf8_lossy(sub).to_ascii_lowercase();
-        Reply::error(format!("ERR wrong number of arguments for 'command|{name}' command"))
-    } else {
-        let shown = String::from_utf8_lossy(&sub[..sub.len().min(128)]);
-        let text = format!("ERR unknown subcommand '{shown}'. Try COMMAND HELP.");
-        Reply::Error(text.replace(['\r', '\n'], " "))
+        _ if is(b"docs") => {
+            let specs: Vec<&Spec> = if rest.is_empty() {
+                SPECS.iter().collect()
+            } else {
+                rest.iter().filter_map(|name| lookup(name)).collect()
+            };
+            Reply::Map(specs.into_iter().map(|spec| (bulk(spec.name), docs(spec))).collect())
+        }
+        _ if is(b"getkeys") => keys(rest),
+        _ => help(),
     }
 }
 
@@ -76,10 +69,10 @@ fn list(rest: &[&[u8]]) -> Reply {
             } else if by.eq_ignore_ascii_case(b"module") {
                 Reply::Array(Vec::new())
             } else {
-                Reply::error("ERR syntax error")
+                CommandError::Syntax.into()
             }
         }
-        _ => Reply::error("ERR syntax error"),
+        _ => CommandError::Syntax.into(),
     }
 }
 
@@ -143,10 +136,7 @@ fn arguments(spec: &Spec) -> Vec<Reply> {
 }
 
 fn keys(call: &[&[u8]]) -> Reply {
-    let Some(name) = call.first() else {
-        return Reply::error("ERR wrong number of arguments for 'command|getkeys' command");
-    };
-    let Some(spec) = lookup(name) else {
+    let Some(spec) = lookup(call[0]) else {
         return Reply::error("ERR Invalid command specified");
     };
     if !spec.accepts(call.len()) {

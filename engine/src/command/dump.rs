@@ -7,8 +7,9 @@ use std::borrow::Cow;
 
 use crc::{CRC_64_REDIS, Crc, Table};
 
-use crate::Reply;
-use crate::command::{TOO_LONG, VALUE_BYTES_MAX, parse_integer};
+use crate::command::arguments::parse_integer;
+use crate::command::error::CommandError;
+use crate::command::limits::VALUE_BYTES_MAX;
 
 /// Bytes that a payload has at most beside its value.
 pub(crate) const OVERHEAD_BYTES: usize = 1 + 5 + 2 + 8;
@@ -54,14 +55,14 @@ pub(crate) fn serialize(value: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The value in any bytes that are a payload. The error is the reply to the client.
-pub(super) fn deserialize(payload: &[u8]) -> Result<Cow<'_, [u8]>, Reply> {
+/// Extracts the value from a payload, which may be any bytes.
+pub(super) fn deserialize(payload: &[u8]) -> Result<Cow<'_, [u8]>, CommandError> {
     let body = payload
         .split_last_chunk()
         .filter(|(summed, sum)| CHECKSUM.checksum(summed) == u64::from_le_bytes(**sum))
         .and_then(|(summed, _)| Some(summed.split_last_chunk::<2>()?.0))
-        .ok_or_else(|| Reply::error("ERR DUMP payload version or checksum are wrong"))?;
-    let bad = || Reply::error("ERR Bad data format");
+        .ok_or_else(|| CommandError::other("DUMP payload version or checksum are wrong"))?;
+    let bad = || CommandError::other("Bad data format");
     let number = |number: i32| Ok(number.to_string().into_bytes().into());
     match *body {
         [TYPE_STRING, INTEGER_8, a] => number(a.cast_signed().into()),
@@ -72,7 +73,7 @@ pub(super) fn deserialize(payload: &[u8]) -> Result<Cow<'_, [u8]>, Reply> {
             let (len, packed) =
                 length(rest).filter(|it| it.1.len() == packed_len).ok_or_else(bad)?;
             if len > VALUE_BYTES_MAX {
-                return Err(Reply::error(TOO_LONG));
+                return Err(CommandError::ValueTooLong);
             }
             // Three bytes of LZF stand for at most 264, so a short payload gets little memory.
             if len > 88 * packed_len {
@@ -81,12 +82,12 @@ pub(super) fn deserialize(payload: &[u8]) -> Result<Cow<'_, [u8]>, Reply> {
             lzf_rust::decompress_into_vec(packed, len).map(Cow::Owned).map_err(|_| bad())
         }
         [TYPE_STRING, ref rest @ ..] => match length(rest) {
-            Some((len, _)) if len > VALUE_BYTES_MAX => Err(Reply::error(TOO_LONG)),
+            Some((len, _)) if len > VALUE_BYTES_MAX => Err(CommandError::ValueTooLong),
             Some((len, value)) if value.len() == len => Ok(value.into()),
             _ => Err(bad()),
         },
         [] => Err(bad()),
-        _ => Err(Reply::error("ERR Bad data format: Coracle can restore only strings")),
+        _ => Err(CommandError::other("Bad data format: Coracle can restore only strings")),
     }
 }
 
@@ -143,7 +144,7 @@ mod tests {
             (&sealed(b"\x02\x01\x01a"), "only strings"),
         ];
         for (payload, want) in cases {
-            let Err(Reply::Error(text)) = deserialize(payload) else { panic!("{payload:?}") };
+            let text = deserialize(payload).expect_err("the payload is bad").to_string();
             assert!(text.contains(want), "{payload:?}: {text}");
         }
     }

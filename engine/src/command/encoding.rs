@@ -3,81 +3,25 @@
 //! Layout, little-endian: op u8, flags u8, slot u16, argument count u32, stamp u64, expiry i64,
 //! then each argument as length u32 and bytes. Only a [`SessionTag`] may follow the last one.
 
-use std::sync::Arc;
-
 use std::ops::Range;
+use std::sync::Arc;
 
 use coracle_raft::Payload;
 
-use crate::command::field::{self, Action};
-pub(crate) use crate::command::op::Op;
+use crate::command::Command;
+use crate::command::field;
+use crate::command::flags::{TAGGED, TIMED};
+use crate::command::limits::VALUE_BYTES_MAX;
+use crate::command::signature::{Arg, Signature};
+pub(crate) use crate::command::table::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::ticket::{Ticket, decode_slots};
-use crate::command::{Access, Command, VALUE_BYTES_MAX};
-use crate::{FeatureLevel, SlotId, WallMillis};
+use crate::{SlotId, WallMillis};
 
 /// Bytes before the first argument.
 pub(crate) const HEADER_BYTES: usize = 24;
 
-/// Flag of every command that depends on its stamp, so that the leader gives it its own: log time,
-/// if there is any. Such an expiry was given as a time to live, which is the expiry less the stamp,
-/// and moves with it. For nodes that do not know the flag it is a Unix time.
-pub(crate) const TIMED: u8 = 1 << 7;
-
-/// Flag of a write that ends with a [`SessionTag`]. [`View::flags`] leaves it out.
-pub(super) const TAGGED: u8 = 1 << 6;
-
-/// Flags of [`Op::Set`].
-pub(crate) mod set {
-    /// Only if the key does not exist.
-    pub(crate) const NX: u8 = 1;
-    /// Only if the key exists.
-    pub(crate) const XX: u8 = 2;
-    /// Reply with the previous value.
-    pub(crate) const GET: u8 = 4;
-    /// Keep the time to live.
-    pub(crate) const KEEP_TTL: u8 = 8;
-    /// Reply with 1 or 0 (`SETNX`).
-    pub(crate) const COUNT: u8 = 16;
-    /// Reply with `BUSYKEY` if the key exists (`RESTORE`).
-    pub(crate) const BUSY: u8 = 32;
-}
-
-/// Flags of [`Op::Expire`].
-pub(crate) mod expire {
-    /// Only if the key has no expiry.
-    pub(crate) const NX: u8 = 1;
-    /// Only if the key has an expiry.
-    pub(crate) const XX: u8 = 2;
-    /// Only if the new expiry is later.
-    pub(crate) const GT: u8 = 4;
-    /// Only if the new expiry is earlier.
-    pub(crate) const LT: u8 = 8;
-}
-
-/// Flags of [`Op::GetEx`].
-pub(crate) mod getex {
-    /// Take the expiry away.
-    pub(crate) const PERSIST: u8 = 1;
-    /// Leave the expiry as it is. Only in a session, which saves the reply.
-    pub(crate) const KEEP: u8 = 2;
-}
-
-/// Flags of [`Op::Scan`].
-pub(crate) mod scan {
-    /// No key can be meant: of another type than there is.
-    pub(crate) const NOTHING: u8 = 1;
-}
-
-/// Flags of [`Op::Ttl`].
-pub(crate) mod ttl {
-    /// In milliseconds instead of seconds.
-    pub(crate) const MILLIS: u8 = 1;
-    /// As Unix time instead of what remains.
-    pub(crate) const ABSOLUTE: u8 = 2;
-}
-
-/// What stands before the arguments.
+/// The fixed part of an encoded command, and its session tag.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Header {
     pub(crate) op: Op,
@@ -91,6 +35,11 @@ pub(crate) struct Header {
 impl Header {
     pub(crate) const fn new(op: Op, slot: SlotId, at: WallMillis) -> Self {
         Self { op, flags: 0, slot, at, expires_at: 0, tag: None }
+    }
+
+    /// Sets these flags too.
+    pub(crate) const fn with_flags(self, flags: u8) -> Self {
+        Self { flags: self.flags | flags, ..self }
     }
 
     /// Encodes a command, straight into the allocation of its payload.
@@ -140,7 +89,8 @@ pub(crate) fn restamped(command: &Command, at: u64) -> Command {
 /// The same, encoded.
 pub(crate) fn with_stamp(bytes: &[u8], at: u64) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
-    let starts: Vec<usize> = match op_of(&bytes).filter(|op| op.has_parts()) {
+    let starts: Vec<usize> = match op_of(&bytes).filter(|op| op.definition().signature.has_commands)
+    {
         Some(_) => {
             View::parse(&bytes).map_or(vec![], |it| it.part_ranges().map(|at| at.0).collect())
         }
@@ -169,20 +119,37 @@ pub(crate) fn op_of(bytes: &[u8]) -> Option<Op> {
     Op::from_code(*bytes.first()?)
 }
 
-/// Whether a coordinator's command has the ticket and the other arguments that it needs.
-fn has_ticket_args(view: &View<'_>) -> bool {
-    let is_ticket = |bytes| Ticket::decode(bytes).is_some();
-    match view.op {
-        Op::Fetch | Op::Apply => view.arg(0).is_empty() || is_ticket(view.arg(0)),
-        Op::Decide => {
-            let count = view.arg_count();
-            is_ticket(view.arg(0))
-                && decode_slots(view.arg(1)).is_some()
-                && (count == 2 || (count == 4 && view.arg(2).len() == TAG_BYTES))
+/// Whether the arguments of an encoded command have the formats that its row declares.
+fn has_formats(view: &View<'_>) -> bool {
+    let is_id = |bytes| Ticket::decode(bytes).is_some();
+    let mut args = view.args();
+    view.signature().args.iter().all(|kind| match kind {
+        Arg::Integer => args.next().is_some_and(|arg| arg.len() == 8),
+        Arg::Fields => args.next().is_some_and(|arg| field::are_fields(arg, VALUE_BYTES_MAX)),
+        Arg::TransactionId => args.next().is_some_and(is_id),
+        Arg::TransactionIdOrEmpty => args.next().is_some_and(|arg| arg.is_empty() || is_id(arg)),
+        Arg::TransactionIds => args.all(is_id),
+        Arg::Slots => args.next().and_then(decode_slots).is_some(),
+        Arg::Tag => args.next().is_some_and(|arg| arg.len() == TAG_BYTES),
+        Arg::SavedReply => {
+            args.next().is_none_or(|tag| tag.len() == TAG_BYTES && args.next().is_some())
         }
-        Op::Forget => view.args().all(is_ticket),
-        _ => is_ticket(view.arg(0)),
-    }
+        Arg::Flags | Arg::Expiry => true,
+        // Any bytes will do. No other argument follows one that repeats.
+        Arg::Key
+        | Arg::Keys
+        | Arg::Pairs
+        | Arg::Value
+        | Arg::Bytes
+        | Arg::OptionalKey
+        | Arg::Dump
+        | Arg::OptionalBytes
+        | Arg::Commands
+        | Arg::CountedKeys => {
+            args.next();
+            true
+        }
+    })
 }
 
 fn narrow(n: usize) -> u32 {
@@ -224,7 +191,7 @@ impl<'a> View<'a> {
         let view = Self::parse_one(bytes)?;
         let part = |(start, end)| Self::parse_one(&bytes[start..end]);
         let is_part = |range| part(range).is_some_and(|part| part.op.is_part());
-        (!view.op.has_parts() || view.part_ranges().all(is_part)).then_some(view)
+        (!view.has_parts() || view.part_ranges().all(is_part)).then_some(view)
     }
 
     /// The same for bytes that have passed [`View::parse`], which found this operation and slot.
@@ -249,9 +216,7 @@ impl<'a> View<'a> {
         let op = Op::from_code(header[0])?;
         let slot = SlotId::of_command(u16::from_le_bytes([header[2], header[3]]))?;
         let view = Self::of_checked(bytes, op, slot);
-        let ((min, max), count) = (op.arity(), view.count);
-        let has_pairs = op.key_step() != 2 || count.is_multiple_of(2);
-        ((min..=max).contains(&count) && has_pairs).then_some(view)
+        view.signature().accepts(view.count).then_some(view)
     }
 
     /// As [`View::parse`], but takes arguments that are commands as they are.
@@ -262,25 +227,20 @@ impl<'a> View<'a> {
             let (len, tail) = rest.split_first_chunk::<4>()?;
             rest = tail.get(u32::from_le_bytes(*len) as usize..)?;
         }
-        let numbers_fit = match view.op {
-            Op::IncrBy | Op::NewClient => view.arg(1).len() == 8,
-            Op::GetRange | Op::BitCount | Op::BitPos => {
-                view.arg(1).len() == 8 && view.arg(2).len() == 8
-            }
-            Op::BitField | Op::BitFieldRead => field::are_fields(view.arg(1), VALUE_BYTES_MAX),
-            Op::Lcs => view.arg(2).len() == 8,
-            Op::SetRange | Op::Unchanged => view.arg(1).len() == 8,
-            Op::Scan | Op::Wait => view.arg(0).len() == 8 && view.arg(1).len() == 8,
-            Op::RandomKey | Op::Holders => view.arg(0).len() == 8,
-            Op::Recall => view.arg(1).len() == TAG_BYTES,
-            op if op.is_two_phase() || op == Op::Fetch => has_ticket_args(&view),
-            _ => true,
-        };
+        let is_well_formed = !view.signature().has_formats || has_formats(&view);
         let tag_bytes = if view.has_tag() { TAG_BYTES } else { 0 };
-        (rest.len() == tag_bytes && numbers_fit).then_some(view)
+        (rest.len() == tag_bytes && is_well_formed).then_some(view)
     }
 
-    const fn has_tag(&self) -> bool {
+    const fn signature(&self) -> &'static Signature {
+        &self.op.definition().signature
+    }
+
+    const fn has_parts(&self) -> bool {
+        self.signature().has_commands
+    }
+
+    pub(super) const fn has_tag(&self) -> bool {
         self.bytes[1] & TAGGED != 0
     }
 
@@ -348,75 +308,19 @@ impl<'a> View<'a> {
     }
 
     fn part_ranges(&self) -> impl Iterator<Item = (usize, usize)> + use<'a> {
-        let count = if self.op.has_parts() { usize::MAX } else { 0 };
-        self.ranges().take(count).skip(self.op.leading_args())
+        let count = if self.has_parts() { usize::MAX } else { 0 };
+        self.ranges().take(count).skip(self.signature().first_key as usize)
     }
 
     /// Its parts, or itself if it has none.
     pub(crate) fn steps(&self) -> impl Iterator<Item = Self> + use<'a> {
-        (!self.op.has_parts()).then_some(*self).into_iter().chain(self.parts())
+        (!self.has_parts()).then_some(*self).into_iter().chain(self.parts())
     }
 
     /// All arguments.
-    pub(crate) fn args(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let bytes = self.bytes;
-        self.ranges().map(move |(start, end)| &bytes[start..end])
-    }
-
-    /// Whether it, or one of its parts, is only for a coordinator.
-    pub(crate) fn needs_coordinator(&self) -> bool {
-        self.steps().any(|step| step.op.needs_coordinator())
-    }
-
-    /// For a command without parts: whether the values of its keys matter.
-    pub(crate) fn needs_values(&self) -> bool {
-        self.op.needs_values() || self.returns_values()
-    }
-
-    /// Whether it, or one of its parts, can change a key.
-    pub(crate) fn may_write(&self) -> bool {
-        self.steps().any(|step| match step.op {
-            Op::Script => !step.script().is_read_only,
-            op => op.access() == Access::Write,
-        })
-    }
-
-    /// Whether the reply has values of its keys in it.
-    pub(crate) fn returns_values(&self) -> bool {
-        match self.op {
-            Op::Get | Op::MGet | Op::GetRange | Op::GetDel | Op::GetEx | Op::Dump => true,
-            Op::Fetch => self.expires_at > 0,
-            Op::Set => self.flags & set::GET != 0,
-            _ => self.parts().any(|part| part.returns_values()),
-        }
-    }
-
-    /// Whether applying it can make the store larger.
-    pub(crate) fn adds_memory(&self) -> bool {
-        self.op.adds_memory() || self.parts().any(|part| part.op.adds_memory())
-    }
-
-    /// How long a value must be for a command that writes at fixed places; 0 for any other.
-    pub(crate) fn written_end(&self) -> usize {
-        match self.op {
-            Op::SetRange => usize::try_from(self.number(1)).unwrap_or(0) + self.arg(2).len(),
-            Op::BitField => {
-                let writes = field::fields(self.arg(1)).filter(|field| field.action != Action::Get);
-                writes.map(|field| field.end_bytes()).max().unwrap_or(0)
-            }
-            _ => 0,
-        }
-    }
-
-    /// The feature level from which all nodes know it and its parts.
-    pub(crate) fn level(&self) -> FeatureLevel {
-        match self.op {
-            _ if self.has_tag() => FeatureLevel::V1,
-            Op::Set if self.flags & set::BUSY != 0 => FeatureLevel::V1,
-            Op::BitField | Op::Describe | Op::NewClient => FeatureLevel::V1,
-            op if op.is_derived() => FeatureLevel::V1,
-            _ => self.parts().map(|part| part.level()).max().unwrap_or(FeatureLevel::V0),
-        }
+    #[inline]
+    pub(crate) fn args(&self) -> EncodedArgs<'a> {
+        EncodedArgs { rest: &self.bytes[HEADER_BYTES..], count: self.count }
     }
 
     /// Milliseconds that a key is to live, if the expiry was given like that.
@@ -439,7 +343,7 @@ impl<'a> View<'a> {
     /// The first of [`View::keys`]. Most commands have one key, and need no search for it.
     #[inline]
     pub(crate) fn first_key(&self) -> Option<&'a [u8]> {
-        if self.op.is_multi_key() || self.op.spans_group() || self.op.is_two_phase() {
+        if (self.signature().first_key, self.signature().key_count) != (0, 1) {
             return self.keys().next();
         }
         self.args().next()
@@ -447,38 +351,49 @@ impl<'a> View<'a> {
 
     /// The keys among its own arguments.
     fn own_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let (step, take) = match self.op.key_step() {
-            0 if self.op.spans_group() || self.op.has_parts() || self.op.is_two_phase() => (1, 0),
-            0 => (1, 1),
-            _ if self.op == Op::Script => (1, self.counted_keys()),
-            _ if self.op == Op::Lcs => (1, 2),
-            step => (step, usize::MAX),
-        };
-        self.args().skip(self.op.leading_args()).step_by(step).take(take)
+        let Signature { first_key, key_count, key_step, has_counted_keys, .. } = *self.signature();
+        let count = if has_counted_keys { self.counted_keys() } else { key_count as usize };
+        self.args().skip(first_key as usize).step_by(key_step.into()).take(count)
     }
 
     /// For [`Op::Script`] and [`Op::Fetch`]: the number that stands in place of the expiry.
     pub(crate) fn counted_keys(&self) -> usize {
         usize::try_from(self.expires_at).unwrap_or(0)
     }
+}
 
-    /// Whether the reply is `+OK` whatever the store holds, so that it may be sent at commit,
-    /// before the command is applied.
-    pub(crate) const fn replies_at_commit(&self) -> bool {
-        match self.op {
-            _ if self.has_tag() => false,
-            Op::Set => self.flags & !(set::KEEP_TTL | TIMED) == 0,
-            Op::MSet | Op::Apply | Op::Prepare | Op::Finish | Op::Forget => true,
-            _ => false,
-        }
+/// The arguments of a checked command.
+#[derive(Clone, Debug)]
+pub(crate) struct EncodedArgs<'a> {
+    rest: &'a [u8],
+    count: u32,
+}
+
+impl<'a> Iterator for EncodedArgs<'a> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        self.count = self.count.checked_sub(1)?;
+        let (len, tail) = self.rest.split_first_chunk().expect("lengths were checked by parse");
+        let (arg, rest) = tail.split_at(u32::from_le_bytes(*len) as usize);
+        self.rest = rest;
+        Some(arg)
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.count as usize, Some(self.count as usize))
     }
 }
+
+impl ExactSizeIterator for EncodedArgs<'_> {}
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::command::flags::set;
 
     fn slot() -> SlotId {
         SlotId::new(77).unwrap()

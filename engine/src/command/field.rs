@@ -1,5 +1,7 @@
 //! The steps of a `BITFIELD`, and how they are encoded.
 
+use std::slice::Chunks;
+
 /// What is done with a field. The numbers stand in logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
@@ -77,8 +79,27 @@ pub(super) fn are_fields(encoded: &[u8], value_bytes_max: usize) -> bool {
 }
 
 /// The fields in bytes that have passed [`are_fields`].
-pub(crate) fn fields(encoded: &[u8]) -> impl ExactSizeIterator<Item = Field> + use<'_> {
-    encoded.chunks(Field::BYTES).map(|bytes| Field::decode(bytes).expect("checked by parse"))
+#[derive(Clone, Debug)]
+pub(crate) struct Fields<'a>(Chunks<'a, u8>);
+
+impl<'a> Fields<'a> {
+    pub(crate) fn of(encoded: &'a [u8]) -> Self {
+        Self(encoded.chunks(Field::BYTES))
+    }
+
+    /// How long a value must be to hold the fields that are written; 0 if there are none.
+    pub(crate) fn written_end(self) -> usize {
+        let writes = self.filter(|field| field.action != Action::Get);
+        writes.map(|field| field.end_bytes()).max().unwrap_or(0)
+    }
+}
+
+impl Iterator for Fields<'_> {
+    type Item = Field;
+
+    fn next(&mut self) -> Option<Field> {
+        self.0.next().map(|bytes| Field::decode(bytes).expect("checked by parse"))
+    }
 }
 
 /// Every field must fit into the signed integer of a reply.
@@ -110,7 +131,7 @@ mod tests {
     fn fields_keep_their_encoding() {
         let golden = [0x16, 12, 3, 2, 1, 0, 0xFE, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF];
         assert_eq!(encoded(FIELD), golden);
-        assert_eq!(fields(&golden).collect::<Vec<_>>(), [FIELD]);
+        assert_eq!(Fields::of(&golden).collect::<Vec<_>>(), [FIELD]);
     }
 
     /// What another node sends must not make a replica panic or outgrow the limit of a value.

@@ -1,24 +1,33 @@
-//! Commands: one static table for dispatch, arity, key positions and documentation; the decoder
-//! from client arguments; the encoding that goes through the log.
+//! Commands: the table that declares them, the parsers of clients' arguments, and the encoding
+//! that is forwarded between nodes and stored in the log.
+//!
+//! Not here: what a command does to keys, which is in `execute`.
 
 mod arguments;
-pub(crate) mod bits;
 mod controller;
 pub(crate) mod cursor;
 pub(crate) mod decimal;
+mod declare;
 mod decode;
 pub mod docs;
 mod double;
 pub(crate) mod dump;
 pub(crate) mod encoding;
+pub(crate) mod error;
 pub(crate) mod field;
-pub(crate) mod generic;
+pub(crate) mod flags;
 pub(crate) mod glob;
-mod keyspace;
+mod limits;
+mod lookup;
 mod once;
 mod op;
+mod parse;
+pub(crate) mod properties;
+mod row;
 mod script;
-mod table;
+mod signature;
+mod spec;
+pub(crate) mod table;
 mod tag;
 pub(crate) mod ticket;
 mod transaction;
@@ -28,19 +37,19 @@ mod wait;
 
 use coracle_raft::Payload;
 
+pub use arguments::parse_integer;
 pub use controller::read_configuration;
 pub(crate) use controller::{CLIENTS_KEY, store_configuration};
-pub use decode::{
-    COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, decode, decode_once, decode_spec,
-    parse_integer, unknown_command, wrong_arity,
-};
-pub(crate) use decode::{NOT_A_FLOAT, NOT_AN_INTEGER, TOO_LONG};
+pub use decode::{decode, decode_once, decode_spec, unknown_command, wrong_arity};
 pub use double::format_double;
+pub use limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+pub use lookup::lookup;
 pub use once::Once;
 pub(crate) use once::already_acknowledged;
-pub use op::Access;
+pub use properties::Access;
 pub use script::{Script, script};
-pub use table::{CommandId, SPECS, Scope, Spec, lookup};
+pub use spec::{Scope, Spec};
+pub use table::{CommandId, SPECS};
 pub use tag::{SessionLimits, SessionTag};
 pub(crate) use tag::{client_id, is_client_id};
 pub use transaction::{Watched, transaction, transaction_once};
@@ -49,6 +58,7 @@ pub use wait::Wait;
 
 use crate::SlotId;
 use crate::command::encoding::{Op, View};
+use crate::command::properties::Old;
 
 /// A command on keys, checked and encoded. The same bytes are forwarded between
 /// nodes, stand in the log, and are executed; they are checked once, when a `Command` is made of
@@ -105,7 +115,7 @@ impl Command {
 
     /// Whether it belongs to a session.
     pub(crate) fn has_tag(&self) -> bool {
-        self.payload.bytes()[1] & encoding::TAGGED != 0
+        self.payload.bytes()[1] & flags::TAGGED != 0
     }
 
     /// The commands that it is made of; none if it is one itself.
@@ -123,10 +133,6 @@ impl Command {
 
     /// Whether it is a write that answers with a value.
     pub(crate) fn changes_and_shows(&self) -> bool {
-        match self.op {
-            Op::GetDel | Op::GetEx => true,
-            Op::Set => self.view().flags & encoding::set::GET != 0,
-            _ => false,
-        }
+        self.access() == Access::Write && self.view().old() == Old::Returned
     }
 }

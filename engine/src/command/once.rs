@@ -1,6 +1,7 @@
 //! The arguments of `KV.ONCE key client number acknowledged command [argument ...]`.
 
 use crate::Reply;
+use crate::command::error::CommandError;
 use crate::command::parse_integer;
 use crate::command::tag::{SessionLimits, SessionTag};
 
@@ -21,7 +22,7 @@ impl<'a> Once<'a> {
         let Some((&[_, key, client, number, acknowledged], command @ [_, ..])) =
             args.split_first_chunk()
         else {
-            return Err(Reply::error("ERR wrong number of arguments for 'kv.once' command"));
+            return Err(CommandError::WrongArity("kv.once").into());
         };
         let tag = SessionTag {
             client: unsigned("client", client)?,

@@ -1,6 +1,7 @@
 //! A script with its keys and arguments. The engine does not know its language.
 
 use crate::command::encoding::{HEADER_BYTES, Header, Op, View};
+use crate::command::error::CommandError;
 use crate::command::{COMMAND_BYTES_MAX, Command, KEY_BYTES_MAX};
 use crate::{Reply, SlotId, WallMillis};
 
@@ -28,14 +29,12 @@ pub fn script(
     at: WallMillis,
 ) -> Result<Command, Reply> {
     if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
-        return Err(Reply::Error(format!("ERR key is longer than {KEY_BYTES_MAX} bytes")));
+        return Err(CommandError::KeyTooLong.into());
     }
     let all = [&[body], keys, args].concat();
     let total = HEADER_BYTES + all.iter().map(|arg| 4 + arg.len()).sum::<usize>();
     if total > COMMAND_BYTES_MAX {
-        return Err(Reply::Error(format!(
-            "ERR command of {total} bytes is larger than {COMMAND_BYTES_MAX} bytes"
-        )));
+        return Err(CommandError::CommandTooLong(total).into());
     }
     let slot = SlotId::of_key(keys.first().copied().unwrap_or_default());
     let flags = u8::from(is_read_only) * READ_ONLY;

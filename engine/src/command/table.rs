@@ -1,628 +1,568 @@
-//! The one table of commands: dispatch, arity, key positions, flags and documentation come
-//! from here.
+//! The command table: one row for each command, and one for each internal entry.
+//! "Adding a command" in `CONTRIBUTING.md` has an example.
+//!
+//! A row has these parts, in this order. Those from `"syntax"` on are optional.
+//!
+//! | part | meaning |
+//! |---|---|
+//! | `Id "name" "since"` | the [`CommandId`], the name, and the version of Redis that added it |
+//! | `V0` | the [`FeatureLevel`] that the cluster needs for it |
+//! | `String Fast [marks]` | its [`Family`], [`Speed`] and [`Mark`]s |
+//! | `"summary"` | one sentence for `COMMAND DOCS` |
+//! | `(name: Kind, …)` | the arguments that a client must send, see [`Arg`] |
+//! | `"syntax"` | all arguments as Redis writes them, if more may follow |
+//! | `tips[…]` | command tips for cluster clients |
+//! | `scope(Node)` | the [`Scope`], if it does not follow from the operation |
+//! | `parse(module::function)` | a parser in `parse/`, for options and conversions |
+//! | `like(Op, flags)` | it is encoded as an operation that is defined elsewhere |
+//! | `op(Op = code) => module::function` | its own operation, with a handler in `execute/` |
+//! | `op(Op = code, (name: Kind, …))` | the same, if the handler takes other arguments |
+//! | `{ access: …, … }` | the [`Properties`] of that operation |
+//! | `subcommands { … }` | name, further marks, arguments and summary of each |
+//!
+//! Arity, key positions, the flags of `COMMAND`, ACL categories and the validation of encoded
+//! commands follow from these.
 
-/// The part of a node that answers a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
-    /// The node that received it; it touches no key.
-    Node,
-    /// The core that leads its keys' group, through the engine.
-    Data,
-    /// The leaders of all groups or the controller, through the engine; it names no key.
-    Keyspace,
-    /// The connection, which gathers commands for the engine.
-    Transaction,
-    /// The node that received it, which keeps scripts and runs them for the engine.
-    Script,
+use crate::FeatureLevel;
+use crate::command::declare::{declare, first, signature, spec, syntax};
+use crate::command::flags::{IF_ABSENT, SINGLE, set, ttl};
+use crate::command::properties::{Definition, Properties};
+use crate::command::row::{Family, Mark, Marks, Names, Row, Speed};
+use crate::command::signature::{Arg, Signature};
+use crate::command::spec::{Scope, Spec};
+
+declare! {
+// Log entries and reads that are no command on keys: `Op = code [Access Role Old] (arguments)`.
+// The code that sends one checks the feature level.
+entries {
+    /// Advances a group's log clock and removes expired keys. The expiry of the header is the most
+    /// keys to remove from each bucket.
+    Clock = 17 [Write Internal Metadata] ();
+    /// Starts a consistency check: every replica reports its digest as of this entry.
+    Check = 18 [Write Internal Metadata] ();
+    /// Records how many milliseconds the wall clock is ahead of log time, in the expiry of the
+    /// header. The first one starts log time, at its timestamp.
+    Time = 32 [Write Internal Metadata] ();
+
+    /// A transaction on the keys of one bucket.
+    Exec = 27 [Write Atomic Metadata] (command: Commands);
+    /// A condition inside a transaction, which does nothing if the key has another version.
+    Unchanged = 28 [Read Shard Metadata] (key: Key, version: Integer);
+    /// Forwarded writes on one bucket. The batch itself is never logged.
+    Writes = 30 [Write Batch Metadata] (command: Commands);
+    /// Forwarded reads on one bucket.
+    Reads = 31 [Read Batch Metadata] (command: Commands);
+    /// A script with its keys and arguments.
+    Script = 40 [Write Coordinator Bytes] (body: Bytes, key: CountedKeys);
+
+    /// Keys of a group's slots, from the slot of the header and this position on.
+    Scan = 19 [Read Keyspace Metadata] (position: Integer, count: Integer, pattern: OptionalBytes);
+    /// The number of keys in a group.
+    Size = 20 [Read Keyspace Metadata] ();
+    /// The key of a group that a random number selects.
+    RandomKey = 21 [Read Keyspace Metadata] (dice: Integer);
+    /// Removes all keys of a group.
+    Flush = 22 [Write Keyspace Metadata] ();
+    /// The matching keys of all groups. The receiving core turns it into scans.
+    Keys = 23 [Read Keyspace Metadata] (pattern: Bytes);
+    /// `WAIT`. The receiving core turns it into [`Op::Holders`].
+    Wait = 61 [Read Keyspace Metadata] (replicas: Integer, timeout: Integer);
+    /// A log index (-1: the commit index), and the voting followers that have the log up to it.
+    /// From feature level 2 on.
+    Holders = 62 [Read Keyspace Metadata] (index: Integer);
+
+    // From a coordinator to the leader of a shard, see `two_phase`.
+    /// Versions and expiries of keys of one shard. The expiry of the header says for how many of
+    /// them the values are wanted too.
+    Fetch = 34 [Read Internal Metadata] (holder: TransactionIdOrEmpty, key: Keys);
+    /// A whole transaction on one shard. It releases the locks of the holder.
+    Apply = 35 [Write TwoPhase Ignored] (holder: TransactionIdOrEmpty, command: Commands);
+    /// Locks the keys of the commands, and keeps the commands until the decision.
+    Prepare = 36 [Write TwoPhase Ignored] (id: TransactionId, command: Commands);
+    /// Commits or aborts, unless the deciding bucket has another decision.
+    Decide = 37 [Write TwoPhase Metadata] (id: TransactionId, shards: Slots, reply: SavedReply);
+    /// Delivers the decision to all buckets of a shard.
+    Finish = 38 [Write TwoPhase Ignored] (id: TransactionId);
+    /// Drops decisions that no participant needs any more.
+    Forget = 39 [Write TwoPhase Ignored] (id: TransactionIds);
+    /// The reply that the session table of the key's bucket has for a command, in a list; null if
+    /// it has none. From feature level 2 on.
+    Recall = 60 [Read Internal Metadata] (key: Key, tag: Tag);
 }
 
-/// One command: how it is called, routed and documented.
-#[derive(Debug)]
-pub struct Spec {
-    /// Lower-case name.
-    pub name: &'static str,
-    /// Which command it is.
-    pub id: CommandId,
-    /// Number of arguments including the name; negative: at least that many.
-    pub arity: i32,
-    /// The part of a node that answers it.
-    pub scope: Scope,
-    /// Position of the first key, 0 if there is none.
-    pub first_key: i32,
-    /// Position of the last key; negative counts from the end.
-    pub last_key: i32,
-    /// Distance between keys.
-    pub step: i32,
-    /// Flags as `COMMAND` reports them.
-    pub flags: &'static [&'static str],
-    /// Access-control categories, with their `@`.
-    pub acl: &'static [&'static str],
-    /// Command tips for clients and proxies.
-    pub tips: &'static [&'static str],
-    /// Documentation group.
-    pub group: &'static str,
-    /// Redis version that introduced it (our own version for extensions).
-    pub since: &'static str,
-    /// Arguments after the name, in the notation of the Redis documentation.
-    pub syntax: &'static str,
-    /// What it does, in one line.
-    pub summary: &'static str,
-}
-
-impl Spec {
-    /// Whether it has a flag of `COMMAND`.
-    pub fn has_flag(&self, flag: &str) -> bool {
-        self.flags.contains(&flag)
-    }
-
-    /// Whether it may be called with `count` arguments, its name included.
-    pub fn accepts(&self, count: usize) -> bool {
-        let count = i32::try_from(count).unwrap_or(i32::MAX);
-        if self.arity >= 0 { count == self.arity } else { count >= -self.arity }
-    }
-
-    /// Positions of the keys in a call with `count` arguments, its name included.
-    pub fn key_positions(&self, count: usize) -> impl Iterator<Item = usize> + use<> {
-        let first = usize::try_from(self.first_key).unwrap_or(0);
-        let last = match usize::try_from(self.last_key) {
-            Ok(last) => last + 1,
-            Err(_) => count.saturating_sub(self.last_key.unsigned_abs() as usize - 1),
+commands {
+    // Connection and server.
+    Ping "ping" "1.0.0" V0 Connection Fast []
+        "Returns the server's liveliness response."
+        () "[message]" tips["request_policy:all_shards" "response_policy:all_succeeded"]
+        scope(Node);
+    Echo "echo" "1.0.0" V0 Connection Fast [Loading Stale]
+        "Returns the given string."
+        (message: Bytes) scope(Node);
+    Hello "hello" "6.0.0" V0 Connection Fast [NoScript Loading Stale NoAuth AllowBusy]
+        "Handshakes with the server."
+        () "[protover [AUTH username password] [SETNAME clientname]]" scope(Node);
+    Auth "auth" "1.0.0" V0 Connection Fast [NoScript Loading Stale NoAuth AllowBusy]
+        "Authenticates the connection."
+        (password: Bytes) "[username] password" scope(Node);
+    Quit "quit" "1.0.0" V0 Connection Fast [NoScript Loading Stale NoAuth AllowBusy]
+        "Closes the connection."
+        () "" scope(Node);
+    Reset "reset" "6.2.0" V0 Connection Fast [NoScript Loading Stale NoAuth AllowBusy]
+        "Resets the connection."
+        () scope(Node);
+    Select "select" "1.0.0" V0 Connection Fast [Loading Stale]
+        "Changes the selected database; only database 0 exists."
+        (index: Integer) scope(Node);
+    Client "client" "2.4.0" V0 Connection Slow [NoScript Loading Stale]
+        "Inspects and changes client connections."
+        (subcommand: Bytes) "subcommand [arguments ...]" scope(Node)
+        subcommands {
+            "id" [] () => "Returns the id of the connection.";
+            "getname" [] () => "Returns the name of the connection.";
+            "setname" [] (name: Bytes) => "Sets the name of the connection.";
+            "setinfo" [] (attribute: Bytes, value: Bytes)
+                => "Sets the name or version of the client library.";
+            "info" [] () => "Describes the connection.";
+            "list" [Admin] () "[TYPE NORMAL | ID id [id ...]]"
+                => "Lists the connections of this node.";
+            "kill" [Admin] (filter: Bytes) "ip:port | filter value [filter value ...]"
+                => "Closes connections of this node.";
+            "no-evict" [Admin] (state: Bytes) => "Accepted; connections are never evicted.";
+            "no-touch" [] (state: Bytes) => "Accepted; keys have no access times.";
+            "reply" [] (mode: Bytes) => "Accepts ON only.";
+            "tracking" [] (state: Bytes) "OFF" => "Accepts OFF only.";
+            "getredir" [] () => "Returns -1: there is no tracking.";
+            "help" [] () => "Describes the subcommands.";
         };
-        let step = usize::try_from(self.step).unwrap_or(1).max(1);
-        let range = if first == 0 { 0..0 } else { first..last.min(count) };
-        range.step_by(step)
-    }
-}
-
-macro_rules! commands {
-    ($( $id:ident $name:literal $arity:literal $scope:ident
-        keys($first:literal, $last:literal, $step:literal)
-        flags[$($flag:literal)*] acl[$($acl:literal)*] tips[$($tip:literal)*]
-        $group:literal $since:literal
-        $syntax:literal
-        $summary:literal; )*) => {
-        /// Names of all commands.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum CommandId {
-            $( #[doc = $summary] $id, )*
-        }
-
-        /// All commands.
-        pub static SPECS: &[Spec] = &[ $( Spec {
-            name: $name,
-            id: CommandId::$id,
-            arity: $arity,
-            scope: Scope::$scope,
-            first_key: $first,
-            last_key: $last,
-            step: $step,
-            flags: &[$($flag),*],
-            acl: &[$($acl),*],
-            tips: &[$($tip),*],
-            group: $group,
-            since: $since,
-            syntax: $syntax,
-            summary: $summary,
-        }, )* ];
-
-        /// The names again, where a constant expression can see them.
-        const NAMES: &[&str] = &[$($name),*];
-    };
-}
-
-commands! {
-    // Connection and server: answered by the node that received them.
-    Ping "ping" -1 Node keys(0, 0, 0)
-        flags["fast"] acl["@fast" "@connection"]
-        tips["request_policy:all_shards" "response_policy:all_succeeded"]
-        "connection" "1.0.0" "[message]"
-        "Returns the server's liveliness response.";
-    Echo "echo" 2 Node keys(0, 0, 0)
-        flags["loading" "stale" "fast"] acl["@fast" "@connection"] tips[]
-        "connection" "1.0.0" "message"
-        "Returns the given string.";
-    Hello "hello" -1 Node keys(0, 0, 0)
-        flags["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"]
-        acl["@fast" "@connection"] tips[]
-        "connection" "6.0.0" "[protover [AUTH username password] [SETNAME clientname]]"
-        "Handshakes with the server.";
-    Auth "auth" -2 Node keys(0, 0, 0)
-        flags["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"]
-        acl["@fast" "@connection"] tips[]
-        "connection" "1.0.0" "[username] password"
-        "Authenticates the connection.";
-    Quit "quit" -1 Node keys(0, 0, 0)
-        flags["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"]
-        acl["@fast" "@connection"] tips[]
-        "connection" "1.0.0" ""
-        "Closes the connection.";
-    Reset "reset" 1 Node keys(0, 0, 0)
-        flags["noscript" "loading" "stale" "fast" "no_auth" "allow_busy"]
-        acl["@fast" "@connection"] tips[]
-        "connection" "6.2.0" ""
-        "Resets the connection.";
-    Select "select" 2 Node keys(0, 0, 0)
-        flags["loading" "stale" "fast"] acl["@fast" "@connection"] tips[]
-        "connection" "1.0.0" "index"
-        "Changes the selected database; only database 0 exists.";
-    Client "client" -2 Node keys(0, 0, 0)
-        flags["noscript" "loading" "stale"] acl["@slow" "@connection"] tips[]
-        "connection" "2.4.0" "subcommand [arguments ...]"
-        "Inspects and changes client connections.";
-    Command "command" -1 Node keys(0, 0, 0)
-        flags["loading" "stale"] acl["@slow" "@connection"] tips["nondeterministic_output_order"]
-        "server" "2.8.13" "[COUNT | DOCS [name ...] | GETKEYS command ... | INFO [name ...] | LIST]"
-        "Returns detailed information about all commands.";
-    Info "info" -1 Node keys(0, 0, 0)
-        flags["loading" "stale"] acl["@slow" "@dangerous"]
+    Command "command" "2.8.13" V0 Server Slow [Loading Stale AclConnection]
+        "Returns detailed information about all commands."
+        () "[COUNT | DOCS [name ...] | GETKEYS command ... | INFO [name ...] | LIST]"
+        tips["nondeterministic_output_order"] scope(Node)
+        subcommands {
+            "count" [] () => "Returns the number of commands.";
+            "list" [] () "[FILTERBY MODULE name | ACLCAT category | PATTERN pattern]"
+                => "Returns the names of commands.";
+            "info" [] () "[name ...]" => "Returns the properties of commands.";
+            "docs" [] () "[name ...]" => "Returns the documentation of commands.";
+            "getkeys" [] (command: Bytes) "command [arg ...]"
+                => "Returns the keys of a command line.";
+            "help" [] () => "Describes the subcommands.";
+        };
+    Info "info" "1.0.0" V0 Server Slow [Loading Stale AclDangerous]
+        "Returns information and statistics about the server."
+        () "[section ...]"
         tips["nondeterministic_output" "request_policy:all_shards" "response_policy:special"]
-        "server" "1.0.0" "[section ...]"
-        "Returns information and statistics about the server.";
-    Config "config" -2 Node keys(0, 0, 0)
-        flags["admin" "noscript" "loading" "stale"] acl["@admin" "@slow" "@dangerous"] tips[]
-        "server" "2.0.0" "GET pattern ... | SET name value ..."
-        "Reads and changes the configuration.";
-    Cluster "cluster" -2 Node keys(0, 0, 0)
-        flags["stale"] acl["@slow"] tips["nondeterministic_output"]
-        "cluster" "3.0.0" "subcommand [arguments ...]"
-        "Describes the cluster.";
-    ReadOnly "readonly" 1 Node keys(0, 0, 0)
-        flags["loading" "stale" "fast"] acl["@fast" "@connection"] tips[]
-        "cluster" "3.0.0" ""
-        "Lets any replica answer this connection's reads, still linearizable.";
-    ReadWrite "readwrite" 1 Node keys(0, 0, 0)
-        flags["loading" "stale" "fast"] acl["@fast" "@connection"] tips[]
-        "cluster" "3.0.0" ""
-        "Sends this connection's reads to leaders again.";
-    Asking "asking" 1 Node keys(0, 0, 0)
-        flags["fast"] acl["@fast" "@connection"] tips[]
-        "cluster" "3.0.0" ""
-        "Accepted for compatibility; slots never redirect with ASK.";
-    DbSize "dbsize" 1 Keyspace keys(0, 0, 0)
-        flags["readonly" "fast"] acl["@keyspace" "@read" "@fast"]
-        tips["request_policy:all_shards" "response_policy:agg_sum"]
-        "server" "1.0.0" ""
-        "Returns the number of keys.";
-    FlushAll "flushall" -1 Keyspace keys(0, 0, 0)
-        flags["write"] acl["@keyspace" "@write" "@slow" "@dangerous"]
-        tips["request_policy:all_shards" "response_policy:all_succeeded"]
-        "server" "1.0.0" "[ASYNC | SYNC]"
-        "Removes all keys, atomically within each group.";
-    FlushDb "flushdb" -1 Keyspace keys(0, 0, 0)
-        flags["write"] acl["@keyspace" "@write" "@slow" "@dangerous"]
-        tips["request_policy:all_shards" "response_policy:all_succeeded"]
-        "server" "1.0.0" "[ASYNC | SYNC]"
-        "Removes all keys, like FLUSHALL: there is one database.";
-    Keys "keys" 2 Keyspace keys(0, 0, 0)
-        flags["readonly"] acl["@keyspace" "@read" "@slow" "@dangerous"]
-        tips["request_policy:all_shards" "nondeterministic_output_order"]
-        "generic" "1.0.0" "pattern"
-        "Returns all key names that match a pattern, if they are not too many.";
-    RandomKey "randomkey" 1 Keyspace keys(0, 0, 0)
-        flags["readonly"] acl["@keyspace" "@read" "@slow"]
-        tips["request_policy:all_shards" "response_policy:special" "nondeterministic_output"]
-        "generic" "1.0.0" ""
-        "Returns a random key name.";
-    Scan "scan" -2 Keyspace keys(0, 0, 0)
-        flags["readonly"] acl["@keyspace" "@read" "@slow"]
+        scope(Node);
+    Config "config" "2.0.0" V0 Server Slow [Admin NoScript Loading Stale]
+        "Reads and changes the configuration."
+        (subcommand: Bytes) "GET pattern ... | SET name value ..." scope(Node)
+        subcommands {
+            "get" [] (parameter: Bytes) "parameter [parameter ...]"
+                => "Returns the settings whose names match.";
+            "set" [] (parameter: Bytes, value: Bytes) "parameter value [parameter value ...]"
+                => "Changes the settings of the slow log until a restart.";
+            "resetstat" [] () => "Resets the command statistics.";
+            "help" [] () => "Describes the subcommands.";
+        };
+    Cluster "cluster" "3.0.0" V0 Cluster Slow [Stale]
+        "Describes the cluster."
+        (subcommand: Bytes) "subcommand [arguments ...]" tips["nondeterministic_output"]
+        scope(Node)
+        subcommands {
+            "slots" [] () => "Returns the slot ranges with their endpoints.";
+            "shards" [] () => "Returns the endpoints with their slots.";
+            "nodes" [] () => "Returns all endpoints and the slots they lead.";
+            "info" [] () => "Returns the state of the cluster.";
+            "myid" [] () => "Returns the id of the endpoint that answers.";
+            "myshardid" [] () => "Returns the shard id of the endpoint that answers.";
+            "keyslot" [] (key: Bytes) => "Returns the hash slot of a key.";
+            "countkeysinslot" [] (slot: Integer)
+                => "Counts the keys of a slot in this core's replica.";
+            "getkeysinslot" [] (slot: Integer, count: Integer)
+                => "Returns up to 1000 keys of a slot from this core's replica.";
+            "replicas" [Admin] (node: Bytes)
+                => "Returns an empty list: every endpoint is a master.";
+            "slaves" [Admin] (node: Bytes) => "The old name of CLUSTER REPLICAS.";
+            "count-failure-reports" [Admin] (node: Bytes)
+                => "Returns 0: failures are detected per Raft group.";
+            "digests" [Admin] () "[NOW]" => "Returns the results of the last consistency checks.";
+            "help" [] () => "Describes the subcommands.";
+        };
+    ReadOnly "readonly" "3.0.0" V0 Cluster Fast [Loading Stale AclConnection]
+        "Lets any replica answer this connection's reads, still linearizable."
+        () scope(Node);
+    ReadWrite "readwrite" "3.0.0" V0 Cluster Fast [Loading Stale AclConnection]
+        "Sends this connection's reads to leaders again."
+        () scope(Node);
+    Asking "asking" "3.0.0" V0 Cluster Fast [AclConnection]
+        "Accepted for compatibility; slots never redirect with ASK."
+        () scope(Node);
+
+    // The whole keyspace.
+    DbSize "dbsize" "1.0.0" V0 Database Fast []
+        "Returns the number of keys."
+        () tips["request_policy:all_shards" "response_policy:agg_sum"] like(Size);
+    FlushAll "flushall" "1.0.0" V0 Database Slow [AclDangerous]
+        "Removes all keys, atomically within each group."
+        () "[ASYNC | SYNC]" tips["request_policy:all_shards" "response_policy:all_succeeded"]
+        parse(keyspace::flush) like(Flush);
+    FlushDb "flushdb" "1.0.0" V0 Database Slow [AclDangerous]
+        "Removes all keys, like FLUSHALL: there is one database."
+        () "[ASYNC | SYNC]" tips["request_policy:all_shards" "response_policy:all_succeeded"]
+        parse(keyspace::flush) like(Flush);
+    Keys "keys" "1.0.0" V0 Generic Slow [AclDangerous]
+        "Returns all key names that match a pattern, if they are not too many."
+        (pattern: Bytes) tips["request_policy:all_shards" "nondeterministic_output_order"]
+        parse(keyspace::keys) like(Keys);
+    RandomKey "randomkey" "1.0.0" V0 Generic Slow []
+        "Returns a random key name."
+        () tips["request_policy:all_shards" "response_policy:special" "nondeterministic_output"]
+        parse(keyspace::random_key) like(RandomKey);
+    Scan "scan" "2.8.0" V0 Generic Slow []
+        "Iterates over the key names."
+        (cursor: Integer) "cursor [MATCH pattern] [COUNT count] [TYPE type]"
         tips["nondeterministic_output" "request_policy:special" "response_policy:special"]
-        "generic" "2.8.0" "cursor [MATCH pattern] [COUNT count] [TYPE type]"
-        "Iterates over the key names.";
-    Time "time" 1 Node keys(0, 0, 0)
-        flags["loading" "stale" "fast"] acl["@fast"] tips["nondeterministic_output"]
-        "server" "2.6.0" ""
-        "Returns the server's time.";
-    Role "role" 1 Node keys(0, 0, 0)
-        flags["noscript" "loading" "stale" "fast"] acl["@admin" "@fast" "@dangerous"] tips[]
-        "server" "2.8.12" ""
-        "Returns the replication role, which is master on every node.";
-    SlowLog "slowlog" -2 Node keys(0, 0, 0)
-        flags["admin" "loading" "stale"] acl["@admin" "@slow" "@dangerous"]
-        tips["request_policy:all_nodes" "nondeterministic_output"]
-        "server" "2.2.12" "GET [count] | LEN | RESET"
-        "Returns or forgets the newest slow commands of this node.";
-    Latency "latency" -2 Node keys(0, 0, 0)
-        flags["admin" "noscript" "loading" "stale"] acl["@admin" "@slow" "@dangerous"]
-        tips["request_policy:all_nodes" "nondeterministic_output"]
-        "server" "2.8.13" "subcommand [arguments ...]"
-        "Returns latency spikes and histograms of this node.";
-    KvConfig "kv.config" -2 Node keys(0, 0, 0)
-        flags["admin" "noscript"] acl["@admin" "@slow" "@dangerous"] tips[]
-        "cluster" "0.1.0" "subcommand [argument]"
-        "Reads or stores a configuration of the cluster.";
-    KvStatus "kv.status" 1 Node keys(0, 0, 0)
-        flags["admin" "noscript"] acl["@admin" "@slow" "@dangerous"] tips[]
-        "cluster" "0.1.0" ""
-        "Returns the shards that this core holds, and how far their moves are.";
-    Wait "wait" 3 Node keys(0, 0, 0)
-        flags["blocking"] acl["@slow" "@blocking" "@connection"]
-        tips["request_policy:all_shards" "response_policy:agg_min"]
-        "generic" "3.0.0" "numreplicas timeout"
-        "Blocks until so many replicas have the earlier writes of the connection.";
+        parse(keyspace::scan) like(Scan);
+
+    // Monitoring and administration.
+    Time "time" "2.6.0" V0 Server Fast [Loading Stale]
+        "Returns the server's time."
+        () tips["nondeterministic_output"] scope(Node);
+    Role "role" "2.8.12" V0 Server Fast [NoScript Loading Stale AclAdmin]
+        "Returns the replication role, which is master on every node."
+        () scope(Node);
+    SlowLog "slowlog" "2.2.12" V0 Server Slow [Admin Loading Stale]
+        "Returns or forgets the newest slow commands of this node."
+        (subcommand: Bytes) "GET [count] | LEN | RESET"
+        tips["request_policy:all_nodes" "nondeterministic_output"] scope(Node)
+        subcommands {
+            "get" [] () "[count]" => "Returns the newest slow commands of this node.";
+            "len" [] () => "Returns the number of entries in the slow log.";
+            "reset" [] () => "Empties the slow log.";
+            "help" [] () => "Describes the subcommands.";
+        };
+    Latency "latency" "2.8.13" V0 Server Slow [Admin NoScript Loading Stale]
+        "Returns latency spikes and histograms of this node."
+        (subcommand: Bytes) "subcommand [arguments ...]"
+        tips["request_policy:all_nodes" "nondeterministic_output"] scope(Node)
+        subcommands {
+            "latest" [] () => "Returns the newest and the longest spike of each event.";
+            "history" [] (event: Bytes) => "Returns the newest spikes of an event.";
+            "reset" [] () "[event ...]" => "Forgets the spikes of some or all events.";
+            "histogram" [] () "[command ...]" => "Returns the latency distribution of commands.";
+            "doctor" [] () => "Describes the spikes in words.";
+            "help" [] () => "Describes the subcommands.";
+        };
+    KvConfig "kv.config" "0.1.0" V0 Cluster Slow [Admin NoScript]
+        "Reads or stores a configuration of the cluster."
+        (subcommand: Bytes) "subcommand [argument]" scope(Node)
+        subcommands {
+            "get" [] () "[number]"
+                => "Returns this node's configuration, or a numbered one from the controller.";
+            "set" [] (json: Bytes) => "Stores the next configuration.";
+            "help" [] () => "Describes the subcommands.";
+        };
+    KvStatus "kv.status" "0.1.0" V0 Cluster Slow [Admin NoScript]
+        "Returns the shards that this core holds, and how far their moves are."
+        () scope(Node);
+    Wait "wait" "3.0.0" V0 Delivery Slow [Blocking AclConnection]
+        "Blocks until the given number of replicas have the earlier writes of the connection."
+        (numreplicas: Integer, timeout: Integer)
+        tips["request_policy:all_shards" "response_policy:agg_min"] scope(Node);
 
     // Transactions.
-    Multi "multi" 1 Transaction keys(0, 0, 0)
-        flags["noscript" "loading" "stale" "fast" "allow_busy"] acl["@fast" "@transaction"] tips[]
-        "transactions" "1.2.0" ""
-        "Starts a transaction: the commands that follow are executed together by EXEC.";
-    Exec "exec" 1 Transaction keys(0, 0, 0)
-        flags["noscript" "loading" "stale" "skip_slowlog"] acl["@slow" "@transaction"] tips[]
-        "transactions" "1.2.0" ""
-        "Executes all commands of a transaction, whose keys must be of one shard.";
-    Discard "discard" 1 Transaction keys(0, 0, 0)
-        flags["noscript" "loading" "stale" "fast" "allow_busy"] acl["@fast" "@transaction"] tips[]
-        "transactions" "2.0.0" ""
-        "Discards a transaction.";
-    Watch "watch" -2 Transaction keys(1, -1, 1)
-        flags["noscript" "loading" "stale" "fast" "allow_busy"] acl["@fast" "@transaction"] tips[]
-        "transactions" "2.2.0" "key [key ...]"
-        "Makes the next transaction do nothing if one of these keys changes before it.";
-    Unwatch "unwatch" 1 Transaction keys(0, 0, 0)
-        flags["noscript" "loading" "stale" "fast" "allow_busy"] acl["@fast" "@transaction"] tips[]
-        "transactions" "2.2.0" ""
-        "Forgets about watched keys.";
+    Multi "multi" "1.2.0" V0 Transactions Fast [NoScript Loading Stale AllowBusy]
+        "Starts a transaction: the commands that follow are executed together by EXEC."
+        () scope(Transaction);
+    Exec "exec" "1.2.0" V0 Transactions Slow [NoScript Loading Stale SkipSlowLog]
+        "Executes all commands of a transaction atomically."
+        () scope(Transaction);
+    Discard "discard" "2.0.0" V0 Transactions Fast [NoScript Loading Stale AllowBusy]
+        "Discards a transaction."
+        () scope(Transaction);
+    Watch "watch" "2.2.0" V0 Transactions Fast [NoScript Loading Stale AllowBusy]
+        "Makes the next transaction do nothing if one of these keys changes before it."
+        (key: Keys) scope(Transaction) op(Version = 29) => generic::versions
+        { access: Read, on: Shard, old: Metadata, growth: Never, cost: Constant, joins: false };
+    Unwatch "unwatch" "2.2.0" V0 Transactions Fast [NoScript Loading Stale AllowBusy]
+        "Forgets about watched keys."
+        () scope(Transaction);
 
     // Strings.
-    Get "get" 2 Data keys(1, 1, 1)
-        flags["readonly" "fast"] acl["@read" "@string" "@fast"] tips[]
-        "string" "1.0.0" "key"
-        "Returns the string value of a key.";
-    Set "set" -3 Data keys(1, 1, 1)
-        flags["write" "denyoom"] acl["@write" "@string" "@slow"] tips[]
-        "string" "1.0.0"
+    Get "get" "1.0.0" V0 String Fast []
+        "Returns the string value of a key."
+        (key: Key) op(Get = 1) => string::get
+        { access: Read, on: Shard, old: Returned, growth: Never, cost: Constant, joins: true };
+    Set "set" "1.0.0" V0 String Slow []
+        "Sets the string value of a key, ignoring its type. The key is made if it does not exist."
+        (key: Key, value: Value)
         "key value [NX | XX] [GET] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL]"
-        "Sets the string value of a key, ignoring its type. The key is made if it does not exist.";
-    Put "put" -3 Data keys(1, 1, 1)
-        flags["write" "denyoom"] acl["@write" "@string" "@slow"] tips[]
-        "string" "0.1.0"
+        parse(string::set)
+        op(Set = 2, (key: Key, value: Value, flags: Flags, expiry: Expiry)) => string::set
+        { access: Write, on: Shard, old: Ignored, growth: Replaces, cost: Constant, joins: true };
+    Put "put" "0.1.0" V0 String Slow []
+        "Another name for SET."
+        (key: Key, value: Value)
         "key value [NX | XX] [GET] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL]"
-        "Another name for SET.";
-    Append "append" 3 Data keys(1, 1, 1)
-        flags["write" "denyoom" "fast"] acl["@write" "@string" "@fast"] tips[]
-        "string" "2.0.0" "key value"
-        "Appends a string to the value of a key. Creates the key if it does not exist.";
-    StrLen "strlen" 2 Data keys(1, 1, 1)
-        flags["readonly" "fast"] acl["@read" "@string" "@fast"] tips[]
-        "string" "2.2.0" "key"
-        "Returns the length of a string value.";
-    Incr "incr" 2 Data keys(1, 1, 1)
-        flags["write" "denyoom" "fast"] acl["@write" "@string" "@fast"] tips[]
-        "string" "1.0.0" "key"
-        "Increments the integer value of a key by one. Uses 0 as initial value.";
-    Decr "decr" 2 Data keys(1, 1, 1)
-        flags["write" "denyoom" "fast"] acl["@write" "@string" "@fast"] tips[]
-        "string" "1.0.0" "key"
-        "Decrements the integer value of a key by one. Uses 0 as initial value.";
-    IncrBy "incrby" 3 Data keys(1, 1, 1)
-        flags["write" "denyoom" "fast"] acl["@write" "@string" "@fast"] tips[]
-        "string" "1.0.0" "key increment"
-        "Increments the integer value of a key by a number. Uses 0 as initial value.";
-    DecrBy "decrby" 3 Data keys(1, 1, 1)
-        flags["write" "denyoom" "fast"] acl["@write" "@string" "@fast"] tips[]
-        "string" "1.0.0" "key decrement"
-        "Decrements the integer value of a key by a number. Uses 0 as initial value.";
-    IncrByFloat "incrbyfloat" 3 Data keys(1, 1, 1)
-        flags["write" "denyoom" "fast"] acl["@write" "@string" "@fast"] tips[]
-        "string" "2.6.0" "key increment"
-        "Adds a decimal number to the value of a key. Uses 0 as initial value.";
-    MGet "mget" -2 Data keys(1, -1, 1)
-        flags["readonly" "fast"] acl["@read" "@string" "@fast"] tips["request_policy:multi_shard"]
-        "string" "1.0.0" "key [key ...]"
-        "Atomically returns the string values of one or more keys of one shard.";
-    MSet "mset" -3 Data keys(1, -1, 2)
-        flags["write" "denyoom"] acl["@write" "@string" "@slow"]
-        tips["request_policy:multi_shard" "response_policy:all_succeeded"]
-        "string" "1.0.1" "key value [key value ...]"
-        "Atomically creates or modifies the string values of one or more keys of one shard.";
-    MSetNx "msetnx" -3 Data keys(1, -1, 2)
-        flags["write" "denyoom"] acl["@write" "@string" "@slow"] tips[]
-        "string" "1.0.1" "key value [key value ...]"
-        "Atomically creates one or more keys of one shard only when none of them exists.";
-    GetRange "getrange" 4 Data keys(1, 1, 1)
-        flags["readonly"] acl["@read" "@string" "@slow"] tips[]
-        "string" "2.4.0" "key start end"
-        "Returns a part of the string stored at a key.";
-    SubStr "substr" 4 Data keys(1, 1, 1)
-        flags["readonly"] acl["@read" "@string" "@slow"] tips[]
-        "string" "1.0.0" "key start end"
-        "Returns a part of the string stored at a key; an old name for GETRANGE.";
-    SetRange "setrange" 4 Data keys(1, 1, 1)
-        flags["write" "denyoom"] acl["@write" "@string" "@slow"] tips[]
-        "string" "2.2.0" "key offset value"
-        "Overwrites a part of a string value. Creates the key if it does not exist.";
-    GetDel "getdel" 2 Data keys(1, 1, 1)
-        flags["write" "fast"] acl["@write" "@string" "@fast"] tips[]
-        "string" "6.2.0" "key"
-        "Returns the string value of a key and deletes the key.";
-    GetEx "getex" -2 Data keys(1, 1, 1)
-        flags["write" "fast"] acl["@write" "@string" "@fast"] tips[]
-        "string" "6.2.0" "key [EX s | PX ms | EXAT unix-s | PXAT unix-ms | PERSIST]"
-        "Returns the string value of a key after setting its expiration time.";
-    GetSet "getset" 3 Data keys(1, 1, 1)
-        flags["write" "denyoom" "fast"] acl["@write" "@string" "@fast"] tips[]
-        "string" "1.0.0" "key value"
-        "Sets the string value of a key and returns the previous one.";
-    SetNx "setnx" 3 Data keys(1, 1, 1)
-        flags["write" "denyoom" "fast"] acl["@write" "@string" "@fast"] tips[]
-        "string" "1.0.0" "key value"
-        "Sets the string value of a key only when the key does not exist.";
-    SetEx "setex" 4 Data keys(1, 1, 1)
-        flags["write" "denyoom"] acl["@write" "@string" "@slow"] tips[]
-        "string" "2.0.0" "key seconds value"
-        "Sets the string value and the time to live of a key.";
-    PSetEx "psetex" 4 Data keys(1, 1, 1)
-        flags["write" "denyoom"] acl["@write" "@string" "@slow"] tips[]
-        "string" "2.6.0" "key milliseconds value"
-        "Sets the string value and the time to live in milliseconds of a key.";
-    Lcs "lcs" -3 Data keys(1, 2, 1)
-        flags["readonly"] acl["@read" "@string" "@slow"] tips[]
-        "string" "7.0.0" "key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]"
-        "Finds the longest common subsequence of two values.";
+        parse(string::set) like(Set);
+    Append "append" "2.0.0" V0 String Fast []
+        "Appends a string to the value of a key. Creates the key if it does not exist."
+        (key: Key, value: Value) op(Append = 3) => string::append
+        { access: Write, on: Shard, old: Bytes, growth: Appends, cost: Constant, joins: true };
+    StrLen "strlen" "2.2.0" V0 String Fast []
+        "Returns the length of a string value."
+        (key: Key) op(StrLen = 4) => string::len
+        { access: Read, on: Shard, old: Short, growth: Never, cost: Constant, joins: true };
+    Incr "incr" "1.0.0" V0 String Fast []
+        "Increments the integer value of a key by one. Uses 0 as initial value."
+        (key: Key) parse(string::incr) like(IncrBy);
+    Decr "decr" "1.0.0" V0 String Fast []
+        "Decrements the integer value of a key by one. Uses 0 as initial value."
+        (key: Key) parse(string::decr) like(IncrBy);
+    IncrBy "incrby" "1.0.0" V0 String Fast []
+        "Increments the integer value of a key by a number. Uses 0 as initial value."
+        (key: Key, increment: Integer) op(IncrBy = 7) => string::incr_by
+        { access: Write, on: Shard, old: Short, growth: Replaces, cost: Constant, joins: true };
+    DecrBy "decrby" "1.0.0" V0 String Fast []
+        "Decrements the integer value of a key by a number. Uses 0 as initial value."
+        (key: Key, decrement: Integer) parse(string::decr_by) like(IncrBy);
+    IncrByFloat "incrbyfloat" "2.6.0" V0 String Fast []
+        "Adds a decimal number to the value of a key. Uses 0 as initial value."
+        (key: Key, increment: Bytes) parse(string::incr_by_float)
+        op(IncrByFloat = 26, (key: Key, increment: Bytes, flags: Flags)) => string::incr_by_float
+        { access: Write, on: Shard, old: Short, growth: Replaces, cost: Constant, joins: true };
+    MGet "mget" "1.0.0" V0 String Fast []
+        "Atomically returns the string values of one or more keys."
+        (key: Keys) tips["request_policy:multi_shard"] op(MGet = 8) => string::mget
+        { access: Read, on: Shard, old: Returned, growth: Never, cost: Constant, joins: true };
+    MSet "mset" "1.0.1" V0 String Slow []
+        "Atomically creates or modifies the string values of one or more keys."
+        (value: Pairs) tips["request_policy:multi_shard" "response_policy:all_succeeded"]
+        op(MSet = 9) => string::mset
+        { access: Write, on: Shard, old: Ignored, growth: Replaces, cost: Constant, joins: true };
+    MSetNx "msetnx" "1.0.1" V0 String Slow []
+        "Atomically creates one or more keys only when none of them exists."
+        (value: Pairs) op(MSetNx = 25) => string::mset_nx
+        { access: Write, on: Shard, old: Metadata, growth: Replaces, cost: Constant, joins: true };
+    GetRange "getrange" "2.4.0" V0 String Slow []
+        "Returns a part of the string stored at a key."
+        (key: Key, start: Integer, end: Integer) op(GetRange = 10) => string::get_range
+        { access: Read, on: Shard, old: Returned, growth: Never, cost: Constant, joins: true };
+    SubStr "substr" "1.0.0" V0 String Slow []
+        "Returns a part of the string stored at a key; an old name for GETRANGE."
+        (key: Key, start: Integer, end: Integer) like(GetRange);
+    SetRange "setrange" "2.2.0" V0 String Slow []
+        "Overwrites a part of a string value. Creates the key if it does not exist."
+        (key: Key, offset: Integer, value: Bytes) parse(string::set_range)
+        op(SetRange = 11) => string::set_range
+        { access: Write, on: Shard, old: Bytes, growth: AtOffset, cost: Constant, joins: false };
+    GetDel "getdel" "6.2.0" V0 String Fast []
+        "Returns the string value of a key and deletes the key."
+        (key: Key) op(GetDel = 12) => string::get_del
+        { access: Write, on: Shard, old: Returned, growth: Never, cost: Constant, joins: false };
+    GetEx "getex" "6.2.0" V0 String Fast []
+        "Returns the string value of a key after setting its expiration time."
+        (key: Key) "key [EX s | PX ms | EXAT unix-s | PXAT unix-ms | PERSIST]"
+        parse(string::get_ex)
+        op(GetEx = 24, (key: Key, flags: Flags, expiry: Expiry)) => string::get_ex
+        { access: Write, on: Shard, old: Returned, growth: Never, cost: Constant, joins: false };
+    GetSet "getset" "1.0.0" V0 String Fast []
+        "Sets the string value of a key and returns the previous one."
+        (key: Key, value: Value) like(Set, set::GET);
+    SetNx "setnx" "1.0.0" V0 String Fast []
+        "Sets the string value of a key only when the key does not exist."
+        (key: Key, value: Value) like(Set, set::NX | set::COUNT);
+    SetEx "setex" "2.0.0" V0 String Slow []
+        "Sets the string value and the time to live of a key."
+        (key: Key, seconds: Integer, value: Value) parse(string::set_ex) like(Set);
+    PSetEx "psetex" "2.6.0" V0 String Slow []
+        "Sets the string value and the time to live in milliseconds of a key."
+        (key: Key, milliseconds: Integer, value: Value) parse(string::pset_ex) like(Set);
+    Lcs "lcs" "7.0.0" V1 String Slow []
+        "Finds the longest common subsequence of two values."
+        (key1: Key, key2: Key) "key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]"
+        parse(string::lcs)
+        op(Lcs = 59, (key1: Key, key2: Key, length: Integer, flags: Flags)) => lcs::lcs
+        { access: Read, on: Coordinator, old: Bytes, growth: Never, cost: Quadratic, joins: false };
 
     // Bits.
-    GetBit "getbit" 3 Data keys(1, 1, 1)
-        flags["readonly" "fast"] acl["@read" "@bitmap" "@fast"] tips[]
-        "bitmap" "2.2.0" "key offset"
-        "Returns one bit of a value.";
-    SetBit "setbit" 4 Data keys(1, 1, 1)
-        flags["write" "denyoom"] acl["@write" "@bitmap" "@slow"] tips[]
-        "bitmap" "2.2.0" "key offset value"
-        "Sets or clears one bit of a value and returns the old bit. The value grows as needed.";
-    BitCount "bitcount" -2 Data keys(1, 1, 1)
-        flags["readonly"] acl["@read" "@bitmap" "@slow"] tips[]
-        "bitmap" "2.6.0" "key [start end [BYTE | BIT]]"
-        "Counts the set bits of a value.";
-    BitPos "bitpos" -3 Data keys(1, 1, 1)
-        flags["readonly"] acl["@read" "@bitmap" "@slow"] tips[]
-        "bitmap" "2.8.7" "key bit [start [end [BYTE | BIT]]]"
-        "Finds the first set or clear bit of a value.";
-    BitField "bitfield" -2 Data keys(1, 1, 1)
-        flags["write" "denyoom"] acl["@write" "@bitmap" "@slow"] tips[]
-        "bitmap" "3.2.0"
+    GetBit "getbit" "2.2.0" V1 Bitmap Fast []
+        "Returns one bit of a value."
+        (key: Key, offset: Integer) parse(bitmap::get_bit) like(BitFieldRead, SINGLE);
+    SetBit "setbit" "2.2.0" V1 Bitmap Slow []
+        "Sets or clears one bit of a value and returns the old bit. The value grows as needed."
+        (key: Key, offset: Integer, value: Integer) parse(bitmap::set_bit) like(BitField, SINGLE);
+    BitCount "bitcount" "2.6.0" V1 Bitmap Slow []
+        "Counts the set bits of a value."
+        (key: Key) "key [start end [BYTE | BIT]]" parse(bitmap::count)
+        op(BitCount = 52, (key: Key, start: Integer, end: Integer, flags: Flags)) => bitmap::count
+        { access: Read, on: Shard, old: Bytes, growth: Never, cost: Linear, joins: false };
+    BitPos "bitpos" "2.8.7" V1 Bitmap Slow []
+        "Finds the first set or clear bit of a value."
+        (key: Key, bit: Integer) "key bit [start [end [BYTE | BIT]]]" parse(bitmap::position)
+        op(BitPos = 53, (key: Key, start: Integer, end: Integer, flags: Flags)) => bitmap::position
+        { access: Read, on: Shard, old: Bytes, growth: Never, cost: Linear, joins: false };
+    BitField "bitfield" "3.2.0" V1 Bitmap Slow []
+        "Reads and changes integers of any width within a value."
+        (key: Key)
         "key [GET type offset | SET type offset n | INCRBY type offset n | OVERFLOW mode ...]"
-        "Reads and changes integers of any width within a value.";
-    BitFieldRo "bitfield_ro" -2 Data keys(1, 1, 1)
-        flags["readonly" "fast"] acl["@read" "@bitmap" "@fast"] tips[]
-        "bitmap" "6.0.0" "key [GET type offset ...]"
-        "Reads integers of any width within a value.";
-    BitOp "bitop" -4 Data keys(2, -1, 1)
-        flags["write" "denyoom"] acl["@write" "@bitmap" "@slow"] tips[]
-        "bitmap" "2.6.0" "AND | OR | XOR | NOT destination key [key ...]"
-        "Combines values bit by bit and stores the result.";
+        parse(bitmap::fields)
+        op(BitField = 50, (key: Key, fields: Fields, flags: Flags)) => bitmap::write_fields
+        { access: Write, on: Shard, old: Bytes, growth: AtFields, cost: Constant, joins: false };
+    BitFieldRo "bitfield_ro" "6.0.0" V1 Bitmap Fast []
+        "Reads integers of any width within a value."
+        (key: Key) "key [GET type offset ...]" parse(bitmap::fields)
+        op(BitFieldRead = 51, (key: Key, fields: Fields, flags: Flags)) => bitmap::read_fields
+        { access: Read, on: Shard, old: Bytes, growth: Never, cost: Constant, joins: false };
+    BitOp "bitop" "2.6.0" V1 Bitmap Slow []
+        "Combines values bit by bit and stores the result."
+        (operation: Bytes, destination: Key, key: Keys)
+        "AND | OR | XOR | NOT destination key [key ...]" parse(bitmap::combine)
+        op(Bitwise = 58, (destination: Key, key: Keys, flags: Flags)) => bitmap::combine
+        { access: Write, on: Coordinator, old: Bytes, growth: Replaces,
+          cost: Linear, joins: false };
 
-    // Keys.
-    Del "del" -2 Data keys(1, -1, 1)
-        flags["write"] acl["@keyspace" "@write" "@slow"]
-        tips["request_policy:multi_shard" "response_policy:agg_sum"]
-        "generic" "1.0.0" "key [key ...]"
-        "Deletes one or more keys of one shard.";
-    Unlink "unlink" -2 Data keys(1, -1, 1)
-        flags["write" "fast"] acl["@keyspace" "@write" "@fast"]
-        tips["request_policy:multi_shard" "response_policy:agg_sum"]
-        "generic" "4.0.0" "key [key ...]"
-        "Deletes one or more keys of one shard, like DEL.";
-    Exists "exists" -2 Data keys(1, -1, 1)
-        flags["readonly" "fast"] acl["@keyspace" "@read" "@fast"]
-        tips["request_policy:multi_shard" "response_policy:agg_sum"]
-        "generic" "1.0.0" "key [key ...]"
-        "Determines how many of the given keys exist.";
-    Touch "touch" -2 Data keys(1, -1, 1)
-        flags["readonly" "fast"] acl["@keyspace" "@read" "@fast"]
-        tips["request_policy:multi_shard" "response_policy:agg_sum"]
-        "generic" "3.2.1" "key [key ...]"
-        "Returns the number of existing keys out of those given.";
-    Type "type" 2 Data keys(1, 1, 1)
-        flags["readonly" "fast"] acl["@keyspace" "@read" "@fast"] tips[]
-        "generic" "1.0.0" "key"
-        "Determines the type of value stored at a key.";
-    Expire "expire" -3 Data keys(1, 1, 1)
-        flags["write" "fast"] acl["@keyspace" "@write" "@fast"] tips[]
-        "generic" "1.0.0" "key seconds [NX | XX | GT | LT]"
-        "Sets the time to live of a key in seconds.";
-    PExpire "pexpire" -3 Data keys(1, 1, 1)
-        flags["write" "fast"] acl["@keyspace" "@write" "@fast"] tips[]
-        "generic" "2.6.0" "key milliseconds [NX | XX | GT | LT]"
-        "Sets the time to live of a key in milliseconds.";
-    ExpireAt "expireat" -3 Data keys(1, 1, 1)
-        flags["write" "fast"] acl["@keyspace" "@write" "@fast"] tips[]
-        "generic" "1.2.0" "key unix-time-seconds [NX | XX | GT | LT]"
-        "Sets the moment a key expires as Unix time in seconds.";
-    PExpireAt "pexpireat" -3 Data keys(1, 1, 1)
-        flags["write" "fast"] acl["@keyspace" "@write" "@fast"] tips[]
-        "generic" "2.6.0" "key unix-time-milliseconds [NX | XX | GT | LT]"
-        "Sets the moment a key expires as Unix time in milliseconds.";
-    Ttl "ttl" 2 Data keys(1, 1, 1)
-        flags["readonly" "fast"] acl["@keyspace" "@read" "@fast"] tips["nondeterministic_output"]
-        "generic" "1.0.0" "key"
-        "Returns the time to live of a key in seconds.";
-    PTtl "pttl" 2 Data keys(1, 1, 1)
-        flags["readonly" "fast"] acl["@keyspace" "@read" "@fast"] tips["nondeterministic_output"]
-        "generic" "2.6.0" "key"
-        "Returns the time to live of a key in milliseconds.";
-    ExpireTime "expiretime" 2 Data keys(1, 1, 1)
-        flags["readonly" "fast"] acl["@keyspace" "@read" "@fast"] tips[]
-        "generic" "7.0.0" "key"
-        "Returns the moment a key expires as Unix time in seconds.";
-    PExpireTime "pexpiretime" 2 Data keys(1, 1, 1)
-        flags["readonly" "fast"] acl["@keyspace" "@read" "@fast"] tips[]
-        "generic" "7.0.0" "key"
-        "Returns the moment a key expires as Unix time in milliseconds.";
-    Persist "persist" 2 Data keys(1, 1, 1)
-        flags["write" "fast"] acl["@keyspace" "@write" "@fast"] tips[]
-        "generic" "2.2.0" "key"
-        "Removes the time to live of a key.";
-    Rename "rename" 3 Data keys(1, 2, 1)
-        flags["write"] acl["@keyspace" "@write" "@slow"] tips[]
-        "generic" "1.0.0" "key newkey"
-        "Moves a value and its time to live to another key, which it overwrites.";
-    RenameNx "renamenx" 3 Data keys(1, 2, 1)
-        flags["write" "fast"] acl["@keyspace" "@write" "@fast"] tips[]
-        "generic" "1.0.0" "key newkey"
-        "Renames a key only when the new one does not exist.";
-    Copy "copy" -3 Data keys(1, 2, 1)
-        flags["write" "denyoom"] acl["@keyspace" "@write" "@slow"] tips[]
-        "generic" "6.2.0" "source destination [DB 0] [REPLACE]"
-        "Copies a value and its time to live to another key.";
-    Dump "dump" 2 Data keys(1, 1, 1)
-        flags["readonly"] acl["@keyspace" "@read" "@slow"] tips["nondeterministic_output"]
-        "generic" "2.6.0" "key"
-        "Returns a value in the format that RESTORE takes, here or in Redis.";
-    Restore "restore" -4 Data keys(1, 1, 1)
-        flags["write" "denyoom"] acl["@keyspace" "@write" "@slow" "@dangerous"] tips[]
-        "generic" "2.6.0" "key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"
-        "Creates a key from what DUMP returned for a string, here or in Redis.";
-    Object "object" -2 Data keys(2, 2, 1)
-        flags["readonly"] acl["@keyspace" "@read" "@slow"] tips["nondeterministic_output"]
-        "generic" "2.2.3" "ENCODING key | REFCOUNT key | HELP"
-        "Describes the value of a key.";
-    Memory "memory" -2 Data keys(2, 2, 1)
-        flags["readonly"] acl["@read" "@slow"] tips[]
-        "server" "4.0.0" "USAGE key [SAMPLES count] | HELP"
-        "Returns the bytes that a key and its value take.";
+    // Keys of any type.
+    Del "del" "1.0.0" V0 Generic Slow []
+        "Deletes one or more keys."
+        (key: Keys) tips["request_policy:multi_shard" "response_policy:agg_sum"]
+        op(Del = 5) => generic::del
+        { access: Write, on: Shard, old: Metadata, growth: Never, cost: Constant, joins: true };
+    Unlink "unlink" "4.0.0" V0 Generic Fast []
+        "Deletes one or more keys, like DEL."
+        (key: Keys) tips["request_policy:multi_shard" "response_policy:agg_sum"] like(Del);
+    Exists "exists" "1.0.0" V0 Generic Fast []
+        "Determines how many of the given keys exist."
+        (key: Keys) tips["request_policy:multi_shard" "response_policy:agg_sum"]
+        op(Exists = 6) => generic::exists
+        { access: Read, on: Shard, old: Metadata, growth: Never, cost: Constant, joins: true };
+    Touch "touch" "3.2.1" V0 Generic Fast []
+        "Returns the number of existing keys out of those given."
+        (key: Keys) tips["request_policy:multi_shard" "response_policy:agg_sum"] like(Exists);
+    Type "type" "1.0.0" V0 Generic Fast []
+        "Determines the type of value stored at a key."
+        (key: Key) op(Type = 16) => generic::type_name
+        { access: Read, on: Shard, old: Metadata, growth: Never, cost: Constant, joins: true };
+    Expire "expire" "1.0.0" V0 Generic Fast []
+        "Sets the time to live of a key in seconds."
+        (key: Key, seconds: Integer) "key seconds [NX | XX | GT | LT]" parse(generic::expire)
+        op(Expire = 13, (key: Key, flags: Flags, expiry: Expiry)) => generic::expire
+        { access: Write, on: Shard, old: Metadata, growth: Never, cost: Constant, joins: true };
+    PExpire "pexpire" "2.6.0" V0 Generic Fast []
+        "Sets the time to live of a key in milliseconds."
+        (key: Key, milliseconds: Integer) "key milliseconds [NX | XX | GT | LT]"
+        parse(generic::pexpire) like(Expire);
+    ExpireAt "expireat" "1.2.0" V0 Generic Fast []
+        "Sets the moment a key expires as Unix time in seconds."
+        (key: Key, seconds: Integer) "key unix-time-seconds [NX | XX | GT | LT]"
+        parse(generic::expire_at) like(Expire);
+    PExpireAt "pexpireat" "2.6.0" V0 Generic Fast []
+        "Sets the moment a key expires as Unix time in milliseconds."
+        (key: Key, milliseconds: Integer) "key unix-time-milliseconds [NX | XX | GT | LT]"
+        parse(generic::pexpire_at) like(Expire);
+    Ttl "ttl" "1.0.0" V0 Generic Fast []
+        "Returns the time to live of a key in seconds."
+        (key: Key) tips["nondeterministic_output"]
+        op(Ttl = 14, (key: Key, flags: Flags)) => generic::ttl
+        { access: Read, on: Shard, old: Metadata, growth: Never, cost: Constant, joins: true };
+    PTtl "pttl" "2.6.0" V0 Generic Fast []
+        "Returns the time to live of a key in milliseconds."
+        (key: Key) tips["nondeterministic_output"] like(Ttl, ttl::MILLIS);
+    ExpireTime "expiretime" "7.0.0" V0 Generic Fast []
+        "Returns the moment a key expires as Unix time in seconds."
+        (key: Key) like(Ttl, ttl::ABSOLUTE);
+    PExpireTime "pexpiretime" "7.0.0" V0 Generic Fast []
+        "Returns the moment a key expires as Unix time in milliseconds."
+        (key: Key) like(Ttl, ttl::ABSOLUTE | ttl::MILLIS);
+    Persist "persist" "2.2.0" V0 Generic Fast []
+        "Removes the time to live of a key."
+        (key: Key) op(Persist = 15) => generic::persist
+        { access: Write, on: Shard, old: Metadata, growth: Never, cost: Constant, joins: true };
+    Rename "rename" "1.0.0" V1 Generic Slow []
+        "Moves a value and its time to live to another key, which it overwrites."
+        (key: Key, newkey: Key)
+        op(Rename = 56, (key: Key, newkey: Key, flags: Flags)) => generic::rename
+        { access: Write, on: Coordinator, old: Bytes, growth: Never, cost: Constant, joins: false };
+    RenameNx "renamenx" "1.0.0" V1 Generic Fast []
+        "Renames a key only when the new one does not exist."
+        (key: Key, newkey: Key) like(Rename, IF_ABSENT);
+    Copy "copy" "6.2.0" V1 Generic Slow []
+        "Copies a value and its time to live to another key."
+        (source: Key, destination: Key) "source destination [DB 0] [REPLACE]" parse(generic::copy)
+        op(Copy = 57, (source: Key, destination: Key, flags: Flags)) => generic::copy
+        { access: Write, on: Coordinator, old: Bytes, growth: Replaces,
+          cost: Linear, joins: false };
+    Dump "dump" "2.6.0" V1 Generic Slow []
+        "Returns a value in the format that RESTORE takes, here or in Redis."
+        (key: Key) tips["nondeterministic_output"] op(Dump = 54) => generic::dump
+        { access: Read, on: Shard, old: Returned, growth: Never, cost: Linear, joins: false };
+    Restore "restore" "2.6.0" V1 Generic Slow [AclDangerous]
+        "Creates a key from what DUMP returned for a string, here or in Redis."
+        (key: Key, ttl: Integer, payload: Dump)
+        "key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"
+        parse(generic::restore) like(Set);
+    Object "object" "2.2.3" V1 Generic Slow []
+        "Describes the value of a key."
+        (subcommand: Bytes, key: OptionalKey) "ENCODING key | REFCOUNT key | HELP"
+        tips["nondeterministic_output"] parse(generic::object)
+        op(Describe = 55, (key: Key, flags: Flags)) => generic::describe
+        { access: Read, on: Shard, old: Short, growth: Never, cost: Constant, joins: false }
+        subcommands {
+            "encoding" [] (key: Key)
+                => "Returns the encoding that Redis would choose for a value.";
+            "refcount" [] (key: Key) => "Returns 1: keys never share a value.";
+            "idletime" [] (key: Key) => "Returns an error: accesses are not tracked.";
+            "freq" [] (key: Key) => "Returns an error: accesses are not tracked.";
+            "help" [] () => "Describes the subcommands.";
+        };
+    Memory "memory" "4.0.0" V1 Server Slow []
+        "Returns the bytes that a key and its value take."
+        (subcommand: Bytes, key: OptionalKey) "USAGE key [SAMPLES count] | HELP"
+        parse(generic::memory) like(Describe)
+        subcommands {
+            "usage" [] (key: Key) "key [SAMPLES count]"
+                => "Returns the bytes that a key and its value take.";
+            "help" [] () => "Describes the subcommands.";
+        };
 
     // Scripts. The argument `numkeys` says how many keys follow it.
-    Eval "eval" -3 Script keys(0, 0, 0)
-        flags["noscript" "stale" "skip_monitor" "no_mandatory_keys" "movablekeys"]
-        acl["@slow" "@scripting"] tips[]
-        "scripting" "2.6.0" "script numkeys [key ...] [arg ...]"
-        "Executes a Lua script as one transaction on the given keys.";
-    EvalSha "evalsha" -3 Script keys(0, 0, 0)
-        flags["noscript" "stale" "skip_monitor" "no_mandatory_keys" "movablekeys"]
-        acl["@slow" "@scripting"] tips[]
-        "scripting" "2.6.0" "sha1 numkeys [key ...] [arg ...]"
-        "Executes a Lua script that this node has cached.";
-    EvalRo "eval_ro" -3 Script keys(0, 0, 0)
-        flags["readonly" "noscript" "stale" "skip_monitor" "no_mandatory_keys" "movablekeys"]
-        acl["@slow" "@scripting"] tips[]
-        "scripting" "7.0.0" "script numkeys [key ...] [arg ...]"
-        "Executes a Lua script that only reads.";
-    EvalShaRo "evalsha_ro" -3 Script keys(0, 0, 0)
-        flags["readonly" "noscript" "stale" "skip_monitor" "no_mandatory_keys" "movablekeys"]
-        acl["@slow" "@scripting"] tips[]
-        "scripting" "7.0.0" "sha1 numkeys [key ...] [arg ...]"
-        "Executes a cached Lua script that only reads.";
-    Script "script" -2 Script keys(0, 0, 0)
-        flags["noscript"] acl["@slow" "@scripting"] tips["request_policy:all_nodes"]
-        "scripting" "2.6.0" "LOAD script | EXISTS sha1 ... | FLUSH [ASYNC | SYNC] | KILL"
-        "Manages the cached and the running scripts of this node.";
+    Eval "eval" "2.6.0" V1 Scripting Slow [NoScript Stale SkipMonitor MovableKeys]
+        "Executes a Lua script as one transaction on the given keys."
+        (script: Bytes, numkeys: Integer) "script numkeys [key ...] [arg ...]" scope(Script);
+    EvalSha "evalsha" "2.6.0" V1 Scripting Slow [NoScript Stale SkipMonitor MovableKeys]
+        "Executes a Lua script that this node has cached."
+        (sha1: Bytes, numkeys: Integer) "sha1 numkeys [key ...] [arg ...]" scope(Script);
+    EvalRo "eval_ro" "7.0.0" V1 Scripting Slow [ReadOnly NoScript Stale SkipMonitor MovableKeys]
+        "Executes a Lua script that only reads."
+        (script: Bytes, numkeys: Integer) "script numkeys [key ...] [arg ...]" scope(Script);
+    EvalShaRo "evalsha_ro" "7.0.0" V1 Scripting Slow
+        [ReadOnly NoScript Stale SkipMonitor MovableKeys]
+        "Executes a cached Lua script that only reads."
+        (sha1: Bytes, numkeys: Integer) "sha1 numkeys [key ...] [arg ...]" scope(Script);
+    Script "script" "2.6.0" V0 Scripting Slow [NoScript]
+        "Manages the cached and the running scripts of this node."
+        (subcommand: Bytes) "LOAD script | EXISTS sha1 ... | FLUSH [ASYNC | SYNC] | KILL"
+        tips["request_policy:all_nodes"] scope(Script)
+        subcommands {
+            "load" [] (script: Bytes) => "Compiles a script and caches it on this node.";
+            "exists" [] (sha1: Bytes) "sha1 [sha1 ...]"
+                => "Tells which scripts this node has cached.";
+            "flush" [] () "[ASYNC | SYNC]" => "Empties the script cache of this node.";
+            "kill" [] () => "Stops the scripts that run on this node.";
+            "debug" [] () "[YES | SYNC | NO]" => "Not supported; always an error.";
+            "help" [] () => "Describes the subcommands.";
+        };
 
     // Sessions.
-    KvSession "kv.session" 1 Keyspace keys(0, 0, 0)
-        flags["write" "noscript"] acl["@write" "@slow"] tips["nondeterministic_output"]
-        "generic" "0.1.0" ""
-        "Returns a new client id for KV.ONCE.";
-    KvOnce "kv.once" -6 Data keys(1, 1, 1)
-        flags["write" "noscript"] acl["@write" "@slow"] tips[]
-        "generic" "0.1.0" "key client number acknowledged command [argument ...]"
-        "Executes a write once, and answers its retries with the saved reply.";
+    KvSession "kv.session" "0.1.0" V1 Delivery Slow [NoScript]
+        "Returns a new client id for KV.ONCE."
+        () tips["nondeterministic_output"] scope(Keyspace) parse(keyspace::session)
+        op(NewClient = 33, (key: Key, increment: Integer)) => string::incr_by
+        { access: Write, on: Shard, old: Short, growth: Never, cost: Constant, joins: false };
+    KvOnce "kv.once" "0.1.0" V1 Delivery Slow [Write NoScript]
+        "Executes a write once, and answers its retries with the saved reply."
+        (key: Key, client: Integer, number: Integer, acknowledged: Integer, command: Bytes)
+        "key client number acknowledged command [argument ...]" scope(Data);
 }
-
-/// Slots of the lookup table; at least twice the number of commands keeps probes short.
-const LOOKUP_SLOTS: usize = 256;
-const _: () = assert!(NAMES.len() * 2 <= LOOKUP_SLOTS, "the lookup table is too full");
-
-/// Marks a free slot.
-const FREE: u8 = u8::MAX;
-
-/// Open addressing over [`SPECS`], made at compile time.
-static LOOKUP: [u8; LOOKUP_SLOTS] = lookup_table();
-
-/// FNV-1a over the letters without their case.
-const fn hash(name: &[u8]) -> usize {
-    let mut hash: u32 = 0x811C_9DC5;
-    let mut i = 0;
-    while i < name.len() {
-        hash = (hash ^ (name[i] | 0x20) as u32).wrapping_mul(0x0100_0193);
-        i += 1;
-    }
-    (hash ^ (hash >> 15)) as usize % LOOKUP_SLOTS
-}
-
-const fn lookup_table() -> [u8; LOOKUP_SLOTS] {
-    let mut table = [FREE; LOOKUP_SLOTS];
-    let mut i = 0;
-    while i < NAMES.len() {
-        let mut slot = hash(NAMES[i].as_bytes());
-        while table[slot] != FREE {
-            slot = (slot + 1) % LOOKUP_SLOTS;
-        }
-        table[slot] = i as u8;
-        i += 1;
-    }
-    table
-}
-
-/// Finds a command by name, in any case.
-pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
-    /// Longer than every name, so that hashing is bounded for any input.
-    const NAME_BYTES_MAX: usize = 32;
-    if name.len() > NAME_BYTES_MAX {
-        return None;
-    }
-    let mut slot = hash(name);
-    loop {
-        let spec = SPECS.get(usize::from(LOOKUP[slot]))?;
-        if spec.name.as_bytes().eq_ignore_ascii_case(name) {
-            return Some(spec);
-        }
-        slot = (slot + 1) % LOOKUP_SLOTS;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Every command is found by its name in both cases, and nothing else is found.
-    #[test]
-    fn lookup_finds_every_command_in_any_case() {
-        for spec in SPECS {
-            for name in [spec.name.to_owned(), spec.name.to_uppercase()] {
-                assert_eq!(lookup(name.as_bytes()).map(|s| s.id), Some(spec.id), "{name}");
-            }
-        }
-        let long = [b'g'; 4096];
-        for name in [&b""[..], b"ge", b"gett", b"\x47\x45\x14", b"flushal", &long] {
-            assert!(lookup(name).is_none(), "{name:?}");
-        }
-    }
-
-    /// The table agrees with itself: flags say what scope and keys say.
-    #[test]
-    fn specs_are_consistent() {
-        for spec in SPECS {
-            let name = spec.name;
-            assert_eq!(name, name.to_lowercase(), "names are lower case");
-            assert_ne!(spec.arity, 0, "{name}");
-            let (is_data, has_key) = (spec.scope == Scope::Data, spec.first_key > 0);
-            assert_eq!(is_data || name == "watch", has_key, "{name}: keys mean data");
-            if is_data || spec.scope == Scope::Keyspace {
-                assert_ne!(spec.has_flag("write"), spec.has_flag("readonly"), "{name}");
-                assert_eq!(spec.has_flag("write"), spec.acl.contains(&"@write"), "{name}");
-                assert!(!spec.has_flag("denyoom") || spec.has_flag("write"), "{name}");
-            }
-            assert!(spec.summary.ends_with('.'), "{name}: the summary is a sentence");
-        }
-    }
-
-    /// Key positions of the shapes that exist.
-    #[test]
-    fn key_positions_follow_first_last_and_step() {
-        let cases: &[(&str, usize, &[usize])] = &[
-            ("get", 2, &[1]),
-            ("set", 7, &[1]),
-            ("mget", 4, &[1, 2, 3]),
-            ("mset", 5, &[1, 3]),
-            ("copy", 4, &[1, 2]),
-            ("bitop", 5, &[2, 3, 4]),
-            ("object", 3, &[2]),
-            ("object", 2, &[]),
-            ("ping", 2, &[]),
-            ("get", 1, &[]),
-        ];
-        for &(name, count, want) in cases {
-            let spec = lookup(name.as_bytes()).unwrap();
-            assert_eq!(spec.key_positions(count).collect::<Vec<_>>(), want, "{name} {count}");
-        }
-    }
 }

@@ -1,6 +1,7 @@
 //! Several commands put together as one.
 
-use crate::command::encoding::{Header, Op, TIMED};
+use crate::command::encoding::{Header, Op};
+use crate::command::flags::TIMED;
 use crate::command::{Access, Command, SessionTag};
 use crate::{SlotId, WallMillis};
 

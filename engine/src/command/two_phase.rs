@@ -5,7 +5,8 @@
 //! [`Op::Set`], [`Op::Del`], [`Op::Expire`] and [`Op::Persist`] are final, whatever the key holds.
 //! From feature level 2 on their expiry may be negative: a moment of log time, top bit set.
 
-use crate::command::encoding::{Header, Op, TIMED, View};
+use crate::command::encoding::{Header, Op, View};
+use crate::command::flags::TIMED;
 use crate::command::ticket::{Ticket, encode_slots};
 use crate::command::{Command, SessionTag};
 use crate::{Reply, SlotId, WallMillis};

@@ -14,7 +14,7 @@ use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;
 use crate::core::reads::read_rounds::ReadRounds;
 use crate::core::values::pending_reads::PendingReads;
-use crate::execute::read::REPLY_BYTES_MAX;
+use crate::execute::REPLY_BYTES_MAX;
 use crate::group::clocks::Clocks;
 use crate::group::turn::Tally;
 use crate::planted::{Bug, planted};

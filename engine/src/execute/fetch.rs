@@ -8,8 +8,10 @@
 use crate::command::encoding::View;
 use crate::command::two_phase::WITH_LOG_TIME;
 use crate::execute::carried_expiry::ShardTime;
-use crate::execute::read::{PartialReply, REPLY_BYTES_MAX, ReadBlocked, readable, version};
+use crate::execute::partial_reply::PartialReply;
+use crate::execute::stop::{ReadBlocked, readable};
 use crate::execute::values::{FOREIGN_SLOT, Values};
+use crate::execute::{REPLY_BYTES_MAX, version};
 use crate::planted::{Bug, planted};
 use crate::store::{LOG_TIME, LogClock, Store};
 use crate::{Reply, SlotId};
@@ -80,7 +82,7 @@ pub(super) fn fetch(
         numbers.extend([now.ahead.is_some().into(), now.log]);
     }
     replies[0] = Reply::Bulk(numbers.into_iter().flat_map(u64::to_le_bytes).collect());
-    PartialReply::of_list(replies, missing)
+    PartialReply::of_list(replies, missing).map_err(ReadBlocked::Cold)
 }
 
 /// The values that a coordinator needs exceed [`REPLY_BYTES_MAX`], whatever its reply would be.

@@ -1,32 +1,354 @@
-//! What commands are executed on: a bucket, or a coordinator's copy of some keys.
+//! The keys as a command's handler sees them.
+//!
+//! [`Keys`] hides whether the handler runs on a bucket or on a coordinator's copies, and whether a
+//! value is in memory, in the log, or unreadable on this replica. So one handler serves a plain
+//! command, a transaction and a script. A read gets `&Keys`, a write `&mut Keys`.
 
-use crate::store::{Bucket, Item, LogClock};
+use std::cell::{Cell, RefCell};
 
-/// Keys with their items, as [`Bucket`] has them.
-pub(super) trait Keys {
-    fn get(&self, key: &[u8], clock: LogClock) -> Option<&Item>;
+use coracle_raft::{LogIndex, LogLocation, Payload};
 
-    fn insert(&mut self, item: Item) -> Option<Item>;
+use crate::Reply;
+use crate::command::encoding::View;
+use crate::execute::copies::Copies;
+use crate::execute::log_command::LogCommand;
+use crate::execute::operands::{Argument, Expiry};
+use crate::execute::partial_reply::PartialReply;
+use crate::execute::stop::{CommandResult, ReadBlocked, Stop, readable};
+use crate::execute::value::{Bytes, Entry, StringValue};
+use crate::execute::values::{Values, not_there, unknown_here};
+use crate::store::{Bucket, Item, Key, LogClock, SMALL_VALUE_BYTES, Value};
+use crate::values::located::Located;
 
-    fn remove(&mut self, key: &[u8]) -> Option<Item>;
-
-    fn update<R>(&mut self, key: &[u8], change: impl FnOnce(&mut Item) -> R) -> Option<R>;
+/// Where the items of the keys are.
+pub(super) enum Items<'a> {
+    /// A bucket, for a read.
+    Shared(&'a Bucket),
+    /// A bucket, for a write.
+    Bucket(&'a mut Bucket),
+    /// A coordinator's copies.
+    Copies(&'a mut Copies),
+    /// The items that a read saw before it waited for the disk, sorted by key.
+    Snapshot(&'a [Item]),
 }
 
-impl Keys for Bucket {
-    fn get(&self, key: &[u8], clock: LogClock) -> Option<&Item> {
-        self.get(key, clock)
+impl Items<'_> {
+    #[inline]
+    pub(super) fn get(&self, key: &[u8], clock: LogClock) -> Option<&Item> {
+        match self {
+            Self::Shared(bucket) => bucket.get(key, clock),
+            Self::Bucket(bucket) => bucket.get(key, clock),
+            Self::Copies(copies) => copies.get(key),
+            Self::Snapshot(items) => {
+                items.binary_search_by_key(&key, |item| item.key.bytes()).ok().map(|at| &items[at])
+            }
+        }
+    }
+}
+
+/// The log entry of a write.
+#[derive(Clone, Copy)]
+struct Origin<'a> {
+    payload: &'a Payload,
+    location: Option<LogLocation>,
+    index: LogIndex,
+}
+
+/// The keys of one command.
+pub(super) struct Keys<'a> {
+    items: Items<'a>,
+    values: RefCell<Values<'a>>,
+    view: &'a View<'a>,
+    /// The log clock, by which keys exist.
+    clock: LogClock,
+    /// The time of a read, which may be ahead of the log clock.
+    now: LogClock,
+    /// `None` for a read.
+    origin: Option<Origin<'a>>,
+    needs_reply: bool,
+    /// [`Keys::bytes`] was called, which can fail on one replica and not on another.
+    has_read_bytes: Cell<bool>,
+}
+
+impl<'a> Keys<'a> {
+    #[inline]
+    pub(super) fn for_read(
+        items: Items<'a>,
+        values: &'a mut Values<'_>,
+        view: &'a View<'a>,
+        clock: LogClock,
+        now: LogClock,
+    ) -> Self {
+        let values = Values { cache: values.cache, raft: values.raft, fetched: values.fetched };
+        let (values, has_read_bytes) = (RefCell::new(values), Cell::new(false));
+        Self { items, values, view, clock, now, origin: None, needs_reply: true, has_read_bytes }
     }
 
+    /// The expired keys of the command are removed, and the values that its row asks for are loaded.
+    #[inline]
+    pub(super) fn for_write(
+        items: Items<'a>,
+        values: &'a mut Values<'_>,
+        command: &'a LogCommand<'a>,
+    ) -> Self {
+        let LogCommand { ref view, payload, location, index, clock, needs_reply } = *command;
+        let origin = Some(Origin { payload, location, index });
+        Self { origin, needs_reply, ..Self::for_read(items, values, view, clock, clock) }
+    }
+
+    /// The time of the command.
+    pub(super) const fn now(&self) -> LogClock {
+        self.now
+    }
+
+    /// Whether a client or a session table gets the reply.
+    pub(super) const fn needs_reply(&self) -> bool {
+        self.needs_reply
+    }
+
+    /// Looks up a key of any type.
+    #[inline]
+    pub(super) fn entry(&self, key: &[u8]) -> Result<Option<Entry<'_>>, Stop> {
+        let item = self.items.get(key, self.clock);
+        let item = if self.origin.is_some() { item } else { readable(item, self.now)? };
+        Ok(item.map(Entry))
+    }
+
+    /// Looks up a key that holds a string. It is the only way to the bytes of one.
+    #[inline]
+    pub(super) fn string(&self, key: &[u8]) -> Result<Option<StringValue<'_>>, Stop> {
+        Ok(self.entry(key)?.map(|Entry(item)| StringValue(item)))
+    }
+
+    /// A whole value as the reply, without a copy of a long one; null for `None`.
+    ///
+    /// A read must return the result as it is. A write is never stopped by it.
+    #[inline]
+    pub(super) fn reply(&self, value: Option<StringValue<'_>>) -> CommandResult {
+        let Some(StringValue(item)) = value.filter(|_| self.needs_reply) else {
+            return Ok(Reply::Null);
+        };
+        match self.values.borrow_mut().reply(item) {
+            Ok(reply) => Ok(reply),
+            Err(_) if self.origin.is_some() => Ok(not_there()),
+            Err(wanted) => Err(ReadBlocked::Cold(PartialReply::of_value(wanted)).into()),
+        }
+    }
+
+    /// As [`Keys::reply`], for a read that returns a list of values.
+    pub(super) fn list_reply(&self, list: &[Option<StringValue<'_>>]) -> CommandResult {
+        let (mut values, mut missing) = (self.values.borrow_mut(), Vec::new());
+        let replies = list.iter().enumerate().map(|(at, value)| {
+            let reply = value.map_or(Ok(Reply::Null), |StringValue(item)| values.reply(item));
+            reply.unwrap_or_else(|wanted| {
+                missing.push((at, wanted));
+                Reply::Null
+            })
+        });
+        let replies = replies.collect();
+        PartialReply::of_list(replies, missing).map_err(|partial| ReadBlocked::Cold(partial).into())
+    }
+
+    /// The bytes of a value; none for `None`.
+    ///
+    /// If they are on disk, a read is stopped and called again when they are loaded. A write on a
+    /// bucket must not change anything afterwards, because the bytes may be unreadable on this
+    /// replica alone; it uses [`Keys::edit_string`].
+    pub(super) fn bytes<'v>(&self, value: Option<StringValue<'v>>) -> Result<Bytes<'v>, Stop> {
+        self.has_read_bytes.set(true);
+        let Some(StringValue(item)) = value else { return Ok(Bytes::Borrowed(&[])) };
+        let slice = match &item.value {
+            Value::Memory(bytes) => return Ok(Bytes::Borrowed(bytes)),
+            Value::Missing(_) => return Err(Stop::Reply(unknown_here())),
+            Value::Log(located) => self.values.borrow_mut().slice(item, located),
+        };
+        match slice {
+            Ok(Some(slice)) => Ok(Bytes::Shared(slice)),
+            Err(_) if self.origin.is_none() => Err(self.wait_for_disk()?.into()),
+            Ok(None) | Err(_) => Err(Stop::Reply(not_there())),
+        }
+    }
+
+    /// Keeps what a read sees of all its keys, and asks for the values that are not in memory.
+    #[cold]
+    fn wait_for_disk(&self) -> Result<ReadBlocked, Stop> {
+        let mut keys: Vec<_> = self.view.keys().collect();
+        keys.sort_unstable();
+        keys.dedup();
+        let (mut items, mut missing) = (Vec::new(), Vec::new());
+        for key in keys {
+            let Some(Entry(item)) = self.entry(key)? else { continue };
+            let mut copy = item.clone();
+            if let Some(located) = item.value.located() {
+                match self.values.borrow_mut().slice(item, &located) {
+                    Ok(Some(slice)) => copy.value = Value::Memory(slice.bytes().to_vec()),
+                    Ok(None) => return Err(Stop::Reply(not_there())),
+                    Err(wanted) => missing.push((items.len(), wanted)),
+                }
+            }
+            items.push(copy);
+        }
+        Ok(ReadBlocked::Cold(PartialReply::of_items(self.view, self.now, items, missing)))
+    }
+
+    /// The expiry that a key gets from a command's, or `None` if that time has passed.
+    pub(super) fn deadline(&self, expiry: Expiry) -> Option<u64> {
+        match expiry.time_to_live_ms.filter(|_| self.clock.ahead.is_some()) {
+            Some(ms) => self.clock.expiry_in(ms),
+            None => self.clock.expiry_at(expiry.unix_ms),
+        }
+    }
+}
+
+/// Writes. Their effect depends on the log alone: where a replica has the bytes of a value decides
+/// when a command is applied, never what it does.
+impl<'a> Keys<'a> {
+    /// Makes an argument the value of a key, whatever the key held. A long one stays in the log.
+    #[inline]
+    pub(super) fn set_string(&mut self, key: &[u8], value: Argument<'_>, expires_at: u64) {
+        let Origin { payload, location, index } = self.origin();
+        let Argument { position, bytes } = value;
+        let in_log =
+            location.filter(|_| bytes.len() > SMALL_VALUE_BYTES && position <= Located::ARG_MAX);
+        let value = if let Some(location) = in_log {
+            let len = u32::try_from(bytes.len()).expect("values are bounded");
+            Value::Log(Located { location, len, arg: position as u16 })
+        } else {
+            Value::Memory(bytes.to_vec())
+        };
+        let checksum = payload.checksum();
+        let old =
+            self.insert(Item { key: Key::new(key), value, version: index, expires_at, checksum });
+        let values = self.values.get_mut();
+        match (in_log, old.as_ref().and_then(|old| old.value.located())) {
+            (Some(new), Some(old)) => values.cache.replace(old.location, new, payload),
+            _ => values.forget(old.as_ref()),
+        }
+    }
+
+    /// Makes computed bytes the value of a key. The key keeps its expiry.
+    pub(super) fn put_string(&mut self, key: &[u8], bytes: Vec<u8>) {
+        let Origin { payload, index, .. } = self.origin();
+        let old = self.items.get(key, self.clock);
+        let (checksum, expires_at) = old.map_or((0, 0), |old| (old.checksum, old.expires_at));
+        let (value, checksum) = (Value::Memory(bytes), fold_checksum(checksum, payload));
+        let old =
+            self.insert(Item { key: Key::new(key), value, version: index, expires_at, checksum });
+        self.values.get_mut().forget(old.as_ref());
+    }
+
+    /// Pads a string with zeros to `len` bytes, and changes it. It creates a missing key.
+    ///
+    /// If this replica cannot read the old bytes, only the length changes and the result is `None`.
+    /// The row must say `old: Bytes`.
+    pub(super) fn edit_string<R>(
+        &mut self,
+        key: &[u8],
+        len: usize,
+        edit: impl FnOnce(&mut [u8]) -> R,
+    ) -> Option<R> {
+        let edit = |bytes: &mut Vec<u8>| {
+            bytes.resize(len, 0);
+            edit(bytes)
+        };
+        let mut bytes = match self.items.get(key, self.clock) {
+            None => Vec::with_capacity(len),
+            Some(old @ Item { value: Value::Log(_), .. }) => self.values.get_mut().copy(old, len),
+            Some(_) => {
+                return self.update_value(key, |value| match value {
+                    Value::Memory(bytes) => Some(edit(bytes)),
+                    Value::Log(_) | Value::Missing(_) => {
+                        *value = Value::Missing(u32::try_from(len).expect("values are bounded"));
+                        None
+                    }
+                });
+            }
+        };
+        let result = edit(&mut bytes);
+        self.put_string(key, bytes);
+        Some(result)
+    }
+
+    /// Sets the expiry of an existing key (0: none), or removes the key for `None`.
+    pub(super) fn set_expiry(&mut self, key: &[u8], deadline: Option<u64>) {
+        let Some(expires_at) = deadline else { return drop(self.remove(key)) };
+        let version = self.origin().index;
+        let change = |item: &mut Item| (item.expires_at, item.version) = (expires_at, version);
+        match self.items_mut() {
+            ItemsMut::Bucket(bucket) => bucket.update(key, change).unwrap_or_default(),
+            ItemsMut::Copies(copies) => copies.update_metadata(key, change),
+        }
+    }
+
+    /// Removes a key; whether it existed.
+    pub(super) fn remove(&mut self, key: &[u8]) -> bool {
+        let old = match self.items_mut() {
+            ItemsMut::Bucket(bucket) => bucket.remove(key),
+            ItemsMut::Copies(copies) => copies.remove(key),
+        };
+        self.values.get_mut().forget(old.as_ref());
+        old.is_some()
+    }
+
+    /// Gives `destination` the value and the expiry of `source`, which exists. Only for an
+    /// operation on a coordinator: in a bucket, a value in the log belongs to one key.
+    pub(super) fn transfer(&mut self, source: &[u8], destination: &[u8], keeps_source: bool) {
+        let version = self.origin().index;
+        let ItemsMut::Copies(copies) = self.items_mut() else {
+            unreachable!("the row of this command must say `on: Coordinator`")
+        };
+        let item = if keeps_source { copies.get(source).cloned() } else { copies.remove(source) };
+        let item = item.expect("the handler has looked the source up");
+        copies.insert(Item { key: Key::new(destination), version, ..item });
+    }
+
+    fn update_value<R>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut Value) -> Option<R>,
+    ) -> Option<R> {
+        let Origin { payload, index, .. } = self.origin();
+        let change = |item: &mut Item| {
+            (item.version, item.checksum) = (index, fold_checksum(item.checksum, payload));
+            change(&mut item.value)
+        };
+        match self.items_mut() {
+            ItemsMut::Bucket(bucket) => bucket.update(key, change)?,
+            ItemsMut::Copies(copies) => copies.update(key, change)?,
+        }
+    }
+
+    #[inline]
     fn insert(&mut self, item: Item) -> Option<Item> {
-        self.insert(item)
+        match self.items_mut() {
+            ItemsMut::Bucket(bucket) => bucket.insert(item),
+            ItemsMut::Copies(copies) => copies.insert(item),
+        }
     }
 
-    fn remove(&mut self, key: &[u8]) -> Option<Item> {
-        self.remove(key)
+    #[inline]
+    fn items_mut(&mut self) -> ItemsMut<'_> {
+        match &mut self.items {
+            Items::Bucket(bucket) => {
+                debug_assert!(!self.has_read_bytes.get(), "replicas could differ: see `bytes`");
+                ItemsMut::Bucket(bucket)
+            }
+            Items::Copies(copies) => ItemsMut::Copies(copies),
+            Items::Shared(_) | Items::Snapshot(_) => unreachable!("a read gets no `&mut Keys`"),
+        }
     }
 
-    fn update<R>(&mut self, key: &[u8], change: impl FnOnce(&mut Item) -> R) -> Option<R> {
-        self.update(key, change)
+    const fn origin(&self) -> Origin<'a> {
+        self.origin.expect("a read gets no `&mut Keys`")
     }
+}
+
+enum ItemsMut<'a> {
+    Bucket(&'a mut Bucket),
+    Copies(&'a mut Copies),
+}
+
+/// Adds the checksum of a command to that of the value that it changes.
+fn fold_checksum(before: u32, command: &Payload) -> u32 {
+    crc32c::crc32c_append(before, &command.checksum().to_le_bytes())
 }

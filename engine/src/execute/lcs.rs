@@ -2,8 +2,10 @@
 //! one that Redis gives.
 
 use crate::Reply;
-use crate::command::encoding::View;
-use crate::command::generic::lcs::{IDX, LEN, WITH_MATCH_LEN};
+use crate::command::error::CommandError;
+use crate::command::flags::lcs::{IDX, LEN, WITH_MATCH_LEN};
+use crate::execute::keys::Keys;
+use crate::execute::stop::CommandResult;
 
 /// Limit on the product of both lengths. The table takes one bit for each pair of bytes, and the
 /// time grows alike.
@@ -17,30 +19,40 @@ struct Match {
     len: usize,
 }
 
-/// The reply to the command, for the values of its keys.
-pub(super) fn answer(view: &View<'_>, first: &[u8], second: &[u8]) -> Reply {
+pub(super) fn lcs(
+    keys: &Keys<'_>,
+    first: &[u8],
+    second: &[u8],
+    match_bytes_min: i64,
+    flags: u8,
+) -> CommandResult {
+    let (first, second) = (keys.bytes(keys.string(first)?)?, keys.bytes(keys.string(second)?)?);
     if first.len() * second.len() > PAIRS_MAX {
-        return Reply::Error(format!(
-            "ERR values of {} and {} bytes are too long for LCS: the product of their lengths may \
-             be at most {PAIRS_MAX}",
+        Err(CommandError::other(format!(
+            "values of {} and {} bytes are too long for LCS: the product of their lengths may be \
+             at most {PAIRS_MAX}",
             first.len(),
             second.len()
-        ));
+        )))?;
     }
+    Ok(reply(&first, &second, match_bytes_min, flags))
+}
+
+fn reply(first: &[u8], second: &[u8], match_bytes_min: i64, flags: u8) -> Reply {
     let matches = matches(first, second);
     let len = Reply::count(matches.iter().map(|it| it.len).sum());
-    if view.flags & LEN != 0 {
+    if flags & LEN != 0 {
         return len;
     }
-    if view.flags & IDX == 0 {
+    if flags & IDX == 0 {
         let parts = matches.iter().rev().map(|it| &first[it.first_start..][..it.len]);
         return Reply::Bulk(parts.flatten().copied().collect());
     }
-    let len_min = usize::try_from(view.number(2)).unwrap_or(0);
+    let len_min = usize::try_from(match_bytes_min).unwrap_or(0);
     let shown = matches.iter().filter(|it| it.len >= len_min).map(|it| {
         let range = |at| Reply::Array(vec![Reply::count(at), Reply::count(at + it.len - 1)]);
         let mut fields = vec![range(it.first_start), range(it.second_start)];
-        fields.extend((view.flags & WITH_MATCH_LEN != 0).then(|| Reply::count(it.len)));
+        fields.extend((flags & WITH_MATCH_LEN != 0).then(|| Reply::count(it.len)));
         Reply::Array(fields)
     });
     Reply::Map(vec![

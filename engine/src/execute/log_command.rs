@@ -2,7 +2,8 @@
 
 use coracle_raft::{LogIndex, LogLocation, Payload};
 
-use crate::command::encoding::{Op, View, set};
+use crate::command::encoding::View;
+use crate::command::properties::Old;
 use crate::execute::values::Values;
 use crate::store::{Bucket, LogClock};
 use crate::values::located::Wanted;
@@ -22,21 +23,21 @@ pub(crate) struct LogCommand<'a> {
 }
 
 impl LogCommand<'_> {
-    /// Whether the command needs the bytes of a value that are not in memory.
-    pub(super) fn missing(&self, bucket: &Bucket, values: &mut Values<'_>) -> Result<(), Wanted> {
-        let needed = match self.view.op {
-            Op::GetDel | Op::GetEx => self.needs_reply,
-            Op::Set => self.needs_reply && self.view.flags & set::GET != 0,
-            op => op.edits_value(),
-        };
-        if !needed {
-            return Ok(());
+    /// Fails with the values that a write needs and that are not in memory.
+    #[inline]
+    pub(super) fn check_loaded(
+        &self,
+        bucket: &Bucket,
+        values: &mut Values<'_>,
+    ) -> Result<(), Vec<Wanted>> {
+        match self.view.old() {
+            Old::Bytes => {}
+            Old::Returned if self.needs_reply => {}
+            Old::Ignored | Old::Metadata | Old::Short | Old::Returned => return Ok(()),
         }
-        let key = self.view.key();
-        let Some(item) = bucket.get(key, self.clock) else { return Ok(()) };
-        match item.value.located() {
-            Some(located) => values.slice(item, &located).map(drop),
-            None => Ok(()),
-        }
+        let items = self.view.keys().filter_map(|key| bucket.get(key, self.clock));
+        let missing: Vec<_> =
+            items.filter_map(|item| values.slice(item, &item.value.located()?).err()).collect();
+        if missing.is_empty() { Ok(()) } else { Err(missing) }
     }
 }

@@ -1,22 +1,31 @@
-//! What commands do to a bucket and what they answer.
+//! Executes commands: what they do to keys, and what they reply.
+//!
+//! `string`, `bitmap`, `lcs` and `generic` hold the handlers that the command table names. They
+//! reach keys only through [`keys::Keys`]. The other modules call them: for a log entry, a read, a
+//! transaction, or on a coordinator's copies of keys.
 
-mod bits;
+mod bitmap;
 mod carried_expiry;
-mod derived;
-mod effort;
+mod copies;
+mod dispatch;
 pub(crate) mod fetch;
+mod generic;
 mod keys;
 mod lcs;
 pub(crate) mod log_command;
 mod once;
+mod operands;
+mod partial_reply;
 pub(crate) mod read;
 pub(crate) mod scan;
+mod stop;
+mod string;
 pub(crate) mod transaction;
 mod two_phase;
+mod value;
 pub(crate) mod values;
-mod whole_values;
+mod work_budget;
 pub(crate) mod workspace;
-mod write;
 
 use crate::Reply;
 use crate::command::encoding::Op;
@@ -24,8 +33,17 @@ use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
 use crate::reply::{ErrorKind, ErrorKinds};
-use crate::store::Store;
+use crate::store::{Item, Store};
 use crate::values::located::Wanted;
+
+/// Bytes of values in one reply: what one frame between nodes holds beside the framing of a million
+/// values.
+pub(crate) const REPLY_BYTES_MAX: usize = 15 << 20;
+
+/// The index of the log entry that changed a key last; 0 if there is no such key.
+pub(crate) fn version(item: Option<&Item>) -> i64 {
+    item.map_or(0, |item| item.version.get().cast_signed())
+}
 
 /// Applies a command of the log to the bucket with this index in the store, or changes nothing if
 /// values must be read first. `kinds` gets the kinds of errors in the reply.
@@ -55,8 +73,8 @@ pub(crate) fn apply(
             if command.view.op == Op::Exec {
                 return transaction::execute(bucket, values, command, kinds);
             }
-            command.missing(bucket, values).map_err(|wanted| vec![wanted])?;
-            Ok(write::execute(bucket, values, command))
+            command.check_loaded(bucket, values)?;
+            Ok(dispatch::apply(bucket, values, &command))
         })
     })
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::Reply;
+use crate::command::VALUE_BYTES_MAX;
 use crate::command::encoding::{Op, View};
-use crate::command::{VALUE_BYTES_MAX, field};
+use crate::command::field::Fields;
+use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::log_command::LogCommand;
-use crate::execute::read::REPLY_BYTES_MAX;
 use crate::store::{Attempt, Bucket, REPLY_BYTES};
 use crate::values::located::Wanted;
 
@@ -60,7 +61,7 @@ fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
 
 fn field_bytes(view: &View<'_>) -> usize {
     match view.op {
-        Op::BitField | Op::BitFieldRead => FIELD_BYTES * field::fields(view.arg(1)).len(),
+        Op::BitField | Op::BitFieldRead => FIELD_BYTES * Fields::of(view.arg(1)).count(),
         _ => 0,
     }
 }

@@ -7,7 +7,7 @@
 use crate::command::cursor::Cursor;
 use crate::command::encoding::{Op, View};
 use crate::command::{Command, glob};
-use crate::execute::read::ReadBlocked;
+use crate::execute::stop::ReadBlocked;
 use crate::planted::{Bug, planted};
 use crate::store::{Item, LogClock, Store};
 use crate::{Reply, SLOT_COUNT, SlotId};

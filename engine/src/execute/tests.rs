@@ -403,3 +403,27 @@ fn the_answer_to_what_a_snapshot_holds_is_not_known() {
     replica.index = LogIndex::new(9);
     assert_eq!(show(&replica.write(&command(&[b"GETSET", b"k", b"new"]))), "$old");
 }
+
+/// A read that computes with a value on disk is called again with the state that it first saw.
+#[test]
+fn a_read_that_waits_for_the_disk_does_not_see_later_writes() {
+    let command = |words: &[&[u8]]| decode(words, WallMillis(1)).unwrap();
+    let cases: [(&[&[u8]], &str); 3] = [
+        (&[b"BITCOUNT", b"k"], ":300"),
+        (&[b"GETRANGE", b"k", b"-3", b"-1"], "$aaa"),
+        (&[b"GETBIT", b"k", b"1"], ":1"),
+    ];
+    for (words, want) in cases {
+        let mut replica = Replica::new(1, 0);
+        replica.write(&command(&[b"SET", b"k", &[b'a'; 100]]));
+        let (read, now) = (command(words), replica.store.clock());
+        let mut values = Values { cache: &mut replica.cache, raft: None, fetched: &Fetched::new() };
+        let blocked = read::read(&replica.store, &mut values, &read.view(), now);
+        let Err(ReadBlocked::Cold(mut partial)) = blocked else { panic!("{blocked:?}") };
+        replica.write(&command(&[b"SET", b"k", &[0; 200]]));
+        for (at, Wanted { key, located }) in partial.take_missing() {
+            partial.put(at, located.slice(&key, &replica.log[&located.location]).unwrap());
+        }
+        assert_eq!(show(&partial.into_reply()), want);
+    }
+}

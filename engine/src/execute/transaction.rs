@@ -10,12 +10,13 @@ use coracle_raft::Payload;
 
 use crate::Reply;
 use crate::command::encoding::{Op, View};
+use crate::command::properties::Old;
 use crate::command::{Access, VALUE_BYTES_MAX};
-use crate::execute::effort::Effort;
+use crate::execute::keys::Items;
 use crate::execute::log_command::LogCommand;
-use crate::execute::read::REPLY_BYTES_MAX;
 use crate::execute::values::Values;
-use crate::execute::{read, write};
+use crate::execute::work_budget::WorkBudget;
+use crate::execute::{REPLY_BYTES_MAX, dispatch, version};
 use crate::reply::{ErrorKind, ErrorKinds};
 use crate::store::Bucket;
 use crate::values::located::{Fetched, Wanted};
@@ -32,8 +33,8 @@ pub(super) fn execute(
     kinds: &mut ErrorKinds,
 ) -> Result<Reply, Vec<Wanted>> {
     let is_unchanged = |part: &View<'_>| {
-        let version = read::version(bucket.get(part.key(), command.clock));
-        part.op != Op::Unchanged || part.number(1) == version
+        let current = version(bucket.get(part.key(), command.clock));
+        part.op != Op::Unchanged || part.number(1) == current
     };
     if !command.view.parts().all(|part| is_unchanged(&part)) {
         return Ok(Reply::Null);
@@ -45,7 +46,7 @@ pub(super) fn execute(
         )));
     };
     let mut values = Values { cache: values.cache, raft: values.raft, fetched: &old };
-    let (mut replies, mut bytes, mut effort) = (Vec::new(), 0, Effort::default());
+    let (mut replies, mut bytes, mut budget) = (Vec::new(), 0, WorkBudget::default());
     for part in command.view.parts().filter(|part| part.op != Op::Unchanged) {
         let needs_reply = command.needs_reply && bytes <= REPLY_BYTES_MAX;
         let mut kind = None;
@@ -54,14 +55,12 @@ pub(super) fn execute(
                 write_part(bucket, &mut values, LogCommand { view: part, needs_reply, ..command })
             }
             Access::Read if needs_reply => {
-                let clock = command.clock;
-                effort.spend(bucket, clock, &part).err().unwrap_or_else(|| {
-                    read::read_bucket(bucket, clock, &mut values, &part, clock).unwrap_or_else(
-                        |_| {
-                            kind = Some(ErrorKind::Uncertain);
-                            Reply::uncertain("a value cannot be read on this replica")
-                        },
-                    )
+                let (items, clock) = (Items::Shared(bucket), command.clock);
+                budget.spend(&items, clock, &part).err().unwrap_or_else(|| {
+                    dispatch::read(items, &mut values, &part, clock, clock).unwrap_or_else(|_| {
+                        kind = Some(ErrorKind::Uncertain);
+                        Reply::uncertain("a value cannot be read on this replica")
+                    })
                 })
             }
             Access::Read => Reply::Null,
@@ -83,7 +82,7 @@ pub(super) fn execute(
 fn write_part(bucket: &mut Bucket, values: &mut Values<'_>, command: LogCommand<'_>) -> Reply {
     let bytes = command.view.bytes();
     let payload = Payload::new(bytes, crc32c::crc32c(bytes));
-    write::execute(bucket, values, LogCommand { payload: &payload, location: None, ..command })
+    dispatch::apply(bucket, values, &LogCommand { payload: &payload, location: None, ..command })
 }
 
 fn too_long() -> Reply {
@@ -103,10 +102,10 @@ fn gather(
     // How long the values are, as far as it matters.
     let (mut lengths, mut bytes) = (BTreeMap::new(), 0);
     for part in command.view.parts() {
-        let changes = part.op.edits_value();
-        if !changes && !part.returns_values() && !part.op.is_derived() {
+        if !matches!(part.old(), Old::Returned | Old::Bytes) {
             continue;
         }
+        let changes = part.old() == Old::Bytes && part.op.access() == Access::Write;
         for key in part.keys() {
             let item = bucket.get(key, command.clock);
             let old_len = item.map_or(0, |item| item.value.len());

@@ -5,7 +5,8 @@
 
 use crate::Reply;
 use crate::command::Command;
-use crate::command::encoding::{Op, View, set};
+use crate::command::encoding::{Op, View};
+use crate::command::flags::set;
 use crate::command::ticket::{Ticket, decode_slots};
 use crate::command::two_phase::{AGAIN, COMMIT, UNACKNOWLEDGED, Verdict};
 use crate::execute::log_command::LogCommand;

@@ -57,21 +57,6 @@ impl Values<'_> {
         })
     }
 
-    /// A reply that is computed from the bytes of a value, without a copy of them.
-    pub(super) fn derive(
-        &mut self,
-        item: &Item,
-        answer: impl FnOnce(&[u8]) -> Reply,
-    ) -> Result<Reply, Wanted> {
-        if let Value::Memory(bytes) = &item.value {
-            return Ok(answer(bytes));
-        }
-        Ok(match self.reply(item)? {
-            Reply::Value(slice) => answer(slice.bytes()),
-            error => error,
-        })
-    }
-
     /// A copy of the value's bytes, which are in memory, with room for `len`.
     pub(super) fn copy(&mut self, item: &Item, len: usize) -> Vec<u8> {
         let mut copy = Vec::with_capacity(len);

@@ -1,32 +1,27 @@
-//! A coordinator's copy of some keys. A command is executed on it by the code that buckets use;
-//! what differs afterwards becomes the changes of a transaction. Time stands still meanwhile.
+//! Executes a command on a coordinator's copies of its keys, with the handlers that buckets use.
+//! What differs afterwards becomes the changes of a transaction. Time stands still meanwhile.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use ahash::RandomState;
-use coracle_raft::{LogIndex, Payload};
+use coracle_raft::Payload;
 
-use crate::command::encoding::{Header, Op, TIMED, View, set};
+use crate::command::encoding::{Op, View};
 use crate::command::{Access, Command, Scope, Script, decode_spec, lookup, unknown_command};
-use crate::execute::carried_expiry::{CarriedExpiries, ShardTime};
-use crate::execute::effort::Effort;
+use crate::execute::copies::{Copies, WRITTEN};
 use crate::execute::fetch::Found;
-use crate::execute::keys::Keys;
+use crate::execute::keys::Items;
 use crate::execute::log_command::LogCommand;
-use crate::execute::read::{REPLY_BYTES_MAX, read_bucket, version};
 use crate::execute::values::Values;
-use crate::execute::{whole_values, write};
-use crate::store::{Item, Key, LOG_TIME, LogClock, Value};
+use crate::execute::work_budget::WorkBudget;
+use crate::execute::{REPLY_BYTES_MAX, dispatch, version};
+use crate::store::LogClock;
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
-use crate::{Reply, SlotId, WallMillis};
+use crate::{Reply, WallMillis};
 
 /// Bytes of values from which a command is given up.
 const BYTES_MAX: usize = 32 << 20;
-
-/// The version of what is written here: no entry of a log has it.
-const WRITTEN: LogIndex = LogIndex::new(i64::MAX as u64);
 
 /// Runs a script on its keys. With `Err`, which is the reply, the whole command writes nothing.
 pub type ScriptRunner<'a> = dyn FnMut(Script<'_>, &mut Workspace) -> Result<Reply, Reply> + 'a;
@@ -41,39 +36,20 @@ pub(crate) struct Evaluation {
     pub(crate) is_certain: bool,
 }
 
-/// One key.
-struct Copied {
-    /// Its expiry when it was fetched; `None` if it was missing.
-    old_expiry: Option<u64>,
-    item: Option<Item>,
-    has_new_value: bool,
-    time: ShardTime,
-}
-
-#[derive(Default)]
-struct Copies {
-    keys: BTreeMap<Box<[u8]>, Copied>,
-    /// Of all values.
-    bytes: usize,
-    /// The command that is executed changes no more than expiries in place.
-    keeps_values: bool,
-}
-
 /// The keys of a script.
 pub struct Workspace {
     copies: Copies,
     clock: LogClock,
-    carried: CarriedExpiries,
     /// Keeps nothing: all values are in memory.
     cache: Cache,
     /// The script that runs must not write.
     is_read_only: bool,
-    effort: Effort,
+    budget: WorkBudget,
 }
 
 impl fmt::Debug for Workspace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Workspace({} keys)", self.copies.keys.len())
+        write!(f, "Workspace({} keys)", self.copies.key_count())
     }
 }
 
@@ -84,23 +60,10 @@ impl Workspace {
         fetch_ms: u64,
         keys: impl Iterator<Item = (Box<[u8]>, Found)>,
     ) -> Self {
-        let (mut copies, mut carried) = (Copies::default(), CarriedExpiries::new(fetch_ms));
-        for (key, Found { version, expires_at, value, time }) in keys {
-            carried.insert(expires_at, time);
-            copies.bytes += value.len();
-            let item = (version > 0).then(|| Item {
-                key: Key::new(&key),
-                value: Value::Memory(value),
-                version: LogIndex::new(version.cast_unsigned()),
-                expires_at,
-                checksum: 0,
-            });
-            let old_expiry = item.is_some().then_some(expires_at);
-            copies.keys.insert(key, Copied { old_expiry, item, has_new_value: false, time });
-        }
+        let copies = Copies::new(fetch_ms, keys);
         let clock = LogClock { log: 0, ahead: Some(wall.cast_signed()) };
         let cache = Cache::new(0, RandomState::with_seeds(1, 2, 3, 4));
-        Self { copies, clock, carried, cache, is_read_only: false, effort: Effort::default() }
+        Self { copies, clock, cache, is_read_only: false, budget: WorkBudget::default() }
     }
 
     /// Executes a command of a script. `args[0]` is its name.
@@ -122,7 +85,7 @@ impl Workspace {
         if self.is_read_only && view.may_write() {
             return Reply::error("ERR Write commands are not allowed from read-only scripts.");
         }
-        if let Some(key) = view.keys().find(|key| !self.copies.keys.contains_key(*key)) {
+        if let Some(key) = view.keys().find(|key| !self.copies.covers(key)) {
             let shown = key[..key.len().min(128)].escape_ascii();
             return Reply::Error(format!(
                 "ERR the script uses the key '{shown}', which is not among its KEYS; pass all keys \
@@ -136,14 +99,13 @@ impl Workspace {
     pub(crate) fn evaluate(mut self, command: &Command, run: &mut ScriptRunner<'_>) -> Evaluation {
         let view = command.view();
         let has_changed = |part: View<'_>| {
-            part.op == Op::Unchanged
-                && part.number(1) != version(self.copies.get(part.key(), self.clock))
+            part.op == Op::Unchanged && part.number(1) != version(self.copies.get(part.key()))
         };
         if view.parts().any(has_changed) {
             return Evaluation { reply: Reply::Null, changes: Vec::new(), is_certain: true };
         }
         let (reply, changes) = match self.execute_all(&view, run) {
-            Ok(reply) => (reply, self.changes()),
+            Ok(reply) => (reply, self.copies.changes()),
             Err(refusal) => (refusal, Vec::new()),
         };
         // `WATCH` needs each version on its own.
@@ -178,7 +140,7 @@ impl Workspace {
     }
 
     fn check_size(&self) -> Result<(), Reply> {
-        if self.copies.bytes <= BYTES_MAX {
+        if self.copies.bytes() <= BYTES_MAX {
             return Ok(());
         }
         Err(Reply::Error(format!(
@@ -189,102 +151,22 @@ impl Workspace {
 
     /// Executes one command that has no parts and is no script.
     fn execute(&mut self, view: &View<'_>) -> Reply {
-        let Self { copies, clock, carried, cache, effort, .. } = self;
-        if let Err(refusal) = effort.spend(copies, *clock, view) {
+        // `PEXPIRETIME` is to say what the shard that had the expiry says.
+        let source = (view.op == Op::Ttl).then(|| self.copies.expiry_source(view.key())).flatten();
+        let (items, clock) = (Items::Copies(&mut self.copies), self.clock);
+        if let Err(refusal) = self.budget.spend(&items, clock, view) {
             return refusal;
         }
-        if view.op.needs_coordinator() {
-            return whole_values::execute(copies, *clock, view, WRITTEN);
-        }
-        let mut values = Values { cache, raft: None, fetched: &Fetched::new() };
+        let mut values = Values { cache: &mut self.cache, raft: None, fetched: &Fetched::new() };
         if view.op.access() == Access::Read {
-            // `PEXPIRETIME` is to say what the shard that had the expiry says.
-            let copied = copies.keys.get(view.key()).filter(|_| view.op == Op::Ttl);
-            let source = copied.and_then(|copied| copied.expiry_source(carried));
             let now =
-                source.map_or(*clock, |wall| LogClock { log: 0, ahead: Some(wall.cast_signed()) });
-            let reply = read_bucket(copies, *clock, &mut values, view, now);
+                source.map_or(clock, |wall| LogClock { log: 0, ahead: Some(wall.cast_signed()) });
+            let reply = dispatch::read(items, &mut values, view, clock, now);
             return reply.expect("all values are in memory, and time stands still");
         }
-        copies.keeps_values = matches!(view.op, Op::Expire | Op::Persist | Op::GetEx);
         let (view, payload) = (*view, &Payload::new(view.bytes(), 0));
-        let (location, index, clock) = (None, WRITTEN, *clock);
-        let command = LogCommand { view, payload, location, index, clock, needs_reply: true };
-        write::execute_on(copies, &mut values, command)
-    }
-
-    fn changes(&self) -> Vec<Command> {
-        self.copies
-            .keys
-            .iter()
-            .filter_map(|(key, copied)| copied.change(key, &self.carried))
-            .collect()
-    }
-}
-
-impl Copied {
-    /// The Unix time from which its time to live counts, if that is one of those fetched.
-    fn expiry_source(&self, carried: &CarriedExpiries) -> Option<u64> {
-        let expires_at = self.item.as_ref()?.expires_at;
-        let is_own = self.old_expiry == Some(expires_at);
-        carried.source(expires_at).map(|latest| if is_own { self.time.wall } else { latest })
-    }
-
-    /// The command that makes a key what its copy is.
-    fn change(&self, key: &[u8], carried: &CarriedExpiries) -> Option<Command> {
-        let header = |op| Header::new(op, SlotId::of_key(key), WallMillis(0));
-        let Some(item) = &self.item else {
-            return self.old_expiry.map(|_| header(Op::Del).encode(&[key]));
-        };
-        let expiring = |op| match item.expires_at {
-            LOG_TIME.. => {
-                let (left, source) = (item.expires_at - LOG_TIME, self.expiry_source(carried));
-                match source.and_then(|source| carried.translate(left, source, self.time)) {
-                    Some(end) => Header { expires_at: end.cast_signed(), ..header(op) },
-                    None => {
-                        Header { flags: TIMED, expires_at: left.max(1).cast_signed(), ..header(op) }
-                    }
-                }
-            }
-            at => Header { expires_at: at.cast_signed(), ..header(op) },
-        };
-        if !self.has_new_value {
-            let op = if item.expires_at == 0 { Op::Persist } else { Op::Expire };
-            return (item.version == WRITTEN).then(|| expiring(op).encode(&[key]));
-        }
-        let Value::Memory(value) = &item.value else { unreachable!("copies are in memory") };
-        let header = match self.old_expiry == Some(item.expires_at) {
-            true => Header { flags: set::KEEP_TTL, ..header(Op::Set) },
-            false => expiring(Op::Set),
-        };
-        Some(header.encode(&[key, value]))
-    }
-}
-
-impl Keys for Copies {
-    fn get(&self, key: &[u8], _: LogClock) -> Option<&Item> {
-        self.keys.get(key)?.item.as_ref()
-    }
-
-    fn insert(&mut self, item: Item) -> Option<Item> {
-        let old = self.remove(item.key.bytes());
-        let copied = self.keys.get_mut(item.key.bytes()).expect("all keys were fetched");
-        self.bytes += item.value.len();
-        (copied.item, copied.has_new_value) = (Some(item), true);
-        old
-    }
-
-    fn remove(&mut self, key: &[u8]) -> Option<Item> {
-        self.keys.get_mut(key)?.item.take().inspect(|old| self.bytes -= old.value.len())
-    }
-
-    fn update<R>(&mut self, key: &[u8], change: impl FnOnce(&mut Item) -> R) -> Option<R> {
-        let copied = self.keys.get_mut(key)?;
-        let item = copied.item.as_mut()?;
-        self.bytes -= item.value.len();
-        let result = change(item);
-        self.bytes += item.value.len();
-        copied.has_new_value |= !self.keeps_values;
-        Some(result)
+        let command =
+            LogCommand { view, payload, location: None, index: WRITTEN, clock, needs_reply: true };
+        dispatch::write(items, &mut values, &command)
     }
 }

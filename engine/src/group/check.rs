@@ -9,7 +9,8 @@
 use coracle_raft::LogIndex;
 
 use crate::api::peer::PeerMessage;
-use crate::command::encoding::{Header, Op, TIMED};
+use crate::command::encoding::{Header, Op};
+use crate::command::flags::TIMED;
 use crate::group::Group;
 use crate::group::blocked_buckets::BlockedStep;
 use crate::group::clocks::Clocks;

@@ -14,7 +14,7 @@ use crate::command::Command;
 use crate::command::encoding::{Op, View};
 use crate::command::ticket::Ticket;
 use crate::command::two_phase::{AGAIN, Vote, WAITS};
-use crate::execute::read::version;
+use crate::execute::version;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
 use crate::planted::{Bug, planted};

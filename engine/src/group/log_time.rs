@@ -17,7 +17,8 @@
 
 use coracle_raft::{LogIndex, Term};
 
-use crate::command::encoding::{Header, Op, TIMED, View, restamped};
+use crate::command::encoding::{Header, Op, View, restamped};
+use crate::command::flags::TIMED;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
 use crate::request::Task;

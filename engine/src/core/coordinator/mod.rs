@@ -105,7 +105,7 @@ impl Core {
                  transaction without KV.ONCE",
             ));
         }
-        admission::session_refusal(ctx, command)
+        admission::coordinated_refusal(ctx, command)
     }
 
     /// Where a cluster client is sent with a command on one bucket.

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use coracle_raft::GroupId;
 
 use crate::command::Command;
-use crate::command::encoding::{Op, TIMED, View};
 use crate::sorted::SortedMap;
 use crate::{ClusterMap, Reply, SlotId};
 
@@ -67,7 +66,7 @@ impl Plan {
         }
         let shards = shards.into_iter().map(|(_, shard)| shard).collect();
         let may_carry_expiry = view.needs_coordinator() && view.may_write();
-        Ok(Self { shards, is_blind: view.steps().all(is_blind), may_carry_expiry })
+        Ok(Self { shards, is_blind: view.steps().all(|step| step.is_blind()), may_carry_expiry })
     }
 
     /// The plan of a transaction that locks one key, and reads none.
@@ -75,13 +74,5 @@ impl Plan {
         let group = map.group_of_slot(SlotId::of_key(key));
         let shard = ShardKeys { group, keys: vec![key.into()], with_values: 0 };
         Self { shards: vec![shard], is_blind: true, may_carry_expiry: false }
-    }
-}
-
-/// What a Unix time means is for the shard to say, not for this node's clock.
-fn is_blind(step: View<'_>) -> bool {
-    match step.op {
-        Op::Set => step.flags == TIMED || (step.flags, step.expires_at) == (0, 0),
-        op => op == Op::MSet,
     }
 }

@@ -12,10 +12,14 @@ pub(super) fn version_refusal(ctx: &Context, command: &Command) -> Option<TaskOu
     level_refusal(ctx, command).or_else(|| unknown_session(ctx, command))
 }
 
-/// As [`version_refusal`], for a coordinator. Without a session, a command is not refused here: it
-/// waits for the first configuration.
-pub(in crate::core) fn session_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
-    command.has_tag().then(|| version_refusal(ctx, command))?
+/// As [`version_refusal`], for a coordinator. Without a session, a command of level 1 is not refused
+/// here: it waits for the first configuration.
+pub(in crate::core) fn coordinated_refusal(
+    ctx: &Context,
+    command: &Command,
+) -> Option<TaskOutcome> {
+    let is_checked = command.has_tag() || command.view().level() > FeatureLevel::V1;
+    is_checked.then(|| version_refusal(ctx, command))?
 }
 
 /// Refuses a command that some node may not know: that node could not apply its entry.

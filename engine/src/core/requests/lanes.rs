@@ -12,7 +12,7 @@ use coracle_raft::Term;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
-use crate::command::encoding::Op;
+use crate::command::properties::Growth::{Appends, AtFields, AtOffset, Never, Replaces};
 use crate::command::{Access, Command, VALUE_BYTES_MAX};
 use crate::core::requests::keyspace::Written;
 use crate::request::{ClientCommand, TaskOutcome};
@@ -83,10 +83,11 @@ impl Growth {
     /// Counts a command.
     pub(super) fn add(&mut self, command: &Command) {
         let bytes = command.payload().len();
-        match command.op() {
-            Op::Append | Op::Exec => self.added_bytes += bytes,
-            Op::SetRange | Op::BitField => self.replaced_bytes = VALUE_BYTES_MAX,
-            _ => self.replaced_bytes = self.replaced_bytes.max(bytes),
+        match command.op().properties().growth {
+            _ if command.is_transaction() => self.added_bytes += bytes,
+            Appends => self.added_bytes += bytes,
+            AtOffset | AtFields => self.replaced_bytes = VALUE_BYTES_MAX,
+            Never | Replaces => self.replaced_bytes = self.replaced_bytes.max(bytes),
         }
     }
 

@@ -19,7 +19,8 @@ use ahash::RandomState;
 use coracle_raft::{EntryKind, GroupId, LogIndex, NodeId, Raft, Term};
 
 use crate::api::peer::{Forward, PeerMessage};
-use crate::command::encoding::{TIMED, with_stamp};
+use crate::command::encoding::with_stamp;
+use crate::command::flags::TIMED;
 use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::context::Context;

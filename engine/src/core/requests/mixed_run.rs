@@ -7,7 +7,6 @@
 
 use std::collections::VecDeque;
 
-use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::requests::lanes::{Growth, Waiting};
@@ -55,11 +54,7 @@ pub(super) fn length(
 
 /// Whether a command means the same as a part of a transaction, and has a short reply if it writes.
 fn may_join(command: &Command) -> bool {
-    use Op::*;
-    let op = command.op();
-    let reads = matches!(op, Get | StrLen | Exists | MGet | GetRange | Ttl | Type);
-    let writes = matches!(op, Set | MSet | MSetNx | Append | Del | IncrBy | IncrByFloat);
-    (reads || writes || matches!(op, Expire | Persist))
+    command.op().properties().joins
         && !command.changes_and_shows()
         && !command.has_tag()
         && command.slot() != SlotId::CONTROLLER

@@ -333,7 +333,7 @@ fn has_appended(ctx: &Context, id: GroupId, command: &Command) -> bool {
     let (raft, view) = (&ctx.groups[id].raft, command.view());
     let indexes = raft.commit().next().get()..=raft.last_index().get();
     let mut entries = indexes.filter_map(|index| raft.recent_entry(LogIndex::new(index)));
-    (view.op, view.flags) == (Op::Set, 0)
+    view.is_plain_set()
         && command.has_tag()
         && entries.any(|entry| View::parse(entry.payload.bytes()).and_then(name) == name(view))
 }

@@ -2,8 +2,9 @@
 //! otherwise name one long value often enough to keep its core busy for minutes.
 
 use crate::Reply;
-use crate::command::encoding::{Op, View};
-use crate::execute::keys::Keys;
+use crate::command::encoding::View;
+use crate::command::properties::Cost;
+use crate::execute::keys::Items;
 use crate::execute::lcs::PAIRS_MAX;
 use crate::store::LogClock;
 
@@ -11,23 +12,23 @@ use crate::store::LogClock;
 /// replica, so this is a part of the format of the log.
 const BYTES_MAX: usize = 512 << 20;
 
-/// The bytes that were gone through so far.
+/// The bytes of values processed so far.
 #[derive(Debug, Default)]
-pub(super) struct Effort(usize);
+pub(super) struct WorkBudget(usize);
 
-impl Effort {
+impl WorkBudget {
     /// Counts a command before it is executed. With an error, which is its reply, it must not be.
     pub(super) fn spend(
         &mut self,
-        keys: &impl Keys,
+        items: &Items<'_>,
         clock: LogClock,
         view: &View<'_>,
     ) -> Result<(), Reply> {
-        let lengths = view.keys().map(|key| keys.get(key, clock).map_or(0, |it| it.value.len()));
-        self.0 += match view.op {
-            Op::BitCount | Op::BitPos | Op::Dump | Op::Copy | Op::Bitwise => lengths.sum(),
-            Op::Lcs => lengths.product::<usize>().min(PAIRS_MAX),
-            _ => return Ok(()),
+        let lengths = view.keys().map(|key| items.get(key, clock).map_or(0, |it| it.value.len()));
+        self.0 += match view.op.properties().cost {
+            Cost::Constant => return Ok(()),
+            Cost::Linear => lengths.sum(),
+            Cost::Quadratic => lengths.fold(1, usize::saturating_mul).min(PAIRS_MAX),
         };
         if self.0 <= BYTES_MAX {
             return Ok(());

@@ -1,0 +1,89 @@
+//! The errors of parsing and executing a command, with the texts that Redis has for them.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use crate::Reply;
+use crate::command::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX};
+
+/// Why a command fails. It has changed nothing, and sending it again unchanged does not help.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CommandError {
+    Syntax,
+    /// With the name of the command.
+    WrongArity(&'static str),
+    /// With the name of the command.
+    InvalidExpiry(&'static str),
+    NotAnInteger,
+    NotAFloat,
+    NotFinite,
+    Overflow,
+    OffsetOutOfRange,
+    KeyTooLong,
+    ValueTooLong,
+    /// With the bytes of the encoded command.
+    CommandTooLong(usize),
+    NoSuchKey,
+    BusyKey,
+    /// An error that only one command has, with its text after `ERR`.
+    Other(Cow<'static, str>),
+    /// A `HELP` subcommand. It names no key, so its parser ends with these lines as the reply.
+    Help(&'static [&'static str]),
+}
+
+impl CommandError {
+    /// Makes a [`CommandError::Other`].
+    pub(crate) fn other(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Other(text.into())
+    }
+
+    /// The command `name` has no such subcommand.
+    pub(super) fn unknown_subcommand(name: &str, subcommand: &[u8]) -> Self {
+        let (name, shown) = (name.to_ascii_uppercase(), excerpt(subcommand));
+        Self::other(format!("unknown subcommand '{shown}'. Try {name} HELP."))
+    }
+}
+
+impl fmt::Display for CommandError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Syntax => f.write_str("ERR syntax error"),
+            Self::WrongArity(name) => {
+                write!(f, "ERR wrong number of arguments for '{name}' command")
+            }
+            Self::InvalidExpiry(name) => write!(f, "ERR invalid expire time in '{name}' command"),
+            Self::NotAnInteger => f.write_str("ERR value is not an integer or out of range"),
+            Self::NotAFloat => f.write_str("ERR value is not a valid float"),
+            Self::NotFinite => f.write_str("ERR increment would produce NaN or Infinity"),
+            Self::Overflow => f.write_str("ERR increment or decrement would overflow"),
+            Self::OffsetOutOfRange => f.write_str("ERR offset is out of range"),
+            Self::KeyTooLong => write!(f, "ERR key is longer than {KEY_BYTES_MAX} bytes"),
+            Self::ValueTooLong => {
+                f.write_str("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
+            }
+            Self::CommandTooLong(bytes) => {
+                write!(f, "ERR command of {bytes} bytes is larger than {COMMAND_BYTES_MAX} bytes")
+            }
+            Self::NoSuchKey => f.write_str("ERR no such key"),
+            Self::BusyKey => f.write_str("BUSYKEY Target key name already exists."),
+            Self::Other(text) => write!(f, "ERR {text}"),
+            Self::Help(lines) => f.write_str(&lines.join(" ")),
+        }
+    }
+}
+
+impl From<CommandError> for Reply {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::Help(lines) => {
+                Self::Array(lines.iter().map(|line| Self::Status(line)).collect())
+            }
+            error => Self::Error(error.to_string()),
+        }
+    }
+}
+
+/// The start of a client's argument on one line, to be quoted in an error.
+pub(super) fn excerpt(arg: &[u8]) -> String {
+    String::from_utf8_lossy(&arg[..arg.len().min(128)]).replace(['\r', '\n'], " ")
+}

@@ -1,0 +1,119 @@
+//! The flag bits in the header of an encoded command. They are stored in the log.
+//!
+//! A node ignores flags that it does not know, so a new option of an old command needs a new
+//! operation, or a flag that is harmless to ignore.
+
+/// Marks a command that depends on its timestamp. The leader replaces that with log time, if the
+/// group has any. The expiry of such a command is a time to live, the expiry minus the timestamp,
+/// and moves with the timestamp. Nodes that do not know the flag read it as a Unix time.
+pub(crate) const TIMED: u8 = 1 << 7;
+
+/// Marks a write that ends with a [`SessionTag`](super::SessionTag).
+pub(super) const TAGGED: u8 = 1 << 6;
+
+/// Flags of `Op::Set`.
+pub(crate) mod set {
+    /// Only if the key does not exist.
+    pub(crate) const NX: u8 = 1;
+    /// Only if the key exists.
+    pub(crate) const XX: u8 = 2;
+    /// Reply with the previous value.
+    pub(crate) const GET: u8 = 4;
+    /// Keep the time to live.
+    pub(crate) const KEEP_TTL: u8 = 8;
+    /// Reply with 1 or 0 (`SETNX`).
+    pub(crate) const COUNT: u8 = 16;
+    /// Reply with `BUSYKEY` if the key exists (`RESTORE`).
+    pub(crate) const BUSY: u8 = 32;
+}
+
+/// Flags of `Op::Expire`.
+pub(crate) mod expire {
+    /// Only if the key has no expiry.
+    pub(crate) const NX: u8 = 1;
+    /// Only if the key has an expiry.
+    pub(crate) const XX: u8 = 2;
+    /// Only if the new expiry is later.
+    pub(crate) const GT: u8 = 4;
+    /// Only if the new expiry is earlier.
+    pub(crate) const LT: u8 = 8;
+}
+
+/// Flags of `Op::GetEx`.
+pub(crate) mod getex {
+    /// Take the expiry away.
+    pub(crate) const PERSIST: u8 = 1;
+    /// Leave the expiry as it is. Only in a session, which saves the reply.
+    pub(crate) const KEEP: u8 = 2;
+}
+
+/// Flags of `Op::Scan`.
+pub(crate) mod scan {
+    /// No key matches, because the `TYPE` option names a type that does not exist.
+    pub(crate) const NOTHING: u8 = 1;
+}
+
+/// Flags of `Op::Ttl`.
+pub(crate) mod ttl {
+    /// In milliseconds instead of seconds.
+    pub(crate) const MILLIS: u8 = 1;
+    /// As Unix time instead of what remains.
+    pub(crate) const ABSOLUTE: u8 = 2;
+}
+
+/// Flag of `Op::IncrByFloat`: both numbers are rounded to 17 decimal places. Without it they are
+/// truncated, as nodes below feature level 2 do with or without it.
+pub(crate) const ROUNDS: u8 = 1;
+
+/// Flag of `Op::BitField` and `Op::BitFieldRead`: reply with the only field, not with a list.
+pub(crate) const SINGLE: u8 = 1;
+
+/// Flags of `Op::BitCount` and `Op::BitPos`.
+pub(crate) mod search {
+    /// The range counts bits instead of bytes.
+    pub(crate) const IN_BITS: u8 = 1;
+    /// Look for a set bit.
+    pub(crate) const ONE: u8 = 2;
+    /// The client has given the end of the range, so no clear bits are assumed behind it.
+    pub(crate) const HAS_END: u8 = 4;
+}
+
+/// Flags of `Op::Bitwise`: exactly one of them.
+pub(crate) mod combine {
+    /// Bits that are set in all sources.
+    pub(crate) const AND: u8 = 1;
+    /// Bits that are set in any source.
+    pub(crate) const OR: u8 = 2;
+    /// Bits that are set in an odd number of sources.
+    pub(crate) const XOR: u8 = 4;
+    /// Bits that are clear in the only source.
+    pub(crate) const NOT: u8 = 8;
+}
+
+/// Flags of `Op::Describe`: exactly one of them.
+pub(crate) mod describe {
+    /// `OBJECT ENCODING`.
+    pub(crate) const ENCODING: u8 = 1;
+    /// `OBJECT REFCOUNT`.
+    pub(crate) const REFCOUNT: u8 = 2;
+    /// `OBJECT IDLETIME`.
+    pub(crate) const IDLETIME: u8 = 4;
+    /// `OBJECT FREQ`.
+    pub(crate) const FREQ: u8 = 8;
+    /// `MEMORY USAGE`.
+    pub(crate) const USAGE: u8 = 16;
+}
+
+/// Flag of `Op::Rename` and `Op::Copy`: do nothing if the
+/// destination exists.
+pub(crate) const IF_ABSENT: u8 = 1;
+
+/// Flags of `Op::Lcs`.
+pub(crate) mod lcs {
+    /// Reply with the length.
+    pub(crate) const LEN: u8 = 1;
+    /// Reply with the positions of the matches.
+    pub(crate) const IDX: u8 = 2;
+    /// Add its length to each match.
+    pub(crate) const WITH_MATCH_LEN: u8 = 4;
+}

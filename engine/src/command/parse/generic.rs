@@ -1,0 +1,171 @@
+//! Parsers of the commands on keys of any type.
+
+use crate::command::arguments::{Arguments, integer};
+use crate::command::dump;
+use crate::command::encoding::Header;
+use crate::command::error::{CommandError, excerpt};
+use crate::command::flags::{IF_ABSENT, describe, expire, set};
+use crate::command::parse::Parsed;
+use crate::command::parse::expiry::Unit;
+
+const OBJECT_HELP: &[&str] = &[
+    "OBJECT <subcommand> [<arg> ...]. Subcommands are:",
+    "ENCODING <key>",
+    "    Return int for a 64-bit integer, embstr for other values of up to 44 bytes, else raw.",
+    "REFCOUNT <key>",
+    "    Return 1: keys never share a value.",
+    "FREQ <key>, IDLETIME <key>",
+    "    Return an error: accesses are not tracked.",
+    "HELP",
+    "    Print this help.",
+];
+
+const MEMORY_HELP: &[&str] = &[
+    "MEMORY <subcommand> [<arg> ...]. Subcommands are:",
+    "USAGE <key> [SAMPLES <count>]",
+    "    Return the bytes of a key's entry in the index plus those of its value.",
+    "HELP",
+    "    Print this help.",
+];
+
+/// `EXPIRE key seconds [NX | XX | GT | LT]`.
+pub(super) fn expire(args: Arguments<'_>, header: Header) -> Parsed {
+    expire_in(args, header, Unit::EX)
+}
+
+/// `PEXPIRE key milliseconds [NX | XX | GT | LT]`.
+pub(super) fn pexpire(args: Arguments<'_>, header: Header) -> Parsed {
+    expire_in(args, header, Unit::PX)
+}
+
+/// `EXPIREAT key unix-time-seconds [NX | XX | GT | LT]`.
+pub(super) fn expire_at(args: Arguments<'_>, header: Header) -> Parsed {
+    expire_in(args, header, Unit::EXAT)
+}
+
+/// `PEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT]`.
+pub(super) fn pexpire_at(args: Arguments<'_>, header: Header) -> Parsed {
+    expire_in(args, header, Unit::PXAT)
+}
+
+fn expire_in(mut args: Arguments<'_>, mut header: Header, unit: Unit) -> Parsed {
+    use expire::{GT, LT, NX, XX};
+    let [key, number] = args.array()?;
+    while let Some(flag) = args.choice(&[("nx", NX), ("xx", XX), ("gt", GT), ("lt", LT)]) {
+        header.flags |= flag;
+    }
+    if let Some(option) = args.rest().first() {
+        return Err(CommandError::other(format!("Unsupported option {}", excerpt(option))));
+    }
+    let has = |flags: u8| header.flags & flags != 0;
+    if has(NX) && has(XX | GT | LT) {
+        let text = "NX and XX, GT or LT options at the same time are not compatible";
+        return Err(CommandError::other(text));
+    }
+    if has(GT) && has(LT) {
+        return Err(CommandError::other("GT and LT options at the same time are not compatible"));
+    }
+    Ok(unit.apply(integer(number)?, args.spec.name, header)?.encode(&[key]))
+}
+
+/// `COPY source destination [DB 0] [REPLACE]`.
+pub(super) fn copy(mut args: Arguments<'_>, mut header: Header) -> Parsed {
+    const NOT_AN_INDEX: &str =
+        "value is out of range, value must between -2147483648 and 2147483647";
+    let [source, destination] = args.array()?;
+    header.flags = IF_ABSENT;
+    loop {
+        if args.keyword("replace") {
+            header.flags = 0;
+        } else if args.keyword("db") {
+            match i32::try_from(args.integer()?) {
+                Ok(0) => {}
+                Ok(_) => return Err(CommandError::other("DB index is out of range")),
+                Err(_) => return Err(CommandError::other(NOT_AN_INDEX)),
+            }
+        } else {
+            break args.finish()?;
+        }
+    }
+    if source == destination {
+        return Err(CommandError::other("source and destination objects are the same"));
+    }
+    Ok(header.encode(&[source, destination]))
+}
+
+/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, as a `SET`.
+pub(super) fn restore(mut args: Arguments<'_>, mut header: Header) -> Parsed {
+    let [key, ttl, payload] = args.array()?;
+    header.flags = set::NX | set::BUSY;
+    let (mut unit, mut has_idle, mut has_freq) = (Unit::PX, false, false);
+    loop {
+        if args.keyword("replace") {
+            header.flags = 0;
+        } else if args.keyword("absttl") {
+            unit = Unit::PXAT;
+        } else if !has_freq && args.keyword("idletime") {
+            // Both are only checked: they guide eviction, and no key is ever evicted.
+            has_idle = true;
+            if args.integer()? < 0 {
+                return Err(CommandError::other("Invalid IDLETIME value, must be >= 0"));
+            }
+        } else if !has_idle && args.keyword("freq") {
+            has_freq = true;
+            if !(0..=255).contains(&args.integer()?) {
+                return Err(CommandError::other("Invalid FREQ value, must be >= 0 and <= 255"));
+            }
+        } else {
+            break args.finish()?;
+        }
+    }
+    match integer(ttl)? {
+        ..0 => return Err(CommandError::other("Invalid TTL value, must be >= 0")),
+        0 => {}
+        number => header = unit.apply(number, args.spec.name, header)?,
+    }
+    Ok(header.encode(&[key, &dump::deserialize(payload)?]))
+}
+
+/// `OBJECT ENCODING | REFCOUNT | IDLETIME | FREQ key`, and `OBJECT HELP`.
+pub(super) fn object(mut args: Arguments<'_>, header: Header) -> Parsed {
+    check_subcommand(&args)?;
+    let flag = args.choice(&[
+        ("encoding", describe::ENCODING),
+        ("refcount", describe::REFCOUNT),
+        ("idletime", describe::IDLETIME),
+        ("freq", describe::FREQ),
+    ]);
+    Ok(header.with_flags(flag.ok_or(CommandError::Help(OBJECT_HELP))?).encode(args.rest()))
+}
+
+/// `MEMORY USAGE key [SAMPLES count]`, and `MEMORY HELP`.
+pub(super) fn memory(mut args: Arguments<'_>, header: Header) -> Parsed {
+    let unsupported = ["doctor", "stats", "malloc-stats", "purge"].map(|name| (name, name));
+    if let Some(name) = args.choice(&unsupported) {
+        let text = format!("'memory|{name}' is not supported by Coracle; use INFO memory");
+        return Err(CommandError::other(text));
+    }
+    check_subcommand(&args)?;
+    if !args.keyword("usage") {
+        return Err(CommandError::Help(MEMORY_HELP));
+    }
+    let key = args.bytes()?;
+    // Only collections are sampled, so the count has no effect.
+    while args.keyword("samples") {
+        if args.integer()? < 0 {
+            return Err(CommandError::Syntax);
+        }
+    }
+    args.finish()?;
+    Ok(header.with_flags(describe::USAGE).encode(&[key]))
+}
+
+/// Refuses a subcommand that has no row, or the wrong number of arguments.
+fn check_subcommand(args: &Arguments<'_>) -> Result<(), CommandError> {
+    let name = args.rest()[0];
+    match args.spec.subcommand(name) {
+        Some(sub) if sub.accepts(args.rest().len() + 1) => Ok(()),
+        Some(sub) => Err(CommandError::WrongArity(sub.name)),
+        None => Err(CommandError::unknown_subcommand(args.spec.name, name)),
+    }
+}

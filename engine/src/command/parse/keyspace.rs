@@ -1,0 +1,64 @@
+//! Parsers of the commands that name no key.
+
+use crate::command::arguments::Arguments;
+use crate::command::controller;
+use crate::command::cursor::Cursor;
+use crate::command::encoding::Header;
+use crate::command::error::CommandError;
+use crate::command::flags::scan;
+use crate::command::parse::Parsed;
+
+/// Longest pattern in bytes.
+const PATTERN_BYTES_MAX: usize = 1024;
+/// Keys that a scan looks at in one call unless it says otherwise (Redis, "SCAN").
+const SCAN_COUNT: i64 = 10;
+
+/// `KV.SESSION`.
+pub(super) fn session(_: Arguments<'_>, header: Header) -> Parsed {
+    Ok(controller::new_client(header.at))
+}
+
+/// `RANDOMKEY`. The core chooses the random number.
+pub(super) fn random_key(_: Arguments<'_>, header: Header) -> Parsed {
+    Ok(header.encode(&[&[0; 8]]))
+}
+
+/// `KEYS pattern`.
+pub(super) fn keys(mut args: Arguments<'_>, header: Header) -> Parsed {
+    Ok(header.encode(&[pattern(&mut args)?]))
+}
+
+/// `FLUSHALL [ASYNC | SYNC]`. The tables are dropped after the reply either way.
+pub(super) fn flush(mut args: Arguments<'_>, header: Header) -> Parsed {
+    args.choice(&[("async", ()), ("sync", ())]);
+    args.finish()?;
+    Ok(header.encode(&[]))
+}
+
+/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
+pub(super) fn scan(mut args: Arguments<'_>, mut header: Header) -> Parsed {
+    let cursor =
+        Cursor::parse(args.bytes()?).ok_or_else(|| CommandError::other("invalid cursor"))?;
+    let (mut count, mut wanted) = (SCAN_COUNT, &b"*"[..]);
+    loop {
+        if args.keyword("match") {
+            wanted = pattern(&mut args)?;
+        } else if args.keyword("count") {
+            count = Some(args.integer()?).filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
+        } else if args.keyword("type") {
+            let is_string = args.bytes()?.eq_ignore_ascii_case(b"string");
+            header.flags = if is_string { 0 } else { scan::NOTHING };
+        } else {
+            break args.finish()?;
+        }
+    }
+    let encoded = [&cursor.position.to_le_bytes(), &count.to_le_bytes(), wanted];
+    let encoded = if wanted == b"*" { &encoded[..2] } else { &encoded };
+    Ok(Header { slot: cursor.slot, ..header }.encode(encoded))
+}
+
+fn pattern<'a>(args: &mut Arguments<'a>) -> Result<&'a [u8], CommandError> {
+    let too_long =
+        || CommandError::other(format!("pattern is longer than {PATTERN_BYTES_MAX} bytes"));
+    Some(args.bytes()?).filter(|pattern| pattern.len() <= PATTERN_BYTES_MAX).ok_or_else(too_long)
+}

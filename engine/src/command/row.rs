@@ -1,0 +1,238 @@
+//! A row of the table, and how the [`Spec`] of its command follows from it at compile time.
+
+use crate::FeatureLevel;
+use crate::command::properties::{Access, Growth, Properties, Role};
+use crate::command::signature::{ANY, Signature};
+use crate::command::spec::{Scope, Spec};
+use crate::command::table::{CommandId, Op};
+
+/// The data type that a command works on, or its topic. It gives the group in the documentation and
+/// an ACL category.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Family {
+    String,
+    /// Bits of strings.
+    Bitmap,
+    /// Keys of any type.
+    Generic,
+    /// All keys at once.
+    Database,
+    /// Guarantees for the writes of a client: sessions and `WAIT`.
+    Delivery,
+    Transactions,
+    Scripting,
+    Connection,
+    Cluster,
+    Server,
+}
+
+impl Family {
+    const fn group(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Bitmap => "bitmap",
+            Self::Generic | Self::Delivery => "generic",
+            Self::Transactions => "transactions",
+            Self::Scripting => "scripting",
+            Self::Connection => "connection",
+            Self::Cluster => "cluster",
+            Self::Server | Self::Database => "server",
+        }
+    }
+}
+
+/// How Redis classifies the time that a command takes. Slow ones are timed with the clock.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Speed {
+    Fast,
+    Slow,
+}
+
+/// A flag of `COMMAND`, or an ACL category, that does not follow from the rest of a row.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Mark {
+    /// Only for a command without an operation of its own.
+    Write,
+    /// Only for a command without an operation of its own.
+    ReadOnly,
+    Admin,
+    NoScript,
+    Blocking,
+    Loading,
+    Stale,
+    SkipMonitor,
+    SkipSlowLog,
+    NoAuth,
+    AllowBusy,
+    /// An argument counts the keys, of which there may be none.
+    MovableKeys,
+    AclAdmin,
+    AclDangerous,
+    AclConnection,
+}
+
+/// A set of marks as bits.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Marks(u32);
+
+impl Marks {
+    pub(super) const NONE: Self = Self(0);
+
+    pub(super) const fn with(self, mark: Mark) -> Self {
+        Self(self.0 | 1 << mark as u32)
+    }
+
+    const fn has(self, mark: Mark) -> bool {
+        self.0 >> mark as u32 & 1 == 1
+    }
+}
+
+/// One command or subcommand, as the table declares it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Row {
+    pub(super) id: CommandId,
+    pub(super) name: &'static str,
+    /// Words of the name: 2 for a subcommand.
+    pub(super) name_words: u32,
+    pub(super) since: &'static str,
+    pub(super) level: FeatureLevel,
+    pub(super) family: Family,
+    pub(super) speed: Speed,
+    pub(super) marks: Marks,
+    pub(super) summary: &'static str,
+    /// The arguments that a client must send.
+    pub(super) signature: Signature,
+    /// Further arguments may follow those.
+    pub(super) has_options: bool,
+    pub(super) syntax: &'static str,
+    pub(super) tips: &'static [&'static str],
+    /// `None` if it follows from the operation.
+    pub(super) scope: Option<Scope>,
+    /// The operation that it is encoded as, unless its parser chooses another.
+    pub(super) op: Option<Op>,
+    /// The flags that the encoded command starts with.
+    pub(super) flags: u8,
+}
+
+impl Row {
+    /// `flags` and `acl` are [`Row::flag_names`] and [`Row::categories`], kept in constants.
+    pub(super) const fn spec(&self, flags: &'static Names, acl: &'static Names) -> Spec {
+        let Signature { count_min, count_max, first_key, key_count, key_step, .. } = self.signature;
+        let words = (self.name_words + count_min).cast_signed();
+        let first = (self.name_words + first_key).cast_signed();
+        let (first_key, last_key, step) = match key_count {
+            0 => (0, 0, 0),
+            ANY => (first, -1, key_step as i32),
+            count => (first, first + count.cast_signed() - 1, 1),
+        };
+        Spec {
+            name: self.name,
+            id: self.id,
+            arity: if self.has_options || count_min != count_max { -words } else { words },
+            scope: match (self.scope, self.properties()) {
+                (Some(scope), _) => scope,
+                (None, Some(Properties { on: Role::Keyspace, .. })) => Scope::Keyspace,
+                (None, Some(_)) => Scope::Data,
+                (None, None) => panic!("a row needs `op`, `like` or `scope`"),
+            },
+            first_key,
+            last_key,
+            step,
+            flags: flags.as_slice(),
+            acl: acl.as_slice(),
+            tips: self.tips,
+            group: self.family.group(),
+            since: self.since,
+            syntax: self.syntax,
+            summary: self.summary,
+        }
+    }
+
+    /// The flags of `COMMAND`, in the order of Redis.
+    pub(super) const fn flag_names(&self) -> Names {
+        let (marks, (writes, reads)) = (self.marks, self.writes_and_reads());
+        let grows =
+            !matches!(self.properties(), None | Some(Properties { growth: Growth::Never, .. }));
+        Names::of([
+            ("write", writes),
+            ("readonly", reads),
+            ("denyoom", grows),
+            ("admin", marks.has(Mark::Admin)),
+            ("noscript", marks.has(Mark::NoScript)),
+            ("blocking", marks.has(Mark::Blocking)),
+            ("loading", marks.has(Mark::Loading)),
+            ("stale", marks.has(Mark::Stale)),
+            ("skip_monitor", marks.has(Mark::SkipMonitor)),
+            ("skip_slowlog", marks.has(Mark::SkipSlowLog)),
+            ("fast", matches!(self.speed, Speed::Fast)),
+            ("no_auth", marks.has(Mark::NoAuth)),
+            ("allow_busy", marks.has(Mark::AllowBusy)),
+            ("no_mandatory_keys", marks.has(Mark::MovableKeys)),
+            ("movablekeys", marks.has(Mark::MovableKeys)),
+        ])
+    }
+
+    /// The ACL categories, in the order of Redis.
+    pub(super) const fn categories(&self) -> Names {
+        let (marks, family, (writes, reads)) = (self.marks, self.family, self.writes_and_reads());
+        let is_admin = marks.has(Mark::Admin) || marks.has(Mark::AclAdmin);
+        Names::of([
+            ("@keyspace", matches!(family, Family::Generic | Family::Database)),
+            ("@read", reads && !matches!(family, Family::Scripting)),
+            ("@write", writes),
+            ("@string", matches!(family, Family::String)),
+            ("@bitmap", matches!(family, Family::Bitmap)),
+            ("@admin", is_admin),
+            ("@fast", matches!(self.speed, Speed::Fast)),
+            ("@slow", matches!(self.speed, Speed::Slow)),
+            ("@blocking", marks.has(Mark::Blocking)),
+            ("@dangerous", is_admin || marks.has(Mark::AclDangerous)),
+            ("@connection", matches!(family, Family::Connection) || marks.has(Mark::AclConnection)),
+            ("@transaction", matches!(family, Family::Transactions)),
+            ("@scripting", matches!(family, Family::Scripting)),
+        ])
+    }
+
+    const fn properties(&self) -> Option<Properties> {
+        match self.op {
+            Some(op) => Some(op.definition().properties),
+            None => None,
+        }
+    }
+
+    const fn writes_and_reads(&self) -> (bool, bool) {
+        match self.properties() {
+            // `WATCH` reads versions, but Redis does not count it as a read.
+            Some(properties) if !matches!(self.family, Family::Transactions) => {
+                let writes = matches!(properties.access, Access::Write);
+                (writes, !writes)
+            }
+            _ => (self.marks.has(Mark::Write), self.marks.has(Mark::ReadOnly)),
+        }
+    }
+}
+
+/// A list of names that is filtered at compile time.
+#[derive(Debug)]
+pub(super) struct Names {
+    names: [&'static str; 12],
+    count: usize,
+}
+
+impl Names {
+    const fn of<const N: usize>(candidates: [(&'static str, bool); N]) -> Self {
+        let (mut this, mut i) = (Self { names: [""; 12], count: 0 }, 0);
+        while i < N {
+            if let (name, true) = candidates[i] {
+                this.names[this.count] = name;
+                this.count += 1;
+            }
+            i += 1;
+        }
+        this
+    }
+
+    const fn as_slice(&self) -> &[&'static str] {
+        self.names.split_at(self.count).0
+    }
+}

@@ -1,0 +1,124 @@
+//! Calls the handler that the command table names for an operation.
+
+use crate::Reply;
+use crate::command::encoding::{Op, View};
+use crate::command::field::Fields;
+use crate::command::properties::{Access, Properties, Role};
+use crate::command::table::with_handlers;
+use crate::execute::keys::{Items, Keys};
+use crate::execute::log_command::LogCommand;
+use crate::execute::operands::{Expiry, Operands};
+use crate::execute::stop::{CommandResult, ReadBlocked, Stop};
+use crate::execute::values::Values;
+use crate::execute::{bitmap, generic, lcs, string};
+use crate::store::{Bucket, LogClock};
+
+/// Executes a read. `clock` is the log clock, `now` the time of the read.
+#[inline]
+pub(super) fn read(
+    items: Items<'_>,
+    values: &mut Values<'_>,
+    view: &View<'_>,
+    clock: LogClock,
+    now: LogClock,
+) -> Result<Reply, ReadBlocked> {
+    match call_read(&Keys::for_read(items, values, view, clock, now), view) {
+        Ok(reply) | Err(Stop::Reply(reply)) => Ok(reply),
+        Err(Stop::Blocked(blocked)) => Err(blocked),
+    }
+}
+
+/// Applies a write to a bucket. The values that it needs are in memory.
+#[inline]
+pub(super) fn apply(
+    bucket: &mut Bucket,
+    values: &mut Values<'_>,
+    command: &LogCommand<'_>,
+) -> Reply {
+    bucket.sweep_some(command.clock);
+    for key in command.view.keys() {
+        bucket.remove_if_expired(key, command.clock);
+    }
+    match command.view.op.properties() {
+        Properties { access: Access::Read, .. } => Reply::error("ERR a read stands in the log"),
+        Properties { on: Role::Shard, .. } => write(Items::Bucket(bucket), values, command),
+        _ => Reply::error("ERR not a command on one bucket"),
+    }
+}
+
+/// Executes a write, see [`Keys::for_write`].
+#[inline]
+pub(super) fn write(items: Items<'_>, values: &mut Values<'_>, command: &LogCommand<'_>) -> Reply {
+    match call_write(&mut Keys::for_write(items, values, command), &command.view) {
+        Ok(reply) | Err(Stop::Reply(reply)) => reply,
+        Err(Stop::Blocked(blocked)) => unreachable!("a write is blocked: {blocked:?}"),
+    }
+}
+
+/// The next argument of a handler, by its kind in the table.
+macro_rules! operand {
+    (Key, $view:ident, $operands:ident) => {
+        $operands.bytes()
+    };
+    (Bytes, $view:ident, $operands:ident) => {
+        $operands.bytes()
+    };
+    (Value, $view:ident, $operands:ident) => {
+        $operands.value()
+    };
+    (Integer, $view:ident, $operands:ident) => {
+        $operands.integer()
+    };
+    (Keys, $view:ident, $operands:ident) => {
+        $operands.keys()
+    };
+    (Pairs, $view:ident, $operands:ident) => {
+        $operands.pairs()
+    };
+    (Fields, $view:ident, $operands:ident) => {
+        Fields::of($operands.bytes())
+    };
+    (Flags, $view:ident, $operands:ident) => {
+        $view.flags
+    };
+    (Expiry, $view:ident, $operands:ident) => {
+        Expiry::of($view)
+    };
+}
+
+/// Returns the result of a handler, if its access is the wanted one.
+macro_rules! call {
+    (Read Write $($rest:tt)*) => { () };
+    (Write Read $($rest:tt)*) => { () };
+    (
+        $wanted:ident $access:ident $module:ident::$handler:ident
+        [($($name:ident: $kind:ident),*) $($declared:tt)?] $keys:ident $view:ident $operands:ident
+    ) => {
+        return $module::$handler($keys $(, operand!($kind, $view, $operands))*)
+    };
+}
+
+macro_rules! dispatch {
+    ($( $op:ident $access:ident $module:ident::$handler:ident $args:tt, )*) => {
+        #[inline]
+        fn call_read(keys: &Keys<'_>, view: &View<'_>) -> CommandResult {
+            let mut operands = Operands::of(view);
+            match view.op {
+                $( Op::$op => call!(Read $access $module::$handler $args keys view operands), )*
+                _ => (),
+            }
+            Ok(Reply::error("ERR not a read"))
+        }
+
+        #[inline]
+        fn call_write(keys: &mut Keys<'_>, view: &View<'_>) -> CommandResult {
+            let mut operands = Operands::of(view);
+            match view.op {
+                $( Op::$op => call!(Write $access $module::$handler $args keys view operands), )*
+                _ => (),
+            }
+            Ok(Reply::error("ERR not a write"))
+        }
+    };
+}
+with_handlers!(dispatch);

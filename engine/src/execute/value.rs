@@ -1,0 +1,85 @@
+//! Keys and values as [`Keys`](super::keys::Keys) hands them to a handler.
+
+use std::ops::{Deref, Range};
+
+use crate::command::error::CommandError;
+use crate::command::parse_integer;
+use crate::store::{Item, SMALL_VALUE_BYTES, Totals, Value};
+use crate::{Reply, Slice};
+
+/// An existing key of any type.
+#[derive(Clone, Copy)]
+pub(super) struct Entry<'a>(pub(super) &'a Item);
+
+impl Entry<'_> {
+    /// The reply of `TYPE`.
+    pub(super) const fn type_name(self) -> &'static str {
+        "string"
+    }
+
+    /// Its expiry by the log clock; 0 if it has none.
+    pub(super) const fn expires_at(self) -> u64 {
+        self.0.expires_at
+    }
+
+    /// The index of the log entry that changed it last.
+    pub(super) const fn version(self) -> i64 {
+        self.0.version.get().cast_signed()
+    }
+
+    /// Its bytes in the index plus those of its value, wherever this replica has that.
+    pub(super) fn bytes_used(self) -> usize {
+        Totals::index_bytes(self.0) + self.0.value.len()
+    }
+}
+
+/// The value of a key that holds a string. Its methods give the same on every replica.
+#[derive(Clone, Copy)]
+pub(super) struct StringValue<'a>(pub(super) &'a Item);
+
+impl<'a> StringValue<'a> {
+    pub(super) const fn len(self) -> usize {
+        self.0.value.len()
+    }
+
+    /// Its bytes, if it is so short that every replica keeps it in the index.
+    pub(super) fn short(self) -> Option<&'a [u8]> {
+        match &self.0.value {
+            Value::Memory(bytes) if bytes.len() <= SMALL_VALUE_BYTES => Some(bytes),
+            Value::Memory(_) | Value::Log(_) | Value::Missing(_) => None,
+        }
+    }
+
+    pub(super) fn integer(self) -> Result<i64, CommandError> {
+        self.short().and_then(parse_integer).ok_or(CommandError::NotAnInteger)
+    }
+}
+
+/// The bytes of a string.
+pub(super) enum Bytes<'a> {
+    /// In the index.
+    Borrowed(&'a [u8]),
+    /// In a record of the log.
+    Shared(Slice),
+}
+
+impl Bytes<'_> {
+    /// A range of them as a reply, without a copy of a long value.
+    pub(super) fn reply(&self, range: Range<usize>) -> Reply {
+        match self {
+            Self::Borrowed(bytes) => Reply::Bulk(bytes[range].to_vec()),
+            Self::Shared(slice) => Reply::Value(slice.part(range)),
+        }
+    }
+}
+
+impl Deref for Bytes<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Borrowed(bytes) => bytes,
+            Self::Shared(slice) => slice.bytes(),
+        }
+    }
+}
