@@ -4,6 +4,7 @@ use coracle_raft::Payload;
 
 use crate::api::peer::PeerMessage;
 use crate::cluster_map::ClusterMap;
+use crate::command::Command;
 use crate::ids::{BucketId, SlotId};
 
 /// The former name of [`BucketId`]. A type alias could not be used as a constructor or a pattern.
@@ -35,6 +36,14 @@ impl ClusterMap {
     #[deprecated(note = "use `bucket_of`")]
     pub const fn shard_of(&self, slot: SlotId) -> BucketId {
         self.bucket_of(slot)
+    }
+}
+
+impl Command {
+    /// The former name of [`Command::is_keyspace_wide`].
+    #[deprecated(note = "use `is_keyspace_wide`")]
+    pub const fn spans_groups(&self) -> bool {
+        self.is_keyspace_wide()
     }
 }
 

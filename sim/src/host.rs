@@ -195,7 +195,7 @@ impl Host {
             let token = Token(self.generation << 40 | self.next_token);
             // Each may wait for those before it. What asks many groups, one after the other, asks
             // each with a deadline of its own.
-            parts += if command.spans_groups() { ANSWER_PARTS } else { parts_each };
+            parts += if command.is_keyspace_wide() { ANSWER_PARTS } else { parts_each };
             let due = self.ticks + parts * ANSWER_TICKS_MAX;
             self.askers.insert(token, Asker { connection, client, serial, step, protocol, due });
             self.connections[connection.0 as usize].unanswered += 1;

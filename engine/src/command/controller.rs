@@ -8,7 +8,7 @@ use crate::command::encoding::{Header, Op};
 use crate::command::flags::set;
 use crate::{SlotId, WallMillis};
 
-/// The one other key: it counts the ids of sessions.
+/// The controller's only other key: the counter of client ids for sessions.
 pub(crate) const CLIENTS_KEY: &[u8] = b"{config}/clients";
 
 /// The command that reads a configuration. Its answer is JSON, or null if there is none yet.

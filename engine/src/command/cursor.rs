@@ -1,4 +1,4 @@
-//! Where a scan of the key space goes on.
+//! The cursor of `SCAN`: a slot and a position in it.
 
 use crate::SlotId;
 use crate::command::arguments::parse_integer;
@@ -7,7 +7,7 @@ use crate::command::arguments::parse_integer;
 /// language hold exactly.
 pub(crate) const POSITION_BITS: u32 = 39;
 
-/// Where a scan goes on.
+/// The place at which a scan continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor {
     pub(crate) slot: SlotId,
@@ -15,12 +15,12 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    /// The beginning of a slot; `None` behind the last one.
+    /// The start of a slot; `None` after the last slot.
     pub(crate) fn at_slot(slot: u16) -> Option<Self> {
         SlotId::new(slot).map(|slot| Self { slot, position: 0 })
     }
 
-    /// Behind a position of a slot.
+    /// The cursor that follows a position in a slot.
     pub(crate) fn behind(slot: SlotId, position: u64) -> Option<Self> {
         let position = position + 1;
         if position >> POSITION_BITS == 0 {
@@ -29,7 +29,7 @@ impl Cursor {
         Self::at_slot(slot.get() + 1)
     }
 
-    /// What clients are told, below 2^53; 0 is the beginning.
+    /// The cursor as clients see it, below 2^53; 0 is the start.
     pub(crate) fn number(self) -> u64 {
         (u64::from(self.slot.get()) << POSITION_BITS) | self.position
     }
@@ -39,7 +39,7 @@ impl Cursor {
         Some(Self { slot, position: number & ((1 << POSITION_BITS) - 1) })
     }
 
-    /// What a client sends.
+    /// Parses a client's cursor.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         Self::from_number(u64::try_from(parse_integer(text)?).ok()?)
     }

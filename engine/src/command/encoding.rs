@@ -1,4 +1,4 @@
-//! How a command is written into the log and between nodes.
+//! The encoding of commands in the log and between nodes.
 //!
 //! Layout, little-endian: op u8, flags u8, slot u16, argument count u32, stamp u64, expiry i64,
 //! then each argument as length u32 and bytes. Only a [`SessionTag`] may follow the last one.
@@ -15,7 +15,7 @@ use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
 pub(crate) use crate::command::table::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
-use crate::command::ticket::{Ticket, decode_slots};
+use crate::command::transaction_id::{TransactionId, decode_slots};
 use crate::{SlotId, WallMillis};
 
 /// Bytes before the first argument.
@@ -51,7 +51,7 @@ impl Header {
         let (command, end) = bytes.split_at_mut(size - tag_bytes);
         self.write(args, command);
         if let Some(tag) = self.tag {
-            let fingerprint = View::of_checked(command, self.op, self.slot).fingerprint(0);
+            let fingerprint = CommandView::of_checked(command, self.op, self.slot).fingerprint(0);
             end.copy_from_slice(&tag.encode(fingerprint));
             command[1] |= TAGGED;
         }
@@ -79,21 +79,20 @@ impl Header {
     }
 }
 
-/// The same command with another stamp; a time to live stays as long as it is. Costs a copy.
+/// Copies a command with another timestamp. A time to live keeps its length.
 pub(crate) fn restamped(command: &Command, at: u64) -> Command {
     let bytes = with_stamp(command.payload().bytes(), at);
     let checksum = crc32c::crc32c(&bytes);
     Command { payload: Payload::new(bytes, checksum), ..command.clone() }
 }
 
-/// The same, encoded.
+/// As [`restamped`], on encoded bytes.
 pub(crate) fn with_stamp(bytes: &[u8], at: u64) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     let starts: Vec<usize> = match op_of(&bytes).filter(|op| op.definition().signature.has_commands)
     {
-        Some(_) => {
-            View::parse(&bytes).map_or(vec![], |it| it.part_ranges().map(|at| at.0).collect())
-        }
+        Some(_) => CommandView::parse(&bytes)
+            .map_or(vec![], |it| it.part_ranges().map(|at| at.0).collect()),
         None => vec![],
     };
     restamp(&mut bytes, at);
@@ -101,7 +100,7 @@ pub(crate) fn with_stamp(bytes: &[u8], at: u64) -> Vec<u8> {
     bytes
 }
 
-/// Gives one command another stamp where it is.
+/// Changes the timestamp of one command in place.
 fn restamp(bytes: &mut [u8], at: u64) {
     let Some(header) = bytes.first_chunk_mut::<HEADER_BYTES>() else { return };
     let word = |range: Range<usize>| header[range].try_into().map_or(0, u64::from_le_bytes);
@@ -114,14 +113,14 @@ fn restamp(bytes: &mut [u8], at: u64) {
     header[8..16].copy_from_slice(&at.to_le_bytes());
 }
 
-/// The operation of an encoded command, nothing else of which is looked at.
+/// Reads the operation of an encoded command without validating the rest.
 pub(crate) fn op_of(bytes: &[u8]) -> Option<Op> {
     Op::from_code(*bytes.first()?)
 }
 
 /// Whether the arguments of an encoded command have the formats that its row declares.
-fn has_formats(view: &View<'_>) -> bool {
-    let is_id = |bytes| Ticket::decode(bytes).is_some();
+fn has_formats(view: &CommandView<'_>) -> bool {
+    let is_id = |bytes| TransactionId::decode(bytes).is_some();
     let mut args = view.args();
     view.signature().args.iter().all(|kind| match kind {
         Arg::Integer => args.next().is_some_and(|arg| arg.len() == 8),
@@ -158,7 +157,7 @@ fn narrow(n: usize) -> u32 {
 
 /// An encoded command, checked and ready to be executed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct View<'a> {
+pub(crate) struct CommandView<'a> {
     pub(crate) op: Op,
     pub(crate) flags: u8,
     pub(crate) slot: SlotId,
@@ -168,8 +167,8 @@ pub(crate) struct View<'a> {
     bytes: &'a [u8],
 }
 
-impl<'a> View<'a> {
-    /// Bytes of a command with two arguments beside these.
+impl<'a> CommandView<'a> {
+    /// Encoding overhead of a command with two arguments, in bytes.
     pub(crate) const AROUND_PAIR: usize = HEADER_BYTES + 8;
 
     /// Argument `n` of a command as a range of its encoding; `None` if there is none.
@@ -194,7 +193,7 @@ impl<'a> View<'a> {
         (!view.has_parts() || view.part_ranges().all(is_part)).then_some(view)
     }
 
-    /// The same for bytes that have passed [`View::parse`], which found this operation and slot.
+    /// The same for bytes that have passed [`CommandView::parse`], which found this operation and slot.
     /// Every command is looked at many times on its way, so nothing is checked again.
     #[inline]
     pub(super) fn of_checked(bytes: &'a [u8], op: Op, slot: SlotId) -> Self {
@@ -219,7 +218,7 @@ impl<'a> View<'a> {
         view.signature().accepts(view.count).then_some(view)
     }
 
-    /// As [`View::parse`], but takes arguments that are commands as they are.
+    /// As [`CommandView::parse`], but takes arguments that are commands as they are.
     fn parse_one(bytes: &'a [u8]) -> Option<Self> {
         let view = Self::header(bytes)?;
         let mut rest = &bytes[HEADER_BYTES..];
@@ -244,7 +243,7 @@ impl<'a> View<'a> {
         self.bytes[1] & TAGGED != 0
     }
 
-    /// Its place in a session, and its fingerprint.
+    /// The session tag and the fingerprint, if the command belongs to a session.
     pub(crate) fn tag(&self) -> Option<(SessionTag, u32)> {
         self.bytes.last_chunk().filter(|_| self.has_tag()).map(SessionTag::decode)
     }
@@ -284,7 +283,7 @@ impl<'a> View<'a> {
         self.bytes
     }
 
-    /// How many arguments there are.
+    /// The number of arguments.
     pub(crate) const fn arg_count(&self) -> usize {
         self.count as usize
     }
@@ -300,7 +299,7 @@ impl<'a> View<'a> {
         self.arg(0)
     }
 
-    /// The commands that it is made of; none if it is one itself.
+    /// The commands inside a transaction or batch; none for any other command.
     pub(crate) fn parts(&self) -> impl Iterator<Item = Self> + use<'a> {
         let bytes = self.bytes;
         let part = move |(start, end)| Self::parse_one(&bytes[start..end]);
@@ -312,7 +311,7 @@ impl<'a> View<'a> {
         self.ranges().take(count).skip(self.signature().first_key as usize)
     }
 
-    /// Its parts, or itself if it has none.
+    /// The commands inside a transaction or batch, or else the command itself.
     pub(crate) fn steps(&self) -> impl Iterator<Item = Self> + use<'a> {
         (!self.has_parts()).then_some(*self).into_iter().chain(self.parts())
     }
@@ -323,7 +322,7 @@ impl<'a> View<'a> {
         EncodedArgs { rest: &self.bytes[HEADER_BYTES..], count: self.count }
     }
 
-    /// Milliseconds that a key is to live, if the expiry was given like that.
+    /// The time to live in milliseconds, if the expiry was not given as a Unix time.
     pub(crate) const fn time_to_live(&self) -> Option<i64> {
         let left = self.expires_at.saturating_sub_unsigned(self.at.0);
         if self.flags & TIMED != 0 { Some(left) } else { None }
@@ -335,12 +334,12 @@ impl<'a> View<'a> {
         i64::from_le_bytes(bytes)
     }
 
-    /// Every key.
+    /// All keys, also those of the commands inside it.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         self.own_keys().chain(self.parts().flat_map(|part| part.own_keys()))
     }
 
-    /// The first of [`View::keys`]. Most commands have one key, and need no search for it.
+    /// The first of [`CommandView::keys`]. Most commands have one key, and need no search for it.
     #[inline]
     pub(crate) fn first_key(&self) -> Option<&'a [u8]> {
         if (self.signature().first_key, self.signature().key_count) != (0, 1) {
@@ -356,7 +355,7 @@ impl<'a> View<'a> {
         self.args().skip(first_key as usize).step_by(key_step.into()).take(count)
     }
 
-    /// For [`Op::Script`] and [`Op::Fetch`]: the number that stands in place of the expiry.
+    /// For [`Op::Script`] and [`Op::Fetch`]: the count of keys, which is in the expiry field.
     pub(crate) fn counted_keys(&self) -> usize {
         usize::try_from(self.expires_at).unwrap_or(0)
     }
@@ -408,14 +407,14 @@ mod tests {
             let command = header.encode(&[&key, &value]);
             let payload = command.payload();
             prop_assert_eq!(payload.checksum(), crc32c::crc32c(payload.bytes()));
-            let view = View::parse(command.payload().bytes()).unwrap();
+            let view = CommandView::parse(command.payload().bytes()).unwrap();
             prop_assert_eq!((view.op, view.flags, view.slot), (Op::Set, flags, slot()));
             prop_assert_eq!((view.at.0, view.expires_at), (at, exp));
             prop_assert_eq!(view.key(), &key[..]);
             prop_assert_eq!(view.first_key(), Some(&key[..]));
             prop_assert_eq!(view.arg(1), &value[..]);
             let later = restamped(&command, 9);
-            prop_assert_eq!(View::parse(later.payload().bytes()).unwrap().at.0, 9);
+            prop_assert_eq!(CommandView::parse(later.payload().bytes()).unwrap().at.0, 9);
         }
 
         /// Commands on whole groups have no keys.
@@ -423,8 +422,8 @@ mod tests {
         fn commands_on_groups_have_no_keys(position: i64, count: i64, pattern: Vec<u8>) {
             let args = [&position.to_le_bytes()[..], &count.to_le_bytes(), &pattern];
             let command = Header::new(Op::Scan, slot(), WallMillis(1)).encode(&args);
-            prop_assert!(command.spans_groups());
-            let view = View::parse(command.payload().bytes()).unwrap();
+            prop_assert!(command.is_keyspace_wide());
+            let view = CommandView::parse(command.payload().bytes()).unwrap();
             prop_assert_eq!((view.keys().count(), view.first_key()), (0, None));
             prop_assert_eq!((view.number(0), view.number(1)), (position, count));
             prop_assert_eq!((view.arg_count(), view.arg(2)), (3, &pattern[..]));
@@ -440,7 +439,7 @@ mod tests {
             mutated[at] = with;
             bytes.insert(0, with % 28);
             for input in [&bytes, &mutated] {
-                if let Some(view) = View::parse(input) {
+                if let Some(view) = CommandView::parse(input) {
                     prop_assert!(view.ranges().all(|(start, end)| start <= end));
                     prop_assert!(view.keys().count() <= input.len());
                     prop_assert_eq!(view.first_key(), view.keys().next());
@@ -465,7 +464,7 @@ mod tests {
         for (op, flags, want) in cases {
             let command =
                 Header { flags, ..Header::new(op, slot(), WallMillis(0)) }.encode(&[b"k", b"v"]);
-            let view = View::parse(command.payload().bytes()).unwrap();
+            let view = CommandView::parse(command.payload().bytes()).unwrap();
             assert_eq!(view.replies_at_commit(), want, "{op:?} {flags}");
         }
     }

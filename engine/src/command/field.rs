@@ -2,7 +2,7 @@
 
 use std::slice::Chunks;
 
-/// What is done with a field. The numbers stand in logs.
+/// The subcommand of a field. These codes are stored in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Get = 0,
@@ -10,7 +10,7 @@ pub(crate) enum Action {
     IncrBy = 2,
 }
 
-/// What becomes of a number that does not fit into its field. The numbers stand in logs.
+/// The overflow mode of a field. These codes are stored in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Overflow {
     Wrap = 0,
@@ -126,7 +126,7 @@ mod tests {
         bytes
     }
 
-    /// These bytes stand in logs.
+    /// These bytes are stored in the log.
     #[test]
     fn fields_keep_their_encoding() {
         let golden = [0x16, 12, 3, 2, 1, 0, 0xFE, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF];

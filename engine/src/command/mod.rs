@@ -29,8 +29,8 @@ mod signature;
 mod spec;
 pub(crate) mod table;
 mod tag;
-pub(crate) mod ticket;
 mod transaction;
+pub(crate) mod transaction_id;
 pub(crate) mod two_phase;
 mod unsupported;
 mod wait;
@@ -57,12 +57,11 @@ pub(crate) use transaction::{batch, mixed_run};
 pub use wait::Wait;
 
 use crate::SlotId;
-use crate::command::encoding::{Op, View};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
 
-/// A command on keys, checked and encoded. The same bytes are forwarded between
-/// nodes, stand in the log, and are executed; they are checked once, when a `Command` is made of
-/// them.
+/// A validated, encoded command. The same bytes are forwarded between nodes, stored in the log and
+/// executed. They are validated once, when the `Command` is made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     payload: Payload,
@@ -73,7 +72,7 @@ pub struct Command {
 impl Command {
     /// Checks the encoding of a command that comes from a log or from another node.
     pub fn parse(payload: Payload) -> Option<Self> {
-        let View { slot, op, .. } = View::parse(payload.bytes())?;
+        let CommandView { slot, op, .. } = CommandView::parse(payload.bytes())?;
         Some(Self { payload, slot, op })
     }
 
@@ -82,7 +81,7 @@ impl Command {
         self.slot
     }
 
-    /// Whether it changes anything.
+    /// Whether the command reads or writes.
     pub const fn access(&self) -> Access {
         self.op.access()
     }
@@ -92,20 +91,20 @@ impl Command {
         &self.payload
     }
 
-    /// What it does.
+    /// The operation.
     pub(crate) const fn op(&self) -> Op {
         self.op
     }
 
-    /// Its arguments.
+    /// A view of the header and the arguments.
     #[inline]
-    pub(crate) fn view(&self) -> View<'_> {
-        View::of_checked(self.payload.bytes(), self.op, self.slot)
+    pub(crate) fn view(&self) -> CommandView<'_> {
+        CommandView::of_checked(self.payload.bytes(), self.op, self.slot)
     }
 
-    /// Whether it concerns all keys of all groups, wherever they are, instead of some.
-    pub const fn spans_groups(&self) -> bool {
-        self.op.spans_group()
+    /// Whether the command concerns the whole keyspace, like `SCAN`, and names no keys.
+    pub const fn is_keyspace_wide(&self) -> bool {
+        self.op.is_keyspace_wide()
     }
 
     /// Whether it was made by [`transaction()`].
@@ -113,12 +112,12 @@ impl Command {
         matches!(self.op, Op::Exec)
     }
 
-    /// Whether it belongs to a session.
+    /// Whether the command has a session tag.
     pub(crate) fn has_tag(&self) -> bool {
         self.payload.bytes()[1] & flags::TAGGED != 0
     }
 
-    /// The commands that it is made of; none if it is one itself.
+    /// Copies of the commands inside a transaction or batch; none for any other command.
     pub(crate) fn parts(&self) -> impl Iterator<Item = Self> {
         self.view().parts().map(|part| {
             let payload = Payload::new(part.bytes(), crc32c::crc32c(part.bytes()));
@@ -131,7 +130,7 @@ impl Command {
         self.op.needs_coordinator() || (self.op == Op::Exec && self.view().needs_coordinator())
     }
 
-    /// Whether it is a write that answers with a value.
+    /// Whether the command is a write that returns a value, like `GETDEL`.
     pub(crate) fn changes_and_shows(&self) -> bool {
         self.access() == Access::Write && self.view().old() == Old::Returned
     }

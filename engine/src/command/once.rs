@@ -10,7 +10,7 @@ use crate::command::tag::{SessionLimits, SessionTag};
 pub struct Once<'a> {
     /// The key that clients route it by.
     pub key: &'a [u8],
-    /// Its place in its session.
+    /// The client id and the sequence numbers.
     pub tag: SessionTag,
     /// The name and the arguments of the command to execute; never empty.
     pub command: &'a [&'a [u8]],

@@ -1,7 +1,7 @@
 //! Questions about a command that its row in the table answers.
 
 use crate::FeatureLevel;
-use crate::command::encoding::View;
+use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
 use crate::command::flags::{TIMED, set};
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
@@ -18,7 +18,7 @@ impl Op {
     }
 
     /// Whether it concerns all keys of a group, or of all groups.
-    pub(crate) const fn spans_group(self) -> bool {
+    pub(crate) const fn is_keyspace_wide(self) -> bool {
         matches!(self.properties().on, Role::Keyspace)
     }
 
@@ -55,7 +55,7 @@ impl Op {
     }
 }
 
-impl View<'_> {
+impl CommandView<'_> {
     /// How much it needs of the old values of its own keys.
     ///
     /// `SET` is the only operation on keys whose properties depend on its flags. They are in old
@@ -184,7 +184,7 @@ mod tests {
             let words: [&[u8]; 5] = [spec.name.as_bytes(), b"1", b"1", b"1", b"1"];
             for call in (1..=words.len()).map(|count| &words[..count]) {
                 let Ok(command) = decode(call, WallMillis(1)) else { continue };
-                let view = View::parse(command.payload().bytes()).expect(spec.name);
+                let view = CommandView::parse(command.payload().bytes()).expect(spec.name);
                 assert!(view.level() <= spec.level(), "{}", spec.name);
                 if spec.first_key > 0 {
                     let keys = spec.key_positions(call.len()).count();

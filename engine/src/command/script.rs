@@ -1,6 +1,6 @@
 //! A script with its keys and arguments. The engine does not know its language.
 
-use crate::command::encoding::{HEADER_BYTES, Header, Op, View};
+use crate::command::encoding::{CommandView, HEADER_BYTES, Header, Op};
 use crate::command::error::CommandError;
 use crate::command::{COMMAND_BYTES_MAX, Command, KEY_BYTES_MAX};
 use crate::{Reply, SlotId, WallMillis};
@@ -10,7 +10,7 @@ const READ_ONLY: u8 = 1;
 /// A call of a script, as [`script()`] got it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script<'a> {
-    /// Its source, or whatever names it for those who run it.
+    /// The source, or a name by which the script's runner finds it.
     pub body: &'a [u8],
     /// The keys that it may use.
     pub keys: Vec<&'a [u8]>,
@@ -42,8 +42,8 @@ pub fn script(
     Ok(Header { flags, expires_at: keys.len() as i64, ..header }.encode(&all))
 }
 
-impl<'a> View<'a> {
-    /// What an [`Op::Script`] says.
+impl<'a> CommandView<'a> {
+    /// Decodes an [`Op::Script`].
     pub(crate) fn script(&self) -> Script<'a> {
         Script {
             body: self.arg(0),

@@ -1,4 +1,4 @@
-//! What a write carries in a session, behind its last argument.
+//! The session tag, by which retries of a write are deduplicated. It follows the last argument.
 //!
 //! Little-endian: client, number and acknowledged as u64; then as u32 the fingerprint, and the
 //! limits in the order of their fields.
@@ -9,8 +9,8 @@ pub(crate) const TAG_BYTES: usize = 40;
 /// Low bits of a client id that show which cluster has issued it.
 const CHECK_BITS: u32 = 20;
 
-/// What one bucket keeps of sessions. The limits travel with each command, so that all replicas
-/// and all later versions apply the same ones to it.
+/// Limits of a bucket's session table. They travel with each command, so that all replicas and all
+/// later versions apply the same ones to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionLimits {
     /// Milliseconds of log time for which a session outlives its last write.
@@ -27,12 +27,12 @@ impl Default for SessionLimits {
     }
 }
 
-/// Names one command of a session.
+/// Identifies one command of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionTag {
     /// The id from `KV.SESSION`.
     pub client: u64,
-    /// The number of the command.
+    /// The sequence number of the command.
     pub number: u64,
     /// The client sends no command up to this number again.
     pub acknowledged: u64,

@@ -1,4 +1,4 @@
-//! Several commands put together as one.
+//! Encodes transactions and batches: commands that contain other commands.
 
 use crate::command::encoding::{Header, Op};
 use crate::command::flags::TIMED;
@@ -10,8 +10,8 @@ use crate::{SlotId, WallMillis};
 pub struct Watched {
     /// The key.
     pub key: Vec<u8>,
-    /// What `WATCH` answered for it: it is another one after every change. It is 0 whenever there
-    /// is no such key, also if there was one in between.
+    /// The version that `WATCH` returned. Every write changes it. It is 0 whenever the key is
+    /// missing, even if it existed in between.
     pub version: i64,
 }
 

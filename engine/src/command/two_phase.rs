@@ -1,13 +1,13 @@
-//! What a coordinator asks of shards, and what they answer (`docs/transactions.md`).
+//! The requests and replies of two-phase commit (`docs/transactions.md`).
 //!
 //! The parts of an [`Op::Apply`] or [`Op::Prepare`] have one key each. [`Op::Unchanged`] is a
 //! condition, which the leader checks before it appends the entry. [`Op::Exists`] only locks.
 //! [`Op::Set`], [`Op::Del`], [`Op::Expire`] and [`Op::Persist`] are final, whatever the key holds.
 //! From feature level 2 on their expiry may be negative: a moment of log time, top bit set.
 
-use crate::command::encoding::{Header, Op, View};
+use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::TIMED;
-use crate::command::ticket::{Ticket, encode_slots};
+use crate::command::transaction_id::{TransactionId, encode_slots};
 use crate::command::{Command, SessionTag};
 use crate::{Reply, SlotId, WallMillis};
 
@@ -22,11 +22,11 @@ pub(crate) const COMMIT: u8 = 1;
 /// Flag of [`Op::Forget`]: the coordinator may not know the decisions yet.
 pub(crate) const UNACKNOWLEDGED: u8 = 1;
 
-impl<'a> View<'a> {
+impl<'a> CommandView<'a> {
     /// The transaction that a coordinator's command belongs to.
-    pub(crate) fn ticket(&self) -> Option<Ticket> {
+    pub(crate) fn txn_id(&self) -> Option<TransactionId> {
         let has_one = self.op.is_two_phase() || self.op == Op::Fetch;
-        has_one.then(|| Ticket::decode(self.arg(0))).flatten()
+        has_one.then(|| TransactionId::decode(self.arg(0))).flatten()
     }
 
     /// For [`Op::Decide`] in a session: the tag, the fingerprint, and the encoded reply to save.
@@ -42,7 +42,8 @@ impl<'a> View<'a> {
 }
 
 impl Command {
-    /// Whether it is a read that only a leader can answer which has settled what time it is.
+    /// Whether the command is a fetch that asks for log time. Only a leader that can stamp commands
+    /// answers it.
     pub(crate) fn asks_for_log_time(&self) -> bool {
         self.op() == Op::Fetch && self.view().flags & WITH_LOG_TIME != 0
     }
@@ -53,14 +54,14 @@ fn timed(op: Op, flags: u8, slot: SlotId) -> Header {
     Header { flags: flags | TIMED, ..Header::new(op, slot, WallMillis(0)) }
 }
 
-/// Encodes a command whose first argument is a ticket, or empty.
-fn with_ticket<'a>(
+/// Encodes a command whose first argument is a transaction id, or empty.
+fn with_txn_id<'a>(
     header: Header,
-    ticket: Option<Ticket>,
+    txn_id: Option<TransactionId>,
     rest: impl Iterator<Item = &'a [u8]>,
 ) -> Command {
-    let ticket = ticket.map(Ticket::encode);
-    let mut args = vec![ticket.as_ref().map_or(&[][..], |bytes| bytes)];
+    let txn_id = txn_id.map(TransactionId::encode);
+    let mut args = vec![txn_id.as_ref().map_or(&[][..], |bytes| bytes)];
     for arg in rest {
         args.push(arg);
     }
@@ -70,14 +71,14 @@ fn with_ticket<'a>(
 /// Reads keys of one shard, with the values of the first `with_values`. It does not wait for the
 /// locks of `holder`.
 pub(crate) fn fetch(
-    holder: Option<Ticket>,
+    holder: Option<TransactionId>,
     flags: u8,
     keys: &[Box<[u8]>],
     with_values: usize,
 ) -> Command {
     let header = Header::new(Op::Fetch, SlotId::of_key(&keys[0]), WallMillis(0));
     let header = Header { flags, expires_at: with_values as i64, ..header };
-    with_ticket(header, holder, keys.iter().map(|key| &**key))
+    with_txn_id(header, holder, keys.iter().map(|key| &**key))
 }
 
 /// Asks for the saved reply to a command of a session whose first key is `key`.
@@ -98,52 +99,52 @@ pub(crate) fn lock(key: &[u8]) -> Command {
 }
 
 /// Its answer is a [`Vote`].
-pub(crate) fn apply(holder: Option<Ticket>, parts: &[Command]) -> Command {
+pub(crate) fn apply(holder: Option<TransactionId>, parts: &[Command]) -> Command {
     let bytes = parts.iter().map(|part| part.payload().bytes());
-    with_ticket(timed(Op::Apply, 0, parts[0].slot()), holder, bytes)
+    with_txn_id(timed(Op::Apply, 0, parts[0].slot()), holder, bytes)
 }
 
 /// Its answer is a [`Vote`].
-pub(crate) fn prepare(ticket: Ticket, flags: u8, parts: &[Command]) -> Command {
+pub(crate) fn prepare(txn_id: TransactionId, flags: u8, parts: &[Command]) -> Command {
     let bytes = parts.iter().map(|part| part.payload().bytes());
-    with_ticket(timed(Op::Prepare, flags, parts[0].slot()), Some(ticket), bytes)
+    with_txn_id(timed(Op::Prepare, flags, parts[0].slot()), Some(txn_id), bytes)
 }
 
 /// Commits. `participants` names the shards that are to be told; `saved` is the tag of the
 /// transaction, its fingerprint and its encoded reply. The answer is a [`Verdict`].
 pub(crate) fn commit(
-    ticket: Ticket,
+    txn_id: TransactionId,
     participants: &[SlotId],
     saved: Option<(SessionTag, u32, &[u8])>,
 ) -> Command {
-    let header = timed(Op::Decide, COMMIT, ticket.decider);
-    let (ticket, participants) = (ticket.encode(), encode_slots(participants));
+    let header = timed(Op::Decide, COMMIT, txn_id.decider);
+    let (txn_id, participants) = (txn_id.encode(), encode_slots(participants));
     match saved {
         Some((tag, fingerprint, reply)) => {
-            header.encode(&[&ticket, &participants, &tag.encode(fingerprint), reply])
+            header.encode(&[&txn_id, &participants, &tag.encode(fingerprint), reply])
         }
-        None => header.encode(&[&ticket, &participants]),
+        None => header.encode(&[&txn_id, &participants]),
     }
 }
 
 /// Aborts, unless the transaction is committed. The answer is a [`Verdict`].
-pub(crate) fn inquire(ticket: Ticket) -> Command {
-    timed(Op::Decide, 0, ticket.decider).encode(&[&ticket.encode(), &[]])
+pub(crate) fn inquire(txn_id: TransactionId) -> Command {
+    timed(Op::Decide, 0, txn_id.decider).encode(&[&txn_id.encode(), &[]])
 }
 
 /// Tells the shard of `slot` the outcome.
-pub(crate) fn finish(ticket: Ticket, slot: SlotId, is_committed: bool) -> Command {
-    timed(Op::Finish, u8::from(is_committed) * COMMIT, slot).encode(&[&ticket.encode()])
+pub(crate) fn finish(txn_id: TransactionId, slot: SlotId, is_committed: bool) -> Command {
+    timed(Op::Finish, u8::from(is_committed) * COMMIT, slot).encode(&[&txn_id.encode()])
 }
 
 /// Drops decisions of one shard.
-pub(crate) fn forget(tickets: &[Ticket], flags: u8) -> Command {
-    let header = Header { flags, ..Header::new(Op::Forget, tickets[0].decider, WallMillis(0)) };
-    let tickets: Vec<_> = tickets.iter().map(|ticket| ticket.encode()).collect();
-    header.encode(&tickets.iter().map(|ticket| &ticket[..]).collect::<Vec<_>>())
+pub(crate) fn forget(txn_ids: &[TransactionId], flags: u8) -> Command {
+    let header = Header { flags, ..Header::new(Op::Forget, txn_ids[0].decider, WallMillis(0)) };
+    let txn_ids: Vec<_> = txn_ids.iter().map(|txn_id| txn_id.encode()).collect();
+    header.encode(&txn_ids.iter().map(|txn_id| &txn_id[..]).collect::<Vec<_>>())
 }
 
-/// What a leader says to [`Op::Apply`] or [`Op::Prepare`].
+/// A participant's vote on [`Op::Apply`] or [`Op::Prepare`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Vote {
     /// The entry is committed.
@@ -160,7 +161,7 @@ impl Vote {
         }
     }
 
-    /// Gives back what is no vote.
+    /// Fails with the reply itself if that is no vote.
     pub(crate) fn parse(reply: Reply) -> Result<Self, Reply> {
         match reply {
             Reply::Status("OK") => Ok(Self::Yes),
@@ -170,7 +171,7 @@ impl Vote {
     }
 }
 
-/// What the deciding bucket says to [`Op::Decide`].
+/// The deciding bucket's reply to [`Op::Decide`].
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Verdict {
     Committed,
@@ -191,7 +192,7 @@ impl Verdict {
         }
     }
 
-    /// Gives back what is no verdict.
+    /// Fails with the reply itself if that is no verdict.
     pub(crate) fn parse(reply: Reply) -> Result<Self, Reply> {
         match reply {
             Reply::Integer(0) => Ok(Self::Aborted),

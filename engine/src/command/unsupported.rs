@@ -1,4 +1,4 @@
-//! The commands of Redis 7.2 that a client may ask for in vain.
+//! The commands of Redis 7.2 that Coracle does not support.
 
 /// Added to the error for such a command. Clients detect features by how that error begins.
 pub(super) const NOTE: &str = "(not supported by Coracle; docs/commands.md lists what is)";

@@ -8,9 +8,9 @@ use crate::{Reply, SlotId, WallMillis};
 /// A call of `WAIT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// It is answered once so many replicas beside the leader have the client's writes.
+    /// The number of replicas beside the leader that must have the client's writes.
     pub replicas: u64,
-    /// Or after so many milliseconds; 0: never.
+    /// The timeout in milliseconds; 0: none.
     pub timeout_ms: u64,
 }
 

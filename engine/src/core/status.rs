@@ -6,7 +6,7 @@ use coracle_raft::{GroupId, LogLocation, NodeId};
 
 use crate::api::stats::GroupDigest;
 use crate::command::Command;
-use crate::command::encoding::View;
+use crate::command::encoding::CommandView;
 use crate::core::Core;
 use crate::core::maintenance::log_release;
 use crate::core::peer_table::Link;
@@ -169,7 +169,7 @@ impl Core {
             located.is_some_and(|located| located.location == location)
         };
         if is_command {
-            View::parse(payload).is_some_and(|view| view.keys().any(refers))
+            CommandView::parse(payload).is_some_and(|view| view.keys().any(refers))
         } else {
             ValueRecord::parse(payload).is_some_and(|record| refers(record.key))
         }

@@ -1,4 +1,4 @@
-//! How a time to live keeps its end when a coordinator writes it again, perhaps to another shard.
+//! Preserves the end of a time to live that a coordinator writes again, perhaps to another shard.
 //!
 //! A coordinator knows what was left of it at the fetch. If that began again with the outcome, each
 //! `RENAME` would prolong it by the time that it took. So the change names the end itself, as a
@@ -16,7 +16,7 @@ use crate::store::LOG_TIME;
 /// How far two shards that both follow the wall clock may be apart, see [`crate::group::log_time`].
 const AGREEMENT_MS: u64 = 100;
 
-/// What time it was in a shard when it was fetched.
+/// The clocks of a shard at the time of a fetch.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ShardTime {
     /// Unix time in milliseconds, as the shard has it.

@@ -1,7 +1,7 @@
 //! Calls the handler that the command table names for an operation.
 
 use crate::Reply;
-use crate::command::encoding::{Op, View};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::field::Fields;
 use crate::command::properties::{Access, Properties, Role};
 use crate::command::table::with_handlers;
@@ -18,7 +18,7 @@ use crate::store::{Bucket, LogClock};
 pub(super) fn read(
     items: Items<'_>,
     values: &mut Values<'_>,
-    view: &View<'_>,
+    view: &CommandView<'_>,
     clock: LogClock,
     now: LogClock,
 ) -> Result<Reply, ReadBlocked> {
@@ -101,7 +101,7 @@ macro_rules! call {
 macro_rules! dispatch {
     ($( $op:ident $access:ident $module:ident::$handler:ident $args:tt, )*) => {
         #[inline]
-        fn call_read(keys: &Keys<'_>, view: &View<'_>) -> CommandResult {
+        fn call_read(keys: &Keys<'_>, view: &CommandView<'_>) -> CommandResult {
             let mut operands = Operands::of(view);
             match view.op {
                 $( Op::$op => call!(Read $access $module::$handler $args keys view operands), )*
@@ -111,7 +111,7 @@ macro_rules! dispatch {
         }
 
         #[inline]
-        fn call_write(keys: &mut Keys<'_>, view: &View<'_>) -> CommandResult {
+        fn call_write(keys: &mut Keys<'_>, view: &CommandView<'_>) -> CommandResult {
             let mut operands = Operands::of(view);
             match view.op {
                 $( Op::$op => call!(Write $access $module::$handler $args keys view operands), )*

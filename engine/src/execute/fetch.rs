@@ -1,11 +1,11 @@
-//! What a coordinator learns of keys in one shard.
+//! The read phase of a coordinated transaction: versions, expiries and values of keys in one shard.
 //!
 //! The answer to [`Op::Fetch`](crate::command::encoding::Op::Fetch) is a list: numbers, and then
 //! the values that were asked for. The numbers are one string of 8 bytes each, little-endian: the
 //! wall clock, whether a key is locked, and then version and expiry of each key. With the flag
 //! [`WITH_LOG_TIME`] two more follow: whether the shard has log time, and what it is.
 
-use crate::command::encoding::View;
+use crate::command::encoding::CommandView;
 use crate::command::two_phase::WITH_LOG_TIME;
 use crate::execute::carried_expiry::ShardTime;
 use crate::execute::partial_reply::PartialReply;
@@ -16,10 +16,10 @@ use crate::planted::{Bug, planted};
 use crate::store::{LOG_TIME, LogClock, Store};
 use crate::{Reply, SlotId};
 
-/// What the version and the expiry of a key take.
+/// Bytes of the version and the expiry of a key.
 const KEY_BYTES: usize = 16;
 
-/// What was fetched of one key.
+/// The fetched state of one key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
     /// Positive if the key exists. A missing key has a version too, see `Bucket::removal`.
@@ -32,7 +32,7 @@ pub(crate) struct Found {
     pub(crate) time: ShardTime,
 }
 
-/// What was fetched of one shard.
+/// The fetched state of one shard.
 #[derive(Debug)]
 pub(crate) struct ShardState {
     /// Unix time in milliseconds, as the shard has it.
@@ -45,18 +45,18 @@ pub(crate) struct ShardState {
 pub(super) fn fetch(
     store: &Store,
     values: &mut Values<'_>,
-    view: &View<'_>,
+    view: &CommandView<'_>,
     now: LogClock,
 ) -> Result<Reply, ReadBlocked> {
     let (mut numbers, mut replies) = (vec![now.wall(), 0], vec![Reply::Null]);
-    let (mut missing, mut bytes, holder) = (Vec::new(), 0, view.ticket());
+    let (mut missing, mut bytes, holder) = (Vec::new(), 0, view.txn_id());
     for (number, key) in view.keys().enumerate() {
         let Some(bucket) = store.bucket(SlotId::of_key(key)) else {
             return Ok(Reply::error(FOREIGN_SLOT));
         };
         let item = readable(bucket.get(key, store.clock()), now)?;
         let lock = bucket.transactions().lock(key);
-        numbers[1] |= u64::from(lock.is_some_and(|lock| Some(lock.ticket) != holder));
+        numbers[1] |= u64::from(lock.is_some_and(|lock| Some(lock.txn_id) != holder));
         numbers.extend(match item {
             Some(item) if item.expires_at & LOG_TIME != 0 => {
                 [item.version.get(), LOG_TIME | now.left(item.expires_at)]

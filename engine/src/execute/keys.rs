@@ -9,7 +9,7 @@ use std::cell::{Cell, RefCell};
 use coracle_raft::{LogIndex, LogLocation, Payload};
 
 use crate::Reply;
-use crate::command::encoding::View;
+use crate::command::encoding::CommandView;
 use crate::execute::copies::Copies;
 use crate::execute::log_command::LogCommand;
 use crate::execute::operands::{Argument, Expiry};
@@ -58,7 +58,7 @@ struct Origin<'a> {
 pub(super) struct Keys<'a> {
     items: Items<'a>,
     values: RefCell<Values<'a>>,
-    view: &'a View<'a>,
+    view: &'a CommandView<'a>,
     /// The log clock, by which keys exist.
     clock: LogClock,
     /// The time of a read, which may be ahead of the log clock.
@@ -75,7 +75,7 @@ impl<'a> Keys<'a> {
     pub(super) fn for_read(
         items: Items<'a>,
         values: &'a mut Values<'_>,
-        view: &'a View<'a>,
+        view: &'a CommandView<'a>,
         clock: LogClock,
         now: LogClock,
     ) -> Self {
@@ -271,7 +271,10 @@ impl<'a> Keys<'a> {
 
     /// Sets the expiry of an existing key (0: none), or removes the key for `None`.
     pub(super) fn set_expiry(&mut self, key: &[u8], deadline: Option<u64>) {
-        let Some(expires_at) = deadline else { return drop(self.remove(key)) };
+        let Some(expires_at) = deadline else {
+            self.remove(key);
+            return;
+        };
         let version = self.origin().index;
         let change = |item: &mut Item| (item.expires_at, item.version) = (expires_at, version);
         match self.items_mut() {

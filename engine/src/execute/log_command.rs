@@ -1,8 +1,8 @@
-//! A command of the log, as it is applied.
+//! A committed command with the context in which it is applied.
 
 use coracle_raft::{LogIndex, LogLocation, Payload};
 
-use crate::command::encoding::View;
+use crate::command::encoding::CommandView;
 use crate::command::properties::Old;
 use crate::execute::values::Values;
 use crate::store::{Bucket, LogClock};
@@ -11,14 +11,14 @@ use crate::values::located::Wanted;
 /// A command of the log that is being applied.
 #[derive(Clone, Copy)]
 pub(crate) struct LogCommand<'a> {
-    pub(crate) view: View<'a>,
+    pub(crate) view: CommandView<'a>,
     pub(crate) payload: &'a Payload,
-    /// Where its record stands in the core's log; `None` if it may not be readable there.
+    /// The location of its record in the core's log; `None` if it may not be readable there.
     pub(crate) location: Option<LogLocation>,
     pub(crate) index: LogIndex,
-    /// What the log clock shows with it.
+    /// The log clock as of this entry.
     pub(crate) clock: LogClock,
-    /// A client waits for what it answers.
+    /// A client or a session table gets the reply.
     pub(crate) needs_reply: bool,
 }
 

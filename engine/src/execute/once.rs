@@ -1,17 +1,18 @@
-//! A write of a session: it is executed only if the bucket has no answer to it.
+//! Deduplication: a write of a session is executed only if the bucket has no saved reply to it.
 
 use std::collections::BTreeMap;
 
 use crate::Reply;
 use crate::command::VALUE_BYTES_MAX;
-use crate::command::encoding::{Op, View};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::field::Fields;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::log_command::LogCommand;
 use crate::store::{Attempt, Bucket, REPLY_BYTES};
 use crate::values::located::Wanted;
 
-/// What each number in the reply to a `BITFIELD` counts as: a part of the format of the log.
+/// The bytes counted for each number in the reply to a `BITFIELD`. This is a part of the log
+/// format.
 const FIELD_BYTES: usize = 9;
 
 /// Calls `run` for a command without a session, and for the first attempt of any other.
@@ -32,7 +33,7 @@ pub(super) fn execute(
     Ok(reply)
 }
 
-/// From lengths alone, which every replica knows.
+/// An upper bound of the reply's size. It uses only lengths, which every replica knows.
 fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
     let view = &command.view;
     let old = |key| bucket.get(key, command.clock).map_or(0, |item| item.value.len());
@@ -59,7 +60,7 @@ fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
     overhead + (values + 8 * view.keys().count()).min(REPLY_BYTES_MAX)
 }
 
-fn field_bytes(view: &View<'_>) -> usize {
+fn field_bytes(view: &CommandView<'_>) -> usize {
     match view.op {
         Op::BitField | Op::BitFieldRead => FIELD_BYTES * Fields::of(view.arg(1)).count(),
         _ => 0,

@@ -1,6 +1,6 @@
 //! The arguments of an encoded command as the types that a handler takes.
 
-use crate::command::encoding::{EncodedArgs, View};
+use crate::command::encoding::{CommandView, EncodedArgs};
 
 /// An argument of the kind `Value`. Its position locates it in the log.
 #[derive(Clone, Copy)]
@@ -19,7 +19,7 @@ pub(super) struct Expiry {
 }
 
 impl Expiry {
-    pub(super) const fn of(view: &View<'_>) -> Self {
+    pub(super) const fn of(view: &CommandView<'_>) -> Self {
         Self { unix_ms: view.expires_at, time_to_live_ms: view.time_to_live() }
     }
 }
@@ -34,7 +34,7 @@ pub(super) struct Operands<'a> {
 
 impl<'a> Operands<'a> {
     #[inline]
-    pub(super) fn of(view: &View<'a>) -> Self {
+    pub(super) fn of(view: &CommandView<'a>) -> Self {
         Self { args: view.args(), position: 0 }
     }
 

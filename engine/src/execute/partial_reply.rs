@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use crate::command::encoding::View;
+use crate::command::encoding::CommandView;
 use crate::store::{Item, LogClock, Value};
 use crate::values::located::Wanted;
 use crate::{Reply, Slice};
@@ -56,7 +56,7 @@ impl PartialReply {
 
     /// The reply is computed from the values of `items`, which are sorted by key.
     pub(super) fn of_items(
-        view: &View<'_>,
+        view: &CommandView<'_>,
         now: LogClock,
         items: Vec<Item>,
         missing: Vec<(usize, Wanted)>,

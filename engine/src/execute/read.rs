@@ -4,7 +4,7 @@
 use ahash::RandomState;
 
 use crate::Reply;
-use crate::command::encoding::{Op, View};
+use crate::command::encoding::{CommandView, Op};
 use crate::execute::keys::Items;
 pub(crate) use crate::execute::partial_reply::PartialReply;
 use crate::execute::partial_reply::{Pending, ReadSnapshot};
@@ -19,7 +19,7 @@ use crate::values::located::Fetched;
 pub(crate) fn read(
     store: &Store,
     values: &mut Values<'_>,
-    view: &View<'_>,
+    view: &CommandView<'_>,
     now: LogClock,
 ) -> Result<Reply, ReadBlocked> {
     if view.op == Op::Fetch {
@@ -43,7 +43,7 @@ impl PartialReply {
             Pending::Reply(reply) => return reply,
             Pending::Items(read) => *read,
         };
-        let view = View::parse(&command).expect("it was checked before");
+        let view = CommandView::parse(&command).expect("it was checked before");
         let cache = &mut Cache::new(0, RandomState::with_seeds(1, 2, 3, 4));
         let mut values = Values { cache, raft: None, fetched: &Fetched::new() };
         let reply = dispatch::read(Items::Snapshot(&items), &mut values, &view, now, now);

@@ -1,11 +1,11 @@
-//! Walking over the keys of one group: what `SCAN`, `KEYS`, `RANDOMKEY` and `DBSIZE` ask it.
+//! Iterates over the keys of one group, for `SCAN`, `KEYS`, `RANDOMKEY` and `DBSIZE`.
 //!
 //! A key that is there from the first call of a scan to the last is returned: keys are walked slot
 //! by slot, and within a slot by their positions, which never change (`store/table.rs`). A call
 //! looks at a bounded number of slots, keys and bytes.
 
 use crate::command::cursor::Cursor;
-use crate::command::encoding::{Op, View};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::{Command, glob};
 use crate::execute::stop::ReadBlocked;
 use crate::planted::{Bug, planted};
@@ -20,11 +20,11 @@ const PART_SLOTS_MAX: usize = 4096;
 const PART_BYTES_MAX: usize = 256 << 10;
 /// Steps of the pattern in one part, and so on one key.
 const PART_FUEL: u32 = 1_000_000;
-/// Keys of one position, which come together: there are two in a slot of a million, unless
-/// somebody makes them on purpose.
-const TWINS_MAX: usize = 10_000;
+/// Keys whose positions collide, and which are therefore returned together. A slot of a million
+/// keys has about two, unless somebody makes them on purpose.
+const COLLISIONS_MAX: usize = 10_000;
 /// Bytes of such keys.
-const TWINS_BYTES_MAX: usize = 4 << 20;
+const COLLISIONS_BYTES_MAX: usize = 4 << 20;
 /// Keys that are tried until one is found that has not expired.
 const DRAWS_MAX: u64 = 64;
 
@@ -35,7 +35,7 @@ pub(crate) struct Part {
     pub(crate) next: Option<Cursor>,
     /// Keys that were looked at.
     pub(crate) seen: u64,
-    /// Those that are meant.
+    /// The keys that match.
     pub(crate) keys: Vec<Reply>,
 }
 
@@ -46,7 +46,7 @@ impl Part {
         Reply::Array(vec![next, number(self.seen), Reply::Array(self.keys)])
     }
 
-    /// Reads what a group answered; gives back what is no such answer.
+    /// Parses a group's reply; fails with the reply itself if that is no part of a scan.
     pub(crate) fn parse(reply: Reply) -> Result<Self, Reply> {
         let Reply::Array(fields) = reply else { return Err(reply) };
         match <[Reply; 3]>::try_from(fields) {
@@ -64,7 +64,7 @@ impl Part {
 pub(crate) fn read(
     store: &Store,
     waits: impl Fn(usize) -> bool,
-    view: &View<'_>,
+    view: &CommandView<'_>,
     now: LogClock,
 ) -> Result<Reply, ReadBlocked> {
     match view.op {
@@ -111,7 +111,7 @@ struct Walk<'a> {
 fn scan(
     store: &Store,
     waits: impl Fn(usize) -> bool,
-    view: &View<'_>,
+    view: &CommandView<'_>,
     now: LogClock,
 ) -> Result<Reply, ReadBlocked> {
     let count = usize::try_from(view.number(1)).unwrap_or(0).clamp(1, PART_KEYS_MAX);
@@ -158,21 +158,23 @@ impl Walk<'_> {
         slot: SlotId,
         items: impl Iterator<Item = (u64, &'a Item)>,
     ) -> Result<End, ReadBlocked> {
-        let (mut last, mut twins) = (None, 0);
+        let (mut last, mut collisions) = (None, 0);
         for (position, item) in items {
-            twins = if last == Some(position) { twins + 1 } else { 0 };
+            collisions = if last == Some(position) { collisions + 1 } else { 0 };
             if let Some(last) = last.filter(|&last| last != position && self.is_full()) {
                 self.part.next = Cursor::behind(slot, last);
                 return Ok(End::Part);
             }
-            if twins >= TWINS_MAX || (twins > 0 && self.bytes >= TWINS_BYTES_MAX) {
+            if collisions >= COLLISIONS_MAX
+                || (collisions > 0 && self.bytes >= COLLISIONS_BYTES_MAX)
+            {
                 return Ok(End::Error(
                     "ERR too many keys share one position of the scan, which may have 10000 keys \
                      and 4 MiB of them",
                 ));
             }
             match self.meant(item) {
-                None if self.part.seen == 0 || twins > 0 => {
+                None if self.part.seen == 0 || collisions > 0 => {
                     return Ok(End::Error("ERR the pattern takes too long on one key"));
                 }
                 // With new fuel it may do.

@@ -7,7 +7,7 @@ use coracle_raft::{GroupId, LogIndex, LogLocation, Payload};
 use proptest::prelude::*;
 
 use crate::command::decimal::Decimal;
-use crate::command::encoding::{Header, Op as Code, View};
+use crate::command::encoding::{CommandView, Header, Op as Code};
 use crate::command::{decode, transaction};
 use crate::execute::log_command::LogCommand;
 use crate::execute::read;
@@ -210,7 +210,7 @@ impl Replica {
     }
 
     /// What a group does with a flush.
-    fn flush(&mut self, view: &View<'_>) -> Reply {
+    fn flush(&mut self, view: &CommandView<'_>) -> Reply {
         self.index = self.index.next();
         self.pass(view.at.0);
         self.store.flush(self.index, &mut self.drops);
@@ -272,12 +272,12 @@ impl Replica {
         format!(":{seen} {}", show(&Reply::Array(keys)))
     }
 
-    fn read(&mut self, view: &View<'_>, now: u64) -> Reply {
+    fn read(&mut self, view: &CommandView<'_>, now: u64) -> Reply {
         let at = self.store.clock().at(now);
         loop {
             let fetched = Fetched::new();
             let mut values = Values { cache: &mut self.cache, raft: None, fetched: &fetched };
-            let read = if view.op.spans_group() {
+            let read = if view.op.is_keyspace_wide() {
                 crate::execute::scan::read(&self.store, |_| false, view, at)
             } else {
                 read::read(&self.store, &mut values, view, at)
@@ -365,7 +365,7 @@ proptest! {
             now += 10;
             let words = ops.iter().map(|op| op.words.iter().map(String::as_bytes).collect());
             let commands = words.map(|args: Vec<&[u8]>| decode(&args, WallMillis(now)).unwrap());
-            let commands: Vec<_> = commands.filter(|command| !command.spans_groups()).collect();
+            let commands: Vec<_> = commands.filter(|command| !command.is_keyspace_wide()).collect();
             if commands.is_empty() {
                 continue;
             }

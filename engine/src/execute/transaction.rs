@@ -1,5 +1,5 @@
-//! Several commands as one entry of the log: they are executed with nothing of others between
-//! them, or not at all if a key has changed that the client watches (Redis, "Transactions").
+//! Transactions on one bucket. They are one log entry, and are executed atomically, or not at all
+//! if a watched key has changed (Redis, "Transactions").
 //!
 //! What must be read from the disk is read before the first of them changes anything. Nothing is
 //! undone: one that fails leaves the others as they are, as in Redis.
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use coracle_raft::Payload;
 
 use crate::Reply;
-use crate::command::encoding::{Op, View};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
 use crate::command::{Access, VALUE_BYTES_MAX};
 use crate::execute::keys::Items;
@@ -32,7 +32,7 @@ pub(super) fn execute(
     command: LogCommand<'_>,
     kinds: &mut ErrorKinds,
 ) -> Result<Reply, Vec<Wanted>> {
-    let is_unchanged = |part: &View<'_>| {
+    let is_unchanged = |part: &CommandView<'_>| {
         let current = version(bucket.get(part.key(), command.clock));
         part.op != Op::Unchanged || part.number(1) == current
     };

@@ -1,13 +1,13 @@
-//! What the entries of a coordinator do to one bucket (`docs/transactions.md`).
+//! Applies the entries of two-phase commit to one bucket (`docs/transactions.md`).
 //!
 //! The leader has checked locks and conditions, and the changes are final. So nothing here depends
 //! on another bucket, which a checkpoint may hold at another index, and no value is read.
 
 use crate::Reply;
 use crate::command::Command;
-use crate::command::encoding::{Op, View};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::flags::set;
-use crate::command::ticket::{Ticket, decode_slots};
+use crate::command::transaction_id::{TransactionId, decode_slots};
 use crate::command::two_phase::{AGAIN, COMMIT, UNACKNOWLEDGED, Verdict};
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
@@ -21,19 +21,21 @@ pub(super) fn execute(
     command: LogCommand<'_>,
 ) -> Reply {
     let (view, mut entry) = (command.view, Entry { bucket, values, command });
-    match (view.op, view.ticket()) {
+    match (view.op, view.txn_id()) {
         (Op::Apply, holder) => {
-            holder.and_then(|ticket| entry.release(ticket));
+            holder.and_then(|txn_id| entry.release(txn_id));
             entry.change(&view);
         }
-        (Op::Prepare, Some(ticket)) => entry.prepare(ticket),
-        (Op::Decide, Some(ticket)) => return entry.decide(ticket).into_reply(),
-        (Op::Finish, Some(ticket)) => {
-            if let Some(prepare) = entry.release(ticket).filter(|_| view.flags & COMMIT != 0) {
+        (Op::Prepare, Some(txn_id)) => entry.prepare(txn_id),
+        (Op::Decide, Some(txn_id)) => return entry.decide(txn_id).into_reply(),
+        (Op::Finish, Some(txn_id)) => {
+            if let Some(prepare) = entry.release(txn_id).filter(|_| view.flags & COMMIT != 0) {
                 entry.change(&prepare.view());
             }
         }
-        (Op::Forget, _) => view.args().filter_map(Ticket::decode).for_each(|it| entry.forget(it)),
+        (Op::Forget, _) => {
+            view.args().filter_map(TransactionId::decode).for_each(|it| entry.forget(it));
+        }
         _ => {}
     }
     Reply::OK
@@ -48,34 +50,34 @@ struct Entry<'a, 'b> {
 impl Entry<'_, '_> {
     /// The leader has voted for it. If it comes too late all the same, the deciding bucket has
     /// aborted the transaction, and will refuse the commit.
-    fn prepare(&mut self, ticket: Ticket) {
+    fn prepare(&mut self, txn_id: TransactionId) {
         let LogCommand { view, payload, index, .. } = self.command;
         let table = self.bucket.transactions();
         let is_late = match view.flags & AGAIN {
-            0 => self.bucket.slot(ticket.decider).is_some() && ticket.number <= table.floor(),
-            _ => !table.prepared().contains_key(&ticket),
+            0 => self.bucket.slot(txn_id.decider).is_some() && txn_id.number <= table.floor(),
+            _ => !table.prepared().contains_key(&txn_id),
         };
         if !is_late {
             let command = Command::parse(payload.clone()).expect("it was checked");
-            self.bucket.change_tables(|tables| tables.transactions.prepare(ticket, index, command));
+            self.bucket.change_tables(|tables| tables.transactions.prepare(txn_id, index, command));
         }
     }
 
-    fn decide(&mut self, ticket: Ticket) -> Verdict {
+    fn decide(&mut self, txn_id: TransactionId) -> Verdict {
         let LogCommand { view, index, clock, .. } = self.command;
-        if self.bucket.transactions().decided().contains_key(&ticket) {
+        if self.bucket.transactions().decided().contains_key(&txn_id) {
             return Verdict::Committed;
         }
-        let prepare = match (self.release(ticket), view.flags & COMMIT != 0) {
+        let prepare = match (self.release(txn_id), view.flags & COMMIT != 0) {
             (Some(prepare), true) => prepare,
             // A commit is sent once, so no earlier one can be forgotten.
             (Some(_), false) | (None, true) => return Verdict::Aborted,
-            (None, false) if ticket.number <= self.bucket.transactions().floor() => {
+            (None, false) if txn_id.number <= self.bucket.transactions().floor() => {
                 return Verdict::Forgotten;
             }
             (None, false) if planted(Bug::LatePrepareAccepted) => return Verdict::Aborted,
             (None, false) => {
-                self.bucket.change_tables(|tables| tables.transactions.raise_floor(ticket));
+                self.bucket.change_tables(|tables| tables.transactions.raise_floor(txn_id));
                 return Verdict::Aborted;
             }
         };
@@ -90,30 +92,31 @@ impl Entry<'_, '_> {
         }
         self.change(&prepare.view());
         let participants = decode_slots(view.arg(1)).expect("they were checked by parse");
-        self.bucket.change_tables(|tables| tables.transactions.decide(ticket, index, participants));
+        self.bucket.change_tables(|tables| tables.transactions.decide(txn_id, index, participants));
         Verdict::Committed
     }
 
-    fn forget(&mut self, ticket: Ticket) {
+    fn forget(&mut self, txn_id: TransactionId) {
         let may_be_asked = self.command.view.flags & UNACKNOWLEDGED != 0;
         self.bucket.change_tables(|tables| {
-            if tables.transactions.forget(ticket) && may_be_asked {
-                tables.transactions.raise_floor(ticket);
+            if tables.transactions.forget(txn_id) && may_be_asked {
+                tables.transactions.raise_floor(txn_id);
             }
         });
     }
 
-    fn release(&mut self, ticket: Ticket) -> Option<Command> {
-        self.bucket.change_tables(|tables| tables.transactions.release(ticket))
+    fn release(&mut self, txn_id: TransactionId) -> Option<Command> {
+        self.bucket.change_tables(|tables| tables.transactions.release(txn_id))
     }
 
     /// Makes the changes among the parts of a transaction. Its keys count as alive, although their
     /// time may have passed while they were locked; new times to live begin now, and
     /// carried ones end when they were to.
-    fn change(&mut self, transaction: &View<'_>) {
+    fn change(&mut self, transaction: &CommandView<'_>) {
         let LogCommand { index: version, clock, .. } = self.command;
-        let changes =
-            |part: &View<'_>| matches!(part.op, Op::Set | Op::Del | Op::Expire | Op::Persist);
+        let changes = |part: &CommandView<'_>| {
+            matches!(part.op, Op::Set | Op::Del | Op::Expire | Op::Persist)
+        };
         for part in transaction.parts().filter(changes) {
             let key = part.key();
             let expiry = match part.time_to_live() {

@@ -1,4 +1,4 @@
-//! The bytes behind the index, as far as they are in memory.
+//! Access to the values in the log that are in memory: cached, just loaded, or in a recent entry.
 
 use coracle_raft::Raft;
 
@@ -10,10 +10,10 @@ use crate::{Reply, Slice};
 
 pub(crate) const FOREIGN_SLOT: &str = "ERR the slot is not in this group";
 
-/// The bytes behind the index, as far as they are in memory.
+/// The places in memory where a value of the log may be.
 pub(crate) struct Values<'a> {
     pub(crate) cache: &'a mut Cache,
-    /// Consensus, which has the newest entries in memory.
+    /// The Raft instance, which has the newest entries in memory.
     pub(crate) raft: Option<&'a Raft>,
     /// What was read from the disk for this write.
     pub(crate) fetched: &'a Fetched,
@@ -72,7 +72,7 @@ impl Values<'_> {
         copy
     }
 
-    /// The value of an item is not needed any more.
+    /// Evicts the value of a replaced or removed item from the cache.
     pub(super) fn forget(&mut self, old: Option<&Item>) {
         if let Some(located) = old.and_then(|old| old.value.located()) {
             self.cache.remove(located.location);
@@ -80,7 +80,7 @@ impl Values<'_> {
     }
 }
 
-/// The reply of a write that tells of a [`Value::Missing`].
+/// The reply of a write that would return a [`Value::Missing`].
 pub(super) fn unknown_here() -> Reply {
     Reply::uncertain("its old value cannot be read on this replica")
 }

@@ -1,8 +1,8 @@
-//! A limit on the work of commands that go through whole values. A short transaction could
-//! otherwise name one long value often enough to keep its core busy for minutes.
+//! The work budget of commands that scan whole values. A short transaction could otherwise name one
+//! long value often enough to keep its core busy for minutes.
 
 use crate::Reply;
-use crate::command::encoding::View;
+use crate::command::encoding::CommandView;
 use crate::command::properties::Cost;
 use crate::execute::keys::Items;
 use crate::execute::lcs::PAIRS_MAX;
@@ -22,7 +22,7 @@ impl WorkBudget {
         &mut self,
         items: &Items<'_>,
         clock: LogClock,
-        view: &View<'_>,
+        view: &CommandView<'_>,
     ) -> Result<(), Reply> {
         let lengths = view.keys().map(|key| items.get(key, clock).map_or(0, |it| it.value.len()));
         self.0 += match view.op.properties().cost {

@@ -6,7 +6,7 @@ use std::fmt;
 use ahash::RandomState;
 use coracle_raft::Payload;
 
-use crate::command::encoding::{Op, View};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::{Access, Command, Scope, Script, decode_spec, lookup, unknown_command};
 use crate::execute::copies::{Copies, WRITTEN};
 use crate::execute::fetch::Found;
@@ -20,13 +20,13 @@ use crate::values::cache::Cache;
 use crate::values::located::Fetched;
 use crate::{Reply, WallMillis};
 
-/// Bytes of values from which a command is given up.
+/// Most bytes of values in a workspace.
 const BYTES_MAX: usize = 32 << 20;
 
 /// Runs a script on its keys. With `Err`, which is the reply, the whole command writes nothing.
 pub type ScriptRunner<'a> = dyn FnMut(Script<'_>, &mut Workspace) -> Result<Reply, Reply> + 'a;
 
-/// What a command has come to, if the keys are as they were fetched.
+/// The result of a command. It is valid if the keys are still as they were fetched.
 #[derive(Debug)]
 pub(crate) struct Evaluation {
     pub(crate) reply: Reply,
@@ -98,7 +98,7 @@ impl Workspace {
     /// Executes a client's command, all of whose keys are here.
     pub(crate) fn evaluate(mut self, command: &Command, run: &mut ScriptRunner<'_>) -> Evaluation {
         let view = command.view();
-        let has_changed = |part: View<'_>| {
+        let has_changed = |part: CommandView<'_>| {
             part.op == Op::Unchanged && part.number(1) != version(self.copies.get(part.key()))
         };
         if view.parts().any(has_changed) {
@@ -112,7 +112,11 @@ impl Workspace {
         Evaluation { reply, changes, is_certain: view.op == Op::Version }
     }
 
-    fn execute_all(&mut self, view: &View<'_>, run: &mut ScriptRunner<'_>) -> Result<Reply, Reply> {
+    fn execute_all(
+        &mut self,
+        view: &CommandView<'_>,
+        run: &mut ScriptRunner<'_>,
+    ) -> Result<Reply, Reply> {
         let (mut replies, mut bytes) = (Vec::new(), 0);
         for step in view.steps().filter(|step| step.op != Op::Unchanged) {
             let reply = match step.op {
@@ -150,7 +154,7 @@ impl Workspace {
     }
 
     /// Executes one command that has no parts and is no script.
-    fn execute(&mut self, view: &View<'_>) -> Reply {
+    fn execute(&mut self, view: &CommandView<'_>) -> Reply {
         // `PEXPIRETIME` is to say what the shard that had the expiry says.
         let source = (view.op == Op::Ttl).then(|| self.copies.expiry_source(view.key())).flatten();
         let (items, clock) = (Items::Copies(&mut self.copies), self.clock);

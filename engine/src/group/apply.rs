@@ -379,7 +379,7 @@ impl Group {
             let view = task.command.view();
             let raft = turn.cache.is_on().then_some(&self.raft);
             let mut values = Values { cache: turn.cache, raft, fetched: &Fetched::new() };
-            let read = if view.op.spans_group() {
+            let read = if view.op.is_keyspace_wide() {
                 scan::read(&self.store, |bucket| self.blocked.holds(bucket), &view, now)
             } else {
                 read::read(&self.store, &mut values, &view, now)

@@ -25,7 +25,7 @@ impl Group {
             task.locks_up_to = self.applied;
         }
         let (view, mut up_to) = (task.command.view(), task.locks_up_to);
-        if view.op.spans_group() {
+        if view.op.is_keyspace_wide() {
             let has_lock = |bucket: &Bucket| {
                 let mut locks = bucket.transactions().locks();
                 locks.any(|(key, lock)| lock.index <= up_to || is_expired(bucket, key, now))
@@ -39,10 +39,10 @@ impl Group {
             let changed = |key| item(key).map_or(self.applied, |item| item.version);
             up_to = view.keys().map(changed).fold(up_to, LogIndex::max);
         }
-        let holder = view.ticket();
+        let holder = view.txn_id();
         view.keys().any(|key| {
             let Some(bucket) = self.store.bucket(SlotId::of_key(key)) else { return false };
-            let lock = bucket.transactions().lock(key).filter(|lock| Some(lock.ticket) != holder);
+            let lock = bucket.transactions().lock(key).filter(|lock| Some(lock.txn_id) != holder);
             lock.is_some_and(|lock| lock.index <= up_to || is_expired(bucket, key, now))
         })
     }

@@ -11,8 +11,8 @@ use std::mem;
 use coracle_raft::{EntryKind, LogIndex, Term};
 
 use crate::command::Command;
-use crate::command::encoding::{Op, View};
-use crate::command::ticket::Ticket;
+use crate::command::encoding::{CommandView, Op};
+use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase::{AGAIN, Vote, WAITS};
 use crate::execute::version;
 use crate::group::Group;
@@ -42,7 +42,7 @@ pub(crate) struct Locks {
     /// The keys of prepares that are not applied.
     claims: BTreeMap<Box<[u8]>, Lock>,
     /// Entries that release locks and are not applied. What is appended now finds those keys free.
-    releases: BTreeMap<Ticket, LogIndex>,
+    releases: BTreeMap<TransactionId, LogIndex>,
     /// Writes, and reads behind them in their pipelines, in the order of their arrival.
     commands: Vec<Task>,
     /// Bytes of them.
@@ -59,13 +59,13 @@ impl Locks {
     /// Records a two-phase commit entry that the leader has appended.
     pub(super) fn appended(&mut self, index: LogIndex, command: &Command) {
         let view = command.view();
-        match (view.op, view.ticket()) {
+        match (view.op, view.txn_id()) {
             (Op::Prepare, Some(_)) if planted(Bug::LockedWhenApplied) => {}
-            (Op::Prepare, Some(ticket)) => {
-                self.claims.extend(view.keys().map(|key| (key.into(), Lock { ticket, index })));
+            (Op::Prepare, Some(txn_id)) => {
+                self.claims.extend(view.keys().map(|key| (key.into(), Lock { txn_id, index })));
             }
-            (Op::Apply | Op::Finish, Some(ticket)) => {
-                self.releases.insert(ticket, index);
+            (Op::Apply | Op::Finish, Some(txn_id)) => {
+                self.releases.insert(txn_id, index);
                 self.is_release_due = !self.commands.is_empty();
             }
             _ => {}
@@ -103,7 +103,7 @@ impl Locks {
     }
 
     fn is_released(&self, lock: Lock) -> bool {
-        self.releases.get(&lock.ticket).is_some_and(|&index| index > lock.index)
+        self.releases.get(&lock.txn_id).is_some_and(|&index| index > lock.index)
     }
 }
 
@@ -134,8 +134,8 @@ impl Group {
         self.locks.known_in == Some(self.raft.term())
     }
 
-    fn vote(&self, view: &View<'_>, now: LogClock) -> Admission {
-        let (own, mut floor) = (view.ticket(), 0);
+    fn vote(&self, view: &CommandView<'_>, now: LogClock) -> Admission {
+        let (own, mut floor) = (view.txn_id(), 0);
         let is_first = view.op == Op::Prepare && view.flags & AGAIN == 0;
         let is_flush = |task: &Task| task.command.op() == Op::Flush;
         // New locks must not keep a flush waiting for ever.
@@ -164,14 +164,14 @@ impl Group {
     }
 
     /// The transaction that has a key at the end of the log.
-    fn holder(&self, key: &[u8]) -> Option<Ticket> {
-        self.newest_lock(key).filter(|&lock| !self.locks.is_released(lock)).map(|lock| lock.ticket)
+    fn holder(&self, key: &[u8]) -> Option<TransactionId> {
+        self.newest_lock(key).filter(|&lock| !self.locks.is_released(lock)).map(|lock| lock.txn_id)
     }
 
     /// Whether the keys of a transaction certainly have, at the end of the log, the versions that
     /// it asks for.
-    fn conditions_hold(&self, view: &View<'_>, now: LogClock) -> bool {
-        let (own, mut exposed) = (view.ticket(), BTreeSet::new());
+    fn conditions_hold(&self, view: &CommandView<'_>, now: LogClock) -> bool {
+        let (own, mut exposed) = (view.txn_id(), BTreeSet::new());
         for condition in view.parts().filter(|part| part.op == Op::Unchanged) {
             let key = condition.key();
             let Some(index) = self.store.index_of_slot(SlotId::of_key(key)) else { return false };
@@ -182,7 +182,7 @@ impl Group {
             match self.newest_lock(key) {
                 // No write on it was appended since this entry, which is applied.
                 Some(lock)
-                    if Some(lock.ticket) == own
+                    if Some(lock.txn_id) == own
                         && bucket.transactions().lock(key) == Some(lock)
                         && !self.locks.is_released(lock) => {}
                 None if !self.blocked.holds(index) => drop(exposed.insert(key)),
@@ -199,8 +199,8 @@ impl Group {
     fn may_change(&self, index: LogIndex, keys: &BTreeSet<&[u8]>) -> bool {
         let Some(entry) = self.raft.recent_entry(index) else { return true };
         let command = (entry.kind == EntryKind::Command).then(|| entry.payload.bytes());
-        command.and_then(View::parse).is_some_and(|view| {
-            let mut writes = view.steps().filter(View::may_write);
+        command.and_then(CommandView::parse).is_some_and(|view| {
+            let mut writes = view.steps().filter(CommandView::may_write);
             // A new distance from the wall clock may end any key.
             matches!(view.op, Op::Flush | Op::Time)
                 || writes.any(|write| write.keys().any(|key| keys.contains(key)))
@@ -219,7 +219,7 @@ impl Group {
         let is_attempt = |index| {
             let Some(entry) = self.raft.recent_entry(LogIndex::new(index)) else { return true };
             let command = (entry.kind == EntryKind::Command).then(|| entry.payload.bytes());
-            let tag = command.and_then(View::parse).and_then(|view| view.tag());
+            let tag = command.and_then(CommandView::parse).and_then(|view| view.tag());
             tag.is_some_and(|(tag, _)| (tag.client, tag.number) == (own.client, own.number))
         };
         self.store.index_of_slot(command.slot()).is_some_and(|bucket| self.blocked.holds(bucket))

@@ -17,7 +17,7 @@
 
 use coracle_raft::{LogIndex, Term};
 
-use crate::command::encoding::{Header, Op, View, restamped};
+use crate::command::encoding::{CommandView, Header, Op, restamped};
 use crate::command::flags::TIMED;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
@@ -45,7 +45,7 @@ const SESSION_CLOCK_MS: u64 = 1000;
 const SWEEP_KEYS: usize = 512;
 
 /// The log clock at a command, given the one `before` it.
-pub(crate) fn clock_with(before: LogClock, view: &View<'_>) -> LogClock {
+pub(crate) fn clock_with(before: LogClock, view: &CommandView<'_>) -> LogClock {
     match (view.op, before.ahead) {
         (Op::Time, Some(_)) => LogClock { ahead: Some(view.expires_at), ..before.at(view.at.0) },
         (Op::Time, None) => LogClock { log: view.at.0, ahead: Some(view.expires_at) },
@@ -57,7 +57,7 @@ pub(crate) fn clock_with(before: LogClock, view: &View<'_>) -> LogClock {
 }
 
 /// Whether an entry carries log time.
-pub(crate) const fn is_stamped(view: &View<'_>) -> bool {
+pub(crate) const fn is_stamped(view: &CommandView<'_>) -> bool {
     matches!(view.op, Op::Time | Op::Clock) || view.flags & TIMED != 0
 }
 

@@ -3,8 +3,8 @@
 
 use crate::SlotId;
 use crate::command::Command;
-use crate::command::encoding::{Header, Op, View};
-use crate::command::ticket::Ticket;
+use crate::command::encoding::{CommandView, Header, Op};
+use crate::command::transaction_id::TransactionId;
 use crate::group::Group;
 use crate::sorted::{SortedMap, SortedSet};
 
@@ -13,19 +13,19 @@ impl Group {
     pub(super) fn shares(&self, entry: &Command) -> Vec<(usize, Command)> {
         let view = entry.view();
         let whole = |bucket| (bucket, entry.clone());
-        match (view.op, view.ticket()) {
-            (Op::Finish, Some(ticket)) => {
+        match (view.op, view.txn_id()) {
+            (Op::Finish, Some(txn_id)) => {
                 let buckets = self.store.buckets();
                 let has_it = |&bucket: &usize| {
                     // The prepare may stand in its line.
                     self.blocked.holds(bucket)
-                        || buckets[bucket].transactions().prepared().contains_key(&ticket)
+                        || buckets[bucket].transactions().prepared().contains_key(&txn_id)
                 };
                 (0..buckets.len()).filter(has_it).map(whole).collect()
             }
             (Op::Forget, _) => {
-                let tickets = view.args().filter_map(Ticket::decode);
-                let buckets = tickets.filter_map(|ticket| self.store.index_of_slot(ticket.decider));
+                let txn_ids = view.args().filter_map(TransactionId::decode);
+                let buckets = txn_ids.filter_map(|txn_id| self.store.index_of_slot(txn_id.decider));
                 buckets.collect::<SortedSet<_>>().iter().copied().map(whole).collect()
             }
             _ => self.split(&view),
@@ -33,7 +33,7 @@ impl Group {
     }
 
     /// The same entry for each bucket, with only the parts on its keys.
-    fn split(&self, view: &View<'_>) -> Vec<(usize, Command)> {
+    fn split(&self, view: &CommandView<'_>) -> Vec<(usize, Command)> {
         let mut shares = SortedMap::new();
         for part in view.parts() {
             let slot = SlotId::of_key(part.key());

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use coracle_raft::{GroupId, LogLocation, LogPosition, Payload, Record};
 
-use crate::command::encoding::View;
+use crate::command::encoding::CommandView;
 use crate::snapshot::pieces::Piece;
 use crate::snapshot::section;
 use crate::store::Value;
@@ -26,7 +26,7 @@ pub struct Described<'a> {
 
 /// Reads the payload of a command.
 pub fn command(payload: &[u8]) -> Option<Described<'_>> {
-    let view = View::parse(payload)?;
+    let view = CommandView::parse(payload)?;
     let keys: Vec<&[u8]> =
         if view.ranges().next().is_some() { view.keys().collect() } else { Vec::new() };
     let count = view.ranges().count();

@@ -11,7 +11,9 @@ use coracle_raft::{LogIndex, Payload};
 use crate::SlotId;
 use crate::command::Command;
 use crate::command::encoding::Op;
-use crate::command::ticket::{TICKET_BYTES, Ticket, decode_slots, encode_slots};
+use crate::command::transaction_id::{
+    TRANSACTION_ID_BYTES, TransactionId, decode_slots, encode_slots,
+};
 use crate::store::digest::stable_hash;
 
 /// What a record costs beside its content.
@@ -20,7 +22,7 @@ const RECORD_BYTES: usize = 128;
 /// The lock of a prepared transaction on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lock {
-    pub(crate) ticket: Ticket,
+    pub(crate) txn_id: TransactionId,
     /// The entry of the prepare.
     pub(crate) index: LogIndex,
 }
@@ -57,10 +59,10 @@ impl Decided {
 /// The transaction table of one bucket.
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
-    prepared: BTreeMap<Ticket, Prepared>,
+    prepared: BTreeMap<TransactionId, Prepared>,
     /// Follows from `prepared`.
     locks: BTreeMap<Box<[u8]>, Lock>,
-    decided: BTreeMap<Ticket, Decided>,
+    decided: BTreeMap<TransactionId, Decided>,
     floor: u64,
     bytes: usize,
 }
@@ -74,11 +76,11 @@ impl Transactions {
         self.locks.iter().map(|(key, lock)| (&**key, *lock))
     }
 
-    pub(crate) const fn prepared(&self) -> &BTreeMap<Ticket, Prepared> {
+    pub(crate) const fn prepared(&self) -> &BTreeMap<TransactionId, Prepared> {
         &self.prepared
     }
 
-    pub(crate) const fn decided(&self) -> &BTreeMap<Ticket, Decided> {
+    pub(crate) const fn decided(&self) -> &BTreeMap<TransactionId, Decided> {
         &self.decided
     }
 
@@ -88,8 +90,8 @@ impl Transactions {
         self.floor
     }
 
-    pub(crate) fn raise_floor(&mut self, ticket: Ticket) {
-        self.floor = self.floor.max(ticket.number);
+    pub(crate) fn raise_floor(&mut self, txn_id: TransactionId) {
+        self.floor = self.floor.max(txn_id.number);
     }
 
     pub(crate) const fn bytes(&self) -> usize {
@@ -97,17 +99,17 @@ impl Transactions {
     }
 
     /// Locks the keys of a prepare, in place of an earlier one with its transaction id.
-    pub(crate) fn prepare(&mut self, ticket: Ticket, index: LogIndex, command: Command) {
-        self.release(ticket);
-        self.locks.extend(command.view().keys().map(|key| (key.into(), Lock { ticket, index })));
+    pub(crate) fn prepare(&mut self, txn_id: TransactionId, index: LogIndex, command: Command) {
+        self.release(txn_id);
+        self.locks.extend(command.view().keys().map(|key| (key.into(), Lock { txn_id, index })));
         let prepared = Prepared { index, command };
         self.bytes += prepared.bytes();
-        self.prepared.insert(ticket, prepared);
+        self.prepared.insert(txn_id, prepared);
     }
 
     /// Unlocks the keys of a transaction. Returns its prepare, if it had one here.
-    pub(crate) fn release(&mut self, ticket: Ticket) -> Option<Command> {
-        let prepared = self.prepared.remove(&ticket)?;
+    pub(crate) fn release(&mut self, txn_id: TransactionId) -> Option<Command> {
+        let prepared = self.prepared.remove(&txn_id)?;
         self.bytes -= prepared.bytes();
         for key in prepared.command.view().keys() {
             self.locks.remove(key);
@@ -115,16 +117,21 @@ impl Transactions {
         Some(prepared.command)
     }
 
-    pub(crate) fn decide(&mut self, ticket: Ticket, index: LogIndex, participants: Vec<SlotId>) {
-        self.forget(ticket);
+    pub(crate) fn decide(
+        &mut self,
+        txn_id: TransactionId,
+        index: LogIndex,
+        participants: Vec<SlotId>,
+    ) {
+        self.forget(txn_id);
         let decided = Decided { index, participants };
         self.bytes += decided.bytes();
-        self.decided.insert(ticket, decided);
+        self.decided.insert(txn_id, decided);
     }
 
     /// Drops a decision. Returns whether it was there.
-    pub(crate) fn forget(&mut self, ticket: Ticket) -> bool {
-        self.decided.remove(&ticket).inspect(|decided| self.bytes -= decided.bytes()).is_some()
+    pub(crate) fn forget(&mut self, txn_id: TransactionId) -> bool {
+        self.decided.remove(&txn_id).inspect(|decided| self.bytes -= decided.bytes()).is_some()
     }
 
     pub(super) const fn is_unused(&self) -> bool {
@@ -132,8 +139,8 @@ impl Transactions {
     }
 
     pub(super) fn digest(&self) -> u64 {
-        let of = |ticket: &Ticket, index: LogIndex, content: u64| {
-            stable_hash(&ticket.encode(), index.get() ^ content.rotate_left(32))
+        let of = |txn_id: &TransactionId, index: LogIndex, content: u64| {
+            stable_hash(&txn_id.encode(), index.get() ^ content.rotate_left(32))
         };
         let prepared = self.prepared.iter();
         let prepared =
@@ -145,16 +152,16 @@ impl Transactions {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let counts = [self.floor, self.prepared.len() as u64, self.decided.len() as u64];
         out.extend(counts.map(u64::to_le_bytes).as_flattened());
-        let mut put = |ticket: &Ticket, index: LogIndex, content: &[u8]| {
-            out.extend(ticket.encode());
+        let mut put = |txn_id: &TransactionId, index: LogIndex, content: &[u8]| {
+            out.extend(txn_id.encode());
             out.extend([index.get(), content.len() as u64].map(u64::to_le_bytes).as_flattened());
             out.extend_from_slice(content);
         };
-        for (ticket, Prepared { index, command }) in &self.prepared {
-            put(ticket, *index, command.payload().bytes());
+        for (txn_id, Prepared { index, command }) in &self.prepared {
+            put(txn_id, *index, command.payload().bytes());
         }
-        for (ticket, Decided { index, participants }) in &self.decided {
-            put(ticket, *index, &encode_slots(participants));
+        for (txn_id, Decided { index, participants }) in &self.decided {
+            put(txn_id, *index, &encode_slots(participants));
         }
     }
 
@@ -163,22 +170,22 @@ impl Transactions {
         let mut table = Self { floor: long(bytes)?, ..Self::default() };
         let (prepared, decided) = (long(bytes)?, long(bytes)?);
         for _ in 0..prepared {
-            let (ticket, index, content) = record(bytes)?;
+            let (txn_id, index, content) = record(bytes)?;
             let command = Command::parse(Payload::new(content, crc32c::crc32c(content)));
-            table.prepare(ticket, index, command.filter(|it| it.op() == Op::Prepare)?);
+            table.prepare(txn_id, index, command.filter(|it| it.op() == Op::Prepare)?);
         }
         for _ in 0..decided {
-            let (ticket, index, content) = record(bytes)?;
-            table.decide(ticket, index, decode_slots(content)?);
+            let (txn_id, index, content) = record(bytes)?;
+            table.decide(txn_id, index, decode_slots(content)?);
         }
         Some(table)
     }
 }
 
-fn record<'a>(bytes: &mut &'a [u8]) -> Option<(Ticket, LogIndex, &'a [u8])> {
-    let ticket = Ticket::decode(bytes.split_off(..TICKET_BYTES)?)?;
+fn record<'a>(bytes: &mut &'a [u8]) -> Option<(TransactionId, LogIndex, &'a [u8])> {
+    let txn_id = TransactionId::decode(bytes.split_off(..TRANSACTION_ID_BYTES)?)?;
     let (index, len) = (LogIndex::new(long(bytes)?), usize::try_from(long(bytes)?).ok()?);
-    Some((ticket, index, bytes.split_off(..len)?))
+    Some((txn_id, index, bytes.split_off(..len)?))
 }
 
 fn long(bytes: &mut &[u8]) -> Option<u64> {

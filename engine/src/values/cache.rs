@@ -33,7 +33,7 @@ struct Held {
     queue: Queue,
     reads: u8,
     /// Which of the queue's mentions of this location counts: a record may leave and come back.
-    ticket: u32,
+    txn_id: u32,
 }
 
 /// Records by location, within a limit of bytes.
@@ -48,7 +48,7 @@ pub(crate) struct Cache {
     /// Locations that left the small queue unread, newest last.
     ghosts: VecDeque<LogLocation>,
     ghost_set: HashSet<LogLocation, RandomState>,
-    ticket: u32,
+    txn_id: u32,
 }
 
 impl Cache {
@@ -62,7 +62,7 @@ impl Cache {
             bytes_max,
             ghosts: VecDeque::new(),
             ghost_set: HashSet::with_hasher(hasher),
-            ticket: 0,
+            txn_id: 0,
         }
     }
 
@@ -107,8 +107,8 @@ impl Cache {
         if size > self.bytes_max / 2 {
             return;
         }
-        self.ticket = self.ticket.wrapping_add(1);
-        let held = Held { payload, queue, reads, ticket: self.ticket };
+        self.txn_id = self.txn_id.wrapping_add(1);
+        let held = Held { payload, queue, reads, txn_id: self.txn_id };
         match self.held.entry(location) {
             Entry::Occupied(_) => return,
             Entry::Vacant(free) => free.insert(held),
@@ -117,9 +117,9 @@ impl Cache {
         match queue {
             Queue::Small => {
                 self.small_bytes += size;
-                self.small.push_back((location, self.ticket));
+                self.small.push_back((location, self.txn_id));
             }
-            Queue::Main => self.main.push_back((location, self.ticket)),
+            Queue::Main => self.main.push_back((location, self.txn_id)),
         }
         while self.bytes > self.bytes_max {
             self.evict();
@@ -156,14 +156,14 @@ impl Cache {
     }
 
     fn evict_small(&mut self) {
-        let Some((location, ticket)) = self.small.pop_front() else { return };
-        let Some(held) = self.held.get_mut(&location).filter(|held| held.ticket == ticket) else {
+        let Some((location, txn_id)) = self.small.pop_front() else { return };
+        let Some(held) = self.held.get_mut(&location).filter(|held| held.txn_id == txn_id) else {
             return;
         };
         if held.reads > 0 {
             (held.queue, held.reads) = (Queue::Main, 0);
             self.small_bytes -= size_of_record(&held.payload);
-            self.main.push_back((location, ticket));
+            self.main.push_back((location, txn_id));
             return;
         }
         if let Some(held) = self.held.remove(&location) {
@@ -173,13 +173,13 @@ impl Cache {
     }
 
     fn evict_main(&mut self) {
-        let Some((location, ticket)) = self.main.pop_front() else { return };
-        let Some(held) = self.held.get_mut(&location).filter(|held| held.ticket == ticket) else {
+        let Some((location, txn_id)) = self.main.pop_front() else { return };
+        let Some(held) = self.held.get_mut(&location).filter(|held| held.txn_id == txn_id) else {
             return;
         };
         if held.reads > 0 {
             held.reads -= 1;
-            self.main.push_back((location, ticket));
+            self.main.push_back((location, txn_id));
         } else if let Some(held) = self.held.remove(&location) {
             self.let_go(&held);
         }
@@ -200,8 +200,8 @@ impl Cache {
     fn tidy(&mut self) {
         if self.small.len() + self.main.len() > 2 * self.held.len() + 256 {
             let held = &self.held;
-            let here = |(location, ticket): &(LogLocation, u32)| {
-                held.get(location).is_some_and(|h| h.ticket == *ticket)
+            let here = |(location, txn_id): &(LogLocation, u32)| {
+                held.get(location).is_some_and(|h| h.txn_id == *txn_id)
             };
             self.small.retain(here);
             self.main.retain(here);

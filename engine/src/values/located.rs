@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coracle_raft::{GroupId, LogIndex, LogLocation, Payload};
 
-use crate::command::encoding::View;
+use crate::command::encoding::CommandView;
 use crate::values::record::{HEADER_BYTES, ValueRecord};
 use crate::{BucketId, Slice};
 
@@ -34,7 +34,7 @@ impl Located {
             let moved = ValueRecord::parse(bytes).filter(|moved| moved.key == key)?;
             (bytes.len() - moved.value.len(), bytes.len())
         } else {
-            let (start, end) = View::find(bytes, usize::from(self.arg.checked_sub(1)?))?;
+            let (start, end) = CommandView::find(bytes, usize::from(self.arg.checked_sub(1)?))?;
             if bytes[start..end] != *key {
                 return None;
             }
@@ -47,7 +47,7 @@ impl Located {
 
     /// A lower bound on the length of the record's payload; exact in most cases.
     pub(crate) fn payload_len(&self, key: &[u8]) -> usize {
-        let around = if self.arg == Self::MOVED { HEADER_BYTES } else { View::AROUND_PAIR };
+        let around = if self.arg == Self::MOVED { HEADER_BYTES } else { CommandView::AROUND_PAIR };
         around + key.len() + self.len as usize
     }
 }

@@ -550,7 +550,7 @@ fn flushed_memory_is_given_back_in_parts() {
     assert!(cluster.run_until(1000, |c| c.core(at).keys_hosted() == 20_000));
     let before = cluster.core(at).memory_bytes();
     let command = decode(&[b"FLUSHALL"], cluster.wall()).unwrap();
-    assert!(command.spans_groups());
+    assert!(command.is_keyspace_wide());
     let core = cluster.core_mut(at);
     core.flush_group(GroupId::new(0), LogIndex::new(1 << 40));
     assert_eq!((core.keys_hosted(), core.memory_bytes()), (0, before), "nothing is dropped yet");

@@ -11,7 +11,7 @@ use std::mem;
 use coracle_raft::{GroupId, LogIndex};
 
 use crate::command::Command;
-use crate::command::ticket::Ticket;
+use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase::{self, UNACKNOWLEDGED, Verdict};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
@@ -35,7 +35,7 @@ const UNANSWERED: u64 = 0;
 
 #[derive(Debug)]
 struct Delivery {
-    ticket: Ticket,
+    txn_id: TransactionId,
     /// `None` while the deciding bucket is asked.
     is_committed: Option<bool>,
     /// A slot of each shard that is to be told.
@@ -52,7 +52,7 @@ pub(super) struct DecisionDelivery {
     next_id: u64,
     open: BTreeMap<u64, Delivery>,
     /// Decisions to drop with the next tick, and the flags for that.
-    finished: Vec<(Ticket, u8)>,
+    finished: Vec<(TransactionId, u8)>,
     /// Each group's applied index at the last look at its prepares, and at its decisions.
     seen: SortedMap<GroupId, [LogIndex; 2]>,
     tasks: Vec<Task>,
@@ -64,31 +64,31 @@ impl DecisionDelivery {
     }
 
     /// Tells all participants of a commit.
-    pub(super) fn commit(&mut self, ctx: &Context, ticket: Ticket, shards: Vec<SlotId>) {
-        self.begin(ctx, ticket, Some(true), shards, Some(0));
+    pub(super) fn commit(&mut self, ctx: &Context, txn_id: TransactionId, shards: Vec<SlotId>) {
+        self.begin(ctx, txn_id, Some(true), shards, Some(0));
     }
 
-    pub(super) fn abort(&mut self, ctx: &Context, ticket: Ticket, shards: Vec<SlotId>) {
-        self.begin(ctx, ticket, Some(false), shards, None);
+    pub(super) fn abort(&mut self, ctx: &Context, txn_id: TransactionId, shards: Vec<SlotId>) {
+        self.begin(ctx, txn_id, Some(false), shards, None);
     }
 
     fn begin(
         &mut self,
         ctx: &Context,
-        ticket: Ticket,
+        txn_id: TransactionId,
         is_committed: Option<bool>,
         shards: Vec<SlotId>,
         mut forgets: Option<u8>,
     ) {
         if shards.is_empty() || planted(Bug::DecisionForgottenEarly) {
-            self.finished.extend(forgets.take().map(|flags| (ticket, flags)));
+            self.finished.extend(forgets.take().map(|flags| (txn_id, flags)));
         }
         if shards.is_empty() {
             return;
         }
         self.next_id += 1;
         let (id, unanswered, deadline) = (self.next_id, shards.len(), ctx.deadline());
-        let delivery = Delivery { ticket, is_committed, shards, unanswered, forgets, deadline };
+        let delivery = Delivery { txn_id, is_committed, shards, unanswered, forgets, deadline };
         self.tasks.extend((0..unanswered).map(|shard| delivery.task(ctx, id, shard)));
         self.open.insert(id, delivery);
     }
@@ -114,20 +114,20 @@ impl DecisionDelivery {
         }
         delivery.unanswered -= 1;
         if delivery.unanswered == 0 {
-            self.finished.extend(delivery.forgets.map(|flags| (delivery.ticket, flags)));
+            self.finished.extend(delivery.forgets.map(|flags| (delivery.txn_id, flags)));
             self.open.remove(&id);
         }
     }
 
     /// Drops the decisions that are finished, with one entry for each shard.
     pub(super) fn tick(&mut self, ctx: &Context) {
-        let mut shards: SortedMap<_, Vec<Ticket>> = SortedMap::new();
-        for (ticket, flags) in self.finished.drain(..) {
-            let group = ctx.config.map.group_of_slot(ticket.decider);
-            shards.get_or_default((group, flags)).push(ticket);
+        let mut shards: SortedMap<_, Vec<TransactionId>> = SortedMap::new();
+        for (txn_id, flags) in self.finished.drain(..) {
+            let group = ctx.config.map.group_of_slot(txn_id.decider);
+            shards.get_or_default((group, flags)).push(txn_id);
         }
-        for (&(_, flags), tickets) in shards.iter() {
-            let commands = tickets.chunks(FORGOTTEN_MAX).map(|it| two_phase::forget(it, flags));
+        for (&(_, flags), txn_ids) in shards.iter() {
+            let commands = txn_ids.chunks(FORGOTTEN_MAX).map(|it| two_phase::forget(it, flags));
             self.tasks.extend(commands.map(|command| task(ctx, UNANSWERED, 0, command)));
         }
     }
@@ -150,15 +150,15 @@ impl DecisionDelivery {
         let (before, room) =
             (self.open.len(), RECOVERED_MAX.saturating_sub(self.open.len()).max(1));
         let prepared = tables().flat_map(|table| table.prepared());
-        let overdue = prepared.filter(|(_, it)| it.index <= prepared_by).map(|(ticket, _)| *ticket);
+        let overdue = prepared.filter(|(_, it)| it.index <= prepared_by).map(|(txn_id, _)| *txn_id);
         let slot = SlotId::new(ctx.config.map.slots_of(id).start);
-        for &ticket in overdue.take(room).collect::<SortedSet<_>>().iter() {
+        for &txn_id in overdue.take(room).collect::<SortedSet<_>>().iter() {
             let is_committed = planted(Bug::ParticipantAbortsAlone).then_some(false);
-            self.begin(ctx, ticket, is_committed, slot.into_iter().collect(), None);
+            self.begin(ctx, txn_id, is_committed, slot.into_iter().collect(), None);
         }
         let decided = tables().flat_map(|table| table.decided());
-        for (&ticket, it) in decided.filter(|(_, it)| Some(it.index) <= decided_by).take(room) {
-            self.begin(ctx, ticket, Some(true), it.participants.clone(), Some(UNACKNOWLEDGED));
+        for (&txn_id, it) in decided.filter(|(_, it)| Some(it.index) <= decided_by).take(room) {
+            self.begin(ctx, txn_id, Some(true), it.participants.clone(), Some(UNACKNOWLEDGED));
         }
         ctx.counters.transactions_recovered += (self.open.len() - before) as u64;
     }
@@ -167,8 +167,8 @@ impl DecisionDelivery {
 impl Delivery {
     fn task(&self, ctx: &Context, id: u64, shard: usize) -> Task {
         let command = match self.is_committed {
-            Some(is_committed) => two_phase::finish(self.ticket, self.shards[shard], is_committed),
-            None => two_phase::inquire(self.ticket),
+            Some(is_committed) => two_phase::finish(self.txn_id, self.shards[shard], is_committed),
+            None => two_phase::inquire(self.txn_id),
         };
         task(ctx, id, shard, command)
     }

@@ -33,7 +33,7 @@ pub(super) struct Coordinator {
     /// restart.
     name: u64,
     /// The highest number of a transaction id that it has used, or knows to be refused.
-    ticket_number: u64,
+    txn_number: u64,
     next_id: u64,
     transactions: BTreeMap<u64, Transaction>,
     /// Bytes of all transactions.
@@ -48,7 +48,7 @@ impl Coordinator {
     pub(super) fn new(name: u64) -> Self {
         Self {
             name,
-            ticket_number: 0,
+            txn_number: 0,
             next_id: 0,
             transactions: BTreeMap::new(),
             bytes: 0,

@@ -15,7 +15,7 @@
 
 use std::mem;
 
-use crate::command::ticket::Ticket;
+use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase::{self, AGAIN, Verdict, Vote, WAITS, WITH_LOG_TIME};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
@@ -97,7 +97,7 @@ pub(super) struct Transaction {
 
 #[derive(Debug)]
 struct Attempt {
-    ticket: Ticket,
+    txn_id: TransactionId,
     /// It takes its locks in order, and waits for them.
     waits: bool,
     shards: Vec<Shard>,
@@ -115,9 +115,9 @@ struct Attempt {
 }
 
 impl Attempt {
-    fn new(ticket: Ticket, waits: bool, shards: usize) -> Self {
+    fn new(txn_id: TransactionId, waits: bool, shards: usize) -> Self {
         Self {
-            ticket,
+            txn_id,
             waits,
             shards: (0..shards).map(|_| Shard::default()).collect(),
             unanswered: 0,
@@ -131,15 +131,15 @@ impl Attempt {
     }
 
     /// The transaction id, if this attempt has locks.
-    fn holder(&self) -> Option<Ticket> {
-        self.shards.iter().any(|shard| shard.is_involved).then_some(self.ticket)
+    fn holder(&self) -> Option<TransactionId> {
+        self.shards.iter().any(|shard| shard.is_involved).then_some(self.txn_id)
     }
 }
 
 impl Transaction {
     pub(super) fn new(id: u64, task: Task, plan: Plan) -> Self {
-        let ticket = Ticket { number: 0, coordinator: 0, decider: task.command.slot() };
-        let attempt = Attempt::new(ticket, false, 0);
+        let txn_id = TransactionId { number: 0, coordinator: 0, decider: task.command.slot() };
+        let attempt = Attempt::new(txn_id, false, 0);
         let (stage, has_changes, error) = (Stage::New, false, None);
         Self { id, task, plan, stage, attempts: 0, has_changes, error, attempt }
     }
@@ -164,7 +164,7 @@ impl Transaction {
             Stage::Inquiring if is_late => {
                 self.leave_open("the shard that decides did not answer in time", work);
             }
-            Stage::Inquiring => self.ask(0, two_phase::inquire(self.attempt.ticket), work),
+            Stage::Inquiring => self.ask(0, two_phase::inquire(self.attempt.txn_id), work),
             _ if work.ctx.config.map.level() >= FeatureLevel::V1 || self.plan.shards.is_empty() => {
                 self.begin(work);
             }
@@ -174,11 +174,11 @@ impl Transaction {
     }
 
     fn begin(&mut self, work: &mut Work<'_>) {
-        work.shared.ticket_number += 1;
-        let (number, coordinator) = (work.shared.ticket_number, work.shared.name);
-        let ticket = Ticket { number, coordinator, ..self.attempt.ticket };
+        work.shared.txn_number += 1;
+        let (number, coordinator) = (work.shared.txn_number, work.shared.name);
+        let txn_id = TransactionId { number, coordinator, ..self.attempt.txn_id };
         let waits = self.attempts >= if self.has_changes { 1 } else { UNLOCKED_READS };
-        self.attempt = Attempt::new(ticket, waits, self.plan.shards.len());
+        self.attempt = Attempt::new(txn_id, waits, self.plan.shards.len());
         self.attempts += 1;
         if let Some(reply) = self.error.clone() {
             let changes = vec![two_phase::lock(&self.plan.shards[0].keys[0])];
@@ -227,7 +227,7 @@ impl Transaction {
             Stage::Locking => keys.iter().map(|key| two_phase::lock(key)).collect(),
             _ => mem::take(&mut shard.parts),
         };
-        let prepare = two_phase::prepare(attempt.ticket, flags, &parts);
+        let prepare = two_phase::prepare(attempt.txn_id, flags, &parts);
         self.ask(number, prepare, work);
     }
 
@@ -394,7 +394,7 @@ impl Transaction {
         let failure = match outcome.parse(Vote::parse) {
             Ok(Vote::Yes) => return Ok(()),
             Ok(Vote::No { floor }) => {
-                work.shared.ticket_number = work.shared.ticket_number.max(floor);
+                work.shared.txn_number = work.shared.txn_number.max(floor);
                 Failure::Conflict
             }
             Err(refusal) => Failure::Refused(refusal),
@@ -407,7 +407,7 @@ impl Transaction {
     /// The shards that the decision itself does not reach in full.
     fn participants(&self, ctx: &Context) -> Vec<SlotId> {
         let map = &ctx.config.map;
-        let decider = map.bucket_of(self.attempt.ticket.decider);
+        let decider = map.bucket_of(self.attempt.txn_id.decider);
         let is_other = |key: &[u8]| map.bucket_of(SlotId::of_key(key)) != decider;
         let shards = self.plan.shards.iter();
         shards.filter(|it| it.keys.iter().any(|key| is_other(key))).map(|it| it.slot()).collect()
@@ -418,7 +418,7 @@ impl Transaction {
         let tag = self.task.command.view().tag();
         let saved = tag.map(|(tag, sum)| (tag, sum, encode_reply(&self.attempt.reply)));
         let saved = saved.as_ref().map(|(tag, sum, reply)| (*tag, *sum, &reply[..]));
-        let commit = two_phase::commit(self.attempt.ticket, &self.participants(work.ctx), saved);
+        let commit = two_phase::commit(self.attempt.txn_id, &self.participants(work.ctx), saved);
         self.ask(0, commit, work);
     }
 
@@ -427,7 +427,7 @@ impl Transaction {
         match (outcome.parse(Verdict::parse), self.stage) {
             (Ok(Verdict::Committed), _) => {
                 let participants = self.participants(work.ctx);
-                work.shared.decisions.commit(work.ctx, self.attempt.ticket, participants);
+                work.shared.decisions.commit(work.ctx, self.attempt.txn_id, participants);
                 work.ctx.counters.transactions_committed += 1;
                 self.attempt.shards.clear();
                 self.succeed(work);
@@ -518,7 +518,7 @@ impl Transaction {
     fn release(&mut self, work: &mut Work<'_>) {
         let shards = self.plan.shards.iter().zip(&self.attempt.shards);
         let involved = shards.filter(|(_, shard)| shard.is_involved).map(|(plan, _)| plan.slot());
-        work.shared.decisions.abort(work.ctx, self.attempt.ticket, involved.collect());
+        work.shared.decisions.abort(work.ctx, self.attempt.txn_id, involved.collect());
     }
 }
 

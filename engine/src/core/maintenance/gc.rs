@@ -11,7 +11,7 @@
 use coracle_raft::{EntryKind, GroupId, LogLocation, Record};
 
 use crate::ScanSegment;
-use crate::command::encoding::View;
+use crate::command::encoding::CommandView;
 use crate::core::context::Context;
 use crate::core::maintenance::log_release;
 use crate::core::repair::value_repair::ValueRepairs;
@@ -233,7 +233,7 @@ fn move_record(ctx: &mut Context, at: LogLocation, record: &Record) {
     match record {
         Record::Entry { entry, .. } if entry.kind == EntryKind::Command => {
             let payload = &entry.payload;
-            let Some(view) = View::parse(payload.bytes()) else { return };
+            let Some(view) = CommandView::parse(payload.bytes()) else { return };
             for key in view.keys() {
                 value_writer::move_value(ctx, group, key, at, |located, key| {
                     located.slice(key, payload).map(|slice| slice.bytes().to_vec())

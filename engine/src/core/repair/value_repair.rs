@@ -40,7 +40,7 @@ const AGAIN_TICKS: u64 = 20;
 /// Rounds without success after which leadership goes to another replica, in case that one can
 /// reach more. After that many nobody is likely to have the value, and it would go round for ever.
 const ROUNDS_SHED_MAX: u32 = 3;
-/// Rounds without success, a minute at least, after which a value does not keep its segment.
+/// Rounds without success (30 s at least) after which a value does not keep its segment.
 const ROUNDS_GIVEN_UP: u32 = 60;
 
 /// The state of a repair.

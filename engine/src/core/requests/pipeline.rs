@@ -87,7 +87,7 @@ impl Core {
         let (map, written) = (&self.ctx.config.map, &mut self.pipelines.of(client).written);
         if is_in_one_bucket {
             written.insert(map.group_of_slot(command.slot()));
-        } else if command.spans_groups() {
+        } else if command.is_keyspace_wide() {
             (0..map.group_count()).for_each(|group| written.insert(GroupId::new(group)));
         } else {
             let keys = command.view().keys();
@@ -225,7 +225,7 @@ impl Core {
     fn begin(&mut self, request: Request, id: ClientCommand, order: Order) {
         let origin = Origin::Client(id);
         let Request { via, read_mode, at, command, .. } = request;
-        if command.spans_groups() {
+        if command.is_keyspace_wide() {
             let written = &self.pipelines.of(id.client).written;
             let step = match command.op() {
                 Op::Wait => self.keyspace.wait(&self.ctx, origin, &command, written),
@@ -309,14 +309,14 @@ impl Core {
     /// `None` for a command that concerns several buckets, or all.
     fn bucket_of(&self, request: &Request) -> Option<BucketId> {
         let command = &request.command;
-        let is_in_one = !command.spans_groups() && !self.ctx.spans_buckets(command);
+        let is_in_one = !command.is_keyspace_wide() && !self.ctx.spans_buckets(command);
         is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
     }
 
     /// The buckets of such a command.
     fn claim_of(&self, command: &Command) -> Claim {
         let bucket_of = |key| self.ctx.config.map.bucket_of(SlotId::of_key(key));
-        match command.spans_groups() {
+        match command.is_keyspace_wide() {
             true => Claim::All,
             false => Claim::Buckets(command.view().keys().map(bucket_of).collect()),
         }

@@ -3,7 +3,7 @@
 
 use coracle_raft::{GroupId, LogIndex, NodeId, ProposeError, ReadPolicy};
 
-use crate::command::encoding::{Op, View};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::{Access, Command, KEY_BYTES_MAX};
 use crate::core::Core;
 use crate::core::cluster::time;
@@ -106,7 +106,7 @@ impl Core {
     fn check(&self, task: &Task) -> Option<TaskOutcome> {
         let (command, map) = (&task.command, &self.ctx.config.map);
         let view = command.view();
-        if command.spans_groups() && view.op != Op::Keys {
+        if command.is_keyspace_wide() && view.op != Op::Keys {
             return None;
         }
         if view.op.is_two_phase() || view.op == Op::Fetch {
@@ -329,11 +329,12 @@ fn is_served(ctx: &Context, group: GroupId) -> bool {
 
 /// Whether an attempt at the same `SET` is in the log, and not committed.
 fn has_appended(ctx: &Context, id: GroupId, command: &Command) -> bool {
-    let name = |view: View<'_>| view.tag().map(|(tag, _)| (tag.client, tag.number));
+    let name = |view: CommandView<'_>| view.tag().map(|(tag, _)| (tag.client, tag.number));
     let (raft, view) = (&ctx.groups[id].raft, command.view());
     let indexes = raft.commit().next().get()..=raft.last_index().get();
     let mut entries = indexes.filter_map(|index| raft.recent_entry(LogIndex::new(index)));
     view.is_plain_set()
         && command.has_tag()
-        && entries.any(|entry| View::parse(entry.payload.bytes()).and_then(name) == name(view))
+        && entries
+            .any(|entry| CommandView::parse(entry.payload.bytes()).and_then(name) == name(view))
 }

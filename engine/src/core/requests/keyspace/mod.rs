@@ -14,7 +14,7 @@ use self::waits::Waits;
 pub(in crate::core) use self::waits::Written;
 use crate::command::Command;
 use crate::command::cursor::Cursor;
-use crate::command::encoding::{Header, Op, View};
+use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::scan;
 use crate::core::context::Context;
 use crate::core::requests::scan_coverage::Scans;
@@ -146,7 +146,7 @@ impl Keyspace {
         self.waits.begin(ctx, self.next, origin, command, written)
     }
 
-    fn refusal(&self, view: &View<'_>) -> Option<TaskOutcome> {
+    fn refusal(&self, view: &CommandView<'_>) -> Option<TaskOutcome> {
         let gathers = |open: &&Open| matches!(open.work, Work::Keys(_));
         if self.open.len() >= OPEN_MAX {
             return Some(overloaded("commands on the whole keyspace", OPEN_MAX));

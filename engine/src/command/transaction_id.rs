@@ -1,13 +1,13 @@
-//! How a transaction and its participants are named in logs and checkpoints.
+//! Transaction ids and participant lists, as logs and checkpoints store them.
 
 use crate::SlotId;
 
-/// Bytes of an encoded ticket.
-pub(crate) const TICKET_BYTES: usize = 18;
+/// Bytes of an encoded transaction id.
+pub(crate) const TRANSACTION_ID_BYTES: usize = 18;
 
-/// Names one attempt at a transaction.
+/// Identifies one attempt at a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Ticket {
+pub(crate) struct TransactionId {
     /// Counts up, and leaps over numbers that a bucket refuses, like a Lamport clock.
     pub(crate) number: u64,
     /// Random for each start of each core.
@@ -16,10 +16,10 @@ pub(crate) struct Ticket {
     pub(crate) decider: SlotId,
 }
 
-impl Ticket {
+impl TransactionId {
     /// Little-endian, in the order of the fields.
-    pub(crate) fn encode(self) -> [u8; TICKET_BYTES] {
-        let mut bytes = [0; TICKET_BYTES];
+    pub(crate) fn encode(self) -> [u8; TRANSACTION_ID_BYTES] {
+        let mut bytes = [0; TRANSACTION_ID_BYTES];
         bytes[..8].copy_from_slice(&self.number.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.coordinator.to_le_bytes());
         bytes[16..].copy_from_slice(&self.decider.get().to_le_bytes());
