@@ -19,7 +19,9 @@ const CRATES: &[&str] = &[
     "replica/src",
     "sim/src",
     "xtask/src",
-    "node",
+    "node/setup/src",
+    "node/server/src",
+    "src",
 ];
 
 /// The modules of the engine, lowest first: each imports only those before it.

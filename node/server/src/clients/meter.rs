@@ -12,9 +12,9 @@ use coracle_engine::command::{CommandId, Spec, parse_integer};
 use coracle_engine::{CoreId, Reply};
 
 use super::super::admin::{Event, SlowCommand, Timings, Verdict};
-use super::super::client_state::ClientState;
 use super::super::clock::wall;
 use super::input::InputBuffer;
+use super::state::ClientState;
 
 /// Bytes that are kept of each request.
 const KEPT_BYTES_MAX: usize = 256;

@@ -161,5 +161,4 @@ fn lock(dir: &Path) -> Result<File, Fatal> {
 }
 
 #[cfg(test)]
-#[path = "data_dir/tests.rs"]
 mod tests;

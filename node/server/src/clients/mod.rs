@@ -9,8 +9,10 @@ mod keyless;
 mod memory;
 mod meter;
 mod scripts;
+pub(crate) mod state;
 mod surveys;
 mod timeouts;
+mod transaction;
 
 use std::ops::Range;
 use std::os::fd::OwnedFd;
@@ -24,9 +26,9 @@ use self::connection::{Connection, slot_of};
 use self::dispatch::{take_buffered, take_commands};
 use self::draining::Draining;
 use self::memory::ClientMemory;
+use self::state::ClientState;
 use self::timeouts::Overdue;
 use super::admin::ClientUse;
-use super::client_state::ClientState;
 use super::ring_key::{Kind, key};
 
 pub(crate) use self::context::Context;

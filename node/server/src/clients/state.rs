@@ -3,8 +3,6 @@
 //!
 //! Not here: its bytes (`clients`) and the commands (`admin`).
 
-mod transaction;
-
 use std::fmt::Write;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -16,7 +14,7 @@ use socket2::{SockAddr, SockRef};
 
 use coracle_setup::config::{Config, FollowerReads};
 
-pub(crate) use self::transaction::{Keyless, Step, Transaction};
+use super::transaction::Transaction;
 
 /// Longest name a client may give itself or its library.
 const NAME_BYTES_MAX: usize = 256;

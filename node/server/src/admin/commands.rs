@@ -8,7 +8,7 @@ use coracle_engine::command::{self, Command, CommandId, Spec, Wait};
 use coracle_engine::{ReadMode, Reply, WallMillis};
 use coracle_net::resp::Protocol;
 
-use super::super::client_state::{ClientState, first_read_mode, valid_name};
+use super::super::clients::state::{ClientState, first_read_mode, valid_name};
 use super::replies::{bulk, number, printable};
 use super::surveys::Question;
 use super::view::{REDIS_VERSION, View};

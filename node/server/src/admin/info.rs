@@ -6,7 +6,7 @@ use std::fmt::Write;
 use coracle_engine::{CoreAddr, CoreId, CoreStats, Reply, Via, WallClocks};
 use coracle_setup::output::one_line;
 
-use super::super::client_state::ClientState;
+use super::super::clients::state::ClientState;
 use super::super::write_trace::Stage;
 use super::cluster_view;
 use super::replies::{bulk, number};
@@ -313,7 +313,7 @@ fn mebibytes(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::client_state::tests::state;
+    use super::super::super::clients::state::tests::state;
     use super::super::tests::{Fixture, text};
     use super::*;
 

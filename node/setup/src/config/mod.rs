@@ -579,5 +579,4 @@ pub fn test_config(flags: &str) -> Config {
 }
 
 #[cfg(test)]
-#[path = "config/tests.rs"]
 mod tests;

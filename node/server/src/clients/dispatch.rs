@@ -8,10 +8,11 @@ use coracle_engine::{Input, ReadMode, Reply, Request, Via};
 use coracle_net::resp::Parsed;
 
 use super::super::admin::{self, Outcome};
-use super::super::client_state::{ClientState, Step};
 use super::connection::{Connection, slot_of};
 use super::context::Context;
 use super::memory::ClientMemory;
+use super::state::ClientState;
+use super::transaction::Step;
 use super::{keyless, scripts};
 
 /// Commands with at most this many arguments need no allocation for their argument list.

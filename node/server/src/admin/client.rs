@@ -2,7 +2,7 @@
 
 use coracle_engine::{Reply, command};
 
-use super::super::client_state::{ClientState, valid_name};
+use super::super::clients::state::{ClientState, valid_name};
 use super::replies::{bulk, help, number, printable, unknown_sub, wrong_sub_arity};
 use super::surveys::{Filter, Question};
 use super::view::View;

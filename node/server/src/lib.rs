@@ -6,7 +6,7 @@
 //! drives them. `admin` answers commands that concern the node rather than the data. A module
 //! imports only those before it in this order:
 //!
-//! `clock`, `keepalive`, `ring_key`, `storage`, `write_trace` → `scripts` → `client_state` →
+//! `clock`, `keepalive`, `ring_key`, `storage`, `write_trace` → `scripts` → `clients::state` →
 //! `admin` → `shared` → `peers` → `clients` → `event_loop` → `monitoring` → `start`.
 
 /// A named place where tests can end or stop the process (tests/README.md): nothing without the
@@ -20,7 +20,6 @@ macro_rules! failpoint {
 
 mod admin;
 mod background;
-mod client_state;
 mod clients;
 mod clock;
 mod event_loop;

@@ -12,9 +12,9 @@ use coracle_engine::{ClientId, Core, Reply, Token, WallMillis};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, ProtocolError, RequestParser};
 use coracle_ring::{Ring, SocketId};
 
-use super::super::client_state::ClientState;
 use super::input::{BUFFER_KEEP, InputBuffer};
 use super::meter::{Call, Calls, Meter};
+use super::state::ClientState;
 use super::timeouts::{Overdue, State, Timeouts};
 
 /// Commands of one connection that may be unanswered; beyond it nothing more is read from it.
@@ -414,7 +414,7 @@ mod tests {
     use coracle_ring::{Ring, RingConfig};
 
     use super::super::super::admin::Timings;
-    use super::super::super::client_state::tests::state;
+    use super::super::state::tests::state;
     use super::super::timeouts::OUTPUT_SECONDS;
     use super::*;
     use coracle_setup::config::test_config;

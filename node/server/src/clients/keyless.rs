@@ -5,9 +5,10 @@ use coracle_engine::{Reply, Token};
 use coracle_script::Sha;
 
 use super::super::admin::{self, Outcome, View};
-use super::super::client_state::{ClientState, Keyless};
 use super::super::scripts::Action;
 use super::context::Context;
+use super::state::ClientState;
+use super::transaction::Keyless;
 
 /// Bytes of the replies to the commands without keys of one transaction.
 const REPLY_BYTES_MAX: usize = 15 << 20;

@@ -4,8 +4,8 @@ use coracle_engine::{ReadMode, Reply, Via, WallClocks, WallMillis, command};
 use coracle_net::resp::Protocol;
 use coracle_raft::{GroupId, NodeId};
 
-use super::super::client_state::ClientState;
-use super::super::client_state::tests::state;
+use super::super::clients::state::ClientState;
+use super::super::clients::state::tests::state;
 use super::replies::bulk;
 use super::surveys::Filter;
 use super::view::REDIS_VERSION;
