@@ -2,10 +2,10 @@
 
 use coracle_engine::{Reply, command};
 
-use super::super::clients::state::{ClientState, valid_name};
 use super::replies::{bulk, help, number, printable, unknown_sub, wrong_sub_arity};
 use super::surveys::{Filter, Question};
 use super::view::View;
+use crate::clients::state::{ClientState, valid_name};
 
 const HELP: &[&str] = &[
     "CLIENT <subcommand> [<arg> [value] ...]. Subcommands are:",

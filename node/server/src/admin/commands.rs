@@ -8,11 +8,11 @@ use coracle_engine::command::{self, Command, CommandId, Spec, Wait};
 use coracle_engine::{ReadMode, Reply, WallMillis};
 use coracle_net::resp::Protocol;
 
-use super::super::clients::state::{ClientState, first_read_mode, valid_name};
 use super::replies::{bulk, number, printable};
 use super::surveys::Question;
 use super::view::{REDIS_VERSION, View};
 use super::{client, cluster, config, control, info};
+use crate::clients::state::{ClientState, first_read_mode, valid_name};
 
 /// The result of a command, and what happens to the connection after it.
 #[derive(Clone, Debug, PartialEq)]

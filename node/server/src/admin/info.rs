@@ -6,12 +6,12 @@ use std::fmt::Write;
 use coracle_engine::{CoreAddr, CoreId, CoreStats, Reply, Via, WallClocks};
 use coracle_setup::output::one_line;
 
-use super::super::clients::state::ClientState;
-use super::super::write_trace::Stage;
 use super::cluster_view;
 use super::replies::{bulk, number};
 use super::stats::{ClientUse, NodeStats};
 use super::view::{REDIS_VERSION, View};
+use crate::clients::state::ClientState;
+use crate::write_trace::Stage;
 
 /// Writes the lines of a section.
 type Section = fn(&mut Writer<'_>);
@@ -313,9 +313,9 @@ fn mebibytes(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::clients::state::tests::state;
     use super::super::tests::{Fixture, text};
     use super::*;
+    use crate::clients::state::tests::state;
 
     fn info(flags: &str, sections: &[&str]) -> String {
         let fixture = Fixture::new(flags);

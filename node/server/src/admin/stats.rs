@@ -6,8 +6,8 @@ use coracle_control::Resources;
 use coracle_engine::{CoreId, CoreStats, DiskSpace, Via};
 use coracle_raft::GroupId;
 
-use super::super::storage::DiskUse;
-use super::super::write_trace::Samples;
+use crate::storage::DiskUse;
+use crate::write_trace::Samples;
 
 /// Numbers of a node, gathered when they are shown.
 #[derive(Clone, Debug, Default)]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::{CoreId, Reply, Token};
 
-use super::super::clients::state::ClientState;
+use crate::clients::state::ClientState;
 
 /// Surveys that may be open at once.
 const OPEN_MAX: usize = 32;

@@ -3,14 +3,14 @@ use std::cell::Cell;
 use coracle_engine::{ReadMode, Reply, Via, WallClocks, WallMillis, command};
 use coracle_net::resp::Protocol;
 use coracle_raft::{GroupId, NodeId};
+use coracle_setup::config::{Config, test_config};
 
-use super::super::clients::state::ClientState;
-use super::super::clients::state::tests::state;
 use super::replies::bulk;
 use super::surveys::Filter;
 use super::view::REDIS_VERSION;
 use super::*;
-use coracle_setup::config::{Config, test_config};
+use crate::clients::state::ClientState;
+use crate::clients::state::tests::state;
 
 /// A node with its configuration; views of it are made per call.
 pub(super) struct Fixture {

@@ -4,11 +4,11 @@ use coracle_control::{Configuration, CoreReport};
 use coracle_engine::command::Command;
 use coracle_engine::{ClusterMap, CoreAddr, Reply, SlotId, WallClocks, WallMillis};
 use coracle_raft::{GroupId, NodeId};
+use coracle_setup::config::Config;
 
 use super::auth_backoff::AuthBackoff;
 use super::stats::NodeStats;
 use super::timings::Timings;
-use coracle_setup::config::Config;
 
 /// Version of Redis whose commands and replies are followed.
 pub(crate) const REDIS_VERSION: &str = "7.2.4";

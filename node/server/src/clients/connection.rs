@@ -412,12 +412,12 @@ mod tests {
 
     use coracle_engine::{CoreId, Via};
     use coracle_ring::{Ring, RingConfig};
+    use coracle_setup::config::test_config;
 
-    use super::super::super::admin::Timings;
     use super::super::state::tests::state;
     use super::super::timeouts::OUTPUT_SECONDS;
     use super::*;
-    use coracle_setup::config::test_config;
+    use crate::admin::Timings;
 
     fn connection(ring: &mut Ring) -> Connection {
         let (near, _) = UnixStream::pair().expect("a pair of sockets");

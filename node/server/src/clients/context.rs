@@ -2,10 +2,10 @@
 
 use coracle_engine::{Core, CoreAddr, WallMillis};
 
-use super::super::peers::Peers;
-use super::super::scripts::TaskQueue;
-use super::super::shared::Shared;
-use super::super::write_trace::WriteTrace;
+use crate::peers::Peers;
+use crate::scripts::TaskQueue;
+use crate::shared::Shared;
+use crate::write_trace::WriteTrace;
 
 /// The parts of a core that a command may use.
 pub(crate) struct Context<'a> {

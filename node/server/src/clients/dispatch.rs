@@ -7,13 +7,13 @@ use coracle_engine::command::{self, Command, CommandId, Scope, Spec};
 use coracle_engine::{Input, ReadMode, Reply, Request, Via};
 use coracle_net::resp::Parsed;
 
-use super::super::admin::{self, Outcome};
 use super::connection::{Connection, slot_of};
 use super::context::Context;
 use super::memory::ClientMemory;
 use super::state::ClientState;
 use super::transaction::Step;
 use super::{keyless, scripts};
+use crate::admin::{self, Outcome};
 
 /// Commands with at most this many arguments need no allocation for their argument list.
 const ARGS_INLINE: usize = 8;

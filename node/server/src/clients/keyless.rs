@@ -4,11 +4,11 @@ use coracle_engine::command::{CommandId, Spec};
 use coracle_engine::{Reply, Token};
 use coracle_script::Sha;
 
-use super::super::admin::{self, Outcome, View};
-use super::super::scripts::Action;
 use super::context::Context;
 use super::state::ClientState;
 use super::transaction::Keyless;
+use crate::admin::{self, Outcome, View};
+use crate::scripts::Action;
 
 /// Bytes of the replies to the commands without keys of one transaction.
 const REPLY_BYTES_MAX: usize = 15 << 20;

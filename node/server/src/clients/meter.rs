@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use coracle_engine::command::{CommandId, Spec, parse_integer};
 use coracle_engine::{CoreId, Reply};
 
-use super::super::admin::{Event, SlowCommand, Timings, Verdict};
-use super::super::clock::wall;
 use super::input::InputBuffer;
 use super::state::ClientState;
+use crate::admin::{Event, SlowCommand, Timings, Verdict};
+use crate::clock::wall;
 
 /// Bytes that are kept of each request.
 const KEPT_BYTES_MAX: usize = 256;

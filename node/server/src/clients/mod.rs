@@ -28,8 +28,8 @@ use self::draining::Draining;
 use self::memory::ClientMemory;
 use self::state::ClientState;
 use self::timeouts::Overdue;
-use super::admin::ClientUse;
-use super::ring_key::{Kind, key};
+use crate::admin::ClientUse;
+use crate::ring_key::{Kind, key};
 
 pub(crate) use self::context::Context;
 pub(crate) use self::meter::Meter;

@@ -2,10 +2,10 @@
 
 use coracle_engine::command::{CommandId, Spec};
 
-use super::super::scripts::{self, Action, Task};
 use super::connection::Connection;
 use super::context::Context;
 use super::dispatch::{submit, take_into_transaction};
+use crate::scripts::{self, Action, Task};
 
 /// Executes a command of [`Scope::Script`](coracle_engine::command::Scope::Script), or queues it.
 pub(super) fn execute(

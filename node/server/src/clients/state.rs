@@ -10,9 +10,8 @@ use std::os::fd::AsFd;
 
 use coracle_engine::{ReadMode, Reply, Via, WallMillis};
 use coracle_net::resp::Protocol;
-use socket2::{SockAddr, SockRef};
-
 use coracle_setup::config::{Config, FollowerReads};
+use socket2::{SockAddr, SockRef};
 
 use super::transaction::Transaction;
 

@@ -5,9 +5,9 @@ use std::time::Instant;
 use coracle_engine::Core;
 use coracle_ring::Ring;
 
-use super::super::admin::{Answer, Filter, Question, digest_rows};
 use super::connection::Connection;
 use super::{Clients, Context};
+use crate::admin::{Answer, Filter, Question, digest_rows};
 
 impl Clients {
     /// Answers the questions of other cores, and sends the replies to the clients of this core that

@@ -7,7 +7,7 @@ use coracle_engine::command::{
 };
 use coracle_engine::{Reply, Token, WallMillis};
 
-use super::super::scripts;
+use crate::scripts;
 
 /// Memory that an argument or a watched key takes in addition to its own bytes.
 const EACH_BYTES: usize = 48;

@@ -16,20 +16,20 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::{Core, CoreAddr, Drain, Effects, Input, NewLeader, Via, WallMillis};
 use coracle_ring::{Event, ListenerId, Ring, SocketId};
+use coracle_setup::fatal::{Exit, Fatal};
 
 use self::clock_warnings::ClockWarnings;
 use self::shutdown::Shutdown;
 use self::unknown_entries::UnknownEntries;
-use super::admin;
-use super::clients::{self, Clients, Meter};
-use super::clock::{boot_ms, wall};
-use super::peers::{self, Peers};
-use super::ring_key::{Kind, split};
-use super::scripts::{Done, Task, TaskQueue};
-use super::shared::{News, Phase, Shared};
-use super::storage::Storage;
-use super::write_trace::{Stage, WriteTrace};
-use coracle_setup::fatal::{Exit, Fatal};
+use crate::admin;
+use crate::clients::{self, Clients, Meter};
+use crate::clock::{boot_ms, wall};
+use crate::peers::{self, Peers};
+use crate::ring_key::{Kind, split};
+use crate::scripts::{Done, Task, TaskQueue};
+use crate::shared::{News, Phase, Shared};
+use crate::storage::Storage;
+use crate::write_trace::{Stage, WriteTrace};
 
 pub(crate) use self::mailbox::{Mailbox, Mailboxes};
 

@@ -5,8 +5,8 @@ use coracle_engine::{ClusterMap, DiskSpace, WallMillis};
 use coracle_setup::config::Config;
 use coracle_setup::output::printable;
 
-use super::super::admin::ProcessUse;
-use super::super::shared::{CoreSample, Health, Sample};
+use crate::admin::ProcessUse;
+use crate::shared::{CoreSample, Health, Sample};
 
 /// What metrics are made from.
 pub(super) struct Node<'a> {

@@ -18,8 +18,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{self, JoinHandle, LocalSet};
 
-use super::super::shared::{Health, Shared};
 use super::metrics;
+use crate::shared::{Health, Shared};
 
 /// Open connections on all addresses together. Their files are among those that the node keeps
 /// for itself beside `maxclients`.

@@ -11,9 +11,9 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use super::super::admin::ProcessUse;
-use super::super::shared::Shared;
 use super::catalog::{self, Family, Node, Series};
+use crate::admin::ProcessUse;
+use crate::shared::Shared;
 
 /// All metrics, as they are now.
 pub(super) fn render(shared: &Shared) -> String {
@@ -72,8 +72,8 @@ mod tests {
     use coracle_engine::{CoreStats, WallMillis};
     use coracle_setup::config::{Config, test_config};
 
-    use super::super::super::shared::{CoreSample, Sample};
     use super::*;
+    use crate::shared::{CoreSample, Sample};
 
     fn config() -> Config {
         test_config("--id 1 --cluster a --data-dir /d --cores 0,0 --node 1=h:1/10/20")

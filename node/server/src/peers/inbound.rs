@@ -23,14 +23,14 @@ use coracle_net::peers::Verdict;
 use coracle_net::provenance::Provenance;
 use coracle_raft::NodeId;
 use coracle_ring::{Chunk, SocketId};
+use coracle_setup::config::has_first_nodes;
+use coracle_setup::fatal::Fatal;
 use rustix::rand::GetRandomFlags;
 use socket2::SockRef;
 
-use super::super::ring_key::{Kind, key};
 use super::in_link::{InLink, LocalCore, Stage, check_version, foreign};
 use super::{Context, Peers};
-use coracle_setup::config::has_first_nodes;
-use coracle_setup::fatal::Fatal;
+use crate::ring_key::{Kind, key};
 
 /// Ticks that a peer has from its connection to its admission.
 const HANDSHAKE_TICKS: u32 = 200;

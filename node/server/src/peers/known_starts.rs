@@ -10,7 +10,6 @@ use coracle_net::admission::{Refused, admit};
 use coracle_net::peers::{Incarnations, KnownPeers, Start, Verdict};
 use coracle_raft::NodeId;
 use coracle_ring::Waker;
-
 use coracle_setup::data_dir::PeersFile;
 use coracle_setup::fatal::Fatal;
 

@@ -26,15 +26,15 @@ use coracle_net::admission::Refusals;
 use coracle_net::peers::Incarnations;
 use coracle_raft::NodeId;
 use coracle_ring::Ring;
+use coracle_setup::data_dir::PeersFile;
+use coracle_setup::fatal::Fatal;
 
 use self::in_link::InLink;
 use self::known_starts::KnownStarts;
 use self::notices::{Notices, Outage, Outages};
 use self::out_links::OutLinks;
 use self::resolver::Resolver;
-use super::shared::Shared;
-use coracle_setup::data_dir::PeersFile;
-use coracle_setup::fatal::Fatal;
+use crate::shared::Shared;
 
 /// The links of one core to the cores of the other nodes, in both directions.
 pub(crate) struct Peers {

@@ -10,15 +10,15 @@ use coracle_engine::{ClusterMap, Input};
 use coracle_net::frame::{Incoming, Refusal, RefusalKind};
 use coracle_raft::NodeId;
 use coracle_ring::{Chunk, SocketId};
+use coracle_setup::fatal::{Exit, Fatal};
 use socket2::SockRef;
 
-use super::super::keepalive::{PEER_IDLE, set_keepalive};
-use super::super::ring_key::{Kind, key};
-use super::super::shared::News;
 use super::in_link::{check_version, misdirected};
 use super::out_links::LinkAction;
 use super::{Context, Peers};
-use coracle_setup::fatal::{Exit, Fatal};
+use crate::keepalive::{PEER_IDLE, set_keepalive};
+use crate::ring_key::{Kind, key};
+use crate::shared::News;
 
 /// How long sent bytes may stay unacknowledged before the link is dialled again: after an outage
 /// TCP would wait as long again as the outage has lasted. The system of a node that hangs still

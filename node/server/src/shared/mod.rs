@@ -15,18 +15,18 @@ use std::time::{Duration, Instant};
 
 use coracle_engine::{ClusterMap, Core, CoreId, CoreStats, WallMillis};
 use coracle_raft::{GroupId, NodeId};
+use coracle_setup::config::Config;
+use coracle_setup::logging::DroppedLines;
+use coracle_setup::password::{Password, PeerKey};
 
 use self::overhead::{Overhead, data_budget_bytes};
 use self::sample::Neighbours;
 use self::service::Pulse;
-use super::admin::{AuthBackoff, ClientUse, NodeStats, ProcessUse, Surveys, Timings};
-use super::clock::wall;
-use super::scripts::Scripts;
-use super::storage::DiskUse;
-use super::write_trace::Samples;
-use coracle_setup::config::Config;
-use coracle_setup::logging::DroppedLines;
-use coracle_setup::password::{Password, PeerKey};
+use crate::admin::{AuthBackoff, ClientUse, NodeStats, ProcessUse, Surveys, Timings};
+use crate::clock::wall;
+use crate::scripts::Scripts;
+use crate::storage::DiskUse;
+use crate::write_trace::Samples;
 
 pub(crate) use self::health::Health;
 pub(crate) use self::layouts::{Layouts, News};

@@ -7,10 +7,10 @@ use std::time::Duration;
 use coracle_engine::{ClusterMap, Core, CoreAddr, CoreId, CoreStats, WallClocks};
 use coracle_raft::NodeId;
 
-use super::super::admin::ClientUse;
-use super::super::storage::DiskUse;
 use super::service::{Pulse, Service};
 use super::{LEADERLESS_TIMEOUTS_MAX, Phase, Published, Shared, lock};
+use crate::admin::ClientUse;
+use crate::storage::DiskUse;
 
 /// The node at one moment.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use coracle_setup::data_dir::{ClusterFile, Starts};
 use coracle_setup::fatal::Fatal;
 use coracle_setup::membership::{Announcer, Progress, check_level};
 
-use super::super::shared::{News, Shared};
+use crate::shared::{News, Shared};
 
 /// Pause after a full disk, and before each attempt to announce the node.
 const PAUSE: Duration = Duration::from_millis(500);

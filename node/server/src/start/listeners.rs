@@ -7,14 +7,14 @@ use std::time::Instant;
 
 use coracle_engine::CoreAddr;
 use coracle_ring::{ListenerId, Ring};
-use socket2::SockRef;
-
-use super::super::keepalive::{CLIENT_IDLE, PEER_IDLE, set_keepalive};
-use super::super::ring_key::{Kind, key};
-use super::super::shared::Shared;
 use coracle_setup::config::Config;
 use coracle_setup::fatal::Fatal;
 use coracle_setup::preflight::{PORTS_MAX, explain_bind, retry_in_use};
+use socket2::SockRef;
+
+use crate::keepalive::{CLIENT_IDLE, PEER_IDLE, set_keepalive};
+use crate::ring_key::{Kind, key};
+use crate::shared::Shared;
 
 /// Connections the kernel may hold before they are accepted.
 const BACKLOG: u32 = 1024;

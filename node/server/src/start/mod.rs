@@ -13,23 +13,23 @@ use std::time::{Duration, Instant};
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Input};
 use coracle_net::frame::PROTOCOL;
 use coracle_ring::{Ring, RingConfig};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
-
-use self::listeners::{listen, listen_for_admin};
-use self::recovery::recover;
-use super::background::Background;
-use super::event_loop::{EventLoop, Mailbox, Mailboxes};
-use super::monitoring::AdminPort;
-use super::peers::Peers;
-use super::scripts;
-use super::shared::{Phase, RESIGN_MAX, Shared};
-use super::storage::Storage;
 use coracle_setup::config::Config;
 use coracle_setup::data_dir::{DataDir, PeersFile, Starts};
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::logging::DroppedLines;
 use coracle_setup::membership::Announcer;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use self::listeners::{listen, listen_for_admin};
+use self::recovery::recover;
+use crate::background::Background;
+use crate::event_loop::{EventLoop, Mailbox, Mailboxes};
+use crate::monitoring::AdminPort;
+use crate::peers::Peers;
+use crate::scripts;
+use crate::shared::{Phase, RESIGN_MAX, Shared};
+use crate::storage::Storage;
 
 pub use self::recovery::unfit;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use coracle_setup::config::Config;
 use sd_notify::NotifyState;
 
-use super::super::shared::{Health, Phase, Sample, Shared};
+use crate::shared::{Health, Phase, Sample, Shared};
 
 /// Pause between two looks at the cores.
 const PAUSE: Duration = Duration::from_millis(25);

@@ -10,14 +10,14 @@ use std::time::Instant;
 
 use coracle_engine::{ClusterMap, Core, CoreAddr, CoreConfig, Recovery};
 use coracle_raft::{GroupId, LogLocation, LogPosition, Record};
+use coracle_setup::data_dir::Starts;
+use coracle_setup::fatal::{Exit, Fatal};
 use coracle_wal::{
     Brief, CheckpointReport, Identity, Options, RealDisk, RecoveryReport, Visitor, Wal,
 };
 
-use super::super::shared::Shared;
-use super::super::storage::Newest;
-use coracle_setup::data_dir::Starts;
-use coracle_setup::fatal::{Exit, Fatal};
+use crate::shared::Shared;
+use crate::storage::Newest;
 
 /// Log writes in flight per core: four instead of two gave 6 % more writes/s at saturation
 /// (docs/experiments.md).

@@ -15,11 +15,11 @@ use coracle_driver::Driver;
 use coracle_engine::{Core, Effects, LogWriter};
 use coracle_raft::{BatchSeq, GroupId, LogLocation, Record};
 use coracle_ring::{AlignedBuf, Event, FileId, Ring};
-use coracle_wal::{RealDisk, SegmentId, Wal};
-
-use super::background::Background;
 use coracle_setup::config::Config;
 use coracle_setup::fatal::{Exit, Fatal};
+use coracle_wal::{RealDisk, SegmentId, Wal};
+
+use crate::background::Background;
 
 pub(super) use coracle_driver::{DiskUse, Newest};
 

@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use coracle_engine::Reply;
 
-use super::super::replies::{bulk, help, number, unknown_sub, wrong_sub_arity};
 use super::counters::CommandCounters;
+use crate::admin::replies::{bulk, help, number, unknown_sub, wrong_sub_arity};
 
 /// Seconds that are kept of each event, as in Redis.
 const SAMPLES_MAX: usize = 160;

@@ -8,7 +8,7 @@ use coracle_engine::Reply;
 use coracle_engine::command::parse_integer;
 use crossbeam::utils::CachePadded;
 
-use super::super::replies::{bulk, help, number, unknown_sub, wrong_sub_arity};
+use crate::admin::replies::{bulk, help, number, unknown_sub, wrong_sub_arity};
 
 const HELP: &[&str] = &[
     "SLOWLOG <subcommand> [<arg>]. Subcommands are:",
