@@ -1,4 +1,4 @@
-//! The `coracle` command: the server and its tools.
+//! This crate exists only for the `coracle` binary, and is its command line: server and tools.
 //!
 //! ```sh
 //! coracle demo    # a cluster on this machine

@@ -8,9 +8,9 @@ use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
 use super::args::ChangeCommand;
+use super::cluster_report::ClusterReport;
 use super::plan::Plan;
 use super::remote::{PAUSE, outdated, without_starts};
-use super::survey::Survey;
 use super::{Remote, print, watch};
 use crate::text::ranges;
 
@@ -30,16 +30,16 @@ pub(super) fn run(
     remote.update(&mut before)?;
     let start = Instant::now();
     let mut attempts_left = ATTEMPTS_MAX;
-    let (next, survey, is_stored) = loop {
+    let (next, cluster, is_stored) = loop {
         let base = before.number;
         if let Some(expected) = flags.expect.filter(|&expected| expected != base) {
             return Err(outdated(format!("the newest configuration is {base}, not {expected}")));
         }
         let next = before.changed(&change).map_err(|error| refusal(&error, &before))?;
-        let survey = check(remote, &change, &before, &next)?;
+        let cluster = check(remote, &change, &before, &next)?;
         let is_due = !flags.plan && before != Configuration { number: base, ..next.clone() };
         if !is_due || remote.store(&next)? {
-            break (next, survey, is_due);
+            break (next, cluster, is_due);
         }
         attempts_left -= 1;
         before = match remote.read(next.number)? {
@@ -52,7 +52,7 @@ pub(super) fn run(
             }
         };
     };
-    let (plan, base) = (Plan { change: &change, survey, next: &next }, before.number);
+    let (plan, base) = (Plan { change: &change, cluster, next: &next }, before.number);
     let outcome = if is_stored {
         format!("configuration {} is stored\n", next.number)
     } else if flags.plan {
@@ -90,16 +90,16 @@ fn check(
     change: &Change,
     before: &Configuration,
     next: &Configuration,
-) -> Result<Survey, Fatal> {
+) -> Result<ClusterReport, Fatal> {
     let start = Instant::now();
-    let mut plan = Plan { change, survey: remote.survey_of(before)?, next };
+    let mut plan = Plan { change, cluster: remote.poll_nodes(before)?, next };
     while (plan.check_nodes().is_err() || !plan.knows_room()) && start.elapsed() < STARTING_MAX {
         std::thread::sleep(PAUSE);
-        plan.survey = remote.survey_of(before)?;
+        plan.cluster = remote.poll_nodes(before)?;
     }
     plan.check_nodes()?;
     plan.check_room()?;
-    Ok(plan.survey)
+    Ok(plan.cluster)
 }
 
 /// Whether `after` is the cluster's own bookkeeping, such as the end of a removal: it differs from

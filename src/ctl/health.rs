@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use coracle_setup::fatal::Fatal;
 
 use super::Remote;
-use super::survey::members;
+use super::cluster_report::members;
 
 /// A cluster at one moment.
 #[derive(Clone, Debug)]
@@ -27,25 +27,26 @@ impl Health {
     /// Does not ask the controller, which would take seconds if it has no majority.
     pub(crate) fn of(remote: &mut Remote) -> Result<Self, Fatal> {
         let known = remote.known()?;
-        let survey = remote.survey_of(&known)?;
+        let cluster = remote.poll_nodes(&known)?;
         // During a move, the voters are not yet those of the configuration.
-        let voters = |shard| match survey.leader(shard) {
+        let voters = |shard| match cluster.leader(shard) {
             Some(leader) => &leader.report.voters[..],
             None => members(&known, shard),
         };
-        let has_majority = |shard| survey.has_majority(voters(shard));
-        let (shards, controller) = (0..survey.controller(), survey.controller());
+        let has_majority = |shard| cluster.has_majority(voters(shard));
+        let (shards, controller) = (0..cluster.controller(), cluster.controller());
         let mut leads = BTreeMap::new();
-        for leader in shards.clone().filter_map(|shard| survey.leader(shard)) {
+        for leader in shards.clone().filter_map(|shard| cluster.leader(shard)) {
             *leads.entry(leader.node).or_default() += 1;
         }
         Ok(Self {
             shard_count: shards.len(),
             leads,
-            down: known.nodes.keys().copied().filter(|&id| !survey.is_up(id)).collect(),
+            down: known.nodes.keys().copied().filter(|&id| !cluster.is_up(id)).collect(),
             shards_without_majority: shards.clone().filter(|&it| !has_majority(it)).count(),
             controller_has_majority: has_majority(controller),
-            is_electing: (0..=controller).any(|it| survey.leader(it).is_none() && has_majority(it)),
+            is_electing: (0..=controller)
+                .any(|it| cluster.leader(it).is_none() && has_majority(it)),
             replica_count_min: shards.map(|shard| voters(shard).len()).min().unwrap_or(0),
         })
     }

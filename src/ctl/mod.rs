@@ -9,6 +9,7 @@
 mod args;
 mod change;
 mod check;
+mod cluster_report;
 mod digest;
 mod dump;
 mod findings;
@@ -20,7 +21,6 @@ mod rates;
 mod remote;
 mod shell;
 mod status;
-mod survey;
 mod watch;
 
 use std::process::ExitCode;

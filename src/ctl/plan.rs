@@ -6,14 +6,14 @@ use coracle_control::{Change, Configuration, CoreReport, Founders, NodeState};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
+use super::cluster_report::{ClusterReport, members};
 use super::query::policy;
-use super::survey::{Survey, members};
 use crate::text::{counted, ids, line, named, ranges, size, table, word};
 
 pub(super) struct Plan<'a> {
     pub(super) change: &'a Change,
     /// Its configuration is the one before the change.
-    pub(super) survey: Survey,
+    pub(super) cluster: ClusterReport,
     pub(super) next: &'a Configuration,
 }
 
@@ -30,9 +30,9 @@ pub(super) struct Move<'a> {
 
 impl Plan<'_> {
     pub(super) fn moves(&self) -> Vec<Move<'_>> {
-        let before = &self.survey.configuration;
-        let all = (0..self.survey.controller()).map(|shard| {
-            let bytes = self.survey.leader(shard).map_or(0, |leader| leader.report.data_bytes);
+        let before = &self.cluster.configuration;
+        let all = (0..self.cluster.controller()).map(|shard| {
+            let bytes = self.cluster.leader(shard).map_or(0, |leader| leader.report.data_bytes);
             Move {
                 shard,
                 from_set: before.shards[shard as usize],
@@ -47,12 +47,12 @@ impl Plan<'_> {
 
     /// Refuses a change for which too many nodes are down.
     pub(super) fn check_nodes(&self) -> Result<(), Fatal> {
-        let (survey, before) = (&self.survey, &self.survey.configuration);
+        let (cluster, before) = (&self.cluster, &self.cluster.configuration);
         let require = |what: String, nodes: &[u32]| {
-            let why = |id| Some(format!("node {id} at {}", survey.answers[id].as_ref().err()?));
+            let why = |id| Some(format!("node {id} at {}", cluster.answers[id].as_ref().err()?));
             let cause = nodes.iter().filter_map(why).collect::<Vec<_>>().join("\n       ");
             let fix = "start what is down, and repeat the command";
-            if survey.has_majority(nodes) { Ok(()) } else { Err(Fatal::failed(what, cause, fix)) }
+            if cluster.has_majority(nodes) { Ok(()) } else { Err(Fatal::failed(what, cause, fix)) }
         };
         let lacks = |set| format!("set {set} has no majority of live nodes");
         let added = match self.change {
@@ -65,7 +65,7 @@ impl Plan<'_> {
         }
         for Move { shard, from_set, to_set, from, to, .. } in self.moves() {
             // One that has a leader may be on its way to a dead set, and must be able to turn back.
-            if survey.leader(shard).is_none() {
+            if cluster.leader(shard).is_none() {
                 require(format!("{}, so its shards cannot move", lacks(from_set)), from)?;
             }
             require(lacks(to_set), to)?;
@@ -86,10 +86,10 @@ impl Plan<'_> {
         for core in self.receiving_cores() {
             let id = core.node;
             let (mut memory, mut disk) = (0_u64, 0_u64);
-            for shard in 0..self.survey.controller() {
+            for shard in 0..self.cluster.controller() {
                 let comes =
-                    self.next.replicas(shard).contains(&id) && !self.survey.holds(id, shard);
-                if let Some(leader) = self.survey.leader(shard).filter(|_| comes) {
+                    self.next.replicas(shard).contains(&id) && !self.cluster.holds(id, shard);
+                if let Some(leader) = self.cluster.leader(shard).filter(|_| comes) {
                     if shard % u32::from(self.next.cores) == u32::from(core.core) {
                         memory = memory.saturating_add(leader.report.memory_bytes);
                     }
@@ -125,7 +125,7 @@ impl Plan<'_> {
 
     /// What changes besides the moves, and what the operator may not expect.
     pub(super) fn notes(&self) -> Vec<String> {
-        let (before, next) = (&self.survey.configuration, self.next);
+        let (before, next) = (&self.cluster.configuration, self.next);
         let mut notes = Vec::new();
         let mut compare = |name: &str, old: String, new: String| {
             notes.extend((old != new).then(|| format!("{name}: {old} -> {new}")));
@@ -151,7 +151,7 @@ impl Plan<'_> {
                  lost its disk; set `allow_founding = false` in its file"
             )
         }));
-        for id in self.receivers().into_iter().filter(|&id| !self.survey.is_up(id)) {
+        for id in self.receivers().into_iter().filter(|&id| !self.cluster.is_up(id)) {
             notes
                 .push(format!("warning: node {id} is down, and moves to it wait until it is back"));
         }
@@ -193,22 +193,22 @@ impl Plan<'_> {
         let Founders { data, controllers } = &self.next.founders;
         let &[id] = &data[..] else { return None };
         let grows = matches!(self.change, Change::Add(_) | Change::Join(_));
-        let is_guarded = self.survey.cores(id).iter().any(|core| core.forbids_founding);
+        let is_guarded = self.cluster.cores(id).iter().any(|core| core.forbids_founding);
         (grows && controllers == data && self.next.nodes.contains_key(&id) && !is_guarded)
             .then_some(id)
     }
 
     fn receiving_cores(&self) -> impl Iterator<Item = &CoreReport> {
-        self.receivers().into_iter().flat_map(|id| self.survey.cores(id))
+        self.receivers().into_iter().flat_map(|id| self.cluster.cores(id))
     }
 
     /// The nodes that get a new replica of a shard or of the controller.
     fn receivers(&self) -> BTreeSet<u32> {
-        (0..=self.survey.controller()).flat_map(|shard| self.receivers_of(shard)).collect()
+        (0..=self.cluster.controller()).flat_map(|shard| self.receivers_of(shard)).collect()
     }
 
     fn receivers_of(&self, shard: u32) -> impl Iterator<Item = u32> {
-        let old = members(&self.survey.configuration, shard);
+        let old = members(&self.cluster.configuration, shard);
         members(self.next, shard).iter().copied().filter(|id| !old.contains(id))
     }
 }

@@ -12,7 +12,7 @@ use coracle_control::{Configuration, CoreReport, Node};
 use coracle_engine::Reply;
 use coracle_setup::fatal::{Exit, Fatal};
 
-use super::survey::{Answer, Condition, Survey};
+use super::cluster_report::{Answer, ClusterReport, Condition};
 use crate::client::{Client, ClientError, Timeouts, endpoint, password, refusal_fix};
 
 /// How long a cluster that has just started may take to store configuration 1.
@@ -79,8 +79,8 @@ impl Remote {
     pub(super) fn update(&mut self, known: &mut Configuration) -> Result<(), Fatal> {
         self.catch_up(known).or_else(|error| {
             // The node that was asked may be the only one that does not reach the controller.
-            let survey = self.survey_of(known)?;
-            survey.leader(survey.controller()).ok_or(error)?;
+            let cluster = self.poll_nodes(known)?;
+            cluster.leader(cluster.controller()).ok_or(error)?;
             self.catch_up(known)
         })
     }
@@ -130,27 +130,30 @@ impl Remote {
     }
 
     /// The state of the cluster, measured against the newest configuration that can be had.
-    pub(super) fn survey(&mut self) -> Result<Survey, Fatal> {
+    pub(super) fn poll(&mut self) -> Result<ClusterReport, Fatal> {
         let mut configuration = self.known()?;
         if configuration.number == 0 {
             return Err(not_ready());
         }
-        let mut survey = self.survey_of(&configuration)?;
+        let mut cluster = self.poll_nodes(&configuration)?;
         // Asking a controller that has no leader would only take time.
-        let is_led = survey.leader(survey.controller()).is_some();
+        let is_led = cluster.leader(cluster.controller()).is_some();
         let is_confirmed = is_led && self.catch_up(&mut configuration).is_ok();
         if !is_confirmed {
             configuration = self.known()?;
         }
-        if configuration.number > survey.configuration.number {
-            survey = self.survey_of(&configuration)?;
+        if configuration.number > cluster.configuration.number {
+            cluster = self.poll_nodes(&configuration)?;
         }
-        survey.is_confirmed = is_confirmed;
-        Ok(survey)
+        cluster.is_confirmed = is_confirmed;
+        Ok(cluster)
     }
 
     /// Asks all nodes at the same time, so that those that hang cause one delay and not one each.
-    pub(super) fn survey_of(&mut self, configuration: &Configuration) -> Result<Survey, Fatal> {
+    pub(super) fn poll_nodes(
+        &mut self,
+        configuration: &Configuration,
+    ) -> Result<ClusterReport, Fatal> {
         let password = self.password()?;
         let ask = |id, node| -> (Answer, Condition) {
             let mut condition = Condition::default();
@@ -166,15 +169,15 @@ impl Remote {
             let told = asked.into_iter().map(|(id, it)| (id, it.join().expect("it only asks")));
             told.map(|(id, (answer, condition))| ((id, answer), (id, condition))).unzip()
         });
-        let mut survey = Survey::new(configuration.clone(), answers);
-        conditions.retain(|&id, _| survey.is_up(id));
-        survey.conditions = conditions;
+        let mut cluster = ClusterReport::new(configuration.clone(), answers);
+        conditions.retain(|&id, _| cluster.is_up(id));
+        cluster.conditions = conditions;
         let mut live: Vec<_> =
-            configuration.nodes.iter().filter(|it| survey.is_up(*it.0)).collect();
-        let leader = survey.leader(survey.controller()).map(|leader| leader.node);
-        live.sort_by_key(|&(&id, _)| (Some(id) != leader, Reverse(survey.followed_by(id))));
+            configuration.nodes.iter().filter(|it| cluster.is_up(*it.0)).collect();
+        let leader = cluster.leader(cluster.controller()).map(|leader| leader.node);
+        live.sort_by_key(|&(&id, _)| (Some(id) != leader, Reverse(cluster.followed_by(id))));
         self.learned = live.iter().map(|(_, node)| endpoint(&node.host, node.plain_port)).collect();
-        Ok(survey)
+        Ok(cluster)
     }
 
     fn get(&self, words: &[&[u8]]) -> Result<Option<Configuration>, Fatal> {

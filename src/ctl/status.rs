@@ -6,8 +6,8 @@ use std::time::Instant;
 use coracle_control::{NodeState, Resources};
 use serde::Serialize;
 
+use super::cluster_report::{ClusterReport, Condition, Shard};
 use super::rates::{Rates, Speed};
-use super::survey::{Condition, Shard, Survey};
 use crate::client::endpoint;
 use crate::text::{counted, duration, line, named, ranges, size, table, word};
 
@@ -56,33 +56,35 @@ struct ShardStatus {
 }
 
 impl Status {
-    pub(super) fn of(survey: &Survey, rates: &mut Rates) -> Self {
-        let all: Vec<Shard> = (0..=survey.controller()).map(|shard| survey.shard(shard)).collect();
+    pub(super) fn of(cluster: &ClusterReport, rates: &mut Rates) -> Self {
+        let all: Vec<Shard> =
+            (0..=cluster.controller()).map(|shard| cluster.shard(shard)).collect();
         let remaining = all.iter().map(|it| it.total_bytes.saturating_sub(it.copied_bytes));
         let remaining_bytes = remaining.clone().sum();
         rates.record(Instant::now(), remaining.collect());
-        let config = survey.configuration.number;
-        let ids = survey.configuration.nodes.keys();
-        let nodes: BTreeMap<_, _> = ids.map(|&id| (id, NodeStatus::of(id, survey, &all))).collect();
+        let config = cluster.configuration.number;
+        let ids = cluster.configuration.nodes.keys();
+        let nodes: BTreeMap<_, _> =
+            ids.map(|&id| (id, NodeStatus::of(id, cluster, &all))).collect();
         let moving = all.iter().filter(|shard| shard.phase.is_some()).count();
         let unhealthy = all.iter().filter(|shard| !shard.problems.is_empty()).count();
         let settled = moving == 0
-            && survey.is_confirmed
-            && survey.configuration.leaving().next().is_none()
+            && cluster.is_confirmed
+            && cluster.configuration.leaving().next().is_none()
             && all.iter().all(|shard| shard.leader.is_some());
         let timed = |facts: Shard| ShardStatus { speed: rates.speed(Some(facts.shard)), facts };
         let mut shards: Vec<_> = all.into_iter().map(timed).collect();
         let controller = shards.pop().expect("it comes after the shards");
         Self {
             config,
-            confirmed: survey.is_confirmed,
+            confirmed: cluster.is_confirmed,
             settled,
             moving,
             unhealthy,
             remaining_bytes,
             speed: rates.speed(None),
             nodes,
-            broken_links: survey.broken_links(),
+            broken_links: cluster.broken_links(),
             shards,
             controller,
         }
@@ -192,19 +194,19 @@ impl Status {
 }
 
 impl NodeStatus {
-    fn of(id: u32, survey: &Survey, all: &[Shard]) -> Self {
-        let node = &survey.configuration.nodes[&id];
-        let shards = 0..survey.controller();
+    fn of(id: u32, cluster: &ClusterReport, all: &[Shard]) -> Self {
+        let node = &cluster.configuration.nodes[&id];
+        let shards = 0..cluster.controller();
         Self {
             address: endpoint(&node.host, node.plain_port),
-            up: survey.is_up(id),
-            error: survey.answers[&id].as_ref().err().cloned(),
-            condition: survey.conditions.get(&id).cloned().unwrap_or_default(),
+            up: cluster.is_up(id),
+            error: cluster.answers[&id].as_ref().err().cloned(),
+            condition: cluster.conditions.get(&id).cloned().unwrap_or_default(),
             state: node.state,
-            config: survey.followed_by(id),
-            replicas: shards.clone().filter(|&shard| survey.holds(id, shard)).count(),
+            config: cluster.followed_by(id),
+            replicas: shards.clone().filter(|&shard| cluster.holds(id, shard)).count(),
             leads: shards.filter(|&shard| all[shard as usize].leader == Some(id)).collect(),
-            resources: survey.resources(id),
+            resources: cluster.resources(id),
         }
     }
 }

@@ -11,10 +11,10 @@ use serde_json::json;
 
 use super::Remote;
 use super::change::is_follow_up;
+use super::cluster_report::ClusterReport;
 use super::plan::Plan;
 use super::rates::Rates;
 use super::status::Status;
-use super::survey::Survey;
 
 const REPLACE: Change = Change::Replace { old: 3, new: 4 };
 
@@ -32,7 +32,7 @@ fn next() -> Configuration {
 type Edit = fn(&mut [CoreReport]);
 
 /// Before the edit, node 1 leads, and nodes 1 to 3 hold the shard. The controller is in place.
-fn survey(configuration: Configuration, edit: Edit) -> Survey {
+fn cluster(configuration: Configuration, edit: Edit) -> ClusterReport {
     let mut cores = [1, 2, 3, 4].map(|node| CoreReport {
         node,
         configuration: configuration.number,
@@ -44,7 +44,7 @@ fn survey(configuration: Configuration, edit: Edit) -> Survey {
     cores[0].led = vec![shard, led(1, configuration.controllers.clone())];
     edit(&mut cores);
     let answers = cores.map(|it| if it.node > 0 { Ok(vec![it]) } else { Err("gone".to_owned()) });
-    Survey::new(configuration, (1..).zip(answers).collect())
+    ClusterReport::new(configuration, (1..).zip(answers).collect())
 }
 
 fn copied(cores: &mut [CoreReport], bytes: u64) {
@@ -63,7 +63,7 @@ fn a_shard_moves_until_its_old_replica_is_gone() {
         (|it| it[0].led[0].voters[2] = 4, "0 GCing deleting"),
     ];
     for (edit, want) in cases {
-        let status = Status::of(&survey(next(), edit), &mut Rates::default());
+        let status = Status::of(&cluster(next(), edit), &mut Rates::default());
         let words = status.text().split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(words.contains(want), "{want}: {words}");
         assert_eq!(json!(status)["moving"], 1, "{want}");
@@ -75,7 +75,7 @@ fn a_shard_moves_until_its_old_replica_is_gone() {
 fn a_copy_shows_its_rate_and_remaining_time() {
     let mut rates = Rates::default();
     rates.record(Instant::now() - Duration::from_millis(3100), vec![900, 0]);
-    let status = Status::of(&survey(next(), |it| copied(it, 600)), &mut rates);
+    let status = Status::of(&cluster(next(), |it| copied(it, 600)), &mut rates);
     let json = json!(status);
     let speed = |name: &str| json["shards"][0][name].as_u64().expect(name);
     let (rate, left) = (speed("bytes_per_second"), speed("remaining_seconds"));
@@ -86,7 +86,7 @@ fn a_copy_shows_its_rate_and_remaining_time() {
 
 #[test]
 fn a_leader_that_is_behind_counts_as_moving_and_a_deposed_one_does_not() {
-    let phase = |edit| survey(before(), edit).shard(0).phase;
+    let phase = |edit| cluster(before(), edit).shard(0).phase;
     assert_eq!(phase(|it| it[0].configuration = 1), Some("queued"));
     assert_eq!(phase(|it| it[2].led.push(ShardReport::default())), None);
 }
@@ -107,7 +107,7 @@ fn unhealthy_shards_have_a_reason() {
         (|it| it[1].stopped.push(0), "node 2 is too old for an entry of the log"),
     ];
     for (edit, want) in cases {
-        assert_eq!(survey(before(), edit).shard(0).problems.join(", "), want);
+        assert_eq!(cluster(before(), edit).shard(0).problems.join(", "), want);
     }
 }
 
@@ -122,15 +122,15 @@ fn broken_links_and_nodes_that_are_behind_make_shards_unhealthy() {
         (2, "coracle_health:catching_up\r\n".to_owned(), "node 2 is catching up"),
         (4, "coracle_health:catching_up\r\n".to_owned(), ""),
     ] {
-        let mut survey = survey(before(), |_| {});
-        survey.conditions.entry(id).or_default().read(&info);
-        assert_eq!(survey.shard(0).problems.join(", "), want, "node {id}: {info}");
+        let mut cluster = cluster(before(), |_| {});
+        cluster.conditions.entry(id).or_default().read(&info);
+        assert_eq!(cluster.shard(0).problems.join(", "), want, "node {id}: {info}");
     }
 }
 
 #[test]
 fn the_text_does_not_count_the_controller_as_a_shard() {
-    let status = Status::of(&survey(before(), |it| it[1].node = 0), &mut Rates::default());
+    let status = Status::of(&cluster(before(), |it| it[1].node = 0), &mut Rates::default());
     let text = status.text();
     assert!(text.contains("1 shard, 0 moving, 1 unhealthy\n"), "{text}");
     assert!(text.lines().nth(1).is_some_and(|line| line.ends_with(", unhealthy")), "{text}");
@@ -160,7 +160,7 @@ fn a_plan_needs_live_nodes_with_room() {
         (|it| (it[0].node, it[2].node) = (0, 0), "its shards cannot move"),
     ];
     for (edit, want) in cases {
-        let plan = Plan { change: &REPLACE, survey: survey(before(), edit), next: &next() };
+        let plan = Plan { change: &REPLACE, cluster: cluster(before(), edit), next: &next() };
         let checked = plan.check_nodes().and_then(|()| plan.check_room());
         let got = checked.map_or_else(|error| error.what, |()| "accepted".to_owned());
         assert!(got.contains(want), "{want}: {got}");

@@ -42,20 +42,20 @@ pub(super) fn run(remote: &mut Remote, args: &StatusArgs, json: bool) -> Result<
 
 fn once(remote: &mut Remote) -> Result<Status, Fatal> {
     let mut rates = Rates::default();
-    let first = Status::of(&remote.survey()?, &mut rates);
+    let first = Status::of(&remote.poll()?, &mut rates);
     if first.remaining_bytes == 0 {
         return Ok(first);
     }
     thread::sleep(INTERVAL);
-    Ok(Status::of(&remote.survey()?, &mut rates))
+    Ok(Status::of(&remote.poll()?, &mut rates))
 }
 
 fn watch(remote: &mut Remote, json: bool) -> Result<ExitCode, Fatal> {
     let (mut view, mut rates) = (View::open(json), Rates::default());
     // Only the first failure ends it: an outage is what one watches for.
-    let mut survey = Ok(remote.survey()?);
+    let mut cluster = Ok(remote.poll()?);
     while view.is_open() {
-        let frame = match (survey.map(|survey| Status::of(&survey, &mut rates)), json) {
+        let frame = match (cluster.map(|cluster| Status::of(&cluster, &mut rates)), json) {
             (Ok(status), true) => json!(status).to_string(),
             (Ok(status), false) => status.text(),
             (Err(Fatal { what, cause, .. }), true) => {
@@ -68,7 +68,7 @@ fn watch(remote: &mut Remote, json: bool) -> Result<ExitCode, Fatal> {
             break;
         }
         thread::sleep(INTERVAL);
-        survey = remote.survey();
+        cluster = remote.poll();
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -81,8 +81,8 @@ pub(super) fn wait(remote: &mut Remote, seconds: Option<u64>, json: bool) -> Res
     };
     let mut has_told = false;
     loop {
-        let status = match remote.survey() {
-            Ok(survey) => Status::of(&survey, &mut rates),
+        let status = match remote.poll() {
+            Ok(cluster) => Status::of(&cluster, &mut rates),
             Err(error) if may_be_starting(&error) && !is_over(&view) => {
                 // A wrong address must not look like a slow start.
                 if !has_told && start.elapsed() >= QUIET_MAX {

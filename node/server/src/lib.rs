@@ -1,6 +1,6 @@
-//! A running node: start, one event loop and one background executor per core, stop.
+//! This crate exists only for the `coracle` binary, and is not meant for other programs.
 //!
-//! An internal part of the `coracle` command, not meant for other programs.
+//! It runs a node: startup, one event loop and one background executor per core, shutdown.
 //!
 //! The data path in the order bytes take: `clients` → (`engine`) → `storage`, `peers`. `event_loop`
 //! drives them. `admin` answers commands that concern the node rather than the data. A module

@@ -1,7 +1,7 @@
-//! What a node needs before it serves: settings, its data directory, its place in the cluster,
-//! logging, checks of the machine, and the errors that end it.
+//! This crate exists only for the `coracle` binary, and is not meant for other programs.
 //!
-//! An internal part of the `coracle` command, not meant for other programs.
+//! It prepares a node for serving: settings, data directory, cluster membership, logging, preflight
+//! checks of the machine, and fatal errors.
 //!
 //! Nothing here runs for each command, so the release profile spends little time on it.
 

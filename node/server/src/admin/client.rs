@@ -1,10 +1,10 @@
-//! `CLIENT`: what clients say about their connections, and questions about all of them.
+//! `CLIENT`: properties of the current connection, and queries about all connections.
 
 use coracle_engine::{Reply, command};
 
+use super::core_queries::{CoreQuery, Filter};
+use super::node_view::NodeView;
 use super::replies::{bulk, help, number, printable, unknown_sub, wrong_sub_arity};
-use super::surveys::{Filter, Question};
-use super::view::View;
 use crate::clients::state::{ClientState, valid_name};
 
 const HELP: &[&str] = &[
@@ -35,7 +35,7 @@ const HELP: &[&str] = &[
 ];
 
 /// Answers `CLIENT`; `args[0]` is the subcommand.
-pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -> Reply {
+pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply {
     let name = args[0].to_ascii_lowercase();
     match (&name[..], &args[1..]) {
         (b"id", []) => number(state.id),
@@ -68,17 +68,17 @@ pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -
     }
 }
 
-/// What `CLIENT LIST` and `CLIENT KILL` ask all cores; `None` for other subcommands.
-pub(super) fn question(args: &[&[u8]], state: &ClientState) -> Option<Result<Question, Reply>> {
+/// The core query for `CLIENT LIST` and `CLIENT KILL`; `None` for other subcommands.
+pub(super) fn core_query(args: &[&[u8]], state: &ClientState) -> Option<Result<CoreQuery, Reply>> {
     let is = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
     match &args[1..] {
-        options if is("list") => Some(list(options).map(Question::List)),
+        options if is("list") => Some(list(options).map(CoreQuery::List)),
         [] if is("kill") => Some(Err(wrong_sub_arity("client", b"kill"))),
         [addr] if is("kill") => {
             let addr = Some(String::from_utf8_lossy(addr).into_owned());
-            Some(Ok(Question::KillOne(Filter { addr, ..Filter::default() })))
+            Some(Ok(CoreQuery::KillOne(Filter { addr, ..Filter::default() })))
         }
-        options if is("kill") => Some(kill(options, state.id).map(Question::Kill)),
+        options if is("kill") => Some(kill(options, state.id).map(CoreQuery::Kill)),
         _ => None,
     }
 }

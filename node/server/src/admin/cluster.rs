@@ -5,11 +5,11 @@
 use coracle_engine::{Reply, SLOT_COUNT, SlotId, command};
 
 use super::cluster_view;
+use super::core_queries::CoreQuery;
+use super::node_view::NodeView;
 use super::replies::{
     bulk, help, number, printable, unknown_argument, unknown_sub, wrong_sub_arity,
 };
-use super::surveys::Question;
-use super::view::View;
 
 /// Keys in one answer of `CLUSTER GETKEYSINSLOT`.
 const SLOT_KEYS_MAX: usize = 1000;
@@ -46,7 +46,7 @@ const HELP: &[&str] = &[
 ];
 
 /// Answers `CLUSTER`; `args[0]` is the subcommand.
-pub(super) fn answer(args: &[&[u8]], view: &View<'_>) -> Reply {
+pub(super) fn answer(args: &[&[u8]], view: &NodeView<'_>) -> Reply {
     let name = args[0].to_ascii_lowercase();
     match (&name[..], &args[1..]) {
         (b"slots", []) => cluster_view::slots(view),
@@ -90,13 +90,13 @@ pub(super) fn answer(args: &[&[u8]], view: &View<'_>) -> Reply {
 }
 
 /// The error for an unknown endpoint id; `None` if the id is known.
-fn known_endpoint(id: &[u8], view: &View<'_>) -> Option<Reply> {
+fn known_endpoint(id: &[u8], view: &NodeView<'_>) -> Option<Reply> {
     let known = cluster_view::find_endpoint(view, id).is_some();
     (!known).then(|| Reply::error(format!("ERR Unknown node {}", printable(id))))
 }
 
 /// `CLUSTER GETKEYSINSLOT slot count`.
-fn keys_of_slot(slot: SlotId, count: &[u8], view: &View<'_>) -> Reply {
+fn keys_of_slot(slot: SlotId, count: &[u8], view: &NodeView<'_>) -> Reply {
     let Some(count) = command::parse_integer(count).and_then(|count| usize::try_from(count).ok())
     else {
         return Reply::error("ERR Invalid slot or number of keys");
@@ -112,15 +112,15 @@ fn parse_slot(text: &[u8]) -> Result<SlotId, Reply> {
     SlotId::new(raw).ok_or_else(invalid)
 }
 
-/// The question that `CLUSTER DIGESTS [NOW]` asks all cores; `None` for other subcommands.
-pub(super) fn question(args: &[&[u8]]) -> Option<Result<Question, Reply>> {
+/// The core query for `CLUSTER DIGESTS [NOW]`; `None` for other subcommands.
+pub(super) fn core_query(args: &[&[u8]]) -> Option<Result<CoreQuery, Reply>> {
     let (name, rest) = args.split_first()?;
     if !name.eq_ignore_ascii_case(b"digests") {
         return None;
     }
     Some(match rest {
-        [] => Ok(Question::Digests { now: false }),
-        [word] if word.eq_ignore_ascii_case(b"now") => Ok(Question::Digests { now: true }),
+        [] => Ok(CoreQuery::Digests { now: false }),
+        [word] if word.eq_ignore_ascii_case(b"now") => Ok(CoreQuery::Digests { now: true }),
         [word] => Err(unknown_argument(word)),
         _ => Err(wrong_sub_arity("cluster", b"digests")),
     })
@@ -132,11 +132,11 @@ mod tests {
 
     #[test]
     fn digests_are_asked_of_all_cores() {
-        let digests = |now| Some(Ok(Question::Digests { now }));
-        assert_eq!(question(&[b"digests"]), digests(false));
-        assert_eq!(question(&[b"DIGESTS", b"Now"]), digests(true));
-        assert_eq!(question(&[b"slots"]), None);
-        assert!(matches!(question(&[b"digests", b"x"]), Some(Err(Reply::Error(_)))));
-        assert!(matches!(question(&[b"digests", b"now", b"y"]), Some(Err(Reply::Error(_)))));
+        let digests = |now| Some(Ok(CoreQuery::Digests { now }));
+        assert_eq!(core_query(&[b"digests"]), digests(false));
+        assert_eq!(core_query(&[b"DIGESTS", b"Now"]), digests(true));
+        assert_eq!(core_query(&[b"slots"]), None);
+        assert!(matches!(core_query(&[b"digests", b"x"]), Some(Err(Reply::Error(_)))));
+        assert!(matches!(core_query(&[b"digests", b"now", b"y"]), Some(Err(Reply::Error(_)))));
     }
 }

@@ -15,8 +15,8 @@ use std::fmt::Write;
 use coracle_engine::{ClusterMap, CoreAddr, Reply, SLOT_COUNT, SlotId};
 use coracle_raft::{GroupId, NodeId};
 
+use super::node_view::NodeView;
 use super::replies::bulk;
-use super::view::View;
 
 /// A run of slots, both ends inclusive, and the core that serves it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ fn group_slots(map: &ClusterMap, group: GroupId) -> (u16, u16) {
 }
 
 /// The owners of all slots in ascending order; neighbours with the same endpoints are merged.
-fn runs(view: &View<'_>) -> Vec<Run> {
+fn runs(view: &NodeView<'_>) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for group in (0..view.map.group_count()).map(GroupId::new) {
         let is_known = |node: &NodeId| view.map.node(*node).is_some();
@@ -71,17 +71,17 @@ fn runs(view: &View<'_>) -> Vec<Run> {
 }
 
 /// The id of an endpoint: 40 hexadecimal digits that never change.
-pub(super) fn endpoint_id(view: &View<'_>, addr: CoreAddr) -> String {
+pub(super) fn endpoint_id(view: &NodeView<'_>, addr: CoreAddr) -> String {
     format!("{:032x}{:04x}0000", view.config.node_uuid(addr.node), addr.core.0)
 }
 
 /// The id of the "shard" in the sense of Redis, which consists of one endpoint.
-pub(super) fn shard_id(view: &View<'_>, addr: CoreAddr) -> String {
+pub(super) fn shard_id(view: &NodeView<'_>, addr: CoreAddr) -> String {
     format!("{:032x}{:04x}0001", view.config.node_uuid(addr.node), addr.core.0)
 }
 
 /// The endpoint with this id, if there is one.
-pub(super) fn find_endpoint(view: &View<'_>, id: &[u8]) -> Option<CoreAddr> {
+pub(super) fn find_endpoint(view: &NodeView<'_>, id: &[u8]) -> Option<CoreAddr> {
     view.map.cores().find(|&addr| endpoint_id(view, addr).as_bytes().eq_ignore_ascii_case(id))
 }
 
@@ -94,7 +94,7 @@ fn address(map: &ClusterMap, addr: CoreAddr) -> (&str, u16) {
 /// The runs in the order in which clients need them. redis-py keeps the role in which it first sees
 /// an endpoint, and would not scan a leader that it has met as a replica. So one slot of each
 /// leader comes first, without replicas.
-fn leaders_first(view: &View<'_>) -> Vec<Run> {
+fn leaders_first(view: &NodeView<'_>) -> Vec<Run> {
     let mut runs = runs(view);
     if !view.config.advertise_replicas {
         return runs;
@@ -120,7 +120,7 @@ fn even_out(runs: &mut [Run]) {
 }
 
 /// `CLUSTER SLOTS`.
-pub(super) fn slots(view: &View<'_>) -> Reply {
+pub(super) fn slots(view: &NodeView<'_>) -> Reply {
     let node = |addr: CoreAddr| {
         let (host, port) = address(view.map, addr);
         Reply::Array(vec![
@@ -139,7 +139,7 @@ pub(super) fn slots(view: &View<'_>) -> Reply {
 }
 
 /// `CLUSTER SHARDS`: each endpoint alone, then each combination of a leader and replicas.
-pub(super) fn shards(view: &View<'_>) -> Reply {
+pub(super) fn shards(view: &NodeView<'_>) -> Reply {
     let alone = view.map.cores().map(|addr| ((Vec::new(), addr), Vec::new()));
     let mut shards: BTreeMap<_, _> = alone.collect();
     for run in leaders_first(view) {
@@ -170,7 +170,7 @@ pub(super) fn shards(view: &View<'_>) -> Reply {
 /// `CLUSTER NODES`: one line per endpoint, exactly one of them `myself`. An endpoint that cannot be
 /// reached is `disconnected`, but not flagged `fail`: that would mean that a majority agrees on it,
 /// and clients drop such nodes.
-pub(super) fn nodes(view: &View<'_>) -> Reply {
+pub(super) fn nodes(view: &NodeView<'_>) -> Reply {
     let runs = runs(view);
     let mut text = String::new();
     for addr in view.map.cores() {
@@ -210,7 +210,7 @@ fn epoch(map: &ClusterMap, addr: CoreAddr) -> u64 {
 /// whole cluster on any other state, but groups fail one by one. The last lines say how many groups
 /// have a leader, and how many have the leader that the layout prefers. Each group counts with the
 /// mean number of slots.
-pub(super) fn info(view: &View<'_>) -> Reply {
+pub(super) fn info(view: &NodeView<'_>) -> Reply {
     let groups = view.map.group_count();
     let (led, placed) = led_now(view);
     let state = if led > 0 { "ok" } else { "fail" };
@@ -239,7 +239,7 @@ pub(super) fn info(view: &View<'_>) -> Reply {
 /// How many groups have a leader now, and how many have the one that the layout prefers. The last
 /// known leader of a group may be down, so the replicas of this node are asked; for a group without
 /// a replica here, that leader must still be reachable.
-fn led_now(view: &View<'_>) -> (u64, u64) {
+fn led_now(view: &NodeView<'_>) -> (u64, u64) {
     let (mut led, mut placed) = (0, 0);
     let stats = (view.stats)();
     for core in &stats.cores {

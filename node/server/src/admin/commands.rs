@@ -1,16 +1,16 @@
 //! Commands that a node answers by itself: handshake, connection state, documentation, and the
 //! subcommands of the other files of this module.
 //!
-//! In: a command with its arguments, the connection's [`ClientState`], a [`View`] of the node. Out:
-//! an [`Outcome`]. Nothing here touches a socket, a file or the store.
+//! In: a command with its arguments, the connection's [`ClientState`], a [`NodeView`] of the node.
+//! Out: an [`Outcome`]. Nothing here touches a socket, a file or the store.
 
 use coracle_engine::command::{self, Command, CommandId, Spec, Wait};
 use coracle_engine::{ReadMode, Reply, WallMillis};
 use coracle_net::resp::Protocol;
 
+use super::core_queries::CoreQuery;
+use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
-use super::surveys::Question;
-use super::view::{REDIS_VERSION, View};
 use super::{client, cluster, config, control, info};
 use crate::clients::state::{ClientState, first_read_mode, valid_name};
 
@@ -21,8 +21,8 @@ pub(crate) enum Outcome {
     Reply(Reply),
     /// The connection is closed once this reply is sent.
     ReplyThenClose(Reply),
-    /// All cores are asked this question, and the reply is made from their answers.
-    Survey(Question),
+    /// All cores answer this query, and the reply merges their answers.
+    CoreQuery(CoreQuery),
     /// The engine executes this command, which has no slot, and gives the reply.
     Engine(Command),
 }
@@ -37,7 +37,7 @@ pub(crate) fn execute(
     spec: &'static Spec,
     args: &[&[u8]],
     state: &mut ClientState,
-    view: &View<'_>,
+    view: &NodeView<'_>,
 ) -> Outcome {
     if !state.authenticated && !allowed_before_auth(spec) {
         return Outcome::Reply(Reply::error("NOAUTH Authentication required."));
@@ -56,19 +56,24 @@ pub(crate) fn execute(
         return command.map_or_else(Outcome::Reply, Outcome::Engine);
     }
     if spec.id == CommandId::Client
-        && let Some(asked) = client::question(&args[1..], state)
+        && let Some(query) = client::core_query(&args[1..], state)
     {
-        return asked.map_or_else(Outcome::Reply, Outcome::Survey);
+        return query.map_or_else(Outcome::Reply, Outcome::CoreQuery);
     }
     if spec.id == CommandId::Cluster
-        && let Some(asked) = cluster::question(&args[1..])
+        && let Some(query) = cluster::core_query(&args[1..])
     {
-        return asked.map_or_else(Outcome::Reply, Outcome::Survey);
+        return query.map_or_else(Outcome::Reply, Outcome::CoreQuery);
     }
     Outcome::Reply(answer(spec, args, state, view))
 }
 
-fn answer(spec: &'static Spec, args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -> Reply {
+fn answer(
+    spec: &'static Spec,
+    args: &[&[u8]],
+    state: &mut ClientState,
+    view: &NodeView<'_>,
+) -> Reply {
     match spec.id {
         CommandId::Ping => match args {
             [_] => Reply::Status("PONG"),
@@ -108,7 +113,7 @@ fn answer(spec: &'static Spec, args: &[&[u8]], state: &mut ClientState, view: &V
 }
 
 /// `HELLO [protover [AUTH username password] [SETNAME clientname]]` (Redis, "HELLO").
-fn hello(args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -> Reply {
+fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply {
     let mut protocol = state.protocol;
     let mut rest = args;
     if let Some((version, options)) = args.split_first() {
@@ -170,7 +175,7 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -> Reply {
 }
 
 /// `AUTH [username] password`.
-fn auth(args: &[&[u8]], state: &mut ClientState, view: &View<'_>) -> Reply {
+fn auth(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply {
     let checked = match args {
         [_] if view.config.password.is_none() => Err(Reply::error(
             "ERR AUTH <password> called without any password configured for the default user. \
@@ -195,7 +200,7 @@ fn check_password(
     user: &[u8],
     password: &[u8],
     state: &ClientState,
-    view: &View<'_>,
+    view: &NodeView<'_>,
 ) -> Result<(), Reply> {
     if let Some(left_ms) = view.auth_backoff.refused_ms(state.ip, view.now) {
         return Err(Reply::error(format!(

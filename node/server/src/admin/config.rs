@@ -5,8 +5,8 @@ use coracle_engine::command::parse_integer;
 use coracle_engine::{Reply, matches_name};
 use coracle_setup::config::SLOWLOG_LEN_MAX;
 
+use super::node_view::NodeView;
 use super::replies::{bulk, help, printable, unknown_sub, wrong_sub_arity};
-use super::view::View;
 
 const SLOWER_THAN: &str = "slowlog-log-slower-than";
 const MAX_LEN: &str = "slowlog-max-len";
@@ -24,7 +24,7 @@ const HELP: &[&str] = &[
 ];
 
 /// Answers `CONFIG`; `args[0]` is the subcommand.
-pub(super) fn answer(args: &[&[u8]], view: &View<'_>) -> Reply {
+pub(super) fn answer(args: &[&[u8]], view: &NodeView<'_>) -> Reply {
     let name = args[0].to_ascii_lowercase();
     match (&name[..], &args[1..]) {
         (b"get", patterns @ [_, ..]) => get(patterns, view),
@@ -40,7 +40,7 @@ pub(super) fn answer(args: &[&[u8]], view: &View<'_>) -> Reply {
 }
 
 /// All settings, in ascending order of their names. The password is not among them.
-fn settings(view: &View<'_>) -> Vec<(&'static str, String)> {
+fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
     let config = view.config;
     let bind: Vec<_> = config.bind.iter().map(|ip| ip.to_string()).collect();
     let cores = usize::from(config.map.core_count());
@@ -66,13 +66,13 @@ fn settings(view: &View<'_>) -> Vec<(&'static str, String)> {
     ]
 }
 
-fn get(patterns: &[&[u8]], view: &View<'_>) -> Reply {
+fn get(patterns: &[&[u8]], view: &NodeView<'_>) -> Reply {
     let wanted = |name: &str| patterns.iter().any(|pattern| matches_name(pattern, name));
     let found = settings(view).into_iter().filter(|(name, _)| wanted(name));
     Reply::Map(found.map(|(name, value)| (bulk(name), bulk(&value))).collect())
 }
 
-fn set(pairs: &[&[u8]], view: &View<'_>) -> Reply {
+fn set(pairs: &[&[u8]], view: &NodeView<'_>) -> Reply {
     let settings = settings(view);
     let (mut slower_than, mut max_len) = (None, None);
     for pair in pairs.as_chunks::<2>().0 {

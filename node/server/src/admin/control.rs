@@ -4,8 +4,8 @@ use coracle_control::{Configuration, CoreReport};
 use coracle_engine::Reply;
 use coracle_engine::command::{self, Command};
 
+use super::node_view::NodeView;
 use super::replies::{help, unknown_sub, wrong_sub_arity};
-use super::view::View;
 
 const HELP: &[&str] = &[
     "KV.CONFIG <subcommand> [<arg>]. Subcommands are:",
@@ -21,7 +21,7 @@ const HELP: &[&str] = &[
 
 /// The command for the controller that `KV.CONFIG` stands for, or the reply if it needs none.
 /// `args[0]` is the subcommand.
-pub(super) fn config(args: &[&[u8]], view: &View<'_>) -> Result<Command, Reply> {
+pub(super) fn config(args: &[&[u8]], view: &NodeView<'_>) -> Result<Command, Reply> {
     let name = args[0].to_ascii_lowercase();
     match (&name[..], &args[1..]) {
         (b"get", []) => Err(Reply::Bulk(view.map.configuration().encode())),
@@ -41,7 +41,7 @@ pub(super) fn config(args: &[&[u8]], view: &View<'_>) -> Result<Command, Reply> 
 }
 
 /// Answers `KV.STATUS`.
-pub(super) fn status(view: &View<'_>) -> Reply {
+pub(super) fn status(view: &NodeView<'_>) -> Reply {
     let report = CoreReport {
         resources: (view.stats)().resources(view.me.core),
         forbids_founding: !view.config.allow_founding || !view.config.join.is_empty(),

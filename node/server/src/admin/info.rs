@@ -7,9 +7,9 @@ use coracle_engine::{CoreAddr, CoreId, CoreStats, Reply, Via, WallClocks};
 use coracle_setup::output::one_line;
 
 use super::cluster_view;
+use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number};
 use super::stats::{ClientUse, NodeStats};
-use super::view::{REDIS_VERSION, View};
 use crate::clients::state::ClientState;
 use crate::write_trace::Stage;
 
@@ -32,7 +32,7 @@ const SECTIONS: [(&str, Section); 11] = [
 ];
 
 /// Answers `INFO`; `wanted` are the requested sections, and none means `default`.
-pub(super) fn answer(wanted: &[&[u8]], state: &ClientState, view: &View<'_>) -> Reply {
+pub(super) fn answer(wanted: &[&[u8]], state: &ClientState, view: &NodeView<'_>) -> Reply {
     let stats = (view.stats)();
     let mut writer = Writer { text: String::new(), stats: &stats, state, view };
     for (name, section) in SECTIONS {
@@ -52,7 +52,7 @@ pub(super) fn answer(wanted: &[&[u8]], state: &ClientState, view: &View<'_>) -> 
 }
 
 /// Answers `ROLE` with what the section "Replication" says.
-pub(super) fn role(view: &View<'_>) -> Reply {
+pub(super) fn role(view: &NodeView<'_>) -> Reply {
     let offset = (view.stats)().sum(|core| core.applied_offset);
     Reply::Array(vec![bulk("master"), number(offset), Reply::Array(Vec::new())])
 }
@@ -62,7 +62,7 @@ struct Writer<'a> {
     text: String,
     stats: &'a NodeStats,
     state: &'a ClientState,
-    view: &'a View<'a>,
+    view: &'a NodeView<'a>,
 }
 
 impl Writer<'_> {
@@ -79,7 +79,7 @@ impl Writer<'_> {
 }
 
 /// The same on all cores, because any of them may serve a client of the plain port.
-fn node_id(view: &View<'_>) -> String {
+fn node_id(view: &NodeView<'_>) -> String {
     cluster_view::endpoint_id(view, CoreAddr { core: CoreId(0), ..view.me })
 }
 

@@ -5,9 +5,9 @@ use coracle_net::resp::Protocol;
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::{Config, test_config};
 
+use super::core_queries::Filter;
+use super::node_view::REDIS_VERSION;
 use super::replies::bulk;
-use super::surveys::Filter;
-use super::view::REDIS_VERSION;
 use super::*;
 use crate::clients::state::ClientState;
 use crate::clients::state::tests::state;
@@ -39,14 +39,14 @@ impl Fixture {
     pub(super) fn with_leaders<T>(
         &self,
         leader_of: &dyn Fn(GroupId) -> Option<NodeId>,
-        run: impl FnOnce(&View<'_>) -> T,
+        run: impl FnOnce(&NodeView<'_>) -> T,
     ) -> T {
         let stats = || {
             self.stats_asked.set(self.stats_asked.get() + 1);
             let hosted = self.config.map.groups_on(self.config.core_addr(0)).collect();
             NodeStats { hosted, ..NodeStats::sample(self.config.map.core_count()) }
         };
-        run(&View {
+        run(&NodeView {
             config: &self.config,
             map: &self.config.map,
             me: self.config.core_addr(0),
@@ -254,20 +254,23 @@ fn client_list_and_kill_ask_all_cores() {
     let all = Filter::default;
     let some = |text: &str| Some(text.to_owned());
     let cases = [
-        ("CLIENT LIST", Question::List(all())),
-        ("client list type NORMAL", Question::List(all())),
-        ("CLIENT LIST TYPE pubsub", Question::List(Filter { matches_none: true, ..all() })),
-        ("CLIENT LIST ID 4 5", Question::List(Filter { ids: Some(vec![4, 5]), ..all() })),
-        ("CLIENT KILL a:1", Question::KillOne(Filter { addr: some("a:1"), ..all() })),
-        ("CLIENT KILL ID 3", Question::Kill(Filter { ids: Some(vec![3]), skip: Some(7), ..all() })),
+        ("CLIENT LIST", CoreQuery::List(all())),
+        ("client list type NORMAL", CoreQuery::List(all())),
+        ("CLIENT LIST TYPE pubsub", CoreQuery::List(Filter { matches_none: true, ..all() })),
+        ("CLIENT LIST ID 4 5", CoreQuery::List(Filter { ids: Some(vec![4, 5]), ..all() })),
+        ("CLIENT KILL a:1", CoreQuery::KillOne(Filter { addr: some("a:1"), ..all() })),
+        (
+            "CLIENT KILL ID 3",
+            CoreQuery::Kill(Filter { ids: Some(vec![3]), skip: Some(7), ..all() }),
+        ),
         (
             "CLIENT KILL ADDR a:1 LADDR b:2 SKIPME no USER default",
-            Question::Kill(Filter { addr: some("a:1"), laddr: some("b:2"), ..all() }),
+            CoreQuery::Kill(Filter { addr: some("a:1"), laddr: some("b:2"), ..all() }),
         ),
     ];
     for (line, want) in cases {
         let outcome = fixture.outcome(&mut state(Via::Plain, &fixture.config), line);
-        assert_eq!(outcome, Outcome::Survey(want), "{line}");
+        assert_eq!(outcome, Outcome::CoreQuery(want), "{line}");
     }
     let refusals = [
         ("CLIENT LIST ID", "ERR syntax error"),

@@ -102,8 +102,8 @@ pub(super) struct Connection {
     /// Sequence number of the first pending command.
     first: u64,
     slot: u64,
-    /// All cores are asked for the reply to the last command; nothing is taken after it.
-    surveying: bool,
+    /// The last command is exclusive, see [`Self::expect_exclusive`].
+    exclusive: bool,
     output: Vec<u8>,
     /// Bytes that the kernel is sending.
     sent_bytes: usize,
@@ -144,7 +144,7 @@ impl Connection {
             awaited_bytes: 0,
             first,
             slot: slot as u64,
-            surveying: false,
+            exclusive: false,
             output: Vec::new(),
             sent_bytes: 0,
             spare: Vec::new(),
@@ -200,17 +200,18 @@ impl Connection {
         self.pending.push_back(Pending { reply, protocol, bytes, lists: false, call });
     }
 
-    /// Takes a command whose reply is made from answers of all cores.
-    pub(super) fn expect_survey(&mut self) -> Token {
+    /// Takes an exclusive command, a core query or `SCRIPT LOAD`: the connection takes no further
+    /// command until this one has its reply.
+    pub(super) fn expect_exclusive(&mut self) -> Token {
         let token = self.token(self.next_sequence());
         self.push(None, 0);
-        self.surveying = true;
+        self.exclusive = true;
         token
     }
 
-    /// Whether a survey is under way for it.
-    pub(super) const fn is_surveying(&self) -> bool {
-        self.surveying
+    /// Whether an exclusive command is waiting for its reply.
+    pub(super) const fn has_exclusive(&self) -> bool {
+        self.exclusive
     }
 
     /// Its line of `CLIENT LIST`.
@@ -241,8 +242,8 @@ impl Connection {
         let pending_count = self.pending.len();
         let Some(pending) = self.pending.get_mut(offset) else { return };
         assert!(pending.reply.is_none(), "token {} was answered twice", token.0);
-        // The command of a survey is always the last one.
-        self.surveying &= offset + 1 < pending_count;
+        // An exclusive command is always the last one.
+        self.exclusive &= offset + 1 < pending_count;
         let reply = self.state.transaction.answered(token, reply);
         self.calls.answered(&mut pending.call, &reply);
         let bytes = reply.bytes();
@@ -273,8 +274,8 @@ impl Connection {
 
     fn is_full_of_replies(&self, short: bool) -> bool {
         let replies = self.reply_bytes();
-        self.surveying
-            || self.state.transaction.is_asking()
+        self.exclusive
+            || self.state.transaction.needs_reply()
             || self.pending.len() >= PENDING_MAX
             || replies >= OUTPUT_SOFT_MAX
             || (short && (!self.pending.is_empty() || replies > 0))
@@ -463,7 +464,7 @@ mod tests {
         connection.first = (1 << SEQUENCE_BITS) - 2;
         let late = connection.token(connection.first - 1);
         for number in 0..4 {
-            let token = connection.expect_survey();
+            let token = connection.expect_exclusive();
             connection.reply(late, Reply::Integer(99));
             assert_eq!(slot_of(token), 5);
             connection.reply(token, Reply::Integer(number));

@@ -184,10 +184,10 @@ fn execute_here(
             let request = Request { client, token, via, read_mode, at, command };
             context.core.handle(Input::Request(request));
         }
-        Outcome::Survey(question) => {
-            let token = connection.expect_survey();
-            if !context.shared.surveys().ask(question, context.me.core, token) {
-                connection.reply(token, admin::Surveys::refusal());
+        Outcome::CoreQuery(query) => {
+            let token = connection.expect_exclusive();
+            if !context.shared.core_queries().ask(query, context.me.core, token) {
+                connection.reply(token, admin::CoreQueries::refusal());
             }
         }
     }

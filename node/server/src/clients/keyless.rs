@@ -7,7 +7,7 @@ use coracle_script::Sha;
 use super::context::Context;
 use super::state::ClientState;
 use super::transaction::Keyless;
-use crate::admin::{self, Outcome, View};
+use crate::admin::{self, NodeView, Outcome};
 use crate::scripts::Action;
 
 /// Bytes of the replies to the commands without keys of one transaction.
@@ -21,7 +21,7 @@ pub(super) fn execute(
     context: &Context<'_>,
 ) -> Outcome {
     let core = &*context.core;
-    let view = View {
+    let view = NodeView {
         config: context.shared.config(),
         map: &core.config().map,
         me: context.me,

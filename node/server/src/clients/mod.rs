@@ -2,6 +2,7 @@
 
 mod connection;
 mod context;
+mod core_queries;
 mod dispatch;
 mod draining;
 mod input;
@@ -10,7 +11,6 @@ mod memory;
 mod meter;
 mod scripts;
 pub(crate) mod state;
-mod surveys;
 mod timeouts;
 mod transaction;
 
@@ -262,8 +262,8 @@ impl Clients {
     /// End of the turn: sends replies, resumes paused connections that have room again, and closes
     /// those that are done.
     pub(crate) fn flush(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        if context.shared.surveys().any() {
-            self.answer_surveys(ring, context);
+        if context.shared.core_queries().any() {
+            self.answer_core_queries(ring, context);
         }
         let mut touched = std::mem::take(&mut self.touched);
         let mut ranges = std::mem::take(&mut self.ranges);

@@ -28,10 +28,9 @@ pub(super) fn execute(
         }
         return match context.shared.scripts().manage(spec, args) {
             Action::Answer(reply) => connection.answer(reply),
-            // As for a survey, the connection takes nothing more until the reply is there: the next
-            // command may name the script.
+            // Exclusive, because the next command may name the script.
             Action::Load(body) => {
-                context.script_tasks.push(Task::Load(connection.expect_survey(), body));
+                context.script_tasks.push(Task::Load(connection.expect_exclusive(), body));
             }
         };
     }

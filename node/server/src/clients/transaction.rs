@@ -96,7 +96,7 @@ pub(crate) struct Transaction {
     failed: bool,
     watched: Vec<Watched>,
     /// Keys whose versions are being asked for.
-    asked: Vec<Vec<u8>>,
+    watching: Vec<Vec<u8>>,
     /// The last of `keyless` is a `WAIT` whose reply is being asked for.
     is_counting: bool,
     /// The command that asks for either, or the `EXEC` that `keyless` waits for, once it is sent.
@@ -313,7 +313,7 @@ impl Transaction {
         let grown = self.size.grow(keys.len(), WATCH_FRAME_BYTES * keys.len() + bytes_of(keys));
         match grown.and_then(|()| command::decode_spec(spec, args, now)) {
             Ok(command) => {
-                self.asked = keys.iter().map(|key| key.to_vec()).collect();
+                self.watching = keys.iter().map(|key| key.to_vec()).collect();
                 Step::Submit(command)
             }
             // The bytes stay counted, so the next transaction fails as well if this was too much.
@@ -323,13 +323,13 @@ impl Transaction {
 
     /// Whether later commands must wait for the engine's answer: to `WATCH`, to a queued `WAIT`, or
     /// to an `EXEC` whose commands without keys may change the connection.
-    pub(crate) const fn is_asking(&self) -> bool {
-        !self.asked.is_empty() || self.is_counting || self.is_executing()
+    pub(crate) const fn needs_reply(&self) -> bool {
+        !self.watching.is_empty() || self.is_counting || self.is_executing()
     }
 
     /// A command was submitted. While the transaction is asking, it can only be that request.
     pub(crate) fn sent(&mut self, token: Token) {
-        self.token = Some(token).filter(|_| self.is_asking());
+        self.token = Some(token).filter(|_| self.needs_reply());
     }
 
     /// Returns the reply for the client. What was asked for is kept here.
@@ -342,7 +342,7 @@ impl Transaction {
             self.keyless.last_mut().expect("nothing was taken since the WAIT").reply = Some(reply);
             return Reply::Status("QUEUED");
         }
-        let keys = std::mem::take(&mut self.asked);
+        let keys = std::mem::take(&mut self.watching);
         let Reply::Array(versions) = reply else { return reply };
         for (key, version) in keys.into_iter().zip(versions) {
             let Reply::Integer(version) = version else { continue };
@@ -434,15 +434,15 @@ mod tests {
         assert_eq!(transaction.queued(), Some(3));
         assert!(run(&mut transaction, "EXEC").starts_with("* "));
         transaction.sent(Token(7));
-        assert!(transaction.take_keyless(Some(Token(6))).is_none() && transaction.is_asking());
+        assert!(transaction.take_keyless(Some(Token(6))).is_none() && transaction.needs_reply());
         let keyless = transaction.take_keyless(Some(Token(7))).expect("they were queued");
         assert_eq!(keyless.iter().map(|it| it.position).collect::<Vec<_>>(), [0, 2]);
-        assert_eq!((transaction.is_asking(), transaction.bytes()), (false, 0));
+        assert_eq!((transaction.needs_reply(), transaction.bytes()), (false, 0));
         run(&mut transaction, "MULTI");
         (0..KEYLESS_MAX).for_each(|_| assert_eq!(run(&mut transaction, "PING"), "QUEUED"));
         assert!(run(&mut transaction, "PING").starts_with("ERR a transaction may have 1024"));
         assert!(run(&mut transaction, "EXEC").starts_with("EXECABORT"));
-        assert!(!transaction.is_asking());
+        assert!(!transaction.needs_reply());
     }
 
     /// A time to live counts from `EXEC` on, however long ago the command was queued.
@@ -516,13 +516,13 @@ mod tests {
         };
         let without = plain(&mut transaction);
         assert!(run(&mut transaction, "WATCH k1 k2").starts_with("* "));
-        assert!(transaction.is_asking());
+        assert!(transaction.needs_reply());
         transaction.sent(Token(7));
         let other = transaction.answered(Token(6), Reply::Integer(1));
-        assert_eq!((other, transaction.is_asking()), (Reply::Integer(1), true));
+        assert_eq!((other, transaction.needs_reply()), (Reply::Integer(1), true));
         let versions = Reply::Array(vec![Reply::Integer(3), Reply::Integer(0)]);
         assert_eq!(transaction.answered(Token(7), versions), Reply::OK);
-        assert_eq!((transaction.is_asking(), transaction.watched()), (false, 2));
+        assert_eq!((transaction.needs_reply(), transaction.watched()), (false, 2));
         assert_ne!(plain(&mut transaction), without);
         assert_eq!(plain(&mut transaction), without, "they are forgotten");
         // There is nothing to execute, but the engine still has to check the watched keys.
@@ -535,6 +535,6 @@ mod tests {
         transaction.sent(Token(8));
         let moved = Reply::error("MOVED 1 h:1");
         assert_eq!(transaction.answered(Token(8), moved.clone()), moved);
-        assert_eq!((transaction.is_asking(), transaction.watched()), (false, 0));
+        assert_eq!((transaction.needs_reply(), transaction.watched()), (false, 0));
     }
 }

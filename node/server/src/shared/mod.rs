@@ -1,4 +1,4 @@
-//! What the cores of one node share: configuration, the phase of a stop, surveys, and numbers for
+//! What the cores of one node share: configuration, shutdown phase, core queries, and numbers for
 //! `INFO` and the admin port. Nothing here is on the data path.
 
 mod health;
@@ -22,7 +22,7 @@ use coracle_setup::password::{Password, PeerKey};
 use self::overhead::{Overhead, data_budget_bytes};
 use self::sample::Neighbours;
 use self::service::Pulse;
-use crate::admin::{AuthBackoff, ClientUse, NodeStats, ProcessUse, Surveys, Timings};
+use crate::admin::{AuthBackoff, ClientUse, CoreQueries, NodeStats, ProcessUse, Timings};
 use crate::clock::wall;
 use crate::scripts::Scripts;
 use crate::storage::DiskUse;
@@ -74,7 +74,7 @@ pub(crate) struct Shared {
     rate: Mutex<Rate>,
     overhead: Mutex<Overhead>,
     neighbours: Mutex<Neighbours>,
-    surveys: Surveys,
+    core_queries: CoreQueries,
     timings: Arc<Timings>,
     scripts: Scripts,
     auth_backoff: AuthBackoff,
@@ -91,7 +91,7 @@ impl Shared {
             config,
             stop: Stop::new(map.core_count()),
             auth_backoff: AuthBackoff::default(),
-            surveys: Surveys::new(map.core_count()),
+            core_queries: CoreQueries::new(map.core_count()),
             layouts: Layouts::new(map),
             has_peer: AtomicBool::new(false),
             was_damaged: AtomicBool::new(false),
@@ -283,9 +283,9 @@ impl Shared {
         self.started
     }
 
-    /// Questions to all cores.
-    pub(crate) const fn surveys(&self) -> &Surveys {
-        &self.surveys
+    /// The open queries to all cores.
+    pub(crate) const fn core_queries(&self) -> &CoreQueries {
+        &self.core_queries
     }
 
     /// How long commands take.

@@ -1,4 +1,4 @@
-//! The flags of `coracle node`, each with a twin in the environment.
+//! The flags of `coracle node`, each with its environment variable.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The answers of the client connections to questions that are asked of all cores.
+//! This core's part in core queries: lists or closes its connections, and reports its digests.
 
 use std::time::Instant;
 
@@ -7,35 +7,35 @@ use coracle_ring::Ring;
 
 use super::connection::Connection;
 use super::{Clients, Context};
-use crate::admin::{Answer, Filter, Question, digest_rows};
+use crate::admin::{CoreAnswer, CoreQuery, Filter, digest_rows};
 
 impl Clients {
-    /// Answers the questions of other cores, and sends the replies to the clients of this core that
-    /// have started a survey.
-    pub(super) fn answer_surveys(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        let (surveys, here) = (context.shared.surveys(), context.me.core);
-        for (number, question) in surveys.questions(here) {
-            let answer = match question {
-                Question::List(filter) => {
+    /// Answers the open queries, and sends the replies of finished ones to the clients of this core
+    /// that opened them.
+    pub(super) fn answer_core_queries(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
+        let (queries, here) = (context.shared.core_queries(), context.me.core);
+        for (number, query) in queries.unanswered(here) {
+            let answer = match query {
+                CoreQuery::List(filter) => {
                     let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
                     let selected = open.filter(|connection| filter.matches(&connection.state));
                     let line = |c: &Connection| (c.state.id, c.line(context.now));
-                    Answer::Lines(selected.map(line).collect())
+                    CoreAnswer::Lines(selected.map(line).collect())
                 }
-                Question::Kill(filter) | Question::KillOne(filter) => {
-                    Answer::Killed(self.kill(&filter, ring, context.core))
+                CoreQuery::Kill(filter) | CoreQuery::KillOne(filter) => {
+                    CoreAnswer::Killed(self.kill(&filter, ring, context.core))
                 }
-                Question::Digests { now } => Answer::Digests(digest_rows(context.core, now)),
+                CoreQuery::Digests { now } => CoreAnswer::Digests(digest_rows(context.core, now)),
             };
-            surveys.answer(here, number, answer);
+            queries.answer(here, number, answer);
         }
-        for (token, reply) in surveys.take_finished(here, Instant::now()) {
+        for (token, reply) in queries.take_finished(here, Instant::now()) {
             self.reply(token, reply, context);
         }
     }
 
     /// Closes connections, and returns their number. A connection that waits for the reply of a
-    /// survey gets that first.
+    /// core query gets that first.
     fn kill(&mut self, filter: &Filter, ring: &mut Ring, core: &mut Core) -> u64 {
         let mut count = 0;
         for index in 0..self.slots.len() {
@@ -44,7 +44,7 @@ impl Clients {
                 continue;
             }
             count += 1;
-            if connection.is_surveying() {
+            if connection.has_exclusive() {
                 connection.closing = true;
                 self.touch(index);
             } else {

@@ -14,7 +14,7 @@ use super::timings::Timings;
 pub(crate) const REDIS_VERSION: &str = "7.2.4";
 
 /// What commands of node scope are answered from.
-pub(crate) struct View<'a> {
+pub(crate) struct NodeView<'a> {
     /// The node's configuration.
     pub(crate) config: &'a Config,
     /// The nodes, and which core holds which group.

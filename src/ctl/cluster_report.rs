@@ -9,7 +9,7 @@ use serde::Serialize;
 pub(super) type Answer = Result<Vec<CoreReport>, String>;
 
 /// The cluster at one moment. The controller counts as the shard after the last one.
-pub(super) struct Survey {
+pub(super) struct ClusterReport {
     pub(super) configuration: Configuration,
     /// The controller has said that there is no newer configuration.
     pub(super) is_confirmed: bool,
@@ -77,7 +77,7 @@ pub(super) struct Shard {
     pub(super) problems: Vec<String>,
 }
 
-impl Survey {
+impl ClusterReport {
     pub(super) fn new(configuration: Configuration, answers: BTreeMap<u32, Answer>) -> Self {
         let mut leaders = BTreeMap::<u32, Leader>::new();
         for &CoreReport { node, configuration, ref led, .. } in answers.values().flatten().flatten()

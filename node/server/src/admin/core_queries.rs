@@ -1,9 +1,8 @@
-//! Questions to all cores of the node: about their clients (`CLIENT LIST`, `CLIENT KILL`), and
-//! about what their replicas hold (`CLUSTER DIGESTS`).
+//! Scatter-gather queries to all cores of the node: about their clients (`CLIENT LIST`,
+//! `CLIENT KILL`) and about the digests of their replicas (`CLUSTER DIGESTS`).
 //!
-//! The core that takes the command opens a survey. Every core answers it in its next turn, and the
-//! asking core puts the answers together. While no survey is open, a core only reads one number per
-//! turn.
+//! The core that takes the command opens a query. Every core answers it in its next turn, and the
+//! first core merges the answers. While no query is open, a core only reads one counter per turn.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,10 +12,10 @@ use coracle_engine::{CoreId, Reply, Token};
 
 use crate::clients::state::ClientState;
 
-/// Surveys that may be open at once.
+/// Queries that may be open at once.
 const OPEN_MAX: usize = 32;
 /// The answer of a core that takes longer is left out.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Selects clients: those that pass every condition that is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,9 +43,9 @@ impl Filter {
     }
 }
 
-/// A question to all cores.
+/// A query to all cores.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Question {
+pub(crate) enum CoreQuery {
     /// Return a line for each of these clients.
     List(Filter),
     /// Close the connections of these clients, and return their number.
@@ -61,7 +60,7 @@ pub(crate) enum Question {
 
 /// The answer of one core.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Answer {
+pub(crate) enum CoreAnswer {
     /// Id and line of each client.
     Lines(Vec<(u64, String)>),
     /// Number of connections that were closed.
@@ -70,39 +69,39 @@ pub(crate) enum Answer {
     Digests(Vec<(u32, Reply)>),
 }
 
-/// A question that is not answered by all cores yet.
-struct Survey {
+/// A query that is not answered by all cores yet.
+struct OpenQuery {
     number: u64,
-    question: Question,
-    asker: CoreId,
+    query: CoreQuery,
+    origin: CoreId,
     token: Token,
-    asked_at: Instant,
+    opened_at: Instant,
     /// By core.
-    answers: Vec<Option<Answer>>,
+    answers: Vec<Option<CoreAnswer>>,
 }
 
-impl Survey {
+impl OpenQuery {
     fn reply(self) -> Reply {
         let (mut lines, mut killed, mut digests) = (Vec::new(), 0, Vec::new());
         for answer in self.answers.into_iter().flatten() {
             match answer {
-                Answer::Lines(more) => lines.extend(more),
-                Answer::Killed(count) => killed += count,
-                Answer::Digests(more) => digests.extend(more),
+                CoreAnswer::Lines(more) => lines.extend(more),
+                CoreAnswer::Killed(count) => killed += count,
+                CoreAnswer::Digests(more) => digests.extend(more),
             }
         }
-        match self.question {
-            Question::List(_) => {
+        match self.query {
+            CoreQuery::List(_) => {
                 lines.sort_unstable();
                 Reply::Verbatim(lines.into_iter().map(|(_, line)| line + "\n").collect())
             }
-            Question::Digests { .. } => {
+            CoreQuery::Digests { .. } => {
                 digests.sort_unstable_by_key(|(group, _)| *group);
                 Reply::Array(digests.into_iter().map(|(_, row)| row).collect())
             }
-            Question::Kill(_) => Reply::Integer(i64::try_from(killed).unwrap_or(i64::MAX)),
-            Question::KillOne(_) if killed == 0 => Reply::error("ERR No such client"),
-            Question::KillOne(_) => Reply::OK,
+            CoreQuery::Kill(_) => Reply::Integer(i64::try_from(killed).unwrap_or(i64::MAX)),
+            CoreQuery::KillOne(_) if killed == 0 => Reply::error("ERR No such client"),
+            CoreQuery::KillOne(_) => Reply::OK,
         }
     }
 }
@@ -110,23 +109,23 @@ impl Survey {
 #[derive(Default)]
 struct State {
     last: u64,
-    open: Vec<Survey>,
+    open: Vec<OpenQuery>,
 }
 
-/// The surveys of a node.
-pub(crate) struct Surveys {
+/// The open core queries of a node.
+pub(crate) struct CoreQueries {
     cores: usize,
     open: AtomicUsize,
     state: Mutex<State>,
 }
 
-impl Surveys {
-    /// No surveys yet, on a node with `cores` cores.
+impl CoreQueries {
+    /// No queries yet, on a node with `cores` cores.
     pub(crate) fn new(cores: u16) -> Self {
         Self { cores: cores.into(), open: AtomicUsize::new(0), state: Mutex::default() }
     }
 
-    /// The reply to a command for which [`Surveys::ask`] has no room.
+    /// The reply to a command for which [`CoreQueries::ask`] has no room.
     pub(crate) fn refusal() -> Reply {
         Reply::Error(format!(
             "ERR {OPEN_MAX} calls of CLIENT LIST, CLIENT KILL and CLUSTER DIGESTS are under way, \
@@ -134,14 +133,14 @@ impl Surveys {
         ))
     }
 
-    /// Whether a survey is open. Cheap.
+    /// Whether any query is open. Takes no lock.
     pub(crate) fn any(&self) -> bool {
         self.open.load(Ordering::Acquire) > 0
     }
 
-    /// Opens a survey whose reply is for `token` of core `asker`. Returns `false` if too many are
+    /// Opens a query whose reply is for `token` of core `origin`. Returns `false` if too many are
     /// open.
-    pub(crate) fn ask(&self, question: Question, asker: CoreId, token: Token) -> bool {
+    pub(crate) fn ask(&self, query: CoreQuery, origin: CoreId, token: Token) -> bool {
         let mut state = self.lock();
         if state.open.len() >= OPEN_MAX {
             return false;
@@ -149,36 +148,36 @@ impl Surveys {
         state.last += 1;
         let number = state.last;
         let answers = vec![None; self.cores];
-        let asked_at = Instant::now();
-        state.open.push(Survey { number, question, asker, token, asked_at, answers });
+        let opened_at = Instant::now();
+        state.open.push(OpenQuery { number, query, origin, token, opened_at, answers });
         self.open.store(state.open.len(), Ordering::Release);
         true
     }
 
-    /// The questions that `core` has not answered yet.
-    pub(crate) fn questions(&self, core: CoreId) -> Vec<(u64, Question)> {
+    /// The queries that `core` has not answered yet.
+    pub(crate) fn unanswered(&self, core: CoreId) -> Vec<(u64, CoreQuery)> {
         let state = self.lock();
         let open = state.open.iter().filter(|open| open.answers[usize::from(core.0)].is_none());
-        open.map(|open| (open.number, open.question.clone())).collect()
+        open.map(|open| (open.number, open.query.clone())).collect()
     }
 
     /// Takes the answer of `core`.
-    pub(crate) fn answer(&self, core: CoreId, number: u64, answer: Answer) {
+    pub(crate) fn answer(&self, core: CoreId, number: u64, answer: CoreAnswer) {
         let mut state = self.lock();
-        if let Some(survey) = state.open.iter_mut().find(|open| open.number == number) {
-            survey.answers[usize::from(core.0)] = Some(answer);
+        if let Some(open) = state.open.iter_mut().find(|open| open.number == number) {
+            open.answers[usize::from(core.0)] = Some(answer);
         }
     }
 
-    /// Closes the surveys of `asker` that every core has answered, or that are overdue, and returns
-    /// their replies.
-    pub(crate) fn take_finished(&self, asker: CoreId, now: Instant) -> Vec<(Token, Reply)> {
+    /// Closes the queries of `origin` that every core has answered or that have timed out, and
+    /// returns their replies.
+    pub(crate) fn take_finished(&self, origin: CoreId, now: Instant) -> Vec<(Token, Reply)> {
         let mut state = self.lock();
         let finished = state.open.extract_if(.., |open| {
             let complete = open.answers.iter().all(Option::is_some);
-            open.asker == asker && (complete || now >= open.asked_at + PATIENCE)
+            open.origin == origin && (complete || now >= open.opened_at + TIMEOUT)
         });
-        let finished = finished.map(|survey| (survey.token, survey.reply())).collect();
+        let finished = finished.map(|open| (open.token, open.reply())).collect();
         self.open.store(state.open.len(), Ordering::Release);
         finished
     }
@@ -192,49 +191,49 @@ impl Surveys {
 mod tests {
     use super::*;
 
-    fn lines(ids: &[u64]) -> Answer {
-        Answer::Lines(ids.iter().map(|&id| (id, format!("id={id}"))).collect())
+    fn lines(ids: &[u64]) -> CoreAnswer {
+        CoreAnswer::Lines(ids.iter().map(|&id| (id, format!("id={id}"))).collect())
     }
 
     /// A list is complete when every core has answered, and in the order of the numbers.
     #[test]
-    fn a_survey_ends_when_every_core_has_answered() {
-        let surveys = Surveys::new(2);
+    fn a_query_ends_when_every_core_has_answered() {
+        let queries = CoreQueries::new(2);
         let (first, second) = (CoreId(0), CoreId(1));
-        assert!(!surveys.any());
-        assert!(surveys.ask(Question::List(Filter::default()), second, Token(9)));
+        assert!(!queries.any());
+        assert!(queries.ask(CoreQuery::List(Filter::default()), second, Token(9)));
         let now = Instant::now();
         for (core, ids) in [(first, &[3u64, 10][..]), (second, &[2])] {
-            assert_eq!(surveys.take_finished(second, now), [], "{core:?} has not answered");
-            let questions = surveys.questions(core);
-            assert_eq!(questions.len(), 1);
-            surveys.answer(core, questions[0].0, lines(ids));
-            assert_eq!(surveys.questions(core), [], "each core answers once");
+            assert_eq!(queries.take_finished(second, now), [], "{core:?} has not answered");
+            let unanswered = queries.unanswered(core);
+            assert_eq!(unanswered.len(), 1);
+            queries.answer(core, unanswered[0].0, lines(ids));
+            assert_eq!(queries.unanswered(core), [], "each core answers once");
         }
-        assert_eq!(surveys.take_finished(first, now), [], "another core asked");
+        assert_eq!(queries.take_finished(first, now), [], "another core asked");
         let text = Reply::Verbatim("id=2\nid=3\nid=10\n".to_owned());
-        assert_eq!(surveys.take_finished(second, now), [(Token(9), text)]);
-        assert!(!surveys.any());
+        assert_eq!(queries.take_finished(second, now), [(Token(9), text)]);
+        assert!(!queries.any());
     }
 
-    /// A silent core delays the others for a bounded time, and open surveys are bounded.
+    /// A silent core delays the others for a bounded time, and open queries are bounded.
     #[test]
     fn silence_and_numbers_are_bounded() {
-        let surveys = Surveys::new(2);
+        let queries = CoreQueries::new(2);
         for n in 0..OPEN_MAX as u64 {
             let filter = Filter { ids: Some(vec![n]), ..Filter::default() };
-            assert!(surveys.ask(Question::KillOne(filter), CoreId(0), Token(n)), "{n}");
+            assert!(queries.ask(CoreQuery::KillOne(filter), CoreId(0), Token(n)), "{n}");
         }
-        let question = Question::Kill(Filter::default());
-        assert!(!surveys.ask(question.clone(), CoreId(1), Token(0)));
-        let number = surveys.questions(CoreId(0))[0].0;
-        surveys.answer(CoreId(0), number, Answer::Killed(1));
-        let late = Instant::now() + PATIENCE;
-        let replies = surveys.take_finished(CoreId(0), late);
+        let query = CoreQuery::Kill(Filter::default());
+        assert!(!queries.ask(query.clone(), CoreId(1), Token(0)));
+        let number = queries.unanswered(CoreId(0))[0].0;
+        queries.answer(CoreId(0), number, CoreAnswer::Killed(1));
+        let late = Instant::now() + TIMEOUT;
+        let replies = queries.take_finished(CoreId(0), late);
         assert_eq!(replies[0], (Token(0), Reply::OK));
         assert_eq!(replies[1], (Token(1), Reply::error("ERR No such client")));
         assert_eq!(replies.len(), OPEN_MAX);
-        assert!(surveys.ask(question, CoreId(1), Token(0)));
-        assert_eq!(surveys.take_finished(CoreId(1), late + PATIENCE)[0].1, Reply::Integer(0));
+        assert!(queries.ask(query, CoreId(1), Token(0)));
+        assert_eq!(queries.take_finished(CoreId(1), late + TIMEOUT)[0].1, Reply::Integer(0));
     }
 }
