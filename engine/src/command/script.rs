@@ -42,6 +42,15 @@ pub fn script(
     Ok(Header { flags, expires_at: keys.len() as i64, ..header }.encode(&all))
 }
 
+impl Script<'_> {
+    /// Like [`script()`], on behalf of `caller`: a number that the engine does not interpret, and
+    /// that [`Workspace::caller`](crate::Workspace::caller) returns while the script runs.
+    pub fn command_of(&self, caller: u64) -> Result<Command, Reply> {
+        // A script is never logged, so its timestamp is free to hold the number.
+        script(self.body, &self.keys, &self.args, self.is_read_only, WallMillis(caller))
+    }
+}
+
 impl<'a> CommandView<'a> {
     /// Decodes an [`Op::Script`].
     pub(crate) fn script(&self) -> Script<'a> {

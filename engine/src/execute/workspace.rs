@@ -44,6 +44,8 @@ pub struct Workspace {
     cache: Cache,
     /// The script that runs must not write.
     is_read_only: bool,
+    /// On whose behalf that script runs.
+    caller: u64,
     budget: WorkBudget,
 }
 
@@ -63,7 +65,12 @@ impl Workspace {
         let copies = Copies::new(fetch_ms, keys);
         let clock = LogClock { log: 0, ahead: Some(wall.cast_signed()) };
         let cache = Cache::new(0, RandomState::with_seeds(1, 2, 3, 4));
-        Self { copies, clock, cache, is_read_only: false, budget: WorkBudget::default() }
+        Self { copies, clock, cache, is_read_only: false, caller: 0, budget: WorkBudget::default() }
+    }
+
+    /// The number that the running script was given by [`Script::command_of`].
+    pub const fn caller(&self) -> u64 {
+        self.caller
     }
 
     /// Executes a command of a script. `args[0]` is its name.
@@ -122,7 +129,7 @@ impl Workspace {
             let reply = match step.op {
                 Op::Script => {
                     let script = step.script();
-                    self.is_read_only = script.is_read_only;
+                    (self.is_read_only, self.caller) = (script.is_read_only, step.at.0);
                     run(script, self)?
                 }
                 _ => self.execute(&step),
