@@ -12,6 +12,7 @@ use super::core_queries::CoreQuery;
 use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
 use super::{client, cluster, config, control, info};
+use crate::access::User;
 use crate::clients::state::{ClientState, first_read_mode, valid_name};
 
 /// The result of a command, and what happens to the connection after it.
@@ -27,21 +28,13 @@ pub(crate) enum Outcome {
     Engine(Command),
 }
 
-/// Whether a client may use a command before it has given the password.
-pub(crate) fn allowed_before_auth(spec: &Spec) -> bool {
-    spec.has_flag("no_auth")
-}
-
-/// Executes a command of node scope. `args[0]` is its name, `spec` its row in the table.
+/// Executes an authorized command of node scope. `args[0]` is its name, `spec` its table row.
 pub(crate) fn execute(
     spec: &'static Spec,
     args: &[&[u8]],
     state: &mut ClientState,
     view: &NodeView<'_>,
 ) -> Outcome {
-    if !state.authenticated && !allowed_before_auth(spec) {
-        return Outcome::Reply(Reply::error("NOAUTH Authentication required."));
-    }
     if !spec.accepts(args.len()) {
         return Outcome::Reply(command::wrong_arity(spec));
     }
@@ -128,13 +121,13 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
         rest = options;
     }
     let mut name = None;
-    let mut authenticated = state.authenticated;
+    let mut user = state.user;
     while let Some((option, values)) = rest.split_first() {
         rest = if option.eq_ignore_ascii_case(b"auth") && values.len() >= 2 {
-            if let Err(refusal) = check_password(values[0], values[1], state, view) {
-                return refusal;
+            match authenticate(values[0], values[1], state, view) {
+                Ok(known) => user = known,
+                Err(refusal) => return refusal,
             }
-            authenticated = true;
             &values[2..]
         } else if option.eq_ignore_ascii_case(b"setname") && !values.is_empty() {
             match valid_name("Client names", values[0]) {
@@ -147,14 +140,14 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
             return Reply::error(format!("ERR Syntax error in HELLO option '{option}'"));
         };
     }
-    if !authenticated {
+    if !user.is_authenticated() {
         return Reply::error(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
              HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and \
              select the RESP protocol version at the same time",
         );
     }
-    state.authenticated = true;
+    state.user = user;
     state.protocol = protocol;
     if let Some(name) = name {
         state.name = name;
@@ -181,13 +174,13 @@ fn auth(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply {
             "ERR AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
         )),
-        [password] => check_password(b"default", password, state, view),
-        [user, password] => check_password(user, password, state, view),
+        [password] => authenticate(b"default", password, state, view),
+        [user, password] => authenticate(user, password, state, view),
         _ => Err(Reply::error("ERR syntax error")),
     };
     match checked {
-        Ok(()) => {
-            state.authenticated = true;
+        Ok(user) => {
+            state.user = user;
             Reply::OK
         }
         Err(refusal) => refusal,
@@ -196,12 +189,12 @@ fn auth(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply {
 
 /// The one user is called `default`. An unknown user costs the same time and gets the same
 /// answer as a wrong password. After some failures no password is compared for a while.
-fn check_password(
+fn authenticate(
     user: &[u8],
     password: &[u8],
     state: &ClientState,
     view: &NodeView<'_>,
-) -> Result<(), Reply> {
+) -> Result<User, Reply> {
     if let Some(left_ms) = view.auth_backoff.refused_ms(state.ip, view.now) {
         return Err(Reply::error(format!(
             "ERR too many failed AUTH attempts from this address, try again in {left_ms} ms"
@@ -210,7 +203,7 @@ fn check_password(
     let right_password = view.config.password.as_ref().is_none_or(|kept| kept.matches(password));
     if right_password & (user == b"default") {
         view.auth_backoff.succeeded(state.ip);
-        return Ok(());
+        return Ok(User::Default);
     }
     view.auth_backoff.failed(state.ip, view.now);
     Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."))

@@ -20,7 +20,7 @@ mod tests;
 mod timings;
 
 pub(crate) use self::auth_backoff::AuthBackoff;
-pub(crate) use self::commands::{Outcome, allowed_before_auth, execute};
+pub(crate) use self::commands::{Outcome, execute};
 pub(crate) use self::core_queries::{CoreAnswer, CoreQueries, CoreQuery, Filter};
 pub(crate) use self::digests::{digest_rows, log_divergence};
 pub(crate) use self::node_view::NodeView;

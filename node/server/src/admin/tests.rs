@@ -9,6 +9,7 @@ use super::core_queries::Filter;
 use super::node_view::REDIS_VERSION;
 use super::replies::bulk;
 use super::*;
+use crate::access::authorize;
 use crate::clients::state::ClientState;
 use crate::clients::state::tests::state;
 
@@ -71,6 +72,9 @@ impl Fixture {
     fn outcome(&self, state: &mut ClientState, line: &str) -> Outcome {
         let args: Vec<&[u8]> = line.split_whitespace().map(str::as_bytes).collect();
         let spec = command::lookup(args[0]).expect(line);
+        if let Err(refusal) = authorize(state.user, spec, &args) {
+            return Outcome::Reply(refusal);
+        }
         self.with_leaders(&|_| Some(NodeId::new(1)), |view| execute(spec, &args, state, view))
     }
 
@@ -144,13 +148,13 @@ fn a_password_closes_everything_but_the_handshake() {
             reply, "WRONGPASS invalid username-password pair or user is disabled.",
             "{line}"
         );
-        assert!(!state.authenticated, "{line}");
+        assert!(!state.user.is_authenticated(), "{line}");
     }
     for line in ["AUTH sesame", "AUTH default sesame", "HELLO 3 AUTH default sesame"] {
         fixture.run(&mut state, line);
-        assert!(state.authenticated, "{line}");
+        assert!(state.user.is_authenticated(), "{line}");
         assert_eq!(fixture.run(&mut state, "RESET"), Reply::Status("RESET"));
-        assert!(!state.authenticated, "RESET logs out");
+        assert!(!state.user.is_authenticated(), "RESET logs out");
     }
     let open = Fixture::new("");
     assert!(text(open.fresh("AUTH x")).starts_with("ERR AUTH <password> called without any"));

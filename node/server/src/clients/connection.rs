@@ -363,7 +363,7 @@ impl Connection {
     /// A second has passed. Returns why the connection has to be closed, if it has to.
     pub(super) fn check_timeouts(&mut self, idle_max_seconds: u32) -> Option<Overdue> {
         let state = State {
-            authenticated: self.state.authenticated,
+            authenticated: self.state.user.is_authenticated(),
             busy: !self.pending.is_empty(),
             in_command: !self.input.is_empty() && !self.paused && !self.memory_paused,
             over_output_limit: self.reply_bytes() >= OUTPUT_SOFT_MAX,
@@ -404,7 +404,7 @@ impl Connection {
 }
 
 const fn limits(state: &ClientState) -> Limits {
-    if state.authenticated { Limits::DEFAULT } else { Limits::BEFORE_AUTH }
+    if state.user.is_authenticated() { Limits::DEFAULT } else { Limits::BEFORE_AUTH }
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use super::memory::ClientMemory;
 use super::state::ClientState;
 use super::transaction::Step;
 use super::{keyless, scripts};
+use crate::access::authorize;
 use crate::admin::{self, Outcome};
 
 /// Commands with at most this many arguments need no allocation for their argument list.
@@ -91,7 +92,7 @@ fn with_args<T>(input: &[u8], ranges: &[Range<usize>], then: impl FnOnce(&[&[u8]
     }
 }
 
-/// Executes a command, or hands it to the engine.
+/// Authorizes a command, then executes it, queues it, or hands it to the engine.
 fn execute(
     connection: &mut Connection,
     args: &[&[u8]],
@@ -99,43 +100,46 @@ fn execute(
     context: &mut Context<'_>,
 ) {
     let Some(&name) = args.first() else { return };
-    let spec = command::lookup(name);
-    let ClientState { authenticated, transaction, .. } = &connection.state;
-    let is_data = |spec: &&Spec| {
-        *authenticated
-            && !transaction.takes(spec)
-            && !matches!(spec.scope, Scope::Node | Scope::Script)
+    let Some(spec) = command::lookup(name) else {
+        return refuse_unknown(connection, args, context);
     };
-    let decoded = spec.filter(is_data).map(|spec| command::decode_spec(spec, args, context.now));
-    if let Some(spec) = spec {
-        connection.state.note(spec.name, context.now);
-        connection.calls.name(spec);
+    connection.state.note(spec.name, context.now);
+    connection.calls.name(spec);
+    if let Err(refusal) = authorize(connection.state.user, spec, args) {
+        return refuse(connection, refusal);
     }
-    match (decoded, spec) {
-        (Some(Ok(command)), _) => {
+    if connection.state.transaction.takes(spec) || matches!(spec.scope, Scope::Node | Scope::Script)
+    {
+        return match memory.check_room(queued_bytes(connection, spec, args)) {
+            Ok(()) => execute_here(connection, spec, args, context),
+            Err(refusal) => refuse(connection, refusal),
+        };
+    }
+    match command::decode_spec(spec, args, context.now) {
+        Ok(command) => {
             let reply_bytes = context.core.reply_bytes(&command);
             match memory.reserve(connection, reply_bytes) {
                 Ok(()) => submit(connection, command, reply_bytes, context),
                 Err(refusal) => connection.answer(refusal),
             }
         }
-        (Some(Err(reply)), _) => connection.answer(reply),
-        (None, Some(spec)) => match memory.check_room(queued_bytes(connection, spec, args)) {
-            Ok(()) => execute_here(connection, spec, args, context),
-            Err(refusal) => {
-                connection.state.transaction.refused();
-                connection.answer(refusal);
-            }
-        },
-        (None, None) if is_http(name) => {
-            let (core, client) = (context.me.core.0, &connection.state.peer);
-            tracing::warn!(target: "net", core, client, "client closed: it speaks HTTP");
-            connection.closing = true;
-        }
-        (None, None) => {
-            connection.state.transaction.refused();
-            connection.answer(command::unknown_command(args));
-        }
+        Err(refusal) => connection.answer(refusal),
+    }
+}
+
+/// Answers with an error, which also fails an open transaction.
+pub(super) fn refuse(connection: &mut Connection, refusal: Reply) {
+    connection.state.transaction.refused();
+    connection.answer(refusal);
+}
+
+fn refuse_unknown(connection: &mut Connection, args: &[&[u8]], context: &Context<'_>) {
+    if is_http(args[0]) {
+        let (core, client) = (context.me.core.0, &connection.state.peer);
+        tracing::warn!(target: "net", core, client, "client closed: it speaks HTTP");
+        connection.closing = true;
+    } else {
+        refuse(connection, command::unknown_command(args));
     }
 }
 
@@ -156,14 +160,10 @@ fn execute_here(
     args: &[&[u8]],
     context: &mut Context<'_>,
 ) {
-    if !connection.state.authenticated && !admin::allowed_before_auth(spec) {
-        connection.answer(Reply::error("NOAUTH Authentication required."));
-        return;
-    }
     if spec.scope == Scope::Script {
         return scripts::execute(connection, spec, args, context);
     }
-    if connection.state.authenticated && connection.state.transaction.takes(spec) {
+    if connection.state.transaction.takes(spec) {
         return take_into_transaction(connection, spec, args, context);
     }
     let outcome = keyless::execute(spec, args, &mut connection.state, context);
@@ -200,7 +200,7 @@ pub(super) fn take_into_transaction(
     args: &[&[u8]],
     context: &mut Context<'_>,
 ) {
-    match connection.state.transaction.take(spec, args, context.now) {
+    match connection.state.transaction.take(connection.state.user, spec, args, context.now) {
         Step::Answer(reply) => {
             let reply = keyless::complete(&mut connection.state, None, reply, context);
             connection.answer(reply);

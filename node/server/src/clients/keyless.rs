@@ -7,6 +7,7 @@ use coracle_script::Sha;
 use super::context::Context;
 use super::state::ClientState;
 use super::transaction::Keyless;
+use crate::access::authorize;
 use crate::admin::{self, NodeView, Outcome};
 use crate::scripts::Action;
 
@@ -70,6 +71,10 @@ pub(super) fn complete(
 }
 
 fn execute_part(command: &Keyless, state: &mut ClientState, context: &Context<'_>) -> Reply {
+    let args: Vec<&[u8]> = command.args.iter().map(|arg| &**arg).collect();
+    if let Err(refusal) = authorize(state.user, command.spec, &args) {
+        return refusal;
+    }
     if let Some(reply) = &command.reply {
         return reply.clone();
     }
@@ -77,7 +82,6 @@ fn execute_part(command: &Keyless, state: &mut ClientState, context: &Context<'_
         // `EXEC` has forgotten the watched keys.
         return Reply::OK;
     }
-    let args: Vec<&[u8]> = command.args.iter().map(|arg| &**arg).collect();
     if command.spec.id == CommandId::Script {
         let scripts = context.shared.scripts();
         return match scripts.manage(command.spec, &args) {

@@ -147,7 +147,7 @@ impl Calls {
         let (meter, Call { spec, usec, kept_bytes, verdict }) = (&*self.meter, call);
         if let Some(spec) = spec {
             meter.timings.counters.count(meter.core, spec, verdict, usec);
-            if meter.timings.slowlog.is_slow(usec) && state.authenticated {
+            if meter.timings.slowlog.is_slow(usec) && state.user.is_authenticated() {
                 meter.slow(spec, usec, &self.requests.rest()[..kept_bytes.into()], state);
             }
         }

@@ -4,7 +4,7 @@ use coracle_engine::command::{CommandId, Spec};
 
 use super::connection::Connection;
 use super::context::Context;
-use super::dispatch::{submit, take_into_transaction};
+use super::dispatch::{refuse, submit, take_into_transaction};
 use crate::scripts::{self, Action, Task};
 
 /// Executes a command of [`Scope::Script`](coracle_engine::command::Scope::Script), or queues it.
@@ -36,10 +36,7 @@ pub(super) fn execute(
     }
     let cached = match context.shared.scripts().resolve(spec, args) {
         Ok(cached) => cached,
-        Err(refusal) => {
-            connection.state.transaction.refused();
-            return connection.answer(refusal);
-        }
+        Err(refusal) => return refuse(connection, refusal),
     };
     // A queued script keeps its text, so nothing that happens to the cache can fail its `EXEC`.
     let mut args = args.to_vec();
@@ -47,7 +44,7 @@ pub(super) fn execute(
     if is_queued {
         return take_into_transaction(connection, spec, &args, context);
     }
-    match scripts::decode(spec, &args, context.now) {
+    match scripts::decode(connection.state.user, spec, &args) {
         Ok(command) => submit(connection, command, 0, context),
         Err(refusal) => connection.answer(refusal),
     }

@@ -14,6 +14,7 @@ use coracle_setup::config::{Config, FollowerReads};
 use socket2::{SockAddr, SockRef};
 
 use super::transaction::Transaction;
+use crate::access::User;
 
 /// Longest name a client may give itself or its library.
 const NAME_BYTES_MAX: usize = 256;
@@ -25,8 +26,8 @@ pub(crate) struct ClientState {
     pub(crate) id: u64,
     /// Protocol version that replies are written in.
     pub(crate) protocol: Protocol,
-    /// Whether commands beyond the handshake are allowed.
-    pub(crate) authenticated: bool,
+    /// The user that its commands are authorized for.
+    pub(crate) user: User,
     /// Where this connection's reads may be answered.
     pub(crate) read_mode: ReadMode,
     /// Kind of port it came in by.
@@ -83,7 +84,7 @@ impl ClientState {
         Self {
             id,
             protocol: Protocol::Resp2,
-            authenticated: config.password.is_none(),
+            user: first_user(config),
             read_mode: first_read_mode(config),
             via,
             name: String::new(),
@@ -107,7 +108,7 @@ impl ClientState {
     /// Restores the state of a new connection (`RESET`).
     pub(crate) fn reset(&mut self, config: &Config) {
         self.protocol = Protocol::Resp2;
-        self.authenticated = config.password.is_none();
+        self.user = first_user(config);
         self.read_mode = first_read_mode(config);
         self.name.clear();
         self.no_evict = false;
@@ -190,6 +191,11 @@ pub(crate) fn valid_name(what: &str, text: &[u8]) -> Result<String, Reply> {
     Ok(String::from_utf8_lossy(text).into_owned())
 }
 
+const fn first_user(config: &Config) -> User {
+    if config.password.is_none() { User::Default } else { User::Anonymous }
+}
+
+/// The read mode of a new connection.
 pub(crate) const fn first_read_mode(config: &Config) -> ReadMode {
     match config.follower_reads {
         FollowerReads::Readonly => ReadMode::Leader,

@@ -7,6 +7,7 @@ use coracle_engine::command::{
 };
 use coracle_engine::{Reply, Token, WallMillis};
 
+use crate::access::{User, authorize};
 use crate::scripts;
 
 /// Memory that an argument or a watched key takes in addition to its own bytes.
@@ -33,11 +34,12 @@ struct Queued {
 }
 
 impl Queued {
-    /// The command as if it were sent now: times to live count from `now`.
-    fn decode(&self, now: WallMillis) -> Result<Command, Reply> {
+    /// Authorizes and decodes the command as if it were sent now: times to live count from `now`.
+    fn decode(&self, user: User, now: WallMillis) -> Result<Command, Reply> {
         let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
+        authorize(user, self.spec, &args)?;
         match self.spec.scope {
-            Scope::Script => scripts::decode(self.spec, &args, now),
+            Scope::Script => scripts::decode(user, self.spec, &args),
             _ => command::decode_spec(self.spec, &args, now),
         }
     }
@@ -149,7 +151,13 @@ impl Transaction {
     }
 
     /// Takes a command for which [`Transaction::takes`] says so.
-    pub(crate) fn take(&mut self, spec: &'static Spec, args: &[&[u8]], now: WallMillis) -> Step {
+    pub(crate) fn take(
+        &mut self,
+        user: User,
+        spec: &'static Spec,
+        args: &[&[u8]],
+        now: WallMillis,
+    ) -> Step {
         if !spec.accepts(args.len()) {
             self.refused();
             if spec.id == CommandId::Exec && self.failed {
@@ -165,11 +173,11 @@ impl Transaction {
             CommandId::Watch if is_open => "ERR WATCH inside MULTI is not allowed",
             CommandId::Exec if !is_open => "ERR EXEC without MULTI",
             CommandId::Discard if !is_open => "ERR DISCARD without MULTI",
-            CommandId::Exec => return self.execute(None, now),
+            CommandId::Exec => return self.execute(user, None, now),
             CommandId::KvOnce
                 if is_named(args[5], CommandId::Exec) || is_named(args[5], CommandId::Discard) =>
             {
-                return self.execute(Some(args), now);
+                return self.execute(user, Some(args), now);
             }
             CommandId::Watch => return self.watch(spec, args, now),
             CommandId::Multi => {
@@ -178,7 +186,7 @@ impl Transaction {
             }
             // The reply to `HELLO` could change its protocol halfway; `KV.CONFIG` needs the engine.
             CommandId::Hello | CommandId::KvConfig => {
-                return Step::Answer(self.push(spec, args, now));
+                return Step::Answer(self.push(user, spec, args, now));
             }
             CommandId::Wait if Wait::parse(args[1], args[2]).is_ok() => {
                 let reply = self.push_keyless(spec, args);
@@ -196,19 +204,19 @@ impl Transaction {
                 *self = Self::default();
                 return Step::Answer(Reply::OK);
             }
-            _ => return Step::Answer(self.push(spec, args, now)),
+            _ => return Step::Answer(self.push(user, spec, args, now)),
         };
         Step::Answer(Reply::error(refusal))
     }
 
     /// Keeps a command for `EXEC`.
-    fn push(&mut self, spec: &'static Spec, args: &[&[u8]], now: WallMillis) -> Reply {
+    fn push(&mut self, user: User, spec: &'static Spec, args: &[&[u8]], now: WallMillis) -> Reply {
         let checked = match spec.scope {
             Scope::Data if spec.id == CommandId::KvOnce => {
                 Err(Reply::error("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only"))
             }
             Scope::Data => command::decode_spec(spec, args, now),
-            Scope::Script => scripts::decode(spec, args, now),
+            Scope::Script => scripts::decode(user, spec, args),
             _ => Err(Reply::Error(format!("ERR '{}' is not allowed in a transaction", spec.name))),
         };
         // What is kept may be longer than its encoding, which drops options, or shorter: the
@@ -255,12 +263,12 @@ impl Transaction {
     }
 
     /// Ends the transaction. `once` has the arguments of `KV.ONCE`, if that ends it.
-    fn execute(&mut self, once: Option<&[&[u8]]>, now: WallMillis) -> Step {
+    fn execute(&mut self, user: User, once: Option<&[&[u8]]>, now: WallMillis) -> Step {
         let mut ended = std::mem::take(self);
         if !ended.failed && !ended.keyless.is_empty() {
             (self.keyless, self.size) = (std::mem::take(&mut ended.keyless), ended.size);
         }
-        let command = ended.commands(now).and_then(|commands| match once {
+        let command = ended.commands(user, now).and_then(|commands| match once {
             Some(args) => ended.in_session(&Once::parse(args)?, &commands, now),
             None if commands.is_empty() && ended.watched.is_empty() => {
                 Err(Reply::Array(Vec::new()))
@@ -270,13 +278,13 @@ impl Transaction {
         command.map_or_else(Step::Answer, Step::Submit)
     }
 
-    fn commands(&self, now: WallMillis) -> Result<Vec<Command>, Reply> {
+    fn commands(&self, user: User, now: WallMillis) -> Result<Vec<Command>, Reply> {
         if self.failed {
             return Err(Reply::error(
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
-        self.queue.iter().flatten().map(|queued| queued.decode(now)).collect()
+        self.queue.iter().flatten().map(|queued| queued.decode(user, now)).collect()
     }
 
     fn in_session(
@@ -366,11 +374,24 @@ mod tests {
         if !transaction.takes(spec) {
             return "at once".to_owned();
         }
-        match transaction.take(spec, &args, WallMillis(1)) {
+        match transaction.take(User::Default, spec, &args, WallMillis(1)) {
             Step::Answer(Reply::Status(text)) => text.to_owned(),
             Step::Answer(Reply::Error(text)) => text,
             Step::Answer(other) => format!("{other:?}"),
             Step::Submit(command) => format!("* {}", command.payload().len()),
+        }
+    }
+
+    /// What counts is the user's rights at `EXEC`, not those when the command was queued.
+    #[test]
+    fn queued_commands_are_authorized_again_at_exec() {
+        for line in ["SET a b", "EVAL return 0"] {
+            let mut transaction = Transaction::default();
+            run(&mut transaction, "MULTI");
+            assert_eq!(run(&mut transaction, line), "QUEUED");
+            let exec = command::lookup(b"EXEC").expect("it exists");
+            let step = transaction.take(User::Anonymous, exec, &[b"EXEC"], WallMillis(1));
+            assert_eq!(step, Step::Answer(Reply::error("NOAUTH Authentication required.")));
         }
     }
 
@@ -452,7 +473,12 @@ mod tests {
             let mut transaction = Transaction::default();
             let mut take = |line: &str, now| {
                 let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-                transaction.take(command::lookup(args[0]).expect(line), &args, WallMillis(now))
+                transaction.take(
+                    User::Default,
+                    command::lookup(args[0]).expect(line),
+                    &args,
+                    WallMillis(now),
+                )
             };
             take("MULTI", queued_at);
             take("SET a b EX 10", queued_at);

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use coracle_engine::command::{self, Command, CommandId, Spec};
-use coracle_engine::{Reply, WallMillis};
+use coracle_engine::Reply;
+use coracle_engine::command::{self, Command, CommandId, Script, Spec};
 use coracle_script::{Flags, Sha};
 
 use super::cache::Origin;
 use super::{Scripts, lock};
+use crate::access::User;
 
 const HELP: &[&str] = &[
     "SCRIPT <subcommand> [<arg> ...]. Subcommands are:",
@@ -31,8 +32,8 @@ pub(crate) enum Action {
     Load(Box<[u8]>),
 }
 
-/// The command for the engine. In `args`, the text of the script stands in place of its digest.
-pub(crate) fn decode(spec: &Spec, args: &[&[u8]], now: WallMillis) -> Result<Command, Reply> {
+/// Builds the command that runs a script as `user`. `args[1]` is its source, also for `EVALSHA`.
+pub(crate) fn decode(user: User, spec: &Spec, args: &[&[u8]]) -> Result<Command, Reply> {
     let (keys, rest) = args[3..].split_at(key_count(args)?);
     let flags = Flags::of(args[1])?;
     let is_read_only = matches!(spec.id, CommandId::EvalRo | CommandId::EvalShaRo);
@@ -43,7 +44,9 @@ pub(crate) fn decode(spec: &Spec, args: &[&[u8]], now: WallMillis) -> Result<Com
         let text = "ERR Can not execute a script with write flag using *_ro command.";
         return Err(Reply::error(text));
     }
-    command::script(args[1], keys, rest, is_read_only || flags.no_writes, now)
+    let is_read_only = is_read_only || flags.no_writes;
+    Script { body: args[1], keys: keys.to_vec(), args: rest.to_vec(), is_read_only }
+        .command_of(user.id())
 }
 
 fn key_count(args: &[&[u8]]) -> Result<usize, Reply> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use coracle_engine::command::lookup;
 use coracle_engine::{Job, JobDone, Reply, Workspace};
 use coracle_script::{Call, Host, Interpreter, LogLevel, Sha, Stopped};
 use coracle_setup::fatal::contain_panic;
@@ -10,6 +11,7 @@ use coracle_setup::fatal::contain_panic;
 use super::cache::Origin;
 use super::task_queue::{Done, Order, Task};
 use super::{Scripts, WorkerState, lock};
+use crate::access::{User, authorize};
 
 /// Stack of a worker: twice what the interpreter asks for. Only used pages take memory.
 pub(crate) const STACK_BYTES: usize = 16 << 20;
@@ -89,7 +91,13 @@ struct Keys<'a>(&'a mut Workspace);
 
 impl Host for Keys<'_> {
     fn call(&mut self, args: &[&[u8]]) -> Reply {
-        self.0.call(args)
+        let user = User::of_id(self.0.caller());
+        // The workspace refuses unknown commands.
+        let spec = args.first().and_then(|name| lookup(name));
+        match spec.map(|spec| authorize(user, spec, args)) {
+            Some(Err(refusal)) => refusal,
+            _ => self.0.call(args),
+        }
     }
 
     fn log(&mut self, level: LogLevel, line: &str) {
@@ -98,6 +106,65 @@ impl Host for Keys<'_> {
             LogLevel::Debug => tracing::debug!(target: "node", line, "script says"),
             LogLevel::Notice => tracing::info!(target: "node", line, "script says"),
             LogLevel::Warning => tracing::warn!(target: "node", line, "script says"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_control::{Configuration, Node};
+    use coracle_engine::testing::addr;
+    use coracle_engine::{
+        ClientId, ClusterMap, Core, CoreConfig, Drain, Effects, Input, LogWriter, ReadMode,
+        Recovery, Request, Token, Via, WallMillis,
+    };
+    use coracle_raft::{BatchSeq, LogLocation, Record};
+    use coracle_setup::config::test_config;
+
+    use super::*;
+    use crate::scripts::decode;
+
+    struct NoLog;
+
+    impl LogWriter for NoLog {
+        fn append(&mut self, _: BatchSeq, _: &Record) -> LogLocation {
+            LogLocation::NOWHERE
+        }
+    }
+
+    /// Takes a script without keys through a core and a worker, and returns its reply.
+    fn eval(user: User, body: &str) -> Reply {
+        let configuration = Configuration::first([(1, Node::default())].into(), 1, 8, 1);
+        let (map, me) = (ClusterMap::of(configuration.into()), addr(1, 0));
+        let mut core = Core::new(CoreConfig::new(me, map.clone()), Recovery::new(map, me));
+        let config = test_config("--id 1 --cluster t --data-dir /d --node 1=h:1/2/3");
+        let scripts = Scripts::new(config.scripts, 1);
+        let state = &scripts.workers[0];
+        let interpreter = Interpreter::new(scripts.limits, Arc::clone(&state.kill));
+        let mut worker = Worker { scripts: &scripts, state, interpreter };
+
+        let spec = lookup(b"EVAL").expect("it exists");
+        let command = decode(user, spec, &[b"EVAL", body.as_bytes(), b"0"]).expect("it is valid");
+        let (client, token, at) = (ClientId(0), Token(0), WallMillis(1));
+        let (via, read_mode) = (Via::Plain, ReadMode::Leader);
+        core.handle(Input::Request(Request { client, token, via, read_mode, at, command }));
+        let mut effects = Effects::default();
+        core.drain(Drain::All, &mut NoLog, &mut effects);
+        core.handle(Input::JobDone(worker.run(effects.jobs.pop().expect("a job"))));
+        core.drain(Drain::All, &mut NoLog, &mut effects);
+        effects.replies.pop().expect("a reply").1
+    }
+
+    #[test]
+    fn the_calls_of_a_script_are_authorized_for_its_sender() {
+        let cases = [
+            (User::Anonymous, "GET", "NOAUTH "),
+            (User::Default, "GET", "ERR the script uses the key 'k'"),
+            (User::Anonymous, "NOSUCH", "ERR unknown command"),
+        ];
+        for (user, name, want) in cases {
+            let reply = eval(user, &format!("return redis.pcall('{name}', 'k')"));
+            assert!(matches!(&reply, Reply::Error(text) if text.starts_with(want)), "{reply:?}");
         }
     }
 }

@@ -1,0 +1,72 @@
+//! Authorization: the one place that decides whether a user may execute a command.
+//!
+//! Every command passes [`authorize`] when it arrives. A command that `MULTI` has queued passes it
+//! again at `EXEC`, and so does each `redis.call` of a script, for the user who sent the script.
+//!
+//! Not here: authentication (`AUTH` and `HELLO`, in `admin`).
+
+use coracle_engine::Reply;
+use coracle_engine::command::Spec;
+
+/// The identity of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum User {
+    /// The node has a password, and the client has not given it.
+    Anonymous = 0,
+    /// The user `default`, who may execute every command.
+    Default = 1,
+}
+
+impl User {
+    /// Whether the client has given the password, or needs none.
+    pub(crate) const fn is_authenticated(self) -> bool {
+        !matches!(self, Self::Anonymous)
+    }
+
+    /// The number that a script carries through the engine to its worker thread.
+    pub(crate) const fn id(self) -> u64 {
+        self as u64
+    }
+
+    /// The inverse of [`Self::id`]. An unknown number has no rights.
+    pub(crate) const fn of_id(id: u64) -> Self {
+        if id == Self::Default.id() { Self::Default } else { Self::Anonymous }
+    }
+}
+
+/// Checks that `client` may execute a command. `_args` begins with its name and may have the wrong
+/// length. The error is the reply to the client.
+#[inline]
+pub(crate) fn authorize(client: User, spec: &Spec, _args: &[&[u8]]) -> Result<(), Reply> {
+    match client {
+        User::Default => Ok(()),
+        User::Anonymous if spec.has_flag("no_auth") => Ok(()),
+        User::Anonymous => Err(Reply::error("NOAUTH Authentication required.")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_engine::command::SPECS;
+
+    use super::*;
+
+    #[test]
+    fn only_the_handshake_needs_no_password() {
+        for spec in SPECS {
+            let args = [spec.name.as_bytes()];
+            let is_open = ["auth", "hello", "quit", "reset"].contains(&spec.name);
+            let refusal = (!is_open).then(|| Reply::error("NOAUTH Authentication required."));
+            assert_eq!(authorize(User::Anonymous, spec, &args).err(), refusal, "{}", spec.name);
+            assert_eq!(authorize(User::Default, spec, &args), Ok(()), "{}", spec.name);
+        }
+    }
+
+    #[test]
+    fn an_id_names_its_user_and_an_unknown_one_nobody() {
+        for user in [User::Anonymous, User::Default] {
+            assert_eq!(User::of_id(user.id()), user);
+        }
+        assert_eq!(User::of_id(u64::MAX), User::Anonymous);
+    }
+}
