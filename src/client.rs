@@ -15,6 +15,7 @@ use coracle_engine::Reply;
 use coracle_engine::command::lookup;
 use coracle_net::resp::{ReplyReader, encode_request};
 use coracle_setup::config::read_password;
+use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::Fatal;
 
 /// Redirects followed for one command.
@@ -54,7 +55,7 @@ pub(crate) enum ClientError {
     /// No endpoint could be connected to: nothing was sent.
     Unreachable(String),
     /// A node is there and refuses this client: nothing was sent.
-    Refused(String),
+    Refused { text: String, needs_password: bool },
     /// The connection ended or stayed silent after the command was sent: its outcome is unknown.
     Lost(String),
 }
@@ -62,7 +63,9 @@ pub(crate) enum ClientError {
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreachable(text) | Self::Refused(text) => write!(f, "cannot connect: {text}"),
+            Self::Unreachable(text) | Self::Refused { text, .. } => {
+                write!(f, "cannot connect: {text}")
+            }
             Self::Lost(text) => {
                 write!(f, "no reply from {text}; whether the command was applied is not known")
             }
@@ -176,7 +179,7 @@ impl Client {
         for _ in 0..REDIRECTS_MAX {
             let reply = match self.call_at(&endpoint, args) {
                 // The node may have just died: another one will lead soon.
-                Err(ClientError::Unreachable(text) | ClientError::Refused(text))
+                Err(ClientError::Unreachable(text) | ClientError::Refused { text, .. })
                     if endpoint != self.endpoint() =>
                 {
                     return Ok(Reply::Error(format!("TRYAGAIN cannot reach the leader at {text}")));
@@ -207,7 +210,8 @@ impl Client {
 
     /// The first of the given endpoints that can be connected to, beginning with the current.
     fn entry(&mut self) -> Result<String, ClientError> {
-        let (mut errors, mut is_refused) = (Vec::new(), false);
+        // `Some` once a node has refused this client: whether any did so for its password.
+        let (mut errors, mut refusal) = (Vec::new(), None);
         for step in 0..self.endpoints.len() {
             let index = (self.current + step) % self.endpoints.len();
             let endpoint = self.endpoints[index].clone();
@@ -217,19 +221,20 @@ impl Client {
                     return Ok(endpoint);
                 }
                 Err(error) => {
-                    is_refused |= matches!(error, ClientError::Refused(_));
+                    if let ClientError::Refused { needs_password, .. } = error {
+                        *refusal.get_or_insert(false) |= needs_password;
+                    }
                     let (ClientError::Unreachable(text)
-                    | ClientError::Refused(text)
+                    | ClientError::Refused { text, .. }
                     | ClientError::Lost(text)) = error;
                     errors.push(text);
                 }
             }
         }
-        let errors = errors.join("; ");
-        Err(if is_refused {
-            ClientError::Refused(errors)
-        } else {
-            ClientError::Unreachable(errors)
+        let text = errors.join("; ");
+        Err(match refusal {
+            Some(needs_password) => ClientError::Refused { text, needs_password },
+            None => ClientError::Unreachable(text),
         })
     }
 
@@ -248,8 +253,10 @@ impl Client {
             };
             match link.call(greeting, self.timeouts.connect) {
                 // A client without a password may still send `AUTH`.
-                Ok(Reply::Error(text)) if !text.starts_with("NOAUTH ") => {
-                    return Err(ClientError::Refused(format!("{endpoint}: {text}")));
+                Ok(Reply::Error(text)) if ErrorKind::of(&text) != ErrorKind::NoAuth => {
+                    let needs_password = ErrorKind::of(&text).needs_password();
+                    let text = format!("{endpoint}: {text}");
+                    return Err(ClientError::Refused { text, needs_password });
                 }
                 Ok(_) => {}
                 Err(error) => return Err(unreachable(&explain(&error))),
@@ -273,9 +280,9 @@ pub(crate) fn endpoint(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// What the user can do about an error with which a node refuses a client.
-pub(crate) fn refusal_fix(text: &str) -> &'static str {
-    if text.contains("WRONGPASS") || text.contains("NOAUTH") {
+/// Advice for a client that a node has refused; empty unless the password is the cause.
+pub(crate) const fn refusal_fix(needs_password: bool) -> &'static str {
+    if needs_password {
         "give the password of the nodes with --requirepass-file, or CORACLE_REQUIREPASS"
     } else {
         ""
@@ -295,8 +302,8 @@ fn explain(error: &io::Error) -> String {
 /// The owner named by `-MOVED slot host:port`.
 fn moved_to(reply: &Reply) -> Option<String> {
     let Reply::Error(text) = reply else { return None };
-    let owner = text.strip_prefix("MOVED ")?.split(' ').nth(1)?;
-    Some(owner.to_owned())
+    let ErrorKind::Moved { owner } = ErrorKind::of(text) else { return None };
+    owner.map(str::to_owned)
 }
 
 /// Whether a command changes nothing, so that it may be sent twice.
@@ -306,9 +313,8 @@ fn only_reads(args: &[&[u8]]) -> bool {
 }
 
 /// Errors that mean "certainly not applied, but it may work later".
-pub(crate) fn is_retryable(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text)
-        if text.starts_with("TRYAGAIN ") || text.starts_with("CLUSTERDOWN "))
+fn is_retryable(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if ErrorKind::of(text).is_retryable())
 }
 
 #[cfg(test)]

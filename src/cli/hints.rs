@@ -1,6 +1,7 @@
 //! What the user probably meant by a command that a node has refused.
 
 use coracle_engine::command::{CommandId, Spec, lookup};
+use coracle_setup::error_kind::ErrorKind;
 
 /// Common commands of Redis that Coracle lacks. A similar name, such as `set` for `hset`, would be
 /// bad advice.
@@ -16,17 +17,18 @@ const MISSING: [(&str, &str); 7] = [
 
 /// Advice for the error reply to `words`. `names` are the commands that the prompt knows.
 pub(super) fn hint(error: &str, words: &[Vec<u8>], names: &[String]) -> Option<String> {
-    if error.starts_with("ERR unknown command") {
+    let kind = ErrorKind::of(error);
+    if kind == ErrorKind::UnknownCommand {
         return Some(unknown(&words[0], names));
     }
-    if error.starts_with("CLUSTERDOWN") {
+    if kind == ErrorKind::ClusterDown {
         let advice = "the key's shard has no leader, usually because no majority of its nodes is \
                       up; `coracle ctl status` shows which are down";
         return Some(advice.to_owned());
     }
     let spec = lookup(&words[0])?;
-    let is_malformed = error == "ERR syntax error"
-        || error == format!("ERR wrong number of arguments for '{}' command", spec.name);
+    let is_malformed =
+        kind == ErrorKind::Syntax || kind == ErrorKind::WrongArity { command: Some(spec.name) };
     is_malformed.then(|| match quoted(spec, words) {
         Some(line) => format!("put quotes around text with spaces: `{line}`"),
         None => format!("write `{}`", usage(spec)),

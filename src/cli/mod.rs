@@ -19,7 +19,8 @@ use clap::{ArgAction, Args};
 use coracle_engine::Reply;
 use coracle_engine::command::{SPECS, Scope, format_double, lookup};
 
-use crate::client::{Client, ClientError, endpoint, is_retryable, password, refusal_fix};
+use crate::client::{Client, ClientError, endpoint, password, refusal_fix};
+use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::output::{print, printable};
 
@@ -101,8 +102,8 @@ fn unreachable(error: &ClientError) -> Fatal {
             text.clone(),
             "start a node or `coracle demo`, or name one with -h and -p, or set CORACLE_ENDPOINTS",
         ),
-        ClientError::Refused(text) => {
-            Fatal::failed("no node takes this client", text.clone(), refusal_fix(text))
+        ClientError::Refused { text, needs_password } => {
+            Fatal::failed("no node takes this client", text.clone(), refusal_fix(*needs_password))
         }
         lost @ ClientError::Lost(_) => {
             Fatal::failed("the command was sent, but not answered", lost.to_string(), "")
@@ -122,12 +123,10 @@ pub(crate) enum Failure {
 
 impl Failure {
     fn of_reply(text: String) -> Self {
-        if is_retryable(&Reply::Error(text.clone())) {
-            Self::Unavailable(text)
-        } else if text.starts_with("UNCERTAIN ") {
-            Self::Uncertain(text)
-        } else {
-            Self::Refused(text)
+        match ErrorKind::of(&text) {
+            kind if kind.is_retryable() => Self::Unavailable(text),
+            ErrorKind::Uncertain => Self::Uncertain(text),
+            _ => Self::Refused(text),
         }
     }
 
@@ -136,7 +135,9 @@ impl Failure {
     pub(crate) fn explain(&self, words: &[Vec<u8>], names: &[String]) {
         let (Self::Refused(text) | Self::Unavailable(text) | Self::Uncertain(text)) = self;
         // At a terminal the user sees the arguments, which an unknown command's error repeats.
-        let short = text.split_once(", with args beginning").filter(|_| io::stderr().is_terminal());
+        let repeats = ErrorKind::of(text) == ErrorKind::UnknownCommand;
+        let short = text.split_once(", with args beginning");
+        let short = short.filter(|_| repeats && io::stderr().is_terminal());
         style::complain(short.map_or(text, |(short, _)| short));
         if let Some(hint) = hints::hint(text, words, names) {
             style::say(&format!("hint: {hint}"));
@@ -149,7 +150,7 @@ pub(crate) fn send(client: &mut Client, words: &[Vec<u8>]) -> Result<(), Failure
     let answer = execute(client, words).map_err(|error| match error {
         ClientError::Lost(_) => Failure::Uncertain(error.to_string()),
         ClientError::Unreachable(_) => Failure::Unavailable(error.to_string()),
-        ClientError::Refused(_) => Failure::Refused(error.to_string()),
+        ClientError::Refused { .. } => Failure::Refused(error.to_string()),
     })?;
     print(&answer.text.map_err(Failure::of_reply)?);
     Ok(())

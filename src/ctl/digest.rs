@@ -18,6 +18,7 @@ use serde_json::json;
 
 use super::{Remote, print};
 use crate::client::{Client, ClientError, Timeouts, refusal_fix};
+use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
 
 /// Pause between two questions.
@@ -141,13 +142,12 @@ fn nodes(
 fn call(client: &mut Client, args: &[&[u8]]) -> Result<Reply, Fatal> {
     match client.call(args) {
         Ok(Reply::Error(error)) => {
-            let fix = refusal_fix(&error);
+            let fix = refusal_fix(ErrorKind::of(&error).needs_password());
             Err(Fatal::failed("a node refuses", error, fix))
         }
         Ok(reply) => Ok(reply),
-        Err(ClientError::Refused(text)) => {
-            let fix = refusal_fix(&text);
-            Err(Fatal::failed("a node refuses", text, fix))
+        Err(ClientError::Refused { text, needs_password }) => {
+            Err(Fatal::failed("a node refuses", text, refusal_fix(needs_password)))
         }
         Err(error) => Err(Fatal::new(
             // This must not be the status for replicas that differ.

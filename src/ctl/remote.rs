@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use coracle_control::{Configuration, CoreReport, Node};
 use coracle_engine::Reply;
+use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
 
 use super::cluster_report::{Answer, ClusterReport, Condition};
@@ -31,6 +32,26 @@ pub(crate) struct Remote {
     learned: Vec<String>,
     password_file: Option<PathBuf>,
     uses_password: bool,
+}
+
+/// Why [`Remote::poll`] has no report.
+pub(super) enum PollError {
+    /// No node answers, or there is no configuration yet, as while a cluster starts.
+    Starting(Fatal),
+    /// Any other failure.
+    Failed(Fatal),
+}
+
+impl From<Fatal> for PollError {
+    fn from(error: Fatal) -> Self {
+        if error.exit == Exit::Unreachable { Self::Starting(error) } else { Self::Failed(error) }
+    }
+}
+
+impl From<PollError> for Fatal {
+    fn from((PollError::Starting(error) | PollError::Failed(error)): PollError) -> Self {
+        error
+    }
 }
 
 impl Remote {
@@ -109,8 +130,11 @@ impl Remote {
             let refusal = match self.client()?.call(&[b"KV.CONFIG", b"SET", &json]) {
                 Ok(Reply::Status("OK")) => return Ok(true),
                 Err(ClientError::Lost(_)) => None,
-                Ok(Reply::Error(text)) if text.starts_with("UNCERTAIN") => None,
-                Ok(Reply::Error(text)) if text.starts_with("OUTDATED") => Some(Ok(false)),
+                Ok(Reply::Error(text)) => match ErrorKind::of(&text) {
+                    ErrorKind::Uncertain => None,
+                    ErrorKind::Outdated => Some(Ok(false)),
+                    _ => Some(Err(error_reply(text))),
+                },
                 Ok(Reply::Null) => Some(Ok(false)),
                 other => Some(Err(failure(other))),
             };
@@ -130,10 +154,10 @@ impl Remote {
     }
 
     /// The state of the cluster, measured against the newest configuration that can be had.
-    pub(super) fn poll(&mut self) -> Result<ClusterReport, Fatal> {
+    pub(super) fn poll(&mut self) -> Result<ClusterReport, PollError> {
         let mut configuration = self.known()?;
         if configuration.number == 0 {
-            return Err(not_ready());
+            return Err(PollError::Starting(not_ready()));
         }
         let mut cluster = self.poll_nodes(&configuration)?;
         // Asking a controller that has no leader would only take time.
@@ -247,11 +271,6 @@ fn not_ready() -> Fatal {
     )
 }
 
-/// Whether an error is one that a cluster gives while it starts.
-pub(super) fn may_be_starting(error: &Fatal) -> bool {
-    error.exit == Exit::Unreachable || *error == not_ready()
-}
-
 pub(super) fn outdated(cause: String) -> Fatal {
     Fatal::failed(
         "the configuration has changed in the meantime",
@@ -268,17 +287,22 @@ fn failure(outcome: Result<Reply, ClientError>) -> Fatal {
             text,
             "name a running node with --endpoints, or set CORACLE_ENDPOINTS",
         ),
-        Ok(Reply::Error(text))
-            if text.starts_with("TRYAGAIN") || text.starts_with("CLUSTERDOWN") =>
-        {
-            let fix = "it needs a majority of its nodes; `status` shows which are down";
-            Fatal::failed("the controller does not answer", text, fix)
+        Err(ClientError::Refused { text, needs_password }) => {
+            Fatal::failed("a node refuses", text, refusal_fix(needs_password))
         }
-        Ok(Reply::Error(text)) | Err(ClientError::Refused(text)) => {
-            let is_old = text.starts_with("ERR unknown command");
-            let fix = if is_old { SAME_VERSION } else { refusal_fix(&text) };
-            Fatal::failed("a node refuses", text, fix)
-        }
+        Ok(Reply::Error(text)) => error_reply(text),
         Ok(other) => Fatal::failed("cannot read the answer", format!("{other:?}"), SAME_VERSION),
     }
+}
+
+fn error_reply(text: String) -> Fatal {
+    let (what, fix) = match ErrorKind::of(&text) {
+        kind if kind.is_retryable() => (
+            "the controller does not answer",
+            "it needs a majority of its nodes; `status` shows which are down",
+        ),
+        ErrorKind::UnknownCommand => ("a node refuses", SAME_VERSION),
+        kind => ("a node refuses", refusal_fix(kind.needs_password())),
+    };
+    Fatal::failed(what, text, fix)
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::args::StatusArgs;
 use super::rates::Rates;
-use super::remote::{PAUSE, may_be_starting};
+use super::remote::{PAUSE, PollError};
 use super::status::Status;
 use super::{Remote, print};
 use crate::cli::style::say;
@@ -68,7 +68,7 @@ fn watch(remote: &mut Remote, json: bool) -> Result<ExitCode, Fatal> {
             break;
         }
         thread::sleep(INTERVAL);
-        cluster = remote.poll();
+        cluster = remote.poll().map_err(Fatal::from);
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -83,7 +83,7 @@ pub(super) fn wait(remote: &mut Remote, seconds: Option<u64>, json: bool) -> Res
     loop {
         let status = match remote.poll() {
             Ok(cluster) => Status::of(&cluster, &mut rates),
-            Err(error) if may_be_starting(&error) && !is_over(&view) => {
+            Err(PollError::Starting(error)) if !is_over(&view) => {
                 // A wrong address must not look like a slow start.
                 if !has_told && start.elapsed() >= QUIET_MAX {
                     has_told = true;
@@ -93,7 +93,7 @@ pub(super) fn wait(remote: &mut Remote, seconds: Option<u64>, json: bool) -> Res
                 thread::sleep(PAUSE);
                 continue;
             }
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         };
         if status.settled {
             view.draw("");

@@ -7,6 +7,7 @@
 
 pub mod config;
 pub mod data_dir;
+pub mod error_kind;
 pub mod fatal;
 pub mod logging;
 pub mod membership;

@@ -1,10 +1,13 @@
 //! The configuration file: TOML, every key known, mistakes explained.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use coracle_control::Role;
 use coracle_text::{Unusable, lookalike, read_file};
-use serde::Deserialize;
+use serde::de::{self, DeserializeOwned, Visitor};
+use serde::{Deserialize, Deserializer};
+use toml::de::DeTable;
 
 use super::size::ByteSize;
 use crate::data_dir::Hex;
@@ -128,7 +131,7 @@ pub(super) fn parse(text: &str, name: &str) -> Result<File, Fatal> {
             .and_then(|span| text.get(..span.start))
             .map_or(1, |before| 1 + before.matches('\n').count());
         let mut message = error.message().trim_end().to_owned();
-        let fix = if let Some(name) = did_you_mean(&message) {
+        let fix = if let Some(name) = error.span().and_then(|span| did_you_mean(text, &span)) {
             format!("did you mean `{name}`?")
         } else if let Some(found) = text.lines().nth(line - 1).and_then(lookalike) {
             message += &format!("; the line has {found}");
@@ -140,12 +143,63 @@ pub(super) fn parse(text: &str, name: &str) -> Result<File, Fatal> {
     })
 }
 
-/// The closest of the expected names in serde's "unknown field" message, if one is close.
-fn did_you_mean(message: &str) -> Option<String> {
-    let rest = message.strip_prefix("unknown field `")?;
-    let mut names = rest.split('`').step_by(2);
-    let unknown = names.next()?;
-    closest(unknown, names)
+/// The closest known key, if `span` of `text` is an unknown key that resembles one.
+fn did_you_mean(text: &str, span: &Range<usize>) -> Option<String> {
+    let root = DeTable::parse(text).ok()?.into_inner();
+    let suggest = |table: &DeTable<'_>, known: &[&str]| {
+        let key: &str = table.keys().find(|key| key.span() == *span)?.get_ref();
+        closest(key, known.iter().copied()).filter(|_| !known.contains(&key))
+    };
+    suggest(&root, keys_of::<File>()).or_else(|| {
+        root.iter().find_map(|(name, value)| {
+            let known = keys_of_table(name.get_ref())?;
+            let list = value.get_ref().as_array().into_iter().flat_map(|list| list.iter());
+            list.chain([value]).find_map(|table| suggest(table.get_ref().as_table()?, known))
+        })
+    })
+}
+
+/// The keys of the table with this name; `None` if [`File`] has no such table.
+pub(super) fn keys_of_table(name: &str) -> Option<&'static [&'static str]> {
+    match name {
+        "wal" => Some(keys_of::<FileWal>()),
+        "checkpoint" => Some(keys_of::<FileCheckpoint>()),
+        "raft" => Some(keys_of::<FileRaft>()),
+        "nodes" => Some(keys_of::<FileNode>()),
+        _ => None,
+    }
+}
+
+/// The field names of a struct, which its derived `Deserialize` passes to the deserializer.
+pub(super) fn keys_of<T: DeserializeOwned>() -> &'static [&'static str] {
+    struct Probe<'a>(&'a mut &'static [&'static str]);
+
+    impl<'de> Deserializer<'de> for Probe<'_> {
+        type Error = de::value::Error;
+
+        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
+            Err(de::Error::custom("there is no input"))
+        }
+
+        fn deserialize_struct<V: Visitor<'de>>(
+            self,
+            _: &'static str,
+            fields: &'static [&'static str],
+            visitor: V,
+        ) -> Result<V::Value, Self::Error> {
+            *self.0 = fields;
+            self.deserialize_any(visitor)
+        }
+
+        serde::forward_to_deserialize_any! {
+            bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit
+            unit_struct newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+        }
+    }
+
+    let mut keys: &[&str] = &[];
+    let _ = T::deserialize(Probe(&mut keys));
+    keys
 }
 
 #[cfg(test)]
@@ -160,6 +214,10 @@ mod tests {
             ("[wal]\nsegmentsize = 1\n", "line 2", "did you mean `segment_size`?"),
             ("[checkpoint]\nperiods = 9\n", "line 2", "did you mean `period`?"),
             ("[raft]\ntick = 25\n", "line 2", "did you mean `tick_ms`?"),
+            ("id = 1\nraft.tick = 25\n", "line 2", "did you mean `tick_ms`?"),
+            ("wal = { \"direct-io\" = true }\n", "line 1", "did you mean `direct_io`?"),
+            ("\u{feff}[[nodes]]\r\nprot = 1\r\n", "line 2", "did you mean `port`?"),
+            ("id = 1\n[rafts]\n", "line 2", "did you mean `raft`?"),
         ];
         for &(text, line, fix) in cases {
             let error = parse(text, "c.toml").expect_err(text);

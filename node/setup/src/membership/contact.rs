@@ -9,6 +9,7 @@ use coracle_engine::{NodeInfo, Reply};
 use coracle_net::resp::{ReplyReader, encode_request};
 
 use crate::config::Config;
+use crate::error_kind::ErrorKind;
 use crate::fatal::{Exit, Fatal};
 use crate::password::Login;
 
@@ -133,16 +134,15 @@ impl Contacts {
             Some(login) => &[b"AUTH", &login.0],
             None => &[b"PING"],
         };
-        match contact.call(greeting) {
-            Err(Failure::Passing(text))
-                if ["NOAUTH", "WRONGPASS", "ERR AUTH"].iter().any(|it| text.starts_with(it)) =>
-            {
-                let what = format!("the node at {endpoint} has another password than this one");
-                let fix = "give all nodes the same one (requirepass_file)";
-                return Err(Fatal::failed(what, text, fix).into());
+        if let Reply::Error(text) = contact.exchange(greeting)? {
+            let kind = ErrorKind::of(&text);
+            if !kind.needs_password() && kind != ErrorKind::UnexpectedPassword {
+                return Err(Failure::Passing(text));
             }
-            other => other?,
-        };
+            let what = format!("the node at {endpoint} has another password than this one");
+            let fix = "give all nodes the same one (requirepass_file)";
+            return Err(Fatal::failed(what, text, fix).into());
+        }
         if let Reply::Bulk(info) = contact.call(&[b"INFO"])? {
             contact.info = String::from_utf8_lossy(&info).into_owned();
         }
@@ -208,12 +208,17 @@ impl Contact {
     }
 
     fn call(&mut self, args: &[&[u8]]) -> Result<Reply, Failure> {
-        let mut request = Vec::new();
-        encode_request(args, &mut request);
-        self.stream.write_all(&request)?;
-        match self.replies.read(&mut self.stream)? {
+        match self.exchange(args)? {
             Reply::Error(text) => Err(Failure::Passing(text)),
             reply => Ok(reply),
         }
+    }
+
+    /// Sends a command and reads its reply, which may be an error.
+    fn exchange(&mut self, args: &[&[u8]]) -> io::Result<Reply> {
+        let mut request = Vec::new();
+        encode_request(args, &mut request);
+        self.stream.write_all(&request)?;
+        self.replies.read(&mut self.stream)
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use coracle_engine::command::{SPECS, Spec};
 use coracle_engine::{CoreId, Reply};
+use coracle_setup::error_kind::ErrorKind;
 
 /// Positions in a row. From `TIMES` on, one count for each power of two of microseconds.
 const USEC: usize = 0;
@@ -13,17 +14,6 @@ const REJECTED: usize = 1;
 const FAILED: usize = 2;
 const TIMES: usize = 3;
 const ROW: usize = 32;
-
-/// Errors that refuse a command before it is executed.
-const REJECTIONS: [&str; 7] = [
-    "ERR wrong number of arguments",
-    "NOAUTH ",
-    "MOVED ",
-    "CROSSSLOT ",
-    "CLUSTERDOWN ",
-    "TRYAGAIN ",
-    "OOM ",
-];
 
 /// How a command has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,11 +28,26 @@ pub(crate) enum Verdict {
 }
 
 impl Verdict {
-    /// By the reply.
+    /// Classifies a reply as the client sees it. It may come from another node.
     pub(crate) fn of(reply: &Reply) -> Self {
         let Reply::Error(text) = reply else { return Self::Done };
-        let is_rejected = REJECTIONS.iter().any(|start| text.starts_with(start));
-        if is_rejected { Self::Rejected } else { Self::Failed }
+        Self::of_error(text)
+    }
+
+    /// Apart from [`Self::of`], which every reply passes.
+    #[cold]
+    #[inline(never)]
+    fn of_error(text: &str) -> Self {
+        match ErrorKind::of(text) {
+            ErrorKind::WrongArity { .. }
+            | ErrorKind::NoAuth
+            | ErrorKind::Moved { .. }
+            | ErrorKind::CrossSlot
+            | ErrorKind::ClusterDown
+            | ErrorKind::TryAgain
+            | ErrorKind::OutOfMemory => Self::Rejected,
+            _ => Self::Failed,
+        }
     }
 }
 
