@@ -28,7 +28,7 @@ const READ_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Largest reply that is accepted.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 
-/// How long to wait.
+/// The timeouts of a client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
     /// For a connection, and for the first sign that a process serves it.
@@ -49,7 +49,7 @@ impl Default for Timeouts {
     }
 }
 
-/// Why there is no reply.
+/// The reason why a command has no reply.
 #[derive(Debug)]
 pub(crate) enum ClientError {
     /// No endpoint could be connected to: nothing was sent.
@@ -131,13 +131,13 @@ impl Client {
         }
     }
 
-    /// The same client with other limits.
+    /// The same client with other timeouts.
     pub(crate) fn with_timeouts(mut self, timeouts: Timeouts) -> Self {
         self.timeouts = timeouts;
         self
     }
 
-    /// Changes how long a cluster that answers "try again" is asked.
+    /// Sets how long a command is retried while the cluster answers "try again".
     pub(crate) fn set_retry(&mut self, retry: Duration) {
         self.timeouts.retry = retry;
     }
@@ -267,7 +267,7 @@ impl Client {
     }
 }
 
-/// The password in a file, or else in the environment.
+/// Reads the password from a file, or else from the environment.
 pub(crate) fn password(file: Option<&Path>) -> Result<Option<Vec<u8>>, Fatal> {
     match file {
         Some(path) => read_password(path).map(Some),
@@ -312,7 +312,7 @@ fn only_reads(args: &[&[u8]]) -> bool {
     spec.is_some_and(|spec| spec.has_flag("readonly"))
 }
 
-/// Errors that mean "certainly not applied, but it may work later".
+/// Whether a reply says that the command was not executed, but may succeed later.
 fn is_retryable(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if ErrorKind::of(text).is_retryable())
 }

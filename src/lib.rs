@@ -75,7 +75,7 @@ struct CheckConfig {
     flags: Flags,
 }
 
-/// Does what the command line says.
+/// Parses the command line of the process, runs its subcommand, and returns the exit status.
 pub fn run() -> ExitCode {
     fatal::install_panic_hook();
     // The failpoints in the variable FAILPOINTS stay active until the process ends.

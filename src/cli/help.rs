@@ -1,4 +1,4 @@
-//! What `help` prints at a prompt.
+//! The texts of `help` at a prompt.
 
 use coracle_engine::command::{SPECS, lookup};
 

@@ -1,4 +1,4 @@
-//! What the user probably meant by a command that a node has refused.
+//! Hints for commands that a node has refused: misspelt names, missing quotes, usage.
 
 use coracle_engine::command::{CommandId, Spec, lookup};
 use coracle_setup::error_kind::ErrorKind;
@@ -35,7 +35,7 @@ pub(super) fn hint(error: &str, words: &[Vec<u8>], names: &[String]) -> Option<S
     })
 }
 
-/// What to do about a command that does not exist.
+/// Advice for an unknown command.
 pub(super) fn unknown(name: &[u8], names: &[String]) -> String {
     let name = String::from_utf8_lossy(name).to_ascii_lowercase();
     if let Some((what, _)) = MISSING.iter().find(|(_, all)| all.split(' ').any(|it| it == name)) {

@@ -111,13 +111,13 @@ fn unreachable(error: &ClientError) -> Fatal {
     }
 }
 
-/// Why a command has no result, with the text for the user.
+/// The failure of a command, with the text for the user.
 pub(crate) enum Failure {
-    /// A node has answered that it is wrong, or cannot be done.
+    /// A node has refused the command or the client.
     Refused(String),
-    /// It has reached no leader, and was not executed.
+    /// The command has reached no leader, and was not executed.
     Unavailable(String),
-    /// It may have been executed, or may be later.
+    /// The command may have been executed, or may be later.
     Uncertain(String),
 }
 
@@ -197,7 +197,7 @@ fn with_nil(reply: Reply) -> Reply {
     }
 }
 
-/// A reply as text with a line end, or the error it is.
+/// Formats a reply as text with a line end; `Err` for an error reply.
 fn render(args: &[&[u8]], reply: Reply) -> Result<Vec<u8>, String> {
     let is_append = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"append"));
     let mut text = Vec::new();

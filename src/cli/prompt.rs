@@ -61,20 +61,21 @@ impl Label {
     }
 }
 
-/// Gives the next event that the user has not asked for but should know of, each once.
+/// Returns the next unsolicited notice for the user, each once.
 pub(crate) type News = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
-/// What gives the lines of a prompt their meaning.
+/// The command interpreter behind a prompt.
 pub(crate) trait Shell {
-    /// Asked again for each line.
+    /// The label of the prompt; called again for each line.
     fn label(&self) -> Label;
-    /// Where its news come from, if it has any.
+    /// The source of unsolicited notices, if there is one.
     fn news(&self) -> Option<News> {
         None
     }
     /// The commands to complete, in lower case.
     fn names(&self) -> Vec<String>;
-    /// Executes a line of at least one word, and prints its result or error. Whether it succeeded.
+    /// Executes a line of at least one word, and prints its result or error. Returns whether it
+    /// succeeded.
     fn execute(&mut self, words: &[Vec<u8>]) -> bool;
 }
 

@@ -1,5 +1,6 @@
-//! Messages for people. On a terminal they fit 80 columns, and have colour unless `NO_COLOR` or
-//! `TERM` forbids it. In a pipe they are one line each. Control characters are always escaped.
+//! Formatting of messages for the user. On a terminal they fit 80 columns, and have colour unless
+//! `NO_COLOR` or `TERM` forbids it. In a pipe they are one line each. Control characters are always
+//! escaped.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -23,7 +24,7 @@ pub(crate) fn heading(text: &str) -> String {
     Style::new().bold().apply_to(text).to_string()
 }
 
-/// Tells the user something on stderr.
+/// Prints a message on stderr.
 pub(crate) fn say(text: &str) {
     // A closed stderr changes nothing.
     let _ = io::stderr().write_all(message(text).as_bytes());

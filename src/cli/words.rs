@@ -1,4 +1,4 @@
-//! A typed line as words, with the quoting rules of redis-cli.
+//! Splits a typed line into words, with the quoting rules of redis-cli.
 
 /// Splits at spaces. `"…"` may hold `\n`, `\r`, `\t`, `\a`, `\b`, `\\`, `\"` and `\x41`; `'…'` may
 /// hold `\'`.

@@ -1,4 +1,5 @@
-//! `coracle ctl check` and `coracle ctl wal verify`: reads everything, changes nothing.
+//! `coracle ctl check` and `coracle ctl wal verify`: offline verification of logs and checkpoints.
+//! They read everything and change nothing.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

@@ -1,4 +1,5 @@
-//! What the reports of all cores say about each shard, measured against a configuration.
+//! The state of each shard, derived from the reports of all cores and compared with a
+//! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,28 +9,28 @@ use serde::Serialize;
 /// The reports of a node's cores, or why there are none.
 pub(super) type Answer = Result<Vec<CoreReport>, String>;
 
-/// The cluster at one moment. The controller counts as the shard after the last one.
+/// The reports of all nodes at one moment. The controller counts as the shard after the last one.
 pub(super) struct ClusterReport {
     pub(super) configuration: Configuration,
     /// The controller has said that there is no newer configuration.
     pub(super) is_confirmed: bool,
     pub(super) answers: BTreeMap<u32, Answer>,
-    /// Of the nodes that are up.
+    /// The conditions of the nodes that are up.
     pub(super) conditions: BTreeMap<u32, Condition>,
     leaders: BTreeMap<u32, Leader>,
 }
 
-/// What a node says of itself in `INFO cluster`.
+/// A node's health and connectivity, from `INFO cluster`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Condition {
-    /// The state that its `/health` names. Older versions do not tell it.
+    /// The state that its `/health` reports. Older versions do not tell it.
     pub(super) health: Option<String>,
     /// The nodes that one of its cores does not reach.
     pub(super) unreachable: BTreeSet<u32>,
 }
 
 impl Condition {
-    /// Adds what one core says.
+    /// Merges the `INFO cluster` of one core.
     pub(super) fn read(&mut self, info: &str) {
         for (name, value) in info.lines().filter_map(|line| line.split_once(':')) {
             if name == "coracle_health" {
@@ -48,7 +49,7 @@ pub(super) struct Leader {
     pub(super) report: ShardReport,
 }
 
-/// How far a move has come. Clients are served in every state.
+/// The state of a shard's migration. Clients are served in every state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) enum State {
     /// Its replicas are those of the configuration.
@@ -65,7 +66,7 @@ pub(super) enum State {
 pub(super) struct Shard {
     pub(super) shard: u32,
     pub(super) state: State,
-    /// What a move is doing; `None` if there is no move.
+    /// The current phase of the move; `None` if there is no move.
     pub(super) phase: Option<&'static str>,
     pub(super) leader: Option<u32>,
     pub(super) voters: Vec<u32>,
@@ -104,7 +105,7 @@ impl ClusterReport {
         self.answers.get(&id).and_then(|answer| answer.as_deref().ok()).unwrap_or_default()
     }
 
-    /// What all cores of a node have free together.
+    /// The free memory and disk of a node, over all its cores.
     pub(super) fn resources(&self, id: u32) -> Resources {
         let cores = self.cores(id).iter().map(|core| core.resources);
         let add = |sum: Resources, core: Resources| {

@@ -1,4 +1,5 @@
-//! `coracle ctl digest`: every replica of every group is asked what it holds at the same entry.
+//! `coracle ctl digest`: a consistency check that compares the digests of all replicas of each
+//! group at the same log index.
 //!
 //! Each leader is asked to add a check to its log (`CLUSTER DIGESTS NOW`). Then all nodes are asked
 //! for the reports of their replicas at the newest checks (`CLUSTER DIGESTS`), until every replica
@@ -21,7 +22,7 @@ use crate::client::{Client, ClientError, Timeouts, refusal_fix};
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
 
-/// Pause between two questions.
+/// Interval of polling the nodes.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Time until another check. A replica that a move has created since has not seen the last one.
 const CHECK_AGAIN: Duration = Duration::from_secs(3);
@@ -53,7 +54,7 @@ struct Report {
 #[derive(Clone, Debug, Default)]
 struct Group {
     replicas: BTreeSet<u64>,
-    /// `replicas` comes from the current round of questions. A move changes them between rounds.
+    /// `replicas` comes from the current round of polling. A move changes them between rounds.
     is_current: bool,
     reports: BTreeMap<u64, BTreeMap<u64, Report>>,
 }

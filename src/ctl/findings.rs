@@ -8,13 +8,13 @@ use coracle_text::one_line;
 /// Number of findings that are kept; more are only counted.
 const KEPT_MAX: usize = 1000;
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Severity {
     /// As it should be, or harmless.
     Note,
-    /// Bytes are not what was written.
+    /// The data is corrupt.
     Damage,
     /// Belongs to another node, cluster or core.
     Identity,
@@ -90,7 +90,7 @@ impl Findings {
         }
     }
 
-    /// The status for the worst finding.
+    /// The exit status for the worst finding.
     pub(super) fn exit(&self) -> Option<Exit> {
         self.worst.and_then(Severity::exit)
     }
@@ -100,7 +100,7 @@ impl Findings {
         self.bad
     }
 
-    /// A line for each.
+    /// The findings as text, one line each.
     pub(super) fn text(&self) -> String {
         let mut text = String::new();
         for Finding { severity, kind, file, offset, detail } in &self.kept {

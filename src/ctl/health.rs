@@ -1,4 +1,4 @@
-//! Who leads and what has lost its majority: the short form of `status`, for the demo.
+//! Leaders and lost quorums of a cluster: the short form of `status`, for the demo.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use coracle_setup::fatal::Fatal;
 use super::Remote;
 use super::cluster_report::members;
 
-/// A cluster at one moment.
+/// A summary of a cluster's health at one moment.
 #[derive(Clone, Debug)]
 pub(crate) struct Health {
     pub(crate) shard_count: usize,
@@ -24,7 +24,7 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// Does not ask the controller, which would take seconds if it has no majority.
+    /// Polls the nodes. It does not ask the controller, which would take seconds without a quorum.
     pub(crate) fn of(remote: &mut Remote) -> Result<Self, Fatal> {
         let known = remote.known()?;
         let cluster = remote.poll_nodes(&known)?;

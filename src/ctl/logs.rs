@@ -23,7 +23,7 @@ pub(super) struct Target {
     pub(super) json: bool,
 }
 
-/// The logs to look at.
+/// The logs to examine.
 pub(super) struct Logs {
     /// The data directory they are in, if they are in one.
     pub(super) dir: Option<Offline>,
@@ -111,7 +111,7 @@ fn in_data_dir(dir: Offline, core: Option<u16>) -> Result<Logs, Fatal> {
     Ok(Logs { dir: Some(dir), logs })
 }
 
-/// A bar on the terminal, if there is one.
+/// A progress bar, shown only on a terminal.
 pub(super) fn progress(bytes: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:30} {bytes}/{total_bytes} {eta} {msg}");
     ProgressBar::new(bytes).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))

@@ -67,7 +67,7 @@ fn print(text: &str) -> bool {
     output::print(printable_json(text).as_bytes())
 }
 
-/// Bytes for people to read: what is not printable ASCII is escaped.
+/// Bytes as text, with everything but printable ASCII escaped.
 fn readable(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string()
 }

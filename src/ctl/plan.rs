@@ -12,7 +12,7 @@ use crate::text::{counted, ids, line, named, ranges, size, table, word};
 
 pub(super) struct Plan<'a> {
     pub(super) change: &'a Change,
-    /// Its configuration is the one before the change.
+    /// The cluster before the change.
     pub(super) cluster: ClusterReport,
     pub(super) next: &'a Configuration,
 }
@@ -123,7 +123,7 @@ impl Plan<'_> {
         all.all(|it| it.memory_free_bytes.is_some() && it.disk_free_bytes.is_some())
     }
 
-    /// What changes besides the moves, and what the operator may not expect.
+    /// Notes and warnings on the effects of the change besides its moves.
     pub(super) fn notes(&self) -> Vec<String> {
         let (before, next) = (&self.cluster.configuration, self.next);
         let mut notes = Vec::new();

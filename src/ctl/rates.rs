@@ -1,4 +1,4 @@
-//! How fast shards move, from the bytes that remained at earlier moments.
+//! Transfer rates of shard moves, from samples of the bytes that remain.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -18,14 +18,14 @@ use crate::client::{Client, ClientError, Timeouts, endpoint, password, refusal_f
 
 /// How long a cluster that has just started may take to store configuration 1.
 const FIRST_MAX: Duration = Duration::from_secs(5);
-/// Pause before a question is repeated.
+/// Pause before a request is repeated.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 /// A node that takes longer to report counts as down.
 const REPORT_MAX: Duration = Duration::from_secs(2);
 /// How often a request is sent whose answer was lost.
 const SENDS_MAX: usize = 4;
 
-/// A cluster as `ctl` reaches it.
+/// The endpoints and the password with which `ctl` reaches a cluster.
 pub(crate) struct Remote {
     given: Vec<String>,
     /// The nodes that answered last time. The given ones may be removed while we watch.
@@ -153,7 +153,8 @@ impl Remote {
         ))
     }
 
-    /// The state of the cluster, measured against the newest configuration that can be had.
+    /// Polls the state of the cluster, and compares it with the newest configuration that is
+    /// available.
     pub(super) fn poll(&mut self) -> Result<ClusterReport, PollError> {
         let mut configuration = self.known()?;
         if configuration.number == 0 {
@@ -173,7 +174,7 @@ impl Remote {
         Ok(cluster)
     }
 
-    /// Asks all nodes at the same time, so that those that hang cause one delay and not one each.
+    /// Polls all nodes in parallel, so that those that hang cause one delay and not one each.
     pub(super) fn poll_nodes(
         &mut self,
         configuration: &Configuration,
@@ -257,7 +258,8 @@ fn report(
     }
 }
 
-/// The node that stores a configuration fills in the newest starts that it knows.
+/// Clears the starts for a comparison: the node that stores a configuration fills in the newest
+/// that it knows.
 pub(super) fn without_starts(mut configuration: Configuration) -> Configuration {
     configuration.nodes.values_mut().for_each(|node| node.start = None);
     configuration

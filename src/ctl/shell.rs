@@ -14,7 +14,7 @@ use signal_hook::iterator::Signals;
 use super::{CtlArgs, Remote, execute, stop_watching, with_lower_case};
 use crate::cli::{Label, Shell, prompt, style};
 
-/// What applies to each line that does not say otherwise.
+/// The defaults that apply to each line of the prompt.
 pub(crate) struct Console {
     pub(crate) remote: Remote,
     pub(crate) json: bool,

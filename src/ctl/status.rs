@@ -11,7 +11,7 @@ use super::rates::{Rates, Speed};
 use crate::client::endpoint;
 use crate::text::{counted, duration, line, named, ranges, size, table, word};
 
-/// Its fields are those of the JSON output.
+/// The status of a cluster. Its fields are those of the JSON output.
 #[derive(Serialize)]
 pub(super) struct Status {
     pub(super) config: u64,
@@ -95,7 +95,7 @@ impl Status {
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
     }
 
-    /// Why it is not settled, in one or more lines.
+    /// Explains why the cluster is not settled, in one or more lines.
     pub(super) fn delay(&self) -> String {
         let leaving = self.nodes.values().filter(|node| node.state == NodeState::Leaving).count();
         let shards = counted(self.count(|it| it.phase.is_some()), "shard");

@@ -25,7 +25,7 @@ const QUIET_MAX: Duration = Duration::from_secs(3);
 /// A view is open. It is global because signals are.
 static IS_WATCHING: AtomicBool = AtomicBool::new(false);
 
-/// Ends the open view, so that Ctrl-C leads back to a prompt. Whether there was one.
+/// Ends the open view, so that Ctrl-C leads back to a prompt. Returns whether there was one.
 pub(crate) fn stop_watching() -> bool {
     IS_WATCHING.swap(false, Ordering::SeqCst)
 }

@@ -45,7 +45,7 @@ pub(super) struct Cluster {
     dir: DemoDir,
 }
 
-/// What nodes prepare before they serve.
+/// Memory and log files that nodes preallocate before they serve.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Supplies {
     /// Memory of a node.
@@ -54,14 +54,14 @@ pub(super) struct Supplies {
     pub(super) log_bytes: u64,
 }
 
-/// What all nodes have in common.
+/// The settings that all nodes share.
 #[derive(Debug)]
 pub(super) struct Common {
     /// Log levels.
     pub(super) log: String,
     /// Whether node 1 is to lead every group, or each node as many.
     pub(super) one_leads: bool,
-    /// What they prepare before they serve.
+    /// What the nodes preallocate.
     pub(super) supplies: Supplies,
 }
 
@@ -115,7 +115,7 @@ impl Cluster {
         self.ready.load(Ordering::SeqCst)
     }
 
-    /// Starts a node with an id above `highest`, and waits until it has joined. Its id.
+    /// Starts a node with an id above `highest`, waits until it has joined, and returns its id.
     pub(super) fn add(&self, highest: u32) -> Result<u32, Fatal> {
         let id = self.ids().into_iter().fold(highest, u32::max) + 1;
         let ports = Ports::choose(self.dir.fixed().cores, None)?;
@@ -140,7 +140,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets go of nodes that the cluster has removed.
+    /// Forgets nodes that the cluster has removed.
     pub(super) fn forget(&self, removed: &BTreeSet<u32>) {
         if self.ids().iter().all(|id| removed.contains(id)) {
             return;

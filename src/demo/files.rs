@@ -1,4 +1,4 @@
-//! Where a demo keeps its files: a temporary directory that is removed, or a named one that stays.
+//! The directory of a demo: a temporary one that is removed, or a named one that is kept.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +20,7 @@ const PORTS: &str = "ports.json";
 /// Directories younger than this may belong to a demo that is just starting.
 const SWEEP_AGE: Duration = Duration::from_secs(60);
 
-/// The layout that the data of a cluster fix.
+/// The counts that the data of a cluster fix for good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Fixed {
     /// Number of nodes of the first start.
@@ -99,7 +99,7 @@ impl DemoDir {
         Ok(Self { path: path.to_path_buf(), fixed, is_kept, _lock: lock })
     }
 
-    /// Where it is.
+    /// The path of the directory.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }

@@ -1,4 +1,4 @@
-//! What `help` prints in a demo.
+//! The texts of `help` in a demo.
 
 use crate::cli::help::{self, Example};
 use crate::cli::style::heading;

@@ -31,12 +31,12 @@ impl Node {
         Self { id, ports, data_dir, child: None, is_end_known: false }
     }
 
-    /// For clients without support for clusters.
+    /// The endpoint for clients without cluster support.
     pub(super) fn plain_endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.ports.plain)
     }
 
-    /// For cluster clients.
+    /// The endpoints for cluster clients.
     pub(super) fn core_endpoints(&self) -> Vec<String> {
         (self.ports.core..self.ports.peer).map(|port| format!("127.0.0.1:{port}")).collect()
     }
@@ -84,19 +84,20 @@ impl Node {
         Ok(())
     }
 
-    /// Its process, while it runs.
+    /// The process id, while the node runs.
     pub(super) fn pid(&mut self) -> Option<u32> {
         self.child.as_ref().map(Child::id).filter(|_| self.exit_status().is_none())
     }
 
-    /// An error if it has ended, unless that is because it was removed.
+    /// Fails if the process has ended, unless the node was removed.
     pub(super) fn check(&mut self) -> Result<(), Fatal> {
         let status = self.exit_status().filter(|_| !self.is_removed());
         self.is_end_known |= status.is_some();
         status.map_or(Ok(()), |status| Err(self.failure(&format!("it ended: {status}"))))
     }
 
-    /// How it has ended, once, unless the demo has ended it or the cluster has removed it.
+    /// Returns the exit status once, unless the demo has ended the node or the cluster has removed
+    /// it.
     pub(super) fn take_death(&mut self) -> Option<ExitStatus> {
         let status = self.exit_status().filter(|_| !self.is_end_known && !self.is_removed())?;
         self.is_end_known = true;
@@ -129,7 +130,7 @@ impl Node {
         }
     }
 
-    /// Why it does not serve, with the end of its log.
+    /// The error for a node that does not serve, with the end of its log.
     pub(super) fn failure(&self, why: &str) -> Fatal {
         let text = fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<_> = text.lines().collect();

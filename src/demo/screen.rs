@@ -1,4 +1,4 @@
-//! What a demo says when it starts and when it ends.
+//! The messages of a demo at its start and at its end.
 
 use std::env;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::text::{counted, size};
 /// More endpoints than these would not fit on a line, and tools learn the others from them.
 const ENDPOINTS_SHOWN: usize = 3;
 
-/// What is running, and how to reach it from outside.
+/// Prints what is running, and how to reach it from outside.
 pub(super) fn overview(cluster: &Cluster) {
     let (plain, cores) = (cluster.plain_endpoints(), cluster.core_endpoints());
     let title = format!(
@@ -38,7 +38,7 @@ pub(super) fn overview(cluster: &Cluster) {
     print(text.as_bytes());
 }
 
-/// What to type first.
+/// Prints suggestions for the first commands.
 pub(super) fn invitation(health: Option<&Health>) {
     let survives = health.filter(|health| health.replica_count_min >= 3);
     let next = match survives.and_then(|health| health.leads.keys().next()) {
@@ -48,7 +48,7 @@ pub(super) fn invitation(health: Option<&Health>) {
     say(&format!("Try `set greeting hello` and `get greeting`.\n{next} `help` shows more."));
 }
 
-/// What has become of the nodes and their files.
+/// Reports what has become of the nodes and their files.
 pub(super) fn farewell(stopped: usize, remains: &Remains, path: &Path) {
     let (stopped, path) = (counted(stopped, "node"), path.display());
     say(&match remains {

@@ -1,12 +1,12 @@
 //! The background executor of one core: slow file work, on the CPU of the event loop and beside it.
 //!
 //! One glommio executor has a task queue for each kind of job. Checkpoints are written on its own
-//! thread, in steps; between two of them the queue of the segments, which the log may wait for,
-//! goes first. What waits goes to threads of glommio's pool: making a segment, which is one call at
-//! the log's pace, and making a checkpoint durable.
+//! thread, in steps; between two steps the segment queue goes first, because the log may wait for
+//! it. Blocking work goes to glommio's thread pool: preallocating a segment, which is one call at
+//! the log's pace, and the fsync of a checkpoint.
 //!
 //! Files are written with plain system calls: glommio's `DmaFile` takes twice the CPU, as most
-//! writes to a new file go to another thread of the kernel (`docs/decisions.md`).
+//! writes to a new file go to another thread of the kernel.
 //!
 //! A glommio executor can park although a wake-up was meant for it, so [`Background::nudge`] is
 //! called from the event loop's tick.
@@ -45,7 +45,7 @@ const URGENT: Latency = Latency::Matters(NEVER);
 const NICE: i32 = 5;
 /// Threads for calls that wait: one for a segment, one for a checkpoint.
 const POOL_THREADS: usize = 2;
-/// Pause between two looks whether a new segment may be filled further.
+/// Interval of polling whether a new segment may be filled further.
 const FILLING_LOOK: Duration = Duration::from_millis(1);
 
 /// The event loop's handle on its background executor. Dropping it ends the executor after the
@@ -129,8 +129,8 @@ impl Drop for Background {
 /// Where a task waits for its next job.
 type Parked = Arc<Mutex<Option<TaskWaker>>>;
 
-/// The way of one kind of jobs to the executor, and of their results back. The driver has one job
-/// of a kind under way, and gets its result before it hands out the next: there is room for one.
+/// The channel for one kind of job to the executor, and for the results back. Its capacity is one:
+/// the driver takes the result of a job before it hands out the next of that kind.
 pub(super) struct JobQueue<J, R> {
     jobs: Option<Sender<J>>,
     results: Receiver<R>,
@@ -139,7 +139,7 @@ pub(super) struct JobQueue<J, R> {
 }
 
 impl<J, R> JobQueue<J, R> {
-    /// Hands a job over.
+    /// Submits a job to the executor.
     ///
     /// # Panics
     /// If the result of the one before has not been taken.
@@ -250,7 +250,7 @@ async fn write_checkpoint(mut job: CheckpointJob<RealDisk>) -> CheckpointDone<Re
     }
 }
 
-/// Does segment work at the pace that it names.
+/// Runs a segment job, throttled to the pace that the job names.
 fn make_segment(job: SegmentJob<RealDisk>) -> SegmentDone<Arc<File>> {
     let began = Instant::now();
     job.run(&mut |filling| {

@@ -1,16 +1,15 @@
-//! The two clocks of a core: time since the machine was started, and wall time.
+//! The two clocks of a core: monotonic time since boot, and wall time.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use coracle_engine::WallMillis;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Milliseconds since the machine was started, including the time that it slept. This clock is
-/// never set.
+/// Milliseconds since boot, including time in suspend. This clock is monotonic.
 ///
-/// When a time service corrects the wall clock little by little, the boot clock of Linux runs
-/// faster or slower meanwhile, by up to a tenth. Only the raw clock keeps its pace, but it stops
-/// while the machine sleeps. The difference between the other two is the time slept.
+/// While NTP slews the wall clock, the boot clock of Linux also runs faster or slower, by up to a
+/// tenth. Only the raw clock keeps its rate, but it stops during suspend. The difference between
+/// the other two is the time in suspend.
 pub(super) fn boot_ms() -> u64 {
     let nanos = |clock| {
         let now = clock_gettime(clock);

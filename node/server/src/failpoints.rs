@@ -3,7 +3,7 @@
 use coracle_engine::{PeerMessage, Signal};
 use coracle_raft::{BatchSeq, Body, Record};
 
-/// What is under way to the disk.
+/// The batches in flight whose records have failpoints.
 #[derive(Debug, Default)]
 pub(crate) struct Named {
     /// The newest batch with a term or vote.
@@ -11,7 +11,7 @@ pub(crate) struct Named {
 }
 
 impl Named {
-    /// This record is about to be handed to the log.
+    /// Called before a record is appended to the log.
     pub(crate) fn appending(&mut self, batch: BatchSeq, record: &Record) {
         match record {
             Record::HardState { .. } | Record::Reset { .. } => {
@@ -29,7 +29,7 @@ impl Named {
         }
     }
 
-    /// Everything up to this batch is durable, and no other part of the node knows it yet.
+    /// Called when the log is durable up to this batch, before any other part of the node knows it.
     pub(crate) fn durable(&mut self, batch: BatchSeq) {
         if self.hard_state.take_if(|written| *written <= batch).is_some() {
             failpoint!("hardstate_after_sync");
@@ -37,7 +37,7 @@ impl Named {
     }
 }
 
-/// This message is about to be sent.
+/// Called before a message is sent.
 pub(crate) fn sending(message: &PeerMessage) {
     if let PeerMessage::Signals(signals) = message
         && Signal::all(signals.bytes()).any(|signal| matches!(signal, Signal::Accepted(..)))

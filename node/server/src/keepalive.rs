@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 
-/// Silence on a link between two nodes.
+/// Idle time before the first probe on a link between two nodes.
 pub(super) const PEER_IDLE: Duration = Duration::from_secs(5);
-/// Silence on a client connection.
+/// Idle time before the first probe on a client connection.
 pub(super) const CLIENT_IDLE: Duration = Duration::from_secs(300);
 
 /// Makes the system probe the other end after `idle`, and close the connection if there is no

@@ -39,8 +39,8 @@ mod write_trace;
 
 pub use start::{run, unfit};
 
-/// Values come and go at the rate of writes, on cold memory: this allocator keeps its lists out of
-/// the freed blocks (figures in docs/experiments.md). It is declared here because the default build
-/// does not optimize the crate of the binary.
+/// Values are allocated and freed at the rate of writes, on cold memory: this allocator keeps its
+/// free lists out of the freed blocks. It is declared here because the default build does not
+/// optimize the crate of the binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

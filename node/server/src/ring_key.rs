@@ -1,6 +1,6 @@
-//! Keys of ring operations: what a completion belongs to, as a kind and an index.
+//! Keys of io_uring operations: a kind and an index name the socket that a completion belongs to.
 
-/// What a socket is for.
+/// The purpose of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Listener of the plain port.

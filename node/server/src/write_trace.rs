@@ -1,5 +1,5 @@
-//! Where the time of a write goes. One write at a time is followed through its core, so the others
-//! pay for nothing but a counter.
+//! Latency breakdown of writes, by sampling: one write at a time is traced through its core, so the
+//! others pay for nothing but a counter.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The newest times that are kept of each kind.
 const SAMPLES_MAX: usize = 256;
 
-/// What is timed. The first five follow each other, and add up to the sixth.
+/// A stage of a write. The first five follow each other, and add up to the sixth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// From the turn that takes a write until its batch is sealed.
@@ -36,7 +36,7 @@ pub(crate) enum Stage {
 }
 
 impl Stage {
-    /// All, in their order, with their names in `INFO`.
+    /// All stages in order, with their names in `INFO`.
     pub(crate) const NAMED: [(Self, &str); 8] = [
         (Self::Batch, "write_batch"),
         (Self::Disk, "write_disk"),
@@ -49,7 +49,7 @@ impl Stage {
     ];
 }
 
-/// Times in microseconds, oldest first, for each stage.
+/// Latency samples in microseconds, oldest first, for each stage.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Samples([Vec<u32>; Stage::NAMED.len()]);
 
@@ -102,7 +102,7 @@ pub(crate) struct WriteTrace {
     turn: Instant,
     passed: u32,
     followed: Option<Followed>,
-    /// Since they were last published.
+    /// The samples since they were last published.
     pub(crate) samples: Samples,
 }
 
@@ -116,7 +116,7 @@ impl WriteTrace {
         self.followed.take_if(|write| now.duration_since(write.taken) > PATIENCE);
     }
 
-    /// A leader on this core has appended a write of a client.
+    /// Records that a leader on this core has proposed a client's write.
     pub(crate) fn proposed(&mut self, token: Token, connection: usize) {
         if self.followed.is_some() {
             return;
@@ -128,14 +128,14 @@ impl WriteTrace {
         }
     }
 
-    /// All that was appended so far is in `batch`, or in earlier ones.
+    /// Records that all appended entries are in `batch` or in earlier ones.
     pub(crate) fn sealed(&mut self, batch: BatchSeq, now: impl FnOnce() -> Instant) {
         if let Some(write) = &mut self.followed {
             write.sealed.get_or_insert_with(|| (batch, now()));
         }
     }
 
-    /// All up to `batch` is on this node's disk.
+    /// Records that the log is durable up to `batch`.
     pub(crate) fn durable(&mut self, batch: BatchSeq) {
         if let Some(write) = &mut self.followed
             && write.sealed.is_some_and(|(sealed, _)| sealed <= batch)
@@ -150,7 +150,7 @@ impl WriteTrace {
         }
     }
 
-    /// A send to a client has completed.
+    /// Records a completed send to a client.
     pub(crate) fn sent(&mut self, connection: usize) {
         let is_done = |write: &mut Followed| {
             write.connection == connection && write.answered.is_some_and(|(_, at)| at <= self.turn)

@@ -3,7 +3,7 @@
 //! It prepares a node for serving: settings, data directory, cluster membership, logging, preflight
 //! checks of the machine, and fatal errors.
 //!
-//! Nothing here runs for each command, so the release profile spends little time on it.
+//! No successful command passes through this crate, so the release profile does not optimize it.
 
 pub mod config;
 pub mod data_dir;

@@ -1,4 +1,4 @@
-//! What commands print on stdout, and how text from users is escaped for printing.
+//! Output of commands on stdout, and escaping of untrusted text.
 
 use std::io::{self, Write as _};
 use std::process;

@@ -8,11 +8,11 @@ use std::hint::black_box;
 use coracle_net::frame::{Challenge, Proof};
 use hmac_sha256::{HMAC, Hash};
 
-/// What is kept of a password: 128 bits of a digest under keys drawn when the process started, and
-/// the key to prove it to other nodes.
+/// The digests of a password: 128 bits under keys drawn when the process started, and the key to
+/// prove it to other nodes.
 ///
-/// Comparing costs the same for every wrong password, and neither a log line nor a core dump
-/// shows the text. Neither digest leaves the process.
+/// Comparison takes constant time, and neither a log line nor a core dump shows the text. Neither
+/// digest leaves the process.
 #[derive(Clone)]
 pub struct Password {
     keys: [RandomState; 2],
@@ -25,17 +25,18 @@ pub struct Password {
 #[derive(Clone)]
 pub(crate) struct Login(pub(crate) Vec<u8>);
 
-/// A secret that only the nodes of a cluster know. Without a password it is not secret.
+/// The HMAC key with which the nodes of a cluster authenticate each other. Without a password it is
+/// not secret.
 #[derive(Clone, Default)]
 pub struct PeerKey([u8; 32]);
 
 impl PeerKey {
-    /// Answers a challenge (RFC 2104).
+    /// Answers a challenge with its HMAC (RFC 2104).
     pub fn prove(&self, challenge: &Challenge) -> Proof {
         HMAC::mac(challenge, self.0)
     }
 
-    /// Whether a proof was made with the same key. Takes the same time for every wrong proof.
+    /// Verifies in constant time that a proof was made with the same key.
     pub fn accepts(&self, proof: &Proof, challenge: &Challenge) -> bool {
         HMAC::verify(challenge, self.0, proof)
     }

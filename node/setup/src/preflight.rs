@@ -1,4 +1,4 @@
-//! Looks at the machine before the node starts and explains what is missing.
+//! Preflight checks of the machine before the node starts, with explanations of what is missing.
 //!
 //! In: a configuration. Out: the first thing that makes starting impossible, as a [`Fatal`];
 //! what is merely unwise, as warnings.
@@ -29,8 +29,8 @@ const PORTS_PAUSE: Duration = Duration::from_millis(20);
 /// Bytes of memory that must be lockable: the background executors refuse to start with less.
 const LOCKED_BYTES_MIN: u64 = 512 << 10;
 
-/// Checks the machine and gives the warnings. Raises the limits of open files and of locked memory
-/// on the way.
+/// Checks the machine and returns the warnings. Also raises the limits of open files and of locked
+/// memory.
 pub fn check(config: &mut Config) -> Result<Vec<String>, Fatal> {
     let mut warnings = Vec::new();
     cpus(config, &mut warnings)?;
@@ -50,7 +50,7 @@ pub fn check_directory_and_ports(config: &Config) -> Result<(), Fatal> {
     ports(config, PORTS_MAX)
 }
 
-/// Whether a file in `dir` can be opened past the page cache; `dir` must exist.
+/// Checks that a file in `dir` can be opened with `O_DIRECT`; `dir` must exist.
 pub fn direct_io(dir: &Path) -> Result<(), Fatal> {
     let probe = dir.join(".direct-io-probe");
     let result = fs::OpenOptions::new()
@@ -80,7 +80,7 @@ pub fn direct_io(dir: &Path) -> Result<(), Fatal> {
     }
 }
 
-/// Whether the wanted CPUs exist and may be used.
+/// Checks that the configured CPUs exist and may be used.
 fn cpus(config: &Config, warnings: &mut Vec<String>) -> Result<(), Fatal> {
     let allowed = rustix::thread::sched_getaffinity(None).map_err(|error| {
         Fatal::failed("cannot ask which CPUs may be used", error.to_string(), "")
@@ -180,8 +180,8 @@ fn raised(resource: Resource) -> Option<u64> {
     getrlimit(resource).current
 }
 
-/// Whether every port is free, or becomes so within `patience`. Another process could still be
-/// faster before the node listens.
+/// Checks that every port is free, or becomes so within `patience`. Another process could still
+/// take one before the node listens.
 pub(crate) fn ports(config: &Config, patience: Duration) -> Result<(), Fatal> {
     let deadline = Instant::now() + patience;
     for (address, what) in config.listen_addresses() {
@@ -203,7 +203,7 @@ pub fn retry_in_use<T>(deadline: Instant, bind: impl Fn() -> io::Result<T>) -> i
     }
 }
 
-/// Why a node cannot listen somewhere.
+/// Explains why a node cannot listen on an address.
 pub fn explain_bind(address: &str, what: &str, error: &io::Error) -> Fatal {
     let fix = match error.kind() {
         io::ErrorKind::AddrInUse => {

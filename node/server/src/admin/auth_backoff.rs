@@ -1,5 +1,5 @@
-//! Slows down guessing of the password: after a few failures from one address, further attempts
-//! from there are refused for a growing, bounded time.
+//! Rate limit on password guessing: after a few failed attempts from one address, further ones are
+//! refused with an exponential, bounded backoff.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -40,20 +40,20 @@ impl Failures {
     }
 }
 
-/// Failed attempts of a node, by address.
+/// Failed authentication attempts on this node, by client address.
 #[derive(Debug, Default)]
 pub(crate) struct AuthBackoff {
     failures: Mutex<HashMap<IpAddr, Failures>>,
 }
 
 impl AuthBackoff {
-    /// How long attempts from this address are refused from now on; `None` if they are not.
+    /// Remaining backoff of this address in milliseconds; `None` if it may try now.
     pub(crate) fn refused_ms(&self, from: IpAddr, now: WallMillis) -> Option<u64> {
         let failures = *self.lock().get(&network(from))?;
         failures.pause_ms().checked_sub(failures.age_ms(now)).filter(|&left| left > 0)
     }
 
-    /// An attempt has failed.
+    /// Records a failed attempt.
     pub(crate) fn failed(&self, from: IpAddr, now: WallMillis) {
         let mut all = self.lock();
         let from = network(from);
@@ -70,7 +70,7 @@ impl AuthBackoff {
         *failures = Failures { count: failures.count.saturating_add(1), last: now };
     }
 
-    /// An attempt has succeeded: the password is known at this address.
+    /// Records a successful attempt, which clears the failures of this address.
     pub(crate) fn succeeded(&self, from: IpAddr) {
         self.lock().remove(&network(from));
     }

@@ -1,6 +1,6 @@
 //! `CLUSTER`: its subcommands and their arguments.
 //!
-//! Not here: what the cluster looks like (`cluster_view`).
+//! Not here: the topology that the replies describe (`cluster_view`).
 
 use coracle_engine::{Reply, SLOT_COUNT, SlotId, command};
 

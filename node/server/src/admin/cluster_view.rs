@@ -18,13 +18,13 @@ use coracle_raft::{GroupId, NodeId};
 use super::node_view::NodeView;
 use super::replies::bulk;
 
-/// A run of slots, both ends inclusive, and the core that serves it.
+/// An inclusive range of slots, and the core that serves it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Run {
     first: u16,
     last: u16,
     owner: CoreAddr,
-    /// The followers that clients are told of.
+    /// The followers that are advertised to clients.
     replicas: Vec<CoreAddr>,
 }
 

@@ -1,5 +1,5 @@
-//! Commands that a node answers by itself: handshake, connection state, documentation, and the
-//! subcommands of the other files of this module.
+//! Dispatch of the commands that a node answers by itself: handshake, authentication, connection
+//! state, `COMMAND`, and the commands of the other files of this module.
 //!
 //! In: a command with its arguments, the connection's [`ClientState`], a [`NodeView`] of the node.
 //! Out: an [`Outcome`]. Nothing here touches a socket, a file or the store.

@@ -19,7 +19,7 @@ const HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// The command for the controller that `KV.CONFIG` stands for, or the reply if it needs none.
+/// Translates `KV.CONFIG` into a command for the controller. `Err` is the reply if it needs none.
 /// `args[0]` is the subcommand.
 pub(super) fn config(args: &[&[u8]], view: &NodeView<'_>) -> Result<Command, Reply> {
     let name = args[0].to_ascii_lowercase();

@@ -53,8 +53,7 @@ pub(crate) enum CoreQuery {
     /// The same in the old form of Redis, which returns `OK`, or an error if there was no such
     /// client.
     KillOne(Filter),
-    /// Return what the replicas reported about their content; with `now`, leaders start a new
-    /// check.
+    /// Return the digests of the last consistency checks; with `now`, leaders start a new check.
     Digests { now: bool },
 }
 
@@ -120,7 +119,7 @@ pub(crate) struct CoreQueries {
 }
 
 impl CoreQueries {
-    /// No queries yet, on a node with `cores` cores.
+    /// Creates the empty set for a node with `cores` cores.
     pub(crate) fn new(cores: u16) -> Self {
         Self { cores: cores.into(), open: AtomicUsize::new(0), state: Mutex::default() }
     }
@@ -161,7 +160,7 @@ impl CoreQueries {
         open.map(|open| (open.number, open.query.clone())).collect()
     }
 
-    /// Takes the answer of `core`.
+    /// Records the answer of `core`.
     pub(crate) fn answer(&self, core: CoreId, number: u64, answer: CoreAnswer) {
         let mut state = self.lock();
         if let Some(open) = state.open.iter_mut().find(|open| open.number == number) {

@@ -1,5 +1,5 @@
-//! Digests of what the replicas hold, for operators: the reply to `CLUSTER DIGESTS`, and log lines
-//! when replicas differ.
+//! Results of consistency checks, for operators: the reply to `CLUSTER DIGESTS`, and log lines when
+//! replicas diverge.
 
 use coracle_engine::{Core, Divergence, Reply, Standing};
 use coracle_raft::GroupId;
@@ -35,7 +35,7 @@ pub(crate) fn digest_rows(core: &mut Core, now: bool) -> Vec<(u32, Reply)> {
     core.groups_hosted().map(row).collect()
 }
 
-/// Logs that replicas differ, or that they are equal again.
+/// Logs that replicas have diverged, or that they agree again.
 pub(crate) fn log_divergence(core: u16, found: &Divergence) {
     let Divergence { group, index, digests, buckets, bucket_count, clock_differs, .. } = found;
     let digests: Vec<String> =

@@ -1,4 +1,4 @@
-//! `INFO`: the node's numbers in the sections and under the names of Redis, and some of its own.
+//! `INFO`: the node's statistics under the section and field names of Redis, and some of its own.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -51,7 +51,7 @@ pub(super) fn answer(wanted: &[&[u8]], state: &ClientState, view: &NodeView<'_>)
     Reply::Verbatim(writer.text)
 }
 
-/// Answers `ROLE` with what the section "Replication" says.
+/// Answers `ROLE`, in agreement with the section "Replication" of `INFO`.
 pub(super) fn role(view: &NodeView<'_>) -> Reply {
     let offset = (view.stats)().sum(|core| core.applied_offset);
     Reply::Array(vec![bulk("master"), number(offset), Reply::Array(Vec::new())])

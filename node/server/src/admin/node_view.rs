@@ -1,4 +1,4 @@
-//! The node as the commands that it answers by itself see it.
+//! Read access to the node, for the commands that it answers by itself.
 
 use coracle_control::{Configuration, CoreReport};
 use coracle_engine::command::Command;
@@ -10,20 +10,20 @@ use super::auth_backoff::AuthBackoff;
 use super::stats::NodeStats;
 use super::timings::Timings;
 
-/// Version of Redis whose commands and replies are followed.
+/// The Redis version that the node reports, and whose commands and replies it follows.
 pub(crate) const REDIS_VERSION: &str = "7.2.4";
 
-/// What commands of node scope are answered from.
+/// The state of the node that commands of node scope are answered from.
 pub(crate) struct NodeView<'a> {
     /// The node's configuration.
     pub(crate) config: &'a Config,
-    /// The nodes, and which core holds which group.
+    /// The cluster layout: the nodes, and which core holds which group.
     pub(crate) map: &'a ClusterMap,
     /// The core that took the command.
     pub(crate) me: CoreAddr,
-    /// Slows down guessing of the password.
+    /// Rate limit on password guessing.
     pub(crate) auth_backoff: &'a AuthBackoff,
-    /// How long commands take.
+    /// Command statistics, slow log and latency spikes.
     pub(crate) timings: &'a Timings,
     /// Wall time.
     pub(crate) now: WallMillis,
@@ -31,20 +31,20 @@ pub(crate) struct NodeView<'a> {
     pub(crate) started: WallMillis,
     /// The last known leader of a group.
     pub(crate) leader_of: &'a dyn Fn(GroupId) -> Option<NodeId>,
-    /// The nodes at which a group can be read now.
+    /// The voters of a group, which can serve its reads now.
     pub(crate) voters: &'a dyn Fn(GroupId) -> Vec<NodeId>,
-    /// What this core holds and leads.
+    /// The replicas that this core holds and leads, for `KV.STATUS`.
     pub(crate) report: &'a dyn Fn() -> CoreReport,
-    /// The command that stores the next configuration, or why there is none.
+    /// Builds the command that stores the next configuration; the error is the reply.
     pub(crate) store_configuration: &'a dyn Fn(Configuration) -> Result<Command, Reply>,
     /// Whether a core can be reached, as far as this one knows.
     pub(crate) is_reachable: &'a dyn Fn(CoreAddr) -> bool,
-    /// How the wall clocks of the nodes compare.
+    /// The clock skew between the nodes.
     pub(crate) wall_clocks: &'a dyn Fn() -> WallClocks,
     /// Number of keys in a slot if this core holds a replica of it, else 0.
     pub(crate) keys_in_slot: &'a dyn Fn(SlotId) -> u64,
     /// Up to this many keys of a slot if this core holds a replica of it, else none.
     pub(crate) keys_of_slot: &'a dyn Fn(SlotId, usize) -> Vec<Vec<u8>>,
-    /// Numbers of the whole node; called only by the commands that show them.
+    /// Statistics of the whole node; called only by the commands that show them.
     pub(crate) stats: &'a dyn Fn() -> NodeStats,
 }

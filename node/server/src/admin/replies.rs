@@ -1,4 +1,4 @@
-//! Parts of replies that several commands share.
+//! Reply constructors that several commands share.
 
 use coracle_engine::Reply;
 
@@ -20,7 +20,7 @@ pub(super) fn help(lines: &'static [&'static str]) -> Reply {
     Reply::Array(lines.iter().map(|line| Reply::Status(line)).collect())
 }
 
-/// Text that a client has sent, for an error message: short, and on one line.
+/// Sanitizes client input for an error message: truncated, and on one line.
 pub(super) fn printable(text: &[u8]) -> String {
     const SHOWN_BYTES_MAX: usize = 128;
     String::from_utf8_lossy(&text[..text.len().min(SHOWN_BYTES_MAX)])

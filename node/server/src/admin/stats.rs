@@ -1,4 +1,4 @@
-//! Numbers of a node, as `INFO` shows them.
+//! Statistics of a node, as `INFO` shows them.
 
 use std::collections::BTreeSet;
 
@@ -9,18 +9,18 @@ use coracle_raft::GroupId;
 use crate::storage::DiskUse;
 use crate::write_trace::Samples;
 
-/// Numbers of a node, gathered when they are shown.
+/// Statistics of a node, gathered on demand.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeStats {
-    /// What each core counts, by core number.
+    /// The counters of each engine, by core number.
     pub(crate) cores: Vec<CoreStats>,
     /// The groups with a replica on this node.
     pub(crate) hosted: BTreeSet<GroupId>,
-    /// What the clients of each core use, by core number.
+    /// Memory and traffic of the clients, by core number.
     pub(crate) client_uses: Vec<ClientUse>,
-    /// What the log of each core uses of the disk, by core number.
+    /// Disk usage of the write-ahead logs, by core number.
     pub(crate) disks: Vec<DiskUse>,
-    /// The newest times that the cores have measured.
+    /// The newest latency samples of all cores.
     pub(crate) times: Samples,
     /// Open client connections.
     pub(crate) clients: u64,
@@ -34,13 +34,13 @@ pub(crate) struct NodeStats {
     pub(crate) dropped_log_lines: u64,
     /// Memory of the process beyond the data that the cores count.
     pub(crate) overhead_bytes: u64,
-    /// Memory and time of the process.
+    /// Memory and CPU time of the process.
     pub(crate) process: ProcessUse,
-    /// The state that `/health` names.
+    /// The state that `/health` reports.
     pub(crate) health: &'static str,
 }
 
-/// Memory and time of this process as the kernel counts them.
+/// Memory and CPU time of this process, as the kernel counts them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ProcessUse {
     /// Resident memory.
@@ -52,7 +52,7 @@ pub(crate) struct ProcessUse {
 }
 
 impl ProcessUse {
-    /// Asks the kernel. Values that it does not provide stay 0.
+    /// Reads the current values from `/proc`. Values that the kernel does not provide stay 0.
     pub(crate) fn now() -> Self {
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -92,12 +92,13 @@ impl NodeStats {
         }
     }
 
-    /// The sum of a number over all cores.
+    /// Sums a counter over all cores.
     pub(super) fn sum(&self, number: impl Fn(&CoreStats) -> u64) -> u64 {
         self.cores.iter().map(number).sum()
     }
 
-    /// What more data on a core may take. Nothing is known while a core is still starting.
+    /// The free memory of a core, and the free disk space of the node; `None` until they are
+    /// measured.
     pub(super) fn resources(&self, core: CoreId) -> Resources {
         let is_known = self.disks.iter().all(|disk| disk.log_bytes > 0);
         let core = self.cores.get(usize::from(core.0)).filter(|_| is_known);
@@ -111,7 +112,7 @@ impl NodeStats {
         }
     }
 
-    /// Bytes of the logs.
+    /// Total size of the write-ahead logs in bytes.
     pub(super) fn log_bytes(&self) -> u64 {
         self.disks.iter().map(|disk| disk.log_bytes).sum()
     }
@@ -152,10 +153,10 @@ impl NodeStats {
     }
 }
 
-/// What the clients of a core use.
+/// Memory and traffic of the clients of one core.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ClientUse {
-    /// Memory for commands and replies that are under way.
+    /// Memory for commands and replies in flight.
     pub(crate) bytes: u64,
     /// Connections that were closed because clients used too much memory.
     pub(crate) evicted: u64,

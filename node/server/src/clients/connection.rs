@@ -17,7 +17,7 @@ use super::meter::{Call, Calls, Meter};
 use super::state::ClientState;
 use super::timeouts::{Overdue, State, Timeouts};
 
-/// Commands of one connection that may be unanswered; beyond it nothing more is read from it.
+/// Unanswered commands per connection; at this limit backpressure stops reading from it.
 const PENDING_MAX: usize = 1024;
 /// Reading goes on once this few are left.
 const PENDING_RESUME: usize = PENDING_MAX / 2;
@@ -49,7 +49,7 @@ struct Pending {
     call: Call,
 }
 
-/// How much the ring receives from a client.
+/// Flow control: how much the ring may receive from a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Receive {
     Nothing,
@@ -67,7 +67,7 @@ pub(super) struct Connection {
     pub(super) input: InputBuffer,
     /// Minimum number of bytes that the command at the start of `input` still needs.
     pub(super) missing_bytes: usize,
-    /// Whether no further commands are taken for now.
+    /// Backpressure: no further commands are taken for now.
     pub(super) paused: bool,
     /// Whether receiving a long command is paused until memory is free.
     pub(super) memory_paused: bool,
@@ -90,9 +90,9 @@ pub(super) struct Connection {
     pub(super) close_at: Option<Instant>,
     /// The kernel is executing a send.
     pub(super) sending: bool,
-    /// Limits for how long the client may take.
+    /// Deadlines of the client.
     pub(super) timeouts: Timeouts,
-    /// Times its commands.
+    /// Measures the latency of its commands.
     pub(super) calls: Calls,
     receive: Receive,
     parser: RequestParser,
@@ -151,12 +151,12 @@ impl Connection {
         }
     }
 
-    /// The number the next connection of this slot starts with.
+    /// The sequence number that the next connection of this slot starts with.
     pub(super) fn next_sequence(&self) -> u64 {
         self.first + self.pending.len() as u64
     }
 
-    /// Its name for the engine.
+    /// The id by which the engine knows this connection.
     pub(super) fn client(&self) -> ClientId {
         ClientId(u32::try_from(self.slot).expect("a core has far fewer connections"))
     }
@@ -170,14 +170,14 @@ impl Connection {
         self.parser.parse(input, args)
     }
 
-    /// The client has broken the protocol, and got an error reply: no further command is taken.
+    /// Stops taking commands after a protocol error, and starts to drain the input.
     pub(super) const fn refuse(&mut self) {
         self.closing = true;
         self.draining = true;
         self.refused_bytes = self.parser.refused_bytes();
     }
 
-    /// The limits that hold for what the client sends from now on.
+    /// Updates the parser's size limits, which depend on whether the client is authenticated.
     pub(super) fn update_limits(&mut self) {
         self.parser.set_limits(limits(&self.state));
     }
@@ -214,7 +214,7 @@ impl Connection {
         self.exclusive
     }
 
-    /// Its line of `CLIENT LIST`.
+    /// Formats the connection's line of `CLIENT LIST`.
     pub(super) fn line(&self, now: WallMillis) -> String {
         self.state.line(now, self.input.len(), self.output.len())
     }
@@ -288,8 +288,8 @@ impl Connection {
             && !self.is_full(short, core)
     }
 
-    /// Whether more is received although no command is taken: many clients read no reply until they
-    /// have sent their whole pipeline, and would wait for ever.
+    /// Whether input is buffered although no command is taken: many clients read no reply until
+    /// they have sent their whole pipeline, and would otherwise deadlock.
     pub(super) fn may_buffer_input(&self, short: bool) -> bool {
         let unread = self.unread_bytes();
         let is_open = !self.closing && !self.half_closed && !self.memory_paused;
@@ -317,12 +317,12 @@ impl Connection {
         self.receive = receive;
     }
 
-    /// The client has sent or read something.
+    /// Records that the client has sent or read something.
     pub(super) const fn note_activity(&mut self) {
         (self.timeouts.active, self.is_stalled) = (true, false);
     }
 
-    /// The client has done neither for a second.
+    /// Records a second without activity, which may mark the client as stalled.
     pub(super) fn note_silence(&mut self) {
         let may_send = self.receive != Receive::Nothing && self.pending.is_empty();
         self.is_stalled |= may_send || self.sending;
@@ -360,7 +360,7 @@ impl Connection {
         self.output.len() > OUTPUT_HARD_MAX
     }
 
-    /// A second has passed. Returns why the connection has to be closed, if it has to.
+    /// Checks the deadlines, once per second. Returns the one that has expired, if any.
     pub(super) fn check_timeouts(&mut self, idle_max_seconds: u32) -> Option<Overdue> {
         let state = State {
             authenticated: self.state.user.is_authenticated(),
@@ -388,7 +388,7 @@ impl Connection {
         Some(std::mem::replace(&mut self.output, std::mem::take(&mut self.spare)))
     }
 
-    /// A send has completed; its buffer is used again.
+    /// Handles a completed send, and keeps its buffer for reuse.
     pub(super) fn sent(&mut self, mut buffer: Vec<u8>) {
         self.sending = false;
         self.sent_bytes = 0;

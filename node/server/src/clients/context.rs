@@ -1,4 +1,4 @@
-//! What the commands of clients are executed with.
+//! The execution context of client commands.
 
 use coracle_engine::{Core, CoreAddr, WallMillis};
 
@@ -11,15 +11,15 @@ use crate::write_trace::WriteTrace;
 pub(crate) struct Context<'a> {
     /// The engine of this core.
     pub(crate) core: &'a mut Core,
-    /// The core.
+    /// The address of this core.
     pub(crate) me: CoreAddr,
     /// Its links to other nodes.
     pub(crate) peers: &'a Peers,
-    /// What the cores of the node share.
+    /// The state that all cores of the node share.
     pub(crate) shared: &'a Shared,
-    /// Times some of the writes.
+    /// Samples the latency of writes.
     pub(crate) trace: &'a mut WriteTrace,
-    /// Leads to the threads that compile scripts.
+    /// The queue to the script workers.
     pub(crate) script_tasks: &'a mut TaskQueue,
     /// Wall time of this turn.
     pub(crate) now: WallMillis,

@@ -1,5 +1,5 @@
-//! Takes commands off a connection's bytes, and hands each to the engine, to the transaction of the
-//! connection, or to the commands of the node itself.
+//! Command dispatch: parses a connection's input, authorizes each command, and hands it to the
+//! engine, to the connection's transaction, or to the node's own commands.
 
 use std::ops::Range;
 
@@ -153,7 +153,7 @@ fn queued_bytes(connection: &Connection, spec: &Spec, args: &[&[u8]]) -> usize {
     if is_queued { bytes() } else { 0 }
 }
 
-/// Executes a command of transactions or of the node itself.
+/// Executes a command that concerns a transaction, a script or the node itself.
 fn execute_here(
     connection: &mut Connection,
     spec: &'static Spec,
@@ -212,8 +212,9 @@ pub(super) fn take_into_transaction(
     }
 }
 
-/// Whether a line is one that every HTTP request has, or one with a body begins with. A web page
-/// can make a browser send commands in a body: nothing after such a line may be executed.
+/// Whether a line is an HTTP `Host:` header or begins a `POST`. This guards against cross-protocol
+/// scripting: a web page can make a browser send commands in a body, so nothing after such a line
+/// may be executed.
 fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"host:") || name.eq_ignore_ascii_case(b"post")
 }

@@ -1,6 +1,5 @@
-//! Closes clients that were refused in the middle of a command. They may still be sending, and if a
-//! connection is closed with unread input, the client's system discards the reply that explains
-//! why.
+//! Lingering close for clients that were refused in the middle of a command. They may still be
+//! sending, and closing with unread input resets the connection, which discards the error reply.
 
 use std::collections::VecDeque;
 use std::net::Shutdown;
@@ -22,7 +21,7 @@ pub(super) struct Draining {
     due: VecDeque<Deadline>,
 }
 
-/// When one of them is closed.
+/// The deadline of a draining connection.
 pub(super) struct Deadline {
     at: Instant,
     /// Its slot in the table of connections.

@@ -1,4 +1,4 @@
-//! Bytes that were received from a client and not consumed yet.
+//! The input buffer of a connection: bytes that were received and not consumed yet.
 
 /// Buffers larger than this are given back to the allocator once they are empty.
 pub(super) const BUFFER_KEEP: usize = 256 << 10;
@@ -13,12 +13,12 @@ pub(super) struct InputBuffer {
 }
 
 impl InputBuffer {
-    /// The bytes that are left.
+    /// The unconsumed bytes.
     pub(super) fn rest(&self) -> &[u8] {
         &self.bytes[self.consumed..]
     }
 
-    /// Number of bytes that are left.
+    /// Number of unconsumed bytes.
     pub(super) const fn len(&self) -> usize {
         self.bytes.len() - self.consumed
     }

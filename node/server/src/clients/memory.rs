@@ -1,5 +1,5 @@
-//! The memory that the clients of a core may use together: bytes of incomplete commands, unread
-//! replies, and replies that are expected.
+//! The memory budget that the clients of a core share, and the backpressure that enforces it. It
+//! counts incomplete commands, unread replies, and replies that are expected.
 //!
 //! From half of the budget on, memory is *short*: clients get their replies one by one, input is
 //! received in small steps, and only one long command is received further. From three quarters on
@@ -19,7 +19,7 @@ const STEP_BYTES: usize = 8 << 10;
 /// Commands, transactions and replies with more bytes are long.
 const LONG_BYTES: usize = 64 << 10;
 
-/// The budget of one core.
+/// The client memory budget of one core.
 #[derive(Debug)]
 pub(super) struct ClientMemory {
     used: usize,
@@ -32,7 +32,7 @@ pub(super) struct ClientMemory {
 }
 
 impl ClientMemory {
-    /// No memory is used yet; the budget is `max` bytes.
+    /// Creates an unused budget of `max` bytes.
     pub(super) const fn new(max: usize) -> Self {
         Self { used: 0, max, admitted: None, paused: VecDeque::new() }
     }
@@ -52,7 +52,7 @@ impl ClientMemory {
         self.used >= self.max / 4 * 3
     }
 
-    /// Sets memory aside for a reply of this size.
+    /// Reserves memory for a reply of this size.
     ///
     /// # Errors
     /// The reply to give instead, if it is long and memory is scarce.
@@ -67,7 +67,7 @@ impl ClientMemory {
         Ok(())
     }
 
-    /// Whether a reply or a transaction of this size may be kept.
+    /// Checks that a reply or a transaction of this size fits the budget.
     ///
     /// # Errors
     /// The reply to give instead, if it is long and memory is scarce.
@@ -82,7 +82,7 @@ impl ClientMemory {
         )))
     }
 
-    /// The bytes for which a connection may be closed while memory is scarce, if it may.
+    /// The bytes that evicting this connection frees; `None` if it may not be evicted.
     pub(super) fn evictable_bytes(&self, connection: &Connection) -> Option<usize> {
         let bytes = match connection.is_stalled {
             true => connection.counted_bytes,
@@ -127,8 +127,7 @@ impl ClientMemory {
         self.paused.push_back(index);
     }
 
-    /// A connection has sent nothing for a while. If it is the admitted one and others are paused,
-    /// it is paused behind them.
+    /// Moves a silent connection behind the paused ones, if it is the admitted one.
     pub(super) fn pass_on(&mut self, index: usize, connection: &mut Connection) {
         if !self.paused.is_empty() && self.admitted.take_if(|at| *at == index).is_some() {
             self.pause(index, connection);
@@ -143,7 +142,7 @@ impl ClientMemory {
         self.paused.pop_front()
     }
 
-    /// It is the turn of a connection that [`Self::next`] has named.
+    /// Resumes the connection that [`Self::next`] has returned.
     pub(super) fn resume(&mut self, index: usize, connection: &mut Connection) {
         // It was not the client that was silent.
         (connection.memory_paused, connection.timeouts.active) = (false, true);
@@ -152,7 +151,7 @@ impl ClientMemory {
         }
     }
 
-    /// A connection is closed.
+    /// Releases the memory of a closed connection.
     pub(super) fn release(&mut self, index: usize, connection: &Connection) {
         self.used -= connection.counted_bytes;
         self.admitted.take_if(|admitted| *admitted == index);

@@ -1,4 +1,4 @@
-//! Times the commands of one core, from when they are taken until their replies are made.
+//! Measures the latency of one core's commands, from parsing to the reply.
 //!
 //! A command costs no reading of the clock and no allocation unless it is slow: it gets the core's
 //! latest reading, and the first bytes of its request are kept unparsed.
@@ -22,7 +22,7 @@ const KEPT_BYTES_MAX: usize = 256;
 /// load all commands are slow, and logging them would make them slower.
 const BURST_MAX: u32 = 1024;
 
-/// The clock of one core, and its way to the node's [`Timings`].
+/// The cached clock of one core, and its handle on the node's [`Timings`].
 pub(crate) struct Meter {
     timings: Arc<Timings>,
     core: CoreId,
@@ -41,18 +41,18 @@ impl Meter {
         Self { timings, core, started: Instant::now(), now_us, allowance, longest_us }
     }
 
-    /// The clock was read.
+    /// Caches a reading of the clock.
     pub(crate) fn set_time(&self, now: Instant) {
         self.now_us.set(micros(now.duration_since(self.started)));
     }
 
-    /// A tick of this length has passed.
+    /// Refills the slow log's rate limit for a tick of this length.
     pub(crate) fn tick(&self, tick_ms: u32) {
         self.allowance.set(BURST_MAX.min(self.allowance.get() + tick_ms));
         self.longest_us.set(0);
     }
 
-    /// A write of the log took this long.
+    /// Records the latency of a log write.
     pub(crate) fn log_written(&self, time: Duration) {
         if self.timings.slowlog.is_slow(micros(time)) {
             self.spike(Event::LogWrite, micros(time));
@@ -89,7 +89,7 @@ fn micros(time: Duration) -> u64 {
 /// One command that is being timed.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Call {
-    /// `None` if there is no such command.
+    /// `None` for an unknown command.
     spec: Option<&'static Spec>,
     /// When it was taken; once it is answered, how long it took.
     usec: u64,
@@ -112,7 +112,7 @@ impl Calls {
         Self { meter, requests: InputBuffer::default(), current: Call::default() }
     }
 
-    /// A command is taken; these are its bytes.
+    /// Starts to time a command; `request` is its raw bytes.
     pub(super) fn begin(&mut self, request: &[u8]) {
         let kept = &request[..request.len().min(KEPT_BYTES_MAX)];
         self.requests.extend(kept);
@@ -121,28 +121,28 @@ impl Calls {
         self.current = Call { usec, kept_bytes, ..Call::default() };
     }
 
-    /// It is this command.
+    /// Records which command is being timed.
     pub(super) const fn name(&mut self, spec: &'static Spec) {
         self.current.spec = Some(spec);
     }
 
-    /// Hands it over, to be kept with its reply.
+    /// Takes the current call, to be kept with its reply.
     pub(super) fn take(&mut self) -> Call {
         std::mem::take(&mut self.current)
     }
 
-    /// The core has just done work that takes a while.
+    /// Refreshes the cached clock after slow work.
     pub(super) fn read_clock(&self) {
         self.meter.set_time(Instant::now());
     }
 
-    /// The reply to a command is made.
+    /// Records the latency and the outcome of a command.
     pub(super) fn answered(&self, call: &mut Call, reply: &Reply) {
         call.usec = self.meter.now_us.get().saturating_sub(call.usec);
         call.verdict = Verdict::of(reply);
     }
 
-    /// Counts the oldest command, which is answered.
+    /// Adds the oldest answered command to the statistics, and to the slow log if it was slow.
     pub(super) fn finish(&mut self, call: Call, state: &ClientState) {
         let (meter, Call { spec, usec, kept_bytes, verdict }) = (&*self.meter, call);
         if let Some(spec) = spec {
@@ -154,7 +154,7 @@ impl Calls {
         self.requests.consume(kept_bytes.into());
     }
 
-    /// Bytes that are kept.
+    /// Bytes of requests that are kept for the slow log.
     pub(super) const fn bytes(&self) -> usize {
         self.requests.len()
     }

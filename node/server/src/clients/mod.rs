@@ -1,4 +1,4 @@
-//! The client connections of one core: what arrives on them, what is sent, and when they end.
+//! The client connections of one core: accepting, receiving, sending, backpressure and closing.
 
 mod connection;
 mod context;
@@ -63,7 +63,7 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// No connections yet; together they may use `memory_max` bytes.
+    /// Creates an empty table, whose connections share a budget of `memory_max` bytes.
     pub(crate) fn new(memory_max: usize, meter: Rc<Meter>) -> Self {
         Self {
             slots: Vec::new(),
@@ -80,17 +80,17 @@ impl Clients {
         }
     }
 
-    /// How many connections are open.
+    /// Number of open connections.
     pub(crate) const fn open(&self) -> usize {
         self.open
     }
 
-    /// What the clients use.
+    /// Memory and traffic of the clients.
     pub(crate) const fn usage(&self) -> ClientUse {
         ClientUse { bytes: self.memory.used() as u64, ..self.used }
     }
 
-    /// A connection was accepted on a port of this kind.
+    /// Adds an accepted connection, or rejects it at `maxclients`.
     pub(crate) fn accepted(
         &mut self,
         via: Via,
@@ -165,7 +165,8 @@ impl Clients {
         self.touch(index);
     }
 
-    /// The client closed its side, or the connection broke. Complete commands are still executed.
+    /// Handles the end of a client's input, or a broken connection. Complete commands are still
+    /// executed.
     pub(crate) fn ended(&mut self, index: usize) {
         if let Some(connection) = self.slots[index].connection.as_mut() {
             connection.half_closed = true;
@@ -185,12 +186,12 @@ impl Clients {
         self.open -= 1;
     }
 
-    /// The ring has released the socket: its slot may be used again.
+    /// Frees the slot of a socket that the ring has released.
     pub(crate) fn closed(&mut self, index: usize) {
         self.free.push(index);
     }
 
-    /// Delivers an answer of the engine.
+    /// Delivers a reply of the engine.
     pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &Context<'_>) {
         let index = slot_of(token);
         if let Some(connection) = self.slots[index].connection.as_mut() {
@@ -200,7 +201,7 @@ impl Clients {
         }
     }
 
-    /// A send has completed.
+    /// Handles a completed send.
     pub(crate) fn sent(&mut self, index: usize, chunks: Vec<Chunk>) {
         if let Some(connection) = self.slots[index].connection.as_mut() {
             let buffer = chunks.into_iter().find_map(|chunk| match chunk {
@@ -213,7 +214,8 @@ impl Clients {
         }
     }
 
-    /// A tick has passed: closes connections whose time is over. Each is checked once per second.
+    /// Closes connections that have timed out. Called at each tick; each connection is checked once
+    /// per second.
     pub(crate) fn tick(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let config = context.shared.config();
         let ticks_per_second = (1000 / config.raft.tick_ms).max(1) as usize;
@@ -248,7 +250,8 @@ impl Clients {
         }
     }
 
-    /// The node stops: no connection takes another command, each is closed once it has its answers.
+    /// Begins the shutdown: no connection takes another command, and each is closed once it has its
+    /// replies.
     pub(crate) fn finish(&mut self) {
         for index in 0..self.slots.len() {
             if let Some(connection) = self.slots[index].connection.as_mut() {
@@ -303,7 +306,7 @@ impl Clients {
         self.share_memory(ring, context);
     }
 
-    /// Closes connections that hold scarce memory, and resumes those for which there is some now.
+    /// Evicts connections while memory is scarce, and resumes paused ones when there is room.
     fn share_memory(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         while self.memory.is_scarce() {
             let evictable = self.slots.iter().enumerate().filter_map(|(index, slot)| {

@@ -1,4 +1,4 @@
-//! The commands of scripts on a connection.
+//! Dispatch of `EVAL`, its variants, and `SCRIPT` on a connection.
 
 use coracle_engine::command::{CommandId, Spec};
 

@@ -1,7 +1,7 @@
-//! The state of a client connection that its commands set: protocol, authentication, names, reads,
-//! an open transaction.
+//! The session state of a client connection: protocol version, user, names, read mode and open
+//! transaction.
 //!
-//! Not here: its bytes (`clients`) and the commands (`admin`).
+//! Not here: its buffers (`connection`) and the commands (`admin`).
 
 use std::fmt::Write;
 use std::io;
@@ -19,7 +19,7 @@ use crate::access::User;
 /// Longest name a client may give itself or its library.
 const NAME_BYTES_MAX: usize = 256;
 
-/// State of one client connection, apart from its bytes.
+/// The session state of one client connection.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientState {
     /// Number of the connection, unique in this process.
@@ -28,9 +28,9 @@ pub(crate) struct ClientState {
     pub(crate) protocol: Protocol,
     /// The user that its commands are authorized for.
     pub(crate) user: User,
-    /// Where this connection's reads may be answered.
+    /// Whether followers may answer this connection's reads.
     pub(crate) read_mode: ReadMode,
-    /// Kind of port it came in by.
+    /// The kind of port that accepted the connection.
     pub(crate) via: Via,
     /// Name given by the client; empty if none.
     pub(crate) name: String,
@@ -42,21 +42,21 @@ pub(crate) struct ClientState {
     pub(crate) peer: String,
     /// IP address of the client; `::` if unknown.
     pub(crate) ip: IpAddr,
-    /// Address it connected to.
+    /// Address of the node that the client connected to.
     pub(crate) local: String,
-    /// When it connected.
+    /// Time of the accept.
     pub(crate) created: WallMillis,
-    /// When its last command was taken.
+    /// Time of the last command.
     pub(crate) active: WallMillis,
-    /// That command.
+    /// Name of the last command.
     pub(crate) last_command: &'static str,
-    /// Commands so far.
+    /// Number of commands taken.
     pub(crate) commands: u64,
     /// `CLIENT NO-EVICT`.
     pub(crate) no_evict: bool,
     /// `CLIENT NO-TOUCH`.
     pub(crate) no_touch: bool,
-    /// What `MULTI` and `WATCH` began.
+    /// The open transaction and the watched keys.
     pub(crate) transaction: Transaction,
 }
 
@@ -176,7 +176,7 @@ impl ClientState {
     }
 }
 
-/// A name as clients may give it: short, printable, without spaces (redis `networking.c`,
+/// Validates a client or library name: short, printable, without spaces (redis `networking.c`,
 /// `validateClientName`). The error, which calls it `what`, is the reply to the client.
 pub(crate) fn valid_name(what: &str, text: &[u8]) -> Result<String, Reply> {
     if !text.iter().all(|byte| (b'!'..=b'~').contains(byte)) {

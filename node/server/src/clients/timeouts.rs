@@ -1,5 +1,5 @@
-//! How long a client may take: to give its password, to complete a command, to read its replies,
-//! and to be idle.
+//! Client timeouts: for authentication, for completing a command, for reading replies, and for
+//! idleness.
 //!
 //! Every connection is checked once per second. Deadlines count such checks, so a node that was
 //! suspended and continues does not count that time against its clients.
@@ -16,7 +16,7 @@ pub(super) const OUTPUT_SECONDS: u32 = 60;
 /// Seconds to read what was answered before a protocol error.
 pub(super) const REFUSED_SECONDS: u32 = 30;
 
-/// Why a connection is closed.
+/// The timeout that has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overdue {
     /// No password in time.
@@ -73,8 +73,8 @@ pub(super) struct Timeouts {
 }
 
 impl Timeouts {
-    /// A second has passed: returns the timeout that is over, if any. `idle_max` is the idle
-    /// timeout in seconds, 0 for none.
+    /// Advances the timers by a second, and returns the timeout that has expired, if any.
+    /// `idle_max` is the idle timeout in seconds, 0 for none.
     pub(super) fn check(&mut self, state: State, idle_max: u32) -> Option<Overdue> {
         let active = std::mem::take(&mut self.active);
         let progressed = std::mem::take(&mut self.progressed);

@@ -26,7 +26,7 @@ const KEYLESS_MAX: usize = 1024;
 /// that have the writes before the transaction; so it is asked when it is queued.
 const QUEUED_WAIT: Wait = Wait { replicas: 0, timeout_ms: 1000 };
 
-/// A command that has been checked.
+/// A validated command that waits for `EXEC`.
 #[derive(Clone, Debug)]
 struct Queued {
     spec: &'static Spec,
@@ -58,7 +58,7 @@ pub(crate) struct Keyless {
     pub(crate) reply: Option<Reply>,
 }
 
-/// What the commands and the watched keys of a transaction count towards its limits.
+/// The size of a transaction's commands and watched keys, as its limits count it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Size {
     arguments: usize,
@@ -86,7 +86,7 @@ impl Size {
     }
 }
 
-/// The next transaction of a connection.
+/// The transaction state of a connection: queued commands and watched keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transaction {
     /// The commands on keys since `MULTI`; `None` outside of it.
@@ -113,7 +113,7 @@ fn is_named(name: &[u8], id: CommandId) -> bool {
     command::lookup(name).is_some_and(|spec| spec.id == id)
 }
 
-/// What the connection does for a command.
+/// The connection's next action for a command of a transaction.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Step {
     /// Send this reply.
@@ -129,12 +129,12 @@ impl Transaction {
         spec.scope == Scope::Transaction || (self.queue.is_some() && !at_once)
     }
 
-    /// How many commands `EXEC` would execute; `None` outside of `MULTI`.
+    /// Number of queued commands; `None` outside of `MULTI`.
     pub(crate) fn queued(&self) -> Option<usize> {
         self.queue.as_ref().map(|queue| queue.len() + self.keyless.len())
     }
 
-    /// How many keys are watched.
+    /// Number of watched keys.
     pub(crate) const fn watched(&self) -> usize {
         self.watched.len()
     }
@@ -144,13 +144,13 @@ impl Transaction {
         self.size.bytes + EACH_BYTES * self.size.arguments
     }
 
-    /// A command was refused before it reached the transaction. Within `MULTI`, `EXEC` will then
-    /// execute none.
+    /// Records that a command was refused before it was queued. Within `MULTI`, this aborts the
+    /// `EXEC`.
     pub(crate) const fn refused(&mut self) {
         self.failed = self.queue.is_some();
     }
 
-    /// Takes a command for which [`Transaction::takes`] says so.
+    /// Queues or executes a command of `user` for which [`Transaction::takes`] is true.
     pub(crate) fn take(
         &mut self,
         user: User,
@@ -335,12 +335,13 @@ impl Transaction {
         !self.watching.is_empty() || self.is_counting || self.is_executing()
     }
 
-    /// A command was submitted. While the transaction is asking, it can only be that request.
+    /// Records the token of a submitted command, if the transaction needs its reply.
     pub(crate) fn sent(&mut self, token: Token) {
         self.token = Some(token).filter(|_| self.needs_reply());
     }
 
-    /// Returns the reply for the client. What was asked for is kept here.
+    /// Keeps the versions for `WATCH` or the count for `WAIT`, if `token` is that of their request.
+    /// Returns the reply for the client.
     pub(crate) fn answered(&mut self, token: Token, reply: Reply) -> Reply {
         if self.token != Some(token) {
             return reply;

@@ -1,4 +1,4 @@
-//! Warnings about wrong wall clocks: expiries that are given as Unix times depend on them.
+//! Warnings about clock skew: expiries that are given as Unix times depend on the wall clocks.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

@@ -10,7 +10,7 @@ use crossbeam::queue::ArrayQueue;
 /// turn.
 const CAPACITY: usize = 16 * 1024;
 
-/// The messages for one core; all cores of the node hold it.
+/// The inbound queue of one core; all cores of the node hold it.
 pub(crate) struct Mailbox {
     queue: ArrayQueue<(CoreAddr, PeerMessage)>,
     waker: Waker,
@@ -33,7 +33,7 @@ pub(crate) struct Mailboxes {
 }
 
 impl Mailboxes {
-    /// For the core `me`; `boxes` by core number.
+    /// Creates the handle of core `me`; `boxes` is indexed by core number.
     pub(crate) fn new(me: CoreAddr, boxes: Vec<Arc<Mailbox>>) -> Self {
         let count = boxes.len();
         Self {

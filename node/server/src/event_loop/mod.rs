@@ -261,7 +261,7 @@ impl EventLoop {
         });
     }
 
-    /// Executes what the engine wants done.
+    /// Drains the engine's effects and executes them.
     fn act(&mut self, now: WallMillis) {
         let drain = if self.storage.may_seal(&self.core) { Drain::All } else { Drain::Urgent };
         let mut effects = std::mem::take(&mut self.effects);
@@ -310,7 +310,7 @@ impl EventLoop {
         self.again |= self.mailboxes.flush();
     }
 
-    /// Does something with the client connections and what their commands need.
+    /// Calls `act` with the client connections and their context.
     fn with_clients<T>(
         &mut self,
         now: WallMillis,
@@ -323,7 +323,7 @@ impl EventLoop {
         act(&mut self.clients, &mut self.ring, &mut context)
     }
 
-    /// Does something with the links to other nodes and what they act on.
+    /// Calls `act` with the peer links and their context.
     fn with_peers<T>(&mut self, act: impl FnOnce(&mut Peers, &mut peers::Context<'_>) -> T) -> T {
         let (ring, core, shared) = (&mut self.ring, &mut self.core, &*self.shared);
         act(&mut self.peers, &mut peers::Context { ring, core, shared })
@@ -343,7 +343,7 @@ impl EventLoop {
         }
     }
 
-    /// Takes what the threads that run scripts have finished.
+    /// Takes the results of the script workers.
     fn take_script_results(&mut self, now: WallMillis) {
         for _ in 0..SCRIPT_RESULTS_TURN_MAX {
             match self.script_tasks.pop() {
@@ -381,8 +381,7 @@ impl EventLoop {
         self.core.set_memory_budget(self.shared.data_budget_bytes());
     }
 
-    /// A turn of a node that stops. Returns whether the core has nothing left to do for its
-    /// clients.
+    /// One turn of a graceful shutdown. Returns whether the core has finished with its clients.
     fn finish_clients(&mut self) -> bool {
         if self.shutdown.start_last_replies() {
             for listener in self.listeners.drain(..) {
@@ -394,7 +393,8 @@ impl EventLoop {
         self.clients.open() == 0 || self.shutdown.are_replies_overdue()
     }
 
-    /// A turn of a node without clients. Returns whether its next start is as short as it can be.
+    /// One turn of the final checkpoint, after the clients are gone. Returns whether recovery at
+    /// the next start is as short as it can be.
     fn shorten_next_start(&mut self) -> bool {
         let is_overdue = self.shutdown.are_checkpoints_overdue();
         !self.storage.shortens_start() || is_overdue

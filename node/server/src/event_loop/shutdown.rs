@@ -1,6 +1,6 @@
-//! How far a core is with a clean stop: leaderships are handed over, then nothing new is accepted,
-//! commands that were taken are answered, checkpoints are written if the next start would take long
-//! without them, and the log is finished.
+//! The graceful shutdown of a core: it transfers its leaderships, stops accepting, answers the
+//! commands that it has taken, writes checkpoints if recovery would take long without them, and
+//! flushes the log.
 
 use std::time::{Duration, Instant};
 
@@ -12,20 +12,20 @@ const CHECKPOINTS_MAX: Duration = Duration::from_secs(5);
 /// Ticks for which the last messages about leaderships that have moved are under way.
 const QUIET_TICKS: u32 = 4;
 
-/// The progress of one core.
+/// The shutdown progress of one core.
 #[derive(Debug, Default)]
 pub(super) struct Shutdown {
     /// Ticks since the core last led something; `None` if it had nothing to hand over.
     quiet_ticks: Option<u32>,
     /// When clients that have not read their replies are closed.
     replies_deadline: Option<Instant>,
-    /// When the next start is left as long as it is.
+    /// When the final checkpoints are given up.
     checkpoints_deadline: Option<Instant>,
 }
 
 impl Shutdown {
-    /// A tick has passed in which the core still had `leaderships` to hand over. Returns whether
-    /// that is done.
+    /// Counts a tick in which the core still had `leaderships` to transfer. Returns whether the
+    /// transfer is complete.
     pub(super) const fn has_resigned(&mut self, leaderships: usize) -> bool {
         if leaderships > 0 {
             self.quiet_ticks = Some(0);
@@ -48,7 +48,7 @@ impl Shutdown {
         is_first
     }
 
-    /// Whether that time is over.
+    /// Whether the time for the last replies is over.
     pub(super) fn are_replies_overdue(&self) -> bool {
         self.replies_deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }

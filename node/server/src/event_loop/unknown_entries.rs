@@ -1,13 +1,13 @@
-//! Logs the replicas that have stopped before an entry that this version does not know.
+//! Logs the replicas that have stopped applying at a log entry that this version does not know.
 
 use coracle_engine::Core;
 
-/// Ticks between two looks at all replicas.
+/// Ticks between two checks of all replicas.
 const LOOK_TICKS: u32 = 40;
 /// Ticks until the same replicas are logged again: a minute by default.
 const AGAIN_TICKS: u32 = 2400;
 
-/// When the replicas of a core are looked at next.
+/// The timer for the next check of a core's replicas.
 #[derive(Debug, Default)]
 pub(super) struct UnknownEntries {
     wait_ticks: u32,

@@ -8,7 +8,7 @@ use coracle_setup::output::printable;
 use crate::admin::ProcessUse;
 use crate::shared::{CoreSample, Health, Sample};
 
-/// What metrics are made from.
+/// The inputs of the metrics.
 pub(super) struct Node<'a> {
     pub(super) sample: &'a Sample,
     pub(super) config: &'a Config,

@@ -42,7 +42,7 @@ pub(crate) struct AdminPort {
 }
 
 impl AdminPort {
-    /// Does all that can fail, so that it fails the start of the node.
+    /// Does all setup that can fail, so that a failure ends the start of the node.
     pub(crate) fn new(
         listeners: Vec<std::net::TcpListener>,
         shared: Arc<Shared>,

@@ -15,7 +15,7 @@ use super::catalog::{self, Family, Node, Series};
 use crate::admin::ProcessUse;
 use crate::shared::Shared;
 
-/// All metrics, as they are now.
+/// Renders the current values of all metrics.
 pub(super) fn render(shared: &Shared) -> String {
     let node = Node {
         sample: &shared.sample(),

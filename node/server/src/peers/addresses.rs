@@ -27,7 +27,7 @@ impl Addresses {
         Self { host, port, left: Vec::new(), current: None, proven: None, failures: Vec::new() }
     }
 
-    /// The next one to dial. `None`: the host has to be looked up first.
+    /// The next address to dial; `None` if the host has to be resolved first.
     pub(super) fn next(&mut self) -> Option<SocketAddr> {
         if self.left.is_empty()
             && let Ok(ip) = self.host.parse::<IpAddr>()
@@ -38,12 +38,12 @@ impl Addresses {
         self.current
     }
 
-    /// Host and port, to be looked up.
+    /// Host and port to resolve.
     pub(super) fn host(&self) -> (&str, u16) {
         (&self.host, self.port)
     }
 
-    /// Takes the result of a lookup.
+    /// Stores the result of a DNS lookup.
     pub(super) fn found(&mut self, mut found: Vec<SocketAddr>) {
         let mut seen = Vec::new();
         found.retain(|address| {
@@ -59,15 +59,15 @@ impl Addresses {
         self.left = found;
     }
 
-    /// The peer was reached at the current address.
+    /// Records that the peer was reached at the current address.
     pub(super) fn works(&mut self) {
         self.proven = self.current;
         self.left.clear();
         self.failures.clear();
     }
 
-    /// The peer could not be reached at the current address, or its host could not be looked up.
-    /// Returns whether there are other addresses to try at once.
+    /// Records that the current address or the lookup has failed. Returns whether there are other
+    /// addresses to try at once.
     pub(super) fn failed(&mut self, why: String) -> bool {
         let current = self.current.take();
         self.failures.retain(|(address, _)| *address != current);

@@ -1,4 +1,4 @@
-//! The state of a link that another core has dialled, and which cores may send messages on it.
+//! The state of an inbound peer link, and the checks that admit the core at its other end.
 //!
 //! Not here: the frames of the handshake (`inbound`), and which disk a node must have
 //! (`net::peers`).

@@ -1,5 +1,5 @@
-//! Links that other cores have dialled: a hello comes first, which has to be proven and is checked,
-//! then messages. `net::frame` documents the order of the frames.
+//! Inbound peer links: the handshake (hello, challenge and proof, admission), then messages.
+//! `net::frame` documents the order of the frames.
 //!
 //! A start of a node that this core does not know yet must also answer at the node's own address:
 //! this core dials that address, and the same start has to greet it there. So a process that was
@@ -43,7 +43,7 @@ const SPARE_LINKS: usize = 16;
 const PROTOCOL_GREETS: u16 = 2;
 
 impl Peers {
-    /// A connection was accepted.
+    /// Begins the handshake on an accepted connection.
     pub(crate) fn accepted(&mut self, fd: OwnedFd, context: &mut Context<'_>) {
         let most = 2 * self.out_links.len() + SPARE_LINKS;
         if self.in_links.len() < most && self.in_links.iter().all(Option::is_some) {
@@ -75,7 +75,7 @@ impl Peers {
         context.ring.receive(socket);
     }
 
-    /// Bytes have arrived on a link that a peer has dialled.
+    /// Handles bytes from an inbound link.
     pub(crate) fn received_inbound(
         &mut self,
         index: usize,
@@ -90,7 +90,7 @@ impl Peers {
         self.read(index, context)
     }
 
-    /// A link that a peer has dialled has ended, or a connection on which a refusal was sent.
+    /// Handles the end of an inbound link, or of a connection on which a refusal was sent.
     pub(crate) fn inbound_ended(
         &mut self,
         index: usize,
@@ -104,7 +104,7 @@ impl Peers {
         }
     }
 
-    /// A tick has passed: links that take too long to be admitted are closed.
+    /// Closes links whose handshake has timed out. Called at each tick.
     pub(super) fn tick_inbound(&mut self, context: &mut Context<'_>) {
         for index in 0..self.in_links.len() {
             let Some(link) = &mut self.in_links[index] else { continue };
@@ -358,7 +358,7 @@ impl Peers {
         Ok(())
     }
 
-    /// The time for the handshake is over.
+    /// Ends a link whose handshake has timed out.
     fn time_out(&mut self, index: usize, context: &mut Context<'_>) {
         let Some(link) = self.in_links[index].as_ref() else { return };
         let (from, is_at_own_address) = match &link.stage {
@@ -437,8 +437,7 @@ impl Peers {
         }
     }
 
-    /// No more messages come from a peer. The engine learns it, as answers may have been on their
-    /// way.
+    /// Stops taking messages from a peer, and tells the engine, as replies may have been in flight.
     fn revoke(&mut self, index: usize, context: &mut Context<'_>) {
         let Some(link) = self.in_links[index].as_mut() else { return };
         if let Stage::Admitted(from) = std::mem::replace(&mut link.stage, Stage::Connected) {

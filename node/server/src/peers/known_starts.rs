@@ -1,5 +1,5 @@
-//! The last known starts of the other nodes, and the file that keeps them. The file is written on a
-//! thread of its own, as the event loop must not wait for the disk.
+//! The last known starts (incarnations) of the other nodes, and the file that keeps them. The file
+//! is written on a thread of its own, as the event loop must not wait for the disk.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};

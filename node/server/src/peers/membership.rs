@@ -1,4 +1,4 @@
-//! Links follow the configuration: new nodes are dialled, and removed ones are told so.
+//! Membership changes on the peer links: new nodes are dialled, and removed ones are told so.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ const DEPARTURE: Duration = Duration::from_secs(3);
 const HELD_MAX: usize = 256;
 
 impl Peers {
-    /// The engine follows another layout.
+    /// Adapts the links to the engine's new layout.
     pub(crate) fn follow(
         &mut self,
         map: Arc<ClusterMap>,
@@ -50,8 +50,8 @@ impl Peers {
         self.retry_waiting(|_| true, context)
     }
 
-    /// Messages of a node that the configuration does not list. It may bring one that does, if that
-    /// is of this node's cluster and history.
+    /// Reads messages of a node that the configuration does not list. It may bring a configuration
+    /// that does, if that is of this node's cluster and history.
     pub(super) fn read_newcomer(
         &mut self,
         index: usize,

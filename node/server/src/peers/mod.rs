@@ -60,19 +60,19 @@ pub(crate) struct Peers {
     refusals_received: Notices,
 }
 
-/// What the links of a core act on.
+/// The parts of a core that its peer links use.
 pub(crate) struct Context<'a> {
     /// The ring that their sockets belong to.
     pub(crate) ring: &'a mut Ring,
     /// The engine of the core.
     pub(crate) core: &'a mut Core,
-    /// What the cores of the node share.
+    /// The state that all cores of the node share.
     pub(crate) shared: &'a Shared,
 }
 
 impl Peers {
-    /// No links yet. `incarnations` are the starts of this node; `file` keeps the last known starts
-    /// of the others.
+    /// Creates the links, none of them connected. `incarnations` are the starts of this node;
+    /// `file` keeps the last known starts of the others.
     pub(crate) fn new(
         me: CoreAddr,
         shared: &Shared,
@@ -120,7 +120,7 @@ impl Peers {
         Ok(())
     }
 
-    /// A tick has passed.
+    /// Advances the timers of all links by a tick.
     pub(crate) fn tick(&mut self, context: &mut Context<'_>) {
         self.tick_outbound(context);
         self.tick_inbound(context);

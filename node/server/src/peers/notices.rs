@@ -1,4 +1,4 @@
-//! Limits how often the log repeats that a node is unreachable or refused: once, and again at
+//! Rate limit for log lines about unreachable or refused nodes: each is logged once, and again at
 //! intervals, however often it is tried.
 
 use std::collections::HashMap;
@@ -52,7 +52,7 @@ pub(super) enum Outage {
 }
 
 impl Outages {
-    /// A node is reached now, or is not.
+    /// Records whether a node is reachable, and returns what should be logged.
     pub(super) fn update(
         &mut self,
         node: NodeId,

@@ -1,5 +1,5 @@
-//! The state of the links that this core dials, one for each core of each other node: when each is
-//! dialled, what waits for it, and whether the other end accepts messages.
+//! The state machine of the outbound peer links, one for each core of each other node: reconnection
+//! with backoff, send queues, and whether the other end accepts messages.
 //!
 //! Not here: sockets (`outbound`).
 
@@ -114,7 +114,7 @@ pub(super) struct OutLinks {
 }
 
 impl OutLinks {
-    /// One link, not yet dialled, to each core of each other node.
+    /// Creates one link, not yet dialled, to each core of each other node.
     pub(super) fn new(
         me: CoreAddr,
         map: &ClusterMap,
@@ -168,12 +168,12 @@ impl OutLinks {
         (socket, refused)
     }
 
-    /// Whether a link has ended for good.
+    /// Whether a link has been retired.
     pub(super) fn is_retired(&self, index: usize) -> bool {
         matches!(self.links[index].state, State::Retired)
     }
 
-    /// Takes a message for a core of another node; it leaves with the next [`Self::flush`].
+    /// Queues a message for a core of another node; it leaves with the next [`Self::flush`].
     pub(super) fn push(&mut self, to: CoreAddr, message: PeerMessage) {
         let Some(&index) = self.by_address.get(&to) else {
             return;
@@ -230,7 +230,7 @@ impl OutLinks {
         }
     }
 
-    /// The host of link `index` has been looked up. Returns the address to dial.
+    /// Stores the result of the DNS lookup for link `index`. Returns the address to dial.
     pub(super) fn found(&mut self, index: usize, found: Vec<SocketAddr>) -> Option<SocketAddr> {
         let addresses = &mut self.links[index].addresses;
         addresses.found(found);
@@ -246,7 +246,7 @@ impl OutLinks {
         }
     }
 
-    /// The socket with which link `index` is being dialled.
+    /// Records the socket with which link `index` is being dialled.
     pub(super) fn dialling(&mut self, index: usize, dialled: SocketId) {
         if let State::Dialling { socket, left_ticks } = &mut self.links[index].state {
             // The lookup may have used some of the ticks.
@@ -280,9 +280,8 @@ impl OutLinks {
         self.links[index].to
     }
 
-    /// A tick has passed: links that are down get closer to their next attempt, and messages that
-    /// cannot be sent soon are dropped. Returns refusals for forwarded commands that were never
-    /// sent.
+    /// Counts down the backoff of links that are down, and drops messages that cannot be sent soon.
+    /// Returns refusals for forwarded commands that were never sent.
     pub(super) fn tick(&mut self) -> Vec<(CoreAddr, PeerMessage)> {
         let mut refused = Vec::new();
         for link in &mut self.links {
@@ -312,7 +311,7 @@ impl OutLinks {
         refused
     }
 
-    /// Dialling has succeeded: the hello is sent first.
+    /// Marks a link as connected, and queues its hello.
     pub(super) fn connected(&mut self, index: usize, socket: SocketId, incarnations: Incarnations) {
         let link = &mut self.links[index];
         if let State::Dialling { left_ticks, .. } = link.state {
@@ -339,17 +338,17 @@ impl OutLinks {
         &mut self.links[index].decoder
     }
 
-    /// The other end has named itself, and it is the right core.
+    /// Records the greeting of the other end, which is the expected core.
     pub(super) fn greeted(&mut self, index: usize, greeting: Greeting) {
         self.links[index].greeting = Some(greeting);
     }
 
-    /// The newest version of the protocol that the other end reads. All but the first name it.
+    /// The newest protocol version that the other end reads. Only version 1 does not name itself.
     pub(super) fn version(&self, index: usize) -> u16 {
         self.links[index].greeting.map_or(PROTOCOL_FIRST, |greeting| greeting.version)
     }
 
-    /// The other end has asked for this proof. Messages are sent after it.
+    /// Queues the proof that answers the other end's challenge. Messages are sent after it.
     pub(super) fn prove(&mut self, index: usize, proof: &Proof, map: &ClusterMap) {
         let version = self.version(index);
         let link = &mut self.links[index];
@@ -369,7 +368,7 @@ impl OutLinks {
         }
     }
 
-    /// The other end accepts messages.
+    /// Records that the other end accepts messages.
     pub(super) fn admitted(&mut self, index: usize) {
         self.links[index].admit();
     }
@@ -404,7 +403,7 @@ impl OutLinks {
         }
     }
 
-    /// A send has completed.
+    /// Handles a completed send.
     pub(super) fn sent(&mut self, index: usize, bytes: usize, chunks: Vec<Chunk>) {
         let link = &mut self.links[index];
         for chunk in chunks {
@@ -419,16 +418,15 @@ impl OutLinks {
         }
     }
 
-    /// The other end has refused the link and will close it. The next attempt has the longest
-    /// delay.
+    /// Records that the other end has refused the link. The next attempt has the longest backoff.
     pub(super) fn refused(&mut self, index: usize, text: &str) {
         let link = &mut self.links[index];
         link.refused = true;
         link.refusal = Some(text.to_owned());
     }
 
-    /// The link broke or could not be made. Returns refusals for forwarded commands that were never
-    /// sent; the outcome of sent ones is unknown.
+    /// Marks a link as down, because it broke or could not be made. Returns refusals for forwarded
+    /// commands that were never sent; the outcome of sent ones is unknown.
     pub(super) fn lost(&mut self, index: usize, why: &str) -> Vec<(CoreAddr, PeerMessage)> {
         let link = &mut self.links[index];
         let mut refused = Vec::new();

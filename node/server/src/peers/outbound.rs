@@ -1,5 +1,5 @@
-//! Links that this core dials. What arrives on them are answers to its hello: the greeting of the
-//! core that was reached, a challenge, and whether messages are accepted; or a refusal.
+//! The sockets of outbound peer links. Only handshake answers arrive on them: the greeting of the
+//! core that was reached, a challenge, and an admission or a refusal.
 
 use std::io;
 use std::net::SocketAddr;
@@ -67,7 +67,7 @@ impl Peers {
         }
     }
 
-    /// An attempt to connect has ended.
+    /// Handles the result of a connection attempt.
     pub(crate) fn connected(
         &mut self,
         index: usize,
@@ -98,14 +98,14 @@ impl Peers {
         }
     }
 
-    /// A send has completed.
+    /// Handles a completed send.
     pub(crate) fn sent(&mut self, index: usize, socket: SocketId, bytes: usize, sent: Vec<Chunk>) {
         if self.out_links.socket(index) == Some(socket) {
             self.out_links.sent(index, bytes, sent);
         }
     }
 
-    /// The other end has closed the link, or the link broke.
+    /// Handles a link that the other end has closed, or that broke.
     pub(crate) fn outbound_ended(
         &mut self,
         index: usize,
@@ -117,7 +117,7 @@ impl Peers {
         }
     }
 
-    /// A tick has passed: links that are not answered in time are given up.
+    /// Closes links that are not answered in time. Called at each tick.
     pub(super) fn tick_outbound(&mut self, context: &mut Context<'_>) {
         for (index, socket) in self.out_links.overdue() {
             context.ring.close(socket);
@@ -128,7 +128,7 @@ impl Peers {
         }
     }
 
-    /// Bytes have arrived on a link that this core has dialled.
+    /// Handles bytes from an outbound link.
     pub(crate) fn received_outbound(
         &mut self,
         index: usize,

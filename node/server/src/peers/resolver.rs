@@ -1,4 +1,4 @@
-//! Looks up the addresses of peers that are configured by name.
+//! DNS lookups for peers that are configured by name.
 //!
 //! A name is looked up before each attempt to connect: the name service may be down when a node
 //! starts, and a peer may come back at another address. As a lookup may take seconds, each has a
@@ -23,7 +23,7 @@ pub(super) struct Resolver {
 }
 
 impl Resolver {
-    /// Wakes the core whenever a lookup has ended.
+    /// Creates a resolver that wakes the core whenever a lookup has ended.
     pub(super) fn new(waker: Waker) -> Self {
         Self { waker, results: channel(), failed: HashSet::new() }
     }

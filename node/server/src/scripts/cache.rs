@@ -1,4 +1,4 @@
-//! The text of the scripts that `EVALSHA` can name, within a limit of bytes.
+//! The script cache: the sources that `EVALSHA` can name, with LRU eviction at a limit of bytes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use coracle_script::Sha;
 /// Memory that a script takes beside its text.
 const EACH_BYTES: usize = 192;
 
-/// How a script came into the cache. Those of `EVAL` go first, because an application that writes
-/// its data into its scripts sends a new one each time.
+/// How a script came into the cache. Those of `EVAL` are evicted first, because an application that
+/// writes its data into its scripts sends a new one each time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
     /// It may not have been compiled yet.
@@ -34,12 +34,12 @@ impl Cache {
         Self { scripts: HashMap::new(), ranks: BTreeMap::new(), uses: 0, bytes: 0, bytes_max }
     }
 
-    /// Where a script came from, if it is here.
+    /// The origin of a script, if it is cached.
     pub(super) fn origin(&self, sha: Sha) -> Option<Origin> {
         self.scripts.get(&sha).map(|(_, (origin, _))| *origin)
     }
 
-    /// The text of a script that is about to be used.
+    /// Returns the source of a script, and marks it as recently used.
     pub(super) fn get(&mut self, sha: Sha) -> Option<Arc<[u8]>> {
         self.touch(sha, Origin::Eval)
     }

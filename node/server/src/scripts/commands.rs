@@ -24,7 +24,7 @@ const HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// What a connection does for `SCRIPT`.
+/// The connection's next action for `SCRIPT`.
 pub(crate) enum Action {
     /// Send this reply.
     Answer(Reply),
@@ -82,7 +82,7 @@ impl Scripts {
         Ok(sha)
     }
 
-    /// `SCRIPT`; `args[0]` is that name.
+    /// Executes `SCRIPT`; `args[0]` is that name.
     pub(crate) fn manage(&self, spec: &Spec, args: &[&[u8]]) -> Action {
         let [_, name, rest @ ..] = args else { return Action::Answer(command::wrong_arity(spec)) };
         let name = String::from_utf8_lossy(&name[..name.len().min(128)]);

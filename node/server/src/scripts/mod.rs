@@ -24,16 +24,16 @@ pub(crate) use self::commands::{Action, decode};
 pub(crate) use self::task_queue::{Done, Task, TaskQueue};
 pub(crate) use self::worker::STACK_BYTES;
 
-/// What the cores and the workers of a node share.
+/// The script cache and the worker pool of a node.
 pub(crate) struct Scripts {
     limits: Limits,
     cache: Mutex<Cache>,
-    /// It has room for all tasks that the cores can have away, so no core ever waits for it.
+    /// It has room for all tasks that the cores can have in flight, so no core ever blocks on it.
     queue: (Sender<Order>, Receiver<Order>),
     workers: Vec<WorkerState>,
 }
 
-/// What `SCRIPT KILL` needs of a worker.
+/// The state of a worker that `SCRIPT KILL` needs.
 #[derive(Default)]
 struct WorkerState {
     /// Locked while `kill` changes, so that a late `SCRIPT KILL` cannot hit the next script.
@@ -57,7 +57,8 @@ impl WorkerState {
 }
 
 impl Scripts {
-    /// For a node with `cores` cores. Nothing runs until threads call [`Scripts::work`].
+    /// Creates the pool for a node with `cores` cores. Nothing runs until threads call
+    /// [`Scripts::work`].
     pub(crate) fn new(config: ScriptConfig, cores: u16) -> Self {
         let time = Duration::from_millis(u64::from(config.time_ms));
         Self {
@@ -68,12 +69,12 @@ impl Scripts {
         }
     }
 
-    /// The way to the workers for the core that `waker` wakes.
+    /// Creates the task queue of the core that `waker` wakes.
     pub(crate) fn task_queue(&self, waker: Waker) -> TaskQueue {
         TaskQueue::new(self.queue.0.clone(), waker)
     }
 
-    /// How many threads must call [`Scripts::work`].
+    /// Number of threads that must call [`Scripts::work`].
     pub(crate) const fn worker_count(&self) -> usize {
         self.workers.len()
     }

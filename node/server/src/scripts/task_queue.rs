@@ -1,4 +1,4 @@
-//! The way of one core's tasks to the workers, and of the results back.
+//! The queue of one core's tasks to the script workers, and of their results back.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) struct Order {
     pub(super) home: Arc<Home>,
 }
 
-/// How workers reach a core.
+/// The return channel from the workers to a core.
 pub(super) struct Home {
     results: Sender<Done>,
     waker: Waker,
@@ -47,7 +47,7 @@ impl Home {
     }
 }
 
-/// A core's handle on the workers. No call waits.
+/// A core's handle on the workers. No call blocks.
 pub(crate) struct TaskQueue {
     queue: Sender<Order>,
     home: Arc<Home>,
@@ -58,7 +58,7 @@ pub(crate) struct TaskQueue {
 }
 
 impl TaskQueue {
-    /// For the core that `waker` wakes.
+    /// Creates the queue of the core that `waker` wakes.
     pub(super) fn new(queue: Sender<Order>, waker: Waker) -> Self {
         let (sender, results) = bounded(TASKS_AWAY_MAX);
         let home = Arc::new(Home { results: sender, waker });

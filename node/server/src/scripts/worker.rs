@@ -1,4 +1,4 @@
-//! A thread that runs scripts, and the other jobs of the engine.
+//! A worker thread: runs scripts and the engine's other slow jobs.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -76,7 +76,8 @@ impl Worker<'_> {
         sha.reply()
     }
 
-    /// No script may end the node, also if it finds a bug: all that it can damage is thrown away.
+    /// Contains a panic of the interpreter: no script may end the node, and all that it can damage
+    /// is thrown away.
     fn interpret<T>(
         &mut self,
         act: impl FnOnce(&mut Interpreter) -> Result<T, Stopped>,
@@ -86,7 +87,8 @@ impl Worker<'_> {
     }
 }
 
-/// The declared keys of a script, and the log of the node.
+/// The host of a script: authorizes its calls, executes them on its declared keys, and takes its
+/// log lines.
 struct Keys<'a>(&'a mut Workspace);
 
 impl Host for Keys<'_> {

@@ -1,4 +1,4 @@
-//! Whether clients should be sent to this node.
+//! The health check: whether a load balancer should send clients to this node.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ impl Health {
         }
     }
 
-    /// The word for programs.
+    /// The state as one machine-readable word.
     pub(crate) fn word(self) -> &'static str {
         self.line().split([':', '\n']).next().expect("split yields one part")
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use coracle_control::Configuration;
 use coracle_engine::ClusterMap;
 
-/// What a node has learned, and must save before it acts on it.
+/// A membership change that the node must persist before it acts on it.
 pub(crate) enum News {
     /// A newer configuration.
     Configuration(Arc<Configuration>),
@@ -44,7 +44,7 @@ impl Layouts {
         self.number.load(Ordering::Acquire)
     }
 
-    /// Asks for something to be saved.
+    /// Hands news to the thread that saves them.
     pub(crate) fn offer(&self, news: News) {
         let rank = |news: &News| match news {
             News::Configuration(configuration) => configuration.number,
@@ -64,7 +64,7 @@ impl Layouts {
         waited.unwrap_or_else(PoisonError::into_inner).take().expect("it was waited for")
     }
 
-    /// The configuration of this layout is durable.
+    /// Publishes a layout whose configuration is durable.
     pub(crate) fn publish(&self, map: ClusterMap) {
         let number = map.number();
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(map);

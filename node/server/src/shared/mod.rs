@@ -1,5 +1,5 @@
-//! What the cores of one node share: configuration, shutdown phase, core queries, and numbers for
-//! `INFO` and the admin port. Nothing here is on the data path.
+//! The state that the cores of one node share: configuration, shutdown phase, core queries, and
+//! statistics for `INFO` and the admin port. Nothing here is on the data path.
 
 mod health;
 mod layouts;
@@ -37,7 +37,7 @@ pub(crate) use self::stop::{Phase, RESIGN_MAX, Stop};
 /// logged and reported: no start and no failover takes as long.
 const LEADERLESS_TIMEOUTS_MAX: u32 = 10;
 
-/// One core's published numbers.
+/// The published statistics of one core.
 #[derive(Default)]
 struct Published {
     stats: Mutex<(CoreStats, ClientUse, DiskUse)>,
@@ -59,7 +59,7 @@ struct Rate {
     per_second: u64,
 }
 
-/// Shared by the cores of a node.
+/// The state that all cores of a node share.
 pub(crate) struct Shared {
     config: Config,
     layouts: Layouts,
@@ -119,12 +119,12 @@ impl Shared {
         self.has_peer.load(Ordering::Relaxed)
     }
 
-    /// Another node admits this one.
+    /// Records that another node has admitted this one.
     pub(crate) fn admitted(&self) {
         self.has_peer.store(true, Ordering::Relaxed);
     }
 
-    /// This node.
+    /// The id of this node.
     pub(crate) const fn node(&self) -> NodeId {
         self.config.id
     }
@@ -157,7 +157,7 @@ impl Shared {
         self.cores.iter().map(|core| core.clients.load(Ordering::Relaxed)).sum()
     }
 
-    /// Publishes a core's numbers; called once per tick.
+    /// Publishes a core's statistics; called once per tick.
     pub(crate) fn publish(
         &self,
         id: CoreId,
@@ -185,7 +185,7 @@ impl Shared {
         }
     }
 
-    /// Publishes the times that a core has measured since its last tick.
+    /// Publishes the latency samples that a core has taken since its last tick.
     pub(crate) fn publish_times(&self, id: CoreId, times: &mut Samples) {
         lock(&self.cores[usize::from(id.0)].times).renew(times);
     }
@@ -246,7 +246,7 @@ impl Shared {
         }
     }
 
-    /// Numbers of the node: the current ones of core `id`, and the last published ones of the
+    /// Statistics of the node: the current ones of core `id`, and the last published ones of the
     /// others.
     pub(crate) fn stats(&self, id: CoreId, core: &Core) -> NodeStats {
         let published = self.cores.iter().map(|core| *lock(&core.stats));
@@ -288,7 +288,7 @@ impl Shared {
         &self.core_queries
     }
 
-    /// How long commands take.
+    /// Command statistics, slow log and latency spikes.
     pub(crate) const fn timings(&self) -> &Arc<Timings> {
         &self.timings
     }
@@ -298,12 +298,12 @@ impl Shared {
         &self.scripts
     }
 
-    /// Slows down guessing of the password.
+    /// The rate limit on password guessing.
     pub(crate) const fn auth_backoff(&self) -> &AuthBackoff {
         &self.auth_backoff
     }
 
-    /// The phase of a stop.
+    /// The shutdown phase.
     pub(crate) const fn stop(&self) -> &Stop {
         &self.stop
     }

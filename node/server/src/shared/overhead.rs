@@ -39,14 +39,15 @@ impl Overhead {
         self.measured.last().map_or(0, |last| last.overhead_bytes)
     }
 
-    /// A tick has passed. Returns whether a measurement is due.
+    /// Counts a tick, and returns whether a measurement is due.
     pub(super) const fn is_due(&mut self) -> bool {
         let is_due = self.wait_ticks == 0;
         self.wait_ticks = if is_due { INTERVAL_TICKS } else { self.wait_ticks } - 1;
         is_due
     }
 
-    /// The process has `resident_bytes`, and all cores together count `data_bytes`.
+    /// Records a measurement: the process has `resident_bytes`, and all cores together count
+    /// `data_bytes`.
     pub(super) fn measure(&mut self, resident_bytes: u64, data_bytes: u64, config: &Config) {
         // Memory that was touched before the node serves is meant for data.
         let prefault = if self.measured.is_empty() { config.prefault_bytes } else { 0 };

@@ -1,5 +1,6 @@
-//! What the cores have published, for threads that are no core. Locks are held only to copy, so
-//! taking a sample never waits for a core's turn, and a core that hangs shows by its silence.
+//! Snapshots of the cores' published statistics, for monitoring threads. Locks are held only to
+//! copy, so taking a sample never waits for a core's turn, and a core that hangs shows by its
+//! silence.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use super::{LEADERLESS_TIMEOUTS_MAX, Phase, Published, Shared, lock};
 use crate::admin::ClientUse;
 use crate::storage::DiskUse;
 
-/// The node at one moment.
+/// The statistics and the state of the node at one moment.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
     /// By core number; `None` while the core reads its log.
@@ -25,7 +26,7 @@ pub(crate) struct Sample {
     pub(crate) clock_error_ms: Option<i64>,
     /// The start has found damage in logs or checkpoints.
     pub(crate) was_damaged: bool,
-    /// How far the node is with a stop.
+    /// The shutdown phase.
     pub(crate) phase: Phase,
     /// Client connections that were accepted.
     pub(crate) clients_received: u64,
@@ -37,24 +38,24 @@ pub(crate) struct Sample {
     pub(crate) overhead_bytes: u64,
 }
 
-/// A core at its last tick.
+/// The statistics of a core at its last tick.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CoreSample {
-    /// What its engine counts.
+    /// The counters of its engine.
     pub(crate) stats: CoreStats,
-    /// What its clients use.
+    /// Memory and traffic of its clients.
     pub(crate) clients: ClientUse,
     /// Its open client connections.
     pub(crate) connections: u64,
-    /// What its log uses of the disk.
+    /// Disk usage of its write-ahead log.
     pub(crate) disk: DiskUse,
-    /// Whether it serves.
+    /// Its readiness.
     pub(crate) service: Service,
     /// Time since that tick.
     pub(crate) age: Duration,
 }
 
-/// What core 0 knows about the other nodes.
+/// Core 0's view of the other nodes.
 #[derive(Clone, Default)]
 pub(super) struct Neighbours {
     reached: Vec<(NodeId, bool)>,
@@ -65,7 +66,7 @@ pub(super) struct Neighbours {
 }
 
 impl Shared {
-    /// Copies what the cores have published.
+    /// Copies the statistics that the cores have published.
     pub(crate) fn sample(&self) -> Sample {
         let cores = self.cores.iter().map(Published::sample).collect();
         let Neighbours { mut reached, silent, clocks_agree, clock_error_ms } =

@@ -1,4 +1,4 @@
-//! Whether a core serves: it reaches a leader of every shard, and has caught up since its start.
+//! Readiness of a core: it reaches a leader of every shard, and has caught up since its start.
 
 use std::time::Instant;
 
@@ -16,7 +16,7 @@ pub(crate) enum Leaders {
     Missing,
 }
 
-/// What a core can do for clients and for other nodes.
+/// The readiness of a core to serve clients and to stand in for other nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Service {
     pub(crate) leaders: Leaders,
@@ -38,7 +38,8 @@ pub(super) struct Pulse {
 }
 
 impl Pulse {
-    /// That of a tick now. `accepts` says whether another core takes messages of this one.
+    /// The pulse of the current tick. `accepts` says whether another core takes messages of this
+    /// one.
     pub(super) fn after(
         before: Option<Self>,
         core: &mut Core,

@@ -1,4 +1,4 @@
-//! The phases in which a node stops, as all of its cores see them.
+//! The phases of a graceful shutdown, shared by all cores.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use coracle_engine::CoreId;
 /// How long the node tries to hand over its leaderships.
 pub(crate) const RESIGN_MAX: Duration = Duration::from_secs(2);
 
-/// The phases in which a node stops.
+/// A phase of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The node serves.
@@ -19,7 +19,7 @@ pub(crate) enum Phase {
     Stopping,
 }
 
-/// The phase, as all cores see it.
+/// The shutdown phase of a node, and the progress of its leadership transfers.
 pub(crate) struct Stop {
     phase: AtomicU8,
     /// By core: whether it has handed over all leaderships that another node could take.
@@ -27,7 +27,7 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    /// A node with `cores` cores that serves.
+    /// Creates the state of a serving node with `cores` cores.
     pub(crate) fn new(cores: u16) -> Self {
         let resigned = (0..cores).map(|_| AtomicBool::new(false)).collect();
         Self { phase: AtomicU8::new(Phase::Serving as u8), resigned }
@@ -47,12 +47,12 @@ impl Stop {
         }
     }
 
-    /// Whether every core has handed over what it can.
+    /// Whether every core has transferred the leaderships that it can.
     pub(crate) fn all_resigned(&self) -> bool {
         self.resigned.iter().all(|core| core.load(Ordering::Acquire))
     }
 
-    /// A core has handed over what it can.
+    /// Records that a core has transferred the leaderships that it can.
     pub(crate) fn resigned(&self, core: CoreId) {
         self.resigned[usize::from(core.0)].store(true, Ordering::Release);
     }

@@ -1,4 +1,4 @@
-//! The threads that save configurations and announce the node. Both wait, which no event loop may.
+//! The threads that save configurations and announce the node. Both block, which no event loop may.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ pub(super) fn save(shared: &Shared, file: &ClusterFile, starts: &Starts) -> Fata
     Fatal::removed(me)
 }
 
-/// Returns when the cluster knows this node as it is now.
+/// Announces this node's address, zone and disk, and returns when the cluster has stored them.
 pub(super) fn announce(
     shared: &Shared,
     mut announcer: Announcer,

@@ -1,4 +1,4 @@
-//! The ports of a core, and the admin port of the node.
+//! The listening sockets of a core, and the admin port of the node.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};

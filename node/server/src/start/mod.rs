@@ -46,7 +46,7 @@ enum Ending {
     Core(CoreId, Result<(), Fatal>),
 }
 
-/// What the thread of a core needs to start.
+/// The arguments of a core's thread.
 struct CoreStart {
     me: CoreAddr,
     cpu: usize,
@@ -122,8 +122,8 @@ pub fn run(
     result
 }
 
-/// Starts the threads that tell how the node is doing. They start before the cores, so that a node
-/// that reads its log can say so. Nobody waits for their end, so no client can delay a stop.
+/// Starts the monitoring threads. They start before the cores, so that a node in recovery can say
+/// so. Nobody joins them, so no client can delay a shutdown.
 fn start_monitoring(shared: &Arc<Shared>) -> Result<(), Fatal> {
     let listeners = listen_for_admin(shared.config())?;
     if !listeners.is_empty() {

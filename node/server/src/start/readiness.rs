@@ -1,4 +1,5 @@
-//! Tells the log and systemd how far a start has come: first the ports open, then the node serves.
+//! Reports the progress of a start to the log and to systemd: first the ports open, then the node
+//! serves.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use sd_notify::NotifyState;
 
 use crate::shared::{Health, Phase, Sample, Shared};
 
-/// Pause between two looks at the cores.
+/// Interval of polling the cores.
 const PAUSE: Duration = Duration::from_millis(25);
 
 /// Returns when the node is ready, or stops before that.

@@ -1,4 +1,4 @@
-//! Restores a core from its files: its checkpoints, then its log.
+//! Crash recovery of a core: loads its checkpoints, then replays its write-ahead log.
 //!
 //! Damage is logged here with its file, its offset and its consequences. Groups that lost only
 //! contents of entries fetch them later; other damaged groups are rebuilt from other replicas. Not
@@ -19,8 +19,7 @@ use coracle_wal::{
 use crate::shared::Shared;
 use crate::storage::Newest;
 
-/// Log writes in flight per core: four instead of two gave 6 % more writes/s at saturation
-/// (docs/experiments.md).
+/// Log writes in flight per core: four instead of two gave 6 % more writes/s at saturation.
 const WRITES_IN_FLIGHT: usize = 4;
 
 /// Reads the files of a core. Returns the core, its log, and its newest checkpoint. On a disk that

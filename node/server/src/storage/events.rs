@@ -1,9 +1,9 @@
-//! What the driver of a core's log has to tell, as lines of the log that people read.
+//! Turns the events of a core's storage driver into log lines for operators.
 
 use coracle_driver::Event;
 use coracle_engine::{DiskSpace, RepairNews};
 
-/// Writes a line.
+/// Logs an event.
 pub(super) fn tell(event: Event) {
     match event {
         Event::NoFirstSegment(error) => {
@@ -68,7 +68,7 @@ fn tell_space(level: DiskSpace, before: DiskSpace, free_bytes: u64, reserved_byt
     }
 }
 
-/// Tells of values and entries that were found damaged, and of their repair.
+/// Logs values and entries that were found damaged, and their repair.
 fn tell_repair(news: &RepairNews) {
     match news {
         RepairNews::Damaged { group, location, why } => {

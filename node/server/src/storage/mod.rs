@@ -1,5 +1,5 @@
-//! The log of one core on the real disk: the driver decides, the ring and the background executor
-//! do it.
+//! The write-ahead log of one core on the real disk: the driver decides on the I/O, and the ring
+//! and the background executor perform it.
 //!
 //! Not here: what is written, read and made when (`driver`), the format and what is durable
 //! (`wal`).
@@ -26,7 +26,7 @@ pub(super) use coracle_driver::{DiskUse, Newest};
 /// How long a stopping node waits for its last writes.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The log of one core and everything it has under way.
+/// The write-ahead log of one core, and its I/O in flight.
 pub(super) struct Storage {
     driver: Driver<RealDisk>,
     /// The driver's time counts from here.
@@ -58,8 +58,8 @@ impl Storage {
         })
     }
 
-    /// Whether the core's next batch has gathered for long enough, and would go to the disk at
-    /// once.
+    /// Group commit: whether the core's next batch has gathered for long enough, and would go to
+    /// the disk at once.
     pub(super) fn may_seal(&self, core: &Core) -> bool {
         self.driver.may_seal(core, self.began.elapsed())
     }
@@ -69,28 +69,28 @@ impl Storage {
         self.driver.may_seal_at(core).map(|at| self.began + at)
     }
 
-    /// How long the write took that completed last.
+    /// Latency of the write that completed last.
     pub(super) const fn last_write_time(&self) -> Duration {
         self.driver.last_write_time()
     }
 
-    /// Does what the core wants of its log, but for loads and reads.
+    /// Executes the core's effects on the log, except loads and reads.
     pub(super) fn execute(&mut self, effects: &mut Effects) {
         self.driver.execute(effects);
     }
 
-    /// Lets the core go on with its checkpoint and with emptying old segments, as much as is due.
+    /// Advances the core's checkpoint and the garbage collection of old segments, as far as is due.
     /// Returns whether more is due already.
     pub(super) fn upkeep(&mut self, core: &mut Core) -> bool {
         self.driver.upkeep(core)
     }
 
-    /// For a node that serves nobody any more: whether it still makes its next start shorter.
+    /// During shutdown: whether work remains that shortens recovery at the next start.
     pub(super) fn shortens_start(&mut self) -> bool {
         self.driver.shortens_start()
     }
 
-    /// Hands to the disk and to the background what may go.
+    /// Submits the pending writes to the ring, and the pending jobs to the background executor.
     pub(super) fn submit(&mut self, ring: &mut Ring) {
         self.submit_writes(ring);
         if let Some(job) = self.driver.next_segment_job() {
@@ -109,7 +109,7 @@ impl Storage {
         }
     }
 
-    /// A write has completed. Returns the newest batch that became durable, if one did.
+    /// Handles a completed write. Returns the newest batch that became durable, if one did.
     pub(super) fn written(
         &mut self,
         id: u64,
@@ -148,13 +148,13 @@ impl Storage {
         Ok(())
     }
 
-    /// A tick has passed.
+    /// Advances the timers of the log by a tick.
     pub(super) fn tick(&mut self, core: &mut Core) {
         self.background.nudge();
         self.driver.tick(core, self.began.elapsed());
     }
 
-    /// What it takes of the disk.
+    /// Disk usage of the log.
     pub(super) fn disk_use(&self) -> DiskUse {
         self.driver.disk_use()
     }
@@ -164,7 +164,7 @@ impl Storage {
         self.driver.wal().is_latched()
     }
 
-    /// Starts to read what the core asks for, and tells people what there is to tell.
+    /// Submits the reads that the core asks for, and logs the driver's events.
     pub(super) fn read(&mut self, effects: &mut Effects, ring: &mut Ring, core: &mut Core) {
         self.driver.read(effects, core);
         self.submit_reads(ring);
@@ -178,7 +178,7 @@ impl Storage {
         }
     }
 
-    /// A read has completed.
+    /// Handles a completed read.
     pub(super) fn read_done(
         &mut self,
         id: u64,
@@ -237,7 +237,7 @@ impl LogWriter for Storage {
     }
 }
 
-/// The part of one core in what the node may take and is to keep.
+/// The driver's settings, with one core's share of the node's disk limits.
 fn driver_config(config: &Config) -> coracle_driver::Config {
     let (log, checkpoint) = (config.wal_per_core(), config.checkpoint_per_core());
     coracle_driver::Config {

@@ -12,13 +12,13 @@ use super::Config;
 use super::file::FileNode;
 use crate::fatal::Fatal;
 
-/// A host without the blanks and brackets that people write around it.
+/// Strips the blanks and brackets around a host.
 pub(super) fn bare(host: &str) -> &str {
     let host = host.trim();
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
-/// The host of a node, if it may be one.
+/// Validates the host of a node.
 pub(super) fn host(node: &FileNode) -> Result<String, Fatal> {
     let bare = bare(&node.host);
     if bare.is_empty() {
@@ -48,7 +48,7 @@ pub(super) fn host(node: &FileNode) -> Result<String, Fatal> {
     Err(Fatal::usage(what, cause, fix))
 }
 
-/// An entry of `join`, if it has the form `HOST:PORT`.
+/// Validates an entry of `join`, which must have the form `HOST:PORT`.
 pub(super) fn endpoint(text: &str) -> Result<String, Fatal> {
     let checked = text.trim().rsplit_once(':').and_then(|(name, port)| {
         let port = port.parse::<NonZeroU16>().ok()?;

@@ -1,4 +1,4 @@
-//! Environment variables that look like settings but are not.
+//! Environment variables that look like settings but are not: service links and misspellings.
 
 use std::ffi::OsStr;
 
@@ -6,7 +6,7 @@ use clap::{Arg, Command};
 
 use crate::spelling::closest;
 
-/// What all variables of this program begin with.
+/// The prefix of all variables of this program.
 const PREFIX: &str = "CORACLE_";
 
 /// Whether a variable is one that Kubernetes and Docker set for a service: beside one that is named
@@ -17,7 +17,7 @@ pub fn is_service_link(name: &OsStr, value: &OsStr) -> bool {
         && ["tcp://", "udp://", "sctp://"].iter().any(has_scheme)
 }
 
-/// The same command line, whose flags take no value from a [service link](is_service_link).
+/// Makes the flags of a command line ignore [service links](is_service_link).
 pub fn ignore_service_links(command: Command) -> Command {
     let is_link =
         |name: &OsStr| std::env::var_os(name).is_some_and(|value| is_service_link(name, &value));

@@ -1,4 +1,4 @@
-//! The configuration file: TOML, every key known, mistakes explained.
+//! The configuration file (TOML): its schema, and error messages with suggestions for unknown keys.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::fatal::Fatal;
 use crate::logging::LogFormat;
 use crate::spelling::closest;
 
-/// What a file may say. Everything is optional here; `super::resolve` knows what must be there.
+/// The schema of the file. Everything is optional here; `super::resolve` checks what is required.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {
@@ -115,7 +115,7 @@ pub(super) struct FileNode {
     pub(super) zone: Option<String>,
 }
 
-/// Reads a file.
+/// Reads and parses a configuration file.
 pub(super) fn read(path: &Path) -> Result<File, Fatal> {
     let text = read_file(path).map_err(|Unusable { cause, fix }| {
         Fatal::usage(format!("cannot read the configuration file {}", path.display()), cause, fix)

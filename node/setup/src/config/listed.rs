@@ -13,7 +13,7 @@ pub(super) const BUCKETS_DEFAULT: u16 = 1024;
 /// Shards of a new cluster at least: enough to balance a few dozen nodes.
 const SHARDS_DEFAULT: u32 = 64;
 
-/// What the settings say about the cluster.
+/// The cluster as the settings describe it, before any stored configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Listed {
     pub(super) nodes: Vec<NodeInfo>,
@@ -29,7 +29,7 @@ pub(crate) struct Listed {
     pub(crate) shards: Option<u32>,
 }
 
-/// Shards of a new cluster: as many on each core, as far as there are buckets.
+/// Default number of shards of a new cluster: a multiple of `cores`, and at most `buckets`.
 pub(super) fn shards_default(cores: u16, buckets: u16) -> u32 {
     SHARDS_DEFAULT.next_multiple_of(cores.max(1).into()).min(buckets.into())
 }

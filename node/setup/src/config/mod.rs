@@ -42,7 +42,7 @@ pub(crate) use memory::cgroup_limit_bytes;
 use resolve::resolve;
 pub use size::ByteSize;
 
-/// The most slow commands that a node can be set to keep.
+/// Upper limit of `slowlog_max_len`.
 pub const SLOWLOG_LEN_MAX: u32 = 10_000;
 
 /// Limits of Lua scripts.
@@ -58,7 +58,7 @@ pub struct ScriptConfig {
     pub threads: u32,
 }
 
-/// Where a value came from.
+/// The source of a setting's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// A command-line flag.
@@ -85,18 +85,18 @@ impl fmt::Display for Origin {
     }
 }
 
-/// One value as `check-config` shows it.
+/// One effective setting, as `check-config` shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     /// Its key in the file, with the table's name: `wal.segment_size`.
     pub key: &'static str,
     /// The value in the notation of the file.
     pub value: String,
-    /// Where it came from.
+    /// The source of the value.
     pub origin: Origin,
 }
 
-/// The write-ahead log of each core.
+/// Settings of the write-ahead log of each core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalConfig {
     /// Size of one segment file. Default: 64 MiB. Range: 10 MiB..=1 GiB, a multiple of 4096: the
@@ -104,21 +104,22 @@ pub struct WalConfig {
     pub segment_bytes: u64,
     /// Whether the page cache is bypassed (`O_DIRECT`). Default: true.
     pub direct_io: bool,
-    /// Size up to which the files of each core's log are made before the node serves. As long as
-    /// there are fewer than the log needs, new ones are filled with zeros beside the load, which
-    /// takes a part of the disk's speed. Default: 0, which makes one segment. At most half of a
-    /// core's part of `maxdisk`.
+    /// Size up to which the files of each core's log are preallocated before the node serves. As
+    /// long as there are fewer than the log needs, new ones are filled with zeros beside the load,
+    /// which takes a part of the disk's speed. Default: 0, which makes one segment. At most half of
+    /// a core's part of `maxdisk`.
     pub bytes_min: u64,
-    /// Size that the log of each core keeps, all of its files included, by moving values out of old
-    /// segments and by checkpoints, unless the values in use take more than about half of it.
+    /// Target size of each core's log, all of its files included. Garbage collection of old
+    /// segments and checkpoints keep it, unless the live values take more than about half of it.
     /// Default: sixteen segments. At least four.
     pub bytes_max: u64,
-    /// Seconds in which each value in the log is read again, to find damage while other replicas
-    /// still have the value; 0: never. Default: 604800, a week. Range: 0..=31536000.
+    /// Period of the scrub in seconds, which reads each value in the log again to find damage while
+    /// other replicas still have the value; 0: never. Default: 604800, a week. Range: 0..=31536000.
     pub scrub_seconds: u32,
 }
 
-/// When the index of each core is written out, so that a restart need not read the whole log.
+/// Settings of checkpoints, which write out a core's index so that recovery need not replay the
+/// whole log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointConfig {
     /// Bytes appended to the log between two checkpoints, or ten times the length of the newest
@@ -134,7 +135,7 @@ impl WalConfig {
     /// Largest segment file.
     const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
-    /// Layout of the log with these settings that belongs to `identity`.
+    /// The options of the write-ahead log that belongs to `identity`.
     pub fn options(&self, identity: coracle_wal::Identity) -> Options {
         Options { identity, segment_bytes: self.segment_bytes, ..Options::default() }
     }
@@ -165,7 +166,7 @@ impl WalConfig {
     }
 }
 
-/// Timing of elections, and of the comparison of replicas.
+/// Settings of Raft: election timeouts, heartbeats, consistency checks and leader leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftConfig {
     /// Length of a tick. Default: 25. Range: 5..=1000.
@@ -174,10 +175,10 @@ pub struct RaftConfig {
     pub election_ticks: u32,
     /// Ticks between heartbeats. Default: 4. Less than half of `election_ticks`.
     pub heartbeat_ticks: u32,
-    /// Seconds between two comparisons of what the replicas of a group hold; 0: never.
-    /// Default: 60. Range: 0..=86400.
+    /// Seconds between two consistency checks of a group's replicas; 0: never. Default: 60. Range:
+    /// 0..=86400.
     pub check_seconds: u32,
-    /// Whether leaders serve reads by leases, and followers grant them. Default: false.
+    /// Whether leaders serve reads under leader leases, and followers grant them. Default: false.
     pub has_leases: bool,
 }
 
@@ -188,7 +189,7 @@ impl RaftConfig {
     }
 }
 
-/// Everything a node needs to know to start.
+/// The validated settings of a node.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This node's number.
@@ -207,13 +208,13 @@ pub struct Config {
     pub password: Option<Password>,
     /// Whether other than loopback addresses may be used without a password. Default: false.
     pub allow_insecure: bool,
-    /// Whether it may found a new cluster on an empty directory.
+    /// Whether the node may found a new cluster on an empty directory. Default: true.
     pub allow_founding: bool,
     /// Most client connections at once. Default: 10000. Range: 1..=1000000.
     pub maxclients: u32,
     /// Seconds after which an idle client is closed, 0 for never. Default: 0. Range: 0..=31536000.
     pub timeout_seconds: u32,
-    /// Microseconds from which a command is slow, -1 for never. Default: 10000.
+    /// Threshold of the slow log in microseconds, -1 for off. Default: 10000.
     pub slowlog_slower_than_us: i64,
     /// Slow commands that are kept. Default: 128. Range: 0..=[`SLOWLOG_LEN_MAX`].
     pub slowlog_max_len: u32,
@@ -230,7 +231,7 @@ pub struct Config {
     pub prefault_bytes: u64,
     /// Numbers of the lost disks that the data directory replaces, at most 16. Default: none.
     pub replaces_disk: Vec<u64>,
-    /// Bytes of disk of the node, split over its cores. Default: 0, what the file system has. At
+    /// Disk budget of the node, split over its cores. Default: 0, the size of the file system. At
     /// least twelve segments per core.
     pub maxdisk_bytes: u64,
     /// Log levels. Default: `info`.
@@ -241,14 +242,15 @@ pub struct Config {
     pub wal: WalConfig,
     /// Checkpoints of the index.
     pub checkpoint: CheckpointConfig,
-    /// Timing of elections.
+    /// Timing of Raft, and leader leases.
     pub raft: RaftConfig,
-    /// The counts, and the layout of a first start of the listed nodes. Once there is a
-    /// configuration, [`Self::map_of`] says which nodes there are and what they hold.
+    /// The numbers of cores, buckets and shards, and the layout of a first start of the listed
+    /// nodes. Once there is a configuration, [`Self::map_of`] says which nodes there are and what
+    /// they hold.
     pub map: ClusterMap,
     /// `HOST:PORT` of nodes through which this one finds its cluster. Default: none.
     pub join: Vec<String>,
-    /// What this node may be used for. Default: everything.
+    /// Whether this node may hold shards, the controller, or both. Default: both.
     pub role: Role,
     /// The zone of this node. Default: none.
     pub zone: Option<String>,
@@ -259,9 +261,9 @@ pub struct Config {
     pub follower_reads: FollowerReads,
     pub(crate) listed: Listed,
     pub(crate) login: Option<Login>,
-    /// Each value with its origin, in the order of the reference page.
+    /// Each value with its source, in the order of `check-config`.
     pub settings: Vec<Setting>,
-    /// What is allowed, but probably not meant.
+    /// Warnings about settings that are valid, but probably not meant.
     pub warnings: Vec<String>,
 }
 
@@ -340,8 +342,8 @@ impl Config {
         (self.memory_per_core_bytes() / 8).clamp(16 << 20, 64 << 20) as usize
     }
 
-    /// When a core makes checkpoints. Only they give disk space back, so a small budget has them
-    /// more often.
+    /// The checkpoint settings of one core. Only checkpoints free disk space, so a small disk
+    /// budget makes them more frequent.
     pub fn checkpoint_per_core(&self) -> CheckpointConfig {
         let mut checkpoint = self.checkpoint;
         if self.maxdisk_bytes > 0 {
@@ -351,7 +353,7 @@ impl Config {
         checkpoint
     }
 
-    /// The log of one core. Of a disk budget it takes two thirds at most.
+    /// The log settings of one core. The log takes at most two thirds of a disk budget.
     pub fn wal_per_core(&self) -> WalConfig {
         let mut wal = self.wal;
         if self.maxdisk_bytes > 0 {
@@ -547,7 +549,7 @@ fn size_in_range(what: &str, value: u64, min: u64, max: u64) -> Result<(), Fatal
     in_range(what, ByteSize(value), ByteSize(min), ByteSize(max))
 }
 
-/// The first line of a password file.
+/// Reads the first line of a password file.
 pub fn read_password(path: &Path) -> Result<Vec<u8>, Fatal> {
     read_secret(path).map_err(|Unusable { cause, fix }| {
         Fatal::usage(format!("cannot use the password file {}", path.display()), cause, fix)

@@ -1,4 +1,4 @@
-//! Joins flags, environment, file and defaults into one configuration.
+//! Merges flags, environment, file and defaults into one configuration.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
@@ -21,7 +21,7 @@ use crate::fatal::Fatal;
 use crate::logging::LogFormat;
 use crate::password::{Login, Password};
 
-/// Joins the sources value by value.
+/// Merges the sources setting by setting.
 struct Resolver<'a> {
     from_environment: &'a dyn Fn(&str) -> bool,
     settings: Vec<Setting>,

@@ -1,4 +1,4 @@
-//! Sizes as people write them: `64MiB`, `4GiB`, `4096`.
+//! Byte sizes with binary units: `64MiB`, `4GiB`, `4096`.
 
 use std::fmt;
 use std::str::FromStr;

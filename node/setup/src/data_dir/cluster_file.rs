@@ -1,4 +1,5 @@
-//! The newest configuration that a node follows, with which it starts without the controller.
+//! `cluster.json`: the newest configuration that a node follows, with which it starts without the
+//! controller.
 //!
 //! The identity records that there is one: a node that has lost the file must not take the layout
 //! of the first start for the current one.
@@ -18,7 +19,7 @@ pub(super) const CLUSTER: &str = "cluster.json";
 /// By how much the next configuration may be longer, and still be saved on a full disk.
 const GROWTH_BYTES: usize = 16 << 10;
 
-/// The configuration of a data directory.
+/// The file in which a data directory keeps its configuration.
 #[derive(Debug)]
 pub struct ClusterFile {
     dir: PathBuf,

@@ -1,4 +1,4 @@
-//! Files and directories of a data directory: made private, replaced as a whole, synced.
+//! File operations on a data directory: private permissions, atomic replacement, fsync.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::fatal::{Exit, Fatal};
 
-/// Locked by the process that uses the directory, and names it.
+/// The lock file. It holds the id of the process that uses the directory.
 pub(super) const LOCK: &str = "LOCK";
 
 /// The directory of one core's log.
@@ -15,7 +15,7 @@ pub(super) fn core_dir(dir: &Path, core: u16) -> PathBuf {
     dir.join(format!("core-{core}"))
 }
 
-/// Writes a whole file so that after any crash either the old or the new one is there.
+/// Replaces a file atomically: after any crash either the old or the new one is there.
 pub(super) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), Fatal> {
     let replace = || {
         let tmp = write_beside(dir, name, bytes)?;
@@ -25,7 +25,7 @@ pub(super) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), Fatal>
     replace().map_err(disk("cannot write", &dir.join(name)))
 }
 
-/// Writes what is to become the file, and makes it durable. A file that is there is written over,
+/// Writes the temporary file of a replacement and makes it durable. An existing one is overwritten,
 /// which takes no space: see [`super::Starts`].
 pub(super) fn write_beside(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<PathBuf> {
     let tmp = dir.join(format!("{name}.tmp"));

@@ -1,4 +1,5 @@
-//! Whose a data directory is: the node, its cluster, and the counts that never change.
+//! `identity.json`: the node and the cluster that own a data directory, and the counts that never
+//! change.
 
 use std::fs;
 use std::io;
@@ -27,7 +28,8 @@ pub fn is_used(dir: &Path) -> bool {
     dir.join(IDENTITY).exists()
 }
 
-/// What is fixed by the first start, and the later steps that cannot be undone.
+/// The identity of a data directory: what its first start fixes, and the later steps that cannot be
+/// undone.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     format: u32,
@@ -40,7 +42,7 @@ pub struct Identity {
     pub(crate) shards: u16,
     pub(crate) groups: u32,
     pub(super) nodes: Vec<u32>,
-    /// What `nodes` were used for, if they had roles.
+    /// The roles of `nodes`, if they had any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) founders: Option<Founders>,
     /// The layout comes from a configuration, so `nodes` and `founders` do not matter.
@@ -110,7 +112,7 @@ impl Identity {
         serde_json::from_slice(&text).map(Some).map_err(damaged)
     }
 
-    /// Makes this the identity of a directory, durably.
+    /// Writes this identity to a directory, durably.
     pub(super) fn write(&self, dir: &Path) -> Result<(), Fatal> {
         let mut text = serde_json::to_string_pretty(self).expect("plain fields become JSON");
         text.push('\n');
@@ -146,7 +148,7 @@ impl Identity {
         of(self) == of(wanted)
     }
 
-    /// Whether a node that is `wanted` may use a directory of this identity.
+    /// Checks that a node with the identity `wanted` may use a directory of this identity.
     pub(super) fn check(&self, wanted: &Self, dir: &Path, is_unused: bool) -> Result<(), Fatal> {
         let differs = |what: &str, found: String, now: String, fix: &str| {
             Err(Fatal::new(

@@ -1,4 +1,4 @@
-//! The data directory: whose it is, and that only one process uses it.
+//! The data directory: its files, the check of its identity, and the lock that admits one process.
 //!
 //! `LOCK` is locked by the running process and names it; `identity.json` says which node of
 //! which cluster wrote here and with which fixed counts; `starts.json` and `peers-0.json`, … are
@@ -28,7 +28,7 @@ use self::files::{LOCK, core_dir, create_private, disk, exists, holds_files, syn
 use self::identity::IDENTITY;
 use crate::fatal::{Exit, Fatal};
 
-/// A directory in use by this process. Dropping it lets another process in.
+/// A data directory that this process has locked. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
@@ -86,12 +86,12 @@ impl DataDir {
         core_dir(&self.path, core)
     }
 
-    /// The directory itself.
+    /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The starts of this node.
+    /// The recorded starts (incarnations) of this node.
     pub const fn starts(&self) -> &Arc<Starts> {
         &self.starts
     }

@@ -16,10 +16,10 @@ use super::identity::{IDENTITY, Identity};
 use super::starts::{PeersFile, STARTS, Starts};
 use crate::fatal::{Exit, Fatal};
 
-/// A directory that no node uses as long as this lives. Nothing in it is changed.
+/// A data directory that is opened read-only, and locked against nodes until this is dropped.
 #[derive(Debug)]
 pub struct Offline {
-    /// Where it is.
+    /// The path of the directory.
     pub path: PathBuf,
     /// Name of the cluster.
     pub cluster: String,
@@ -29,7 +29,7 @@ pub struct Offline {
     pub node: u32,
     /// Cores of the node.
     pub cores: u16,
-    /// Shards of the cluster.
+    /// Number of buckets of the cluster.
     pub shards: u16,
     /// Which core holds which group. Without a configuration, nodes have no addresses here.
     pub map: ClusterMap,
@@ -89,7 +89,7 @@ impl Offline {
         })
     }
 
-    /// Whether this looks like a data directory.
+    /// Whether `path` looks like a data directory.
     pub fn is_at(path: &Path) -> bool {
         path.join(IDENTITY).exists()
     }
@@ -116,7 +116,7 @@ impl Offline {
         core_dir(&self.path, core)
     }
 
-    /// What the log of a core must say of itself.
+    /// The identity that the log of a core must have.
     pub fn log_identity(&self, core: u16) -> LogIdentity {
         let node = NodeId::new(self.node);
         LogIdentity { cluster: self.cluster_id, node, core: u32::from(core) }

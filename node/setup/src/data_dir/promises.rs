@@ -1,4 +1,5 @@
-//! `LEASES` is an empty file that says that a process may have promised to elect nobody.
+//! `LEASES`: an empty marker file which says that the last process may have granted leader leases,
+//! that is, promised to vote for nobody else.
 //!
 //! A process with lease reads keeps the promises of the one before it by not voting at first. One
 //! without them is not to pay for that at every start, so it waits only if it finds this file.
@@ -16,8 +17,8 @@ use crate::fatal::Fatal;
 const LEASES: &str = "LEASES";
 
 impl DataDir {
-    /// Records whether this process gives promises, before its cores start. If it gives none and
-    /// the last one did, this returns when those have run out.
+    /// Records whether this process grants leases, before its cores start. If it grants none and
+    /// the last one did, this waits until those have expired.
     pub fn settle_promises(&self, has_leases: bool) -> Result<(), Fatal> {
         let path = self.path.join(LEASES);
         if has_leases {

@@ -1,4 +1,4 @@
-//! Small JSON files with a checksum, replaced as a whole.
+//! Small JSON files with a checksum, replaced atomically.
 
 use std::fs;
 use std::io;

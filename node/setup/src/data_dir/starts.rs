@@ -1,6 +1,6 @@
-//! The files in which a node keeps its own starts and the last known starts of the other nodes.
-//! With them the cluster detects a node whose disk was wiped or replaced by an old copy
-//! (`coracle_net::peers`).
+//! The files in which a node keeps its own starts (incarnations) and the last known starts of the
+//! other nodes. With them the cluster detects a node whose disk was wiped or replaced by an old
+//! copy (`coracle_net::peers`).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -90,7 +90,7 @@ impl Starts {
         self.counted.get_or_init(|| self.write()).clone()
     }
 
-    /// What [`Self::count`] has returned, once it has.
+    /// The result of [`Self::count`], once that has been called.
     pub fn counted(&self) -> Option<&Incarnations> {
         self.counted.get()?.as_deref().ok()
     }
@@ -137,7 +137,7 @@ impl PeersFile {
         Self { dir: dir.to_owned(), name: format!("peers-{core}.json") }
     }
 
-    /// The file itself.
+    /// The path of the file.
     pub(super) fn path(&self) -> PathBuf {
         self.dir.join(&self.name)
     }
@@ -181,7 +181,7 @@ struct StoredStart {
     nonce: Hex,
 }
 
-/// Random numbers are written as in the logs and refusals; not every JSON tool keeps 64 bits.
+/// A random id in hexadecimal, as logs and refusals show it; not every JSON tool keeps 64 bits.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Hex(pub(crate) u64);

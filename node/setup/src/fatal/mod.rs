@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use coracle_text::{one_line, printable};
 
-/// Status of a process that ended for a known reason. The numbers never change.
+/// The exit status of a process that ended for a known reason. The numbers never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// Something in the environment is missing or in use, or a command was answered by an error.
@@ -32,12 +32,12 @@ pub enum Exit {
     Removed,
     /// A client command could not reach any node.
     Unreachable,
-    /// A condition that the program's own logic excludes.
+    /// A violated invariant: a bug in the program.
     Bug,
 }
 
 impl Exit {
-    /// The status.
+    /// The numeric exit status.
     pub const fn code(self) -> u8 {
         match self {
             Self::Failed => 1,
@@ -60,18 +60,18 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// An error a person has to act on.
+/// An error that ends the process, and that an operator has to act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fatal {
-    /// How the process ends.
+    /// The exit status.
     pub exit: Exit,
-    /// What could not be done.
+    /// The operation that failed.
     pub what: String,
-    /// Why not.
+    /// The reason for the failure.
     pub cause: String,
-    /// What helps; empty if nothing is known.
+    /// Advice; empty if there is none.
     pub fix: String,
-    /// There is no space on a disk: it may work later.
+    /// The cause is a full disk, so a retry may succeed.
     pub is_full_disk: bool,
 }
 
@@ -96,7 +96,7 @@ impl Fatal {
         Self::new(Exit::Usage, what, cause, fix)
     }
 
-    /// Something the environment does not give.
+    /// A failure of the environment, such as a port in use.
     pub fn failed(
         what: impl Into<String>,
         cause: impl Into<String>,
@@ -105,7 +105,7 @@ impl Fatal {
         Self::new(Exit::Failed, what, cause, fix)
     }
 
-    /// The node with this id is no part of its cluster any more.
+    /// The node with this id has been removed from its cluster.
     pub fn removed(node: u32) -> Self {
         Self::new(
             Exit::Removed,
@@ -115,12 +115,12 @@ impl Fatal {
         )
     }
 
-    /// The machine gives no io_uring; the error names the cause and the way out.
+    /// io_uring is not available; the error names the cause and the fix.
     pub fn setup(error: &coracle_ring::SetupError) -> Self {
         Self::failed("cannot create an io_uring", error.to_string(), "")
     }
 
-    /// A ring that worked stopped working.
+    /// io_uring has failed while the node was running.
     pub fn ring(error: std::io::Error) -> Self {
         Self::failed(
             "the io_uring of a core failed",
@@ -134,7 +134,7 @@ impl Fatal {
         Self::new(Exit::DiskError, what, error.to_string(), "")
     }
 
-    /// Writes the error to stderr and gives the status to end with.
+    /// Writes the error to stderr and returns the exit status.
     pub fn report(&self) -> ExitCode {
         // A closed stderr must not turn one error into another.
         let _ = writeln!(std::io::stderr(), "{self}");
@@ -196,8 +196,8 @@ thread_local! {
     static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs code whose state the node can do without. If it panics, that is logged, the result is
-/// `None`, and the process goes on.
+/// Runs code whose state the node can do without, and catches its panic: that is logged, the result
+/// is `None`, and the process goes on.
 pub fn contain_panic<T>(run: impl FnOnce() -> T) -> Option<T> {
     let before = IS_CONTAINED.replace(true);
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));

@@ -1,4 +1,4 @@
-//! Errors of the log and the checkpoints as the end of the process, with their exit codes.
+//! Converts errors of the write-ahead log and of checkpoints into fatal errors with exit codes.
 
 use coracle_wal::{CheckpointError, OpenError, RecoverError, WalError};
 

@@ -46,14 +46,14 @@ pub enum LogFormat {
     Json,
 }
 
-/// Keeps the writer alive; dropping it writes what is queued.
+/// Guard of the writer thread; dropping it flushes the queued lines.
 pub struct Logging {
     dropped: DroppedLines,
     _flush: sink::Flush,
 }
 
 impl Logging {
-    /// Counts the lines dropped because the sink was too slow.
+    /// The counter of lines that were dropped because the sink was too slow.
     pub fn dropped_lines(&self) -> DroppedLines {
         self.dropped.clone()
     }

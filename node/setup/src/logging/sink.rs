@@ -1,4 +1,4 @@
-//! A thread that writes log lines, so that a slow sink holds nobody up.
+//! A thread that writes log lines, so that a slow sink blocks no other thread.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -18,25 +18,25 @@ enum Message {
     End,
 }
 
-/// Takes lines without waiting. Those that find the queue full are dropped and counted.
+/// The non-blocking writer of log lines. Lines that find the queue full are dropped and counted.
 #[derive(Clone)]
 pub(crate) struct Lines {
     queue: Sender<Message>,
     dropped: DroppedLines,
 }
 
-/// How many lines were dropped so far.
+/// A shared counter of dropped log lines.
 #[derive(Clone, Default)]
 pub struct DroppedLines(Arc<AtomicU64>);
 
 impl DroppedLines {
-    /// The number.
+    /// Number of lines dropped so far.
     pub fn count(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// Writes what is queued when it is dropped.
+/// Flushes the queued lines when it is dropped.
 pub(crate) struct Flush {
     queue: Sender<Message>,
     ended: Receiver<()>,

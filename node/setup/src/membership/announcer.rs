@@ -1,5 +1,5 @@
-//! What a node does as a client after its start: it stores its address, zone and disk if they have
-//! changed, and looks for its cluster at `join` if no stored address answers.
+//! Announces a running node to its cluster: stores its address, zone and disk in the configuration
+//! if they have changed, and looks for the cluster at `join` if no stored address answers.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,8 @@ use crate::fatal::{Exit, Fatal};
 /// Pause after a refusal. Frequent wrong passwords would lock out the clients of this machine.
 const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 
-/// Brings a running node and its cluster together. It blocks, so it needs a thread of its own.
+/// Keeps this node's entry in the configuration up to date. It blocks, so it needs a thread of its
+/// own.
 #[derive(Debug)]
 pub struct Announcer {
     contacts: Contacts,
@@ -42,8 +43,8 @@ impl Announcer {
         Self { contacts, logged: String::new(), refused_at: None }
     }
 
-    /// One attempt. `map` is the current layout; `has_peer` says whether another node has admitted
-    /// this one.
+    /// Makes one attempt. `map` is the current layout; `has_peer` says whether another node has
+    /// admitted this one.
     pub fn step(
         &mut self,
         config: &Config,

@@ -21,16 +21,16 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Why a node has not done what it was asked.
+/// The failure of a request to another node.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// It may work later, or through another node.
+    /// Transient: it may work later, or through another node.
     Passing(String),
-    /// An operator has to act.
+    /// Permanent: an operator has to act.
     Lasting(Fatal),
 }
 
-/// What it takes to connect to nodes of this cluster.
+/// The cluster name and the password with which to connect to other nodes.
 #[derive(Debug)]
 pub(super) struct Contacts {
     cluster: String,
@@ -74,7 +74,7 @@ impl Contacts {
         Self { cluster: config.cluster.clone(), login: config.login.take() }
     }
 
-    /// Repeats [`Self::ask_any`] for a while.
+    /// Retries [`Self::ask_any`] for up to [`PATIENCE`].
     pub(super) fn insist<T>(
         &self,
         endpoints: &[String],
@@ -157,7 +157,7 @@ impl Contacts {
 }
 
 impl Contact {
-    /// A number of its `INFO`.
+    /// A numeric field of the node's `INFO`.
     pub(super) fn number(&self, name: &str) -> Option<u32> {
         self.info(name)?.parse().ok()
     }

@@ -1,4 +1,4 @@
-//! Whether a node with an empty directory may found a cluster.
+//! Guards the founding (bootstrap) of a cluster by a node with an empty directory.
 //!
 //! A founder that has lost its disk looks like one that starts for the first time. Other founders
 //! refuse it, but a sole founder needs nobody's consent, and would serve as a new, empty cluster.

@@ -1,4 +1,5 @@
-//! What a node without a configuration asks of a running cluster, and when it is refused.
+//! Joining a running cluster: a node fetches its counts and configuration, and registers as a
+//! spare.
 
 use coracle_control::{Change, Configuration, Node, NodeState, Start};
 use coracle_net::peers::Incarnations;

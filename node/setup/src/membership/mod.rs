@@ -31,7 +31,7 @@ pub struct Member {
     pub data_dir: DataDir,
     /// The layout of its saved configuration, or of the first start.
     pub map: ClusterMap,
-    /// What remains to be done once it runs.
+    /// Announces the node to its cluster once it runs.
     pub announcer: Announcer,
 }
 

@@ -1,5 +1,5 @@
-//! Calls and times of each command. Every core writes counters of its own, without a lock; they are
-//! added up when somebody asks.
+//! Call counts and latency histograms per command. Every core writes its own counters without a
+//! lock; they are summed on demand.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,7 @@ const FAILED: usize = 2;
 const TIMES: usize = 3;
 const ROW: usize = 32;
 
-/// How a command has ended.
+/// The outcome of a command, for `INFO commandstats`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Without an error.
@@ -23,7 +23,7 @@ pub(crate) enum Verdict {
     Done,
     /// It was executed, and answered with an error.
     Failed,
-    /// It was not executed, and is no call.
+    /// It was refused before execution, and does not count as a call.
     Rejected,
 }
 
@@ -34,7 +34,7 @@ impl Verdict {
         Self::of_error(text)
     }
 
-    /// Apart from [`Self::of`], which every reply passes.
+    /// Out of line, so that [`Self::of`] stays short for replies that are no errors.
     #[cold]
     #[inline(never)]
     fn of_error(text: &str) -> Self {
@@ -51,12 +51,12 @@ impl Verdict {
     }
 }
 
-/// One command on one core. It is aligned so that no two cores write to one cache line.
+/// The counters of one command on one core, aligned to avoid false sharing.
 #[derive(Default)]
 #[repr(align(128))]
 struct Row([AtomicU64; ROW]);
 
-/// One command on all cores.
+/// The counters of one command, summed over all cores.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) struct Totals([u64; ROW]);
 
@@ -65,7 +65,7 @@ impl Totals {
         self.0[TIMES..].iter().sum()
     }
 
-    /// The value of its line in `INFO commandstats`.
+    /// Formats the totals for `INFO commandstats`.
     pub(crate) fn line(&self) -> String {
         let (calls, usec) = (self.calls(), self.0[USEC]);
         format!(
@@ -76,7 +76,8 @@ impl Totals {
         )
     }
 
-    /// Microseconds, and the calls that took at most so long, wherever that number grows.
+    /// The cumulative histogram: a bound in microseconds and the calls within it, wherever that
+    /// count grows.
     pub(crate) fn histogram(&self) -> impl Iterator<Item = (u64, u64)> {
         let counts = self.0[TIMES..].iter().enumerate().filter(|(_, count)| **count > 0);
         counts.scan(0, |calls, (power, count)| {
@@ -86,7 +87,7 @@ impl Totals {
     }
 }
 
-/// The counters of a node.
+/// The command counters of all cores of a node.
 pub(crate) struct CommandCounters {
     /// By core, then by command.
     rows: Box<[Row]>,
@@ -126,7 +127,7 @@ impl CommandCounters {
         all.filter(|(_, totals)| *totals != Totals::default()).collect()
     }
 
-    /// Counts from zero again.
+    /// Resets all counters (`CONFIG RESETSTAT`).
     pub(crate) fn reset(&self) {
         let mut forgotten = self.forgotten();
         *forgotten = SPECS.iter().map(|spec| self.total(spec)).collect();

@@ -1,4 +1,4 @@
-//! `LATENCY`: the slowest command and the slowest write of the log in each second that had one.
+//! `LATENCY`: latency spikes of commands and of log writes, the longest of each second.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -28,7 +28,7 @@ const HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// What can be slow.
+/// A source of latency spikes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Event {
     /// A command, until its reply.
@@ -65,7 +65,7 @@ struct Series {
     longest_ms: u64,
 }
 
-/// The spikes of a node.
+/// The latency spikes of a node, by event.
 #[derive(Default)]
 pub(crate) struct Spikes(Mutex<BTreeMap<Event, Series>>);
 

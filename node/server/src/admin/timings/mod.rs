@@ -1,4 +1,4 @@
-//! How long the commands of a node take: `INFO commandstats`, `SLOWLOG` and `LATENCY`.
+//! Command latency of a node: `INFO commandstats`, `SLOWLOG` and `LATENCY`.
 //!
 //! Not here: the measuring itself (`clients/meter.rs`).
 
@@ -12,9 +12,9 @@ pub(crate) use self::counters::{CommandCounters, Verdict};
 pub(crate) use self::latency::{Event, Spikes};
 pub(crate) use self::slowlog::{SlowCommand, SlowLog};
 
-/// What the cores of a node have measured.
+/// The latency statistics that the cores of a node share.
 pub(crate) struct Timings {
-    /// Of all commands.
+    /// Call counts and histograms of all commands.
     pub(crate) counters: CommandCounters,
     /// The newest slow commands.
     pub(crate) slowlog: SlowLog,
@@ -23,7 +23,7 @@ pub(crate) struct Timings {
 }
 
 impl Timings {
-    /// Nothing is measured yet.
+    /// Creates empty statistics, with the slow log's settings from `config`.
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             counters: CommandCounters::new(config.map.core_count()),

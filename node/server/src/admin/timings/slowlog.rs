@@ -1,4 +1,4 @@
-//! `SLOWLOG`: the newest commands of the node that took long.
+//! `SLOWLOG`: the node's newest commands above a latency threshold.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -23,11 +23,11 @@ const HELP: &[&str] = &[
     "    Print this help.",
 ];
 
-/// An entry of the log.
+/// An entry of the slow log.
 pub(crate) struct SlowCommand {
-    /// When it was answered.
+    /// Time of the reply.
     pub(crate) unix_seconds: u64,
-    /// How long it took.
+    /// Latency in microseconds.
     pub(crate) usec: u64,
     /// Its name and its first arguments.
     pub(crate) args: Vec<Vec<u8>>,
@@ -57,7 +57,7 @@ impl SlowLog {
         Self { slower_than_us: AtomicI64::new(slower_than_us).into(), entries }
     }
 
-    /// From how many microseconds on something is slow; negative if nothing is.
+    /// The threshold in microseconds; negative if the slow log is off.
     pub(crate) fn slower_than_us(&self) -> i64 {
         self.slower_than_us.load(Ordering::Relaxed)
     }
