@@ -90,6 +90,23 @@ impl Resolver<'_> {
         Ok((flag.or(file), flag.or(file).or(stored).unwrap_or(default)))
     }
 
+    /// Warns that `shards` does not mean what it says, once for each source that has it.
+    fn warn_of_shards(&mut self, is_flag: bool, is_in_file: bool) {
+        let flag = match (self.from_environment)("shards") {
+            true => ["CORACLE_SHARDS", "CORACLE_BUCKET_COUNT", "CORACLE_SHARD_COUNT"],
+            false => ["--shards", "--bucket-count", "--shard-count"],
+        };
+        let file = ["`shards`", "`bucket_count`", "`shard_count`"];
+        for [old, buckets, shards] in
+            is_flag.then_some(flag).into_iter().chain(is_in_file.then_some(file))
+        {
+            self.warnings.push(format!(
+                "{old} sets the number of buckets, not of shards; write {buckets} for buckets, or \
+                 {shards} for shards"
+            ));
+        }
+    }
+
     /// The client password: its file by flag, environment or configuration file, or the text in
     /// `CORACLE_REQUIREPASS`. Never on the command line, where every user of the machine sees it.
     fn password(
@@ -145,6 +162,7 @@ pub(super) fn resolve(
     let cores = u16::try_from(cpus.len()).unwrap_or(u16::MAX);
     // What is wrong with the directory is reported when it is opened.
     let stored = Identity::read(&data_dir).ok().flatten();
+    r.warn_of_shards(flags.shards.is_some(), file.shards.is_some());
     let names = [
         ("bucket_count", flags.bucket_count, file.bucket_count),
         ("shards", flags.shards, file.shards),

@@ -1,3 +1,5 @@
+mod reference;
+
 use std::os::unix::fs::PermissionsExt;
 
 use super::file::FileNode;
@@ -102,6 +104,31 @@ fn counts_have_two_names_and_defaults_that_fit() {
         let map = minimal(extra).expect(extra).map;
         assert_eq!((map.bucket_count(), map.group_count()), (buckets, shards), "{extra}");
     }
+}
+
+/// `shards` keeps setting the buckets, and the warning uses the spelling of its source.
+#[test]
+fn shards_sets_the_buckets_with_a_warning() {
+    let flags = || Flags { shards: Some(16), ..Flags::default() };
+    let text = format!("id = 1\ncluster = \"t\"\ndata_dir = \"/d\"\n{NODES}");
+    let cases = [
+        (from(&text, flags(), &[]), ["--shards", "--bucket-count", "--shard-count"]),
+        (
+            from(&text, flags(), &["shards"]),
+            ["CORACLE_SHARDS", "CORACLE_BUCKET_COUNT", "CORACLE_SHARD_COUNT"],
+        ),
+        (minimal("shards = 16"), ["`shards`", "`bucket_count`", "`shard_count`"]),
+    ];
+    for (config, [old, buckets, shards]) in cases {
+        let config = config.expect(old);
+        assert_eq!(config.map.bucket_count(), 16, "{old}");
+        let want = format!(
+            "{old} sets the number of buckets, not of shards; write {buckets} for buckets, or \
+             {shards} for shards"
+        );
+        assert_eq!(config.warnings, [want]);
+    }
+    assert_eq!(minimal("bucket_count = 16\ngroups = 4").expect("valid").warnings, [""; 0]);
 }
 
 /// Its list names only itself, so other settings may speak of nodes and roles that it lacks.
