@@ -2,14 +2,13 @@
 //! writes: the others refuse it, and it says why and ends. On a new disk that it knows to be new it
 //! is rebuilt.
 
-mod common;
-
 use std::fs;
 
-use common::client::bulk;
-use common::stored::{copy, info};
-use common::{Cluster, Options, wait_until};
 use coracle_engine::Reply;
+
+use crate::common::client::bulk;
+use crate::common::stored::{copy, info};
+use crate::common::{Cluster, Options, wait_until};
 
 /// Status of a process that has another identity than the one it needs.
 const WRONG_IDENTITY: i32 = 5;

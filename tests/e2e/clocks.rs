@@ -1,16 +1,14 @@
 //! Wall clocks that are wrong, or set while nodes run: a time to live lasts as it was given.
 
-mod common;
-#[path = "monitoring/prometheus.rs"]
-mod prometheus;
-
 use std::time::{Duration, Instant};
 
-use common::client::text;
-use common::clock::Clock;
-use common::{Cluster, Options, wait_until};
 use coracle_engine::Reply;
-use prometheus::Prometheus;
+
+use crate::common;
+use crate::common::client::text;
+use crate::common::clock::Clock;
+use crate::common::{Cluster, Options, wait_until};
+use crate::monitoring::prometheus::Prometheus;
 
 /// `INFO` names the clock that is wrong, and so does the log. Locks that are taken at that node are
 /// held as long as others.

@@ -1,14 +1,13 @@
 //! Every command over a socket, in both protocols, on both kinds of port.
 
-mod common;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use common::client::{Client, bulk, text};
-use common::{CORACLE, Cluster, Options, wait_until};
 use coracle_engine::command::SPECS;
 use coracle_engine::{Reply, SlotId};
+
+use crate::common::client::{Client, bulk, text};
+use crate::common::{CORACLE, Cluster, Options, wait_until};
 
 /// What a reply must be.
 enum Want {

@@ -1,18 +1,18 @@
 //! `coracle ctl`: what it reads of the files that real nodes leave, what it finds in damaged ones,
 //! and that it changes nothing.
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use common::client::text;
-use common::{CORACLE, Cluster, Node, Options, wait_until};
 use coracle_engine::Reply;
 use serde_json::Value;
+
+use crate::common;
+use crate::common::client::text;
+use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 
 /// Bytes of a record before its payload, see docs/wal-format.md.
 const RECORD_HEADER_BYTES: u64 = 48;

@@ -1,16 +1,16 @@
 //! `coracle ctl` on a running cluster: what it shows, what it changes, and what it refuses.
 
-mod common;
-
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
-use common::client::{Client, bulk};
-use common::{CORACLE, Cluster, Options, wait_until};
 use coracle_control::{Change, Policy};
 use coracle_engine::Reply;
 use serde_json::{Value, json};
+
+use crate::common;
+use crate::common::client::{Client, bulk};
+use crate::common::{CORACLE, Cluster, Options, wait_until};
 
 /// `coracle ctl` with the plain port of one node.
 struct Ctl(u16);

@@ -1,16 +1,15 @@
 //! `coracle demo` and `coracle cli` as people use them: one command, a pipe, a load.
 
-mod common;
-
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
-use common::{CORACLE, Cluster, Options, wait_until};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
+
+use crate::common::{CORACLE, Cluster, Options, wait_until};
 
 /// A directory on a real disk for temporary and kept data.
 fn scratch() -> tempfile::TempDir {

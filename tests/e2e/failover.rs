@@ -1,11 +1,10 @@
 //! A leader that stands still, without its knowledge (SIGSTOP): its connections stay open and take
 //! what is sent, but nothing comes back.
 
-mod common;
-
-use common::client::bulk;
-use common::{Cluster, Options, alone, wait_until};
 use coracle_engine::Reply;
+
+use crate::common::client::bulk;
+use crate::common::{Cluster, Options, alone, wait_until};
 
 /// Tries until an election is over before the commands that wait for it are given up.
 const TRIES: usize = 4;

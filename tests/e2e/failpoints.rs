@@ -2,16 +2,15 @@
 //! everything that was acknowledged (fault matrix, rows 1 and 12). Needs the feature `failpoints`:
 //! `cargo test --features failpoints --test failpoints`.
 
-mod common;
-
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use common::client::{Client, text};
-use common::ledger::{self, Writers};
-use common::{Cluster, Options, wait_until};
 use coracle_engine::Reply;
+
+use crate::common::client::{Client, text};
+use crate::common::ledger::{self, Writers};
+use crate::common::{Cluster, Options, wait_until};
 
 /// Status of a process that a failpoint has ended: the place panics.
 const ENDED: i32 = 70;

@@ -1,14 +1,13 @@
 //! Processes that die or stop at the worst moment.
 
-mod common;
-
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use common::client::{Client, bulk, text};
-use common::ledger::{self, Writers, longest_gap};
-use common::{Cluster, Options, alone, wait_until, wait_within};
 use coracle_engine::Reply;
+
+use crate::common::client::{Client, bulk, text};
+use crate::common::ledger::{self, Writers, longest_gap};
+use crate::common::{Cluster, Options, alone, wait_until, wait_within};
 
 /// Writers per test: enough to keep every group busy.
 const KEYS: usize = 8;

@@ -1,12 +1,11 @@
 //! Disks that fill up under real processes (fault matrix, rows 11 and 12): writes are refused early
 //! and clearly, everything else goes on, and service resumes by itself.
 
-mod common;
-
-use common::client::{Client, text};
-use common::mount::Tmpfs;
-use common::{Cluster, Node, Options, alone, wait_until};
 use coracle_engine::Reply;
+
+use crate::common::client::{Client, text};
+use crate::common::mount::Tmpfs;
+use crate::common::{Cluster, Node, Options, alone, wait_until};
 
 /// A log that is not emptied before the disk is full, where it can be bypassed or not.
 const FLAGS: &str = "--wal-max-size 1GiB --wal-direct-io false";

@@ -1,16 +1,15 @@
 //! What clients see of a cluster whose nodes die is linearizable.
 
-mod common;
-
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use common::{Cluster, Options, alone};
 use coracle_loadgen::{Command, Report, run};
 use coracle_sim::checker::{Failure, check, check_file};
 use coracle_sim::history::{Bytes, Op, OpKind, Outcome, Reader, Reply};
+
+use crate::common::{Cluster, Options, alone};
 
 /// A load on few keys, so that operations meet, through every node's plain port.
 fn load(cluster: &Cluster, file: &Path, command: Command) -> coracle_loadgen::Options {

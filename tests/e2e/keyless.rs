@@ -1,12 +1,12 @@
 //! Commands without keys: in transactions, and those that tell how long commands take.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::client::{Client, bulk, text};
-use common::{Cluster, Options};
 use coracle_engine::Reply;
+
+use crate::common;
+use crate::common::client::{Client, bulk, text};
+use crate::common::{Cluster, Options};
 
 const PONG: Reply = Reply::Status("PONG");
 

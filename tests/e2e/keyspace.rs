@@ -1,12 +1,12 @@
 //! Commands on the whole keyspace against real nodes, on both kinds of port.
 
-mod common;
-
 use std::collections::BTreeSet;
 
-use common::client::{Client, text};
-use common::{Cluster, Options};
 use coracle_engine::Reply;
+
+use crate::common;
+use crate::common::client::{Client, text};
+use crate::common::{Cluster, Options};
 
 /// A whole scan of one port.
 fn scan(client: &mut Client, options: &str) -> Vec<String> {

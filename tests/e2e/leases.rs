@@ -1,12 +1,11 @@
 //! Lease reads on real clocks (thesis §6.4.1).
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::client::{Client, bulk, text};
-use common::{Cluster, Node, Options, alone, wait_until};
 use coracle_engine::{PROMISE_MS, Reply};
+
+use crate::common::client::{Client, bulk, text};
+use crate::common::{Cluster, Node, Options, alone, wait_until};
 
 const PROMISE: Duration = Duration::from_millis(PROMISE_MS);
 

@@ -1,15 +1,14 @@
 //! Links between nodes: who must not talk to whom, and where a node is looked for.
 
-mod common;
-
 use std::fs;
 use std::net::SocketAddr;
 use std::process::Command;
 
-use common::client::{Client, text};
-use common::stored::info;
-use common::{CORACLE, Cluster, Node, Options, wait_until};
 use coracle_engine::Reply;
+
+use crate::common::client::{Client, text};
+use crate::common::stored::info;
+use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 
 /// Whether one node says that it and another one reach each other.
 fn is_reached(client: &mut Client, node: u32) -> bool {

@@ -1,12 +1,11 @@
 //! The files of a log keep the size that they are meant to have, also when checkpoints would by
 //! themselves be further apart than that; and a start reads little of them.
 
-mod common;
-
-use common::client::Client;
-use common::stored::info;
-use common::{Cluster, Options, alone, wait_until};
 use coracle_engine::Reply;
+
+use crate::common::client::Client;
+use crate::common::stored::info;
+use crate::common::{Cluster, Options, alone, wait_until};
 
 const VALUE_BYTES: usize = 256 << 10;
 /// 25 MiB in use.

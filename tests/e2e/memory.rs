@@ -1,19 +1,19 @@
 //! Clients that want more memory than there is (fault matrix, row 40): back-pressure, then clear
 //! refusals, and never a node that is killed for its memory.
 
-mod common;
-
 use std::fs;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::cgroup::MemoryLimit;
-use common::client::{Client, bulk, text};
-use common::{Cluster, Options, PATIENCE, alone, wait_until};
 use coracle_engine::Reply;
 use coracle_net::resp::encode_request;
+
+use crate::common;
+use crate::common::cgroup::MemoryLimit;
+use crate::common::client::{Client, bulk, text};
+use crate::common::{Cluster, Options, PATIENCE, alone, wait_until};
 
 /// What a node may have in all.
 const LIMIT_BYTES: u64 = 400 << 20;

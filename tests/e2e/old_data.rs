@@ -2,21 +2,20 @@
 //! about.
 //! `tests/fixtures/README.md` says how they were made.
 
-mod common;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
-use common::client::{Client, text};
-use common::clock::Clock;
-use common::stored::info;
-use common::{CORACLE, Cluster, Node, Options, wait_until};
 use coracle_control::{Change, Configuration, FeatureLevel};
 use coracle_engine::Reply;
 use coracle_engine::testing::show;
+
+use crate::common::client::{Client, text};
+use crate::common::clock::Clock;
+use crate::common::stored::info;
+use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 
 /// 2100-01-01 00:00:00 UTC, in milliseconds.
 const YEAR_2100: i64 = 4_102_444_800_000;

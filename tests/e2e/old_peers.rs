@@ -1,18 +1,17 @@
 //! Nodes of version 1 of the protocol between nodes, played by the test: a node of this version
 //! works with them in both directions, and sends them nothing that they do not read.
 
-mod common;
-
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 
-use common::client::text;
-use common::{Cluster, Options, PATIENCE, wait_until};
 use coracle_engine::{CoreAddr, CoreId, PeerMessage};
 use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
 use coracle_net::peers::Incarnations;
 use coracle_raft::{GroupId, NodeId, Term};
 use hmac_sha256::HMAC;
+
+use crate::common::client::text;
+use crate::common::{Cluster, Options, PATIENCE, wait_until};
 
 /// Kinds of frames of version 1.
 const HELLO: u8 = 1;

@@ -1,12 +1,11 @@
 //! `KV.ONCE` with transactions, over a socket and across a restart.
 
-mod common;
-
-use common::client::Client;
-use common::stored::info;
-use common::{Cluster, Options, wait_until};
 use coracle_engine::Reply;
 use coracle_engine::testing::show;
+
+use crate::common::client::Client;
+use crate::common::stored::info;
+use crate::common::{Cluster, Options, wait_until};
 
 /// Sends lines in which `@` stands for the client id. Returns the last reply.
 fn run(client: &mut Client, id: i64, lines: &str) -> String {

@@ -1,8 +1,6 @@
 //! A network that loses everything for a while, between real processes: one of three nodes runs in
 //! a network namespace of its own. Needs root and `ip`; is skipped elsewhere.
 
-mod common;
-
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
@@ -11,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::{CORACLE, alone, wait_until, wait_within};
+use crate::common::{CORACLE, alone, wait_until, wait_within};
 
 /// Outages, and how soon a node may be back after them. TCP sends again after 0.2, 0.6, 1.4, 3.0, …
 /// 12.6 and 25.4 s: a link that only waits for that is silent for 3 and for 12 s more.

@@ -1,10 +1,9 @@
 //! Clients that send commands without waiting for the answers.
 
-mod common;
-
-use common::client::bulk;
-use common::{Cluster, Options};
 use coracle_engine::Reply;
+
+use crate::common::client::bulk;
+use crate::common::{Cluster, Options};
 
 /// Commands sent ahead are answered in their order, reads after the writes before them.
 #[test]

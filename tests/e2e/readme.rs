@@ -1,15 +1,13 @@
 //! The commands of the README work as printed.
 
-mod common;
-
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use common::{CORACLE, Cluster, Options, wait_until};
+use crate::common::{CORACLE, Cluster, Options, wait_until};
 
-const README: &str = include_str!("../README.md");
+const README: &str = include_str!("../../README.md");
 
 /// The code blocks of a page, without their indentation.
 fn blocks(page: &str) -> Vec<String> {
@@ -80,7 +78,7 @@ fn the_quick_start_kills_a_leader_and_loses_no_key() {
 
 #[test]
 fn the_picture_shows_the_quick_start() {
-    let (picture, (typed, answers)) = (include_str!("../docs/demo.svg"), conversation());
+    let (picture, (typed, answers)) = (include_str!("../../docs/demo.svg"), conversation());
     for text in typed.iter().map(String::as_str).chain(answers.lines()).filter(|it| *it != "exit") {
         assert!(picture.contains(&format!("{text}<")), "'{text}': run `cargo xtask picture`");
     }
@@ -93,7 +91,7 @@ fn the_translation_has_the_same_commands() {
         let uncommented = |line: &str| line.split(" #").next().map(|it| it.trim_end().to_owned());
         text.lines().filter_map(uncommented).collect::<Vec<_>>()
     };
-    assert_eq!(code(include_str!("../README.zh-CN.md")), code(README));
+    assert_eq!(code(include_str!("../../README.zh-CN.md")), code(README));
 }
 
 #[test]

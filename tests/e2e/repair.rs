@@ -1,7 +1,5 @@
 //! Values and entries that rot on the disks of real nodes are fetched from the other nodes.
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
@@ -10,10 +8,11 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use common::client::Client;
-use common::stored::{check, check_with, files, flip, in_flight, info, value, write};
-use common::{CORACLE, Cluster, Node, Options, wait_until};
 use coracle_engine::Reply;
+
+use crate::common::client::Client;
+use crate::common::stored::{check, check_with, files, flip, in_flight, info, value, write};
+use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 
 const KEYS: usize = 300;
 const VALUE: usize = 8 << 10;

@@ -1,12 +1,11 @@
 //! Lua scripts on real nodes. What Lua itself does is tested in `script/tests`.
 
-mod common;
-
 use std::thread;
 
-use common::client::{Client, bulk, text};
-use common::{Cluster, Options, wait_until};
 use coracle_engine::{FeatureLevel, Reply, SlotId};
+
+use crate::common::client::{Client, bulk, text};
+use crate::common::{Cluster, Options, wait_until};
 
 const SET_THEN: &str = "redis.call('SET', KEYS[1], 'written') ";
 

@@ -1,13 +1,12 @@
 //! What a node tells of the cluster and of itself, and that it never waits for whoever is told.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::client::{Client, text};
-use common::stored::info;
-use common::{Cluster, Node, Options, alone, wait_until, wait_within};
 use coracle_engine::Reply;
+
+use crate::common::client::{Client, text};
+use crate::common::stored::info;
+use crate::common::{Cluster, Node, Options, alone, wait_until, wait_within};
 
 /// How long a node with a log that nobody reads may take to stop.
 const STOP_MAX: Duration = Duration::from_secs(10);

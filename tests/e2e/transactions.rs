@@ -1,13 +1,12 @@
 //! Transactions over sockets, while a leader is killed.
 
-mod common;
-
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
-use common::client::{Client, bulk, text};
-use common::{Cluster, Options, wait_until};
 use coracle_engine::Reply;
+
+use crate::common::client::{Client, bulk, text};
+use crate::common::{Cluster, Options, wait_until};
 
 const ACCOUNTS: usize = 6;
 const DEPOSIT: i64 = 1000;

@@ -1,14 +1,13 @@
 //! Values that are only in the log: read back from there, before and after every kind of end, and
 //! the files that hold them.
 
-mod common;
-
 use std::path::PathBuf;
 
-use common::client::bulk;
-use common::stored::{check, files, flip, info, write};
-use common::{Cluster, Options, alone, wait_until};
 use coracle_engine::Reply;
+
+use crate::common::client::bulk;
+use crate::common::stored::{check, files, flip, info, write};
+use crate::common::{Cluster, Options, alone, wait_until};
 
 /// Status of a process whose data is damaged beyond its own help.
 const DATA_DAMAGED: i32 = 3;

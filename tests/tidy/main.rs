@@ -1,8 +1,6 @@
 //! Rules about the source itself that no compiler checks: layers, purity, sizes, leftovers.
 
-#[path = "tidy/imports.rs"]
 mod imports;
-#[path = "tidy/released.rs"]
 mod released;
 
 use std::collections::BTreeSet;
@@ -72,7 +70,7 @@ const LONG_FILES: &[(&str, &str)] = &[];
 
 /// Test files that sleep, each with its reason.
 const SLEEPERS: &[(&str, &str)] = &[
-    ("loadgen/tests/load.rs", "a server that stalls is what the test is about"),
+    ("loadgen/tests/it/load.rs", "a server that stalls is what the test is about"),
     ("replica/tests/it/common.rs", "it polls running members for a condition"),
 ];
 

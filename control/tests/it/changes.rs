@@ -1,10 +1,9 @@
 //! What each change does, and which ones are refused.
 
-mod common;
-
-use common::{after, cluster, cluster_of, copies, count, join, node, spread};
 use coracle_control::Change::{self, Add, Drain, Leave, Move, Remove, Replace, Unpin};
 use coracle_control::{ChangeError, Configuration, Node, NodeState, Policy, Role};
+
+use crate::common::{after, cluster, cluster_of, copies, count, join, node, spread};
 
 fn digits(configuration: &Configuration) -> String {
     configuration.shards.iter().map(u32::to_string).collect()

@@ -1,12 +1,11 @@
 //! When the auto policy acts, and when it does not.
 
-mod common;
-
 use std::time::Duration;
 
-use common::{after, cluster, cluster_of, join, node};
 use coracle_control::Change::{self, Add, Drain, Replace};
 use coracle_control::{Configuration, NodeState, Policy, Role};
+
+use crate::common::{after, cluster, cluster_of, join, node};
 
 fn auto(configuration: &Configuration) -> Configuration {
     after(configuration, [Change::Policy(Policy::Auto { timeout_seconds: 60 })])

@@ -1,14 +1,13 @@
 //! Random sequences of changes and failures keep the rules of all configurations.
 
-mod common;
-
 use std::time::Duration;
 
-use common::{after, cluster_of, copies, count, join, node, spread};
 use coracle_control::{Change, ChangeError, Configuration, NodeState, Policy, Role};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
+
+use crate::common::{after, cluster_of, copies, count, join, node, spread};
 
 fn change() -> impl Strategy<Value = Change> {
     let (id, set, shard) = (|| 1..13_u32, || 1..7_u32, || 0..8_u32);

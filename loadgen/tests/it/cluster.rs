@@ -1,14 +1,13 @@
 //! Routing: layouts, redirections, endpoints that die.
 
-mod common;
-
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use common::{Answer, Server, slots};
 use coracle_engine::{Reply, SlotId};
 use coracle_loadgen::{LoadReport, Options, run};
+
+use crate::common::{Answer, Server, slots};
 
 const MIDDLE: u16 = 8192;
 

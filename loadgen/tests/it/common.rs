@@ -11,7 +11,6 @@ use coracle_engine::Reply;
 use coracle_net::resp::{Limits, Parsed, Protocol, RequestParser, encode_reply};
 
 /// What to do with one request.
-#[allow(dead_code, reason = "each test uses some of them")]
 pub(crate) enum Answer {
     Reply(Reply),
     /// These bytes.
@@ -38,7 +37,6 @@ pub(crate) struct Server {
     accepting: Option<JoinHandle<()>>,
 }
 
-#[allow(dead_code, reason = "each test uses some of them")]
 impl Server {
     pub(crate) fn start(handler: impl Fn(u64, &[&[u8]]) -> Answer + Send + Sync + 'static) -> Self {
         Self::on(TcpListener::bind("127.0.0.1:0").expect("a free port"), handler)
@@ -144,11 +142,9 @@ fn serve(
 }
 
 /// A store of its own, shared by clones.
-#[allow(dead_code, reason = "not every test has one")]
 #[derive(Clone, Default)]
 pub(crate) struct Store(pub(crate) Arc<Mutex<HashMap<Vec<u8>, Vec<u8>>>>);
 
-#[allow(dead_code, reason = "not every test has one")]
 impl Store {
     pub(crate) fn answer(&self, args: &[&[u8]]) -> Answer {
         let mut map = self.0.lock().expect("no panic");
@@ -178,7 +174,6 @@ impl Store {
 }
 
 /// The reply of `CLUSTER SLOTS` for ranges of slots and their owners.
-#[allow(dead_code, reason = "not every test has a cluster")]
 pub(crate) fn slots(ranges: &[(u16, u16, SocketAddr)]) -> Reply {
     let row = |&(first, last, owner): &(u16, u16, SocketAddr)| {
         let host = Reply::Bulk(owner.ip().to_string().into_bytes());

@@ -1,13 +1,11 @@
 //! Before the load: who answers, and who wants a password.
 
-mod common;
-
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command as Process, Output};
 
-use common::{Answer, Server, Store, slots};
+use crate::common::{Answer, Server, Store, slots};
 
 const PASSWORD: &str = "canary-7f3a";
 

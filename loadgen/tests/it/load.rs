@@ -1,16 +1,15 @@
 //! The whole generator against servers that behave in known ways.
 
-mod common;
-
 use std::process::{Child, Command as Process, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::{Answer, Server, Store};
 use coracle_engine::Reply;
 use coracle_loadgen::{Command, LoadReport, Options, Unreachable, UsageError, run};
+
+use crate::common::{Answer, Server, Store};
 
 fn options(server: &Server) -> Options {
     Options {

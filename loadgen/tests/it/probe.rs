@@ -1,13 +1,12 @@
 //! The search for a sustainable rate, against servers that behave in known ways.
 
-mod common;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use common::Server;
 use coracle_engine::Reply;
 use coracle_loadgen::{Options, sustainable_rate};
+
+use crate::common::Server;
 
 fn options(server: &Server) -> Options {
     let endpoints = vec![server.addr.to_string()];

@@ -1,15 +1,14 @@
 //! `--sessions` against a server that checks the numbers.
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use common::{Server, Store};
 use coracle_engine::Reply;
 use coracle_loadgen::{Command, Options, Password, run};
+
+use crate::common::{Server, Store};
 
 const PIPELINE: u64 = 4;
 

@@ -1,20 +1,19 @@
 //! What people see of a load: the report, the comparison of two, and their pages.
 
-mod common;
-
 use std::fs;
 use std::path::Path;
 use std::process::Command as Process;
 use std::sync::Arc;
 
-use common::Server;
 use coracle_engine::Reply;
 use coracle_loadgen::{LoadReport, Options, Report, Second, run};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::common::Server;
+
 /// A result of the first release: it has neither `distribution` nor `sessions`.
-const RELEASED: &str = include_str!("../testdata/released.json");
+const RELEASED: &str = include_str!("../../testdata/released.json");
 
 /// Exit code, stdout and stderr of the binary in `dir`.
 fn loadgen(dir: &Path, line: &str) -> (i32, String, String) {

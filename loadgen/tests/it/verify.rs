@@ -1,15 +1,14 @@
 //! Recording acknowledged writes and finding planted losses.
 
-mod common;
-
 use std::path::Path;
 use std::process::{Command as Process, Output};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use common::{Answer, Server, Store};
 use coracle_engine::Reply;
 use coracle_loadgen::{CheckReport, Options, Report, run};
+
+use crate::common::{Answer, Server, Store};
 
 fn options(server: &Server) -> Options {
     Options {

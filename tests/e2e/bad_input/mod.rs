@@ -1,8 +1,6 @@
 //! What clients, strangers and operators get wrong: a clear error each, nothing lost, other
 //! clients unaffected, the process alive.
 
-mod common;
-#[path = "bad_input/text.rs"]
 mod text;
 
 use std::collections::VecDeque;
@@ -14,13 +12,15 @@ use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::client::{Client, bulk, text};
-use common::{CORACLE, Cluster, Options, wait_until};
 use coracle_engine::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX, decode};
 use coracle_engine::{CoreAddr, CoreId, Forward, PeerMessage, Reply, WallMillis};
 use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
 use coracle_net::peers::Incarnations;
 use coracle_raft::NodeId;
+
+use crate::common;
+use crate::common::client::{Client, bulk, text};
+use crate::common::{CORACLE, Cluster, Options, wait_until};
 
 /// A single node and a client that must not notice anything.
 struct Scene {

@@ -13,7 +13,7 @@ pub struct Clock {
 impl Clock {
     /// In `dir`, ahead of the machine's by so many seconds.
     pub fn new(dir: &Path, ahead: i64) -> Self {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/common/clock.c");
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/common/clock.c");
         let clock = Self { library: dir.join("clock.so"), ahead: dir.join("clock-ahead") };
         let made = Command::new("cc")
             .args(["-shared", "-fPIC", "-O1", "-o"])

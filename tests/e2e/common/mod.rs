@@ -5,7 +5,7 @@
 //! should the test process die. When a test panics, the ends of the nodes' logs are shown and
 //! their directory stays.
 
-#![allow(dead_code, unreachable_pub, reason = "each test file uses another part")]
+#![allow(unreachable_pub, reason = "everything here is for the whole test binary")]
 #![allow(clippy::print_stderr, reason = "logs are shown when a test fails")]
 
 pub mod cgroup;

@@ -1,16 +1,15 @@
 //! The six services of `compose.yaml` as processes, with their command, variables, configuration
 //! file and seccomp profile. Only addresses and paths differ from the containers.
 
-mod common;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use common::http::health;
-use common::{CORACLE, Cluster, Options, Ports, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+
+use crate::common::http::health;
+use crate::common::{CORACLE, Cluster, Options, Ports, wait_until};
 
 fn source(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
@@ -48,7 +47,7 @@ fn launcher(profile: &str, dir: &Path) -> PathBuf {
     rules += &format!("REFUSE({})\n", profile["defaultErrnoRet"]);
     fs::write(dir.join("rules.h"), rules).expect("write");
     let mut cc = Command::new("cc");
-    cc.current_dir(dir).args(["-I.", "-o", "confine"]).arg(source("tests/compose/confine.c"));
+    cc.current_dir(dir).args(["-I.", "-o", "confine"]).arg(source("tests/e2e/compose/confine.c"));
     assert!(cc.status().expect("a C compiler").success());
     dir.join("confine")
 }

@@ -12,10 +12,10 @@ use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
 use coracle_net::layout::Layout;
 use coracle_net::peers::Incarnations;
 
+use super::{DAMAGED, WRONG_IDENTITY, expect_exit, lose_disk};
 use crate::common::client::{Client, bulk};
 use crate::common::stored::copy;
 use crate::common::{CORACLE, Cluster, Node, Options, PATIENCE, alone, wait_until};
-use crate::{DAMAGED, WRONG_IDENTITY, expect_exit, lose_disk};
 
 const LEFT_OVER: &str = "may be left over from an earlier cluster of this name, or from before";
 

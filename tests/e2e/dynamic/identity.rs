@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use coracle_control::Change;
 use coracle_engine::Reply;
 
+use super::load::Load;
+use super::{DAMAGED, REMOVED, WRONG_IDENTITY, expect_exit, lose_disk};
 use crate::common::stored::{copy, info};
 use crate::common::{Cluster, Node, Options, alone, wait_until};
-use crate::load::Load;
-use crate::{DAMAGED, REMOVED, WRONG_IDENTITY, expect_exit, lose_disk};
 
 #[test]
 fn a_refused_node_changes_nothing() {

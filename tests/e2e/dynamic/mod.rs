@@ -1,8 +1,6 @@
 //! Clusters of real processes that change while they run. One test runs at a time: each has up to
 //! seven nodes, and some allow no failed command.
 
-#[path = "../common/mod.rs"]
-mod common;
 mod history;
 mod identity;
 mod load;
@@ -12,7 +10,7 @@ mod shard_count;
 
 use std::fs;
 
-use common::Node;
+use crate::common::Node;
 
 /// Exit statuses of a node.
 const DAMAGED: i32 = 3;

@@ -3,10 +3,10 @@
 use coracle_control::{Change, Configuration};
 use coracle_engine::Reply;
 
+use super::load::Load;
 use crate::common::client::{bulk, text};
 use crate::common::stored::{self, info};
 use crate::common::{Cluster, Node, Options, alone, wait_until};
-use crate::load::Load;
 
 fn join(set: u32, nodes: &[u32]) -> Change {
     Change::Join([(set, nodes.to_vec())].into())

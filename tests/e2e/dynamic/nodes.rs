@@ -2,11 +2,11 @@
 
 use coracle_control::{Change, Policy};
 
+use super::load::Load;
+use super::{REMOVED, expect_exit};
 use crate::common::client::text;
 use crate::common::stored::{self, info};
 use crate::common::{Cluster, Node, Options, alone, wait_until};
-use crate::load::Load;
-use crate::{REMOVED, expect_exit};
 
 /// The failed node learns by a refusal that it was removed. The others restart with their old
 /// lists of nodes.

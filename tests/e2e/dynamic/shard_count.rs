@@ -4,10 +4,10 @@ use std::process::Command;
 
 use coracle_control::Change;
 
+use super::load::Load;
+use super::lose_disk;
 use crate::common::stored::{self, info};
 use crate::common::{Cluster, Node, Options, alone, wait_until};
-use crate::load::Load;
-use crate::lose_disk;
 
 /// Nodes without settings for the counts, which are expected to have `groups` shards.
 fn without_counts(nodes: u32, groups: u32) -> Cluster {

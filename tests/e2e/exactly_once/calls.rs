@@ -7,8 +7,8 @@ use coracle_client::{Client, Cmd, Error, cmd};
 use coracle_engine::command::lookup;
 use tokio::task::JoinSet;
 
+use super::{bank, command, patient, proxied};
 use crate::common::{Cluster, Options};
-use crate::{bank, command, patient, proxied};
 
 #[tokio::test]
 async fn typed_methods_and_the_example_work() -> Result<(), Error> {

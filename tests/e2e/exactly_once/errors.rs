@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use coracle_client::redis::Value;
 use coracle_client::{Client, Error, Options};
 
+use super::proxy::Fault::{LoseReply, Refuse, Silence};
+use super::{command, patient, proxied};
 use crate::common::{self, Cluster};
-use crate::proxy::Fault::{LoseReply, Refuse, Silence};
-use crate::{command, patient, proxied};
 
 /// Awaits a call that must fail in this way, and gives the error.
 macro_rules! fails {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use coracle_client::{Client, Error, Options};
 use coracle_engine::Reply;
 
-use crate::proxy::Fault::{Delay, LoseReply, Refuse, Silence};
-use crate::{command, patient, proxied, until};
+use super::proxy::Fault::{Delay, LoseReply, Refuse, Silence};
+use super::{command, patient, proxied, until};
 
 #[tokio::test]
 async fn a_lost_reply_is_repeated() -> Result<(), Error> {

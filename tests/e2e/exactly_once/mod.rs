@@ -1,11 +1,9 @@
 //! The crate `coracle-client` against real nodes.
 
 #[allow(dead_code, reason = "its `main` takes the command line")]
-#[path = "../../client/examples/bank.rs"]
+#[path = "../../../client/examples/bank.rs"]
 mod bank;
 mod calls;
-#[path = "../common/mod.rs"]
-mod common;
 mod errors;
 mod failures;
 mod lost_replies;
@@ -13,9 +11,11 @@ mod proxy;
 
 use std::time::{Duration, Instant};
 
-use common::{Cluster, PATIENCE};
 use coracle_client::{Client, Cmd, Options};
 use proxy::Proxy;
+
+use crate::common;
+use crate::common::{Cluster, PATIENCE};
 
 /// One node, and a client that has a session and reaches it only through a proxy.
 async fn proxied(options: Options) -> (Cluster, Proxy, Client) {

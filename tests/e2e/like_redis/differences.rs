@@ -3,9 +3,9 @@
 use coracle_engine::Reply;
 use coracle_engine::command::parse_integer;
 
+use super::generate::{ABSOLUTE_FROM, TTL_STEP_SECONDS};
+use super::wire::Call;
 use crate::common::client::text;
-use crate::generate::{ABSOLUTE_FROM, TTL_STEP_SECONDS};
-use crate::wire::Call;
 
 /// What a known difference leaves behind.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use coracle_engine::command::{self, CommandId, Scope};
 use coracle_engine::{Reply, WallMillis};
 
+use super::differences::{Known, always_changes, is_beyond_lua, known, overflows_in_redis};
+use super::generate::Generator;
+use super::redis::Redis;
+use super::wire::{Answer, Call, Wire, call, show};
 use crate::common::client::text;
-use crate::differences::{Known, always_changes, is_beyond_lua, known, overflows_in_redis};
-use crate::generate::Generator;
-use crate::redis::Redis;
-use crate::wire::{Answer, Call, Wire, call, show};
 
 /// Pipelines, transactions, scripts and writes of a session in one episode.
 const STEPS: usize = 24;

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-use crate::wire::Call;
+use super::wire::Call;
 
 /// Each command with options, of which a call gets up to three in any order. `a|b` is one of two
 /// words; [`Generator::word`] explains those with `$`.

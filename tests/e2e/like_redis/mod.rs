@@ -1,8 +1,6 @@
 //! Coracle against a real Redis server: the same commands get the same replies, byte for byte, but
 //! for the differences that `differences.rs` names.
 
-#[path = "../common/mod.rs"]
-mod common;
 mod differences;
 mod episode;
 mod generate;
@@ -12,13 +10,14 @@ mod wire;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use common::client::{Client, text};
-use common::{Cluster, Options, wait_until};
 use coracle_engine::Reply;
 use coracle_engine::command::{CommandId, SPECS, Scope, VALUE_BYTES_MAX, lookup};
 use episode::{End, Episode};
 use generate::Generator;
 use redis::Redis;
+
+use crate::common::client::{Client, text};
+use crate::common::{Cluster, Options, wait_until};
 
 /// The seeds that are run, unless `LIKE_REDIS_SEEDS` gives others in the same notation.
 const SEEDS: Range<u64> = 0..48;

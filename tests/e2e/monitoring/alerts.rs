@@ -7,11 +7,11 @@ use std::os::unix::fs::FileExt as _;
 use coracle_control::Change;
 use coracle_engine::Reply;
 
+use super::prometheus::{Prometheus, skip, wait_until_healthy};
+use super::{add_spare, read, start};
 use crate::common::client::{bulk, text};
 use crate::common::stored::{files, flip};
 use crate::common::{Cluster, Node, Options, wait_until};
-use crate::prometheus::{Prometheus, skip, wait_until_healthy};
-use crate::{add_spare, read, start};
 
 /// A healthy cluster, on which no alert fires. `None` if the test is skipped.
 fn watched(test: &str, nodes: u32, flags: &str) -> Option<(Cluster, Prometheus)> {
@@ -26,7 +26,7 @@ fn watched(test: &str, nodes: u32, flags: &str) -> Option<(Cluster, Prometheus)>
 
 #[test]
 fn every_alert_has_a_test() {
-    let tests = read("tests/monitoring/alerts.rs") + &read("tests/clocks.rs");
+    let tests = read("tests/e2e/monitoring/alerts.rs") + &read("tests/e2e/clocks.rs");
     for line in read("deploy/alerts.yml").lines() {
         let Some(name) = line.trim().strip_prefix("- alert: ") else { continue };
         assert!(tests.contains(&format!("\"{name}\"")), "{name} is not tested");

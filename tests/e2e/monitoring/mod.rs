@@ -1,10 +1,7 @@
 //! The admin port of real nodes, what they tell of their start, and the files in deploy/.
 
-#[path = "monitoring/alerts.rs"]
 mod alerts;
-mod common;
-#[path = "monitoring/prometheus.rs"]
-mod prometheus;
+pub(crate) mod prometheus;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,13 +12,15 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use common::http::{connect, exchange, get, health};
-use common::{CORACLE, Cluster, Options, PATIENCE, wait_until};
 use coracle_control::Change;
 use coracle_engine::Reply;
 use coracle_setup::fatal::Exit;
 use prometheus::{prepare, wait_until_healthy};
 use serde_json::Value;
+
+use crate::common;
+use crate::common::http::{connect, exchange, get, health};
+use crate::common::{CORACLE, Cluster, Options, PATIENCE, wait_until};
 
 /// The time that the admin port gives a connection (docs/metrics.md).
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,7 @@
+//! Tests of the public API of `coracle-control`.
+
+mod changes;
+mod common;
+mod format;
+mod policy;
+mod random;

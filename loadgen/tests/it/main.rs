@@ -1,0 +1,10 @@
+//! Tests of the load generator against fake servers.
+
+mod cluster;
+mod common;
+mod greeting;
+mod load;
+mod probe;
+mod sessions;
+mod show;
+mod verify;
