@@ -138,7 +138,7 @@ impl Register {
 /// A history that was opened and saved by a program that writes UTF-16 is still one.
 #[test]
 fn a_saved_history_is_checked() {
-    let text = include_str!("../../../loadgen/testdata/history.ndjson").replace('\n', "\r\n");
+    let text = include_str!("../../../../loadgen/testdata/history.ndjson").replace('\n', "\r\n");
     let saved: Vec<u8> =
         format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     let dir = tempfile::tempdir().expect("temp dir");
