@@ -1,4 +1,4 @@
-# Three controllers and three data nodes on one machine (docs/operations.md#containers).
+# Three controllers and three data nodes on one machine (docs/operations/deploy.md#containers).
 #
 #   docker compose up --build --wait
 #   redis-cli -p 7001 set greeting hello

@@ -1,4 +1,4 @@
-# Scrapes the three machines of docs/operations.md. Use one job for each cluster: the dashboard and
+# Scrapes the three machines of docs/operations/deploy.md. Use one job for each cluster: the dashboard and
 # the alerts add up the nodes of a job.
 global:
   scrape_interval: 15s

@@ -36,7 +36,8 @@ coracle_raft::planted_bugs! {
     LeaseOutlivesTransfer "lease-outlives-transfer"
         "A leader uses its lease after it has told another replica to campaign (openraft#1747).";
     LeaseOutlivesDisk "lease-outlives-disk"
-        "A leader relies on the promise of a follower that has lost its disk (docs/decisions.md).";
+        "A leader relies on the promise of a follower that has lost its disk \
+         (docs/internals/decisions/consensus.md).";
     PromiseBroken "promise-broken"
         "A follower votes and campaigns when its election timeout is over, though its promise is \
          not (sofa-jraft#25).";
@@ -73,7 +74,7 @@ coracle_raft::planted_bugs! {
         "After a restart entries that a checkpoint holds already are applied again (etcd#13766).";
     ExpiryByWallClock "expiry-by-wall-clock"
         "Keys expire by each replica's wall clock, not by the time in the log \
-         (docs/decisions.md).";
+         (docs/internals/decisions/time.md).";
     FlushForgetsExpiry "flush-forgets-expiry"
         "A flush drops the keys, but not when they were to expire (Redis, \"FLUSHALL\").";
     FlushAppliedTwice "flush-applied-twice"
@@ -109,19 +110,20 @@ coracle_raft::planted_bugs! {
          to the one before (Raft paper §7).";
     StateReleasedTooEarly "state-released-too-early"
         "Records of a bucket's only checkpoint are released because another bucket has a newer one \
-         (docs/wal-format.md).";
+         (docs/internals/wal-format.md).";
     DivergenceForgotten "divergence-forgotten"
         "That a replica has diverged is let go with the log in which it was written down, and the \
-         replica serves again after a restart (docs/decisions.md).";
+         replica serves again after a restart (docs/internals/decisions/repair.md).";
     ValuesReleasedEarly "values-released-early"
         "Old segments are used again as soon as the index needs nothing in them, although the \
-         checkpoints that a restart would begin from still do (docs/decisions.md).";
+         checkpoints that a restart would begin from still do \
+         (docs/internals/decisions/checkpoints.md).";
     ArrivingValuesReleased "arriving-values-released"
         "Segments with long values of a bucket that is still arriving are used again: no index \
          refers to them yet (seed 12013716).";
     CheckpointFinishedEarly "checkpoint-finished-early"
         "A checkpoint becomes valid before everything that it refers to is durable in the log \
-         (docs/checkpoint-format.md).";
+         (docs/internals/checkpoint-format.md).";
     SnapshotLacksExpiries "snapshot-lacks-expiries"
         "A snapshot for a follower does not carry when keys expire (Raft paper §7).";
     StalledBucketOvertaken "stalled-bucket-overtaken"
@@ -137,7 +139,7 @@ coracle_raft::planted_bugs! {
          replicated state machines).";
     DivergedReplicaServes "diverged-replica-serves"
         "A replica that is known to hold something else than the others goes on serving \
-         (docs/decisions.md).";
+         (docs/internals/decisions/repair.md).";
 
     // Damage.
     RepairTakesAnyVersion "repair-takes-any-version"
@@ -169,15 +171,15 @@ coracle_raft::planted_bugs! {
         "A read returns the old value of a key that a prepared transaction has locked (Peng and \
          Dabek, OSDI 2010, §2.2).";
     WriteIgnoresLock "write-ignores-lock"
-        "A write on a locked key enters the log (docs/transactions.md).";
+        "A write on a locked key enters the log (docs/internals/transactions.md).";
     LockedWhenApplied "locked-when-applied"
-        "A leader knows a lock only once its prepare is applied (docs/transactions.md).";
+        "A leader knows a lock only once its prepare is applied (docs/internals/transactions.md).";
     NewLeaderWritesAtOnce "new-leader-writes-at-once"
         "A new leader takes writes before it knows the locks of earlier terms \
-         (docs/transactions.md).";
+         (docs/internals/transactions.md).";
     ConditionIgnoresLog "condition-ignores-log"
         "A leader compares versions, though writes on those keys are not applied yet \
-         (docs/transactions.md).";
+         (docs/internals/transactions.md).";
     ReadsNotVerified "reads-not-verified"
         "Values of several shards are returned without a second look at their versions (Afek et \
          al., JACM 1993, double collect).";
@@ -187,7 +189,7 @@ coracle_raft::planted_bugs! {
         "A shard aborts a prepared transaction after a timeout, without asking (Bernstein et al. \
          1987, §7.4).";
     LatePrepareAccepted "late-prepare-accepted"
-        "An abort does not block a prepare that comes after it (docs/transactions.md).";
+        "An abort does not block a prepare that comes after it (docs/internals/transactions.md).";
     UnknownDecisionRetried "unknown-decision-retried"
         "A coordinator takes a decision without an answer for an abort (Bernstein et al. 1987, \
          §7.4).";
@@ -195,7 +197,8 @@ coracle_raft::planted_bugs! {
         "A decision is dropped although a participant may lack it (Mohan et al. 1986, presumed \
          abort).";
     LockedKeyExpires "locked-key-expires"
-        "A key is removed at its expiry while a transaction has locked it (docs/transactions.md).";
+        "A key is removed at its expiry while a transaction has locked it \
+         (docs/internals/transactions.md).";
     CheckpointLacksTransactions "checkpoint-lacks-transactions"
         "A checkpoint leaves out prepared transactions and decisions (Raft paper §7).";
     SnapshotLacksTransactions "snapshot-lacks-transactions"
@@ -206,13 +209,14 @@ coracle_raft::planted_bugs! {
         "A checkpoint releases the record of the membership at the log's base (Raft paper §7).";
     RemovalTermForgotten "removal-term-forgotten"
         "A removed replica deletes its term with its data, and follows a deposed leader afterwards \
-         (docs/decisions.md).";
+         (docs/internals/decisions/moves.md).";
     DeletedByConfiguration "deleted-by-configuration"
         "A replica deletes its data as soon as a configuration puts its shard elsewhere \
-         (docs/decisions.md).";
+         (docs/internals/decisions/moves.md).";
     ReplacementForever "replacement-forever"
         "A disk that has replaced another counts as lost also for groups that are created later \
-         (docs/decisions.md).";
+         (docs/internals/decisions/repair.md).";
     OldConfigurationFollowed "old-configuration-followed"
-        "A leader with an outdated configuration reverses a newer move (docs/decisions.md).";
+        "A leader with an outdated configuration reverses a newer move \
+         (docs/internals/decisions/moves.md).";
 }

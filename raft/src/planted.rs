@@ -69,7 +69,7 @@ crate::planted_bugs! {
          has others by now (Viewstamped Replication Revisited, §7).";
     LostWaitsForAll "lost-waits-for-all"
         "A replica that has lost its disk waits for each of its first members, also for those that \
-         were removed (docs/decisions.md).";
+         were removed (docs/internals/decisions/repair.md).";
     NewReplicaVotes "new-replica-votes"
         "A new replica of a group votes before it holds what was committed (Raft paper §5.4.1).";
 }

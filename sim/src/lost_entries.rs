@@ -25,7 +25,7 @@ const BLOCK_BYTES: u64 = coracle_wal::BLOCK_BYTES as u64;
 const BATCHES_BEHIND: usize = 6;
 
 /// The headers of a batch are copied only if it has at most one part for so many bytes of a segment
-/// (`docs/wal-format.md`). Without the copies, a lost header costs the whole replica.
+/// (`docs/internals/wal-format.md`). Without the copies, a lost header costs the whole replica.
 const SEGMENT_BYTES_PER_PART: u64 = 64 * 40;
 
 /// The location of an entry on a disk.

@@ -14,7 +14,7 @@ use crate::common;
 use crate::common::client::text;
 use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 
-/// Bytes of a record before its payload, see docs/wal-format.md.
+/// Bytes of a record before its payload, see docs/internals/wal-format.md.
 const RECORD_HEADER_BYTES: u64 = 48;
 
 /// What a run of `coracle ctl` gave.

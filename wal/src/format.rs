@@ -1,4 +1,4 @@
-//! The bytes of segments, batches and records, as described in `docs/wal-format.md`.
+//! The bytes of segments, batches and records, as described in `docs/internals/wal-format.md`.
 //!
 //! The on-disk format is little-endian and encoded explicitly, independent of the compiler's
 //! layout. Decoders accept arbitrary bytes and never panic.

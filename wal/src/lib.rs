@@ -36,12 +36,12 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `format` | the bytes of segments, batches and records (`docs/wal-format.md`) |
+//! | `format` | the bytes of segments, batches and records (`docs/internals/wal-format.md`) |
 //! | `disk` | the trait [`Disk`], with files or in memory; reading around bad blocks |
 //! | `log` | the open log: the writer, its groups and segments |
 //! | `read` | reading entries, values and old segments of an open log |
 //! | `recovery` | opening a log after a stop or a crash; reading one offline |
-//! | `checkpoint` | checkpoint files in the same directory (`docs/checkpoint-format.md`) |
+//! | `checkpoint` | checkpoints, in the same directory (`docs/internals/checkpoint-format.md`) |
 //!
 //! A module imports only those above it, except for `checkpoint`, which needs only `format` and
 //! `disk`.

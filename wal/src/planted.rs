@@ -9,12 +9,12 @@ coracle_raft::planted_bugs! {
         "A write that the disk has refused counts as durable (fsyncgate, hashicorp/raft#503).";
     HardStateNotRestated "hard-state-not-restated"
         "Terms and votes are not written again in a new segment, and go with the old ones \
-         (docs/wal-format.md).";
+         (docs/internals/wal-format.md).";
     BaseNotRestated "base-not-restated"
         "Where a log starts is not written again in a new segment, and goes with the old ones \
-         (docs/wal-format.md).";
+         (docs/internals/wal-format.md).";
     SegmentRecycledInUse "segment-recycled-in-use"
-        "A segment is used again while one group still needs it (docs/wal-format.md).";
+        "A segment is used again while one group still needs it (docs/internals/wal-format.md).";
     PayloadChecksumIgnored "payload-checksum-ignored"
         "Recovery believes payloads that were only half written or have rotted (Alagappan et al., \
          FAST 2018).";
@@ -29,10 +29,10 @@ coracle_raft::planted_bugs! {
          (Alagappan et al., FAST 2018).";
     LogStartTooLate "log-start-too-late"
         "A segment names a start of the log proper that is one segment too new, and recovery skips \
-         what it needs (docs/wal-format.md).";
+         what it needs (docs/internals/wal-format.md).";
     ValuesRetiredTooEarly "values-retired-too-early"
         "A segment is used again though it holds values that the index refers to \
-         (docs/wal-format.md).";
+         (docs/internals/wal-format.md).";
     ValueReadUnchecked "value-read-unchecked"
         "A value is read from the log without looking whether it is what was written (Alagappan \
          et al., FAST 2018).";
@@ -45,8 +45,8 @@ coracle_raft::planted_bugs! {
     // Checkpoint files.
     CheckpointRenamedBeforeSync "checkpoint-renamed-before-sync"
         "A checkpoint gets its final name before its content is on disk \
-         (docs/checkpoint-format.md).";
+         (docs/internals/checkpoint-format.md).";
     CheckpointRemovesBoth "checkpoint-removes-both"
         "A new checkpoint removes both older ones, and nothing is left if it rots \
-         (docs/checkpoint-format.md).";
+         (docs/internals/checkpoint-format.md).";
 }

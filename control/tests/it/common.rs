@@ -17,7 +17,10 @@ pub(crate) fn cluster(founders: usize, spares: usize, shards: u32) -> Configurat
     cluster_of(&vec![node(Role::All, None); founders + spares], founders, shards)
 }
 
-pub(crate) fn after(start: &Configuration, changes: impl IntoIterator<Item = Change>) -> Configuration {
+pub(crate) fn after(
+    start: &Configuration,
+    changes: impl IntoIterator<Item = Change>,
+) -> Configuration {
     changes.into_iter().fold(start.clone(), |before, change| {
         before.changed(&change).unwrap_or_else(|error| panic!("{change:?}: {error}"))
     })

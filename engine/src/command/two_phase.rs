@@ -1,4 +1,4 @@
-//! The requests and replies of two-phase commit (`docs/transactions.md`).
+//! The requests and replies of two-phase commit (`docs/internals/transactions.md`).
 //!
 //! The parts of an [`Op::Apply`] or [`Op::Prepare`] have one key each. [`Op::Unchanged`] is a
 //! condition, which the leader checks before it appends the entry. [`Op::Exists`] only locks.

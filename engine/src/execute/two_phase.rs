@@ -1,4 +1,4 @@
-//! Applies the entries of two-phase commit to one bucket (`docs/transactions.md`).
+//! Applies the entries of two-phase commit to one bucket (`docs/internals/transactions.md`).
 //!
 //! The leader has checked locks and conditions, and the changes are final. So nothing here depends
 //! on another bucket, which a checkpoint may hold at another index, and no value is read.

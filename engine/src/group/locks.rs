@@ -1,5 +1,5 @@
 //! Lock checks at the leader: which writes it appends while transactions hold locks
-//! (`docs/transactions.md`).
+//! (`docs/internals/transactions.md`).
 //!
 //! Plain writes and prepares are acknowledged at commit, before they are applied. So the leader
 //! decides about them ahead of the log, by the locks that there will be at its end: those of the

@@ -1,5 +1,5 @@
 //! The session and transaction tables of a bucket, and their encoding in checkpoints and snapshots
-//! (`docs/checkpoint-format.md`).
+//! (`docs/internals/checkpoint-format.md`).
 
 use crate::store::sessions::Sessions;
 use crate::store::transactions::Transactions;

@@ -1,5 +1,5 @@
 //! Invariant: every queue and memory stays within its limit
-//! (`docs/decisions.md`, "Every queue has a limit").
+//! (`docs/internals/decisions/README.md`, "Every queue has a limit").
 
 use coracle_engine::testing::Levels;
 use coracle_engine::{CoreAddr, CoreConfig};
@@ -7,8 +7,10 @@ use coracle_raft::{GroupId, Raft};
 
 use super::seen::{Rule, Violation};
 
-pub(crate) const RULE: Rule =
-    Rule { name: "bounds", source: "docs/decisions.md, \"Every queue has a limit\"" };
+pub(crate) const RULE: Rule = Rule {
+    name: "bounds",
+    source: "docs/internals/decisions/runtime.md, \"Every queue has a limit\"",
+};
 
 /// Entries beside commands in a leader's uncommitted bytes: its first one, memberships, headers.
 const OWN_ENTRIES_BYTES: usize = 64 << 10;

@@ -11,9 +11,9 @@ use coracle_raft::{GroupId, Membership, NodeId};
 use super::seen::{Rule, Violation};
 
 pub(crate) const RULE: Rule =
-    Rule { name: "one configuration per number", source: "docs/decisions.md" };
+    Rule { name: "one configuration per number", source: "docs/internals/decisions/moves.md" };
 pub(crate) const REMOVED: Rule =
-    Rule { name: "no removed node is a member", source: "docs/decisions.md" };
+    Rule { name: "no removed node is a member", source: "docs/internals/decisions/moves.md" };
 
 /// The configurations that anybody has seen.
 #[derive(Debug, Default)]

@@ -9,8 +9,10 @@ use super::seen::{Rule, Seen, Violation};
 
 pub(crate) const RULE: Rule =
     Rule { name: "the membership is that of the log", source: "thesis §4.1 and §5.1" };
-pub(crate) const ORDER: Rule =
-    Rule { name: "configuration numbers in a log never fall", source: "docs/decisions.md" };
+pub(crate) const ORDER: Rule = Rule {
+    name: "configuration numbers in a log never fall",
+    source: "docs/internals/decisions/moves.md",
+};
 
 /// Memberships by the entry that made them, as [`coracle_raft::Raft::memberships`] has them.
 pub(crate) type Memberships = VecDeque<(LogIndex, Membership)>;

@@ -15,8 +15,10 @@ pub(crate) const TERM: Rule =
     Rule { name: "a term outlives its replica", source: "Raft paper fig. 2, persistent state" };
 pub(crate) const INFORMED: Rule =
     Rule { name: "a lost replica asks the present members", source: REVISITED };
-pub(crate) const BORN: Rule =
-    Rule { name: "nothing is lost of a group that is new", source: "docs/decisions.md" };
+pub(crate) const BORN: Rule = Rule {
+    name: "nothing is lost of a group that is new",
+    source: "docs/internals/decisions/repair.md",
+};
 
 /// The replicas of one group that one node has, one after the other.
 #[derive(Debug, Default)]

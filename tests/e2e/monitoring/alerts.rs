@@ -131,7 +131,7 @@ fn a_damaged_checkpoint() {
         !files(node, ".ckp").is_empty()
     });
     node.kill();
-    // In the first section (docs/checkpoint-format.md).
+    // In the first section (docs/internals/checkpoint-format.md).
     flip(&files(node, ".ckp").pop().expect("just seen"), 4096 + 8);
     node.start();
     prometheus.expect(&["CoracleDamageFound"]);

@@ -358,11 +358,20 @@ fn the_unit_restarts_only_what_a_restart_may_help() {
 /// The file for three machines is valid, gives no warning, and has the port that is scraped.
 #[test]
 fn the_documented_configuration_is_valid() {
-    let page = read("docs/operations.md");
-    let block = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
+    let toml = |page: &str| {
+        let page = read(page);
+        let block = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
+        block.expect("a block of TOML").to_owned()
+    };
+    // The page on deployment shows the lines that replace those of the README.
+    let (base, service) = (toml("README.md"), toml("docs/operations/deploy.md"));
+    let key = |line: &str| line.split_once('=').map(|(key, _)| key.trim().to_owned());
+    let replaced: Vec<_> = service.lines().filter_map(key).collect();
+    let kept = base.lines().filter(|line| key(line).is_none_or(|key| !replaced.contains(&key)));
+    let config = kept.chain(service.lines()).collect::<Vec<_>>().join("\n");
     let dir = tempfile::tempdir().expect("temp dir");
     let file = dir.path().join("coracle.toml");
-    fs::write(&file, block.expect("a block of TOML")).expect("write");
+    fs::write(&file, config).expect("write");
     let mut command = Command::new(CORACLE);
     command.env_clear().env("CORACLE_REQUIREPASS", "secret").env("CORACLE_DATA_DIR", dir.path());
     let output =

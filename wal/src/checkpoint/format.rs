@@ -1,4 +1,4 @@
-//! The bytes of checkpoint files, as described in `docs/checkpoint-format.md`.
+//! The bytes of checkpoint files, as described in `docs/internals/checkpoint-format.md`.
 //!
 //! The on-disk format is little-endian and encoded explicitly, independent of the compiler's
 //! layout. Decoders accept arbitrary bytes and never panic.

@@ -2,7 +2,7 @@
 //!
 //! In: sections, by [`CheckpointWriter`]. Out: their bytes, by [`read_checkpoints`] in one pass,
 //! which passes on a section only after checking it. The layout is described in
-//! `docs/checkpoint-format.md`.
+//! `docs/internals/checkpoint-format.md`.
 //!
 //! Contract: a directory has at most one writer at a time. A file gets its final name only when all
 //! of it is on disk, and is never written again. The two newest checkpoints are kept, so that the

@@ -1,5 +1,5 @@
 //! Commands on keys of several buckets, and scripts: the core that receives one coordinates it
-//! (`docs/transactions.md`).
+//! (`docs/internals/transactions.md`).
 //!
 //! | file | what it holds |
 //! |---|---|

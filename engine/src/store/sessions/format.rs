@@ -1,4 +1,4 @@
-//! A session table as bytes, for checkpoints and snapshots (`docs/checkpoint-format.md`).
+//! A session table as bytes, for checkpoints and snapshots (`docs/internals/checkpoint-format.md`).
 
 use crate::store::sessions::saved::{SavedReply, take};
 use crate::store::sessions::{Saved, Session, Sessions};

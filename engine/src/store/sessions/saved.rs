@@ -1,4 +1,4 @@
-//! The encoding of saved replies. The bytes are described in `docs/checkpoint-format.md`.
+//! The encoding of saved replies. The bytes are described in `docs/internals/checkpoint-format.md`.
 
 use coracle_raft::Payload;
 
