@@ -269,7 +269,7 @@ pub(super) fn an_interrupted_snapshot_goes_on() {
 #[test]
 pub(super) fn values_of_a_bucket_that_arrives_are_kept() {
     let mut caught = 0;
-    for seed in 1..=24 {
+    for seed in crate::seeds(8, 24) {
         let options = ClusterOptions { groups: 2, buckets: 8, seed, ..ClusterOptions::default() };
         let mut cluster = cluster_of(ClusterOptions { segment_bytes: 384 << 10, ..options });
         let leaders = [0, 1].map(|group| cluster.leader(group).unwrap());

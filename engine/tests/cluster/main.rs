@@ -52,6 +52,16 @@ mod wait;
 use coracle_engine::LogWriter;
 use coracle_raft::{BatchSeq, LogLocation, Record};
 
+/// The first fresh seed, if `cargo xtask soak` runs the tests.
+fn soak_seed() -> Option<u64> {
+    std::env::var("SOAK_SEED").ok().map(|seed| seed.parse().expect("SOAK_SEED is a number"))
+}
+
+/// The seeds of a long loop: `1..=last`, and in a soak run `1..=last_in_soak`.
+fn seeds(last: u64, last_in_soak: u64) -> std::ops::RangeInclusive<u64> {
+    1..=soak_seed().map_or(last, |_| last_in_soak)
+}
+
 /// A log that keeps nothing.
 struct Nowhere;
 

@@ -8,6 +8,8 @@ use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{ReadMode, Token, Via};
 
+use crate::{seeds, soak_seed};
+
 const KEYS: u64 = 4;
 /// What one increment of a key with a long value appends: such a counter's number is its length.
 const MARK: [u8; 90] = [b'i'; 90];
@@ -290,7 +292,7 @@ fn play(mut run: Run, seed: u64) -> [u64; 4] {
 #[test]
 fn counters_stay_exact_under_random_faults() {
     let mut met = [0; 4];
-    for seed in 1..=40 {
+    for seed in seeds(16, 40).chain(fresh_seeds()) {
         for (sum, one) in met.iter_mut().zip(run(seed)) {
             *sum += one;
         }
@@ -302,8 +304,15 @@ fn counters_stay_exact_under_random_faults() {
 /// The same while one node loses parts of its log again and again, and is rebuilt from the
 /// others; what it helped to commit before stays.
 #[test]
-pub(super) fn counters_stay_exact_while_a_node_forgets() {
-    for seed in 1..=60 {
-        play(Run { forgetful: Some(1 + (seed % 3) as u32), ..Run::new(seed) }, seed);
-    }
+fn counters_stay_exact_while_a_node_forgets() {
+    seeds(12, 60).chain(fresh_seeds()).for_each(run_forgetful);
+}
+
+pub(super) fn run_forgetful(seed: u64) {
+    play(Run { forgetful: Some(1 + (seed % 3) as u32), ..Run::new(seed) }, seed);
+}
+
+/// Seeds that only a soak run tries.
+fn fresh_seeds() -> impl Iterator<Item = u64> {
+    soak_seed().into_iter().flat_map(|first| first..first + 40)
 }

@@ -14,7 +14,7 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
     Nowhere, checkpoint, divergence, faults, keyspace, late_steps, leases, moves, nemesis,
-    pipeline, read_rounds, refetch, repair, sessions, two_phase, values, views,
+    pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase, values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -135,57 +135,86 @@ fn moves_find_planted_bugs() {
     ]);
 }
 
-/// Random faults under counters find each of these within a few seeds.
+/// Random faults under counters find each of these.
 #[test]
 fn the_nemesis_finds_planted_bugs() {
-    check_nemesis(&[
-        (
-            RaftBug::VoteTwiceInTerm,
-            &["counted", "twice", "differs", "stale", "given", "never answered", "in order"],
-        ),
-        (
-            RaftBug::UpToDateByTerm,
-            &["counted", "twice", "differs", "stale", "given", "never answered", "do not catch up"],
-        ),
-        (
-            RaftBug::ConflictKept,
-            &["counted", "twice", "differs", "stale", "given", "never answered", "do not catch up"],
-        ),
-        (
-            RaftBug::HeartbeatCommitUncapped,
-            &["counted", "twice", "differs", "stale", "given", "truncation"],
-        ),
-        (RaftBug::ReadBeforeOwnCommit, &["stale"]),
-        (RaftBug::ReadWithoutQuorum, &["stale"]),
-        (RaftBug::FollowerReadsOwnCommit, &["stale"]),
-    ]);
-    check_nemesis(&[
-        (Bug::ReadBeforeApplied, &["stale"]),
-        (Bug::ProposalMatchedByIndex, &["counted", "twice", "stale", "given already"]),
-        (Bug::DeposedLeaderRetries, &["at most", "-UNCERTAIN"]),
-        (Bug::TimedOutWriteRetried, &["at most"]),
-        (Bug::LostForwardRetried, &["at most"]),
-        (Bug::UncertainCalledRetryable, &["at most"]),
-        (Bug::EntryAppliedTwice, &["at most", "differs", "given already", "stale"]),
-        (Bug::ExpiryByWallClock, &["log clocks"]),
-        (Bug::CheckpointIndexTooHigh, &["counted", "differs", "stale", "given"]),
-    ]);
+    let run = |seed| assert_ne!(nemesis::run(seed), [0; 4]);
+    check_nemesis(
+        run,
+        &[
+            (
+                RaftBug::VoteTwiceInTerm,
+                201,
+                &["counted", "twice", "differs", "stale", "given", "never answered", "in order"],
+            ),
+            (
+                RaftBug::UpToDateByTerm,
+                1,
+                &[
+                    "counted",
+                    "twice",
+                    "differs",
+                    "stale",
+                    "given",
+                    "never answered",
+                    "do not catch up",
+                ],
+            ),
+            (
+                RaftBug::ConflictKept,
+                1,
+                &[
+                    "counted",
+                    "twice",
+                    "differs",
+                    "stale",
+                    "given",
+                    "never answered",
+                    "do not catch up",
+                ],
+            ),
+            (
+                RaftBug::HeartbeatCommitUncapped,
+                4,
+                &["counted", "twice", "differs", "stale", "given", "truncation"],
+            ),
+            (RaftBug::ReadBeforeOwnCommit, 1, &["stale"]),
+            (RaftBug::ReadWithoutQuorum, 12, &["stale"]),
+            (RaftBug::FollowerReadsOwnCommit, 1, &["stale"]),
+        ],
+    );
+    check_nemesis(
+        run,
+        &[
+            (Bug::ReadBeforeApplied, 1, &["stale"]),
+            (Bug::ProposalMatchedByIndex, 1, &["counted", "twice", "stale", "given already"]),
+            (Bug::DeposedLeaderRetries, 3, &["at most", "-UNCERTAIN"]),
+            (Bug::TimedOutWriteRetried, 6, &["at most"]),
+            (Bug::LostForwardRetried, 1, &["at most"]),
+            (Bug::UncertainCalledRetryable, 1, &["at most"]),
+            (Bug::EntryAppliedTwice, 1, &["at most", "differs", "given already", "stale"]),
+            (Bug::ExpiryByWallClock, 1, &["log clocks"]),
+            (Bug::CheckpointIndexTooHigh, 1, &["counted", "differs", "stale", "given"]),
+        ],
+    );
+    check_nemesis(nemesis::run_forgetful, &[(RaftBug::ForgottenAsNew, 4, &[""])]);
 }
 
-/// Seeds that are tried first, for bugs that few runs find. When the engine changes, one may stop
-/// finding its bug: the test then takes minutes, and prints the new seed with `--nocapture`.
-const LATE_SEEDS: &[(&str, u64)] = &[("vote-twice-in-term", 201)];
-
-/// Each bug fails a run of the nemesis, with one of these texts.
-#[expect(clippy::print_stdout, reason = "for LATE_SEEDS")]
-fn check_nemesis<B: Copy + Into<&'static str>>(cases: &[(B, &[&str])]) {
-    let missed = cases.iter().filter_map(|&(bug, wanted)| {
+/// Each bug fails the run of the nemesis with its stored seed, with one of these texts.
+///
+/// A change to the engine may change what a seed does. Other seeds are then tried, which can take
+/// minutes, and a soak run fails with the one to store.
+fn check_nemesis<B: Copy + Into<&'static str>>(run: fn(u64), cases: &[(B, u64, &[&str])]) {
+    let missed = cases.iter().filter_map(|&(bug, stored, wanted)| {
         let bug = bug.into();
-        let run = |seed| failure(bug, || assert_ne!(nemesis::run(seed), [0; 4]));
-        let known = LATE_SEEDS.iter().filter(|(name, _)| *name == bug).map(|(_, seed)| *seed);
-        let found = known.chain(1..=400).find_map(|seed| Some((seed, run(seed)?)));
-        let (seed, found) = found.unwrap_or((0, "not found".to_owned()));
-        println!("{bug} is found by seed {seed}");
+        let mut seeds = [stored].into_iter().chain(1..=400);
+        let Some((seed, found)) = seeds.find_map(|seed| Some((seed, failure(bug, || run(seed))?)))
+        else {
+            return Some(format!("{bug} is not found"));
+        };
+        if seed != stored && soak_seed().is_some() {
+            return Some(format!("store the seed {seed} for {bug}"));
+        }
         (!wanted.iter().any(|text| found.contains(text))).then(|| format!("{bug}: {found}"))
     });
     assert_eq!(missed.collect::<Vec<_>>(), [] as [String; 0]);
@@ -200,7 +229,6 @@ fn other_tests_find_planted_bugs() {
     check(&[
         (RaftBug::FetchedEntryUnproven, refetch::an_entry_of_another_term_is_not_taken, ""),
         (RaftBug::LostEndUnproven, refetch::a_lost_end_that_one_replica_may_have_is_kept, ""),
-        (RaftBug::ForgottenAsNew, nemesis::counters_stay_exact_while_a_node_forgets, ""),
     ]);
     check(&[
         (Bug::EntryAppliedTwice, killed, "data differs"),

@@ -67,7 +67,7 @@ fn a_damaged_group_is_rebuilt() {
 /// It dies again and again on its way, with and without new checkpoints: that changes nothing.
 #[test]
 fn crashes_on_the_way_do_not_matter() {
-    for seed in 1..=40 {
+    for seed in crate::seeds(14, 40) {
         let mut cluster = damaged(seed);
         let mut lives = 0_u32;
         loop {

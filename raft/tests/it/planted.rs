@@ -19,44 +19,51 @@ fn failure(bug: Bug, run: impl Fn() + RefUnwindSafe) -> Option<String> {
     Some(text.or_else(|| cause.downcast_ref::<String>().cloned()).unwrap_or_default())
 }
 
-/// What a random run of `tests/it/random.rs` finds, if one of the first seeds finds anything.
-fn found_at_random(bug: Bug, new: fn(u64) -> Run) -> Option<String> {
-    (0..3000).find_map(|seed| {
-        failure(bug, || {
+/// The failure of the random run (`random.rs`) with the stored seed.
+///
+/// A change to the crate may change what a seed does. Other seeds are then tried, and a soak run
+/// fails with the one to store.
+fn found_at_random(bug: Bug, stored: u64, new: fn(u64) -> Run) -> String {
+    let found = [stored].into_iter().chain(0..3000).find_map(|seed| {
+        let found = failure(bug, || {
             let mut run = new(seed);
             (0..4000).for_each(|_| run.step());
             run.recover();
-        })
-    })
+        });
+        Some((seed, found?))
+    });
+    let (seed, found) = found.unwrap_or_else(|| panic!("{} is not found", bug.name()));
+    let is_soak = std::env::var_os("SOAK_SEED").is_some();
+    assert!(seed == stored || !is_soak, "store the seed {seed} for {}", bug.name());
+    found
 }
 
 /// Random runs find each of these, and by the rule that it breaks.
 #[test]
 fn random_runs_find_planted_bugs() {
-    let cases: &[(Bug, &[&str])] = &[
-        (Bug::VoteBeforePersist, &["both lead", "voted for"]),
-        (Bug::VoteTwiceInTerm, &["both lead", "voted for"]),
-        (Bug::HardStateForgotten, &["both lead", "voted for"]),
-        (Bug::PreVoteCountedAsVote, &["both lead"]),
-        (Bug::UpToDateByLength, &["leads", "committed in"]),
-        (Bug::UpToDateByTerm, &["leads", "committed in"]),
-        (Bug::AckBeforePersist, &["disks"]),
-        (Bug::UnwrittenCounted, &["disks"]),
-        (Bug::OldTermCounted, &["committed by counting"]),
-        (Bug::PrevTermIgnored, &["before", "committed in", "disks"]),
-        (Bug::ConflictKept, &["before", "committed in", "disks"]),
-        (Bug::MatchTruncates, &["disks", "leads"]),
-        (Bug::HeartbeatCommitUncapped, &["committed in", "commits"]),
-        (Bug::ReadBeforeOwnCommit, &["was committed"]),
-        (Bug::FollowerReadsOwnCommit, &["was committed"]),
-        (Bug::LostEndUnproven, &["leads", "committed in"]),
+    let cases: &[(Bug, u64, &[&str])] = &[
+        (Bug::VoteBeforePersist, 718, &["both lead", "voted for"]),
+        (Bug::VoteTwiceInTerm, 0, &["both lead", "voted for"]),
+        (Bug::HardStateForgotten, 5, &["both lead", "voted for"]),
+        (Bug::PreVoteCountedAsVote, 0, &["both lead"]),
+        (Bug::UpToDateByLength, 1295, &["leads", "committed in"]),
+        (Bug::UpToDateByTerm, 10, &["leads", "committed in"]),
+        (Bug::AckBeforePersist, 0, &["disks"]),
+        (Bug::UnwrittenCounted, 0, &["disks"]),
+        (Bug::OldTermCounted, 9, &["committed by counting"]),
+        (Bug::PrevTermIgnored, 10, &["before", "committed in", "disks"]),
+        (Bug::ConflictKept, 0, &["before", "committed in", "disks"]),
+        (Bug::MatchTruncates, 14, &["disks", "leads"]),
+        (Bug::HeartbeatCommitUncapped, 4, &["committed in", "commits"]),
+        (Bug::ReadBeforeOwnCommit, 18, &["was committed"]),
+        (Bug::FollowerReadsOwnCommit, 0, &["was committed"]),
+        (Bug::LostEndUnproven, 1342, &["leads", "committed in"]),
     ];
-    for &(bug, wanted) in cases {
-        let found = found_at_random(bug, Run::new);
-        let found = found.unwrap_or_else(|| panic!("{} is not found", bug.name()));
+    for &(bug, seed, wanted) in cases {
+        let found = found_at_random(bug, seed, Run::new);
         assert!(wanted.iter().any(|text| found.contains(text)), "{}: {found}", bug.name());
     }
-    let found = found_at_random(Bug::ForgottenAsNew, Run::with_wipes).expect("it is found");
+    let found = found_at_random(Bug::ForgottenAsNew, 0, Run::with_wipes);
     assert!(["both lead", "leads", "committed in"].iter().any(|t| found.contains(t)), "{found}");
 }
 

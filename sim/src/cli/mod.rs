@@ -94,7 +94,7 @@ enum Sub {
     },
     /// Run every seed of a file of regressions
     Regressions {
-        /// One seed per line: `profile seconds seed [fixed]  # cause and fix`
+        /// One seed, or a range A..B, per line: `profile seconds seed [fixed]  # cause and fix`
         #[arg(default_value = "sim/seeds/regressions.txt")]
         file: PathBuf,
         /// Threads

@@ -105,13 +105,22 @@ pub(crate) fn run_all(
 
 fn hunt(bug: Bug, seeds: u64, options: &Options) -> Hunt {
     let started = Instant::now();
+    let found = first_finding(bug, 0..seeds, options);
+    Hunt { bug, found, took: started.elapsed() }
+}
+
+/// The first of the seeds that finds the bug, and by which rule.
+fn first_finding(
+    bug: Bug,
+    mut seeds: impl Iterator<Item = u64>,
+    options: &Options,
+) -> Option<(u64, &'static str)> {
     let options = Options { bug: Some(bug), ..*options };
-    let found = (0..seeds).find_map(|seed| {
+    seeds.find_map(|seed| {
         let failure = run(seed, &options, None).failure?;
         // A checker that gives up has found nothing.
         (failure.kind != "undecided").then_some((seed, failure.kind))
-    });
-    Hunt { bug, found, took: started.elapsed() }
+    })
 }
 
 fn table(hunts: &[Hunt]) -> String {
@@ -129,6 +138,23 @@ fn table(hunts: &[Hunt]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::sweep::parse_line;
+
+    /// A change to the engine or the simulator may change what a seed does. Other seeds are then
+    /// tried, and a soak run fails with the one to store.
+    #[test]
+    fn stored_seeds_find_planted_bugs() {
+        let is_soak = std::env::var_os("SOAK_SEED").is_some();
+        for line in
+            include_str!("../../seeds/planted.txt").lines().filter(|it| !it.starts_with('#'))
+        {
+            let (bug, run) = line.split_once(' ').expect(line);
+            let (bug, job) = (named(bug).expect(line), &parse_line(run).expect(line)[0]);
+            let found = first_finding(bug, [job.seed].into_iter().chain(0..400), &job.options);
+            let (seed, _) = found.unwrap_or_else(|| panic!("{bug} is not found"));
+            assert!(seed == job.seed || !is_soak, "store the seed {seed} for {bug}");
+        }
+    }
 
     /// Two bugs with one name would be planted together, and one could hide that the other is
     /// never found.

@@ -50,17 +50,9 @@ pub(crate) fn regressions(file: &Path, threads: usize) -> Result<bool> {
         .with_context(|| format!("cannot read the seeds of {}", file.display()))?;
     let mut jobs = VecDeque::new();
     for (number, line) in text.lines().enumerate() {
-        let line = line.split('#').next().unwrap_or_default();
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let job = match words.as_slice() {
-            [] => continue,
-            [profile, seconds, seed] => parse_job(profile, seconds, seed, false),
-            [profile, seconds, seed, "fixed"] => parse_job(profile, seconds, seed, true),
-            _ => None,
-        };
         let wrong =
             || format!("{}:{}: not `profile seconds seed [fixed]`", file.display(), number + 1);
-        jobs.push_back(job.with_context(wrong)?);
+        jobs.extend(parse_line(line).with_context(wrong)?);
     }
     if jobs.is_empty() {
         bail!("{} holds no seed", file.display());
@@ -68,10 +60,22 @@ pub(crate) fn regressions(file: &Path, threads: usize) -> Result<bool> {
     Ok(run_all(jobs, &Plan { threads, twice: false, at_most: None }))
 }
 
-fn parse_job(profile: &str, seconds: &str, seed: &str, fixed: bool) -> Option<Job> {
+/// The runs of `profile seconds seed [fixed]  # comment`. The seed may be a range, `A..B`.
+pub(crate) fn parse_line(line: &str) -> Option<Vec<Job>> {
+    let words: Vec<&str> = line.split('#').next()?.split_whitespace().collect();
+    let (profile, seconds, seeds, fixed) = match words[..] {
+        [] => return Some(Vec::new()),
+        [profile, seconds, seeds] => (profile, seconds, seeds, false),
+        [profile, seconds, seeds, "fixed"] => (profile, seconds, seeds, true),
+        _ => return None,
+    };
     let profile = Profile::from_str(profile, false).ok()?;
     let options = Options { profile, seconds: seconds.parse().ok()?, fixed, bug: None };
-    Some(Job { seed: seed.parse().ok()?, options })
+    let job = |seed| Job { seed, options: options.clone() };
+    match seeds.parse() {
+        Ok(seed) => Some(vec![job(seed)]),
+        Err(_) => Some(super::parse_range(seeds).ok()?.map(job).collect()),
+    }
 }
 
 /// Runs jobs and prints a report; whether all were clean.
@@ -212,6 +216,31 @@ pub(crate) fn table(counters: &Counters) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_holds_no_seed_one_seed_or_a_range() {
+        let cases: &[(&str, Option<&[u64]>)] = &[
+            ("# mix 20 7", Some(&[])),
+            ("mix 20 7 fixed  # why", Some(&[7])),
+            ("moves 4 7..9", Some(&[7, 8])),
+            ("mix 20 9..7", None),
+            ("mix 20", None),
+            ("unknown 20 7", None),
+        ];
+        for &(line, want) in cases {
+            let seeds = parse_line(line).map(|jobs| jobs.iter().map(|job| job.seed).collect());
+            assert_eq!(seeds, want.map(<[u64]>::to_vec), "{line}");
+        }
+    }
+
+    #[test]
+    fn every_profile_has_stored_seeds() {
+        let lines = include_str!("../../seeds/profiles.txt").lines();
+        let jobs: Vec<Job> = lines.flat_map(|line| parse_line(line).expect(line)).collect();
+        for &profile in Profile::value_variants() {
+            assert!(jobs.iter().any(|job| job.options.profile == profile), "{profile}");
+        }
+    }
 
     #[test]
     fn a_sweep_ends_in_time_and_shows_nothing_without_a_seed() {
