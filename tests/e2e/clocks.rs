@@ -8,7 +8,7 @@ use crate::common;
 use crate::common::client::text;
 use crate::common::clock::Clock;
 use crate::common::{Cluster, Options, wait_until};
-use crate::monitoring::prometheus::Prometheus;
+use crate::monitoring::prometheus::{self, Prometheus};
 
 /// `INFO` names the clock that is wrong, and so does the log. Locks that are taken at that node are
 /// held as long as others.

@@ -1,6 +1,5 @@
 //! A node ends at every named place of its work on the disk, under load, and comes back with
-//! everything that was acknowledged (fault matrix, rows 1 and 12). Needs the feature `failpoints`:
-//! `cargo test --features failpoints --test failpoints`.
+//! everything that was acknowledged (fault matrix, rows 1 and 12).
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +9,7 @@ use coracle_engine::Reply;
 
 use crate::common::client::{Client, text};
 use crate::common::ledger::{self, Writers};
-use crate::common::{Cluster, Options, wait_until};
+use crate::common::{Cluster, Options, alone, wait_until};
 
 /// Status of a process that a failpoint has ended: the place panics.
 const ENDED: i32 = 70;
@@ -226,6 +225,7 @@ fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) 
 #[test]
 #[expect(clippy::print_stderr, reason = "a failed wait does not name its case")]
 fn nothing_acknowledged_is_lost_wherever_a_node_ends() {
+    let _alone = alone();
     let mut cluster = Cluster::start(&options());
     for &failpoint in FAILPOINTS {
         eprintln!("case {}", failpoint.0);

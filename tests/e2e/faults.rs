@@ -7,7 +7,7 @@ use coracle_engine::Reply;
 
 use crate::common::client::{Client, bulk, text};
 use crate::common::ledger::{self, Writers, longest_gap};
-use crate::common::{Cluster, Options, alone, wait_until, wait_within};
+use crate::common::{Cluster, Options, PATIENCE, alone, is_too_slow, wait_until, wait_within};
 
 /// Writers per test: enough to keep every group busy.
 const KEYS: usize = 8;
@@ -35,10 +35,11 @@ fn kill_a_leader(cluster: &mut Cluster, prefix: &str) -> Result<(), String> {
     let killed = Instant::now();
     cluster.nodes[victim].kill();
     let survivor = (victim + 1) % 3;
-    let took = wait_within(Duration::from_secs(10), "another node leads", || {
+    let took = wait_within(PATIENCE, "another node leads", || {
         let leader = cluster.leader_of(&keys[0], survivor);
         leader.is_some_and(|leader| leader != victim)
     });
+    writers.wait_for_writes();
     // Long enough that a second stall would show in the gaps.
     std::thread::sleep(Duration::from_secs(2));
     let end = Instant::now();
@@ -47,7 +48,7 @@ fn kill_a_leader(cluster: &mut Cluster, prefix: &str) -> Result<(), String> {
     let ledger = writers.finish();
     ledger::check(cluster, &ledger);
     let gap = led.iter().map(|key| longest_gap(&ledger[key], killed, end)).max().expect("some");
-    if gap >= FAILOVER_MAX {
+    if is_too_slow(gap, FAILOVER_MAX) {
         return Err(format!("nothing for {gap:?}; a new leader was seen after {took:?}"));
     }
     Ok(())
@@ -265,7 +266,7 @@ fn stop_under_load(cluster: &mut Cluster, victim: usize, prefix: &str) -> Result
     for gap in gaps {
         let (count, gap) = gap?;
         assert!(count > 10, "node {victim}: {count} rounds");
-        if gap >= HAND_OVER_GAP_MAX {
+        if is_too_slow(gap, HAND_OVER_GAP_MAX) {
             return Err(format!("nothing for {gap:?}"));
         }
     }

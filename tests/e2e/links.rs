@@ -8,7 +8,7 @@ use coracle_engine::Reply;
 
 use crate::common::client::{Client, text};
 use crate::common::stored::info;
-use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
+use crate::common::{CORACLE, Cluster, Node, Options, skip, wait_until};
 
 /// Whether one node says that it and another one reach each other.
 fn is_reached(client: &mut Client, node: u32) -> bool {
@@ -117,9 +117,7 @@ fn all_addresses_of_a_name_are_tried() {
     };
     let has_both = own_hosts("getent").args(["ahosts", "everywhere"]).output();
     if !has_both.is_ok_and(|found| found.stdout.starts_with(b"::1")) {
-        let line = b"!! SKIPPED all_addresses_of_a_name_are_tried: no hosts file of its own\n";
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), line);
-        return;
+        return skip("all_addresses_of_a_name_are_tried", "no hosts file of its own");
     }
     let mut cluster = Cluster::prepare(&Options::default());
     for node in &mut cluster.nodes {

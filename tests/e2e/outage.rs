@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::common::{CORACLE, alone, wait_until, wait_within};
+use crate::common::{CORACLE, alone, is_too_slow, skip, wait_until, wait_within};
 
 /// Outages, and how soon a node may be back after them. TCP sends again after 0.2, 0.6, 1.4, 3.0, …
 /// 12.6 and 25.4 s: a link that only waits for that is silent for 3 and for 12 s more.
@@ -126,9 +126,7 @@ fn is_written(at: SocketAddrV4, key: usize) -> bool {
 fn a_node_that_was_cut_off_is_soon_back() {
     let _alone = alone();
     let Some(net) = Net::new() else {
-        let line = b"!! SKIPPED a_node_that_was_cut_off_is_soon_back: no network namespaces\n";
-        let _ = std::io::stderr().write_all(line);
-        return;
+        return skip("a_node_that_was_cut_off_is_soon_back", "no network namespaces");
     };
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
     let ports = 21_000;
@@ -148,7 +146,7 @@ fn a_node_that_was_cut_off_is_soon_back() {
             wait_within(Duration::from_secs(60), "it serves again", || all(cut_off))
         };
         let mut took = Vec::new();
-        while took.last().is_none_or(|took| *took > recovery) {
+        while took.last().is_none_or(|&took| is_too_slow(took, recovery)) {
             assert!(took.len() < TRIES, "back after {took:?}, and not within {recovery:?}");
             took.push(lose_link());
         }

@@ -6,7 +6,7 @@ use coracle_engine::Reply;
 
 use crate::common::client::{Client, text};
 use crate::common::stored::info;
-use crate::common::{Cluster, Node, Options, alone, wait_until, wait_within};
+use crate::common::{Cluster, Node, Options, alone, is_too_slow, wait_until, wait_within};
 
 /// How long a node with a log that nobody reads may take to stop.
 const STOP_MAX: Duration = Duration::from_secs(10);
@@ -135,7 +135,7 @@ fn a_log_that_nobody_reads_holds_up_nothing() {
     }
     let stopping = Instant::now();
     assert_eq!(cluster.nodes[0].terminate().code(), Some(0));
-    assert!(stopping.elapsed() < STOP_MAX, "{:?}", stopping.elapsed());
+    assert!(!is_too_slow(stopping.elapsed(), STOP_MAX), "{:?}", stopping.elapsed());
 }
 
 /// `INFO` shows each stage of a write at its leader, and the log's writes on the others too.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use coracle_ring::{Event, Ring, RingConfig};
 
-use crate::common::Loop;
+use crate::common::{Loop, PATIENCE};
 
 #[test]
 fn a_wake_from_another_thread_ends_a_wait_without_timeout() {
@@ -96,7 +96,9 @@ fn timeouts_are_kept() {
         ring.wait(Some(timeout), &mut events).expect("the ring works");
         let took = start.elapsed();
         assert!(took >= timeout, "{took:?} instead of {timeout:?}");
-        assert!(took < timeout + Duration::from_secs(2), "{took:?} instead of {timeout:?}");
+        let is_soak = std::env::var_os("SOAK_SEED").is_some();
+        let slack = if is_soak { Duration::from_secs(2) } else { PATIENCE };
+        assert!(took < timeout + slack, "{took:?} instead of {timeout:?}");
         assert!(events.is_empty());
     }
 }

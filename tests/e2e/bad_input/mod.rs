@@ -20,7 +20,7 @@ use coracle_raft::NodeId;
 
 use crate::common;
 use crate::common::client::{Client, bulk, text};
-use crate::common::{CORACLE, Cluster, Options, wait_until};
+use crate::common::{CORACLE, Cluster, Options, is_too_slow, wait_until};
 
 /// A single node and a client that must not notice anything.
 struct Scene {
@@ -466,7 +466,8 @@ fn the_password_has_a_deadline() {
     wait_until("the chatty stranger is closed", || chatty.call(&["PING"]).is_err());
     assert!(silent.read_to_close().expect("the server closes").is_empty());
     let took = start.elapsed();
-    assert!((Duration::from_secs(9)..Duration::from_secs(25)).contains(&took), "{took:?}");
+    assert!(took >= Duration::from_secs(9), "{took:?}");
+    assert!(!is_too_slow(took, Duration::from_secs(25)), "{took:?}");
     assert_eq!(known.run("PING"), Reply::Status("PONG"));
 }
 

@@ -1,7 +1,7 @@
 //! Processes that may have only so much memory.
 
 use std::fs;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// A group of processes with a limit of memory between them; whoever asks for more is killed.
@@ -12,7 +12,7 @@ pub struct MemoryLimit {
 }
 
 impl MemoryLimit {
-    /// `None`, and a line that shows although the test passes, where that is not allowed.
+    /// `None`, and `test` is reported as skipped, where that is not allowed.
     pub fn new(test: &str, name: &str, bytes: u64) -> Option<Self> {
         let kinds = [
             ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.oom_control"),
@@ -29,9 +29,7 @@ impl MemoryLimit {
                 return Some(group);
             }
         }
-        // Not by a macro: test output is captured.
-        let line = format!("!! SKIPPED {test}: cannot limit memory by a cgroup\n");
-        let _ = io::stderr().write_all(line.as_bytes());
+        super::skip(test, "cannot limit memory by a cgroup");
         None
     }
 

@@ -18,6 +18,7 @@ pub mod mount;
 pub mod stored;
 
 use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -463,8 +464,29 @@ pub fn wait_within(limit: Duration, what: &str, mut condition: impl FnMut() -> b
     start.elapsed()
 }
 
-/// Lets one test of this file run at a time: what measures time needs the machine for itself.
+/// Keeps apart the tests that load the machine or are sensitive to load. Nextest gives each test a
+/// process of its own, so there the test groups do this.
 pub fn alone() -> MutexGuard<'static, ()> {
     static ONE: Mutex<()> = Mutex::new(());
+    if let Ok(group) = std::env::var("NEXTEST_TEST_GROUP") {
+        assert_ne!(group, "@global", "add this test to a group in .config/nextest.toml");
+    }
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Whether something exceeded its wall-clock limit. Only `cargo xtask soak` has such limits,
+/// because they need a quiet machine.
+pub fn is_too_slow(took: Duration, limit: Duration) -> bool {
+    took >= limit && std::env::var_os("SOAK_SEED").is_some()
+}
+
+/// Reports that a test cannot run on this machine. The test then returns, and so passes.
+pub fn skip(test: &str, why: &str) {
+    // Not by a macro, whose output the test harness captures.
+    let _ = io::stderr().write_all(format!("\n!! SKIPPED {test}: {why}\n").as_bytes());
+    // Nextest captures that too, so the test command reads a file.
+    if let Some(path) = std::env::var_os("SKIPPED_TESTS") {
+        let mut file = OpenOptions::new().append(true).open(path).expect("the list of skips");
+        file.write_all(format!("{test}: {why}\n").as_bytes()).expect("report a skip");
+    }
 }

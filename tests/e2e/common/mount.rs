@@ -9,7 +9,7 @@ use std::process::Command;
 pub struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    /// `None`, and a line that shows although the test passes, where mounting is not allowed.
+    /// `None`, and `test` is reported as skipped, where mounting is not allowed.
     pub fn mount(test: &str, at: &Path, bytes: u64) -> Option<Self> {
         fs::create_dir_all(at).expect("create the mount point");
         let size = format!("size={bytes},mode=700");
@@ -18,9 +18,7 @@ impl Tmpfs {
         if status.is_ok_and(|status| status.success()) {
             return Some(Self(at.to_owned()));
         }
-        // Not by a macro: test output is captured.
-        let line = format!("!! SKIPPED {test}: cannot mount a tmpfs\n");
-        let _ = std::io::stderr().write_all(line.as_bytes());
+        super::skip(test, "cannot mount a tmpfs");
         None
     }
 

@@ -1,12 +1,11 @@
 //! A real Redis server for one test.
 
-use std::io::{self, Write};
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
 use crate::common::client::{Client, text};
-use crate::common::wait_until;
+use crate::common::{skip, wait_until};
 
 /// A server on loopback that saves nothing, and is killed when this is dropped.
 pub(crate) struct Redis {
@@ -21,10 +20,7 @@ impl Redis {
     /// Starts it on a free port. If there is no Redis 7 or newer, reports `test` as skipped.
     pub(crate) fn start(test: &str, port: u16) -> Option<Self> {
         let Some(version) = installed_version().filter(|&version| version >= (7, 0)) else {
-            // Past the capture of the test harness; the test command counts the second line.
-            let why = format!("{test}: redis-server 7.0 or newer is not installed");
-            let lines = format!("\n!! SKIPPED {why}\nskip {why}\n");
-            io::stdout().write_all(lines.as_bytes()).expect("write to the standard output");
+            skip(test, "redis-server 7.0 or newer is not installed");
             return None;
         };
         let dir = TempDir::new().expect("make a directory");

@@ -7,11 +7,11 @@ use std::os::unix::fs::FileExt as _;
 use coracle_control::Change;
 use coracle_engine::Reply;
 
-use super::prometheus::{Prometheus, skip, wait_until_healthy};
+use super::prometheus::{Prometheus, wait_until_healthy};
 use super::{add_spare, read, start};
 use crate::common::client::{bulk, text};
 use crate::common::stored::{files, flip};
-use crate::common::{Cluster, Node, Options, wait_until};
+use crate::common::{Cluster, Node, Options, skip, wait_until};
 
 /// A healthy cluster, on which no alert fires. `None` if the test is skipped.
 fn watched(test: &str, nodes: u32, flags: &str) -> Option<(Cluster, Prometheus)> {

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Write as _};
 use std::process::Command;
 use std::time::Instant;
 
 use serde_json::{Value, json};
 
 use crate::common::http::{get, health};
-use crate::common::{Cluster, Options, PATIENCE, wait_until};
+use crate::common::{Cluster, Options, PATIENCE, skip, wait_until};
 
 /// A cluster that is not started yet, and the admin port of each node.
 pub(crate) fn prepare(options: &Options) -> (Cluster, Vec<u16>) {
@@ -86,12 +85,6 @@ impl Prometheus {
         let told = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         if output.status.success() { Ok(()) } else { Err(told) }
     }
-}
-
-/// Past the capture of the test harness; the test command counts the second line.
-pub(crate) fn skip(test: &str, why: &str) {
-    let lines = format!("\n!! SKIPPED {test}: {why}\nskip {test}: {why}\n");
-    io::stdout().write_all(lines.as_bytes()).expect("write to the standard output");
 }
 
 fn scrape(ports: &[u16]) -> Scrape {
