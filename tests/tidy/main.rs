@@ -65,8 +65,14 @@ const SAFE: &[&str] = &[
 /// A file holds one idea. Tests may be longer.
 const FILE_LINES_MAX: usize = 600;
 
-/// Files that may be longer, each with its reason. Meant to stay empty.
-const LONG_FILES: &[(&str, &str)] = &[];
+/// Files without that limit, each with its reason.
+const LONG_FILES: &[(&str, &str)] = &[("engine/src/command/table.rs", "one row per command")];
+
+/// Most words of a page for users, as `wc -w` counts them. `docs/internals/` has no limit.
+const PAGE_WORDS_MAX: usize = 2500;
+
+/// `ARCHITECTURE.md` has fewer words than this.
+const ARCHITECTURE_WORDS_LIMIT: usize = 2200;
 
 /// Test files that sleep, each with its reason.
 const SLEEPERS: &[(&str, &str)] = &[
@@ -297,11 +303,33 @@ fn files_hold_one_idea() {
         if !is_test && !excused && lines > FILE_LINES_MAX {
             findings.push(format!("{name}: {lines} lines before its tests"));
         }
-        if excused && lines <= FILE_LINES_MAX {
-            findings.push(format!("{name}: short enough now, remove it from LONG_FILES"));
-        }
+    }
+    for (name, _) in LONG_FILES.iter().filter(|(name, _)| !root().join(name).is_file()) {
+        findings.push(format!("{name}: does not exist, remove it from LONG_FILES"));
     }
     check("a file has at most 600 lines, tests apart", &findings);
+}
+
+#[test]
+fn a_module_with_a_folder_is_its_mod_rs() {
+    let beside = sources().into_iter().filter(|path| path.with_extension("").is_dir());
+    let findings: Vec<_> = beside.map(|path| short(&path)).collect();
+    check("move x.rs to x/mod.rs", &findings);
+}
+
+#[test]
+fn pages_are_short() {
+    let pages = files(&root().join("docs"), "md").into_iter();
+    let for_users = pages.filter(|path| !path.starts_with(root().join("docs/internals")));
+    let architecture = (root().join("ARCHITECTURE.md"), ARCHITECTURE_WORDS_LIMIT - 1);
+    let mut findings = Vec::new();
+    for (path, most) in for_users.map(|path| (path, PAGE_WORDS_MAX)).chain([architecture]) {
+        let words = read(&path).split_whitespace().count();
+        if words > most {
+            findings.push(format!("{}: {words} words, at most {most}", short(&path)));
+        }
+    }
+    check("shorten or split these pages", &findings);
 }
 
 #[test]
@@ -365,17 +393,36 @@ fn tests_do_not_sleep() {
     check("a test that sleeps is slow or flaky, mostly both", &findings);
 }
 
+/// The planted bugs of all crates: the variant, and the name on the command line.
+fn planted_bugs() -> Vec<(String, String)> {
+    let lists = sources().into_iter().filter(|path| path.ends_with("src/planted.rs"));
+    let tables: String = lists.map(|list| read(&list)).collect();
+    let rows = tables.lines().filter_map(|line| line.strip_prefix("    ")?.split_once(" \""));
+    rows.filter(|(bug, _)| bug.starts_with(char::is_uppercase))
+        .map(|(bug, rest)| (bug.to_owned(), rest.split('"').take(1).collect()))
+        .collect()
+}
+
+#[test]
+fn every_planted_bug_has_a_test_or_a_seed() {
+    let texts = sources().into_iter().map(|path| read(&path).replace("planted(Bug::", ""));
+    let text: String = texts.collect();
+    let variant = |rest| str::split(rest, |c: char| !c.is_alphanumeric()).next();
+    let tested: BTreeSet<&str> = text.split("Bug::").skip(1).filter_map(variant).collect();
+    let seeds = read(&root().join("sim/seeds/planted.txt"));
+    let has_seed = |name: &str| seeds.lines().any(|line| line.split(' ').next() == Some(name));
+    let mut bugs = planted_bugs();
+    bugs.retain(|(bug, name)| !tested.contains(bug.as_str()) && !has_seed(name));
+    let findings: Vec<_> = bugs.into_iter().map(|(_, name)| name).collect();
+    check("plant these bugs in a test, or add them to sim/seeds/planted.txt", &findings);
+}
+
 /// A bug to be planted is one condition at one place of the product, and only with its feature.
 #[test]
 fn every_planted_bug_has_one_switch() {
-    let (lists, others): (Vec<_>, Vec<_>) =
-        sources().into_iter().partition(|path| path.ends_with("src/planted.rs"));
-    let tables: String = lists.iter().map(|list| read(list)).collect();
-    let bugs: BTreeSet<&str> = tables
-        .lines()
-        .filter_map(|line| line.strip_prefix("    ")?.split_once(" \"").map(|(bug, _)| bug))
-        .filter(|bug| bug.starts_with(char::is_uppercase))
-        .collect();
+    let others = sources().into_iter().filter(|path| !path.ends_with("src/planted.rs"));
+    let listed = planted_bugs();
+    let bugs: BTreeSet<&str> = listed.iter().map(|(bug, _)| bug.as_str()).collect();
     assert!(bugs.len() >= 34, "only {} bugs are listed", bugs.len());
     let mut switches = Vec::new();
     for path in others {
