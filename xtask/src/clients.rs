@@ -1,4 +1,4 @@
-//! Runs the scripts of `tests/clients` against nodes of the binary from step `build`.
+//! Runs the scripts of `tests/clients` against nodes of the binary that was built last.
 //!
 //! A script finds the ports in `CORACLE_PLAIN_PORTS` and `CORACLE_CORE_PORTS`, separated by
 //! spaces, and prints one line per case: `ok NAME`, `FAIL NAME: why` or `skip NAME: why`.
@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 
 use crate::cluster::{Cluster, Kind};
 use crate::context::Context;
+use crate::output::say;
 use crate::report::{Outcome, Tally};
 use crate::{environment, process};
 
@@ -26,25 +27,29 @@ pub(crate) fn run(context: &Context) -> Result<Outcome> {
 
 fn run_on(context: &Context, kind: Kind) -> Result<Outcome> {
     let cluster = Cluster::start(context, kind)?;
-    println!("    plain ports {:?}, core ports {:?}", cluster.plain_ports(), cluster.core_ports());
+    say(format_args!(
+        "plain ports {:?}, core ports {:?}",
+        cluster.plain_ports(),
+        cluster.core_ports()
+    ));
     let dir = cluster.dir().to_owned();
     let mut outcome = Outcome::default();
     for script in scripts(context, kind) {
         match script.missing {
             Some(why) => outcome.skip(script.name, why),
             None => {
-                println!("    -- {}", script.name);
+                say(format_args!("-- {}", script.name));
                 outcome.absorb(run_script(context, &cluster, &script)?);
             }
         }
     }
-    println!("    -- clean stop");
+    say("-- clean stop");
     match cluster.stop() {
         Ok(()) => outcome.tally += Tally::PASSED,
         Err(error) => outcome.failure = outcome.failure.or(Some(format!("{error:#}"))),
     }
     if outcome.failure.is_some() {
-        println!("    logs and data are kept in {}", dir.display());
+        say(format_args!("logs and data are kept in {}", dir.display()));
     } else {
         fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
     }
@@ -75,7 +80,6 @@ fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
     }
     vec![
         Script { name: "redis_cli.sh", program: "bash".into(), missing: no_tools },
-        Script { name: "redis_benchmark.sh", program: "bash".into(), missing: no_tools },
         Script { name: "redis_py.py", program: python.clone(), missing: no_python },
         Script { name: "redis_py_cluster.py", program: python.clone(), missing: no_python },
         Script { name: "ioredis_cluster.js", program: "node".into(), missing: no_node },
@@ -83,6 +87,8 @@ fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
         Script { name: "django_cache.py", program: python.clone(), missing: no_python },
         Script { name: "flask_extensions.py", program: python, missing: no_python },
         Script { name: "node_libraries.js", program: "node".into(), missing: no_node },
+        // Last, because a `SCAN` in small steps needs a minute for the keys that it leaves.
+        Script { name: "redis_benchmark.sh", program: "bash".into(), missing: no_tools },
     ]
 }
 

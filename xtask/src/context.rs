@@ -1,6 +1,7 @@
 //! Where the repository and its files are, and how programs are started in it.
 
 use std::fs;
+use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,6 +12,7 @@ pub(crate) struct Context {
     root: PathBuf,
     target: PathBuf,
     cargo: PathBuf,
+    soak_seed: Option<u64>,
 }
 
 impl Context {
@@ -27,12 +29,27 @@ impl Context {
         Ok(Self::at(root))
     }
 
+    /// The same with the seed in `SOAK_SEED`, or else a random one.
+    pub(crate) fn for_soak() -> Result<Self> {
+        // 32 bits, because tests add to a seed and multiply it.
+        let seed: u32 = match std::env::var("SOAK_SEED") {
+            Ok(text) => text.parse().context("SOAK_SEED must be a number below 2^32")?,
+            Err(_) => RandomState::new().hash_one(()) as u32,
+        };
+        Ok(Self { soak_seed: Some(seed.into()), ..Self::new()? })
+    }
+
     /// A context with this root.
     pub(crate) fn at(root: impl AsRef<Path>) -> Self {
         let root = root.as_ref().to_owned();
         let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        Self { target: root.join(target), cargo: cargo.into(), root }
+        Self { target: root.join(target), cargo: cargo.into(), root, soak_seed: None }
+    }
+
+    /// The first fresh seed of a soak run; `None` in every other command.
+    pub(crate) const fn soak_seed(&self) -> Option<u64> {
+        self.soak_seed
     }
 
     /// The repository's root.
@@ -71,6 +88,11 @@ impl Context {
         let mut command = self.command(&self.cargo);
         command.args(args);
         command
+    }
+
+    /// Whether a subcommand of cargo is installed.
+    pub(crate) fn has_cargo_command(&self, name: &str) -> bool {
+        self.cargo(&[name, "--version"]).output().is_ok_and(|output| output.status.success())
     }
 }
 

@@ -6,16 +6,18 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
 use crate::context::{Context, read};
+use crate::output::say;
 use crate::process;
 use crate::report::{Outcome, Tally};
 
 /// Longest that fetching and installing one set of packages may take.
-const INSTALL_LIMIT: Duration = Duration::from_secs(5 * 60);
+const INSTALL_LIMIT: Duration = Duration::from_secs(10 * 60);
 
 /// File that says for which list of packages a directory was filled.
 const STAMP: &str = "installed.txt";
@@ -43,7 +45,7 @@ pub(crate) fn node_is_ready(context: &Context) -> bool {
 /// Says what this machine is, and sets up what is missing.
 pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     describe(context);
-    let mut outcome = Outcome { tally: Tally::PASSED, ..Outcome::default() };
+    let mut outcome = Outcome::passed();
     let mut part = |what: &str, result: Result<()>| match result {
         Ok(()) => outcome.tally += Tally::PASSED,
         Err(error) => outcome.skip(what, &format!("{error:#}")),
@@ -51,6 +53,7 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     part("redis-cli and redis-benchmark", redis_tools(context));
     part("redis-server", redis_server(context));
     part("promtool", promtool(context));
+    part("shellcheck", shellcheck(context));
     part("Python packages", python_packages(context));
     part("Node packages", node_packages(context));
     Ok(outcome)
@@ -63,12 +66,12 @@ fn describe(context: &Context) {
         line.map_or_else(|| "?".to_owned(), |rest| rest.trim_matches([' ', '\t', ':', '"']).into())
     };
     let cpus = std::thread::available_parallelism().map_or(0, usize::from);
-    println!("    system    {}", field(&file("/etc/os-release"), "PRETTY_NAME="));
-    println!("    kernel    {}", file("/proc/sys/kernel/osrelease").trim());
-    println!("    CPUs      {cpus}, {}", field(&file("/proc/cpuinfo"), "model name"));
-    println!("    memory    {}", field(&file("/proc/meminfo"), "MemTotal"));
-    println!("    memlock   {}", field(&file("/proc/self/limits"), "Max locked memory"));
-    println!("    target    {}", context.target().display());
+    say(format_args!("system    {}", field(&file("/etc/os-release"), "PRETTY_NAME=")));
+    say(format_args!("kernel    {}", file("/proc/sys/kernel/osrelease").trim()));
+    say(format_args!("CPUs      {cpus}, {}", field(&file("/proc/cpuinfo"), "model name")));
+    say(format_args!("memory    {}", field(&file("/proc/meminfo"), "MemTotal")));
+    say(format_args!("memlock   {}", field(&file("/proc/self/limits"), "Max locked memory")));
+    say(format_args!("target    {}", context.target().display()));
 }
 
 fn is_root() -> bool {
@@ -80,7 +83,11 @@ fn install(context: &Context, packages: &[&str]) -> Result<()> {
     let names = packages.join(" ");
     anyhow::ensure!(process::exists("apt-get"), "missing, and this is not Debian: install {names}");
     anyhow::ensure!(is_root(), "missing, and only root may run `apt-get install {names}`");
-    process::run(context.command("apt-get").args(["update", "-qq"]), INSTALL_LIMIT)?;
+    static IS_UPDATED: AtomicBool = AtomicBool::new(false);
+    if !IS_UPDATED.load(Ordering::Relaxed) {
+        process::run(context.command("apt-get").args(["update", "-qq"]), INSTALL_LIMIT)?;
+        IS_UPDATED.store(true, Ordering::Relaxed);
+    }
     let mut command = context.command("apt-get");
     command.env("DEBIAN_FRONTEND", "noninteractive");
     command.args(["install", "-qq", "-y", "--no-install-recommends"]).args(packages);
@@ -94,7 +101,7 @@ fn redis_tools(context: &Context) -> Result<()> {
     install(context, &["redis-tools"])
 }
 
-/// For `tests/like_redis`, which starts its own.
+/// For `tests/e2e/like_redis`, which starts its own.
 fn redis_server(context: &Context) -> Result<()> {
     if process::exists("redis-server") {
         return Ok(());
@@ -108,6 +115,14 @@ fn promtool(context: &Context) -> Result<()> {
         return Ok(());
     }
     install_without_service(context, "prometheus")
+}
+
+/// The Debian release fixes its version.
+fn shellcheck(context: &Context) -> Result<()> {
+    if process::exists("shellcheck") {
+        return Ok(());
+    }
+    install(context, &["shellcheck"])
 }
 
 /// Installs a package that would start a service of its name, which is masked first.

@@ -13,16 +13,23 @@ mod cluster;
 mod context;
 mod environment;
 mod install;
+mod lint;
+mod output;
 mod picture;
 mod process;
 mod report;
+mod rust_tests;
+mod schedule;
+mod simulator;
 mod steps;
 
 use std::process::ExitCode;
 
+use anyhow::Result;
+
 use crate::context::Context;
-use crate::report::Report;
-use crate::steps::STEPS;
+use crate::schedule::Plan;
+use crate::steps::{SOAK, TEST};
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -32,7 +39,8 @@ fn main() -> ExitCode {
             print_help();
             ExitCode::SUCCESS
         }
-        ["test", only @ ..] => test(only),
+        ["test", only @ ..] => run_steps(&TEST, only, Context::new),
+        ["soak", only @ ..] => run_steps(&SOAK, only, Context::for_soak),
         ["picture"] => chore(picture::draw),
         ["install"] => chore(install::check),
         [unknown, ..] => {
@@ -44,48 +52,50 @@ fn main() -> ExitCode {
 }
 
 fn print_help() {
-    println!("cargo xtask test          every check of this repository; what CI runs");
-    println!("cargo xtask test STEP …   only these steps, in their usual order");
-    println!("cargo xtask install       install from git and from packages, and try the result");
-    println!("cargo xtask picture       draw docs/demo.svg from a real demo; needs tmux\n");
-    println!("Steps:");
-    for step in STEPS {
-        println!("  {:<12} {}", step.name, step.what);
+    println!("cargo xtask test [STEP …]   every check, with fixed seeds; what CI runs");
+    println!("cargo xtask soak [STEP …]   fresh seeds, wall-clock limits, benches");
+    println!("cargo xtask install         install from git and from packages, and try the result");
+    println!("cargo xtask picture         draw docs/demo.svg from a real demo; needs tmux");
+    for (name, plan) in [("test", TEST), ("soak", SOAK)] {
+        println!("\nSteps of {name}:");
+        for step in plan.steps() {
+            println!("  {:<12} {}", step.name, step.what);
+        }
     }
 }
 
-fn chore(run: fn(&Context) -> anyhow::Result<()>) -> ExitCode {
+fn chore(run: fn(&Context) -> Result<()>) -> ExitCode {
     let result = Context::new().and_then(|context| run(&context));
     result
         .inspect_err(|error| println!("error: {error:#}"))
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-/// Runs the steps named in `only`, or all of them, up to the first that fails.
-fn test(only: &[&str]) -> ExitCode {
-    if let Some(unknown) = only.iter().find(|name| STEPS.iter().all(|step| step.name != **name)) {
+/// Runs the steps named in `only`, or all of them, and prints the report.
+fn run_steps(plan: &Plan, only: &[&str], context: fn() -> Result<Context>) -> ExitCode {
+    if let Some(unknown) = only.iter().find(|name| plan.steps().all(|step| step.name != **name)) {
         println!("error: unknown step '{unknown}'\n");
         print_help();
         return ExitCode::from(2);
     }
-    let context = match Context::new() {
+    let context = match context() {
         Ok(context) => context,
         Err(error) => {
             println!("error: {error:#}");
             return ExitCode::FAILURE;
         }
     };
-    let mut report = Report::default();
-    for (number, step) in STEPS.iter().enumerate() {
-        if !only.is_empty() && !only.contains(&step.name) {
-            report.leave_out(step.name, "not asked for");
-        } else if report.has_failed() {
-            report.leave_out(step.name, "not reached");
-        } else {
-            println!("\n==> [{}/{}] {}: {}", number + 1, STEPS.len(), step.name, step.what);
-            report.add(step.name, || (step.run)(&context));
+    let print_seed = || {
+        if let Some(seed) = context.soak_seed() {
+            println!(
+                "\nrepeat this run with: SOAK_SEED={seed} cargo xtask soak {}",
+                only.join(" ")
+            );
         }
-    }
+    };
+    print_seed();
+    let report = plan.run(&context, only);
+    print_seed();
     report.print();
     if report.has_failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
+use crate::output::{self, say};
 use crate::report::{Outcome, Tally};
 
 /// How often a running child is looked at.
@@ -17,43 +18,28 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// How long a finished program's remaining output is waited for. It ends at once, unless a
 /// grandchild still holds the pipe.
-const DRAIN_MAX: Duration = Duration::from_secs(5);
+const DRAIN_MAX: Duration = Duration::from_secs(30);
 
 /// Runs a program to its end; an error if it cannot start, fails, or takes longer than `limit`.
 pub(crate) fn run(command: &mut Command, limit: Duration) -> Result<()> {
     let shown = show(command);
-    println!("    $ {shown}");
-    let mut child = command.spawn().with_context(|| format!("cannot start `{shown}`"))?;
-    let status = wait(&mut child, limit)?;
+    let status = if output::step().is_some() {
+        relay(command, limit)?.0
+    } else {
+        println!("    $ {shown}");
+        wait(&mut command.spawn().with_context(|| format!("cannot start `{shown}`"))?, limit)?
+    };
     check(status, &shown, limit)
 }
 
-/// Runs a program that reports tests on its standard output, shows that output and counts it.
+/// Runs a program that reports tests, shows its output and counts them.
 pub(crate) fn run_counted(command: &mut Command, limit: Duration) -> Result<Outcome> {
     let shown = show(command);
-    println!("    $ {shown}");
-    command.stdout(Stdio::piped());
-    let mut child = command.spawn().with_context(|| format!("cannot start `{shown}`"))?;
-    let stdout = child.stdout.take().expect("asked for above");
-    let (sender, tallies) = mpsc::channel();
-    // Not joined: a grandchild that survives the deadline may hold the pipe for ever.
-    thread::spawn(move || {
-        for line in BufReader::new(stdout).split(b'\n').map_while(Result::ok) {
-            let line = String::from_utf8_lossy(&line);
-            println!("{line}");
-            if sender.send((Tally::of_line(&line), skip_of(&line))).is_err() {
-                return;
-            }
-        }
-    });
-    let status = wait(&mut child, limit)?;
+    let (status, lines) = relay(command, limit)?;
     let mut outcome = Outcome::default();
-    let drained_by = Instant::now() + DRAIN_MAX;
-    while let Ok((tally, skip)) =
-        tallies.recv_timeout(drained_by.saturating_duration_since(Instant::now()))
-    {
-        outcome.tally += tally;
-        outcome.skips.extend(skip);
+    for line in lines {
+        outcome.tally += Tally::of_line(&line);
+        outcome.skips.extend(skip_of(&line));
     }
     outcome.failure = check(status, &shown, limit).err().map(|error| format!("{error:#}"));
     if outcome.failure.is_none() && outcome.tally.failed > 0 {
@@ -63,6 +49,35 @@ pub(crate) fn run_counted(command: &mut Command, limit: Duration) -> Result<Outc
         outcome.failure = Some(format!("`{shown}` reported not a single test"));
     }
     Ok(outcome)
+}
+
+/// Runs a program and prints its output under the name of the step. Returns the result of [`wait`]
+/// and the lines.
+fn relay(command: &mut Command, limit: Duration) -> Result<(Option<ExitStatus>, Vec<String>)> {
+    let shown = show(command);
+    say(format_args!("$ {shown}"));
+    let (reader, writer) = io::pipe().context("cannot make a pipe")?;
+    command.stdout(writer.try_clone().context("cannot share a pipe")?).stderr(writer);
+    let child = command.spawn();
+    // The command holds the writing end, and the pipe ends only when that is closed.
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    let mut child = child.with_context(|| format!("cannot start `{shown}`"))?;
+    let ((sender, lines), step) = (mpsc::channel(), output::step());
+    // Not joined: a grandchild that survives the deadline may hold the pipe for ever.
+    thread::spawn(move || {
+        output::set_step(step);
+        for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+            let line = String::from_utf8_lossy(&line).into_owned();
+            say(&line);
+            if sender.send(line).is_err() {
+                return;
+            }
+        }
+    });
+    let status = wait(&mut child, limit)?;
+    let drained_by = Instant::now() + DRAIN_MAX;
+    let next = || lines.recv_timeout(drained_by.saturating_duration_since(Instant::now())).ok();
+    Ok((status, std::iter::from_fn(next).collect()))
 }
 
 /// The text behind a client script's `skip`.

@@ -20,8 +20,8 @@ impl Tally {
 
     /// Reads one line of a test program's output; lines that report nothing count nothing.
     ///
-    /// Understood are libtest's summary, criterion's `Success` in test mode, and the
-    /// `ok | FAIL | skip` lines of the scripts in `tests/clients`.
+    /// Understood are the summaries of libtest and nextest, criterion's `Success` in test mode, and
+    /// the `ok | FAIL | skip` lines of the scripts in `tests/clients`.
     pub(crate) fn of_line(line: &str) -> Self {
         if let Some(summary) = line.strip_prefix("test result: ") {
             let count = |what: &str| {
@@ -34,12 +34,24 @@ impl Tally {
                 skipped: count("ignored"),
             };
         }
+        if let Some(summary) = line.trim_start().strip_prefix("Summary [") {
+            return Self::of_nextest(summary).unwrap_or_default();
+        }
         match line.split(' ').next() {
             Some("ok" | "Success") => Self::PASSED,
             Some("FAIL") => Self { failed: 1, ..Self::default() },
             Some("skip") => Self { skipped: 1, ..Self::default() },
             _ => Self::default(),
         }
+    }
+
+    /// Reads `1.5s] 7/9 tests run: 6 passed (1 slow), 1 timed out, 80 skipped`. Nextest calls the
+    /// tests of other steps skipped, so that number is left out.
+    fn of_nextest(summary: &str) -> Option<Self> {
+        let (run, results) = summary.split_once("] ")?.1.split_once(" run: ")?;
+        let number = |text: &str| text.split([' ', '/']).next()?.parse::<u64>().ok();
+        let passed = number(results)?;
+        Some(Self { passed, failed: number(run)?.checked_sub(passed)?, skipped: 0 })
     }
 }
 
@@ -62,6 +74,11 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
+    /// One check that passed.
+    pub(crate) fn passed() -> Self {
+        Self { tally: Tally::PASSED, ..Self::default() }
+    }
+
     /// Says loudly that something cannot be run here and counts it.
     pub(crate) fn skip(&mut self, what: &str, why: &str) {
         println!("!! SKIPPED {what}: {why}");
@@ -79,28 +96,36 @@ impl Outcome {
 
 struct Row {
     name: &'static str,
-    state: String,
+    state: &'static str,
     took: Option<Duration>,
     tally: Tally,
 }
 
 /// The rows of the final table.
-#[derive(Default)]
 pub(crate) struct Report {
+    began: Instant,
     rows: Vec<Row>,
     skips: Vec<String>,
     failures: Vec<String>,
 }
 
 impl Report {
-    /// Runs a step and remembers what came of it.
-    pub(crate) fn add(&mut self, name: &'static str, step: impl FnOnce() -> Result<Outcome>) {
-        let start = Instant::now();
-        let mut outcome = step().unwrap_or_else(|error| Outcome {
+    /// An empty table. Its clock starts now.
+    pub(crate) fn new() -> Self {
+        Self { began: Instant::now(), rows: Vec::new(), skips: Vec::new(), failures: Vec::new() }
+    }
+
+    /// Adds a row, with the state that it keeps unless its step runs.
+    pub(crate) fn list(&mut self, name: &'static str, state: &'static str) {
+        self.rows.push(Row { name, state, took: None, tally: Tally::default() });
+    }
+
+    /// Records the result of a listed step.
+    pub(crate) fn finish(&mut self, name: &'static str, result: Result<Outcome>, took: Duration) {
+        let mut outcome = result.unwrap_or_else(|error| Outcome {
             failure: Some(format!("{error:#}")),
             ..Outcome::default()
         });
-        let took = start.elapsed();
         if let Some(failure) = &outcome.failure {
             println!("error: step '{}' failed: {failure}", name);
             outcome.tally.failed = outcome.tally.failed.max(1);
@@ -112,15 +137,15 @@ impl Report {
             (None, Tally { skipped: 1.., .. }) => "ok, in part",
             (None, _) => "ok",
         };
-        println!("    {}: {state}, {:.1} s", name, took.as_secs_f64());
-        let row = Row { name, state: state.into(), took: Some(took), tally: outcome.tally };
-        self.rows.push(row);
+        println!("<== {name}: {state}, {:.1} s", took.as_secs_f64());
+        let row = self.rows.iter_mut().find(|row| row.name == name).expect("it was listed");
+        *row = Row { name, state, took: Some(took), tally: outcome.tally };
         self.skips.extend(outcome.skips);
     }
 
-    /// Remembers a step that was not run.
-    pub(crate) fn leave_out(&mut self, name: &'static str, why: &str) {
-        self.rows.push(Row { name, state: why.into(), took: None, tally: Tally::default() });
+    #[cfg(test)]
+    pub(crate) fn states(&self) -> Vec<&str> {
+        self.rows.iter().map(|row| row.state).collect()
     }
 
     /// Whether a step failed.
@@ -138,7 +163,6 @@ impl Report {
             "step", "state", "seconds", "passed", "failed", "skipped"
         );
         let mut total = Tally::default();
-        let mut time = Duration::ZERO;
         for row in &self.rows {
             let Tally { passed, failed, skipped } = row.tally;
             let took = seconds(row.took);
@@ -147,9 +171,9 @@ impl Report {
                 row.name, row.state
             );
             total += row.tally;
-            time += row.took.unwrap_or_default();
         }
-        println!("{:<12} {:<14} {:>8}", "", "", seconds(Some(time)));
+        // Less than the sum, because steps overlap.
+        println!("{:<12} {:<14} {:>8}", "wall clock", "", seconds(Some(self.began.elapsed())));
         for skip in &self.skips {
             println!("SKIPPED {skip}");
         }
@@ -173,6 +197,8 @@ mod tests {
         let cases = [
             (format!("test result: FAILED. {libtest}"), tally(3, 1, 2)),
             (format!("test result: ok. {libtest}"), tally(3, 1, 2)),
+            ("  Summary [ 1.5s] 1 test run: 1 passed, 80 skipped".into(), tally(1, 0, 0)),
+            ("Summary [9s] 7/9 tests run: 5 passed (1 slow), 2 timed out".into(), tally(5, 2, 0)),
             ("Success".into(), tally(1, 0, 0)),
             ("ok redis-cli ping".into(), tally(1, 0, 0)),
             ("FAIL redis-cli ping: no answer".into(), tally(0, 1, 0)),
@@ -189,8 +215,9 @@ mod tests {
     /// A failed step is never reported with zero failures, and stops the rest.
     #[test]
     fn a_failed_step_counts_at_least_once() {
-        let mut report = Report::default();
-        report.add("x", || anyhow::bail!("no"));
+        let mut report = Report::new();
+        report.list("x", "not reached");
+        report.finish("x", Err(anyhow::anyhow!("no")), Duration::ZERO);
         assert!(report.has_failed());
         assert_eq!(report.rows[0].tally, Tally { passed: 0, failed: 1, skipped: 0 });
         assert_eq!(report.failures, ["x: no"]);

@@ -1,0 +1,98 @@
+//! Builds and runs the Rust tests: by nextest if it is installed, and else by `cargo test`.
+//!
+//! `.config/nextest.toml` says which tests belong to the steps `system` and `logic`.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+
+use anyhow::{Context as _, Result};
+
+use crate::context::Context;
+use crate::output::say;
+use crate::process;
+use crate::report::Outcome;
+use crate::steps::CARGO_LIMIT;
+
+/// Seeds of each random test of `coracle-raft`, and of the comparison with Redis, in a soak run.
+const FRESH_SEED_COUNTS: [(&str, u64); 2] = [("RAFT_SEEDS", 1000), ("LIKE_REDIS_SEEDS", 480)];
+
+pub(crate) fn build(context: &Context) -> Result<Outcome> {
+    process::run(&mut in_test_build(context, &["test", "--no-run"]), CARGO_LIMIT)?;
+    if context.has_cargo_command("nextest") {
+        // With this list nextest starts no build, so it never waits for the lock of clippy.
+        let list = ["nextest", "list", "--list-type=binaries-only", "--message-format=json"];
+        let file = File::create(binary_list(context)).context("cannot list the test binaries")?;
+        let status = in_test_build(context, &list).arg("--cargo-quiet").stdout(file).status()?;
+        anyhow::ensure!(status.success(), "`cargo nextest list` ended with {status}");
+    }
+    Ok(Outcome::passed())
+}
+
+pub(crate) fn system(context: &Context) -> Result<Outcome> {
+    run(context, if context.soak_seed().is_some() { "system-soak" } else { "system" })
+}
+
+pub(crate) fn logic(context: &Context) -> Result<Outcome> {
+    run(context, "logic")
+}
+
+pub(crate) fn doctests(context: &Context) -> Result<Outcome> {
+    let mut command = in_test_build(context, &["test", "--doc", "--no-fail-fast"]);
+    process::run_counted(&mut command, CARGO_LIMIT)
+}
+
+pub(crate) fn benches(context: &Context) -> Result<Outcome> {
+    process::run_counted(&mut in_test_build(context, &["test", "--bench", "*"]), CARGO_LIMIT)
+}
+
+/// A cargo command on the one build that all tests share.
+fn in_test_build(context: &Context, args: &[&str]) -> Command {
+    let mut command = context.cargo(args);
+    command.args(["--workspace", "--locked"]);
+    if std::env::var_os("CARGO_INCREMENTAL").is_some_and(|value| value == "0") {
+        command.args(["--config", ".ci/profile.toml"]);
+    }
+    command
+}
+
+fn binary_list(context: &Context) -> PathBuf {
+    context.target().join("test-binaries.json")
+}
+
+/// Runs the tests of a nextest profile.
+fn run(context: &Context, profile: &str) -> Result<Outcome> {
+    if context.has_cargo_command("nextest") {
+        let mut command = context.cargo(&["nextest", "run", "--color=never", "--profile", profile]);
+        command.arg("--binaries-metadata").arg(binary_list(context));
+        return run_with_skips(context, profile, command);
+    }
+    // `cargo test` cannot select packages without building them with other features, so the first
+    // step runs all tests. The other one waits, which keeps the compiler from slowing them down.
+    static HAS_RUN: Mutex<bool> = Mutex::new(false);
+    let mut has_run = HAS_RUN.lock().unwrap_or_else(PoisonError::into_inner);
+    if std::mem::replace(&mut has_run, true) {
+        say("without cargo-nextest, these tests ran in one step with the others");
+        return Ok(Outcome::default());
+    }
+    run_with_skips(context, profile, in_test_build(context, &["test", "--tests", "--no-fail-fast"]))
+}
+
+/// A test that cannot run on this machine passes, and adds a line to the file in `SKIPPED_TESTS`.
+fn run_with_skips(context: &Context, profile: &str, mut command: Command) -> Result<Outcome> {
+    let skips = context.target().join(format!("skipped-{profile}.txt"));
+    fs::write(&skips, "").with_context(|| format!("cannot write {}", skips.display()))?;
+    command.env("SKIPPED_TESTS", &skips).env_remove("SOAK_SEED");
+    if let Some(seed) = context.soak_seed() {
+        command.envs(["SOAK_SEED", "PROPTEST_RNG_SEED"].map(|name| (name, seed.to_string())));
+        command.envs(FRESH_SEED_COUNTS.map(|(name, n)| (name, format!("{seed}..{}", seed + n))));
+    }
+    let mut outcome = process::run_counted(&mut command, CARGO_LIMIT)?;
+    for line in crate::context::read(&skips)?.lines() {
+        let (test, why) = line.split_once(": ").unwrap_or((line, "no reason given"));
+        outcome.tally.passed = outcome.tally.passed.saturating_sub(1);
+        outcome.skip(test, why);
+    }
+    Ok(outcome)
+}
