@@ -57,7 +57,7 @@ fn encode(
 }
 
 /// Commands on one bucket, all reads or all writes, for its leader; see
-/// [`crate::core::requests::forwarded_batch`].
+/// `core::requests::forwarded_batch`.
 pub(crate) fn batch<'a>(commands: impl Iterator<Item = &'a Command>, at: WallMillis) -> Command {
     let commands: Vec<_> = commands.collect();
     let parts: Vec<_> = commands.iter().map(|command| command.payload().bytes()).collect();
@@ -69,7 +69,7 @@ pub(crate) fn batch<'a>(commands: impl Iterator<Item = &'a Command>, at: WallMil
 /// applying ignores it in every version.
 const MIXED_RUN: u8 = 1;
 
-/// Reads and writes on one bucket as one entry; see [`crate::core::requests::mixed_run`].
+/// Reads and writes on one bucket as one entry; see `core::requests::mixed_run`.
 pub(crate) fn mixed_run<'a>(
     commands: impl Iterator<Item = &'a Command>,
     at: WallMillis,

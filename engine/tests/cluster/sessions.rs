@@ -87,7 +87,7 @@ fn every_write_answers_as_without_a_session_and_its_retry_changes_nothing() {
         COPY {@}0 @,RENAME @ @,RENAMENX @ @";
     for spec in SPECS.iter().filter(|it| it.scope == Scope::Data && it.has_flag("write")) {
         let name = format!("{} ", spec.name.to_uppercase());
-        // The payload of `RESTORE` is no text; `tests/like_redis` sends it in sessions.
+        // The payload of `RESTORE` is no text; `like_redis` sends it in sessions.
         let is_apart = name == "KV.ONCE " || name == "RESTORE ";
         assert!(is_apart || writes.split(',').any(|it| it.starts_with(&name)), "{name}");
     }

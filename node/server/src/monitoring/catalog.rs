@@ -1,5 +1,5 @@
 //! The names and meanings of all metrics. A name that ends in `_total` is a counter, any other a
-//! gauge. `tests/monitoring.rs` keeps docs/metrics.md and the files in deploy/ in step with this.
+//! gauge. `tests/e2e/monitoring` keeps docs/metrics.md and the files in deploy/ in step with this.
 
 use coracle_engine::{ClusterMap, DiskSpace, WallMillis};
 use coracle_setup::config::Config;
