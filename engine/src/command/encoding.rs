@@ -193,8 +193,8 @@ impl<'a> CommandView<'a> {
         (!view.has_parts() || view.part_ranges().all(is_part)).then_some(view)
     }
 
-    /// The same for bytes that have passed [`CommandView::parse`], which found this operation and slot.
-    /// Every command is looked at many times on its way, so nothing is checked again.
+    /// As [`CommandView::parse`], for bytes that have passed it with this operation and slot. Every
+    /// command is looked at many times on its way, so nothing is checked again.
     #[inline]
     pub(super) fn of_checked(bytes: &'a [u8], op: Op, slot: SlotId) -> Self {
         let header = bytes.first_chunk::<HEADER_BYTES>().expect("the bytes were checked before");

@@ -48,7 +48,7 @@ pub(crate) enum Old {
     Bytes,
 }
 
-/// How an operation can make values longer. All but `Never` are refused when memory or disk is full.
+/// How an operation makes values longer. All but `Never` are refused when memory or disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Growth {
     Never,

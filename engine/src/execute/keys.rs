@@ -84,7 +84,7 @@ impl<'a> Keys<'a> {
         Self { items, values, view, clock, now, origin: None, needs_reply: true, has_read_bytes }
     }
 
-    /// The expired keys of the command are removed, and the values that its row asks for are loaded.
+    /// The expired keys of the command are removed, and the values that it needs are loaded.
     #[inline]
     pub(super) fn for_write(
         items: Items<'a>,

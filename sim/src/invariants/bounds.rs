@@ -1,5 +1,5 @@
 //! Invariant: every queue and memory stays within its limit
-//! (`docs/internals/decisions/README.md`, "Every queue has a limit").
+//! (`docs/internals/decisions/runtime.md`, "Every queue has a limit").
 
 use coracle_engine::testing::Levels;
 use coracle_engine::{CoreAddr, CoreConfig};

@@ -12,8 +12,8 @@ pub(super) fn version_refusal(ctx: &Context, command: &Command) -> Option<TaskOu
     level_refusal(ctx, command).or_else(|| unknown_session(ctx, command))
 }
 
-/// As [`version_refusal`], for a coordinator. Without a session, a command of level 1 is not refused
-/// here: it waits for the first configuration.
+/// As [`version_refusal`], for a coordinator. Without a session, a command of level 1 is not
+/// refused here: it waits for the first configuration.
 pub(in crate::core) fn coordinated_refusal(
     ctx: &Context,
     command: &Command,
