@@ -23,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod command_lists;
 mod commands;
 mod connection;
 mod error;

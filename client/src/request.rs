@@ -2,20 +2,14 @@
 
 use redis::{Arg, Cmd, Pipeline};
 
+use crate::command_lists::{KEYSPACE_READS, READS, WITH_SUBCOMMAND};
 use crate::error::Error;
 use crate::session::Ticket;
 
-/// Read-only commands on keys. Any other command with an argument goes into `KV.ONCE`, where the
-/// cluster refuses what it cannot deduplicate. So a gap in these lists never executes anything
-/// twice.
-const READS: &str = "GET MGET STRLEN GETRANGE SUBSTR EXISTS TOUCH TYPE TTL PTTL EXPIRETIME \
-                     PEXPIRETIME GETBIT BITCOUNT BITPOS BITFIELD_RO DUMP LCS OBJECT MEMORY";
-
-/// Commands with a subcommand before their first key.
-const WITH_SUBCOMMAND: &str = "BITOP OBJECT MEMORY";
-
-/// Read-only commands without a key.
-const QUESTIONS: &str = "SCAN KEYS DBSIZE RANDOMKEY PING ECHO TIME INFO COMMAND CLUSTER KV.STATUS";
+/// Commands of a node itself that only read. Any other command with an argument that is not in
+/// [`READS`] or [`KEYSPACE_READS`] goes into `KV.ONCE`, where the cluster refuses what it cannot
+/// deduplicate. So a gap in these lists never executes anything twice.
+const QUESTIONS: &str = "PING ECHO TIME INFO COMMAND CLUSTER KV.STATUS";
 
 /// Within `MULTI` these are not queued, and could let the rest run outside of the session.
 const RESERVED: &str = "MULTI EXEC DISCARD WATCH UNWATCH RESET QUIT KV.ONCE";
@@ -49,7 +43,7 @@ impl<'a> Request<'a> {
 
     pub(crate) fn single(command: &'a Cmd) -> Result<Self, Error> {
         let commands = std::slice::from_ref(command);
-        if is_among(command, QUESTIONS) {
+        if is_among(command, QUESTIONS) || is_among(command, KEYSPACE_READS) {
             return check_arguments(commands).map(|()| Self::question(command));
         }
         Self::new(commands, Form::Single)

@@ -249,6 +249,29 @@ fn all_answers(cluster: &Cluster, protocol: &str, on_core: bool) -> bool {
     true
 }
 
+/// ACL rules will go by the rows of subcommands, so the node must answer these and no others.
+#[test]
+fn subcommands_are_those_of_the_table() {
+    let cluster = Cluster::start(&Options::single());
+    let mut client = cluster.nodes[0].client();
+    for spec in SPECS.iter().filter(|spec| !spec.subcommands().is_empty()) {
+        for sub in spec.subcommands() {
+            let more = " x".repeat(sub.arity.unsigned_abs() as usize - 2);
+            let reply = format!("{:?}", client.run(&(sub.name.replace('|', " ") + &more)));
+            let is_known = !reply.contains("unknown subcommand") && !reply.contains("wrong number");
+            assert!(is_known, "{}: {reply}", sub.name);
+        }
+        let Reply::Array(help) = client.run(&format!("{} HELP", spec.name)) else {
+            panic!("{} has no help", spec.name)
+        };
+        for line in help[1..].iter().map(text) {
+            let word =
+                line.split([' ', ',']).next().filter(|word| word.starts_with(char::is_uppercase));
+            assert!(word.is_none_or(|word| spec.subcommand(word.as_bytes()).is_some()), "{line}");
+        }
+    }
+}
+
 /// What clients hear when another replica leads or nobody knows who does.
 fn is_change_of_leader(reply: &Reply) -> bool {
     const CODES: [&str; 4] = ["MOVED ", "TRYAGAIN ", "UNCERTAIN ", "CLUSTERDOWN "];

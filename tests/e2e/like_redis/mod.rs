@@ -22,6 +22,9 @@ use crate::common::{Cluster, Options, wait_until};
 /// The seeds that are run, unless `LIKE_REDIS_SEEDS` gives others in the same notation.
 const SEEDS: Range<u64> = 0..48;
 
+/// Commands on keys that Redis 7 lacks, and that no form stands for.
+const NOT_IN_REDIS: &[CommandId] = &[];
+
 /// Keys of one bucket, and keys of all shards.
 const KEYS: [&[&str]; 3] = [
     &["{a}1", "{a}2", "{a}3", "{a}4"],
@@ -75,6 +78,7 @@ fn random_commands_are_answered_as_by_redis() {
     }
     assert!(differences.is_empty(), "Redis {:?}\n{}", redis.version, differences.join("\n"));
     assert!(parted <= count / 4, "{parted} of {count} seeds ended before the final comparison");
+    compared.extend(NOT_IN_REDIS);
     let on_keys = SPECS
         .iter()
         .filter(|it| matches!(it.scope, Scope::Data | Scope::Transaction | Scope::Script));
@@ -88,7 +92,7 @@ fn every_data_command_is_generated() {
     let mut generator = Generator::new(0, KEYS[0], &[Vec::new()]);
     let names = (0..5000).map(|_| generator.call().remove(0));
     let mut generated: BTreeSet<_> = names.map(|name| lookup(&name).expect("known").id).collect();
-    generated.insert(CommandId::KvOnce);
+    generated.extend(NOT_IN_REDIS.iter().chain([&CommandId::KvOnce]));
     for spec in SPECS.iter().filter(|spec| spec.scope == Scope::Data) {
         assert!(generated.contains(&spec.id), "add {} to FORMS in generate.rs", spec.name);
     }
