@@ -7,7 +7,7 @@ use coracle_control::Change;
 use super::load::Load;
 use super::lose_disk;
 use crate::common::stored::{self, info};
-use crate::common::{Cluster, Node, Options, alone, wait_until};
+use crate::common::{CORACLE, Cluster, Node, Options, alone, wait_until};
 
 /// Nodes without settings for the counts, which are expected to have `groups` shards.
 fn without_counts(nodes: u32, groups: u32) -> Cluster {
@@ -37,18 +37,17 @@ fn a_new_cluster_has_64_shards_or_as_many_as_set() {
     }
 }
 
-/// The nodes begin as the binary in the variable `RELEASED_CORACLE`, whose default is 8 shards.
-/// Without the variable they begin as this version, with that number set. Node 3 loses its disk
-/// before any other is upgraded.
+/// The nodes begin with 8 shards, as the binary of any release in the variable `RELEASED_CORACLE`,
+/// or else as this version. Node 3 loses its disk before any other is upgraded.
 #[test]
 fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
     let _alone = alone();
     let mut cluster = without_counts(3, 8);
     for node in &mut cluster.nodes {
-        match std::env::var_os("RELEASED_CORACLE") {
-            Some(released) => node.start_by(Command::new(released)),
-            None => node.start_with(&[("CORACLE_GROUPS", "8")]),
-        }
+        let mut command =
+            Command::new(std::env::var_os("RELEASED_CORACLE").unwrap_or(CORACLE.into()));
+        command.env_clear().env("CORACLE_GROUPS", "8");
+        node.start_by(command);
     }
     cluster.wait_until_ready();
     let load = Load::start(&cluster.nodes);
