@@ -171,10 +171,10 @@ impl World {
     fn happen(&mut self, event: Event) -> Step {
         match event {
             Event::Turn { host, generation } if generation == self.hosts[host].generation => {
-                self.turn(host)?
+                self.turn(host)?;
             }
             Event::Tick { host, generation } if generation == self.hosts[host].generation => {
-                self.tick(host)
+                self.tick(host);
             }
             Event::Arrive { host, generation, arrival }
                 if generation == self.hosts[host].generation =>
