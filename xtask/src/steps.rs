@@ -32,13 +32,14 @@ pub(crate) const TEST: Plan = Plan(&[
         ]),
         Lane::Idle(&[
             step("clippy", "lints, warnings denied", &[], clippy),
-            step("logic", "tests that only compute", &["build"], rust_tests::logic),
             step("product", "lints without the features of tests", &[], check_product),
             step("doc", "API documentation, warnings denied", &[], doc),
             step("doctest", "examples in the documentation", &["build"], rust_tests::doctests),
             step("package", "every public crate can be packaged", &[], package),
             step("deny", "licences and advisories of dependencies", &[], deny),
             step("sim", "simulated clusters, stored seeds", &["build"], simulator::stored_seeds),
+            // Last, because it keeps all CPUs busy once the other lane has ended.
+            step("logic", "tests that only compute", &["build"], rust_tests::logic),
         ]),
     ],
 ]);

@@ -327,6 +327,9 @@ mod tests {
     }
 
     proptest! {
+        // Each case has thousands of keys. A soak run tries others.
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
         /// A scan in small parts finds whatever stays, once, while other keys come and go between
         /// its parts (Redis, "SCAN guarantees").
         #[test]

@@ -251,6 +251,9 @@ mod tests {
     }
 
     proptest! {
+        // Each case has thousands of keys. A soak run tries others.
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
         /// Whatever changes between its parts, a view comes to what was there when it began, and
         /// so does another one that began later.
         #[test]
