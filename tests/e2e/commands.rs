@@ -94,6 +94,7 @@ fn script() -> Vec<(&'static str, Want)> {
         ("ASKING", ok()),
         ("TIME", Want::Like(|reply| matches!(reply, Reply::Array(parts) if parts.len() == 2))),
         ("ROLE", Want::Like(is_list)),
+        ("FUNCTION FLUSH", ok()),
         ("SLOWLOG LEN", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),
         ("LATENCY DOCTOR", Want::Like(is_text)),
         ("WAIT 0 0", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),

@@ -34,5 +34,6 @@ mod readme;
 mod repair;
 mod scripts;
 mod status;
+mod tools;
 mod transactions;
 mod values;

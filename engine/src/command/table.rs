@@ -162,7 +162,7 @@ commands {
                 => "Returns the settings whose names match.";
             "set" [] (parameter: Bytes, value: Bytes) "parameter value [parameter value ...]"
                 => "Changes the settings of the slow log until a restart.";
-            "resetstat" [] () => "Resets the command statistics.";
+            "resetstat" [] () => "Resets the statistics of commands and errors.";
             "help" [] () => "Describes the subcommands.";
         };
     Cluster "cluster" "3.0.0" V0 Cluster Slow [Stale]
@@ -551,6 +551,15 @@ commands {
             "flush" [] () "[ASYNC | SYNC]" => "Empties the script cache of this node.";
             "kill" [] () => "Stops the scripts that run on this node.";
             "debug" [] () "[YES | SYNC | NO]" => "Not supported; always an error.";
+            "help" [] () => "Describes the subcommands.";
+        };
+    Function "function" "7.0.0" V0 Scripting Slow [NoScript]
+        "Answers as a server without functions."
+        (subcommand: Bytes) "LIST [LIBRARYNAME pattern] [WITHCODE] | FLUSH [ASYNC | SYNC]"
+        scope(Node)
+        subcommands {
+            "list" [] () "[LIBRARYNAME pattern] [WITHCODE]" => "Returns an empty list.";
+            "flush" [] () "[ASYNC | SYNC]" => "Does nothing: there are no functions.";
             "help" [] () => "Describes the subcommands.";
         };
 

@@ -11,7 +11,7 @@ use coracle_net::resp::Protocol;
 use super::core_queries::CoreQuery;
 use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
-use super::{client, cluster, config, control, info};
+use super::{client, cluster, config, control, function, info};
 use crate::access::User;
 use crate::clients::state::{ClientState, first_read_mode, valid_name};
 
@@ -85,6 +85,7 @@ fn answer(
         CommandId::Command => command::docs::answer(args),
         CommandId::Info => info::answer(&args[1..], state, view),
         CommandId::Config => config::answer(&args[1..], view),
+        CommandId::Function => function::answer(&args[1..]),
         CommandId::Cluster => cluster::answer(&args[1..], view),
         CommandId::KvStatus => control::status(view),
         CommandId::ReadOnly => {

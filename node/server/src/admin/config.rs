@@ -1,5 +1,8 @@
-//! `CONFIG`: settings under the names that Redis clients ask for. Only those of the slow log can be
-//! set; for others, change the configuration file and restart the node.
+//! `CONFIG`: settings under the names that Redis clients ask for. Those of the slow log can be
+//! set, and so can the encoding thresholds, which have no effect. For others, change the
+//! configuration file and restart the node.
+
+use std::sync::atomic::Ordering;
 
 use coracle_engine::command::parse_integer;
 use coracle_engine::{Reply, matches_name};
@@ -17,8 +20,9 @@ const HELP: &[&str] = &[
     "    Return settings whose names match.",
     "SET <name> <value> [<name> <value> ...]",
     "    Change slowlog-* until the node restarts. Other settings are accepted if nothing changes.",
+    "    Encoding thresholds, such as hash-max-listpack-entries, are kept and have no effect.",
     "RESETSTAT",
-    "    Reset INFO commandstats and LATENCY HISTOGRAM. All else is counted since the start.",
+    "    Reset the statistics of commands and errors. All else is counted since the start.",
     "HELP",
     "    Print this help.",
 ];
@@ -31,6 +35,7 @@ pub(super) fn answer(args: &[&[u8]], view: &NodeView<'_>) -> Reply {
         (b"set", pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => set(pairs, view),
         (b"resetstat", []) => {
             view.timings.counters.reset();
+            view.timings.errors.reset();
             Reply::OK
         }
         (b"help", []) => help(HELP),
@@ -45,7 +50,7 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
     let bind: Vec<_> = config.bind.iter().map(|ip| ip.to_string()).collect();
     let cores = usize::from(config.map.core_count());
     let client_memory = config.client_memory_per_core_bytes() * cores;
-    vec![
+    let mut settings = vec![
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
         ("bind", bind.join(" ")),
@@ -63,7 +68,10 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
         (SLOWER_THAN, view.timings.slowlog.slower_than_us().to_string()),
         (MAX_LEN, view.timings.slowlog.max_len().to_string()),
         ("timeout", config.timeout_seconds.to_string()),
-    ]
+    ];
+    settings.extend(view.thresholds.values().map(|(name, value)| (name, value.to_string())));
+    settings.sort_unstable();
+    settings
 }
 
 fn get(patterns: &[&[u8]], view: &NodeView<'_>) -> Reply {
@@ -75,10 +83,20 @@ fn get(patterns: &[&[u8]], view: &NodeView<'_>) -> Reply {
 fn set(pairs: &[&[u8]], view: &NodeView<'_>) -> Reply {
     let settings = settings(view);
     let (mut slower_than, mut max_len) = (None, None);
+    // Nothing changes until all values are known to be valid.
+    let mut thresholds = Vec::new();
     for pair in pairs.as_chunks::<2>().0 {
         let [name, value] = pair;
         let is_meant = |setting: &&(&str, String)| setting.0.as_bytes().eq_ignore_ascii_case(name);
         let name = printable(name);
+        if let Some((threshold, kept)) = view.thresholds.find(&name.to_ascii_lowercase()) {
+            let Some(value) = threshold.parse(value) else {
+                let (min, max) = threshold.range();
+                return out_of_range(&name, min, max);
+            };
+            thresholds.push((kept, value));
+            continue;
+        }
         match settings.iter().find(is_meant) {
             Some((SLOWER_THAN, _)) => {
                 slower_than = parse_integer(value).filter(|&usec| usec >= -1);
@@ -107,6 +125,7 @@ fn set(pairs: &[&[u8]], view: &NodeView<'_>) -> Reply {
             }
         }
     }
+    thresholds.into_iter().for_each(|(kept, value)| kept.store(value, Ordering::Relaxed));
     slower_than.into_iter().for_each(|usec| view.timings.slowlog.set_slower_than_us(usec));
     max_len.into_iter().for_each(|len| view.timings.slowlog.set_max_len(len));
     Reply::OK

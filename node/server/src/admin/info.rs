@@ -17,7 +17,7 @@ use crate::write_trace::Stage;
 type Section = fn(&mut Writer<'_>);
 
 /// The sections in their order.
-const SECTIONS: [(&str, Section); 11] = [
+const SECTIONS: [(&str, Section); 12] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -26,6 +26,7 @@ const SECTIONS: [(&str, Section); 11] = [
     ("Replication", replication),
     ("CPU", cpu),
     ("Commandstats", command_stats),
+    ("Errorstats", error_stats),
     ("Latencystats", latencies),
     ("Cluster", cluster),
     ("Keyspace", keyspace),
@@ -132,6 +133,9 @@ fn memory(w: &mut Writer<'_>) {
     w.line("maxmemory_policy", "noeviction");
     let clients: u64 = w.stats.client_uses.iter().map(|clients| clients.bytes).sum();
     w.line("mem_clients_normal", clients);
+    w.line("number_of_cached_scripts", w.stats.cached_scripts);
+    w.line("number_of_functions", 0);
+    w.line("number_of_libraries", 0);
     w.line("coracle_data_memory_bytes", data);
     w.sum("coracle_uncommitted_bytes", |core| core.uncommitted_bytes);
     w.sum("coracle_value_cache_bytes", |core| core.value_cache_bytes);
@@ -175,6 +179,9 @@ fn stats(w: &mut Writer<'_>) {
     w.line("rejected_connections", w.stats.clients_rejected);
     w.sum("expired_keys", |core| core.keys_expired);
     w.line("evicted_keys", 0);
+    w.line("total_forks", 0);
+    w.line("migrate_cached_sockets", 0);
+    w.line("total_error_replies", w.view.timings.errors.sum().total);
     w.sum("coracle_proposals", |core| core.proposals);
     w.sum("coracle_committed", |core| core.committed);
     w.sum("coracle_applied", |core| core.applied);
@@ -240,6 +247,12 @@ fn cpu(w: &mut Writer<'_>) {
 fn command_stats(w: &mut Writer<'_>) {
     for (spec, totals) in w.view.timings.counters.used() {
         w.line(&format!("cmdstat_{}", spec.name), totals.line());
+    }
+}
+
+fn error_stats(w: &mut Writer<'_>) {
+    for (code, count) in w.view.timings.errors.sum().by_code {
+        w.line(&format!("errorstat_{code}"), format_args!("count={count}"));
     }
 }
 

@@ -11,12 +11,14 @@ mod config;
 mod control;
 mod core_queries;
 mod digests;
+mod function;
 mod info;
 mod node_view;
 mod replies;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod thresholds;
 mod timings;
 
 pub(crate) use self::auth_backoff::AuthBackoff;
@@ -25,4 +27,5 @@ pub(crate) use self::core_queries::{CoreAnswer, CoreQueries, CoreQuery, Filter};
 pub(crate) use self::digests::{digest_rows, log_divergence};
 pub(crate) use self::node_view::NodeView;
 pub(crate) use self::stats::{ClientUse, NodeStats, ProcessUse};
+pub(crate) use self::thresholds::Thresholds;
 pub(crate) use self::timings::{Event, SlowCommand, Timings, Verdict};

@@ -8,6 +8,7 @@ use coracle_setup::config::Config;
 
 use super::auth_backoff::AuthBackoff;
 use super::stats::NodeStats;
+use super::thresholds::Thresholds;
 use super::timings::Timings;
 
 /// The Redis version that the node reports, and whose commands and replies it follows.
@@ -25,6 +26,8 @@ pub(crate) struct NodeView<'a> {
     pub(crate) auth_backoff: &'a AuthBackoff,
     /// Command statistics, slow log and latency spikes.
     pub(crate) timings: &'a Timings,
+    /// The encoding thresholds of Redis, as `CONFIG SET` has left them.
+    pub(crate) thresholds: &'a Thresholds,
     /// Wall time.
     pub(crate) now: WallMillis,
     /// When the process started.

@@ -34,6 +34,8 @@ pub(crate) struct NodeStats {
     pub(crate) dropped_log_lines: u64,
     /// Memory of the process beyond the data that the cores count.
     pub(crate) overhead_bytes: u64,
+    /// Scripts that `EVALSHA` can name.
+    pub(crate) cached_scripts: u64,
     /// Memory and CPU time of the process.
     pub(crate) process: ProcessUse,
     /// The state that `/health` reports.

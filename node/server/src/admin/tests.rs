@@ -19,6 +19,7 @@ pub(super) struct Fixture {
     stats_asked: Cell<u32>,
     auth_backoff: AuthBackoff,
     timings: Timings,
+    thresholds: Thresholds,
 }
 
 impl Fixture {
@@ -28,7 +29,8 @@ impl Fixture {
                      --node 3=127.0.0.1:7021/7122/7222";
         let config = test_config(&format!("--id 1 --cluster t --data-dir /d {nodes} {flags}"));
         let timings = Timings::new(&config);
-        Self { config, timings, stats_asked: Cell::new(0), auth_backoff: AuthBackoff::default() }
+        let (thresholds, auth_backoff) = Default::default();
+        Self { config, timings, thresholds, stats_asked: Cell::new(0), auth_backoff }
     }
 
     fn with_password(password: &[u8]) -> Self {
@@ -53,6 +55,7 @@ impl Fixture {
             me: self.config.core_addr(0),
             auth_backoff: &self.auth_backoff,
             timings: &self.timings,
+            thresholds: &self.thresholds,
             now: WallMillis(1_700_000_012_345),
             started: WallMillis(1_700_000_000_000),
             leader_of,

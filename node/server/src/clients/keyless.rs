@@ -28,6 +28,7 @@ pub(super) fn execute(
         me: context.me,
         auth_backoff: context.shared.auth_backoff(),
         timings: context.shared.timings(),
+        thresholds: context.shared.thresholds(),
         now: context.now,
         started: context.shared.started(),
         leader_of: &|group| core.leader_of(group),

@@ -59,6 +59,15 @@ impl Meter {
         }
     }
 
+    /// Counts the commands of a transaction that have failed.
+    fn count_errors(&self, replies: &[Reply]) {
+        for reply in replies {
+            if let Reply::Error(text) = reply {
+                self.timings.errors.count(self.core, text);
+            }
+        }
+    }
+
     fn spike(&self, event: Event, usec: u64) {
         self.timings.spikes.add(event, wall().0 / 1000, usec / 1000);
     }
@@ -140,6 +149,13 @@ impl Calls {
     pub(super) fn answered(&self, call: &mut Call, reply: &Reply) {
         call.usec = self.meter.now_us.get().saturating_sub(call.usec);
         call.verdict = Verdict::of(reply);
+        match reply {
+            Reply::Error(text) => self.meter.timings.errors.count(self.meter.core, text),
+            Reply::Array(parts) if call.spec.is_some_and(|spec| spec.id == CommandId::Exec) => {
+                self.meter.count_errors(parts);
+            }
+            _ => {}
+        }
     }
 
     /// Adds the oldest answered command to the statistics, and to the slow log if it was slow.

@@ -34,6 +34,10 @@ impl Cache {
         Self { scripts: HashMap::new(), ranks: BTreeMap::new(), uses: 0, bytes: 0, bytes_max }
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.scripts.len()
+    }
+
     /// The origin of a script, if it is cached.
     pub(super) fn origin(&self, sha: Sha) -> Option<Origin> {
         self.scripts.get(&sha).map(|(_, (origin, _))| *origin)

@@ -74,6 +74,11 @@ impl Scripts {
         TaskQueue::new(self.queue.0.clone(), waker)
     }
 
+    /// Number of scripts in the cache.
+    pub(crate) fn cached_count(&self) -> usize {
+        lock(&self.cache).len()
+    }
+
     /// Number of threads that must call [`Scripts::work`].
     pub(crate) const fn worker_count(&self) -> usize {
         self.workers.len()

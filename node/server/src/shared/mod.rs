@@ -22,7 +22,9 @@ use coracle_setup::password::{Password, PeerKey};
 use self::overhead::{Overhead, data_budget_bytes};
 use self::sample::Neighbours;
 use self::service::Pulse;
-use crate::admin::{AuthBackoff, ClientUse, CoreQueries, NodeStats, ProcessUse, Timings};
+use crate::admin::{
+    AuthBackoff, ClientUse, CoreQueries, NodeStats, ProcessUse, Thresholds, Timings,
+};
 use crate::clock::wall;
 use crate::scripts::Scripts;
 use crate::storage::DiskUse;
@@ -76,6 +78,7 @@ pub(crate) struct Shared {
     neighbours: Mutex<Neighbours>,
     core_queries: CoreQueries,
     timings: Arc<Timings>,
+    thresholds: Thresholds,
     scripts: Scripts,
     auth_backoff: AuthBackoff,
     stop: Stop,
@@ -87,6 +90,7 @@ impl Shared {
         Self {
             cores: (0..map.core_count()).map(|_| Published::default()).collect(),
             timings: Arc::new(Timings::new(&config)),
+            thresholds: Thresholds::default(),
             scripts: Scripts::new(config.scripts, map.core_count()),
             config,
             stop: Stop::new(map.core_count()),
@@ -273,6 +277,7 @@ impl Shared {
             commands_per_second: lock(&self.rate).per_second,
             dropped_log_lines: self.log_drops.count(),
             overhead_bytes: lock(&self.overhead).bytes(),
+            cached_scripts: self.scripts.cached_count() as u64,
             process: ProcessUse::now(),
             health,
         }
@@ -291,6 +296,11 @@ impl Shared {
     /// Command statistics, slow log and latency spikes.
     pub(crate) const fn timings(&self) -> &Arc<Timings> {
         &self.timings
+    }
+
+    /// The encoding thresholds of Redis, which have no effect.
+    pub(crate) const fn thresholds(&self) -> &Thresholds {
+        &self.thresholds
     }
 
     /// The cache of scripts, and the threads that run them.

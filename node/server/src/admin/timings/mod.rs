@@ -1,14 +1,17 @@
-//! Command latency of a node: `INFO commandstats`, `SLOWLOG` and `LATENCY`.
+//! Latency and errors of a node's commands: `INFO commandstats`, `INFO errorstats`, `SLOWLOG` and
+//! `LATENCY`.
 //!
 //! Not here: the measuring itself (`clients/meter.rs`).
 
 mod counters;
+mod errors;
 mod latency;
 mod slowlog;
 
 use coracle_setup::config::Config;
 
 pub(crate) use self::counters::{CommandCounters, Verdict};
+pub(crate) use self::errors::ErrorCounters;
 pub(crate) use self::latency::{Event, Spikes};
 pub(crate) use self::slowlog::{SlowCommand, SlowLog};
 
@@ -16,6 +19,8 @@ pub(crate) use self::slowlog::{SlowCommand, SlowLog};
 pub(crate) struct Timings {
     /// Call counts and histograms of all commands.
     pub(crate) counters: CommandCounters,
+    /// Error replies by their code.
+    pub(crate) errors: ErrorCounters,
     /// The newest slow commands.
     pub(crate) slowlog: SlowLog,
     /// The slowest events of each second.
@@ -27,6 +32,7 @@ impl Timings {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             counters: CommandCounters::new(config.map.core_count()),
+            errors: ErrorCounters::new(config.map.core_count()),
             slowlog: SlowLog::new(config.slowlog_slower_than_us, config.slowlog_max_len),
             spikes: Spikes::default(),
         }

@@ -1,0 +1,73 @@
+//! What monitoring and provisioning tools ask of a Redis server.
+
+use coracle_engine::Reply;
+
+use crate::common::client::{bulk, text};
+use crate::common::{Cluster, Options};
+
+/// Two cores, so that a new connection may be served by another one.
+fn node() -> Cluster {
+    Cluster::start(&Options { cores: 2, ..Options::single() })
+}
+
+#[test]
+fn encoding_thresholds_are_validated_and_read_back_under_both_names() {
+    let cluster = node();
+    let run = |line: &str| cluster.nodes[0].client().run(line);
+    let shows = |name: &str, value: &str| {
+        assert_eq!(run(&format!("CONFIG GET {name}")), Reply::Array(vec![bulk(name), bulk(value)]));
+    };
+    shows("list-max-ziplist-size", "-2");
+    let set = "CONFIG SET LIST-MAX-ZIPLIST-SIZE -5 hash-max-listpack-value 2Kb";
+    assert_eq!(run(set), Reply::OK);
+    shows("list-max-listpack-size", "-5");
+    shows("hash-max-ziplist-value", "2048");
+    for bad in [
+        "set-max-intset-entries -1",
+        "set-max-intset-entries 1k",
+        "list-compress-depth 2147483648",
+        "hll-sparse-max-bytes 9223372036854775807kb",
+        "stream-node-max-bytes kb",
+        "port 1",
+    ] {
+        let refusal = text(&run(&format!("CONFIG SET list-max-listpack-size 7 {bad}")));
+        assert!(refusal.starts_with("ERR CONFIG SET failed"), "{bad}: {refusal}");
+    }
+    shows("list-max-listpack-size", "-5");
+}
+
+#[test]
+fn there_are_no_functions() {
+    let cluster = node();
+    let mut client = cluster.nodes[0].client();
+    let cases = [
+        ("LIST", Reply::Array(vec![])),
+        ("list WITHCODE LIBRARYNAME a*", Reply::Array(vec![])),
+        ("LIST LIBRARYNAME", Reply::error("ERR library name argument was not given")),
+        ("LIST x", Reply::error("ERR unknown argument 'x'")),
+        ("FLUSH async", Reply::OK),
+        ("FLUSH x", Reply::error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
+        ("load x", Reply::error("ERR FUNCTION LOAD is not supported by Coracle; use EVAL")),
+        ("x", Reply::error("ERR unknown subcommand 'x'. Try FUNCTION HELP.")),
+    ];
+    for (line, want) in cases {
+        assert_eq!(client.run(&format!("FUNCTION {line}")), want, "{line}");
+    }
+}
+
+#[test]
+fn errors_are_counted_by_their_code_until_a_reset() {
+    let cluster = node();
+    let mut client = cluster.nodes[0].client();
+    client.run("CONFIG RESETSTAT");
+    for line in ["NOSUCH", "EVALSHA 0 0", "MULTI", "SET k v", "INCR k", "EXEC"] {
+        client.run(line);
+    }
+    let run = |line: &str| text(&cluster.nodes[0].client().run(line));
+    let counts = "# Errorstats\r\nerrorstat_ERR:count=2\r\nerrorstat_NOSCRIPT:count=1\r\n";
+    assert_eq!(run("INFO errorstats"), counts);
+    assert!(run("INFO stats").contains("\ntotal_error_replies:3\r"));
+    client.run("CONFIG RESETSTAT");
+    assert_eq!(run("INFO errorstats"), "# Errorstats\r\n");
+    assert!(run("INFO stats").contains("\ntotal_error_replies:0\r"));
+}
