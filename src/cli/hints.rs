@@ -3,15 +3,11 @@
 use coracle_engine::command::{CommandId, Spec, lookup};
 use coracle_setup::error_kind::ErrorKind;
 
-/// Common commands of Redis that Coracle lacks. A similar name, such as `set` for `hset`, would be
-/// bad advice.
-const MISSING: [(&str, &str); 7] = [
-    ("hashes", "hset hget hdel hgetall hmset hmget hincrby hkeys hvals hlen hexists hsetnx hscan"),
-    ("lists", "lpush rpush lpop rpop blpop brpop lrange llen lset lrem lindex ltrim lmove"),
-    ("sets", "sadd srem smembers sismember scard spop sinter sunion sdiff sscan"),
-    ("sorted sets", "zadd zrem zrange zrangebyscore zrevrange zscore zrank zcard zincrby zscan"),
-    ("streams", "xadd xread xrange xlen xdel xgroup xreadgroup xack"),
-    ("functions", "function fcall fcall_ro"),
+/// Common commands of Redis that Coracle lacks. A similar name, such as `lpop` for `blpop`, would
+/// hide the reason.
+const MISSING: [(&str, &str); 3] = [
+    ("blocking commands", "blpop brpop blmove blmpop brpoplpush bzpopmin bzpopmax bzmpop"),
+    ("functions", "fcall fcall_ro"),
     ("pub/sub", "publish subscribe psubscribe unsubscribe pubsub"),
 ];
 
@@ -39,7 +35,7 @@ pub(super) fn hint(error: &str, words: &[Vec<u8>], names: &[String]) -> Option<S
 pub(super) fn unknown(name: &[u8], names: &[String]) -> String {
     let name = String::from_utf8_lossy(name).to_ascii_lowercase();
     if let Some((what, _)) = MISSING.iter().find(|(_, all)| all.split(' ').any(|it| it == name)) {
-        return format!("Coracle has no {what}; `help all` lists its commands, all for strings");
+        return format!("Coracle has no {what}; `help all` lists its commands");
     }
     match closest(&name, names) {
         Some(meant) => format!("did you mean `{meant}`?"),
@@ -100,7 +96,7 @@ mod tests {
             ("gte k", unknown, Some("did you mean `get`?")),
             ("HLEP", unknown, Some("did you mean `help`?")),
             ("delete k", unknown, Some("did you mean `del`?")),
-            ("hset k f v", unknown, Some("has no hashes")),
+            ("blpop k 0", unknown, Some("has no blocking commands")),
             ("frobnicate", unknown, Some("`help` lists")),
             ("set k two words", syntax, Some("`set k \"two words\"`")),
             ("set 'a b' c d", syntax, Some("`set \"a b\" \"c d\"`")),

@@ -1,11 +1,13 @@
 //! `coracle cli`: one command, a prompt, or commands from a pipe.
 //!
 //! Results go to stdout, errors to stderr. A value prints as it is, `OK` as `ok`, a missing key
-//! as an empty line; on a terminal as `(nil)`, and control characters are escaped.
+//! as an empty line; on a terminal as `(nil)`, lists are numbered, and control characters are
+//! escaped.
 
 pub(crate) mod help;
 mod hints;
 mod prompt;
+mod replies;
 pub(crate) mod style;
 mod words;
 
@@ -16,13 +18,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
-use coracle_engine::Reply;
-use coracle_engine::command::{SPECS, Scope, format_double, lookup};
+use coracle_engine::command::SPECS;
 
 use crate::client::{Client, ClientError, endpoint, password, refusal_fix};
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_setup::output::{print, printable};
+use coracle_setup::output::print;
 
 pub(crate) use prompt::{Label, Mood, News, Shell, prompt};
 
@@ -39,6 +40,9 @@ pub(crate) struct CliArgs {
     /// Places to connect to, tried in order; --host and --port win
     #[arg(long, env = "CORACLE_ENDPOINTS", value_delimiter = ',', value_name = "HOST:PORT")]
     endpoints: Vec<String>,
+    /// Database to select, on a plain port
+    #[arg(short = 'n', long, value_name = "NUMBER", default_value_t = 0)]
+    database: u32,
     /// Accepted for the habit of redis-cli: redirects are always followed
     #[arg(short = 'c', long)]
     cluster: bool,
@@ -76,6 +80,7 @@ pub(crate) fn run(args: CliArgs) -> Result<ExitCode, Fatal> {
         ));
     }
     let mut client = Client::new(args.endpoints(), password(args.requirepass_file.as_deref())?);
+    client.set_database(args.database);
     client.connect().map_err(|error| unreachable(&error))?;
     if !args.command.is_empty() {
         let words: Vec<_> = args.command.into_iter().map(OsString::into_vec).collect();
@@ -165,96 +170,23 @@ fn execute(client: &mut Client, words: &[Vec<u8>]) -> Result<Answer, ClientError
     let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let reply = client.call(&args)?;
     let text = match io::stdout().is_terminal() {
-        true => render_for_terminal(&args, reply),
-        false => render(&args, reply),
+        true => replies::for_terminal(&args, reply),
+        false => replies::for_pipe(&args, reply),
     };
     Ok(Answer { text })
 }
 
-/// As [`render`]. Scripts can put stored values into any type of reply, so the whole is escaped.
-fn render_for_terminal(args: &[&[u8]], reply: Reply) -> Result<Vec<u8>, String> {
-    let mut text = render(args, with_nil(reply))?;
-    // Text about the node itself, such as `INFO`, gets the line ends of a terminal. In stored
-    // values a carriage return is a character like others.
-    if args.first().and_then(|name| lookup(name)).is_some_and(|spec| spec.scope == Scope::Node) {
-        let kept = (0..text.len()).filter(|&at| !text[at..].starts_with(b"\r\n"));
-        text = kept.map(|at| text[at]).collect();
+/// What a prompt shows of the selected database: `[1]`, and nothing for database 0.
+pub(crate) fn database_mark(client: &Client) -> String {
+    match client.database() {
+        0 => String::new(),
+        database => format!("[{database}]"),
     }
-    Ok(printable(&text).into_owned().into_bytes())
-}
-
-/// The same reply, in which what is missing can be seen.
-fn with_nil(reply: Reply) -> Reply {
-    let all = |items: Vec<Reply>| items.into_iter().map(with_nil).collect();
-    match reply {
-        Reply::Null => Reply::Status("(nil)"),
-        Reply::Array(items) => Reply::Array(all(items)),
-        Reply::Set(items) => Reply::Set(all(items)),
-        Reply::Map(pairs) => {
-            Reply::Map(pairs.into_iter().map(|(k, v)| (with_nil(k), with_nil(v))).collect())
-        }
-        other => other,
-    }
-}
-
-/// Formats a reply as text with a line end; `Err` for an error reply.
-fn render(args: &[&[u8]], reply: Reply) -> Result<Vec<u8>, String> {
-    let is_append = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"append"));
-    let mut text = Vec::new();
-    match reply {
-        Reply::Error(error) => return Err(error),
-        // The length that an append returns is for programs; a user only wants to know that it
-        // worked.
-        Reply::Integer(_) if is_append => text.extend_from_slice(b"ok"),
-        other => show(&other, 0, &mut text),
-    }
-    if !text.ends_with(b"\n") {
-        text.push(b'\n');
-    }
-    Ok(text)
-}
-
-fn show(reply: &Reply, depth: usize, text: &mut Vec<u8>) {
-    match reply {
-        Reply::Status("OK") => text.extend_from_slice(b"ok"),
-        Reply::Status(status) => text.extend_from_slice(status.as_bytes()),
-        Reply::OwnedStatus(status) => text.extend_from_slice(status.as_bytes()),
-        Reply::Error(error) => text.extend_from_slice(error.as_bytes()),
-        Reply::Integer(value) => text.extend_from_slice(value.to_string().as_bytes()),
-        Reply::Bulk(bytes) => text.extend_from_slice(bytes),
-        Reply::Value(slice) => text.extend_from_slice(slice.bytes()),
-        Reply::Null => {}
-        Reply::Double(value) => text.extend_from_slice(format_double(*value).as_bytes()),
-        Reply::Boolean(value) => text.extend_from_slice(value.to_string().as_bytes()),
-        Reply::Verbatim(verbatim) => text.extend_from_slice(verbatim.as_bytes()),
-        Reply::Array(items) | Reply::Set(items) => {
-            for item in items {
-                show_item(item, depth, text);
-            }
-        }
-        Reply::Map(pairs) => {
-            for (key, value) in pairs {
-                show_item(key, depth, text);
-                show_item(value, depth + 1, text);
-            }
-        }
-    }
-}
-
-/// One element of a list on its own line, nested lists indented.
-fn show_item(item: &Reply, depth: usize, text: &mut Vec<u8>) {
-    if matches!(item, Reply::Array(_) | Reply::Set(_) | Reply::Map(_)) {
-        show(item, depth + 1, text);
-        return;
-    }
-    text.resize(text.len() + 2 * depth, b' ');
-    show(item, depth, text);
-    text.push(b'\n');
 }
 
 impl Shell for Client {
     fn label(&self) -> Label {
-        Label::from(self.endpoint())
+        Label::from(&*format!("{}{}", self.endpoint(), database_mark(self)))
     }
 
     fn names(&self) -> Vec<String> {
@@ -278,54 +210,6 @@ impl Shell for Client {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn bulk(text: &str) -> Reply {
-        Reply::Bulk(text.as_bytes().to_vec())
-    }
-
-    /// What users see: values, `ok`, an empty line for a missing key.
-    #[test]
-    fn replies_become_lines() {
-        let cases: &[(&str, Reply, &str)] = &[
-            ("SET", Reply::OK, "ok\n"),
-            ("GET", bulk("value"), "value\n"),
-            ("GET", bulk("line\n"), "line\n"),
-            ("GET", Reply::Null, "\n"),
-            ("GET", bulk(""), "\n"),
-            ("aPPend", Reply::Integer(7), "ok\n"),
-            ("DEL", Reply::Integer(1), "1\n"),
-            ("MGET", Reply::Array(vec![bulk("a"), Reply::Null, bulk("b")]), "a\n\nb\n"),
-            (
-                "CLUSTER",
-                Reply::Array(vec![Reply::Array(vec![Reply::Integer(0), bulk("h")])]),
-                "  0\n  h\n",
-            ),
-            ("HELLO", Reply::Map(vec![(bulk("proto"), Reply::Integer(3))]), "proto\n  3\n"),
-        ];
-        for (name, reply, want) in cases {
-            let text = render(&[name.as_bytes()], reply.clone()).expect(name);
-            assert_eq!(String::from_utf8(text).expect("UTF-8"), *want, "{name} {reply:?}");
-        }
-        assert_eq!(render(&[b"GET"], Reply::error("ERR x")), Err("ERR x".to_owned()));
-    }
-
-    /// Stored values never reach the terminal as control sequences.
-    #[test]
-    fn a_terminal_shows_what_is_there() {
-        let title = || "\x1b]0;t\x07".to_owned();
-        let shown = "\\x1b]0;t\\x07\n";
-        let cases = [
-            ("GET", bulk(&title()), shown),
-            ("EVAL", Reply::OwnedStatus(title()), shown),
-            ("EVAL", Reply::Verbatim(title()), shown),
-            ("EXEC", Reply::Array(vec![Reply::Error(title())]), shown),
-            ("MGET", Reply::Array(vec![Reply::Null, bulk("\r")]), "(nil)\n\\x0d\n"),
-            ("INFO", Reply::Verbatim("a\r\nb\r\n".to_owned()), "a\nb\n"),
-        ];
-        for (name, reply, want) in cases {
-            assert_eq!(render_for_terminal(&[name.as_bytes()], reply), Ok(want.into()), "{name}");
-        }
-    }
 
     /// Host and port win over the list; the defaults are those of redis-cli.
     #[test]

@@ -186,7 +186,9 @@ impl DemoShell {
     /// Leaves a node that has gone: a write on its connection would have an unknown outcome.
     fn reconnect(&mut self) {
         if !self.cluster.serves_at(self.client.endpoint()) {
+            let database = self.client.database();
             self.client = Client::new(self.cluster.plain_endpoints(), None);
+            self.client.set_database(database);
             if std::mem::take(&mut self.is_in_transaction) {
                 say("warning: the connection has ended with its node, and so has MULTI or WATCH");
             }
@@ -213,14 +215,15 @@ impl DemoShell {
 impl Shell for DemoShell {
     fn label(&self) -> Label {
         let down = self.cluster.down();
+        let name = format!("demo{}", cli::database_mark(&self.client));
         if down.is_empty() {
-            return Label::from("demo");
+            return Label::from(&*name);
         }
         let (majority, mood) = match self.outage(self.health().as_ref()) {
             Some(_) => (", no majority", Mood::Failing),
             None => ("", Mood::Degraded),
         };
-        Label { text: format!("demo ({} down{majority})", named("node", &down)), mood }
+        Label { text: format!("{name} ({} down{majority})", named("node", &down)), mood }
     }
 
     fn names(&self) -> Vec<String> {

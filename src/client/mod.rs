@@ -3,6 +3,8 @@
 //! In: commands as byte strings. Out: replies, after redirects have been followed. One command at
 //! a time; a command is sent again only if it was certainly not applied, or changes nothing.
 
+mod selection;
+
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fmt;
@@ -17,6 +19,8 @@ use coracle_net::resp::{ReplyReader, encode_request};
 use coracle_setup::config::read_password;
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::Fatal;
+
+use self::selection::Selection;
 
 /// Redirects followed for one command.
 const REDIRECTS_MAX: usize = 5;
@@ -79,6 +83,7 @@ impl std::error::Error for ClientError {}
 struct Link {
     stream: TcpStream,
     replies: ReplyReader,
+    selection: Selection,
 }
 
 impl Link {
@@ -89,7 +94,8 @@ impl Link {
                 Ok(stream) => {
                     stream.set_nodelay(true)?;
                     stream.set_write_timeout(Some(timeouts.reply))?;
-                    return Ok(Self { stream, replies: ReplyReader::new(REPLY_BYTES_MAX) });
+                    let replies = ReplyReader::new(REPLY_BYTES_MAX);
+                    return Ok(Self { stream, replies, selection: Selection::default() });
                 }
                 Err(error) => last = error,
             }
@@ -105,6 +111,27 @@ impl Link {
         self.stream.write_all(&request)?;
         self.replies.read(&mut self.stream)
     }
+
+    /// As [`Self::call`], in `database`, which the command may change. If that cannot be selected,
+    /// the refusal is the reply: the command must not run in another database.
+    fn call_in(
+        &mut self,
+        database: &mut u32,
+        args: &[&[u8]],
+        silence_max: Duration,
+    ) -> io::Result<Reply> {
+        if self.selection.database != *database && Selection::concerns(args) {
+            let number = database.to_string();
+            let select = [b"SELECT", number.as_bytes()];
+            let reply = self.call(&select, silence_max)?;
+            if self.selection.note(&select, &reply).is_none() {
+                return Ok(reply);
+            }
+        }
+        let reply = self.call(args, silence_max)?;
+        *database = self.selection.note(args, &reply).unwrap_or(*database);
+        Ok(reply)
+    }
 }
 
 /// A client of a cluster.
@@ -114,6 +141,8 @@ pub(crate) struct Client {
     current: usize,
     links: HashMap<String, Link>,
     password: Option<Vec<u8>>,
+    /// Every connection selects it before its next command.
+    database: u32,
     timeouts: Timeouts,
 }
 
@@ -127,6 +156,7 @@ impl Client {
             current: 0,
             links: HashMap::new(),
             password,
+            database: 0,
             timeouts: Timeouts::default(),
         }
     }
@@ -140,6 +170,16 @@ impl Client {
     /// Sets how long a command is retried while the cluster answers "try again".
     pub(crate) fn set_retry(&mut self, retry: Duration) {
         self.timeouts.retry = retry;
+    }
+
+    /// The selected database.
+    pub(crate) const fn database(&self) -> u32 {
+        self.database
+    }
+
+    /// Selects a database, with the next command.
+    pub(crate) const fn set_database(&mut self, database: u32) {
+        self.database = database;
     }
 
     /// The endpoint that commands go to first.
@@ -197,7 +237,10 @@ impl Client {
     fn call_at(&mut self, endpoint: &str, args: &[&[u8]]) -> Result<Reply, ClientError> {
         let reply = self.timeouts.reply;
         let silence_max = if only_reads(args) { reply.min(READ_SILENCE_MAX) } else { reply };
-        self.link(endpoint)?.call(args, silence_max).map_err(|error| {
+        let mut database = self.database;
+        let reply = self.link(endpoint)?.call_in(&mut database, args, silence_max);
+        self.database = database;
+        reply.map_err(|error| {
             self.links.remove(endpoint);
             // The node may hang and still accept connections: the next command begins at another
             // endpoint.
@@ -370,6 +413,19 @@ mod tests {
         let endpoint = scripted(&["-UNCERTAIN outcome unknown\r\n", ":9\r\n"]);
         let reply = quick(vec![endpoint]).call(&[b"INCR", b"a"]).expect("reply");
         assert_eq!(reply, Reply::error("UNCERTAIN outcome unknown"));
+    }
+
+    /// A new connection selects the database first, and sends nothing else if that is refused.
+    #[test]
+    fn the_database_outlives_a_connection() {
+        let script = &["+OK\r\n", "close", "-ERR no database\r\n", "+OK\r\n", ":1\r\n", ":2\r\n"];
+        let mut client = quick(vec![scripted(script)]);
+        assert_eq!(client.call(&[b"SELECT", b"3"]).expect("reply"), Reply::OK);
+        client.call(&[b"INCR", b"a"]).expect_err("closed");
+        for want in [Reply::error("ERR no database"), Reply::Integer(1), Reply::Integer(2)] {
+            assert_eq!(client.call(&[b"INCR", b"a"]).expect("reply"), want);
+        }
+        assert_eq!(client.database(), 3);
     }
 
     /// `MOVED` leads to the owner.
