@@ -126,10 +126,12 @@ impl<'a> Driver<'a> {
         Ok(driver)
     }
 
-    /// Writes every key once.
+    /// Writes every key once, or every element of every key.
     pub(crate) fn preload(&mut self, bar: &ProgressBar) -> anyhow::Result<()> {
         let mut source = Source::sweep(self.options, self.first_sequence);
-        self.first_sequence += self.options.keys;
+        let writes = source.writes_left();
+        bar.set_length(writes);
+        self.first_sequence += writes;
         self.meter = Meter::new(0..u64::MAX);
         self.second_at_ns = u64::MAX;
         loop {
@@ -143,14 +145,14 @@ impl<'a> Driver<'a> {
                 break;
             }
             self.turn(&mut source, now_ns, None)?;
-            bar.set_position(self.options.keys - source.keys_left());
+            bar.set_position(writes - source.writes_left());
         }
         let failed = self.meter.error_count();
         if failed > 0 {
             let first = self.meter.errors.iter().next().map_or("", |(kind, _)| kind);
+            let what = if writes == self.options.keys { "keys" } else { "parts of collections" };
             self.warnings.push(format!(
-                "{failed} of {} keys could not be written before the load ({first}).",
-                self.options.keys
+                "{failed} of {writes} {what} could not be written before the load ({first})."
             ));
         }
         Ok(())

@@ -34,6 +34,8 @@ pub(crate) struct Request {
     /// When it was sent; before that, when it was made or began to wait for a free key.
     pub(crate) sent_ns: u64,
     pub(crate) op: Op,
+    /// In the preload, which of its key's requests this is.
+    pub(crate) fill: Option<u32>,
     /// Number of redirections and retries so far.
     pub(crate) redirects: u8,
     /// The connection it was sent on; before that, 0.
@@ -365,17 +367,8 @@ impl Fleet {
             }
             request.sent_ns = now_ns;
             request.conn = chosen as u32;
-            encoder.set_key(request.key);
             let once = conn.session.as_mut().map(|session| session.next(conn.window.len()));
-            match request.op {
-                Op::Read => encoder.read(&mut conn.out),
-                Op::Write => {
-                    if let Some(once) = once {
-                        encoder.once(once, &mut conn.out);
-                    }
-                    encoder.write(request.key, request.sequence, &mut conn.out, &mut self.pool);
-                }
-            }
+            encoder.encode(&request, once, &mut conn.out, &mut self.pool);
             if conn.unsent == 0 && !conn.sending {
                 self.dirty.push(chosen);
             }

@@ -114,9 +114,10 @@ impl History {
         };
         let (op, arg) = match (request.op, self.command) {
             (Op::Read, _) => ("get", None),
-            (Op::Write, Command::Set | Command::Get) => ("set", value()),
             (Op::Write, Command::Append) => ("append", value()),
             (Op::Write, Command::Incr) => ("incr", Some(Value::Number(1))),
+            // A load on collections has no history.
+            (Op::Write, _) => ("set", value()),
         };
         let line = Line {
             client: request.conn,
@@ -154,7 +155,7 @@ mod tests {
     use super::*;
 
     fn request(op: Op, sequence: u64, sent_ns: u64) -> Request {
-        Request { key: 7, sequence, intended_ns: 1, sent_ns, op, redirects: 0, conn: 3 }
+        Request { key: 7, sequence, intended_ns: 1, sent_ns, op, fill: None, redirects: 0, conn: 3 }
     }
 
     /// The golden file is also read by the checker's tests.

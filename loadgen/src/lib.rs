@@ -26,6 +26,7 @@
 
 mod check;
 mod client;
+mod collections;
 pub mod command;
 mod driver;
 mod fleet;

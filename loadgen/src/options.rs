@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use serde::Serialize;
 
+use crate::collections::Kind;
 use crate::keys::Distribution;
 use crate::password::Password;
 use crate::stamp::STAMP_BYTES;
@@ -66,6 +67,11 @@ pub struct Options {
     #[arg(long, default_value_t = 100_000)]
     pub keys: u64,
 
+    /// Different fields of each hash, or members of each sorted set. --preload writes this many
+    /// elements to each hash, list or sorted set.
+    #[arg(long, default_value_t = 10)]
+    pub elements: u64,
+
     /// What every key starts with; its number follows.
     #[arg(long, default_value = "key:")]
     pub key_prefix: String,
@@ -79,7 +85,7 @@ pub struct Options {
     #[arg(long, default_value = "uniform")]
     pub dist: Distribution,
 
-    /// Part of the requests that are GET, from 0 to 1.
+    /// Part of the requests that read (GET, HGET, RPOP or ZSCORE), from 0 to 1.
     #[arg(long, default_value_t = 0.0)]
     pub read_ratio: f64,
 
@@ -92,7 +98,7 @@ pub struct Options {
     #[arg(long)]
     pub sessions: bool,
 
-    /// Write every key once before the warm-up.
+    /// Write every key, or every element of every key, once before the warm-up.
     #[arg(long)]
     pub preload: bool,
 
@@ -171,6 +177,25 @@ pub enum Command {
     Incr,
     /// `APPEND key value`.
     Append,
+    /// `HSET key field value` of a random field, on keys that end in `:h`; reads are `HGET`.
+    Hset,
+    /// `LPUSH key value`, on keys that end in `:l`; reads are `RPOP`.
+    Lpush,
+    /// `ZADD key score member`, both random, on keys that end in `:z`; reads are `ZSCORE`.
+    Zadd,
+}
+
+impl Command {
+    /// What its keys end with, so that loads on different data types do not meet.
+    pub(crate) const fn key_suffix(self) -> &'static str {
+        match self {
+            Self::Set | Self::Get | Self::Append => "",
+            Self::Incr => ":n",
+            Self::Hset => ":h",
+            Self::Lpush => ":l",
+            Self::Zadd => ":z",
+        }
+    }
 }
 
 impl Default for Options {
@@ -186,6 +211,7 @@ impl Default for Options {
             connections: 16,
             pipeline: 16,
             keys: 100_000,
+            elements: 10,
             key_prefix: "key:".to_owned(),
             value_size: 1024,
             dist: Distribution::Uniform,
@@ -251,6 +277,10 @@ impl Options {
         range("in-flight", (self.connections * self.pipeline) as f64, 1.0, 1e6)
             .map_err(|_| UsageError("--connections x --pipeline is above 1000000".to_owned()))?;
         range("keys", self.keys as f64, 1.0, 1e12)?;
+        range("elements", self.elements as f64, 1.0, 1e9)?;
+        if self.preload && Kind::of(self.command).is_some() {
+            range("keys x --elements", self.keys as f64 * self.elements as f64, 1.0, 1e12)?;
+        }
         range("key-prefix length", self.key_prefix.len() as f64, 0.0, 1024.0)?;
         range("value-size", self.value_size as f64, 0.0, f64::from(8 << 20))?;
         range("read-ratio", self.read_ratio, 0.0, 1.0)?;
@@ -282,6 +312,9 @@ impl Options {
         }
         if self.check_acked.is_some() {
             return Err(UsageError("--check-acked and --history exclude each other".to_owned()));
+        }
+        if Kind::of(self.command).is_some() {
+            return Err(UsageError("--history needs a --command on strings".to_owned()));
         }
         if self.command != Command::Incr && self.value_size < STAMP_BYTES {
             return Err(UsageError(format!(
@@ -373,6 +406,9 @@ mod tests {
             ("--rate 0", "--rate is 0"),
             ("--read-ratio 1.5", "--read-ratio is 1.5, but must be from 0 to 1"),
             ("--keys 0", "--keys is 0"),
+            ("--elements 0", "--elements is 0"),
+            ("--command zadd --preload --elements 1000000000", "--keys x --elements is"),
+            ("--history f --command hset", "--command on strings"),
             ("--connections 0", "--connections is 0"),
             ("--pipeline 20000", "--pipeline is 20000"),
             ("--connections 10000 --pipeline 1000", "--connections x --pipeline"),

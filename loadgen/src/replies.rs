@@ -121,9 +121,7 @@ impl Driver<'_> {
             }
             (Op::Read, ReplyKind::Value(_) | ReplyKind::Null) => true,
             (Op::Write, ReplyKind::Status(text)) => text == b"OK",
-            (Op::Write, ReplyKind::Integer(_)) => {
-                matches!(command, Command::Incr | Command::Append)
-            }
+            (Op::Write, ReplyKind::Integer(_)) => !matches!(command, Command::Set | Command::Get),
             _ => false,
         };
         if !good {

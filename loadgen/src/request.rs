@@ -9,6 +9,8 @@ use coracle_engine::SlotId;
 use coracle_net::resp;
 use coracle_ring::Chunk;
 
+use crate::collections::CollectionEncoder;
+use crate::fleet::Request;
 use crate::options::{Command, Options};
 use crate::rng::Rng;
 use crate::session::Once;
@@ -41,6 +43,8 @@ pub(crate) struct Encoder {
     /// What follows the stamp of a write, including the final line end.
     filler: Arc<[u8]>,
     stamped: bool,
+    /// Takes the place of the templates in a load on collections.
+    collections: Option<CollectionEncoder>,
 }
 
 #[derive(Debug)]
@@ -70,16 +74,14 @@ impl Encoder {
         let mut key = options.key_prefix.clone().into_bytes();
         let digits = key.len()..key.len() + digits;
         key.resize(digits.end, b'0');
-        if options.command == Command::Incr {
-            key.extend_from_slice(b":n");
-        }
+        key.extend_from_slice(options.command.key_suffix().as_bytes());
 
         let value = filler(options.value_size);
         let args: &[&[u8]] = match options.command {
-            // The only writes of a run of reads are those of its preload.
-            Command::Set | Command::Get => &[b"SET", &key, &value],
             Command::Append => &[b"APPEND", &key, &value],
             Command::Incr => &[b"INCR", &key],
+            // The only writes of a run of reads are those of its preload.
+            _ => &[b"SET", &key, &value],
         };
         let read = Template::new(&[b"GET", &key]);
         let mut write = Template::new(args);
@@ -98,7 +100,27 @@ impl Encoder {
             write.replace_count(b"");
         }
         let filler = Arc::from(tail);
-        Self { read, write, once, key, digits, filler, stamped }
+        let collections = CollectionEncoder::new(options);
+        Self { read, write, once, key, digits, filler, stamped, collections }
+    }
+
+    /// Appends a request. `once` is its place in the connection's session, if that has one.
+    pub(crate) fn encode(
+        &mut self,
+        request: &Request,
+        once: Option<Once>,
+        out: &mut Outgoing,
+        pool: &mut Pool,
+    ) {
+        self.set_key(request.key);
+        match (&mut self.collections, request.op) {
+            (Some(collections), _) => collections.encode(&self.key, request, once, out, pool),
+            (None, Op::Read) => self.read(out),
+            (None, Op::Write) => {
+                once.into_iter().for_each(|once| self.once(once, out));
+                self.write(request.key, request.sequence, out, pool);
+            }
+        }
     }
 
     /// Chooses the key of the following calls.
@@ -117,7 +139,7 @@ impl Encoder {
     }
 
     /// Appends a read of the chosen key.
-    pub(crate) fn read(&self, out: &mut Outgoing) {
+    fn read(&self, out: &mut Outgoing) {
         out.copy(&self.read, &self.key);
     }
 
@@ -134,7 +156,7 @@ impl Encoder {
     }
 
     /// Appends the `KV.ONCE` prefix of a write under `--sessions`.
-    pub(crate) fn once(&self, once: Once, out: &mut Outgoing) {
+    fn once(&self, once: Once, out: &mut Outgoing) {
         out.copy(&self.once, &self.key);
         for number in [once.client, once.number, once.acknowledged] {
             out.append_number(number);
@@ -142,7 +164,7 @@ impl Encoder {
     }
 
     /// Appends a write of the chosen key, whose number is repeated in the value.
-    pub(crate) fn write(&self, number: u64, sequence: u64, out: &mut Outgoing, pool: &mut Pool) {
+    fn write(&self, number: u64, sequence: u64, out: &mut Outgoing, pool: &mut Pool) {
         out.copy(&self.write, &self.key);
         if self.stamped {
             out.open.extend_from_slice(&stamp(number, sequence));
@@ -197,19 +219,37 @@ impl Outgoing {
         self.bytes += template.bytes.len();
     }
 
-    fn append_number(&mut self, number: u64) {
-        let before = self.open.len();
-        self.open.push(b'$');
-        for line in [decimal_digits(number) as u64, number] {
-            let at = self.open.len();
-            self.open.resize(at + decimal_digits(line), 0);
-            fill_digits(&mut self.open[at..], line);
-            self.open.extend_from_slice(b"\r\n");
-        }
-        self.bytes += self.open.len() - before;
+    /// Appends the header of an array (`*`) or of a string (`$`).
+    pub(crate) fn append_line(&mut self, kind: u8, count: u64) {
+        self.open.push(kind);
+        self.bytes += 1;
+        self.append_digits(count);
     }
 
-    fn append_filler(&mut self, filler: &Arc<[u8]>, pool: &mut Pool) {
+    /// Appends an argument.
+    pub(crate) fn append_bulk(&mut self, bytes: &[u8]) {
+        self.append_line(b'$', bytes.len() as u64);
+        self.open.extend_from_slice(bytes);
+        self.open.extend_from_slice(b"\r\n");
+        self.bytes += bytes.len() + 2;
+    }
+
+    /// Appends a number as an argument.
+    pub(crate) fn append_number(&mut self, number: u64) {
+        self.append_line(b'$', decimal_digits(number) as u64);
+        self.append_digits(number);
+    }
+
+    fn append_digits(&mut self, number: u64) {
+        let at = self.open.len();
+        self.open.resize(at + decimal_digits(number), 0);
+        fill_digits(&mut self.open[at..], number);
+        self.open.extend_from_slice(b"\r\n");
+        self.bytes += self.open.len() - at;
+    }
+
+    /// Appends the rest of a value, which includes its line end.
+    pub(crate) fn append_filler(&mut self, filler: &Arc<[u8]>, pool: &mut Pool) {
         self.bytes += filler.len();
         if filler.len() < SHARE_BYTES_MIN {
             self.open.extend_from_slice(filler);
@@ -248,14 +288,14 @@ pub(crate) fn filler(size: usize) -> Vec<u8> {
     (0..size).map(|_| LETTERS[(rng.next_u64() >> 58) as usize]).collect()
 }
 
-fn fill_digits(digits: &mut [u8], mut number: u64) {
+pub(crate) fn fill_digits(digits: &mut [u8], mut number: u64) {
     for digit in digits.iter_mut().rev() {
         *digit = b'0' + (number % 10) as u8;
         number /= 10;
     }
 }
 
-fn decimal_digits(number: u64) -> usize {
+pub(crate) fn decimal_digits(number: u64) -> usize {
     number.checked_ilog10().map_or(1, |log| log as usize + 1)
 }
 

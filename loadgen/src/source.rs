@@ -1,5 +1,6 @@
 //! Request generation: open loop, closed loop, and the preload.
 
+use crate::collections::fills_per_key;
 use crate::fleet::Request;
 use crate::keys::KeyChooser;
 use crate::ledger::Ledger;
@@ -22,7 +23,7 @@ enum Pace {
     Open(Schedule),
     /// Closed loop: this many requests are always outstanding.
     Closed { in_flight: usize },
-    /// A closed loop that writes each key once, in order.
+    /// A closed loop that writes all keys in order, as often as it takes to fill them.
     Sweep { next: u64, end: u64, in_flight: usize },
 }
 
@@ -79,11 +80,12 @@ impl Source {
         }
     }
 
-    /// The source of the preload: one write of every key.
+    /// The source of the preload: one write of every key, or of every element.
     pub(crate) fn sweep(options: &Options, first_sequence: u64) -> Self {
         let in_flight = options.connections * options.pipeline;
         let mut source = Self::load(options, 0, u64::MAX, first_sequence);
-        source.pace = Pace::Sweep { next: 0, end: options.keys, in_flight };
+        source.pace =
+            Pace::Sweep { next: 0, end: options.keys * fills_per_key(options), in_flight };
         source.read_ratio = 0.0;
         source
     }
@@ -121,8 +123,8 @@ impl Source {
         self.keyless.drain(..count)
     }
 
-    /// Number of keys not preloaded yet.
-    pub(crate) fn keys_left(&self) -> u64 {
+    /// Number of requests of the preload that are not made yet.
+    pub(crate) fn writes_left(&self) -> u64 {
         match self.pace {
             Pace::Sweep { next, end, .. } => end - next,
             Pace::Open(_) | Pace::Closed { .. } => 0,
@@ -205,9 +207,12 @@ impl Source {
         made_ns: u64,
         ledger: &mut Option<Ledger>,
     ) -> Option<Request> {
-        let chosen = match self.pace {
-            Pace::Sweep { next, .. } => next,
-            Pace::Open(_) | Pace::Closed { .. } => self.chooser.choose(&mut self.rng),
+        let (chosen, fill) = match self.pace {
+            Pace::Sweep { next, .. } => {
+                let fill = u32::try_from(next / self.key_count).expect("elements are validated");
+                (next % self.key_count, Some(fill))
+            }
+            Pace::Open(_) | Pace::Closed { .. } => (self.chooser.choose(&mut self.rng), None),
         };
         let (key, sequence) = match (op, ledger) {
             (Op::Read, Some(ledger)) => (chosen, ledger.floor(chosen)),
@@ -223,7 +228,8 @@ impl Source {
         if let Pace::Sweep { next, .. } = &mut self.pace {
             *next += 1;
         }
-        Some(Request { key, sequence, intended_ns, sent_ns: made_ns, op, redirects: 0, conn: 0 })
+        let sent_ns = made_ns;
+        Some(Request { key, sequence, intended_ns, sent_ns, op, fill, redirects: 0, conn: 0 })
     }
 }
 

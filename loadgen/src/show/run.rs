@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use clap::ValueEnum;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::collections::Kind;
 use crate::host::Host;
 use crate::meter::{ErrorCount, Second};
+use crate::options::Command;
 use crate::report::{Latency, LoadReport, Percentile, Report};
 use crate::words;
 
 /// The options that shape a load, by their keys in the JSON.
-const SETTINGS: [&str; 15] = [
+const SETTINGS: [&str; 16] = [
     "rate",
     "arrival",
     "seconds",
@@ -22,6 +25,7 @@ const SETTINGS: [&str; 15] = [
     "read_ratio",
     "value_size",
     "keys",
+    "elements",
     "dist",
     "preload",
     "sessions",
@@ -117,11 +121,17 @@ impl Run {
                 ("rate", Some(Value::Null)) => "closed loop".to_owned(),
                 // The first release had no sessions.
                 ("sessions", None) => setting(&Value::Bool(false)),
+                ("elements", _) if !self.has_collections() => "none".to_owned(),
                 (_, None | Some(Value::Null)) => "unknown".to_owned(),
                 (_, Some(value)) => setting(value),
             };
             (format!("--{}", key.replace('_', "-")), text)
         })
+    }
+
+    fn has_collections(&self) -> bool {
+        let name = self.options.get("command").and_then(Value::as_str);
+        name.and_then(|name| Command::from_str(name, false).ok()).and_then(Kind::of).is_some()
     }
 
     /// The machine of the generator.

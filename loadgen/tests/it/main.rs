@@ -1,6 +1,7 @@
 //! Tests of the load generator against fake servers.
 
 mod cluster;
+mod collections;
 mod common;
 mod greeting;
 mod load;
