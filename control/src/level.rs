@@ -21,8 +21,10 @@ impl FeatureLevel {
     /// Configurations state their level, and a replica stops at a log entry that it does not
     /// understand.
     pub const V2: Self = Self(2);
+    /// Collections, and databases other than 0.
+    pub const V3: Self = Self(3);
     /// The level of this version.
-    pub const NEWEST: Self = Self::V2;
+    pub const NEWEST: Self = Self::V3;
 
     /// The level with this number, which may be one of a later version.
     pub const fn new(number: u16) -> Self {

@@ -1,6 +1,9 @@
 //! Replies and outcomes of commands, independent of the RESP version.
 
+use std::any::Any;
 use std::fmt;
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
 
 use coracle_raft::{NodeId, Payload};
 
@@ -8,11 +11,30 @@ use crate::planted::{Bug, planted};
 
 /// A range of a shared payload, by which a stored value leaves the engine without a copy.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Slice {
-    payload: Payload,
-    start: u32,
-    end: u32,
+pub struct Slice(Content);
+
+#[derive(Clone, PartialEq, Eq)]
+enum Content {
+    Range { payload: Payload, start: u32, end: u32 },
+    Handle(Handle),
 }
+
+/// An object that a fetch passes to a core of the same node. It never reaches a client, and is no
+/// bytes to another node. [`Reply`] is public and exhaustive, so it has no variant for this.
+#[derive(Clone)]
+struct Handle(Arc<dyn Object>);
+
+pub(crate) trait Object: Any + Send + Sync + RefUnwindSafe {}
+
+impl<T: Any + Send + Sync + RefUnwindSafe> Object for T {}
+
+impl PartialEq for Handle {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Handle {}
 
 impl Slice {
     /// `start..end` of `payload`. Panics if the range is not inside it.
@@ -20,30 +42,55 @@ impl Slice {
         assert!(start <= end, "range {start}..{end} is reversed");
         assert!(end <= payload.len(), "range end {end} past {} bytes", payload.len());
         let narrow = |n: usize| u32::try_from(n).expect("payloads are far below 4 GiB");
-        Self { start: narrow(start), end: narrow(end), payload }
+        Self(Content::Range { start: narrow(start), end: narrow(end), payload })
     }
 
     /// The bytes.
+    #[inline]
     pub fn bytes(&self) -> &[u8] {
-        &self.payload.bytes()[self.start as usize..self.end as usize]
-    }
-
-    /// The payload that it is a part of.
-    pub(crate) const fn payload(&self) -> &Payload {
-        &self.payload
+        match &self.0 {
+            Content::Range { payload, start, end } => {
+                &payload.bytes()[*start as usize..*end as usize]
+            }
+            Content::Handle(_) => &[],
+        }
     }
 
     /// A part of it, sharing the same bytes. Panics if `range` is not inside.
     pub fn part(&self, range: std::ops::Range<usize>) -> Self {
-        let start = self.start as usize;
         assert!(range.end <= self.bytes().len(), "part {range:?} of {} bytes", self.bytes().len());
-        Self::new(self.payload.clone(), start + range.start, start + range.end)
+        let (payload, start) = self.origin();
+        Self::new(payload.clone(), start + range.start, start + range.end)
+    }
+
+    /// The payload that it is a part of.
+    pub(crate) fn payload(&self) -> &Payload {
+        self.origin().0
+    }
+
+    /// Makes a [`Handle`].
+    pub(crate) fn of_object<T: Object>(object: Arc<T>) -> Self {
+        Self(Content::Handle(Handle(object)))
+    }
+
+    /// The object of a [`Handle`].
+    pub(crate) fn into_object<T: Object>(self) -> Option<Arc<T>> {
+        let Content::Handle(Handle(object)) = self.0 else { return None };
+        let object: Arc<dyn Any + Send + Sync> = object;
+        object.downcast().ok()
+    }
+
+    fn origin(&self) -> (&Payload, usize) {
+        match &self.0 {
+            Content::Range { payload, start, .. } => (payload, *start as usize),
+            Content::Handle(_) => unreachable!("only a coordinator gets a handle"),
+        }
     }
 }
 
 impl fmt::Debug for Slice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Slice({} bytes)", self.end - self.start)
+        write!(f, "Slice({} bytes)", self.bytes().len())
     }
 }
 

@@ -7,6 +7,7 @@ use crate::store::{Item, Key, LogClock, Value};
 use crate::{BucketId, ClusterMap, CoreAddr, CoreId, NodeInfo, Reply};
 
 pub use crate::core::inspect::{Content, Levels, Stored, View};
+pub use crate::store::collection::{TreeLimits, set_tree_limits};
 
 /// Buckets of a group that may go on without a value.
 pub const MISSING_MAX: usize = crate::group::missing_values::MISSING_MAX;

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use coracle_engine::Reply;
-use coracle_engine::command::COMMAND_BYTES_MAX;
+use coracle_engine::command::{COMMAND_BYTES_MAX, ReplyShape, lookup};
 use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
 
@@ -162,7 +162,7 @@ impl Machine {
             let host = scope.create_function_mut(|lua, (args, count, level): (Table, _, _)| {
                 run.budget.check()?;
                 let Some::<f64>(level) = level else {
-                    let reply = execute(host, &args, count)?;
+                    let reply = execute(host, &args, count, run.is_resp3.get())?;
                     let converter = Converter::new(lua, &run.budget, run.is_resp3.get());
                     return Ok((converter.value(&reply)?, matches!(reply, Reply::Error(_))));
                 };
@@ -195,7 +195,7 @@ fn list(lua: &Lua, run: &Run, items: &[&[u8]]) -> mlua::Result<Table> {
 }
 
 /// `redis.call` and `redis.pcall`, with `count` arguments.
-fn execute(host: &mut dyn Host, args: &Table, count: usize) -> mlua::Result<Reply> {
+fn execute(host: &mut dyn Host, args: &Table, count: usize, is_resp3: bool) -> mlua::Result<Reply> {
     let (mut bytes, mut ranges) = (Vec::new(), Vec::with_capacity(count));
     for index in 1..=count {
         let start = bytes.len();
@@ -216,7 +216,10 @@ fn execute(host: &mut dyn Host, args: &Table, count: usize) -> mlua::Result<Repl
             "ERR TIME is not available in scripts, which have no clock; pass the time as an \
              argument",
         ),
-        Some(_) => host.call(&args),
+        Some(name) => match lookup(name).filter(|_| !is_resp3) {
+            Some(spec) => ReplyShape::of(spec, &args).flatten(host.call(&args)),
+            None => host.call(&args),
+        },
     })
 }
 

@@ -40,6 +40,11 @@ impl<'a> Arguments<'a> {
         Ok(*taken)
     }
 
+    /// Takes the next `count` arguments, if there are so many.
+    pub(super) fn take(&mut self, count: usize) -> Option<&'a [&'a [u8]]> {
+        self.rest.split_off(..count)
+    }
+
     /// Takes the next argument as a number.
     pub(super) fn integer(&mut self) -> Result<i64, CommandError> {
         integer(self.bytes()?)

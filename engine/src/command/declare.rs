@@ -154,6 +154,8 @@ macro_rules! syntax {
         concat!(syntax!($name $kind) $(, " ", syntax!($names $kinds))*)
     };
     ($name:ident Keys) => { concat!(stringify!($name), " [", stringify!($name), " ...]") };
+    ($name:ident List) => { syntax!($name Keys) };
+    ($name:ident Rest) => { concat!("[", stringify!($name), " ...]") };
     ($name:ident Pairs) => {
         concat!("key ", stringify!($name), " [key ", stringify!($name), " ...]")
     };

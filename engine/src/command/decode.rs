@@ -5,6 +5,7 @@ use crate::command::arguments::Arguments;
 use crate::command::encoding::{HEADER_BYTES, Header};
 use crate::command::error::CommandError;
 use crate::command::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::command::row::Mark;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::{Command, CommandId, Once, Scope, Spec, dump, lookup, parse};
 use crate::{Reply, SlotId, WallMillis};
@@ -52,8 +53,9 @@ pub fn decode_once(once: &Once<'_>, at: WallMillis) -> Result<Command, Reply> {
     if !spec.accepts(args.len()) {
         return Err(wrong_arity(spec));
     }
-    once.check_key(first_key(spec, args))?;
-    encode(spec, args, at, Some(once.tag)).map_err(Reply::from)
+    let command = encode(spec, args, at, Some(once.tag))?;
+    once.check_key(command.view().first_key())?;
+    Ok(command)
 }
 
 /// Parses and encodes a call whose arity is right.
@@ -74,7 +76,12 @@ fn encode(
     };
     let op = row.op.expect("a command that the engine executes has an operation");
     let header = Header { flags: row.flags, tag, ..Header::new(op, slot, at) };
-    parse::parse(Arguments::new(spec, args), header)
+    let command = parse::parse(Arguments::new(spec, args), header)?;
+    // Only the parser knows where such a command has its keys.
+    if row.marks.has(Mark::MovableKeys) && command.keys().any(|key| key.len() > KEY_BYTES_MAX) {
+        return Err(CommandError::KeyTooLong);
+    }
+    Ok(command)
 }
 
 /// `-ERR unknown command …`, with the first arguments (redis `server.c`).

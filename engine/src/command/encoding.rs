@@ -42,6 +42,11 @@ impl Header {
         Self { flags: self.flags | flags, ..self }
     }
 
+    /// Sets the slot, for a command whose first key has no fixed position.
+    pub(crate) fn on(self, first_key: &[u8]) -> Self {
+        Self { slot: SlotId::of_key(first_key), ..self }
+    }
+
     /// Encodes a command, straight into the allocation of its payload.
     pub(crate) fn encode(self, args: &[&[u8]]) -> Command {
         let tag_bytes = if self.tag.is_some() { TAG_BYTES } else { 0 };
@@ -140,6 +145,8 @@ fn has_formats(view: &CommandView<'_>) -> bool {
         | Arg::Pairs
         | Arg::Value
         | Arg::Bytes
+        | Arg::List
+        | Arg::Rest
         | Arg::OptionalKey
         | Arg::Dump
         | Arg::OptionalBytes
@@ -257,7 +264,8 @@ impl<'a> CommandView<'a> {
         }
         let mut head = [0; 16];
         head[..8].copy_from_slice(&self.bytes[..8]);
-        head[8..].copy_from_slice(&self.time_to_live().unwrap_or(self.expires_at).to_le_bytes());
+        let time_to_live = self.time_to_live().filter(|_| self.expires_at != 0);
+        head[8..].copy_from_slice(&time_to_live.unwrap_or(self.expires_at).to_le_bytes());
         crc32c::crc32c_append(crc32c::crc32c_append(before, &head), &self.bytes[HEADER_BYTES..])
     }
 

@@ -25,6 +25,9 @@ pub(crate) enum CommandError {
     CommandTooLong(usize),
     NoSuchKey,
     BusyKey,
+    WrongType,
+    /// An error with a code of its own, such as `NOGROUP`: its whole text.
+    Coded(Cow<'static, str>),
     /// An error that only one command has, with its text after `ERR`.
     Other(Cow<'static, str>),
     /// A `HELP` subcommand. It names no key, so its parser ends with these lines as the reply.
@@ -66,6 +69,10 @@ impl fmt::Display for CommandError {
             }
             Self::NoSuchKey => f.write_str("ERR no such key"),
             Self::BusyKey => f.write_str("BUSYKEY Target key name already exists."),
+            Self::WrongType => {
+                f.write_str("WRONGTYPE Operation against a key holding the wrong kind of value")
+            }
+            Self::Coded(text) => f.write_str(text),
             Self::Other(text) => write!(f, "ERR {text}"),
             Self::Help(lines) => f.write_str(&lines.join(" ")),
         }
@@ -84,6 +91,6 @@ impl From<CommandError> for Reply {
 }
 
 /// The start of a client's argument on one line, to be quoted in an error.
-pub(super) fn excerpt(arg: &[u8]) -> String {
+pub(crate) fn excerpt(arg: &[u8]) -> String {
     String::from_utf8_lossy(&arg[..arg.len().min(128)]).replace(['\r', '\n'], " ")
 }

@@ -53,6 +53,36 @@ pub(crate) mod scan {
     pub(crate) const NOTHING: u8 = 1;
 }
 
+/// Flags of `Op::Splice`, beside [`set::KEEP_TTL`].
+pub(crate) mod splice {
+    /// The bits with the kind of the collection.
+    pub(crate) const KIND: u8 = 7;
+    /// The edits begin with an empty collection, whatever the key holds.
+    pub(crate) const REPLACES: u8 = 16;
+    /// The edits add bytes, so a full node refuses them.
+    pub(crate) const GROWS: u8 = 32;
+}
+
+/// Flags of the operations that pick random elements.
+pub(crate) mod random {
+    /// The client has given a count, and gets a list.
+    pub(crate) const HAS_COUNT: u8 = 1;
+    /// Each element comes with its value or score.
+    pub(crate) const WITH_VALUES: u8 = 2;
+}
+
+/// Flags of the operations on hashes.
+pub(crate) mod hash {
+    /// `Op::HSet`: only fields that do not exist.
+    pub(crate) const NX: u8 = 1;
+    /// `Op::HSet`: reply with `OK`.
+    pub(crate) const OK: u8 = 2;
+    /// `Op::HGetAll`: reply with the fields.
+    pub(crate) const FIELDS: u8 = 1;
+    /// `Op::HGetAll`: reply with the values.
+    pub(crate) const VALUES: u8 = 2;
+}
+
 /// Flags of `Op::Ttl`.
 pub(crate) mod ttl {
     /// In milliseconds instead of seconds.

@@ -25,6 +25,7 @@ mod parse;
 pub(crate) mod properties;
 mod row;
 mod script;
+mod shape;
 mod signature;
 mod spec;
 pub(crate) mod table;
@@ -48,6 +49,7 @@ pub use once::Once;
 pub(crate) use once::already_acknowledged;
 pub use properties::Access;
 pub use script::{Script, script};
+pub use shape::ReplyShape;
 pub use spec::{Scope, Spec};
 pub use table::{CommandId, SPECS};
 pub use tag::{SessionLimits, SessionTag};
@@ -102,6 +104,11 @@ impl Command {
         CommandView::of_checked(self.payload.bytes(), self.op, self.slot)
     }
 
+    /// Its keys, also those of the commands inside it.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.view().keys()
+    }
+
     /// Whether the command concerns the whole keyspace, like `SCAN`, and names no keys.
     pub const fn is_keyspace_wide(&self) -> bool {
         self.op.is_keyspace_wide()
@@ -130,8 +137,8 @@ impl Command {
         self.op.needs_coordinator() || (self.op == Op::Exec && self.view().needs_coordinator())
     }
 
-    /// Whether the command is a write that returns a value, like `GETDEL`.
+    /// Whether the command is a write that returns a value, like `GETDEL` or `LPOP`.
     pub(crate) fn changes_and_shows(&self) -> bool {
-        self.access() == Access::Write && self.view().old() == Old::Returned
+        self.access() == Access::Write && matches!(self.view().old(), Old::Returned | Old::Elements)
     }
 }

@@ -3,7 +3,7 @@
 use crate::FeatureLevel;
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
-use crate::command::flags::{TIMED, set};
+use crate::command::flags::{TIMED, set, splice};
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
 
@@ -45,7 +45,8 @@ impl Op {
 
     /// Whether it may take too long for a core, so that it is handed out as a [`Job`](crate::Job).
     pub(crate) const fn is_slow(self) -> bool {
-        matches!(self, Self::Script) || matches!(self.properties().cost, Cost::Quadratic)
+        matches!(self, Self::Script)
+            || matches!(self.properties().cost, Cost::Quadratic | Cost::Heavy)
     }
 
     /// Whether it may have more than one key.
@@ -84,7 +85,17 @@ impl CommandView<'_> {
 
     /// For a command without parts: whether the bytes or lengths of its keys' values matter.
     pub(crate) const fn needs_values(&self) -> bool {
-        matches!(self.old(), Old::Short | Old::Returned | Old::Bytes)
+        !matches!(self.old(), Old::Ignored | Old::Metadata)
+    }
+
+    /// For a command without parts: whether the rows of its keys' collections matter.
+    pub(crate) const fn needs_rows(&self) -> bool {
+        matches!(self.old(), Old::Rows | Old::Elements)
+    }
+
+    /// Whether the reply contains elements of its keys' collections.
+    pub(crate) fn returns_elements(&self) -> bool {
+        self.steps().any(|step| step.old() == Old::Elements)
     }
 
     /// Whether it, or one of its parts, can change a key.
@@ -102,7 +113,10 @@ impl CommandView<'_> {
 
     /// Whether applying it can make the store larger.
     pub(crate) fn adds_memory(&self) -> bool {
-        let grows = |view: &Self| view.op.properties().growth != Growth::Never;
+        let grows = |view: &Self| match view.op {
+            Op::Splice => view.flags & splice::GROWS != 0,
+            op => op.properties().growth != Growth::Never,
+        };
         grows(self) || self.parts().any(|part| grows(&part))
     }
 
@@ -171,8 +185,13 @@ mod tests {
             assert!(writes || growth == Growth::Never, "{op:?}: a read makes nothing grow");
             assert!(writes || old != Old::Ignored, "{op:?}: a read is not answered at commit");
             let edits = matches!(growth, Growth::Appends | Growth::AtOffset | Growth::AtFields);
-            assert!(!edits || old == Old::Bytes, "{op:?}: an edit needs the old bytes");
-            assert!(cost != Cost::Quadratic || on == Role::Coordinator, "{op:?}: blocks a core");
+            let has_old = matches!(old, Old::Bytes | Old::Rows | Old::Elements);
+            assert!(!edits || has_old, "{op:?}: an edit needs the old value");
+            assert!(!joins || old != Old::Elements, "{op:?}: its reply may be long");
+            assert!(
+                !op.is_slow() || op == Op::Script || on == Role::Coordinator,
+                "{op:?}: blocks a core"
+            );
             assert!(!joins || (on, cost) == (Role::Shard, Cost::Constant), "{op:?}: cannot join");
         }
     }
@@ -186,7 +205,7 @@ mod tests {
                 let Ok(command) = decode(call, WallMillis(1)) else { continue };
                 let view = CommandView::parse(command.payload().bytes()).expect(spec.name);
                 assert!(view.level() <= spec.level(), "{}", spec.name);
-                if spec.first_key > 0 {
+                if spec.first_key > 0 && !spec.has_flag("movablekeys") {
                     let keys = spec.key_positions(call.len()).count();
                     assert_eq!(view.keys().count(), keys, "{}", spec.name);
                 }

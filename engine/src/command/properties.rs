@@ -46,6 +46,10 @@ pub(crate) enum Old {
     Returned,
     /// The bytes, to compute with them. For a write, every replica loads them first.
     Bytes,
+    /// The rows of a collection; the reply is short. On a coordinator also the bytes of a string.
+    Rows,
+    /// The same, and the reply holds elements, so it may be long.
+    Elements,
 }
 
 /// How an operation makes values longer. All but `Never` are refused when memory or disk is full.
@@ -71,6 +75,8 @@ pub(crate) enum Cost {
     Linear,
     /// Their product does, and it runs on a worker thread.
     Quadratic,
+    /// It goes through whole collections, so it runs on a worker thread.
+    Heavy,
 }
 
 /// The properties that a row states in braces. None has a default.

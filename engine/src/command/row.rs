@@ -13,6 +13,13 @@ pub(super) enum Family {
     String,
     /// Bits of strings.
     Bitmap,
+    Hash,
+    List,
+    Set,
+    SortedSet,
+    Stream,
+    HyperLogLog,
+    Geo,
     /// Keys of any type.
     Generic,
     /// All keys at once.
@@ -31,6 +38,13 @@ impl Family {
         match self {
             Self::String => "string",
             Self::Bitmap => "bitmap",
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "sorted-set",
+            Self::Stream => "stream",
+            Self::HyperLogLog => "hyperloglog",
+            Self::Geo => "geo",
             Self::Generic | Self::Delivery => "generic",
             Self::Transactions => "transactions",
             Self::Scripting => "scripting",
@@ -48,7 +62,8 @@ pub(super) enum Speed {
     Slow,
 }
 
-/// A flag of `COMMAND`, or an ACL category, that does not follow from the rest of a row.
+/// A flag of `COMMAND`, an ACL category or a [`ReplyShape`](super::ReplyShape) that does not follow
+/// from the rest of a row.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Mark {
     /// Only for a command without an operation of its own.
@@ -64,11 +79,17 @@ pub(super) enum Mark {
     SkipSlowLog,
     NoAuth,
     AllowBusy,
-    /// An argument counts the keys, of which there may be none.
+    /// The positions of keys depend on the arguments.
     MovableKeys,
     AclAdmin,
     AclDangerous,
     AclConnection,
+    FlatPairs,
+    NullList,
+    /// `NullList`, if the call has more arguments than it must.
+    NullListIfOptions,
+    LastNullList,
+    StreamList,
 }
 
 /// A set of marks as bits.
@@ -82,7 +103,7 @@ impl Marks {
         Self(self.0 | 1 << mark as u32)
     }
 
-    const fn has(self, mark: Mark) -> bool {
+    pub(super) const fn has(self, mark: Mark) -> bool {
         self.0 >> mark as u32 & 1 == 1
     }
 }
@@ -151,6 +172,7 @@ impl Row {
     /// The flags of `COMMAND`, in the order of Redis.
     pub(super) const fn flag_names(&self) -> Names {
         let (marks, (writes, reads)) = (self.marks, self.writes_and_reads());
+        let is_script = matches!(self.family, Family::Scripting);
         let grows =
             !matches!(self.properties(), None | Some(Properties { growth: Growth::Never, .. }));
         Names::of([
@@ -167,7 +189,7 @@ impl Row {
             ("fast", matches!(self.speed, Speed::Fast)),
             ("no_auth", marks.has(Mark::NoAuth)),
             ("allow_busy", marks.has(Mark::AllowBusy)),
-            ("no_mandatory_keys", marks.has(Mark::MovableKeys)),
+            ("no_mandatory_keys", marks.has(Mark::MovableKeys) && is_script),
             ("movablekeys", marks.has(Mark::MovableKeys)),
         ])
     }
@@ -180,8 +202,15 @@ impl Row {
             ("@keyspace", matches!(family, Family::Generic | Family::Database)),
             ("@read", reads && !matches!(family, Family::Scripting)),
             ("@write", writes),
+            ("@set", matches!(family, Family::Set)),
+            ("@sortedset", matches!(family, Family::SortedSet)),
+            ("@list", matches!(family, Family::List)),
+            ("@hash", matches!(family, Family::Hash)),
             ("@string", matches!(family, Family::String)),
             ("@bitmap", matches!(family, Family::Bitmap)),
+            ("@hyperloglog", matches!(family, Family::HyperLogLog)),
+            ("@geo", matches!(family, Family::Geo)),
+            ("@stream", matches!(family, Family::Stream)),
             ("@admin", is_admin),
             ("@fast", matches!(self.speed, Speed::Fast)),
             ("@slow", matches!(self.speed, Speed::Slow)),

@@ -12,6 +12,10 @@ pub(crate) enum Arg {
     Value,
     /// Any other bytes.
     Bytes,
+    /// One or more arguments of any bytes.
+    List,
+    /// Any number of arguments of any bytes.
+    Rest,
     /// Decimal text from a client; 8 bytes, little-endian, when encoded.
     Integer,
 
@@ -58,8 +62,8 @@ impl Arg {
             Self::Flags | Self::Expiry => (0, 0),
             Self::OptionalKey | Self::OptionalBytes => (0, 1),
             Self::SavedReply => (0, 2),
-            Self::CountedKeys => (0, ANY),
-            Self::Keys | Self::Commands | Self::TransactionIds => (1, ANY),
+            Self::CountedKeys | Self::Rest => (0, ANY),
+            Self::Keys | Self::List | Self::Commands | Self::TransactionIds => (1, ANY),
             Self::Pairs => (2, ANY),
             Self::Key
             | Self::Value
@@ -136,7 +140,13 @@ impl Signature {
             }
             Arg::Commands => (self.first_key, self.has_commands) = (self.count_min, true),
             Arg::Dump => self.has_dump = true,
-            Arg::Value | Arg::Bytes | Arg::OptionalBytes | Arg::Flags | Arg::Expiry => {}
+            Arg::Value
+            | Arg::Bytes
+            | Arg::List
+            | Arg::Rest
+            | Arg::OptionalBytes
+            | Arg::Flags
+            | Arg::Expiry => {}
             Arg::Integer
             | Arg::Fields
             | Arg::TransactionId

@@ -25,7 +25,7 @@
 
 use crate::FeatureLevel;
 use crate::command::declare::{declare, first, signature, spec, syntax};
-use crate::command::flags::{IF_ABSENT, SINGLE, set, ttl};
+use crate::command::flags::{self, IF_ABSENT, SINGLE, set, ttl};
 use crate::command::properties::{Definition, Properties};
 use crate::command::row::{Family, Mark, Marks, Names, Row, Speed};
 use crate::command::signature::{Arg, Signature};
@@ -53,7 +53,7 @@ entries {
     /// Forwarded reads on one bucket.
     Reads = 31 [Read Batch Metadata] (command: Commands);
     /// A script with its keys and arguments.
-    Script = 40 [Write Coordinator Bytes] (body: Bytes, key: CountedKeys);
+    Script = 40 [Write Coordinator Rows] (body: Bytes, key: CountedKeys);
 
     /// Keys of a group's slots, from the slot of the header and this position on.
     Scan = 19 [Read Keyspace Metadata] (position: Integer, count: Integer, pattern: OptionalBytes);
@@ -75,6 +75,8 @@ entries {
     /// Versions and expiries of keys of one shard. The expiry of the header says for how many of
     /// them the values are wanted too.
     Fetch = 34 [Read Internal Metadata] (holder: TransactionIdOrEmpty, key: Keys);
+    /// The change of a collection in an [`Op::Apply`] or [`Op::Prepare`]. From feature level 3 on.
+    Splice = 63 [Write Shard Metadata] (key: Key, edits: Bytes);
     /// A whole transaction on one shard. It releases the locks of the holder.
     Apply = 35 [Write TwoPhase Ignored] (holder: TransactionIdOrEmpty, command: Commands);
     /// Locks the keys of the commands, and keeps the commands until the decision.
@@ -423,6 +425,87 @@ commands {
         { access: Write, on: Coordinator, old: Bytes, growth: Replaces,
           cost: Linear, joins: false };
 
+    // Hashes.
+    HSet "hset" "2.0.0" V3 Hash Fast []
+        "Sets fields of a hash, and returns how many are new."
+        (key: Key, field: Bytes, value: Bytes) "key field value [field value ...]" parse(hash::set)
+        op(HSet = 64, (key: Key, flags: Flags, pairs: List)) => hash::set
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
+    HMSet "hmset" "2.0.0" V3 Hash Fast []
+        "Sets fields of a hash; an old form of HSET."
+        (key: Key, field: Bytes, value: Bytes) "key field value [field value ...]" parse(hash::set)
+        like(HSet, flags::hash::OK);
+    HSetNx "hsetnx" "2.0.0" V3 Hash Fast []
+        "Sets a field of a hash only when the field does not exist."
+        (key: Key, field: Bytes, value: Bytes) like(HSet, flags::hash::NX);
+    HGet "hget" "2.0.0" V3 Hash Fast []
+        "Returns the value of a field."
+        (key: Key, field: Bytes) op(HGet = 65) => hash::get
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    HMGet "hmget" "2.0.0" V3 Hash Fast []
+        "Returns the values of several fields."
+        (key: Key, field: List) op(HMGet = 66) => hash::get_many
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    HGetAll "hgetall" "2.0.0" V3 Hash Slow []
+        "Returns all fields of a hash with their values."
+        (key: Key) tips["nondeterministic_output_order"]
+        op(HGetAll = 67, (key: Key, flags: Flags)) => hash::get_all
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    HKeys "hkeys" "2.0.0" V3 Hash Slow []
+        "Returns all fields of a hash."
+        (key: Key) tips["nondeterministic_output_order"] like(HGetAll, flags::hash::FIELDS);
+    HVals "hvals" "2.0.0" V3 Hash Slow []
+        "Returns all values of a hash."
+        (key: Key) tips["nondeterministic_output_order"] like(HGetAll, flags::hash::VALUES);
+    HDel "hdel" "2.0.0" V3 Hash Fast []
+        "Deletes fields of a hash, and the key with the last one."
+        (key: Key, field: List) op(HDel = 68) => hash::del
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    HLen "hlen" "2.0.0" V3 Hash Fast []
+        "Returns the number of fields of a hash."
+        (key: Key) op(HLen = 69) => hash::len
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    HExists "hexists" "2.0.0" V3 Hash Fast []
+        "Determines whether a hash has a field."
+        (key: Key, field: Bytes) op(HExists = 70) => hash::exists
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    HStrLen "hstrlen" "3.2.0" V3 Hash Fast []
+        "Returns the length of a field's value."
+        (key: Key, field: Bytes) op(HStrLen = 71) => hash::value_len
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    HIncrBy "hincrby" "2.0.0" V3 Hash Fast []
+        "Increments the integer value of a field by a number. Uses 0 as initial value."
+        (key: Key, field: Bytes, increment: Integer) op(HIncrBy = 72) => hash::incr_by
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
+    HIncrByFloat "hincrbyfloat" "2.6.0" V3 Hash Fast []
+        "Adds a decimal number to the value of a field. Uses 0 as initial value."
+        (key: Key, field: Bytes, increment: Bytes) parse(hash::incr_by_float)
+        op(HIncrByFloat = 73) => hash::incr_by_float
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
+    HRandField "hrandfield" "6.2.0" V3 Hash Slow [FlatPairs]
+        "Returns random fields of a hash."
+        (key: Key) "key [count [WITHVALUES]]" tips["nondeterministic_output"] parse(hash::random)
+        op(HRandField = 74, (key: Key, count: Integer, flags: Flags)) => hash::random
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    HScan "hscan" "2.8.0" V3 Hash Slow []
+        "Iterates over the fields of a hash."
+        (key: Key, cursor: Integer) "key cursor [MATCH pattern] [COUNT count]"
+        tips["nondeterministic_output"] parse(collection::scan)
+        op(HScan = 75, (key: Key, cursor: Integer, count: Integer, pattern: Bytes)) => hash::scan
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+
+    // Lists.
+
+    // Sets.
+
+    // Sorted sets.
+
+    // Places, in sorted sets.
+
+    // Streams.
+
+    // HyperLogLogs, in strings.
+
     // Keys of any type.
     Del "del" "1.0.0" V0 Generic Slow []
         "Deletes one or more keys."
@@ -483,7 +566,7 @@ commands {
         "Moves a value and its time to live to another key, which it overwrites."
         (key: Key, newkey: Key)
         op(Rename = 56, (key: Key, newkey: Key, flags: Flags)) => generic::rename
-        { access: Write, on: Coordinator, old: Bytes, growth: Never, cost: Constant, joins: false };
+        { access: Write, on: Coordinator, old: Rows, growth: Never, cost: Constant, joins: false };
     RenameNx "renamenx" "1.0.0" V1 Generic Fast []
         "Renames a key only when the new one does not exist."
         (key: Key, newkey: Key) like(Rename, IF_ABSENT);
@@ -491,7 +574,7 @@ commands {
         "Copies a value and its time to live to another key."
         (source: Key, destination: Key) "source destination [DB 0] [REPLACE]" parse(generic::copy)
         op(Copy = 57, (source: Key, destination: Key, flags: Flags)) => generic::copy
-        { access: Write, on: Coordinator, old: Bytes, growth: Replaces,
+        { access: Write, on: Coordinator, old: Rows, growth: Replaces,
           cost: Linear, joins: false };
     Dump "dump" "2.6.0" V1 Generic Slow []
         "Returns a value in the format that RESTORE takes, here or in Redis."
@@ -507,7 +590,7 @@ commands {
         (subcommand: Bytes, key: OptionalKey) "ENCODING key | REFCOUNT key | HELP"
         tips["nondeterministic_output"] parse(generic::object)
         op(Describe = 55, (key: Key, flags: Flags)) => generic::describe
-        { access: Read, on: Shard, old: Short, growth: Never, cost: Constant, joins: false }
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
         subcommands {
             "encoding" [] (key: Key)
                 => "Returns the encoding that Redis would choose for a value.";

@@ -3,6 +3,7 @@
 //! The parts of an [`Op::Apply`] or [`Op::Prepare`] have one key each. [`Op::Unchanged`] is a
 //! condition, which the leader checks before it appends the entry. [`Op::Exists`] only locks.
 //! [`Op::Set`], [`Op::Del`], [`Op::Expire`] and [`Op::Persist`] are final, whatever the key holds.
+//! [`Op::Splice`] edits the version of a collection that its condition names.
 //! From feature level 2 on their expiry may be negative: a moment of log time, top bit set.
 
 use crate::command::encoding::{CommandView, Header, Op};
@@ -13,6 +14,12 @@ use crate::{Reply, SlotId, WallMillis};
 
 /// Flag of [`Op::Fetch`]: the answer tells log time. From feature level 2 on.
 pub(crate) const WITH_LOG_TIME: u8 = 1;
+/// Flag of [`Op::Fetch`]: the rows of collections are wanted too.
+pub(crate) const WITH_ROWS: u8 = 2;
+/// Flag of [`Op::Fetch`]: the sender's node has a replica, where it can get large collections.
+pub(crate) const HAS_REPLICA: u8 = 4;
+/// Flag of [`Op::Fetch`]: it goes to the replica on the sender's node, as a follower read.
+pub(crate) const LOCAL: u8 = 8;
 /// Flag of [`Op::Prepare`]: it waits for locked keys, instead of being refused.
 pub(crate) const WAITS: u8 = 1;
 /// Flag of [`Op::Prepare`]: it replaces the commands of an earlier one that still has its locks.
@@ -42,10 +49,15 @@ impl<'a> CommandView<'a> {
 }
 
 impl Command {
-    /// Whether the command is a fetch that asks for log time. Only a leader that can stamp commands
-    /// answers it.
+    /// Whether the command is a fetch that asks the leader for log time. Only a leader that can
+    /// stamp commands answers it.
     pub(crate) fn asks_for_log_time(&self) -> bool {
-        self.op() == Op::Fetch && self.view().flags & WITH_LOG_TIME != 0
+        self.op() == Op::Fetch && self.view().flags & (WITH_LOG_TIME | LOCAL) == WITH_LOG_TIME
+    }
+
+    /// Whether the command is a fetch for the replica on its sender's node.
+    pub(crate) fn is_local_fetch(&self) -> bool {
+        self.op() == Op::Fetch && self.view().flags & LOCAL != 0
     }
 }
 

@@ -3,9 +3,7 @@
 /// Added to the error for such a command. Clients detect features by how that error begins.
 pub(super) const NOTE: &str = "(not supported by Coracle; docs/commands.md lists what is)";
 
-const NAMES: [&str; 10] = [
-    "hdel hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan hset \
-     hsetnx hstrlen hvals",
+const NAMES: &[&str] = &[
     "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx \
      lrange lrem lset ltrim rpop rpoplpush rpush rpushx",
     "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove \

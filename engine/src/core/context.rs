@@ -8,6 +8,7 @@ use coracle_raft::{BatchSeq, GroupId, NodeId};
 use crate::api::peer::{PROTOCOL_DYNAMIC, PeerMessage};
 use crate::api::stats::CoreStats;
 use crate::command::Command;
+use crate::command::properties::Old;
 use crate::core::groups::{Groups, Memo};
 use crate::core::outgoing::Outgoing;
 use crate::core::peer_table::PeerTable;
@@ -163,6 +164,15 @@ impl Context {
     pub(super) fn reply_bytes(&self, command: &Command) -> usize {
         /// Values up to this length are not counted.
         const SHORT: usize = 8 << 10;
+        /// How many elements a reply has is not known before it is made. This much for each keeps
+        /// a pipeline from asking for thousands of long replies at once.
+        const ELEMENTS_BYTES: usize = 64 << 10;
+        if command.op().properties().old == Old::Elements {
+            let (slot, key) = (command.slot(), command.view().first_key().unwrap_or_default());
+            let group = self.groups.get(self.config.map.group_of_slot(slot));
+            let rows = group.and_then(|it| it.store.bucket(slot)?.peek(key)?.value.collection());
+            return rows.map_or(0, |it| it.bytes().min(ELEMENTS_BYTES.max(it.bytes() / it.len())));
+        }
         let with_long_values = |slot| {
             let group = self.groups.get(self.config.map.group_of_slot(slot))?;
             group.store.bucket(slot).filter(|bucket| bucket.longest_value() > SHORT)

@@ -226,6 +226,6 @@ impl Core {
     /// Whether flushed keys wait to be dropped: each [`Core::drain`] drops some, and the next one
     /// should come soon, though not at once. Memory is all that waits for it.
     pub fn is_dropping(&self) -> bool {
-        !self.ctx.drops.is_empty()
+        self.ctx.drops.is_due()
     }
 }

@@ -1,26 +1,34 @@
 //! A coordinator's copies of keys, and the changes that make the keys equal to them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use coracle_raft::LogIndex;
 
-use crate::command::Command;
 use crate::command::encoding::{Header, Op};
-use crate::command::flags::{TIMED, set};
+use crate::command::flags::{TIMED, set, splice};
+use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::execute::carried_expiry::{CarriedExpiries, ShardTime};
 use crate::execute::fetch::Found;
-use crate::store::{Item, Key, LOG_TIME, Value};
-use crate::{SlotId, WallMillis};
+use crate::store::collection::edit_from_nothing;
+use crate::store::{Collection, Editor, Garbage, Item, Key, Kind, LOG_TIME, Value};
+use crate::{Reply, SlotId, WallMillis};
 
 /// The version of a copy that a command has changed. No log entry has this index.
 pub(super) const WRITTEN: LogIndex = LogIndex::new(i64::MAX as u64);
 
+/// Most bytes of strings and edits in a workspace, and of the collections that it writes whole.
+pub(super) const BYTES_MAX: usize = 32 << 20;
+
 /// The copies of all keys of a command. Their values are in memory.
 pub(super) struct Copies {
     keys: BTreeMap<Box<[u8]>, Copied>,
-    /// Bytes of all values.
+    /// Bytes of all strings and edits.
     bytes: usize,
     carried: CarriedExpiries,
+    /// The fetched collections that have changed. They are dropped after `keys`, so that a store
+    /// which waits for them is left to free their nodes.
+    garbage: Garbage,
 }
 
 /// The copy of one key.
@@ -29,6 +37,10 @@ struct Copied {
     old_expiry: Option<u64>,
     item: Option<Item>,
     has_new_value: bool,
+    /// The edits of its collection.
+    edits: Vec<u8>,
+    /// Bytes of the collection that was fetched.
+    old_bytes: usize,
     time: ShardTime,
 }
 
@@ -36,19 +48,24 @@ impl Copies {
     /// All keys were read within `fetch_ms`.
     pub(super) fn new(fetch_ms: u64, keys: impl Iterator<Item = (Box<[u8]>, Found)>) -> Self {
         let carried = CarriedExpiries::new(fetch_ms);
-        let mut copies = Self { keys: BTreeMap::new(), bytes: 0, carried };
-        for (key, Found { version, expires_at, value, time }) in keys {
+        let mut copies =
+            Self { keys: BTreeMap::new(), bytes: 0, carried, garbage: Garbage::default() };
+        for (key, Found { version, expires_at, value, collection, time }) in keys {
             copies.carried.insert(expires_at, time);
             copies.bytes += value.len();
+            let old_bytes = collection.as_ref().map_or(0, |it| it.bytes());
             let item = (version > 0).then(|| Item {
                 key: Key::new(&key),
-                value: Value::Memory(value),
+                value: collection.map_or(Value::Memory(value), Value::Collection),
                 version: LogIndex::new(version.cast_unsigned()),
                 expires_at,
                 checksum: 0,
             });
             let old_expiry = item.is_some().then_some(expires_at);
-            copies.keys.insert(key, Copied { old_expiry, item, has_new_value: false, time });
+            let (has_new_value, edits) = (false, Vec::new());
+            copies
+                .keys
+                .insert(key, Copied { old_expiry, item, has_new_value, edits, old_bytes, time });
         }
         copies
     }
@@ -57,7 +74,7 @@ impl Copies {
         self.keys.len()
     }
 
-    /// Bytes of all values.
+    /// Bytes of all strings and edits.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -80,10 +97,35 @@ impl Copies {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Item> {
-        self.keys.get_mut(key)?.item.take().inspect(|old| self.bytes -= old.value.len())
+        let old = self.keys.get_mut(key)?.item.take()?;
+        self.bytes -= old.value.len();
+        // The workspace's own collections are freed at once, however many it makes.
+        if let Some(shared) = old.value.collection().filter(|it| Arc::strong_count(it) > 1) {
+            self.garbage.removed(shared);
+        }
+        Some(old)
     }
 
-    /// Changes the value of an existing key.
+    /// As [`Bucket::edit`](crate::store::Bucket::edit).
+    pub(super) fn edit<R>(
+        &mut self,
+        key: &[u8],
+        kind: Kind,
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> R {
+        let copied = self.keys.get_mut(key).expect("all keys were fetched");
+        let item = copied.item.get_or_insert_with(|| {
+            copied.has_new_value = true;
+            Item::of_collection(key, Collection::new(kind), WRITTEN)
+        });
+        let before = copied.edits.len();
+        let result = item.edit(WRITTEN, &mut self.garbage, Some(&mut copied.edits), edit);
+        self.bytes += copied.edits.len() - before;
+        copied.item.take_if(|item| item.is_emptied());
+        result
+    }
+
+    /// Changes the string of an existing key.
     pub(super) fn update<R>(
         &mut self,
         key: &[u8],
@@ -110,13 +152,30 @@ impl Copies {
         self.keys.get(key)?.expiry_source(&self.carried)
     }
 
-    /// At most one command for each key, see [`crate::command::two_phase`].
-    pub(super) fn changes(&self) -> Vec<Command> {
-        self.keys.iter().filter_map(|(key, copied)| copied.change(key, &self.carried)).collect()
+    /// At most one command for each key, see [`crate::command::two_phase`]. The error is the reply
+    /// to the client.
+    pub(super) fn changes(&self) -> Result<Vec<Command>, Reply> {
+        // Before anything is copied: a renamed collection may have any size.
+        let sizes = self.keys.values().filter_map(Copied::whole).map(Collection::packed_bytes);
+        if sizes.clone().any(|bytes| bytes > COMMAND_BYTES_MAX) || sizes.sum::<usize>() > BYTES_MAX
+        {
+            return Err(Reply::Error(format!(
+                "ERR not executed: a collection that is renamed, copied or stored as a result may \
+                 have {COMMAND_BYTES_MAX} bytes, and all of one transaction {BYTES_MAX}; build it \
+                 in parts"
+            )));
+        }
+        Ok(self.keys.iter().filter_map(|(key, copied)| copied.change(key, &self.carried)).collect())
     }
 }
 
 impl Copied {
+    /// Its collection, if that is logged whole: it is new, or shorter than its edits.
+    fn whole(&self) -> Option<&Collection> {
+        let collection = self.item.as_ref()?.value.collection()?;
+        (self.has_new_value || collection.packed_bytes() < self.edits.len()).then_some(collection)
+    }
+
     fn expiry_source(&self, carried: &CarriedExpiries) -> Option<u64> {
         let expires_at = self.item.as_ref()?.expires_at;
         let is_own = self.old_expiry == Some(expires_at);
@@ -141,15 +200,26 @@ impl Copied {
             }
             at => Header { expires_at: at.cast_signed(), ..header(op) },
         };
-        if !self.has_new_value {
+        if !self.has_new_value && self.edits.is_empty() {
             let op = if item.expires_at == 0 { Op::Persist } else { Op::Expire };
             return (item.version == WRITTEN).then(|| expiring(op).encode(&[key]));
         }
-        let Value::Memory(value) = &item.value else { unreachable!("copies are in memory") };
-        let header = match self.old_expiry == Some(item.expires_at) {
-            true => Header { flags: set::KEEP_TTL, ..header(Op::Set) },
-            false => expiring(Op::Set),
+        let writing = |op| match self.old_expiry == Some(item.expires_at) {
+            true => header(op).with_flags(set::KEEP_TTL),
+            false => expiring(op),
         };
-        Some(header.encode(&[key, value]))
+        let collection = match &item.value {
+            Value::Memory(value) => return Some(writing(Op::Set).encode(&[key, value])),
+            Value::Collection(collection) => collection,
+            Value::Log(_) | Value::Missing(_) => unreachable!("copies are in memory"),
+        };
+        let grows = u8::from(collection.bytes() > self.old_bytes) * splice::GROWS;
+        let header = writing(Op::Splice).with_flags(collection.kind() as u8 | grows);
+        Some(match self.whole() {
+            Some(all) => {
+                header.with_flags(splice::REPLACES).encode(&[key, &edit_from_nothing(all)])
+            }
+            None => header.encode(&[key, &self.edits]),
+        })
     }
 }

@@ -2,27 +2,30 @@
 
 use crate::Reply;
 use crate::command::encoding::{CommandView, Op};
+use crate::command::error::CommandError;
 use crate::command::field::Fields;
-use crate::command::properties::{Access, Properties, Role};
+use crate::command::properties::{Access, Cost, Properties, Role};
 use crate::command::table::with_handlers;
+use crate::execute::collections::hash;
 use crate::execute::keys::{Items, Keys};
 use crate::execute::log_command::LogCommand;
 use crate::execute::operands::{Expiry, Operands};
 use crate::execute::stop::{CommandResult, ReadBlocked, Stop};
 use crate::execute::values::Values;
+use crate::execute::work_budget::WorkBudget;
 use crate::execute::{bitmap, generic, lcs, string};
 use crate::store::{Bucket, LogClock};
 
-/// Executes a read. `clock` is the log clock, `now` the time of the read.
+/// Executes a read. `clocks` are the log clock and the time of the read.
 #[inline]
 pub(super) fn read(
     items: Items<'_>,
     values: &mut Values<'_>,
     view: &CommandView<'_>,
-    clock: LogClock,
-    now: LogClock,
+    clocks: (LogClock, LogClock),
+    budget: &WorkBudget,
 ) -> Result<Reply, ReadBlocked> {
-    match call_read(&Keys::for_read(items, values, view, clock, now), view) {
+    match call_read(&Keys::for_read(items, values, view, clocks, budget), view) {
         Ok(reply) | Err(Stop::Reply(reply)) => Ok(reply),
         Err(Stop::Blocked(blocked)) => Err(blocked),
     }
@@ -34,6 +37,7 @@ pub(super) fn apply(
     bucket: &mut Bucket,
     values: &mut Values<'_>,
     command: &LogCommand<'_>,
+    budget: &WorkBudget,
 ) -> Reply {
     bucket.sweep_some(command.clock);
     for key in command.view.keys() {
@@ -41,17 +45,39 @@ pub(super) fn apply(
     }
     match command.view.op.properties() {
         Properties { access: Access::Read, .. } => Reply::error("ERR a read stands in the log"),
-        Properties { on: Role::Shard, .. } => write(Items::Bucket(bucket), values, command),
+        Properties { on: Role::Shard, .. } => write(Items::Bucket(bucket), values, command, budget),
         _ => Reply::error("ERR not a command on one bucket"),
     }
 }
 
 /// Executes a write, see [`Keys::for_write`].
 #[inline]
-pub(super) fn write(items: Items<'_>, values: &mut Values<'_>, command: &LogCommand<'_>) -> Reply {
-    match call_write(&mut Keys::for_write(items, values, command), &command.view) {
+pub(super) fn write(
+    items: Items<'_>,
+    values: &mut Values<'_>,
+    command: &LogCommand<'_>,
+    budget: &WorkBudget,
+) -> Reply {
+    match call_write(&mut Keys::for_write(items, values, command, budget), &command.view) {
         Ok(reply) | Err(Stop::Reply(reply)) => reply,
         Err(Stop::Blocked(blocked)) => unreachable!("a write is blocked: {blocked:?}"),
+    }
+}
+
+/// Counts the strings that a part of a transaction or script goes through, before it is executed.
+pub(super) fn count_strings(
+    items: &Items<'_>,
+    clock: LogClock,
+    view: &CommandView<'_>,
+    budget: &WorkBudget,
+) -> Result<(), CommandError> {
+    let lengths = view.keys().map(|key| items.get(key, clock).map_or(0, |it| it.value.len()));
+    match view.op.properties().cost {
+        Cost::Constant | Cost::Heavy => Ok(()),
+        Cost::Linear => budget.scan_strings(lengths.sum()),
+        Cost::Quadratic => {
+            budget.scan_strings(lengths.fold(1, usize::saturating_mul).min(lcs::PAIRS_MAX))
+        }
     }
 }
 
@@ -70,7 +96,13 @@ macro_rules! operand {
         $operands.integer()
     };
     (Keys, $view:ident, $operands:ident) => {
-        $operands.keys()
+        $operands.rest()
+    };
+    (List, $view:ident, $operands:ident) => {
+        $operands.rest()
+    };
+    (Rest, $view:ident, $operands:ident) => {
+        $operands.rest()
     };
     (Pairs, $view:ident, $operands:ident) => {
         $operands.pairs()

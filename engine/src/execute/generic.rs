@@ -9,9 +9,12 @@ use crate::execute::operands::{Expiry, KeyList};
 use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::value::Entry;
 use crate::planted::{Bug, planted};
+use crate::store::Kind;
 
 /// Longest value that Redis calls `embstr`.
 const EMBEDDED_BYTES_MAX: usize = 44;
+/// Rows of a collection that Redis would keep in a `listpack`, about.
+const PACKED_ROWS_MAX: usize = 128;
 
 pub(super) fn del(keys: &mut Keys<'_>, list: KeyList<'_>) -> CommandResult {
     if planted(Bug::UnaskedDeleteSkipped) && !keys.needs_reply() {
@@ -99,6 +102,10 @@ fn transfer(
 }
 
 pub(super) fn dump(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
+    if let Some(collection) = keys.entry(key)?.and_then(Entry::collection) {
+        let name = collection.kind().name();
+        Err(CommandError::other(format!("DUMP of a {name} is not supported; only strings are")))?;
+    }
     match keys.string(key)? {
         None => Ok(Reply::Null),
         value => Ok(Reply::Bulk(dump::serialize(&keys.bytes(value)?))),
@@ -110,11 +117,7 @@ pub(super) fn dump(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
 pub(super) fn describe(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult {
     let Some(entry) = keys.entry(key)? else { return Ok(Reply::Null) };
     match flags {
-        describe::ENCODING => Ok(Reply::Bulk(match keys.string(key)? {
-            Some(value) if value.integer().is_ok() => b"int".to_vec(),
-            Some(value) if value.len() <= EMBEDDED_BYTES_MAX => b"embstr".to_vec(),
-            _ => b"raw".to_vec(),
-        })),
+        describe::ENCODING => Ok(Reply::Bulk(encoding(entry).into())),
         describe::REFCOUNT => Ok(Reply::Integer(1)),
         describe::IDLETIME => Err(CommandError::other(
             "'object|idletime' is not supported by Coracle, which does not track accesses",
@@ -124,5 +127,23 @@ pub(super) fn describe(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult 
              evicts keys.",
         ))?,
         _ => Ok(Reply::count(entry.bytes_used())),
+    }
+}
+
+/// The name of the encoding that Redis would probably choose.
+fn encoding(entry: Entry<'_>) -> &'static str {
+    let Some(collection) = entry.collection() else {
+        return match entry.string() {
+            Some(value) if value.integer().is_ok() => "int",
+            Some(value) if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
+            _ => "raw",
+        };
+    };
+    match collection.kind() {
+        Kind::Stream => "stream",
+        _ if collection.len() <= PACKED_ROWS_MAX => "listpack",
+        Kind::Hash | Kind::Set => "hashtable",
+        Kind::List => "quicklist",
+        Kind::SortedSet => "skiplist",
     }
 }

@@ -10,6 +10,7 @@ use coracle_raft::{LogIndex, LogLocation, Payload};
 
 use crate::Reply;
 use crate::command::encoding::CommandView;
+use crate::command::error::CommandError;
 use crate::execute::copies::Copies;
 use crate::execute::log_command::LogCommand;
 use crate::execute::operands::{Argument, Expiry};
@@ -17,7 +18,10 @@ use crate::execute::partial_reply::PartialReply;
 use crate::execute::stop::{CommandResult, ReadBlocked, Stop, readable};
 use crate::execute::value::{Bytes, Entry, StringValue};
 use crate::execute::values::{Values, not_there, unknown_here};
-use crate::store::{Bucket, Item, Key, LogClock, SMALL_VALUE_BYTES, Value};
+use crate::execute::work_budget::WorkBudget;
+use crate::store::{
+    Bucket, Collection, Editor, Item, Key, Kind, LogClock, SMALL_VALUE_BYTES, Value,
+};
 use crate::values::located::Located;
 
 /// Where the items of the keys are.
@@ -59,6 +63,7 @@ pub(super) struct Keys<'a> {
     items: Items<'a>,
     values: RefCell<Values<'a>>,
     view: &'a CommandView<'a>,
+    budget: &'a WorkBudget,
     /// The log clock, by which keys exist.
     clock: LogClock,
     /// The time of a read, which may be ahead of the log clock.
@@ -76,12 +81,13 @@ impl<'a> Keys<'a> {
         items: Items<'a>,
         values: &'a mut Values<'_>,
         view: &'a CommandView<'a>,
-        clock: LogClock,
-        now: LogClock,
+        (clock, now): (LogClock, LogClock),
+        budget: &'a WorkBudget,
     ) -> Self {
         let values = Values { cache: values.cache, raft: values.raft, fetched: values.fetched };
         let (values, has_read_bytes) = (RefCell::new(values), Cell::new(false));
-        Self { items, values, view, clock, now, origin: None, needs_reply: true, has_read_bytes }
+        let (origin, needs_reply) = (None, true);
+        Self { items, values, view, budget, clock, now, origin, needs_reply, has_read_bytes }
     }
 
     /// The expired keys of the command are removed, and the values that it needs are loaded.
@@ -90,10 +96,11 @@ impl<'a> Keys<'a> {
         items: Items<'a>,
         values: &'a mut Values<'_>,
         command: &'a LogCommand<'a>,
+        budget: &'a WorkBudget,
     ) -> Self {
         let LogCommand { ref view, payload, location, index, clock, needs_reply } = *command;
         let origin = Some(Origin { payload, location, index });
-        Self { origin, needs_reply, ..Self::for_read(items, values, view, clock, clock) }
+        Self { origin, needs_reply, ..Self::for_read(items, values, view, (clock, clock), budget) }
     }
 
     /// The time of the command.
@@ -104,6 +111,16 @@ impl<'a> Keys<'a> {
     /// Whether a client or a session table gets the reply.
     pub(super) const fn needs_reply(&self) -> bool {
         self.needs_reply
+    }
+
+    /// The limits on the work of the command, or of its transaction or script.
+    pub(super) const fn budget(&self) -> &'a WorkBudget {
+        self.budget
+    }
+
+    /// A key as replies and errors show it.
+    pub(super) const fn name<'k>(&self, key: &'k [u8]) -> &'k [u8] {
+        key
     }
 
     /// Looks up a key of any type.
@@ -117,7 +134,14 @@ impl<'a> Keys<'a> {
     /// Looks up a key that holds a string. It is the only way to the bytes of one.
     #[inline]
     pub(super) fn string(&self, key: &[u8]) -> Result<Option<StringValue<'_>>, Stop> {
-        Ok(self.entry(key)?.map(|Entry(item)| StringValue(item)))
+        Ok(self.entry(key)?.map(|it| it.string().ok_or(CommandError::WrongType)).transpose()?)
+    }
+
+    /// Looks up a key that holds a collection of this kind. A missing key gives an empty one.
+    #[inline]
+    pub(super) fn collection(&self, key: &[u8], kind: Kind) -> Result<&Collection, Stop> {
+        let Some(entry) = self.entry(key)? else { return Ok(Collection::empty(kind)) };
+        Ok(entry.collection().filter(|it| it.kind() == kind).ok_or(CommandError::WrongType)?)
     }
 
     /// A whole value as the reply, without a copy of a long one; null for `None`.
@@ -160,6 +184,7 @@ impl<'a> Keys<'a> {
         let slice = match &item.value {
             Value::Memory(bytes) => return Ok(Bytes::Borrowed(bytes)),
             Value::Missing(_) => return Err(Stop::Reply(unknown_here())),
+            Value::Collection(_) => unreachable!("it is a string"),
             Value::Log(located) => self.values.borrow_mut().slice(item, located),
         };
         match slice {
@@ -257,6 +282,7 @@ impl<'a> Keys<'a> {
             Some(_) => {
                 return self.update_value(key, |value| match value {
                     Value::Memory(bytes) => Some(edit(bytes)),
+                    Value::Collection(_) => unreachable!("the handler has looked the string up"),
                     Value::Log(_) | Value::Missing(_) => {
                         *value = Value::Missing(u32::try_from(len).expect("values are bounded"));
                         None
@@ -267,6 +293,39 @@ impl<'a> Keys<'a> {
         let result = edit(&mut bytes);
         self.put_string(key, bytes);
         Some(result)
+    }
+
+    /// Edits the collection of a key; a missing key has an empty one. The key exists afterwards if
+    /// rows are left, and gets a new version if one has changed. `edit` must fail before that.
+    #[inline]
+    pub(super) fn edit<R>(
+        &mut self,
+        key: &[u8],
+        kind: Kind,
+        edit: impl FnOnce(&mut Editor<'_>) -> Result<R, CommandError>,
+    ) -> Result<R, Stop> {
+        self.collection(key, kind)?;
+        let edit = |editor: &mut Editor<'_>| {
+            let result = edit(editor);
+            debug_assert!(result.is_ok() || !editor.is_changed(), "an error changes nothing");
+            result
+        };
+        let version = self.origin().index;
+        Ok(match self.items_mut() {
+            ItemsMut::Bucket(bucket) => bucket.edit(key, (kind, version), edit),
+            ItemsMut::Copies(copies) => copies.edit(key, kind, edit),
+        }?)
+    }
+
+    /// Puts a collection in place of whatever a key holds, and of its expiry. An empty one removes
+    /// the key.
+    pub(super) fn store(&mut self, key: &[u8], collection: Collection) {
+        if collection.is_empty() {
+            self.remove(key);
+        } else {
+            let old = self.insert(Item::of_collection(key, collection, self.origin().index));
+            self.values.get_mut().forget(old.as_ref());
+        }
     }
 
     /// Sets the expiry of an existing key (0: none), or removes the key for `None`.

@@ -23,6 +23,11 @@ pub(crate) struct LogCommand<'a> {
 }
 
 impl LogCommand<'_> {
+    /// The seed of its random choices, the same on every replica.
+    pub(super) const fn seed(&self) -> u64 {
+        self.index.get().rotate_left(32) ^ self.view.at.0
+    }
+
     /// Fails with the values that a write needs and that are not in memory.
     #[inline]
     pub(super) fn check_loaded(
@@ -33,7 +38,12 @@ impl LogCommand<'_> {
         match self.view.old() {
             Old::Bytes => {}
             Old::Returned if self.needs_reply => {}
-            Old::Ignored | Old::Metadata | Old::Short | Old::Returned => return Ok(()),
+            Old::Ignored
+            | Old::Metadata
+            | Old::Short
+            | Old::Returned
+            | Old::Rows
+            | Old::Elements => return Ok(()),
         }
         let items = self.view.keys().filter_map(|key| bucket.get(key, self.clock));
         let missing: Vec<_> =

@@ -1,11 +1,12 @@
 //! Executes commands: what they do to keys, and what they reply.
 //!
-//! `string`, `bitmap`, `lcs` and `generic` hold the handlers that the command table names. They
-//! reach keys only through [`keys::Keys`]. The other modules call them: for a log entry, a read, a
-//! transaction, or on a coordinator's copies of keys.
+//! `string`, `bitmap`, `lcs`, `collections` and `generic` hold the handlers that the command table
+//! names. They reach keys only through [`keys::Keys`]. The other modules call them: for a log entry,
+//! a read, a transaction, or on a coordinator's copies of keys.
 
 mod bitmap;
 mod carried_expiry;
+mod collections;
 mod copies;
 mod dispatch;
 pub(crate) mod fetch;
@@ -31,6 +32,7 @@ use crate::Reply;
 use crate::command::encoding::Op;
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
+use crate::execute::work_budget::WorkBudget;
 use crate::planted::{Bug, planted};
 use crate::reply::{ErrorKind, ErrorKinds};
 use crate::store::{Item, Store};
@@ -74,7 +76,7 @@ pub(crate) fn apply(
                 return transaction::execute(bucket, values, command, kinds);
             }
             command.check_loaded(bucket, values)?;
-            Ok(dispatch::apply(bucket, values, &command))
+            Ok(dispatch::apply(bucket, values, &command, &WorkBudget::new(command.seed())))
         })
     })
 }

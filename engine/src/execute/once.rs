@@ -23,17 +23,31 @@ pub(super) fn execute(
 ) -> Result<Reply, Vec<Wanted>> {
     let Some((tag, fingerprint)) = command.view.tag() else { return run(bucket, command) };
     let reply_bytes = u32::try_from(reply_bytes_max(bucket, &command)).unwrap_or(u32::MAX);
-    let attempt = Attempt { tag, fingerprint, reply_bytes };
+    let mut attempt = Attempt { tag, fingerprint, reply_bytes };
     if let Some(reply) = bucket.sessions().answer(&attempt) {
         return Ok(reply);
     }
     // Any replica may get the retry, so all of them compute the reply.
     let reply = run(bucket, LogCommand { needs_reply: true, ..command })?;
+    let elements = u32::try_from(element_bytes(&command.view, &reply)).unwrap_or(u32::MAX);
+    attempt.reply_bytes = attempt.reply_bytes.saturating_add(elements);
     bucket.change_tables(|tables| tables.sessions.save(&attempt, &reply, command.clock.log));
     Ok(reply)
 }
 
-/// An upper bound of the reply's size. It uses only lengths, which every replica knows.
+/// Bytes of the replies that hold elements of collections. No useful bound on them is known in
+/// advance, so they count from the next command on; the table keeps half of its room spare.
+fn element_bytes(view: &CommandView<'_>, reply: &Reply) -> usize {
+    let replies = match reply {
+        Reply::Array(replies) if view.op == Op::Exec => replies,
+        _ => std::slice::from_ref(reply),
+    };
+    let steps = view.steps().filter(|step| step.op != Op::Unchanged).zip(replies);
+    steps.filter(|(step, _)| step.returns_elements()).map(|(_, reply)| reply.bytes()).sum()
+}
+
+/// An upper bound of the reply's size without elements of collections. It uses only lengths, which
+/// every replica knows.
 fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
     let view = &command.view;
     let old = |key| bucket.get(key, command.clock).map_or(0, |item| item.value.len());

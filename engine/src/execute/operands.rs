@@ -54,7 +54,7 @@ impl<'a> Operands<'a> {
         i64::from_le_bytes(self.bytes().try_into().expect("checked by parse"))
     }
 
-    pub(super) fn keys(&self) -> KeyList<'a> {
+    pub(super) fn rest(&self) -> EncodedArgs<'a> {
         self.args.clone()
     }
 

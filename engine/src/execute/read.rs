@@ -10,20 +10,31 @@ pub(crate) use crate::execute::partial_reply::PartialReply;
 use crate::execute::partial_reply::{Pending, ReadSnapshot};
 pub(crate) use crate::execute::stop::ReadBlocked;
 use crate::execute::values::{FOREIGN_SLOT, Values};
+use crate::execute::work_budget::WorkBudget;
 use crate::execute::{dispatch, fetch};
 use crate::store::{LogClock, Store};
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
 
-/// Answers a read when it is `now`.
+/// The circumstances of a read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Occasion {
+    pub(crate) now: LogClock,
+    /// Differs from read to read, for random choices.
+    pub(crate) seed: u64,
+    /// The reply stays on this node.
+    pub(crate) is_local: bool,
+}
+
+/// Answers a read.
 pub(crate) fn read(
     store: &Store,
     values: &mut Values<'_>,
     view: &CommandView<'_>,
-    now: LogClock,
+    Occasion { now, seed, is_local }: Occasion,
 ) -> Result<Reply, ReadBlocked> {
     if view.op == Op::Fetch {
-        return fetch::fetch(store, values, view, now);
+        return fetch::fetch(store, values, view, now, is_local);
     }
     let Some(bucket) = store.bucket(view.slot) else {
         return Ok(Reply::error(FOREIGN_SLOT));
@@ -33,7 +44,13 @@ pub(crate) fn read(
         let saved = bucket.sessions().recall(tag, fingerprint);
         return Ok(saved.map_or(Reply::Null, |reply| Reply::Array(vec![reply])));
     }
-    dispatch::read(Items::Shared(bucket), values, view, store.clock(), now)
+    dispatch::read(
+        Items::Shared(bucket),
+        values,
+        view,
+        (store.clock(), now),
+        &WorkBudget::new(seed),
+    )
 }
 
 impl PartialReply {
@@ -46,7 +63,8 @@ impl PartialReply {
         let view = CommandView::parse(&command).expect("it was checked before");
         let cache = &mut Cache::new(0, RandomState::with_seeds(1, 2, 3, 4));
         let mut values = Values { cache, raft: None, fetched: &Fetched::new() };
-        let reply = dispatch::read(Items::Snapshot(&items), &mut values, &view, now, now);
+        let (items, budget) = (Items::Snapshot(&items), &WorkBudget::new(0));
+        let reply = dispatch::read(items, &mut values, &view, (now, now), budget);
         reply.expect("all values are in memory, and the time is the same")
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn get(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
 pub(super) fn mget(keys: &Keys<'_>, list: KeyList<'_>) -> CommandResult {
     let (mut values, mut bytes) = (Vec::with_capacity(list.len()), 0);
     for key in list {
-        let value = keys.string(key)?;
+        let value = keys.entry(key)?.and_then(Entry::string);
         bytes += value.map_or(0, StringValue::len);
         if bytes > REPLY_BYTES_MAX {
             Err(CommandError::other(format!(

@@ -280,7 +280,7 @@ impl Replica {
             let read = if view.op.is_keyspace_wide() {
                 crate::execute::scan::read(&self.store, |_| false, view, at)
             } else {
-                read::read(&self.store, &mut values, view, at)
+                read::read(&self.store, &mut values, view, occasion(at))
             };
             match read {
                 Ok(reply) => return reply,
@@ -418,7 +418,7 @@ fn a_read_that_waits_for_the_disk_does_not_see_later_writes() {
         replica.write(&command(&[b"SET", b"k", &[b'a'; 100]]));
         let (read, now) = (command(words), replica.store.clock());
         let mut values = Values { cache: &mut replica.cache, raft: None, fetched: &Fetched::new() };
-        let blocked = read::read(&replica.store, &mut values, &read.view(), now);
+        let blocked = read::read(&replica.store, &mut values, &read.view(), occasion(now));
         let Err(ReadBlocked::Cold(mut partial)) = blocked else { panic!("{blocked:?}") };
         replica.write(&command(&[b"SET", b"k", &[0; 200]]));
         for (at, Wanted { key, located }) in partial.take_missing() {
@@ -426,4 +426,8 @@ fn a_read_that_waits_for_the_disk_does_not_see_later_writes() {
         }
         assert_eq!(show(&partial.into_reply()), want);
     }
+}
+
+const fn occasion(now: LogClock) -> read::Occasion {
+    read::Occasion { now, seed: 0, is_local: true }
 }

@@ -46,43 +46,86 @@ pub(super) fn execute(
         )));
     };
     let mut values = Values { cache: values.cache, raft: values.raft, fetched: &old };
-    let (mut replies, mut bytes, mut budget) = (Vec::new(), 0, WorkBudget::default());
+    // Only a replica that needs the reply executes the reads, so they share nothing with writes.
+    let (reads, writes) = (WorkBudget::new(!command.seed()), WorkBudget::new(command.seed()));
+    let (mut results, mut bytes, mut taken_bytes) = (Vec::new(), 0, 0);
     for part in command.view.parts().filter(|part| part.op != Op::Unchanged) {
         let needs_reply = command.needs_reply && bytes <= REPLY_BYTES_MAX;
-        let mut kind = None;
-        let mut reply = match part.op.access() {
+        let (reply, kind) = match part.op.access() {
             Access::Write => {
-                write_part(bucket, &mut values, LogCommand { view: part, needs_reply, ..command })
+                writes.begin_reply(taken_bytes);
+                let part = LogCommand { view: part, needs_reply, ..command };
+                (write_part(bucket, &mut values, part, &writes), None)
             }
-            Access::Read if needs_reply => {
-                let (items, clock) = (Items::Shared(bucket), command.clock);
-                budget.spend(&items, clock, &part).err().unwrap_or_else(|| {
-                    dispatch::read(items, &mut values, &part, clock, clock).unwrap_or_else(|_| {
-                        kind = Some(ErrorKind::Uncertain);
-                        Reply::uncertain("a value cannot be read on this replica")
-                    })
-                })
-            }
-            Access::Read => Reply::Null,
+            Access::Read if needs_reply => read_part(bucket, &mut values, &part, &command, &reads),
+            Access::Read => (Reply::Null, None),
         };
+        let has_taken = part.op.access() == Access::Write && part.old() == Old::Elements;
+        taken_bytes += if has_taken { reply.bytes() } else { 0 };
         if command.needs_reply {
+            bytes += reply.bytes();
+            results.push(PartResult { reply, kind, has_taken });
+        }
+    }
+    Ok(fit(results, taken_bytes, kinds))
+}
+
+struct PartResult {
+    reply: Reply,
+    kind: Option<ErrorKind>,
+    /// The reply holds elements that a pop has taken, which would be lost without it.
+    has_taken: bool,
+}
+
+/// The reply of a transaction. Pops have checked that their `taken_bytes` fit; the other replies
+/// get the room that is left.
+fn fit(results: Vec<PartResult>, taken_bytes: usize, kinds: &mut ErrorKinds) -> Reply {
+    let mut bytes = taken_bytes;
+    let reply = |(position, PartResult { mut reply, mut kind, has_taken })| {
+        if !has_taken {
             bytes += reply.bytes();
             if bytes > REPLY_BYTES_MAX {
                 (reply, kind) = (too_long(), Some(ErrorKind::ReplyTooLong));
             }
-            kinds.parts.extend(kind.map(|kind| (replies.len(), kind)));
-            replies.push(reply);
+        }
+        kinds.parts.extend(kind.map(|kind| (position, kind)));
+        reply
+    };
+    Reply::Array(results.into_iter().enumerate().map(reply).collect())
+}
+
+fn read_part(
+    bucket: &Bucket,
+    values: &mut Values<'_>,
+    part: &CommandView<'_>,
+    &LogCommand { clock, .. }: &LogCommand<'_>,
+    budget: &WorkBudget,
+) -> (Reply, Option<ErrorKind>) {
+    let items = Items::Shared(bucket);
+    if let Err(refusal) = dispatch::count_strings(&items, clock, part, budget) {
+        return (refusal.into(), None);
+    }
+    budget.begin_reply(0);
+    match dispatch::read(items, values, part, (clock, clock), budget) {
+        Ok(reply) => (reply, None),
+        Err(_) => {
+            (Reply::uncertain("a value cannot be read on this replica"), Some(ErrorKind::Uncertain))
         }
     }
-    Ok(Reply::Array(replies))
 }
 
 /// One write. Its values stay in memory until they are written out on their own: the index does not
 /// know positions within a transaction.
-fn write_part(bucket: &mut Bucket, values: &mut Values<'_>, command: LogCommand<'_>) -> Reply {
+fn write_part(
+    bucket: &mut Bucket,
+    values: &mut Values<'_>,
+    command: LogCommand<'_>,
+    budget: &WorkBudget,
+) -> Reply {
     let bytes = command.view.bytes();
     let payload = Payload::new(bytes, crc32c::crc32c(bytes));
-    dispatch::apply(bucket, values, &LogCommand { payload: &payload, location: None, ..command })
+    let command = LogCommand { payload: &payload, location: None, ..command };
+    dispatch::apply(bucket, values, &command, budget)
 }
 
 fn too_long() -> Reply {

@@ -6,13 +6,13 @@
 use crate::Reply;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
-use crate::command::flags::set;
+use crate::command::flags::{set, splice};
 use crate::command::transaction_id::{TransactionId, decode_slots};
 use crate::command::two_phase::{AGAIN, COMMIT, UNACKNOWLEDGED, Verdict};
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
-use crate::store::{Attempt, Bucket, Item, Key, REPLY_BYTES, Value, decode_reply};
+use crate::store::{Attempt, Bucket, Item, Key, Kind, REPLY_BYTES, Value, decode_reply};
 
 /// Executes an entry, or the share that this bucket has in it.
 pub(super) fn execute(
@@ -115,7 +115,7 @@ impl Entry<'_, '_> {
     fn change(&mut self, transaction: &CommandView<'_>) {
         let LogCommand { index: version, clock, .. } = self.command;
         let changes = |part: &CommandView<'_>| {
-            matches!(part.op, Op::Set | Op::Del | Op::Expire | Op::Persist)
+            matches!(part.op, Op::Set | Op::Splice | Op::Del | Op::Expire | Op::Persist)
         };
         for part in transaction.parts().filter(changes) {
             let key = part.key();
@@ -137,13 +137,29 @@ impl Entry<'_, '_> {
                     let (key, checksum) = (Key::new(key), crc32c::crc32c(part.bytes()));
                     self.bucket.insert(Item { key, value, version, expires_at, checksum })
                 }
-                (_, Some(at)) => {
+                (op, Some(at)) => {
+                    let old = (op == Op::Splice).then(|| self.splice(&part)).flatten();
                     self.bucket.update(key, |item| (item.expires_at, item.version) = (at, version));
-                    None
+                    old
                 }
             };
             self.values.forget(old.as_ref());
         }
         self.bucket.sweep_some(clock);
+    }
+
+    /// Repeats a coordinator's edits of a collection. Returns the item that it replaces.
+    ///
+    /// The key has the version that the edits were made on, so they fit. If they did not, all
+    /// replicas would stop at the same edit.
+    fn splice(&mut self, part: &CommandView<'_>) -> Option<Item> {
+        let (key, kind) = (part.key(), Kind::from_code(part.flags & splice::KIND)?);
+        let replaces = part.flags & splice::REPLACES != 0;
+        let old = replaces.then(|| self.bucket.remove(key)).flatten();
+        let current = self.bucket.peek(key).and_then(|item| item.value.collection());
+        if replaces || current.is_some_and(|it| it.kind() == kind) {
+            self.bucket.edit(key, (kind, self.command.index), |rows| rows.replay(part.arg(1)));
+        }
+        old
     }
 }

@@ -4,17 +4,27 @@ use std::ops::{Deref, Range};
 
 use crate::command::error::CommandError;
 use crate::command::parse_integer;
-use crate::store::{Item, SMALL_VALUE_BYTES, Totals, Value};
+use crate::store::{Collection, Item, SMALL_VALUE_BYTES, Totals, Value};
 use crate::{Reply, Slice};
 
 /// An existing key of any type.
 #[derive(Clone, Copy)]
 pub(super) struct Entry<'a>(pub(super) &'a Item);
 
-impl Entry<'_> {
+impl<'a> Entry<'a> {
     /// The reply of `TYPE`.
-    pub(super) const fn type_name(self) -> &'static str {
-        "string"
+    pub(super) fn type_name(self) -> &'static str {
+        self.collection().map_or("string", |it| it.kind().name())
+    }
+
+    #[inline]
+    pub(super) fn string(self) -> Option<StringValue<'a>> {
+        self.collection().is_none().then_some(StringValue(self.0))
+    }
+
+    #[inline]
+    pub(super) fn collection(self) -> Option<&'a Collection> {
+        self.0.value.collection().map(|it| &**it)
     }
 
     /// Its expiry by the log clock; 0 if it has none.
@@ -29,7 +39,8 @@ impl Entry<'_> {
 
     /// Its bytes in the index plus those of its value, wherever this replica has that.
     pub(super) fn bytes_used(self) -> usize {
-        Totals::index_bytes(self.0) + self.0.value.len()
+        Totals::index_bytes(self.0)
+            + self.collection().map_or(self.0.value.len(), Collection::memory_bytes)
     }
 }
 
@@ -46,7 +57,7 @@ impl<'a> StringValue<'a> {
     pub(super) fn short(self) -> Option<&'a [u8]> {
         match &self.0.value {
             Value::Memory(bytes) if bytes.len() <= SMALL_VALUE_BYTES => Some(bytes),
-            Value::Memory(_) | Value::Log(_) | Value::Missing(_) => None,
+            _ => None,
         }
     }
 

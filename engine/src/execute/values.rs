@@ -46,6 +46,7 @@ impl Values<'_> {
         is_one.then(|| located.slice(item.key.bytes(), &entry.payload)).flatten()
     }
 
+    /// A string as a reply; null for a collection.
     pub(crate) fn reply(&mut self, item: &Item) -> Result<Reply, Wanted> {
         Ok(match &item.value {
             Value::Memory(bytes) => Reply::Bulk(bytes.clone()),
@@ -54,6 +55,7 @@ impl Values<'_> {
                 None => not_there(),
             },
             Value::Missing(_) => unknown_here(),
+            Value::Collection(_) => Reply::Null,
         })
     }
 
@@ -67,7 +69,7 @@ impl Values<'_> {
                 let slice = slice.expect("values are read and checked before the command");
                 copy.extend_from_slice(slice.bytes());
             }
-            Value::Missing(_) => unreachable!("what is unknown is not copied"),
+            Value::Missing(_) | Value::Collection(_) => unreachable!("only known bytes are copied"),
         }
         copy
     }

@@ -1,41 +1,134 @@
-//! The work budget of commands that scan whole values. A short transaction could otherwise name one
-//! long value often enough to keep its core busy for minutes.
+//! The limits on the work of one command, transaction or script, which protect the event loop.
+//!
+//! A short transaction could otherwise name one long value often enough to keep its core busy for
+//! minutes. A refusal is a result like any other, which all replicas must agree on. So the limits,
+//! and how work is counted, are a part of the format of the log.
+
+use std::cell::Cell;
 
 use crate::Reply;
-use crate::command::encoding::CommandView;
-use crate::command::properties::Cost;
-use crate::execute::keys::Items;
-use crate::execute::lcs::PAIRS_MAX;
-use crate::store::LogClock;
+use crate::command::error::CommandError;
+use crate::execute::REPLY_BYTES_MAX;
+use crate::store::mix;
 
-/// Bytes that one command, transaction or script may go through. Sessions save the refusal on every
-/// replica, so this is a part of the format of the log.
-const BYTES_MAX: usize = 512 << 20;
+/// Bytes of strings that may be gone through.
+const STRING_BYTES_MAX: usize = 512 << 20;
+/// Elements that may be changed one by one.
+const CHANGED_MAX: usize = 250_000;
+/// Elements that may be looked at or returned.
+const SEARCHED_MAX: usize = 4_000_000;
+/// So many bytes of an element count as one more element.
+const ELEMENT_BYTES: usize = 128;
 
-/// The bytes of values processed so far.
-#[derive(Debug, Default)]
-pub(super) struct WorkBudget(usize);
+/// The work done so far, and the source of random choices.
+#[derive(Debug)]
+pub(super) struct WorkBudget {
+    string_bytes: Cell<usize>,
+    changed: Cell<usize>,
+    searched: Cell<usize>,
+    /// Bytes of the elements in the reply.
+    reply_bytes: Cell<usize>,
+    dice: Cell<u64>,
+}
 
 impl WorkBudget {
-    /// Counts a command before it is executed. With an error, which is its reply, it must not be.
-    pub(super) fn spend(
-        &mut self,
-        items: &Items<'_>,
-        clock: LogClock,
-        view: &CommandView<'_>,
-    ) -> Result<(), Reply> {
-        let lengths = view.keys().map(|key| items.get(key, clock).map_or(0, |it| it.value.len()));
-        self.0 += match view.op.properties().cost {
-            Cost::Constant => return Ok(()),
-            Cost::Linear => lengths.sum(),
-            Cost::Quadratic => lengths.fold(1, usize::saturating_mul).min(PAIRS_MAX),
-        };
-        if self.0 <= BYTES_MAX {
+    /// For a log entry, `seed` must be the same on every replica.
+    #[inline]
+    pub(super) const fn new(seed: u64) -> Self {
+        Self {
+            string_bytes: Cell::new(0),
+            changed: Cell::new(0),
+            searched: Cell::new(0),
+            reply_bytes: Cell::new(0),
+            dice: Cell::new(seed),
+        }
+    }
+
+    /// Begins the reply of another command, of whose room `used_bytes` are taken.
+    pub(super) fn begin_reply(&self, used_bytes: usize) {
+        self.reply_bytes.set(used_bytes);
+    }
+
+    /// Counts bytes of strings that a command is about to go through.
+    pub(super) fn scan_strings(&self, bytes: usize) -> Result<(), CommandError> {
+        self.string_bytes.update(|before| before + bytes);
+        if self.string_bytes.get() <= STRING_BYTES_MAX {
             return Ok(());
         }
-        Err(Reply::Error(format!(
-            "ERR not executed: one command, transaction or script may go through {BYTES_MAX} bytes \
-             of values; split it"
+        Err(exceeded(format_args!("go through {STRING_BYTES_MAX} bytes of values")))
+    }
+
+    /// Counts elements that are about to be changed one by one.
+    #[inline]
+    pub(super) fn change(&self, count: usize) -> Result<(), CommandError> {
+        let changed = self.changed.get().saturating_add(count);
+        if changed > CHANGED_MAX {
+            return Err(exceeded(format_args!("change {CHANGED_MAX} elements")));
+        }
+        self.changed.set(changed);
+        Ok(())
+    }
+
+    /// Counts a row that is looked at, and not returned.
+    #[inline]
+    pub(super) fn search(&self, row: &[u8]) -> Result<(), CommandError> {
+        self.search_bytes(row.len())
+    }
+
+    /// As [`WorkBudget::search`], for one element that takes as long as so many bytes.
+    #[inline]
+    pub(super) fn search_bytes(&self, bytes: usize) -> Result<(), CommandError> {
+        self.searched.update(|before| before + 1 + bytes / ELEMENT_BYTES);
+        if self.searched.get() <= SEARCHED_MAX {
+            return Ok(());
+        }
+        Err(exceeded(format_args!(
+            "go through {SEARCHED_MAX} elements, counting one more for each {ELEMENT_BYTES} bytes"
         )))
     }
+
+    /// Refuses at once a reply that cannot hold so many elements. It counts nothing.
+    pub(super) fn check_elements(&self, count: usize) -> Result<(), CommandError> {
+        let bytes = count.saturating_mul(Reply::Null.bytes());
+        if bytes.saturating_add(self.reply_bytes.get()) > REPLY_BYTES_MAX {
+            return Err(reply_too_long());
+        }
+        Ok(())
+    }
+
+    /// Counts an element of the reply.
+    #[inline]
+    pub(super) fn element(&self, element: Reply) -> Result<Reply, CommandError> {
+        let bytes = element.bytes();
+        self.reply_bytes.update(|before| before + bytes);
+        self.search_bytes(bytes)?;
+        if self.reply_bytes.get() > REPLY_BYTES_MAX { Err(reply_too_long()) } else { Ok(element) }
+    }
+
+    /// Makes bytes an element of the reply.
+    #[inline]
+    pub(super) fn bulk(&self, bytes: &[u8]) -> Result<Reply, CommandError> {
+        self.element(Reply::Bulk(bytes.to_vec()))
+    }
+
+    /// A pseudorandom number below `bound`, which is not 0.
+    pub(super) fn random(&self, bound: usize) -> usize {
+        self.dice.update(|state| state.wrapping_add(0xA076_1D64_78BD_642F));
+        let number = mix(self.dice.get(), self.dice.get() ^ 0xE703_7ED1_A0B4_28DB);
+        ((u128::from(number) * bound as u128) >> 64) as usize
+    }
+}
+
+#[cold]
+fn exceeded(limit: std::fmt::Arguments<'_>) -> CommandError {
+    let text = format!("not executed: one command, transaction or script may {limit}; split it");
+    CommandError::other(text)
+}
+
+#[cold]
+fn reply_too_long() -> CommandError {
+    CommandError::other(format!(
+        "not executed: the reply would be longer than {REPLY_BYTES_MAX} bytes, counting 16 more \
+         for each element; ask for fewer elements at once, or scan"
+    ))
 }

@@ -8,7 +8,7 @@ use coracle_raft::Payload;
 
 use crate::command::encoding::{CommandView, Op};
 use crate::command::{Access, Command, Scope, Script, decode_spec, lookup, unknown_command};
-use crate::execute::copies::{Copies, WRITTEN};
+use crate::execute::copies::{BYTES_MAX, Copies, WRITTEN};
 use crate::execute::fetch::Found;
 use crate::execute::keys::Items;
 use crate::execute::log_command::LogCommand;
@@ -18,10 +18,7 @@ use crate::execute::{REPLY_BYTES_MAX, dispatch, version};
 use crate::store::LogClock;
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
-use crate::{Reply, WallMillis};
-
-/// Most bytes of values in a workspace.
-const BYTES_MAX: usize = 32 << 20;
+use crate::{FeatureLevel, Reply, WallMillis};
 
 /// Runs a script on its keys. With `Err`, which is the reply, the whole command writes nothing.
 pub type ScriptRunner<'a> = dyn FnMut(Script<'_>, &mut Workspace) -> Result<Reply, Reply> + 'a;
@@ -47,6 +44,20 @@ pub struct Workspace {
     /// On whose behalf that script runs.
     caller: u64,
     budget: WorkBudget,
+    level: FeatureLevel,
+}
+
+/// The circumstances of one attempt at a command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Setting {
+    /// A Unix time at which none of the keys has expired.
+    pub(crate) wall: u64,
+    /// All keys were read within so many milliseconds.
+    pub(crate) fetch_ms: u64,
+    /// Differs from attempt to attempt, for random choices.
+    pub(crate) seed: u64,
+    /// The feature level of the cluster.
+    pub(crate) level: FeatureLevel,
 }
 
 impl fmt::Debug for Workspace {
@@ -56,16 +67,22 @@ impl fmt::Debug for Workspace {
 }
 
 impl Workspace {
-    /// None of the keys may have expired at the Unix time `wall`. All were read within `fetch_ms`.
     pub(crate) fn new(
-        wall: u64,
-        fetch_ms: u64,
+        Setting { wall, fetch_ms, seed, level }: Setting,
         keys: impl Iterator<Item = (Box<[u8]>, Found)>,
     ) -> Self {
         let copies = Copies::new(fetch_ms, keys);
         let clock = LogClock { log: 0, ahead: Some(wall.cast_signed()) };
         let cache = Cache::new(0, RandomState::with_seeds(1, 2, 3, 4));
-        Self { copies, clock, cache, is_read_only: false, caller: 0, budget: WorkBudget::default() }
+        Self {
+            copies,
+            clock,
+            cache,
+            is_read_only: false,
+            caller: 0,
+            budget: WorkBudget::new(seed),
+            level,
+        }
     }
 
     /// The number that the running script was given by [`Script::command_of`].
@@ -89,6 +106,12 @@ impl Workspace {
         // Only the result is logged, so this needs no feature level.
         command.round_decimals();
         let view = command.view();
+        if self.level < FeatureLevel::NEWEST && view.level() > self.level.max(FeatureLevel::V2) {
+            return Reply::error(
+                "TRYAGAIN this command works once all nodes have started with this version; see \
+                 'coracle ctl status'",
+            );
+        }
         if self.is_read_only && view.may_write() {
             return Reply::error("ERR Write commands are not allowed from read-only scripts.");
         }
@@ -111,10 +134,9 @@ impl Workspace {
         if view.parts().any(has_changed) {
             return Evaluation { reply: Reply::Null, changes: Vec::new(), is_certain: true };
         }
-        let (reply, changes) = match self.execute_all(&view, run) {
-            Ok(reply) => (reply, self.copies.changes()),
-            Err(refusal) => (refusal, Vec::new()),
-        };
+        let result = self.execute_all(&view, run);
+        let result = result.and_then(|reply| Ok((reply, self.copies.changes()?)));
+        let (reply, changes) = result.unwrap_or_else(|refusal| (refusal, Vec::new()));
         // `WATCH` needs each version on its own.
         Evaluation { reply, changes, is_certain: view.op == Op::Version }
     }
@@ -165,19 +187,20 @@ impl Workspace {
         // `PEXPIRETIME` is to say what the shard that had the expiry says.
         let source = (view.op == Op::Ttl).then(|| self.copies.expiry_source(view.key())).flatten();
         let (items, clock) = (Items::Copies(&mut self.copies), self.clock);
-        if let Err(refusal) = self.budget.spend(&items, clock, view) {
-            return refusal;
+        if let Err(refusal) = dispatch::count_strings(&items, clock, view, &self.budget) {
+            return refusal.into();
         }
+        self.budget.begin_reply(0);
         let mut values = Values { cache: &mut self.cache, raft: None, fetched: &Fetched::new() };
         if view.op.access() == Access::Read {
             let now =
                 source.map_or(clock, |wall| LogClock { log: 0, ahead: Some(wall.cast_signed()) });
-            let reply = dispatch::read(items, &mut values, view, clock, now);
+            let reply = dispatch::read(items, &mut values, view, (clock, now), &self.budget);
             return reply.expect("all values are in memory, and time stands still");
         }
         let (view, payload) = (*view, &Payload::new(view.bytes(), 0));
         let command =
             LogCommand { view, payload, location: None, index: WRITTEN, clock, needs_reply: true };
-        dispatch::write(items, &mut values, &command)
+        dispatch::write(items, &mut values, &command, &self.budget)
     }
 }

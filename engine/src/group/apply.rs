@@ -8,7 +8,7 @@ use coracle_raft::{LogIndex, LogPosition};
 use crate::command::encoding::Op;
 use crate::command::{Command, client_id};
 use crate::execute::log_command::LogCommand;
-use crate::execute::read::ReadBlocked;
+use crate::execute::read::{Occasion, ReadBlocked};
 use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::execute::{read, scan};
 use crate::group::blocked_buckets::BlockedStep;
@@ -18,7 +18,7 @@ use crate::group::turn::{Tally, Turn, ValueWait, Waiter};
 use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKinds;
-use crate::request::{Outbox, Task, TaskOutcome};
+use crate::request::{Origin, Outbox, Task, TaskOutcome};
 use crate::store::{LogClock, PREFETCHED_KEYS, Store, prefetch};
 use crate::values::located::{Fetched, Wanted};
 use crate::{ReadMode, Reply, SlotId, execute};
@@ -382,7 +382,12 @@ impl Group {
             let read = if view.op.is_keyspace_wide() {
                 scan::read(&self.store, |bucket| self.blocked.holds(bucket), &view, now)
             } else {
-                read::read(&self.store, &mut values, &view, now)
+                let seed = turn.tally.reads_served ^ now.log.rotate_left(32);
+                let is_local = match task.origin {
+                    Origin::Forwarded { from, .. } => from.node == self.raft.node(),
+                    _ => true,
+                };
+                read::read(&self.store, &mut values, &view, Occasion { now, seed, is_local })
             };
             match read {
                 Ok(reply) => {

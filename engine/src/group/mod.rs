@@ -459,6 +459,7 @@ impl Group {
         if !self.queue.is_empty() {
             self.apply(turn);
         }
+        self.store.hand_over_garbage(turn.drops);
         self.take_over_time(turn.clocks);
         self.update_locks();
         let reads = turn.serve.len() + self.ready_reads.len() + self.deferred_reads.len();

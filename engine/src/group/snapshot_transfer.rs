@@ -14,7 +14,7 @@ use crate::snapshot::pieces::{
 };
 use crate::snapshot::state_queue::{Install, Mark};
 use crate::sorted::SortedSet;
-use crate::store::{Bucket, DropQueue, LogClock, Part, SMALL_VALUE_BYTES, Store, Value};
+use crate::store::{Bucket, DropQueue, LogClock, Part, SMALL_VALUE_BYTES, Store};
 use crate::values::cache::Cache;
 use crate::values::located::{OldValue, Relocation, Wanted};
 use crate::values::record::ValueRecord;
@@ -461,9 +461,10 @@ impl Group {
     ) -> Option<()> {
         let builder = self.incoming.as_mut()?.builder.as_mut()?;
         while let Some(item) = items.next().ok()? {
-            let PieceValue::Here(value) = item.value else { return None };
-            builder.add(item.with(Value::Memory(value.to_vec()))).ok()?;
-            if value.len() > SMALL_VALUE_BYTES {
+            builder.add_inline(&item).ok()?;
+            if let PieceValue::Here(value) = item.value
+                && value.len() > SMALL_VALUE_BYTES
+            {
                 let (key, version, checksum) = (item.key, item.version, item.checksum);
                 let payload = ValueRecord { bucket, checksum, version, key, value }.encode();
                 builder.bucket_mut().note_on_its_way(key);

@@ -348,11 +348,12 @@ fn build(
     apart: &Apart,
 ) -> Option<()> {
     while let Some(item) = items.next().ok()? {
-        let value = match item.value {
-            PieceValue::Here(bytes) => crate::store::Value::Memory(bytes.to_vec()),
-            PieceValue::Apart(len) => apart.find(bucket, &item, len)?,
-        };
-        builder.add(item.with(value)).ok()?;
+        match item.value {
+            PieceValue::Apart(len) => {
+                builder.add(item.with(apart.find(bucket, &item, len)?)).ok()?
+            }
+            PieceValue::Here(_) | PieceValue::Rows { .. } => builder.add_inline(&item).ok()?,
+        }
     }
     Some(())
 }

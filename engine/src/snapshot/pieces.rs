@@ -13,17 +13,16 @@ use hashbrown::HashMap;
 use crate::BucketId;
 use crate::planted::{Bug, planted};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
+use crate::snapshot::items::{Cursor, write_rows};
+pub(crate) use crate::snapshot::items::{Items, Malformed, PieceItem, PieceValue};
 use crate::store::{
-    Bucket, DropQueue, Item, Key, LogClock, Part, SMALL_VALUE_BYTES, Tables, Value, ViewId,
-    item_digest,
+    Bucket, DropQueue, Item, LogClock, Part, SMALL_VALUE_BYTES, Tables, Value, ViewId, item_digest,
 };
 use crate::values::cache::Cache;
 use crate::values::located::{Located, Wanted};
 
 /// Bytes of items in one piece of a snapshot.
 pub(crate) const PIECE_BYTES: usize = 256 << 10;
-/// Stands for the length of a value that is a record of its own.
-const APART: u32 = u32::MAX;
 
 const BEGIN: u8 = 1;
 const ITEMS: u8 = 2;
@@ -79,93 +78,6 @@ pub(crate) enum Piece<'a> {
     /// No part of a snapshot: the result of this replica's last consistency check.
     Standing(ConsistencyState),
 }
-
-/// Items not decoded yet.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Items<'a> {
-    rest: &'a [u8],
-}
-
-/// A cursor over bytes from a disk or another node: every step may fail.
-struct Cursor<'a>(&'a [u8]);
-
-impl<'a> Cursor<'a> {
-    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (head, rest) = self.0.split_at_checked(len)?;
-        self.0 = rest;
-        Some(head)
-    }
-
-    fn u16(&mut self) -> Option<u16> {
-        Some(u16::from_le_bytes(self.take(2)?.try_into().ok()?))
-    }
-
-    fn u32(&mut self) -> Option<u32> {
-        Some(u32::from_le_bytes(self.take(4)?.try_into().ok()?))
-    }
-
-    fn u64(&mut self) -> Option<u64> {
-        Some(u64::from_le_bytes(self.take(8)?.try_into().ok()?))
-    }
-
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let len = self.u32()?;
-        self.take(len as usize)
-    }
-}
-
-/// An item of a piece.
-#[derive(Debug)]
-pub(crate) struct PieceItem<'a> {
-    pub(crate) key: &'a [u8],
-    pub(crate) value: PieceValue<'a>,
-    pub(crate) version: LogIndex,
-    pub(crate) expires_at: u64,
-    pub(crate) checksum: u32,
-}
-
-/// The value of an item of a piece.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PieceValue<'a> {
-    Here(&'a [u8]),
-    /// A record of its own, of this length.
-    Apart(u32),
-}
-
-impl<'a> PieceItem<'a> {
-    fn read(cursor: &mut Cursor<'a>) -> Option<Self> {
-        let key = cursor.bytes()?;
-        let value = match cursor.u32()? {
-            APART => PieceValue::Apart(cursor.u32()?),
-            len => PieceValue::Here(cursor.take(len as usize)?),
-        };
-        let (version, expires_at) = (LogIndex::new(cursor.u64()?), cursor.u64()?);
-        Some(Self { key, value, version, expires_at, checksum: cursor.u32()? })
-    }
-
-    /// The item with its value from where it is.
-    pub(crate) fn with(&self, value: Value) -> Item {
-        let Self { key, version, expires_at, checksum, .. } = *self;
-        Item { key: Key::new(key), value, version, expires_at, checksum }
-    }
-}
-
-impl<'a> Items<'a> {
-    /// The next item; `Err` if the bytes are no item.
-    pub(crate) fn next(&mut self) -> Result<Option<PieceItem<'a>>, Malformed> {
-        if self.rest.is_empty() {
-            return Ok(None);
-        }
-        let mut cursor = Cursor(self.rest);
-        let item = PieceItem::read(&mut cursor).ok_or(Malformed)?;
-        self.rest = cursor.0;
-        Ok(Some(item))
-    }
-}
-
-/// The error for bytes that [`Piece::parse`] rejects, or that a snapshot may not contain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Malformed;
 
 impl<'a> Piece<'a> {
     /// Decodes an untrusted payload.
@@ -277,26 +189,6 @@ impl PieceWriter {
         bytes.extend_from_slice(&index.get().to_le_bytes());
         Self { bytes }
     }
-
-    fn put(&mut self, item: &PieceItem<'_>) {
-        let bytes = &mut self.bytes;
-        let mut put = |part: &[u8]| {
-            let len = u32::try_from(part.len()).expect("keys and values are bounded");
-            bytes.extend_from_slice(&len.to_le_bytes());
-            bytes.extend_from_slice(part);
-        };
-        put(item.key);
-        match item.value {
-            PieceValue::Here(value) => put(value),
-            PieceValue::Apart(len) => {
-                bytes.extend_from_slice(&APART.to_le_bytes());
-                bytes.extend_from_slice(&len.to_le_bytes());
-            }
-        }
-        bytes.extend_from_slice(&item.version.get().to_le_bytes());
-        bytes.extend_from_slice(&item.expires_at.to_le_bytes());
-        bytes.extend_from_slice(&item.checksum.to_le_bytes());
-    }
 }
 
 /// Encodes a piece for its receiver's log, where long values are records of their own.
@@ -313,7 +205,7 @@ pub(crate) fn without_long_values(
         {
             item.value = PieceValue::Apart(u32::try_from(value.len()).map_err(|_| Malformed)?);
         }
-        writer.put(&item);
+        item.write(&mut writer.bytes);
     }
     Ok(payload(writer.bytes))
 }
@@ -334,6 +226,8 @@ pub(crate) struct SnapshotReader {
     view: Option<ViewId>,
     /// What comes next.
     items: VecDeque<Item>,
+    /// The rows of the first of them that earlier pieces have.
+    rows_sent: usize,
     /// What is left of the tables, which follow the items.
     tables: VecDeque<u8>,
     digest: u64,
@@ -350,7 +244,8 @@ impl SnapshotReader {
         let fetched = HashMap::with_hasher(hasher);
         let (view, items) = (Some(bucket.begin_view(at.index)), VecDeque::new());
         let (tables, digest) = (bucket.tables().encode().into(), bucket.tables().digest());
-        Self { begin, view, items, tables, digest, oldest_segment: bucket.live().oldest(), fetched }
+        let oldest_segment = bucket.live().oldest();
+        Self { begin, view, items, rows_sent: 0, tables, digest, oldest_segment, fetched }
     }
 
     /// Before the first piece; only planted bugs do that.
@@ -419,7 +314,7 @@ impl SnapshotReader {
         }
     }
 
-    /// The next payload: items of about `bytes_max` but at least one, then the end. `None` if a
+    /// The next payload: items of about `bytes_max` but at least one string or row, then the end. `None` if a
     /// value of it is not there.
     pub(crate) fn next(&mut self, bytes_max: usize, cache: &Cache) -> Option<(Payload, bool)> {
         let Begin { bucket, at, .. } = self.begin;
@@ -432,30 +327,36 @@ impl SnapshotReader {
         if self.items.is_empty() {
             return Some((encode_end(bucket, at.index, self.digest), true));
         }
-        let sizes =
-            self.next_items(bytes_max).map(|it| it.key.bytes().len() + it.value.len() + ITEM_BYTES);
-        let mut writer = PieceWriter::new(ITEMS, bucket, at.index, sizes.sum());
-        let count = self.next_items(bytes_max).count();
-        let mut digest = self.digest;
-        for item in self.items.iter().take(count) {
-            let key = item.key.bytes();
-            let slice;
-            let value = match &item.value {
-                Value::Memory(bytes) => bytes,
+        let size = |it: &Item| it.key.bytes().len() + value_bytes(it).min(bytes_max) + ITEM_BYTES;
+        let capacity = self.next_items(bytes_max).map(size).sum();
+        let mut writer = PieceWriter::new(ITEMS, bucket, at.index, capacity);
+        let (mut digest, mut rows_sent, mut count) = (self.digest, self.rows_sent, 0);
+        for item in self.next_items(bytes_max) {
+            let lacks_expiries = planted(Bug::SnapshotLacksExpiries);
+            let head = PieceItem::of(item, if lacks_expiries { 0 } else { item.expires_at });
+            let out = &mut writer.bytes;
+            match &item.value {
+                Value::Memory(bytes) => {
+                    PieceItem { value: PieceValue::Here(bytes), ..head }.write(out)
+                }
                 Value::Log(located) => {
                     let payload = self.fetched.get(&located.location);
-                    slice =
-                        located.slice(key, payload.or_else(|| cache.peek(located.location))?)?;
-                    slice.bytes()
+                    let payload = payload.or_else(|| cache.peek(located.location))?;
+                    let slice = located.slice(head.key, payload)?;
+                    PieceItem { value: PieceValue::Here(slice.bytes()), ..head }.write(out);
                 }
                 Value::Missing(_) => return None,
-            };
-            let lacks_expiries = planted(Bug::SnapshotLacksExpiries);
-            let expires_at = if lacks_expiries { 0 } else { item.expires_at };
-            let (value, version, checksum) = (PieceValue::Here(value), item.version, item.checksum);
-            writer.put(&PieceItem { key, value, version, expires_at, checksum });
-            digest = digest.wrapping_add(item_digest(item, expires_at));
+                Value::Collection(collection) => {
+                    rows_sent = write_rows(head, (collection, rows_sent), bytes_max, out);
+                    if rows_sent < collection.len() {
+                        break;
+                    }
+                }
+            }
+            digest = digest.wrapping_add(item_digest(item, head.expires_at));
+            (rows_sent, count) = (0, count + 1);
         }
+        self.rows_sent = rows_sent;
         self.digest = digest;
         self.items.drain(..count);
         self.fetched.clear();
@@ -467,10 +368,14 @@ impl SnapshotReader {
         let mut bytes = 11;
         self.items.iter().take_while(move |item| {
             let before = bytes;
-            bytes += 28 + item.key.bytes().len() + item.value.len();
+            bytes += 28 + item.key.bytes().len() + value_bytes(item);
             before < bytes_max.max(12)
         })
     }
+}
+
+fn value_bytes(item: &Item) -> usize {
+    item.value.collection().map_or_else(|| item.value.len(), |it| it.packed_bytes())
 }
 
 /// Builds a bucket from the pieces of a snapshot.
@@ -478,7 +383,6 @@ impl SnapshotReader {
 pub(crate) struct SnapshotBuilder {
     pub(crate) begin: Begin,
     bucket: Bucket,
-    digest: u64,
     tables: Vec<u8>,
 }
 
@@ -486,13 +390,26 @@ impl SnapshotBuilder {
     /// `blank` is an empty bucket of the number that `begin` names.
     pub(crate) fn new(begin: Begin, mut blank: Bucket) -> Self {
         (blank.base, blank.base_clock) = (begin.at, begin.clock);
-        Self { begin, bucket: blank, digest: 0, tables: Vec::new() }
+        Self { begin, bucket: blank, tables: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, item: Item) -> Result<(), Malformed> {
-        self.digest = self.digest.wrapping_add(item_digest(&item, item.expires_at));
         let fits = self.bucket.takes(item.key.bytes()) && self.bucket.insert(item).is_none();
         if fits { Ok(()) } else { Err(Malformed) }
+    }
+
+    /// Adds an item that has its value with it.
+    pub(crate) fn add_inline(&mut self, item: &PieceItem<'_>) -> Result<(), Malformed> {
+        match item.value {
+            PieceValue::Here(bytes) => self.add(item.with(Value::Memory(bytes.to_vec()))),
+            PieceValue::Rows { kind, rows, are_first: true } => {
+                self.add(item.with_rows(kind, rows)?)
+            }
+            PieceValue::Rows { kind, rows, are_first: false } => {
+                self.bucket.update(item.key, |to| item.append(kind, rows, to)).ok_or(Malformed)?
+            }
+            PieceValue::Apart(_) => Err(Malformed),
+        }
     }
 
     pub(crate) fn add_tables(&mut self, bytes: &[u8]) -> Result<(), Malformed> {
@@ -521,9 +438,9 @@ impl SnapshotBuilder {
     /// The bucket, if it matches the sender's digest.
     pub(crate) fn finish(mut self, digest: u64) -> Result<Bucket, Malformed> {
         let found = Tables::decode(&self.tables).ok_or(Malformed)?;
-        self.digest = self.digest.wrapping_add(found.digest());
         self.bucket.change_tables(|tables| *tables = found);
-        let whole = self.digest == digest && self.bucket.totals().keys as u64 == self.begin.count;
+        let whole =
+            self.bucket.digest() == digest && self.bucket.totals().keys as u64 == self.begin.count;
         if whole { Ok(self.bucket) } else { Err(Malformed) }
     }
 }
@@ -569,6 +486,7 @@ impl Apart {
 
 #[cfg(test)]
 mod tests {
+    use crate::store::Key;
     use ahash::RandomState;
     use proptest::prelude::*;
 

@@ -11,8 +11,11 @@
 //! In a group with log time all this is followed by how many milliseconds the wall clock was ahead
 //! of it, i64, and [`WITH_LOG_TIME`], u32. A bucket that has had sessions or transactions adds its
 //! tables, their length, u64, and [`WITH_TABLES`], u32.
+//!
+//! Collections are not in the archives. They come last, as the [`items`](super::items) of a
+//! snapshot, followed by their length, u64, and [`WITH_COLLECTIONS`], u32.
 
-use std::mem;
+use std::{iter, mem};
 
 use coracle_raft::{GroupId, LogIndex, LogLocation, LogPosition, Term};
 use rkyv::rancor;
@@ -20,8 +23,10 @@ use rkyv::util::AlignedVec;
 use rkyv::{Archive, Serialize};
 
 use crate::BucketId;
+pub(crate) use crate::snapshot::items::Malformed;
+use crate::snapshot::items::{Items, PieceItem, PieceValue, write_rows};
 use crate::store::chunked_vec::Chunks;
-use crate::store::{Bucket, Item, Key, LogClock, Tables, Value};
+use crate::store::{Bucket, Item, Key, LogClock, Tables, Value, item_digest};
 use crate::values::located::Located;
 
 /// Stands for a value that is in the section itself.
@@ -33,6 +38,12 @@ const SEVERAL: u32 = u32::MAX;
 const WITH_LOG_TIME: u32 = u32::MAX - 1;
 /// Ends a section with tables.
 const WITH_TABLES: u32 = u32::MAX - 2;
+/// Ends a section with collections.
+const WITH_COLLECTIONS: u32 = u32::MAX - 3;
+/// Bytes of collections that are encoded at once, about; tests meet more than one piece.
+const PIECE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 256 << 10 };
+/// Bytes of an item of a collection beside its key and its rows.
+const COLLECTION_BYTES: usize = 33;
 /// Bytes of an archive, about; tests meet more than one.
 const ARCHIVE_BYTES: usize = if cfg!(test) { 2 << 10 } else { 1 << 30 };
 /// Where archives may begin.
@@ -83,7 +94,21 @@ pub struct SectionDraft {
     full_bytes: usize,
     last: Content,
     tables: Vec<u8>,
+    collections: Chunks<Cloned>,
+    collection_bytes: usize,
 }
+
+/// A key with a clone of its collection, and the expiry to write.
+#[derive(Clone, Debug)]
+struct Cloned(Item, u64);
+
+impl PartialEq for Cloned {
+    fn eq(&self, other: &Self) -> bool {
+        item_digest(&self.0, self.1) == item_digest(&other.0, other.1)
+    }
+}
+
+impl Eq for Cloned {}
 
 /// What goes into one archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,10 +116,6 @@ struct Content {
     items: Chunks<Entry>,
     bytes: Chunks<u8>,
 }
-
-/// The error for bytes that are not in the format of [`SectionDraft::encode`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Malformed;
 
 impl SectionDraft {
     pub(crate) fn new(about: About) -> Self {
@@ -104,6 +125,8 @@ impl SectionDraft {
             full_bytes: 0,
             last: Content::default(),
             tables: Vec::new(),
+            collections: Chunks::default(),
+            collection_bytes: 0,
         }
     }
 
@@ -118,6 +141,11 @@ impl SectionDraft {
 
     /// Adds an item, whose value must not be lost.
     pub(crate) fn push(&mut self, item: &Item, expires_at: u64) {
+        if let Some(collection) = item.value.collection() {
+            let key_bytes = item.key.bytes().len();
+            self.collection_bytes += COLLECTION_BYTES + key_bytes + collection.packed_bytes();
+            return self.collections.push(Cloned(item.clone(), expires_at));
+        }
         if self.last.archive_bytes() >= ARCHIVE_BYTES {
             self.full_bytes += self.last.archive_bytes();
             self.full.push(mem::take(&mut self.last));
@@ -131,6 +159,7 @@ impl SectionDraft {
             }
             Value::Log(located) => (located.location.get(), located.arg),
             Value::Missing(_) => unreachable!("a bucket that lacks bytes is in no checkpoint"),
+            Value::Collection(_) => unreachable!("it was cloned"),
         };
         let narrow = |len: usize| u32::try_from(len).expect("keys and values are bounded");
         self.last.items.push(Entry {
@@ -144,14 +173,56 @@ impl SectionDraft {
         });
     }
 
-    /// An estimate of the length of [`SectionDraft::encode`], in bytes.
+    /// An estimate of its memory in bytes, which is also its length without
+    /// [`SectionDraft::collection_bytes`].
     pub const fn bytes(&self) -> usize {
-        self.full_bytes + self.last.archive_bytes() + self.tables.len()
+        let clones = self.collections.len() * size_of::<Cloned>();
+        self.full_bytes + self.last.archive_bytes() + self.tables.len() + clones
     }
 
-    /// The bytes of the section in a file. Slow for a bucket with many keys: call it off the core's
-    /// thread.
-    pub fn encode(mut self) -> Vec<u8> {
+    /// An estimate of the length of its collections in bytes. It shares their memory.
+    pub const fn collection_bytes(&self) -> usize {
+        self.collection_bytes
+    }
+
+    /// All of [`SectionDraft::pieces`] at once.
+    pub fn encode(self) -> Vec<u8> {
+        let join = |mut all: Vec<u8>, mut piece| {
+            all.append(&mut piece);
+            all
+        };
+        self.pieces().reduce(join).expect("the index is a piece")
+    }
+
+    /// The bytes of the section in a file: the index, and then the collections in pieces of some
+    /// hundred kilobytes. Slow for a large bucket: call it off the core's thread.
+    pub fn pieces(mut self) -> impl Iterator<Item = Vec<u8>> {
+        let mut left = mem::take(&mut self.collections);
+        let (mut current, mut rank, mut total) = (left.pop(), 0, 0);
+        let collections = iter::from_fn(move || {
+            current.as_ref()?;
+            let mut piece = Vec::new();
+            while let Some(Cloned(item, expires_at)) = &current
+                && piece.len() < PIECE_BYTES
+            {
+                let rows = item.value.collection().expect("only collections are cloned");
+                let head = PieceItem::of(item, *expires_at);
+                rank = write_rows(head, (rows, rank), PIECE_BYTES, &mut piece);
+                if rank == rows.len() {
+                    (current, rank) = (left.pop(), 0);
+                }
+            }
+            total += piece.len() as u64;
+            if current.is_none() {
+                piece.extend_from_slice(&total.to_le_bytes());
+                piece.extend_from_slice(&WITH_COLLECTIONS.to_le_bytes());
+            }
+            Some(piece)
+        });
+        iter::once_with(|| self.encode_index()).chain(collections)
+    }
+
+    fn encode_index(mut self) -> Vec<u8> {
         let tables = mem::take(&mut self.tables);
         let ahead = self.about.clock.ahead;
         let mut bytes = self.encode_archives();
@@ -222,16 +293,17 @@ pub(crate) fn about(bytes: &[u8]) -> Result<About, Malformed> {
 pub(crate) fn decode(bytes: &[u8], bucket: &mut Bucket) -> Result<(), Malformed> {
     let found = tables(bytes)?;
     bucket.change_tables(|tables| *tables = found);
+    let insert = |bucket: &mut Bucket, item: Item| {
+        let fits = bucket.takes(item.key.bytes()) && bucket.insert(item).is_none();
+        if fits { Ok(()) } else { Err(Malformed) }
+    };
     for archive in archives(bytes)? {
         with(archive?, |section| {
             bucket.reserve(section.items.len());
-            section.each(&mut |item| {
-                let fits = bucket.takes(item.key.bytes()) && bucket.insert(item).is_none();
-                if fits { Ok(()) } else { Err(Malformed) }
-            })
+            section.each(&mut |item| insert(bucket, item))
         })?;
     }
-    Ok(())
+    each_collection(bytes, &mut |item| insert(bucket, item))
 }
 
 /// Calls `take` with every item of a section.
@@ -239,16 +311,38 @@ pub(crate) fn each(
     bytes: &[u8],
     take: &mut dyn FnMut(Item) -> Result<(), Malformed>,
 ) -> Result<(), Malformed> {
-    archives(bytes)?.try_for_each(|archive| with(archive?, |section| section.each(take)))
+    archives(bytes)?.try_for_each(|archive| with(archive?, |section| section.each(take)))?;
+    each_collection(bytes, take)
+}
+
+fn each_collection(
+    bytes: &[u8],
+    take: &mut dyn FnMut(Item) -> Result<(), Malformed>,
+) -> Result<(), Malformed> {
+    let (mut items, mut open) = (Items { rest: split_off(bytes, WITH_COLLECTIONS)?.1 }, None);
+    while let Some(item) = items.next()? {
+        let PieceValue::Rows { kind, rows, are_first } = item.value else { return Err(Malformed) };
+        if are_first {
+            open.replace(item.with_rows(kind, rows)?).map_or(Ok(()), &mut *take)?;
+        } else {
+            item.append(kind, rows, open.as_mut().ok_or(Malformed)?)?;
+        }
+    }
+    open.map_or(Ok(()), take)
 }
 
 pub(crate) fn tables(bytes: &[u8]) -> Result<Tables, Malformed> {
     Tables::decode(split_tables(bytes)?.1).ok_or(Malformed)
 }
 
-/// Takes the tables off the end of a section.
+/// The start of a section, and its tables.
 fn split_tables(bytes: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
-    let Some(rest) = bytes.strip_suffix(&WITH_TABLES.to_le_bytes()) else {
+    split_off(split_off(bytes, WITH_COLLECTIONS)?.0, WITH_TABLES)
+}
+
+/// Takes a part with its length and its mark off the end, if it is there.
+fn split_off(bytes: &[u8], mark: u32) -> Result<(&[u8], &[u8]), Malformed> {
+    let Some(rest) = bytes.strip_suffix(&mark.to_le_bytes()) else {
         return Ok((bytes, &[]));
     };
     let (rest, len) = rest.split_last_chunk().ok_or(Malformed)?;

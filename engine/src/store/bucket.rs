@@ -11,6 +11,7 @@ use coracle_raft::{LogIndex, LogPosition};
 
 use crate::planted::{Bug, planted};
 use crate::store::clock::LogClock;
+use crate::store::collection::{Collection, Editor, Garbage, Kind};
 use crate::store::deferred_drop::DropQueue;
 use crate::store::digest::item_digest;
 use crate::store::expiry::ExpiryIndex;
@@ -61,6 +62,8 @@ pub(crate) struct Bucket {
     /// Views of what was here, few at any time and none most of the time.
     views: Vec<View>,
     tables: Tables,
+    /// The collections that it has let go of, until the store takes them.
+    pub(super) garbage: Garbage,
     /// The newest version that a key had when it was removed, see [`Bucket::removal`].
     removed: LogIndex,
     /// Entries up to here are already in: the bucket came from a snapshot.
@@ -86,6 +89,7 @@ impl Bucket {
             longest_value: 0,
             views: Vec::new(),
             tables: Tables::default(),
+            garbage: Garbage::default(),
             removed: LogIndex::ZERO,
             base: LogPosition::default(),
             base_clock: LogClock::default(),
@@ -223,6 +227,35 @@ impl Bucket {
         if let Some(located) = item.value.located() {
             self.live.subtract(item.key.bytes().len(), &located);
         }
+        if let Some(collection) = item.value.collection() {
+            self.garbage.removed(collection);
+        }
+    }
+
+    /// Edits the collection of a key, which holds one of this kind or is missing. The key exists
+    /// afterwards if rows are left.
+    pub(crate) fn edit<R>(
+        &mut self,
+        key: &[u8],
+        (kind, version): (Kind, LogIndex),
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> R {
+        if self.peek(key).is_none() {
+            let mut item = Item::of_collection(key, Collection::new(kind), version);
+            let result = item.edit(version, &mut self.garbage, None, edit);
+            if !item.is_emptied() {
+                self.insert(item);
+            }
+            return result;
+        }
+        let mut garbage = mem::take(&mut self.garbage);
+        let edit = |it: &mut Item| (it.edit(version, &mut garbage, None, edit), it.is_emptied());
+        let (result, is_emptied) = self.update(key, edit).expect("the key exists");
+        self.garbage = garbage;
+        if is_emptied {
+            self.remove(key);
+        }
+        result
     }
 
     /// Changes an item in place; `None` if there is none.

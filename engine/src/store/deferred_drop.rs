@@ -1,9 +1,10 @@
-//! Incremental freeing of flushed keys. Dropping millions of keys takes a while, so every turn
-//! drops some of them, after the client has been answered.
+//! Incremental freeing of flushed keys and large collections. Dropping millions of keys or rows
+//! takes a while, so every turn drops some of them, after the client has been answered.
 
 use std::collections::VecDeque;
 
 use crate::store::chunked_vec::Chunks;
+use crate::store::collection::Garbage;
 use crate::store::expiry::ExpiryIndex;
 use crate::store::item::Item;
 use crate::store::table::SlotTable;
@@ -17,6 +18,7 @@ pub(crate) struct DropQueue {
     /// What was saved for views that have ended.
     saved: Vec<Chunks<Item>>,
     bytes: usize,
+    garbage: Garbage,
 }
 
 impl DropQueue {
@@ -38,9 +40,14 @@ impl DropQueue {
         self.bytes += bytes;
     }
 
-    /// Drops about `max` keys, each after `last` has seen it if it was flushed.
+    pub(super) fn defer_garbage(&mut self, garbage: &mut Garbage) {
+        self.garbage.append(garbage);
+    }
+
+    /// Drops about `max` keys or tree nodes, each key after `last` has seen it if it was flushed.
     pub(crate) fn drop_some(&mut self, max: usize, mut last: impl FnMut(&Item)) {
-        let mut count = 0;
+        self.garbage.review();
+        let mut count = self.garbage.drop_some(max);
         while count < max
             && let Some(table) = self.tables.front_mut()
         {
@@ -52,6 +59,7 @@ impl DropQueue {
                 count += 1;
                 self.bytes -= Totals::of(&item).memory;
                 last(&item);
+                item.value.collection().inspect(|it| self.garbage.removed(it));
             }
         }
         while count < max
@@ -66,19 +74,26 @@ impl DropQueue {
             && let Some(saved) = self.saved.last_mut()
         {
             match saved.pop() {
-                Some(item) => self.bytes -= Totals::of(&item).memory,
+                Some(item) => self.bytes -= Totals::saved_bytes(&item),
                 None => drop(self.saved.pop()),
             }
             count += 1;
         }
+        self.garbage.review();
+    }
+
+    /// Whether there is more to drop at once. Collections may also wait for their clones to go.
+    pub(crate) fn is_due(&self) -> bool {
+        !(self.tables.is_empty() && self.expiries.is_empty() && self.saved.is_empty())
+            || self.garbage.is_due()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.tables.is_empty() && self.expiries.is_empty() && self.saved.is_empty()
+        !self.is_due() && self.garbage.is_empty()
     }
 
     /// Bytes of memory that are still held.
     pub(crate) const fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.garbage.bytes()
     }
 }

@@ -1,10 +1,13 @@
 //! The index entry of a key. It holds the location of the value, or the value itself if that is
 //! small.
 
+use std::sync::Arc;
+
 use coracle_raft::{LogIndex, Payload};
 
 use crate::BucketId;
 use crate::store::clock::LogClock;
+use crate::store::collection::{Collection, Editor, Garbage};
 use crate::values::located::Located;
 use crate::values::record::ValueRecord;
 
@@ -43,7 +46,7 @@ impl Key {
     }
 }
 
-/// The bytes of a value, or their location.
+/// The bytes of a string or their location, or a collection.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     /// Small, or computed and not written out yet.
@@ -53,28 +56,41 @@ pub(crate) enum Value {
     /// Unknown here for now, see [`crate::group::missing_values`]; the length is known, and is that
     /// of a long value.
     Missing(u32),
+    /// Always in memory.
+    Collection(Arc<Collection>),
 }
 
 impl Value {
+    /// The length of a string; 0 for a collection.
     pub(crate) const fn len(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
             Self::Log(located) => located.len as usize,
             Self::Missing(len) => *len as usize,
+            Self::Collection(_) => 0,
         }
     }
 
     pub(crate) const fn located(&self) -> Option<Located> {
         match self {
-            Self::Memory(_) | Self::Missing(_) => None,
+            Self::Memory(_) | Self::Missing(_) | Self::Collection(_) => None,
             Self::Log(located) => Some(*located),
         }
     }
 
+    #[inline]
+    pub(crate) const fn collection(&self) -> Option<&Arc<Collection>> {
+        match self {
+            Self::Collection(collection) => Some(collection),
+            Self::Memory(_) | Self::Log(_) | Self::Missing(_) => None,
+        }
+    }
+
+    /// Bytes of a string that are in memory.
     pub(crate) const fn memory_bytes(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
-            Self::Log(_) | Self::Missing(_) => 0,
+            Self::Log(_) | Self::Missing(_) | Self::Collection(_) => 0,
         }
     }
 
@@ -104,6 +120,36 @@ pub(crate) struct Item {
 }
 
 impl Item {
+    /// A key with a collection, and without an expiry.
+    pub(crate) fn of_collection(key: &[u8], collection: Collection, version: LogIndex) -> Self {
+        let value = Value::Collection(Arc::new(collection));
+        Self { key: Key::new(key), value, version, expires_at: 0, checksum: 0 }
+    }
+
+    /// Edits its collection, and sets the version if a row changes. Panics if it has a string.
+    pub(crate) fn edit<R>(
+        &mut self,
+        version: LogIndex,
+        garbage: &mut Garbage,
+        edits: Option<&mut Vec<u8>>,
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> R {
+        let Value::Collection(collection) = &mut self.value else {
+            unreachable!("the type was checked")
+        };
+        let mut editor = Editor::new(collection, garbage, edits);
+        let result = edit(&mut editor);
+        if editor.is_changed() {
+            self.version = version;
+        }
+        result
+    }
+
+    /// Whether it has a collection without rows, so that the key must not exist.
+    pub(crate) fn is_emptied(&self) -> bool {
+        self.value.collection().is_some_and(|it| it.is_empty())
+    }
+
     /// The payload of a record that holds its value on its own.
     pub(crate) fn to_record(&self, bucket: BucketId, value: &[u8]) -> Payload {
         let (key, version, checksum) = (self.key.bytes(), self.version, self.checksum);

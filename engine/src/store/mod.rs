@@ -8,9 +8,11 @@
 mod bucket;
 pub(crate) mod chunked_vec;
 mod clock;
+pub(crate) mod collection;
 mod deferred_drop;
 mod digest;
 mod expiry;
+mod hash;
 mod item;
 mod live_bytes;
 mod prefetch;
@@ -26,8 +28,10 @@ use coracle_raft::{GroupId, LogIndex};
 
 pub(crate) use self::bucket::Bucket;
 pub(crate) use self::clock::{LOG_TIME, LogClock};
+pub(crate) use self::collection::{Collection, Editor, Garbage, Kind};
 pub(crate) use self::deferred_drop::DropQueue;
-pub(crate) use self::digest::{item_digest, stable_hash};
+pub(crate) use self::digest::item_digest;
+pub(crate) use self::hash::{mix, stable_hash};
 pub(crate) use self::item::{Item, Key, SMALL_VALUE_BYTES, Value};
 pub(crate) use self::prefetch::{PREFETCHED_KEYS, prefetch};
 pub(crate) use self::sessions::{Attempt, REPLY_BYTES, decode_reply, encode_reply};
@@ -48,6 +52,8 @@ pub(crate) struct Store {
     clock: LogClock,
     /// Sums over the buckets.
     totals: Totals,
+    /// What the buckets have let go of since [`Store::hand_over_garbage`].
+    garbage: Garbage,
 }
 
 impl Store {
@@ -58,7 +64,7 @@ impl Store {
         let buckets = ids.into_iter().map(|id| Bucket::new(id, map, hasher.clone())).collect();
         let bucket_count = map.bucket_count();
         let (clock, totals) = (LogClock::default(), Totals::default());
-        Self { buckets, bucket_count, first_bucket, clock, totals }
+        Self { buckets, bucket_count, first_bucket, clock, totals, garbage: Garbage::default() }
     }
 
     /// The log clock after the last applied entry.
@@ -102,7 +108,18 @@ impl Store {
         let result = f(bucket);
         let after = bucket.totals();
         self.totals.exchange(before, after);
+        if !bucket.garbage.is_empty() {
+            self.garbage.append(&mut bucket.garbage);
+        }
         result
+    }
+
+    /// Leaves the freeing of removed collections to `drops`.
+    #[inline]
+    pub(crate) fn hand_over_garbage(&mut self, drops: &mut DropQueue) {
+        if !self.garbage.is_empty() {
+            drops.defer_garbage(&mut self.garbage);
+        }
     }
 
     pub(crate) fn buckets(&self) -> &[Bucket] {

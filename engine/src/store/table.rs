@@ -14,7 +14,7 @@ use hashbrown::hash_table::Entry;
 
 use crate::command::cursor::POSITION_BITS;
 use crate::planted::{Bug, planted};
-use crate::store::digest::stable_hash;
+use crate::store::hash::stable_hash;
 use crate::store::item::Item;
 
 /// Keys at which a table is cut in two: what one of 256 entries takes.

@@ -18,6 +18,8 @@ pub(crate) struct Totals {
     pub(crate) dirty: usize,
     /// Bytes of keys and values, wherever they are: equal on all replicas.
     pub(crate) data: usize,
+    /// Bytes of the rows of collections, as a checkpoint has them; they are a part of `data`.
+    pub(crate) collections: usize,
     pub(crate) keys: usize,
     /// Keys with an expiry.
     pub(crate) expiring: usize,
@@ -35,6 +37,7 @@ impl Totals {
         self.memory += cost.memory;
         self.dirty += cost.dirty;
         self.data += cost.data;
+        self.collections += cost.collections;
         self.keys += 1;
         self.expiring += cost.expiring;
     }
@@ -44,6 +47,7 @@ impl Totals {
         self.memory -= cost.memory;
         self.dirty -= cost.dirty;
         self.data -= cost.data;
+        self.collections -= cost.collections;
         self.keys -= 1;
         self.expiring -= cost.expiring;
     }
@@ -53,6 +57,7 @@ impl Totals {
         self.memory = self.memory - before.memory + after.memory;
         self.dirty = self.dirty - before.dirty + after.dirty;
         self.data = self.data - before.data + after.data;
+        self.collections = self.collections - before.collections + after.collections;
         self.keys = self.keys - before.keys + after.keys;
         self.expiring = self.expiring - before.expiring + after.expiring;
         self.tables = self.tables - before.tables + after.tables;
@@ -61,13 +66,28 @@ impl Totals {
         self.expired += after.expired.saturating_sub(before.expired);
     }
 
+    #[inline]
     pub(crate) fn of(item: &Item) -> Self {
         let (key, value) = (item.key.bytes().len(), &item.value);
         let (dirty, listed) =
             if value.is_dirty() { (value.memory_bytes(), DIRTY_BYTES + key) } else { (0, 0) };
-        let memory = Self::index_bytes(item) + value.memory_bytes() + listed;
+        let (held, collections) = match value.collection() {
+            Some(collection) => (collection.memory_bytes(), collection.packed_bytes()),
+            None => (value.memory_bytes(), 0),
+        };
+        let (memory, data) =
+            (Self::index_bytes(item) + held + listed, key + value.len() + collections);
         let expiring = usize::from(item.expires_at != 0);
-        Self { memory, dirty, data: key + value.len(), keys: 1, expiring, ..Self::default() }
+        Self { memory, dirty, data, collections, keys: 1, expiring, ..Self::default() }
+    }
+
+    /// Bytes of memory that a view's copy of an item takes. The rows of a large collection are
+    /// shared with the bucket, or count as [`Garbage`](crate::store::Garbage).
+    pub(super) fn saved_bytes(item: &Item) -> usize {
+        match item.value.collection() {
+            Some(collection) if collection.is_large() => Self::index_bytes(item),
+            _ => Self::of(item).memory,
+        }
     }
 
     /// Bytes of memory that an item takes without its value.

@@ -14,7 +14,7 @@ use crate::command::encoding::Op;
 use crate::command::transaction_id::{
     TRANSACTION_ID_BYTES, TransactionId, decode_slots, encode_slots,
 };
-use crate::store::digest::stable_hash;
+use crate::store::hash::stable_hash;
 
 /// What a record costs beside its content.
 const RECORD_BYTES: usize = 128;

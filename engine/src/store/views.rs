@@ -84,7 +84,7 @@ impl View {
 
     /// Saves the old version of an item. Returns its bytes.
     pub(super) fn save(&mut self, item: Item) -> usize {
-        let cost = Totals::of(&item).memory;
+        let cost = Totals::saved_bytes(&item);
         self.saved.push(item);
         self.saved_bytes += cost;
         cost
@@ -103,7 +103,7 @@ impl View {
         while count < keys_max
             && let Some(item) = self.saved.pop()
         {
-            self.saved_bytes -= Totals::of(&item).memory;
+            self.saved_bytes -= Totals::saved_bytes(&item);
             take(&item);
             count += 1;
         }

@@ -12,7 +12,12 @@ const PROTOCOL_V2: u16 = PROTOCOL_DYNAMIC + 1;
 
 #[test]
 fn a_new_cluster_begins_with_the_level_of_its_nodes() {
-    let cases = [(0, FeatureLevel::V1), (1, FeatureLevel::V2), (9, FeatureLevel::NEWEST)];
+    let cases = [
+        (0, FeatureLevel::V1),
+        (1, FeatureLevel::V2),
+        (2, FeatureLevel::V3),
+        (9, FeatureLevel::NEWEST),
+    ];
     for (later, level) in cases {
         let options = ClusterOptions { version: PROTOCOL_DYNAMIC + later, ..options() };
         let mut cluster = cluster_of(options, 0);
@@ -38,7 +43,7 @@ fn the_level_rises_when_every_node_runs_it_and_never_falls() {
     assert_eq!(cluster.map().level(), FeatureLevel::V1, "one that is down may come back older");
 
     cluster.start(4);
-    assert!(cluster.run_until(2000, |it| it.map().level() == FeatureLevel::V2));
+    assert!(cluster.run_until(2000, |it| it.map().level() == FeatureLevel::NEWEST));
     cluster.run(100);
     let change = Change::Policy(Policy::Auto { timeout_seconds: 60 });
     let next = cluster.configuration().changed(&change).unwrap();

@@ -1,7 +1,7 @@
 //! RESP encoding of replies and requests.
 
 use coracle_engine::Reply;
-use coracle_engine::command::format_double;
+use coracle_engine::command::{ReplyShape, format_double};
 
 use super::Protocol;
 use super::number::{push_head, push_integer, push_unsigned};
@@ -64,6 +64,21 @@ pub fn encode_reply(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
                 push_bulk(text.as_bytes(), out);
             }
         }
+    }
+}
+
+/// Appends the reply of a command with this shape. For RESP2 it must have passed
+/// [`ReplyShape::flatten`].
+pub fn encode_shaped(reply: &Reply, shape: &ReplyShape, protocol: Protocol, out: &mut Vec<u8>) {
+    match reply {
+        Reply::Null if shape.has_null_list() => encode_no_list(protocol, out),
+        Reply::Array(items) if *shape != ReplyShape::Plain => {
+            push_head(b'*', items.len(), out);
+            for (position, item) in items.iter().enumerate() {
+                encode_shaped(item, shape.of_element(position, items.len()), protocol, out);
+            }
+        }
+        _ => encode_reply(reply, protocol, out),
     }
 }
 

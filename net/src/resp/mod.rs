@@ -10,7 +10,7 @@ mod reply;
 mod request;
 mod skip;
 
-pub use encode::{encode_no_list, encode_reply, encode_request};
+pub use encode::{encode_no_list, encode_reply, encode_request, encode_shaped};
 pub use error::ProtocolError;
 pub use reader::ReplyReader;
 pub use reply::{ReplyParser, parse_reply};
@@ -28,4 +28,4 @@ pub enum Protocol {
 }
 
 /// Maximum nesting depth of arrays, sets and maps in a parsed reply.
-pub const REPLY_DEPTH_MAX: usize = 8;
+pub const REPLY_DEPTH_MAX: usize = 12;

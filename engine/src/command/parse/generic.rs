@@ -11,7 +11,7 @@ use crate::command::parse::expiry::Unit;
 const OBJECT_HELP: &[&str] = &[
     "OBJECT <subcommand> [<arg> ...]. Subcommands are:",
     "ENCODING <key>",
-    "    Return int for a 64-bit integer, embstr for other values of up to 44 bytes, else raw.",
+    "    Return the encoding that Redis would choose for the value. It has no meaning here.",
     "REFCOUNT <key>",
     "    Return 1: keys never share a value.",
     "FREQ <key>, IDLETIME <key>",
@@ -150,7 +150,7 @@ pub(super) fn memory(mut args: Arguments<'_>, header: Header) -> Parsed {
         return Err(CommandError::Help(MEMORY_HELP));
     }
     let key = args.bytes()?;
-    // Only collections are sampled, so the count has no effect.
+    // Sizes are known without sampling, so the count has no effect.
     while args.keyword("samples") {
         if args.integer()? < 0 {
             return Err(CommandError::Syntax);

@@ -11,7 +11,7 @@ use crate::command::parse::Parsed;
 /// Longest pattern in bytes.
 const PATTERN_BYTES_MAX: usize = 1024;
 /// Keys that a scan looks at in one call unless it says otherwise (Redis, "SCAN").
-const SCAN_COUNT: i64 = 10;
+pub(super) const SCAN_COUNT: i64 = 10;
 
 /// `KV.SESSION`.
 pub(super) fn session(_: Arguments<'_>, header: Header) -> Parsed {
@@ -57,7 +57,7 @@ pub(super) fn scan(mut args: Arguments<'_>, mut header: Header) -> Parsed {
     Ok(Header { slot: cursor.slot, ..header }.encode(encoded))
 }
 
-fn pattern<'a>(args: &mut Arguments<'a>) -> Result<&'a [u8], CommandError> {
+pub(super) fn pattern<'a>(args: &mut Arguments<'a>) -> Result<&'a [u8], CommandError> {
     let too_long =
         || CommandError::other(format!("pattern is longer than {PATTERN_BYTES_MAX} bytes"));
     Some(args.bytes()?).filter(|pattern| pattern.len() <= PATTERN_BYTES_MAX).ok_or_else(too_long)

@@ -5,8 +5,10 @@
 //! of Redis. A row without a parser uses [`declared`].
 
 mod bitmap;
+mod collection;
 mod expiry;
 mod generic;
+mod hash;
 mod keyspace;
 mod string;
 

@@ -21,6 +21,8 @@ use coracle_raft::GroupId;
 use self::decision_delivery::DecisionDelivery;
 use self::plan::Plan;
 use self::transaction::{Transaction, Work};
+use crate::command::encoding::{CommandView, Op};
+use crate::command::properties::Cost;
 use crate::core::Core;
 use crate::core::requests::admission;
 use crate::request::{Task, TaskOutcome, cross_slot, overloaded, refused};
@@ -99,7 +101,12 @@ impl Core {
             ctx.counters.refused_overload += 1;
             return Some(overloaded("bytes of transactions and scripts", limit));
         }
-        if command.has_tag() && command.view().steps().any(|step| step.op.is_slow()) {
+        // Sessions save maps, which `LCS` answers with, from level 3 on.
+        let saves_maps = ctx.config.map.level() >= FeatureLevel::V3;
+        let is_unsaved = |step: CommandView<'_>| {
+            step.op == Op::Script || (!saves_maps && step.op.properties().cost == Cost::Quadratic)
+        };
+        if command.has_tag() && command.view().steps().any(is_unsaved) {
             return Some(refused(
                 "SESSIONCOMMAND a session cannot save the reply of a script or of LCS; send the \
                  transaction without KV.ONCE",

@@ -16,18 +16,20 @@
 use std::mem;
 
 use crate::command::transaction_id::TransactionId;
-use crate::command::two_phase::{self, AGAIN, Verdict, Vote, WAITS, WITH_LOG_TIME};
+use crate::command::two_phase::{
+    self, AGAIN, HAS_REPLICA, LOCAL, Verdict, Vote, WAITS, WITH_LOG_TIME, WITH_ROWS,
+};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::Coordinator;
 use crate::core::coordinator::plan::Plan;
 use crate::execute::REPLY_BYTES_MAX;
-use crate::execute::fetch::{Found, ShardState, too_long_to_fetch};
-use crate::execute::workspace::{Evaluation, Workspace};
+use crate::execute::fetch::{Found, ShardState, too_large_to_send, too_long_to_fetch};
+use crate::execute::workspace::{Evaluation, Setting, Workspace};
 use crate::planted::{Bug, planted};
 use crate::request::{self, Origin, Task, TaskOutcome, contended, overloaded};
 use crate::store::encode_reply;
-use crate::{FeatureLevel, Job, Reply, SlotId};
+use crate::{FeatureLevel, Job, ReadMode, Reply, SlotId};
 
 /// Attempts at one command.
 const ATTEMPTS_MAX: u32 = 32;
@@ -196,23 +198,31 @@ impl Transaction {
     fn ask(&mut self, shard: usize, command: Command, work: &mut Work<'_>) {
         let origin = Origin::Coordinated { id: self.id, shard };
         self.attempt.unanswered += 1;
-        work.tasks.push(Task::new(origin, command, self.task.at, work.ctx.deadline()));
+        let read_mode =
+            if command.is_local_fetch() { ReadMode::AnyReplica } else { ReadMode::Leader };
+        let task = Task::new(origin, command, self.task.at, work.ctx.deadline());
+        work.tasks.push(Task { read_mode, ..task });
     }
 
     /// Reads all keys: with values while [`Stage::Fetching`], without while [`Stage::Verifying`].
     fn fetch(&mut self, stage: Stage, work: &mut Work<'_>) {
         self.stage = stage;
         self.attempt.fetch_began_ms = work.ctx.clocks.boot_ms();
-        let holder = self.attempt.holder();
+        (0..self.plan.shards.len()).for_each(|number| self.fetch_shard(number, work));
+    }
+
+    fn fetch_shard(&mut self, number: usize, work: &mut Work<'_>) {
+        let (shard, level) = (&self.plan.shards[number], work.ctx.config.map.level());
         // Without log time, a carried time to live begins again with the outcome.
-        let is_timed =
-            self.plan.may_carry_expiry && work.ctx.config.map.level() >= FeatureLevel::V2;
-        let flags = u8::from(is_timed) * WITH_LOG_TIME;
-        for number in 0..self.plan.shards.len() {
-            let shard = &self.plan.shards[number];
-            let with_values = if stage == Stage::Fetching { shard.with_values } else { 0 };
-            self.ask(number, two_phase::fetch(holder, flags, &shard.keys, with_values), work);
-        }
+        let is_timed = self.plan.may_carry_expiry && level >= FeatureLevel::V2;
+        let has_replica = shard.with_rows && !shard.is_local && work.ctx.is_desired(shard.group);
+        let flags = (u8::from(is_timed) * WITH_LOG_TIME)
+            | (u8::from(shard.with_rows) * WITH_ROWS)
+            | (u8::from(has_replica) * HAS_REPLICA)
+            | (u8::from(shard.is_local) * LOCAL);
+        let with_values = if self.stage == Stage::Fetching { shard.with_values } else { 0 };
+        let fetch = two_phase::fetch(self.attempt.holder(), flags, &shard.keys, with_values);
+        self.ask(number, fetch, work);
     }
 
     /// Has one shard lock its keys: only that while [`Stage::Locking`], otherwise with the changes.
@@ -237,12 +247,18 @@ impl Transaction {
         let keys = shards.flat_map(|(plan, shard)| {
             shard.found.resize_with(plan.keys.len(), Found::default);
             let found = shard.found.iter_mut();
-            let found = found.map(|found| Found { value: mem::take(&mut found.value), ..*found });
+            let found = found.map(|found| {
+                let (value, collection) = (mem::take(&mut found.value), found.collection.take());
+                Found { value, collection, ..*found }
+            });
             plan.keys.iter().cloned().zip(found)
         });
         // Either reading of the clock may be almost a millisecond behind.
         let fetch_ms = work.ctx.clocks.boot_ms() - self.attempt.fetch_began_ms + 1;
-        let workspace = Workspace::new(self.attempt.wall.unwrap_or(self.task.at.0), fetch_ms, keys);
+        let (wall, level) =
+            (self.attempt.wall.unwrap_or(self.task.at.0), work.ctx.config.map.level());
+        let seed = work.shared.name ^ self.attempt.txn_id.number;
+        let workspace = Workspace::new(Setting { wall, fetch_ms, seed, level }, keys);
         let job = Job { id: self.id, command: self.task.command.clone(), workspace };
         if job.command.view().steps().any(|step| step.op.is_slow()) {
             return work.shared.jobs.push(job);
@@ -357,17 +373,21 @@ impl Transaction {
         &mut self,
         shard: usize,
         outcome: TaskOutcome,
-        work: &Work<'_>,
+        work: &mut Work<'_>,
     ) -> Result<(), Failure> {
-        let (count, attempt) = (self.plan.shards[shard].keys.len(), &mut self.attempt);
-        let state = outcome.parse(|reply| ShardState::parse(reply, count));
-        let ShardState { wall, has_locks, keys } = state.map_err(Failure::Refused)?;
+        let (plan, attempt) = (&self.plan.shards[shard], &mut self.attempt);
+        let state = outcome.parse(|reply| ShardState::parse(reply, plan.keys.len()));
+        let state = state.map_err(Failure::Refused)?;
+        if self.stage == Stage::Fetching && plan.with_rows && state.lacks_rows(plan.with_values) {
+            return self.fetch_locally(shard, work);
+        }
+        let ShardState { wall, has_locks, keys, bytes } = state;
         if self.stage == Stage::Verifying {
             let mut both = keys.iter().zip(&attempt.shards[shard].found);
             let is_same = both.all(|(new, old)| new.version == old.version);
             return is_same.then_some(()).ok_or(Failure::Conflict);
         }
-        let bytes = attempt.fetched_bytes + keys.iter().map(|it| it.value.len()).sum::<usize>();
+        let bytes = attempt.fetched_bytes + bytes;
         let limit = work.ctx.config.inflight_bytes_max;
         if bytes > REPLY_BYTES_MAX {
             return Err(Failure::Refused(too_long_to_fetch().into()));
@@ -378,6 +398,21 @@ impl Transaction {
         attempt.wall = Some(attempt.wall.map_or(wall, |other| other.min(wall)));
         attempt.is_consistent &= !has_locks;
         attempt.shards[shard].found = keys;
+        Ok(())
+    }
+
+    /// A collection was too large to be sent, so all keys of its shard are read again on this node.
+    /// Nothing of the first answer is used: the two reads are no consistent snapshot.
+    fn fetch_locally(&mut self, shard: usize, work: &mut Work<'_>) -> Result<(), Failure> {
+        let plan = &mut self.plan.shards[shard];
+        if !work.ctx.is_desired(plan.group) {
+            return Err(Failure::Refused(too_large_to_send().into()));
+        }
+        // The replica has passed the read on to its leader, as it does while it is behind.
+        if mem::replace(&mut plan.is_local, true) {
+            return Err(Failure::Conflict);
+        }
+        self.fetch_shard(shard, work);
         Ok(())
     }
 

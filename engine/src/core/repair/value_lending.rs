@@ -107,6 +107,8 @@ fn value_of(
     match &item.value {
         Value::Memory(bytes) => Ok((item.version, Some(item.to_record(bucket.id, bytes)))),
         Value::Missing(_) => Ok(UNKNOWN),
+        // The string that was asked for has been replaced.
+        Value::Collection(_) => Ok((item.version, None)),
         Value::Log(located) => {
             let wanted = || Wanted { key: key.into(), located: *located };
             let payload = ctx.cache.peek(located.location).ok_or_else(wanted)?;

@@ -29,7 +29,7 @@ use crate::group::leadership::Leadership;
 use crate::group::log_time::STAMP_AHEAD_MS_MAX;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome};
-use crate::{CoreAddr, Effects, NewLeader, Reply};
+use crate::{CoreAddr, Effects, NewLeader, ReadMode, Reply};
 
 /// Nodes that read messages of this version know [`PeerMessage::ForwardIn`].
 const BOUND_FROM_VERSION: u16 = 2;
@@ -152,7 +152,10 @@ impl Core {
             return self.ctx.out.reply(origin, Reply::error("ERR malformed command"));
         };
         let group = self.ctx.config.map.group_of_slot(slot);
-        let task = Task::new(origin, command, at, self.ctx.deadline());
+        let mut task = Task::new(origin, command, at, self.ctx.deadline());
+        if task.command.is_local_fetch() && from.node == self.ctx.config.addr.node {
+            task.read_mode = ReadMode::AnyReplica;
+        }
         let leads_in = |term| {
             let group = self.ctx.groups.get(group);
             group.is_some_and(|group| group.leads() && group.raft.term() == term)

@@ -39,6 +39,10 @@ impl Core {
             return self.park(group, task);
         }
         let Some(here) = self.ctx.groups.get(group) else {
+            let (me, core) = (self.ctx.config.addr, self.ctx.config.map.core_of(group));
+            if task.command.is_local_fetch() && !is_passed_on && core != me.core {
+                return self.forward(group, CoreAddr { core, ..me }, task);
+            }
             return self.elsewhere(group, None, task);
         };
         let leads = here.leads() && here.may_serve();

@@ -17,7 +17,7 @@ pub(crate) use self::saved::{decode_reply, encode_reply};
 use crate::Reply;
 use crate::command::{SessionLimits, SessionTag, already_acknowledged};
 use crate::planted::{Bug, planted};
-use crate::store::digest::stable_hash;
+use crate::store::hash::stable_hash;
 
 /// What a session costs beside its replies.
 const SESSION_BYTES: usize = 128;

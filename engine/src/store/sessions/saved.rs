@@ -10,11 +10,15 @@ const STATUS: u8 = 2;
 const ERROR: u8 = 3;
 const BULK: u8 = 4;
 const ARRAY: u8 = 5;
+// From feature level 3 on.
+const SET: u8 = 6;
+const MAP: u8 = 7;
+const DOUBLE: u8 = 8;
 
 /// Every status that a command on keys can answer. Their positions are stored in files.
-const STATUSES: [&str; 3] = ["OK", "string", "none"];
-/// `MGET` in a transaction.
-const DEPTH_MAX: u8 = 2;
+const STATUSES: [&str; 8] = ["OK", "string", "none", "hash", "list", "set", "zset", "stream"];
+/// `XINFO STREAM … FULL` in a transaction.
+const DEPTH_MAX: u8 = 8;
 
 /// A reply. The usual ones need no allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,16 +97,16 @@ fn write(reply: &Reply, out: &mut Vec<u8>) {
         Reply::Error(text) => put(ERROR, text.len(), text.as_bytes()),
         Reply::Bulk(bytes) => put(BULK, bytes.len(), bytes),
         Reply::Value(slice) => put(BULK, slice.bytes().len(), slice.bytes()),
-        Reply::Array(items) => {
-            put(ARRAY, items.len(), &[]);
+        Reply::Array(items) | Reply::Set(items) => {
+            put(if matches!(reply, Reply::Set(_)) { SET } else { ARRAY }, items.len(), &[]);
             items.iter().for_each(|item| write(item, out));
         }
-        Reply::OwnedStatus(_)
-        | Reply::Map(_)
-        | Reply::Set(_)
-        | Reply::Double(_)
-        | Reply::Boolean(_)
-        | Reply::Verbatim(_) => {
+        Reply::Map(pairs) => {
+            put(MAP, pairs.len(), &[]);
+            pairs.iter().flat_map(|(key, value)| [key, value]).for_each(|item| write(item, out));
+        }
+        Reply::Double(number) => out.extend([DOUBLE].into_iter().chain(number.to_le_bytes())),
+        Reply::OwnedStatus(_) | Reply::Boolean(_) | Reply::Verbatim(_) => {
             unreachable!("no command on keys answers {reply:?}")
         }
     }
@@ -123,10 +127,16 @@ fn read(bytes: &mut &[u8], depth: u8, value: &dyn Fn(&[u8], usize) -> Reply) -> 
             let len = count(bytes)?;
             value(bytes.split_off(..len)?, bytes.len())
         }
-        [ARRAY] if depth > 0 => {
+        [kind @ (ARRAY | SET)] if depth > 0 => {
             let items = (0..count(bytes)?).map(|_| read(bytes, depth - 1, value));
-            Reply::Array(items.collect::<Option<_>>()?)
+            let items = items.collect::<Option<_>>()?;
+            if kind == SET { Reply::Set(items) } else { Reply::Array(items) }
         }
+        [MAP] if depth > 0 => {
+            let (pairs, mut next) = (0..count(bytes)?, || read(bytes, depth - 1, value));
+            Reply::Map(pairs.map(|_| next().zip(next())).collect::<Option<_>>()?)
+        }
+        [DOUBLE] => Reply::Double(f64::from_le_bytes(take(bytes)?)),
         _ => return None,
     })
 }

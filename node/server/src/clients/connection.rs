@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Instant;
 
-use coracle_engine::command::Command;
+use coracle_engine::command::ReplyShape;
 use coracle_engine::{ClientId, Core, Reply, Token, WallMillis};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, ProtocolError, RequestParser};
 use coracle_ring::{Ring, SocketId};
@@ -44,8 +44,8 @@ struct Pending {
     protocol: Protocol,
     /// Approximate size of the reply, or of the expected one.
     bytes: usize,
-    /// The reply is a list, or a null in place of a list.
-    lists: bool,
+    /// How its reply differs in RESP2.
+    shape: ReplyShape,
     call: Call,
 }
 
@@ -183,10 +183,10 @@ impl Connection {
     }
 
     /// Takes a command that the engine answers later, with about `reply_bytes`; the token names it.
-    pub(super) fn expect(&mut self, command: &Command, reply_bytes: usize) -> Token {
+    pub(super) fn expect(&mut self, shape: ReplyShape, reply_bytes: usize) -> Token {
         let token = self.token(self.next_sequence());
         self.push(None, reply_bytes);
-        self.pending.back_mut().expect("it was pushed").lists = command.is_transaction();
+        self.pending.back_mut().expect("it was pushed").shape = shape;
         token
     }
 
@@ -197,7 +197,7 @@ impl Connection {
         if let Some(reply) = &reply {
             self.calls.answered(&mut call, reply);
         }
-        self.pending.push_back(Pending { reply, protocol, bytes, lists: false, call });
+        self.pending.push_back(Pending { reply, protocol, bytes, shape: ReplyShape::Plain, call });
     }
 
     /// Takes an exclusive command, a core query or `SCRIPT LOAD`: the connection takes no further
@@ -244,22 +244,22 @@ impl Connection {
         assert!(pending.reply.is_none(), "token {} was answered twice", token.0);
         // An exclusive command is always the last one.
         self.exclusive &= offset + 1 < pending_count;
-        let reply = self.state.transaction.answered(token, reply);
+        let mut reply = self.state.transaction.answered(token, reply);
+        if pending.protocol == Protocol::Resp2 && pending.shape != ReplyShape::Plain {
+            reply = pending.shape.flatten(reply);
+        }
         self.calls.answered(&mut pending.call, &reply);
         let bytes = reply.bytes();
         self.awaited_bytes = self.awaited_bytes - pending.bytes + bytes;
         (pending.reply, pending.bytes) = (Some(reply), bytes);
-        while let Some(Pending { reply: Some(reply), protocol, bytes, lists, call }) =
+        while let Some(Pending { reply: Some(reply), protocol, bytes, shape, call }) =
             self.pending.front()
         {
             self.awaited_bytes -= bytes;
             self.calls.finish(*call, &self.state);
             // A connection that is about to be closed for unread replies gets no more of them.
             if self.output.len() <= OUTPUT_HARD_MAX {
-                match reply {
-                    Reply::Null if *lists => resp::encode_no_list(*protocol, &mut self.output),
-                    _ => resp::encode_reply(reply, *protocol, &mut self.output),
-                }
+                resp::encode_shaped(reply, shape, *protocol, &mut self.output);
             }
             self.pending.pop_front();
             self.first += 1;

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use coracle_engine::command::{self, Command, CommandId, Scope, Spec};
+use coracle_engine::command::{self, Command, CommandId, ReplyShape, Scope, Spec};
 use coracle_engine::{Input, ReadMode, Reply, Request, Via};
 use coracle_net::resp::Parsed;
 
@@ -119,7 +119,10 @@ fn execute(
         Ok(command) => {
             let reply_bytes = context.core.reply_bytes(&command);
             match memory.reserve(connection, reply_bytes) {
-                Ok(()) => submit(connection, command, reply_bytes, context),
+                Ok(()) => {
+                    let shape = ReplyShape::of(spec, args);
+                    submit(connection, command, (shape, reply_bytes), context);
+                }
                 Err(refusal) => connection.answer(refusal),
             }
         }
@@ -178,7 +181,7 @@ fn execute_here(
             connection.closing = true;
         }
         Outcome::Engine(command) => {
-            let (client, token) = (connection.client(), connection.expect(&command, 0));
+            let (client, token) = (connection.client(), connection.expect(ReplyShape::Plain, 0));
             // It has no slot that a client could be redirected to.
             let (via, read_mode, at) = (Via::Plain, ReadMode::Leader, context.now);
             let request = Request { client, token, via, read_mode, at, command };
@@ -200,6 +203,9 @@ pub(super) fn take_into_transaction(
     args: &[&[u8]],
     context: &mut Context<'_>,
 ) {
+    let may_end = matches!(spec.id, CommandId::Exec | CommandId::KvOnce);
+    let shape =
+        if may_end { connection.state.transaction.reply_shape() } else { ReplyShape::Plain };
     match connection.state.transaction.take(connection.state.user, spec, args, context.now) {
         Step::Answer(reply) => {
             let reply = keyless::complete(&mut connection.state, None, reply, context);
@@ -207,7 +213,7 @@ pub(super) fn take_into_transaction(
         }
         Step::Submit(command) => {
             let reply_bytes = context.core.reply_bytes(&command);
-            submit(connection, command, reply_bytes, context);
+            submit(connection, command, (shape, reply_bytes), context);
         }
     }
 }
@@ -219,14 +225,14 @@ fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"host:") || name.eq_ignore_ascii_case(b"post")
 }
 
-/// Hands a command to the engine, which will answer with about `reply_bytes`.
+/// Hands a command to the engine, whose reply has this shape and about `reply_bytes`.
 pub(super) fn submit(
     connection: &mut Connection,
     command: Command,
-    reply_bytes: usize,
+    (shape, reply_bytes): (ReplyShape, usize),
     context: &mut Context<'_>,
 ) {
-    let token = connection.expect(&command, reply_bytes);
+    let token = connection.expect(shape, reply_bytes);
     connection.state.transaction.sent(token);
     let (client, ClientState { via, read_mode, .. }) = (connection.client(), &connection.state);
     let request =

@@ -1,6 +1,6 @@
 //! Dispatch of `EVAL`, its variants, and `SCRIPT` on a connection.
 
-use coracle_engine::command::{CommandId, Spec};
+use coracle_engine::command::{CommandId, ReplyShape, Spec};
 
 use super::connection::Connection;
 use super::context::Context;
@@ -45,7 +45,7 @@ pub(super) fn execute(
         return take_into_transaction(connection, spec, &args, context);
     }
     match scripts::decode(connection.state.user, spec, &args) {
-        Ok(command) => submit(connection, command, 0, context),
+        Ok(command) => submit(connection, command, (ReplyShape::Plain, 0), context),
         Err(refusal) => connection.answer(refusal),
     }
 }

@@ -2,8 +2,8 @@
 //! commands, and the engine executes them as one.
 
 use coracle_engine::command::{
-    self, COMMAND_BYTES_MAX, Command, CommandId, Once, Scope, Spec, Wait, Watched, transaction,
-    transaction_once,
+    self, COMMAND_BYTES_MAX, Command, CommandId, Once, ReplyShape, Scope, Spec, Wait, Watched,
+    transaction, transaction_once,
 };
 use coracle_engine::{Reply, Token, WallMillis};
 
@@ -132,6 +132,16 @@ impl Transaction {
     /// Number of queued commands; `None` outside of `MULTI`.
     pub(crate) fn queued(&self) -> Option<usize> {
         self.queue.as_ref().map(|queue| queue.len() + self.keyless.len())
+    }
+
+    /// The shape that the reply of `EXEC` would have now.
+    pub(crate) fn reply_shape(&self) -> ReplyShape {
+        let queue = self.queue.iter().flatten();
+        let mut shapes: Vec<_> = queue.map(|it| ReplyShape::of(it.spec, &it.args)).collect();
+        self.keyless
+            .iter()
+            .for_each(|it| shapes.insert(it.position.min(shapes.len()), ReplyShape::Plain));
+        ReplyShape::Transaction(shapes.into())
     }
 
     /// Number of watched keys.
@@ -308,9 +318,7 @@ impl Transaction {
         }
         // Room for that key, so that a retry with `DISCARD` fits if the first attempt did.
         self.size.grow(0, WATCH_FRAME_BYTES + once.key.len())?;
-        let first = self.queue.iter().flatten().next();
-        let first =
-            first.map(|queued| &*queued.args[queued.spec.first_key.unsigned_abs() as usize]);
+        let first = commands.first().and_then(|command| command.keys().next());
         once.check_key(first.or_else(|| Some(&self.watched.first()?.key)))?;
         Ok(transaction_once(&self.watched, commands, now, once.tag))
     }

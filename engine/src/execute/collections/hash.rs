@@ -1,0 +1,191 @@
+//! Handlers of the commands on hashes. A row is a field with its value as the payload.
+
+use crate::Reply;
+use crate::command::decimal::Decimal;
+use crate::command::encoding::EncodedArgs;
+use crate::command::error::CommandError;
+use crate::command::flags::hash::{FIELDS, NX, OK, VALUES};
+use crate::command::flags::random::{HAS_COUNT, WITH_VALUES};
+use crate::command::parse_integer;
+use crate::execute::collections::shared::{FieldRows, Scan, random_ranks};
+use crate::execute::keys::Keys;
+use crate::execute::stop::{CommandResult, Stop};
+use crate::store::Kind;
+
+const ROWS: FieldRows = FieldRows::UNTAGGED;
+/// Longest value that is read as a decimal number.
+const DECIMAL_BYTES_MAX: usize = 5 << 10;
+
+pub(in crate::execute) fn set(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    flags: u8,
+    mut pairs: EncodedArgs<'_>,
+) -> CommandResult {
+    let budget = keys.budget();
+    let added = keys.edit(key, Kind::Hash, |rows| {
+        budget.change(pairs.len() / 2)?;
+        let before = rows.len();
+        while let (Some(field), Some(value)) = (pairs.next(), pairs.next()) {
+            let row = ROWS.row(field, value);
+            match rows.find(&row[..row.len() - value.len()]) {
+                Ok(_) if flags & NX != 0 => {}
+                Ok((rank, _)) => rows.replace(rank, &row),
+                Err(rank) => rows.insert(rank, &row),
+            }
+        }
+        Ok(rows.len() - before)
+    })?;
+    Ok(if flags & OK != 0 { Reply::OK } else { Reply::count(added) })
+}
+
+pub(in crate::execute) fn del(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    fields: EncodedArgs<'_>,
+) -> CommandResult {
+    let budget = keys.budget();
+    keys.edit(key, Kind::Hash, |rows| {
+        budget.change(fields.len())?;
+        let before = rows.len();
+        for field in fields {
+            if let Ok((rank, _)) = ROWS.find(rows, field) {
+                rows.remove(rank..rank + 1);
+            }
+        }
+        Ok(Reply::count(before - rows.len()))
+    })
+}
+
+pub(in crate::execute) fn incr_by(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    field: &[u8],
+    increment: i64,
+) -> CommandResult {
+    update(keys, key, field, |old| {
+        let old = old.map_or(Some(0), parse_integer);
+        let old = old.ok_or_else(|| CommandError::other("hash value is not an integer"))?;
+        let sum = old.checked_add(increment).ok_or(CommandError::Overflow)?;
+        Ok((sum.to_string(), Reply::Integer(sum)))
+    })
+}
+
+pub(in crate::execute) fn incr_by_float(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    field: &[u8],
+    increment: &[u8],
+) -> CommandResult {
+    let parse =
+        |text: &[u8]| Decimal::parse_rounded(text.get(..DECIMAL_BYTES_MAX).map_or(text, |_| b""));
+    update(keys, key, field, |old| {
+        let old = old.map_or(Some(Decimal::ZERO), parse);
+        let old = old.ok_or_else(|| CommandError::other("hash value is not a float"))?;
+        let increment = parse(increment).ok_or(CommandError::NotAFloat)?;
+        let text = old.add(increment).ok_or(CommandError::NotFinite)?.to_text();
+        Ok((text.clone(), Reply::Bulk(text.into_bytes())))
+    })
+}
+
+/// Gives a field the value that `compute` makes of its old one, and returns the reply of that.
+fn update(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    field: &[u8],
+    compute: impl FnOnce(Option<&[u8]>) -> Result<(String, Reply), CommandError>,
+) -> CommandResult {
+    let budget = keys.budget();
+    keys.edit(key, Kind::Hash, |rows| {
+        budget.change(1)?;
+        let found = ROWS.find(rows, field);
+        let (value, reply) = compute(found.ok().map(|(_, old)| old))?;
+        let row = ROWS.row(field, value.as_bytes());
+        match found {
+            Ok((rank, _)) => rows.replace(rank, &row),
+            Err(rank) => rows.insert(rank, &row),
+        }
+        Ok(reply)
+    })
+}
+
+pub(in crate::execute) fn get(keys: &Keys<'_>, key: &[u8], field: &[u8]) -> CommandResult {
+    Ok(value(keys, key, field)?.map_or(Ok(Reply::Null), |value| keys.budget().bulk(value))?)
+}
+
+pub(in crate::execute) fn get_many(
+    keys: &Keys<'_>,
+    key: &[u8],
+    fields: EncodedArgs<'_>,
+) -> CommandResult {
+    let (rows, budget) = (keys.collection(key, Kind::Hash)?, keys.budget());
+    budget.check_elements(fields.len())?;
+    let reply = |field| match ROWS.get(rows, field) {
+        Some(value) => budget.bulk(value),
+        None => budget.element(Reply::Null),
+    };
+    Ok(Reply::Array(fields.map(reply).collect::<Result<_, _>>()?))
+}
+
+pub(in crate::execute) fn get_all(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult {
+    let (rows, budget) = (keys.collection(key, Kind::Hash)?, keys.budget());
+    budget.check_elements(rows.len())?;
+    let pairs = rows.range(0..rows.len()).map(|row| ROWS.split(row));
+    Ok(match flags {
+        FIELDS => Reply::Array(pairs.map(|it| budget.bulk(it.0)).collect::<Result<_, _>>()?),
+        VALUES => Reply::Array(pairs.map(|it| budget.bulk(it.1)).collect::<Result<_, _>>()?),
+        _ => {
+            let both = |(field, value)| Ok((budget.bulk(field)?, budget.bulk(value)?));
+            Reply::Map(pairs.map(both).collect::<Result<_, CommandError>>()?)
+        }
+    })
+}
+
+pub(in crate::execute) fn len(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
+    Ok(Reply::count(keys.collection(key, Kind::Hash)?.len()))
+}
+
+pub(in crate::execute) fn exists(keys: &Keys<'_>, key: &[u8], field: &[u8]) -> CommandResult {
+    Ok(Reply::Integer(value(keys, key, field)?.is_some().into()))
+}
+
+pub(in crate::execute) fn value_len(keys: &Keys<'_>, key: &[u8], field: &[u8]) -> CommandResult {
+    Ok(Reply::count(value(keys, key, field)?.map_or(0, <[u8]>::len)))
+}
+
+pub(in crate::execute) fn random(
+    keys: &Keys<'_>,
+    key: &[u8],
+    count: i64,
+    flags: u8,
+) -> CommandResult {
+    let (rows, budget) = (keys.collection(key, Kind::Hash)?, keys.budget());
+    let element = |rank| match ROWS.split(rows.row(rank)) {
+        (field, value) if flags & WITH_VALUES != 0 => {
+            budget.element(Reply::Array(vec![Reply::Bulk(field.into()), Reply::Bulk(value.into())]))
+        }
+        (field, _) => budget.bulk(field),
+    };
+    let picks = random_ranks(rows.len(), count, budget)?.into_iter().map(element);
+    let mut picks: Vec<_> = picks.collect::<Result<_, _>>()?;
+    Ok(if flags & HAS_COUNT != 0 {
+        Reply::Array(picks)
+    } else {
+        picks.pop().unwrap_or(Reply::Null)
+    })
+}
+
+pub(in crate::execute) fn scan(
+    keys: &Keys<'_>,
+    key: &[u8],
+    cursor: i64,
+    count: i64,
+    pattern: &[u8],
+) -> CommandResult {
+    let (rows, scan) = (keys.collection(key, Kind::Hash)?, Scan { cursor, count, pattern });
+    Ok(ROWS.scan((rows, rows.len()), scan, keys.budget(), |it| Some(Reply::Bulk(it.into())))?)
+}
+
+fn value<'k>(keys: &'k Keys<'_>, key: &[u8], field: &[u8]) -> Result<Option<&'k [u8]>, Stop> {
+    Ok(ROWS.get(keys.collection(key, Kind::Hash)?, field))
+}

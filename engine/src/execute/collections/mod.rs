@@ -1,0 +1,11 @@
+//! Handlers of the commands on collections, and the meaning of their rows
+//! (`docs/internals/collections.md`).
+//!
+//! A handler's result depends only on the rows, its arguments and the time of its command. One that
+//! fails has changed nothing: it builds its reply and spends its budget before the first change.
+
+pub(super) mod hash;
+mod shared;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,222 @@
+//! Edge cases of the handlers. `tests/e2e/like_redis` compares all commands with Redis.
+
+use std::collections::BTreeSet;
+
+use ahash::RandomState;
+use coracle_raft::{GroupId, LogIndex};
+
+use crate::command::{Access, Command, decode, transaction};
+use crate::execute::log_command::LogCommand;
+use crate::execute::read::{self, Occasion};
+use crate::execute::values::Values;
+use crate::reply::ErrorKinds;
+use crate::store::Store;
+use crate::testing::map_of;
+use crate::values::cache::Cache;
+use crate::values::located::Fetched;
+use crate::{Reply, WallMillis, execute};
+
+/// One replica of a shard with one bucket.
+pub(super) struct Shard {
+    store: Store,
+    index: LogIndex,
+    /// The time of the next commands.
+    pub(super) now_ms: u64,
+}
+
+impl Shard {
+    pub(super) fn new() -> Self {
+        let store = Store::new(GroupId::new(0), &map_of(1, 1, 1, 1), &hasher());
+        Self { store, index: LogIndex::ZERO, now_ms: 1_000_000 }
+    }
+
+    pub(super) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> Reply {
+        let args: Vec<_> = args.iter().map(AsRef::as_ref).collect();
+        decode(&args, WallMillis(self.now_ms)).map_or_else(|error| error, |it| self.execute(&it))
+    }
+
+    /// The reply to a line of words, as [`show`] has it.
+    pub(super) fn run(&mut self, line: &str) -> String {
+        show(&self.call(&line.split(' ').collect::<Vec<_>>()))
+    }
+
+    /// Runs lines. An error need only begin with what is expected.
+    #[track_caller]
+    pub(super) fn check(&mut self, script: &[(&str, &str)]) {
+        for &(line, expected) in script {
+            let found = self.run(line);
+            let is_error = expected.starts_with('-') && found.starts_with(expected);
+            assert!(found == expected || is_error, "{line}: {found}, not {expected}");
+        }
+    }
+
+    /// The reply to `MULTI`, these lines and `EXEC`.
+    pub(super) fn multi(&mut self, lines: &[&str]) -> Vec<Reply> {
+        let at = WallMillis(self.now_ms);
+        let part = |line: &&str| decode(&Vec::from_iter(line.split(' ').map(str::as_bytes)), at);
+        let parts: Vec<_> = lines.iter().map(|line| part(line).expect(line)).collect();
+        let Reply::Array(replies) = self.execute(&transaction(&[], &parts, at)) else { panic!() };
+        replies
+    }
+
+    /// Operations for a coordinator run in the bucket too.
+    fn execute(&mut self, command: &Command) -> Reply {
+        let clock = self.store.clock().at(self.now_ms);
+        self.store.set_clock(clock);
+        self.index = self.index.next();
+        let (view, payload, index) = (command.view(), command.payload(), self.index);
+        let cache = &mut Cache::new(0, hasher());
+        let values = &mut Values { cache, raft: None, fetched: &Fetched::new() };
+        if command.access() == Access::Read {
+            let occasion = Occasion { now: clock, seed: index.get(), is_local: true };
+            return read::read(&self.store, values, &view, occasion).expect("nothing is on disk");
+        }
+        let entry = LogCommand { view, payload, location: None, index, clock, needs_reply: true };
+        if command.op().needs_coordinator() {
+            let budget = &execute::WorkBudget::new(0);
+            return self.store.change(0, |bucket| {
+                execute::dispatch::write(
+                    execute::keys::Items::Bucket(bucket),
+                    values,
+                    &entry,
+                    budget,
+                )
+            });
+        }
+        let reply = execute::apply(&mut self.store, 0, values, entry, &mut ErrorKinds::default());
+        assert_eq!(self.store.digest(), self.store.digest_of_items());
+        reply.expect("nothing is on disk")
+    }
+}
+
+const fn hasher() -> RandomState {
+    RandomState::with_seeds(1, 2, 3, 4)
+}
+
+/// A reply on one line, such as `[a 1 nil {b 2.5}]`, or `-ERR …`.
+pub(super) fn show(reply: &Reply) -> String {
+    let join = |items: &mut dyn Iterator<Item = &Reply>| Vec::from_iter(items.map(show)).join(" ");
+    match reply {
+        Reply::Status(text) => (*text).to_owned(),
+        Reply::Error(text) => format!("-{text}"),
+        Reply::Integer(number) => number.to_string(),
+        Reply::Double(number) => number.to_string(),
+        Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+        Reply::Null => "nil".to_owned(),
+        Reply::Array(items) | Reply::Set(items) => format!("[{}]", join(&mut items.iter())),
+        Reply::Map(pairs) => format!("{{{}}}", join(&mut pairs.iter().flat_map(|(a, b)| [a, b]))),
+        other => panic!("no command on collections answers {other:?}"),
+    }
+}
+
+/// A shard whose hash `h` has the fields `0..count`.
+fn numbered_hash(count: usize) -> Shard {
+    let mut shard = Shard::new();
+    let pairs: Vec<_> = (0..count).map(|n| format!("{n} v{n}")).collect();
+    assert_eq!(shard.run(&format!("HSET h {}", pairs.join(" "))), count.to_string());
+    shard
+}
+
+#[test]
+fn a_hash_exists_while_it_has_fields() {
+    Shard::new().check(&[
+        ("HDEL h a", "0"),
+        ("HINCRBY h n x", "-ERR value is not an integer"),
+        ("EXISTS h", "0"),
+        ("HSET h a 1 a 2 ab 3", "2"),
+        ("HSET h a", "-ERR wrong number"),
+        ("HSET h a 1 b", "-ERR wrong number"),
+        ("HSETNX h a 9", "0"),
+        ("HMGET h a b ab", "[2 nil 3]"),
+        ("HINCRBY h a 9223372036854775806", "-ERR increment or decrement would overflow"),
+        ("HINCRBYFLOAT h a 0.1", "2.1"),
+        ("HINCRBY h a 1", "-ERR hash value is not an integer"),
+        ("HINCRBYFLOAT h a inf", "-ERR value is NaN or Infinity"),
+        ("PEXPIRE h 500", "1"),
+        ("HDEL h ab ab", "1"),
+        ("HGETALL h", "{a 2.1}"),
+        ("PTTL h", "500"),
+        ("HDEL h a", "1"),
+        ("TYPE h", "none"),
+        ("HMSET h a 1", "OK"),
+        ("PTTL h", "-1"),
+    ]);
+}
+
+#[test]
+fn commands_on_strings_and_on_collections_refuse_each_others_keys() {
+    let mut shard = numbered_hash(1);
+    let wrong = "GET h,APPEND h x,INCR h,STRLEN h,GETDEL h,GETEX h,SET h x GET,SETRANGE h 0 x,\
+                 GETRANGE h 0 1,SETBIT h 0 1,GETBIT h 0,BITCOUNT h,BITPOS h 1,INCRBYFLOAT h 1,\
+                 HGET s a,HSET s a 1,HLEN s,HSCAN s 0";
+    shard.check(&[("SET s x", "OK"), ("MGET h s", "[nil x]"), ("SETNX h x", "0")]);
+    wrong.split(',').for_each(|line| shard.check(&[(line, "-WRONGTYPE")]));
+    shard.check(&[("HGETALL h", "{0 v0}"), ("DUMP h", "-ERR DUMP of a hash"), ("SET h x", "OK")]);
+    shard.check(&[("TYPE h", "string")]);
+}
+
+/// `WATCH` goes by the version.
+#[test]
+fn a_write_that_changes_nothing_keeps_the_version() {
+    let mut shard = numbered_hash(1);
+    let version = shard.run("WATCH h");
+    shard.check(&[("HDEL h x", "0"), ("HSETNX h 0 x", "0"), ("WATCH h", &version)]);
+    shard.check(&[("HSET h 0 v0", "0")]);
+    assert_ne!(shard.run("WATCH h"), version);
+}
+
+#[test]
+fn a_scan_returns_each_field_that_stays_once() {
+    let (mut shard, mut cursor, mut seen) = (numbered_hash(1000), "0".to_owned(), Vec::new());
+    for step in 0.. {
+        let Reply::Array(page) = shard.call(&["HSCAN", "h", &cursor]) else { panic!() };
+        let Reply::Array(elements) = &page[1] else { panic!() };
+        assert!(elements.len() <= 22);
+        seen.extend(elements.iter().step_by(2).filter_map(|it| show(it).parse::<u32>().ok()));
+        shard.run(&format!("HSET h new{step} x"));
+        shard.run(&format!("HDEL h new{}", step / 2));
+        cursor = show(&page[0]);
+        if cursor == "0" {
+            break;
+        }
+    }
+    seen.sort_unstable();
+    assert_eq!(seen, Vec::from_iter(0..1000));
+    shard.check(&[
+        ("HSCAN h 0 MATCH 99[7] COUNT 9223372036854775807", "[0 [997 v997]]"),
+        ("HSCAN h 18446744073709551615", "[0 []]"),
+    ]);
+}
+
+#[test]
+fn random_fields_are_distinct_unless_the_count_is_negative() {
+    let mut shard = numbered_hash(20);
+    let mut picks = |count: i32| {
+        let Reply::Array(picks) = shard.call(&["HRANDFIELD", "h", &count.to_string()]) else {
+            panic!()
+        };
+        (picks.len(), BTreeSet::from_iter(picks.iter().map(show)))
+    };
+    for (count, len, distinct) in [(0, 0, 0), (19, 19, 19), (21, 20, 20), (-500, 500, 20)] {
+        let (found, set) = picks(count);
+        assert_eq!((found, set.len()), (len, distinct), "{count}");
+    }
+    assert_eq!(BTreeSet::from_iter((0..300).flat_map(|_| picks(1).1)).len(), 20);
+    shard.check(&[
+        ("HRANDFIELD h -9223372036854775807", "-ERR not executed: the reply"),
+        ("HRANDFIELD missing -9223372036854775807", "[]"),
+    ]);
+}
+
+#[test]
+fn a_command_above_a_limit_changes_nothing() {
+    let mut shard = Shard::new();
+    let line = format!("HSET h{}", " a b".repeat(250_001));
+    shard.check(&[(&line, "-ERR not executed: one command"), ("EXISTS h", "0")]);
+    for field in ["a", "b"] {
+        shard.call(&["HSET", "h", field, &"x".repeat(8 << 20)]);
+    }
+    shard.check(&[("HGETALL h", "-ERR not executed: the reply"), ("HSTRLEN h a", "8388608")]);
+    let replies = shard.multi(&["HGET h a", "HGET h b", "HDEL h a"]);
+    assert!(replies[0].bytes() > 8 << 20 && show(&replies[1]).starts_with("-ERR executed, but"));
+}

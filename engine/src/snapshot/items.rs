@@ -1,0 +1,170 @@
+//! Keys with their values as bytes, in snapshot pieces and for the collections of a checkpoint.
+//!
+//! A collection is cut between rows into as many items as it takes. Each repeats the key.
+
+use coracle_raft::LogIndex;
+
+use crate::store::collection::{decode_rows, encode_rows};
+use crate::store::{Collection, Editor, Garbage, Item, Key, Kind, Value};
+
+/// Stands for the length of a value that is a record of its own.
+const APART: u32 = u32::MAX;
+/// Stands for the length of the first rows of a collection. Its kind and their length follow.
+const FIRST_ROWS: u32 = u32::MAX - 1;
+/// The same for further rows.
+const MORE_ROWS: u32 = u32::MAX - 2;
+
+/// Items not decoded yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Items<'a> {
+    pub(super) rest: &'a [u8],
+}
+
+/// A cursor over bytes from a disk or another node: every step may fail.
+pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
+
+impl<'a> Cursor<'a> {
+    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
+        let (head, rest) = self.0.split_at_checked(len)?;
+        self.0 = rest;
+        Some(head)
+    }
+
+    pub(super) fn u16(&mut self) -> Option<u16> {
+        Some(u16::from_le_bytes(self.take(2)?.try_into().ok()?))
+    }
+
+    fn u32(&mut self) -> Option<u32> {
+        Some(u32::from_le_bytes(self.take(4)?.try_into().ok()?))
+    }
+
+    pub(super) fn u64(&mut self) -> Option<u64> {
+        Some(u64::from_le_bytes(self.take(8)?.try_into().ok()?))
+    }
+
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let len = self.u32()?;
+        self.take(len as usize)
+    }
+}
+
+/// An item of a piece.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PieceItem<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) value: PieceValue<'a>,
+    pub(crate) version: LogIndex,
+    pub(crate) expires_at: u64,
+    pub(crate) checksum: u32,
+}
+
+/// The value of an item of a piece.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PieceValue<'a> {
+    Here(&'a [u8]),
+    /// A record of its own, of this length.
+    Apart(u32),
+    /// Encoded rows of a collection: its first ones, or those after the previous item's.
+    Rows {
+        kind: Kind,
+        rows: &'a [u8],
+        are_first: bool,
+    },
+}
+
+impl<'a> PieceItem<'a> {
+    /// An item with an empty value so far.
+    pub(super) fn of(item: &'a Item, expires_at: u64) -> Self {
+        let Item { version, checksum, .. } = *item;
+        Self { key: item.key.bytes(), value: PieceValue::Here(&[]), version, expires_at, checksum }
+    }
+
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        let put = |part: &[u8], out: &mut Vec<u8>| {
+            let len = u32::try_from(part.len()).expect("keys, values and rows are bounded");
+            out.extend_from_slice(&len.to_le_bytes());
+            out.extend_from_slice(part);
+        };
+        put(self.key, out);
+        match self.value {
+            PieceValue::Here(value) => put(value, out),
+            PieceValue::Apart(len) => out.extend([APART, len].map(u32::to_le_bytes).as_flattened()),
+            PieceValue::Rows { kind, rows, are_first } => {
+                out.extend(if are_first { FIRST_ROWS } else { MORE_ROWS }.to_le_bytes());
+                out.push(kind as u8);
+                put(rows, out);
+            }
+        }
+        out.extend_from_slice(&self.version.get().to_le_bytes());
+        out.extend_from_slice(&self.expires_at.to_le_bytes());
+        out.extend_from_slice(&self.checksum.to_le_bytes());
+    }
+
+    fn read(cursor: &mut Cursor<'a>) -> Option<Self> {
+        let key = cursor.bytes()?;
+        let value = match cursor.u32()? {
+            APART => PieceValue::Apart(cursor.u32()?),
+            mark @ (FIRST_ROWS | MORE_ROWS) => {
+                let kind = Kind::from_code(cursor.take(1)?[0])?;
+                PieceValue::Rows { kind, rows: cursor.bytes()?, are_first: mark == FIRST_ROWS }
+            }
+            len => PieceValue::Here(cursor.take(len as usize)?),
+        };
+        let (version, expires_at) = (LogIndex::new(cursor.u64()?), cursor.u64()?);
+        Some(Self { key, value, version, expires_at, checksum: cursor.u32()? })
+    }
+
+    /// The item with its value from where it is.
+    pub(crate) fn with(&self, value: Value) -> Item {
+        let Self { key, version, expires_at, checksum, .. } = *self;
+        Item { key: Key::new(key), value, version, expires_at, checksum }
+    }
+
+    /// The item with these first rows.
+    pub(super) fn with_rows(&self, kind: Kind, rows: &[u8]) -> Result<Item, Malformed> {
+        let collection = Collection::from_rows(kind, decode_rows(rows).ok_or(Malformed)?);
+        Ok(self.with(Value::Collection(collection.into())))
+    }
+
+    /// Adds these further rows to the item that the earlier ones have made.
+    pub(super) fn append(&self, kind: Kind, rows: &[u8], to: &mut Item) -> Result<(), Malformed> {
+        let is_same = (to.key.bytes(), to.version) == (self.key, self.version)
+            && to.value.collection().is_some_and(|it| it.kind() == kind);
+        let rows = decode_rows(rows).filter(|_| is_same).ok_or(Malformed)?;
+        let append = |editor: &mut Editor<'_>| editor.insert_all(editor.len(), &rows);
+        to.edit(self.version, &mut Garbage::default(), None, append);
+        Ok(())
+    }
+}
+
+impl<'a> Items<'a> {
+    /// The next item; `Err` if the bytes are no item.
+    pub(crate) fn next(&mut self) -> Result<Option<PieceItem<'a>>, Malformed> {
+        if self.rest.is_empty() {
+            return Ok(None);
+        }
+        let mut cursor = Cursor(self.rest);
+        let item = PieceItem::read(&mut cursor).ok_or(Malformed)?;
+        self.rest = cursor.0;
+        Ok(Some(item))
+    }
+}
+
+/// The error for bytes that are no piece or no item, or that a snapshot may not contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Malformed;
+
+/// Appends an item with the rows of a collection from rank `first` on, until `out` has about
+/// `bytes_max`. Returns the next rank.
+pub(super) fn write_rows(
+    item: PieceItem<'_>,
+    (collection, first): (&Collection, usize),
+    bytes_max: usize,
+    out: &mut Vec<u8>,
+) -> usize {
+    let mut rows = Vec::new();
+    let next = encode_rows(collection, first, bytes_max.saturating_sub(out.len()), &mut rows);
+    let value = PieceValue::Rows { kind: collection.kind(), rows: &rows, are_first: first == 0 };
+    PieceItem { value, ..item }.write(out);
+    next
+}

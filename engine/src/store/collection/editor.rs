@@ -1,0 +1,102 @@
+//! Changes of a collection, and their record, by which a coordinator's changes reach the replicas.
+//!
+//! An *edit* is a rank, the number of rows that are removed there, the number that are inserted,
+//! and those rows.
+
+use std::ops::{Deref, Range};
+use std::sync::Arc;
+
+use crate::store::collection::encoding::{encode_rows, put_number, put_row, take_number, take_row};
+use crate::store::collection::garbage::Garbage;
+use crate::store::collection::rows::Collection;
+use crate::store::collection::tree::Change;
+
+/// A collection that may be changed. Its methods panic at a rank that does not exist.
+pub(crate) struct Editor<'a> {
+    collection: &'a mut Arc<Collection>,
+    garbage: &'a mut Garbage,
+    /// Where the edits are recorded.
+    edits: Option<&'a mut Vec<u8>>,
+    is_changed: bool,
+}
+
+impl Deref for Editor<'_> {
+    type Target = Collection;
+
+    fn deref(&self) -> &Collection {
+        self.collection
+    }
+}
+
+impl<'a> Editor<'a> {
+    pub(crate) const fn new(
+        collection: &'a mut Arc<Collection>,
+        garbage: &'a mut Garbage,
+        edits: Option<&'a mut Vec<u8>>,
+    ) -> Self {
+        Self { collection, garbage, edits, is_changed: false }
+    }
+
+    pub(crate) const fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    /// Inserts a row, which then has this rank.
+    pub(crate) fn insert(&mut self, rank: usize, row: &[u8]) {
+        self.splice(rank..rank, &[row]);
+    }
+
+    pub(crate) fn insert_all(&mut self, rank: usize, rows: &[&[u8]]) {
+        self.splice(rank..rank, rows);
+    }
+
+    pub(crate) fn replace(&mut self, rank: usize, row: &[u8]) {
+        self.splice(rank..rank + 1, &[row]);
+    }
+
+    /// Removes rows, in logarithmic time.
+    pub(crate) fn remove(&mut self, ranks: Range<usize>) {
+        self.splice(ranks, &[]);
+    }
+
+    /// Repeats the edits that were recorded on the same rows. Stops with `None` at one that is
+    /// malformed or does not fit.
+    pub(crate) fn replay(&mut self, mut edits: &[u8]) -> Option<()> {
+        let mut rows = Vec::new();
+        while !edits.is_empty() {
+            let (rank, removed) = (take_number(&mut edits)?, take_number(&mut edits)?);
+            let end = rank.checked_add(removed).filter(|&end| end <= self.len())?;
+            rows.clear();
+            for _ in 0..take_number(&mut edits)? {
+                rows.push(take_row(&mut edits)?);
+            }
+            self.splice(rank..end, &rows);
+        }
+        Some(())
+    }
+
+    fn splice(&mut self, ranks: Range<usize>, rows: &[&[u8]]) {
+        if ranks.is_empty() && rows.is_empty() {
+            return;
+        }
+        if let Some(edits) = &mut self.edits {
+            [ranks.start, ranks.len(), rows.len()].into_iter().for_each(|n| put_number(n, *edits));
+            rows.iter().for_each(|row| put_row(row, edits));
+        }
+        if Arc::strong_count(self.collection) > 1 {
+            self.garbage.superseded(self.collection);
+        }
+        let mut change = Change::new();
+        Arc::make_mut(self.collection).splice(ranks, rows, &mut change);
+        self.garbage.changed(change);
+        self.is_changed = true;
+    }
+}
+
+/// The edit that makes this collection of an empty one.
+pub(crate) fn edit_from_nothing(collection: &Collection) -> Vec<u8> {
+    let mut edit = Vec::with_capacity(collection.packed_bytes() + 16);
+    [0, 0, collection.len()].into_iter().for_each(|number| put_number(number, &mut edit));
+    encode_rows(collection, 0, usize::MAX, &mut edit);
+    edit
+}

@@ -1,0 +1,26 @@
+//! Collections: hashes, lists, sets, sorted sets and streams, as sequences of *rows*.
+//!
+//! A row is a byte string, and its *rank* is its index in the sequence. The rows are in a
+//! copy-on-write tree in memory, so a checkpoint, a snapshot or a coordinator gets a collection in
+//! constant time. The shape of the tree differs between replicas, and is not visible from outside.
+//!
+//! Not here: what rows mean, which is in `execute::collections`.
+
+mod editor;
+mod encoding;
+mod garbage;
+mod leaf;
+mod limits;
+mod rows;
+mod tree;
+
+pub(crate) use self::editor::{Editor, edit_from_nothing};
+pub(crate) use self::encoding::{decode_rows, encode_rows, put_number, take_row};
+pub(crate) use self::garbage::Garbage;
+pub use self::limits::TreeLimits;
+#[cfg(any(test, feature = "testing"))]
+pub use self::limits::set_tree_limits;
+pub(crate) use self::rows::{Collection, Kind, Rows};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,230 @@
+//! The rows of a collection in their order, for reading.
+
+use std::fmt;
+use std::ops::Range;
+
+use crate::store::collection::leaf::Packed;
+use crate::store::collection::tree::{Change, Summary, Tree};
+
+/// Memory of a collection beside its rows: its own allocation, and the header of its first leaf.
+const COLLECTION_BYTES: usize = 80;
+/// Rows that are put into a tree at once when it is built.
+const BATCH_ROWS: usize = 4096;
+
+/// The type of a collection. The codes are stored in the log and in checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Kind {
+    Hash = 1,
+    List = 2,
+    Set = 3,
+    SortedSet = 4,
+    Stream = 5,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Hash, Self::List, Self::Set, Self::SortedSet, Self::Stream];
+
+    pub(crate) fn from_code(code: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|&kind| kind as u8 == code)
+    }
+
+    /// The reply of `TYPE`.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
+        }
+    }
+}
+
+/// A sequence of rows. A clone takes constant time. No key holds an empty one.
+#[derive(Clone)]
+pub(crate) struct Collection {
+    kind: Kind,
+    pub(super) tree: Option<Tree>,
+}
+
+impl fmt::Debug for Collection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}({:?})", self.kind, self.summary())
+    }
+}
+
+/// By type and checksum.
+impl PartialEq for Collection {
+    fn eq(&self, other: &Self) -> bool {
+        (self.kind, self.summary()) == (other.kind, other.summary())
+    }
+}
+
+impl Eq for Collection {}
+
+impl Collection {
+    pub(crate) const fn new(kind: Kind) -> Self {
+        Self { kind, tree: None }
+    }
+
+    /// What a missing key stands for.
+    pub(crate) fn empty(kind: Kind) -> &'static Self {
+        static EMPTY: [Collection; 5] = [
+            Collection::new(Kind::Hash),
+            Collection::new(Kind::List),
+            Collection::new(Kind::Set),
+            Collection::new(Kind::SortedSet),
+            Collection::new(Kind::Stream),
+        ];
+        &EMPTY[kind as usize - 1]
+    }
+
+    /// The rows must come in their final order.
+    pub(crate) fn from_rows(kind: Kind, rows: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        let (mut collection, mut rows) = (Self::new(kind), rows.into_iter().peekable());
+        while rows.peek().is_some() {
+            let batch: Vec<_> = rows.by_ref().take(BATCH_ROWS).collect();
+            let (batch, end) = (Vec::from_iter(batch.iter().map(AsRef::as_ref)), collection.len());
+            collection.splice(end..end, &batch, &mut Change::new());
+        }
+        collection
+    }
+
+    pub(crate) const fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// The number of rows.
+    pub(crate) const fn len(&self) -> usize {
+        self.summary().rows
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.tree.is_none()
+    }
+
+    /// Bytes of all rows.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.summary().bytes
+    }
+
+    /// Bytes of all rows with their lengths, as they are stored or sent, about.
+    pub(crate) const fn packed_bytes(&self) -> usize {
+        self.summary().packed_bytes()
+    }
+
+    /// An estimate of its memory, the same on every replica.
+    pub(crate) const fn memory_bytes(&self) -> usize {
+        COLLECTION_BYTES + self.summary().memory_bytes()
+    }
+
+    /// The sum of its rows' checksums.
+    pub(crate) const fn checksum(&self) -> u64 {
+        self.summary().checksum
+    }
+
+    /// Whether freeing it takes more than one step.
+    pub(crate) fn is_large(&self) -> bool {
+        self.tree.as_ref().is_some_and(|tree| !tree.is_leaf())
+    }
+
+    /// Panics if there is no row of this rank.
+    pub(crate) fn row(&self, rank: usize) -> &[u8] {
+        let (leaf, at) = self.locate(rank);
+        leaf.row(at)
+    }
+
+    /// The number of rows that are bytewise less than `bound`. The rows must be sorted.
+    pub(crate) fn rank_of(&self, bound: &[u8]) -> usize {
+        self.tree.as_ref().map_or(0, |tree| tree.search(bound).0)
+    }
+
+    /// The first row that begins with `prefix` and its rank, or else the rank that such a row would
+    /// have. The rows must be sorted.
+    pub(crate) fn find(&self, prefix: &[u8]) -> Result<(usize, &[u8]), usize> {
+        let (rank, row) = self.tree.as_ref().map_or((0, None), |tree| tree.search(prefix));
+        row.filter(|row| row.starts_with(prefix)).map(|row| (rank, row)).ok_or(rank)
+    }
+
+    /// The rows with these ranks. Panics if they end behind the last row.
+    pub(crate) fn range(&self, ranks: Range<usize>) -> Rows<'_> {
+        assert!(ranks.end <= self.len(), "ranks {ranks:?} of {} rows", self.len());
+        Rows { collection: self, ranks, front: (Packed::EMPTY, 0), back: (Packed::EMPTY, 0) }
+    }
+
+    /// Puts `rows` in place of those at `ranks`.
+    pub(super) fn splice(&mut self, mut ranks: Range<usize>, rows: &[&[u8]], change: &mut Change) {
+        assert!(ranks.start <= ranks.end, "ranks {ranks:?} are reversed");
+        assert!(ranks.end <= self.len(), "ranks {ranks:?} of {} rows", self.len());
+        if let Some(all) = self.tree.take_if(|tree| tree.summary.rows == ranks.len()) {
+            change.release(all);
+        }
+        let Some(tree) = &mut self.tree else {
+            self.tree = (!rows.is_empty()).then(|| Tree::of(rows, change));
+            return;
+        };
+        if ranks.len() > rows.len().min(1) {
+            tree.remove(ranks.clone(), change);
+            ranks.end = ranks.start;
+        }
+        if !rows.is_empty() {
+            tree.insert(ranks, rows, change);
+        }
+    }
+
+    fn locate(&self, rank: usize) -> (Packed<'_>, usize) {
+        self.tree.as_ref().expect("an empty collection has no ranks").locate(rank)
+    }
+
+    const fn summary(&self) -> Summary {
+        match &self.tree {
+            Some(tree) => tree.summary,
+            None => Summary { rows: 0, bytes: 0, checksum: 0 },
+        }
+    }
+}
+
+/// An iterator over a range of rows. It descends from the root once for each leaf.
+#[derive(Clone)]
+pub(crate) struct Rows<'a> {
+    collection: &'a Collection,
+    ranks: Range<usize>,
+    /// The leaf of the last row from the front, and the rank in it of the next one.
+    front: (Packed<'a>, usize),
+    /// The leaf of the last row from the back, and that row's rank in it.
+    back: (Packed<'a>, usize),
+}
+
+impl<'a> Iterator for Rows<'a> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let rank = self.ranks.next()?;
+        if self.front.1 == self.front.0.len() {
+            self.front = self.collection.locate(rank);
+        }
+        self.front.1 += 1;
+        Some(self.front.0.row(self.front.1 - 1))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.ranks.size_hint()
+    }
+}
+
+impl DoubleEndedIterator for Rows<'_> {
+    #[inline]
+    fn next_back(&mut self) -> Option<Self::Item> {
+        let rank = self.ranks.next_back()?;
+        match self.back.1.checked_sub(1) {
+            Some(before) => self.back.1 = before,
+            None => self.back = self.collection.locate(rank),
+        }
+        Some(self.back.0.row(self.back.1))
+    }
+}
+
+impl ExactSizeIterator for Rows<'_> {}
