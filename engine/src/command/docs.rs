@@ -1,9 +1,10 @@
 //! Answers of `COMMAND` and its subcommands, made from the table.
 
-use crate::Reply;
 use crate::command::error::CommandError;
 use crate::command::glob::matches_name;
 use crate::command::{CommandId, SPECS, Spec, lookup, parse_integer};
+use crate::command::{Scope, decode_spec};
+use crate::{Reply, WallMillis};
 
 /// Answers `COMMAND …`. `args[0]` is the name.
 pub fn answer(args: &[&[u8]]) -> Reply {
@@ -142,11 +143,17 @@ fn keys(call: &[&[u8]]) -> Reply {
     if !spec.accepts(call.len()) {
         return Reply::error("ERR Invalid number of arguments specified for command");
     }
-    if spec.has_flag("movablekeys") {
+    if spec.scope == Scope::Script && spec.has_flag("movablekeys") {
         // As in Redis, a script with a wrong number of keys has none.
         let count = parse_integer(call[2]).and_then(|count| usize::try_from(count).ok());
         let keys = count.and_then(|count| call[3..].get(..count)).unwrap_or_default();
         return Reply::Array(keys.iter().map(|key| Reply::Bulk(key.to_vec())).collect());
+    }
+    if spec.has_flag("movablekeys") {
+        return match decode_spec(spec, call, WallMillis(0)) {
+            Ok(command) => Reply::Array(command.keys().map(|it| Reply::Bulk(it.into())).collect()),
+            Err(_) => Reply::error("ERR Invalid arguments specified for command"),
+        };
     }
     if spec.first_key == 0 {
         return Reply::error("ERR The command has no key arguments");

@@ -140,6 +140,8 @@ impl<'a> Keys<'a> {
     /// Looks up a key that holds a collection of this kind. A missing key gives an empty one.
     #[inline]
     pub(super) fn collection(&self, key: &[u8], kind: Kind) -> Result<&Collection, Stop> {
+        // Once the budget is spent, later commands of a transaction must fail before they copy.
+        self.budget.search_bytes(0)?;
         let Some(entry) = self.entry(key)? else { return Ok(Collection::empty(kind)) };
         Ok(entry.collection().filter(|it| it.kind() == kind).ok_or(CommandError::WrongType)?)
     }

@@ -152,7 +152,7 @@ mod tests {
     fn add(content: &mut Content, item: &Item) {
         let bytes = match &item.value {
             Value::Memory(bytes) => Some(bytes.clone()),
-            Value::Log(_) => None,
+            Value::Log(_) | Value::Collection(_) => None,
             Value::Missing(_) => panic!("a view shows what is lost"),
         };
         let about = (bytes, item.version.get(), item.expires_at);
