@@ -86,6 +86,18 @@ fn key_specs(spec: &Spec) -> Vec<Reply> {
     let search = |kind: &str, fields: Vec<(Reply, Reply)>| {
         Reply::Map(vec![(bulk("type"), bulk(kind)), (bulk("spec"), Reply::Map(fields))])
     };
+    if matches!(spec.id, CommandId::XRead | CommandId::XReadGroup) {
+        // The keys are the first half of what follows `STREAMS`, which comes after `GROUP g c`.
+        let (access, start) = if spec.id == CommandId::XRead { ("RO", 1) } else { ("RW", 4) };
+        let keyword = vec![(bulk("keyword"), bulk("STREAMS")), (bulk("startfrom"), number(start))];
+        let half = [("lastkey", -1), ("keystep", 1), ("limit", 2)];
+        let half = half.map(|(name, value)| (bulk(name), number(value)));
+        return vec![Reply::Map(vec![
+            (bulk("flags"), Reply::Set(vec![Reply::Status(access), Reply::Status("access")])),
+            (bulk("begin_search"), search("keyword", keyword)),
+            (bulk("find_keys"), search("range", half.into())),
+        ])];
+    }
     if spec.has_flag("movablekeys") {
         let access: &[_] =
             if spec.has_flag("readonly") { &["RO", "access"] } else { &["RW", "access", "update"] };
@@ -207,6 +219,10 @@ mod tests {
         assert_eq!(call("COMMAND GETKEYS mset a 1 b 2"), Reply::Array(vec![bulk("a"), bulk("b")]));
         assert_eq!(call("COMMAND GETKEYS eval s 1 a b"), Reply::Array(vec![bulk("a")]));
         assert_eq!(call("COMMAND GETKEYS evalsha s 3 a b"), Reply::Array(Vec::new()));
+        assert_eq!(
+            call("COMMAND GETKEYS xread count 1 streams a 0"),
+            Reply::Array(vec![bulk("a")])
+        );
         assert_eq!(call("COMMAND INFO nope"), Reply::Array(vec![Reply::Null]));
         assert_eq!(
             call("command list filterby pattern *getr?nge"),

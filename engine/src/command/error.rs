@@ -45,6 +45,14 @@ impl CommandError {
         let (name, shown) = (name.to_ascii_uppercase(), excerpt(subcommand));
         Self::other(format!("unknown subcommand '{shown}'. Try {name} HELP."))
     }
+
+    /// A subcommand of the command `name`, which is in upper case, has wrong options.
+    pub(crate) fn subcommand_syntax(name: &str, subcommand: &[u8]) -> Self {
+        let shown = excerpt(subcommand);
+        Self::other(format!(
+            "unknown subcommand or wrong number of arguments for '{shown}'. Try {name} HELP."
+        ))
+    }
 }
 
 impl fmt::Display for CommandError {

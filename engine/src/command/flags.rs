@@ -137,6 +137,38 @@ pub(crate) mod describe {
 /// Flag of `Op::Rename` and `Op::Copy`: do nothing if the destination exists.
 pub(crate) const IF_ABSENT: u8 = 1;
 
+/// Flags of the operations on streams.
+pub(crate) mod stream {
+    /// `Op::XAdd`, `Op::XTrim`: the threshold is the number of entries to keep.
+    pub(crate) const MAX_LEN: u8 = 1;
+    /// `Op::XAdd`, `Op::XTrim`: the threshold is the least id to keep.
+    pub(crate) const MIN_ID: u8 = 2;
+    /// `Op::XAdd`: do not create the stream.
+    pub(crate) const ONLY_EXISTING: u8 = 4;
+    /// `Op::XRange`: newest first.
+    pub(crate) const REVERSE: u8 = 1;
+    /// `Op::XRead`, `Op::XReadGroup`: the client wants to wait for entries.
+    pub(crate) const BLOCKS: u8 = 1;
+    /// `Op::XReadGroup`: new entries do not become pending.
+    pub(crate) const NO_ACK: u8 = 2;
+    /// `Op::XPending`: reply with counts.
+    pub(crate) const SUMMARY: u8 = 1;
+    /// `Op::XAutoClaim`: reply with ids, and count no delivery.
+    pub(crate) const JUST_ID: u8 = 1;
+    /// `XGROUP CREATE`.
+    pub(crate) const CREATE: u8 = 1;
+    /// `XGROUP SETID`.
+    pub(crate) const SET_ID: u8 = 2;
+    /// `XGROUP DESTROY`.
+    pub(crate) const DESTROY: u8 = 4;
+    /// `XGROUP CREATECONSUMER`.
+    pub(crate) const CREATE_CONSUMER: u8 = 8;
+    /// `XGROUP DELCONSUMER`.
+    pub(crate) const DELETE_CONSUMER: u8 = 16;
+    /// `XGROUP CREATE`: create a missing stream.
+    pub(crate) const MAKE_STREAM: u8 = 32;
+}
+
 /// Flags of `Op::Lcs`.
 pub(crate) mod lcs {
     /// Reply with the length.

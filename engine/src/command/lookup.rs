@@ -104,7 +104,8 @@ mod tests {
             let name = spec.name;
             assert_eq!(name, name.to_lowercase(), "names are lower case");
             assert_ne!(spec.arity, 0, "{name}");
-            let (is_data, has_key) = (spec.scope == Scope::Data, spec.first_key > 0);
+            let is_data = spec.scope == Scope::Data;
+            let has_key = spec.first_key > 0 || (is_data && spec.has_flag("movablekeys"));
             assert_eq!(is_data || name == "watch", has_key, "{name}: keys mean data");
             if is_data || spec.scope == Scope::Keyspace {
                 assert_ne!(spec.has_flag("write"), spec.has_flag("readonly"), "{name}");

@@ -28,6 +28,7 @@ mod script;
 mod shape;
 mod signature;
 mod spec;
+pub(crate) mod stream_id;
 pub(crate) mod table;
 mod tag;
 mod transaction;

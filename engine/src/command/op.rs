@@ -3,7 +3,7 @@
 use crate::FeatureLevel;
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
-use crate::command::flags::{TIMED, set, splice};
+use crate::command::flags::{TIMED, set, splice, stream};
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
 
@@ -115,6 +115,7 @@ impl CommandView<'_> {
     pub(crate) fn adds_memory(&self) -> bool {
         let grows = |view: &Self| match view.op {
             Op::Splice => view.flags & splice::GROWS != 0,
+            Op::XGroup => view.flags & (stream::CREATE | stream::CREATE_CONSUMER) != 0,
             op => op.properties().growth != Growth::Never,
         };
         grows(self) || self.parts().any(|part| grows(&part))

@@ -503,6 +503,116 @@ commands {
     // Places, in sorted sets.
 
     // Streams.
+    XAdd "xadd" "5.0.0" V3 Stream Fast []
+        "Appends an entry to a stream, and returns its id."
+        (key: Key, id: Bytes, field: Bytes, value: Bytes)
+        "key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value ..."
+        tips["nondeterministic_output"] parse(stream::add)
+        op(XAdd = 160, (key: Key, flags: Flags, threshold: Bytes, limit: Integer, id: Bytes,
+            pairs: List)) => stream::add
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
+    XTrim "xtrim" "5.0.0" V3 Stream Slow []
+        "Deletes the oldest entries of a stream."
+        (key: Key, strategy: Bytes, threshold: Bytes)
+        "key MAXLEN | MINID [= | ~] threshold [LIMIT count]" parse(stream::trim)
+        op(XTrim = 161, (key: Key, flags: Flags, threshold: Bytes, limit: Integer)) => stream::trim
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    XDel "xdel" "5.0.0" V3 Stream Fast []
+        "Deletes entries of a stream by their ids."
+        (key: Key, id: List) op(XDel = 162) => stream::del
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    XSetId "xsetid" "5.0.0" V3 Stream Fast []
+        "Sets the last id of a stream, and its counters."
+        (key: Key, id: Bytes) "key id [ENTRIESADDED count] [MAXDELETEDID id]" parse(stream::set_id)
+        op(XSetId = 163, (key: Key, id: Bytes, added: Integer, deleted: Bytes)) => stream::set_id
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
+    XLen "xlen" "5.0.0" V3 Stream Fast []
+        "Returns the number of entries of a stream."
+        (key: Key) op(XLen = 164) => stream::len
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    XRange "xrange" "5.0.0" V3 Stream Slow [NullList]
+        "Returns the entries of a stream between two ids."
+        (key: Key, start: Bytes, end: Bytes) "key start end [COUNT count]" parse(stream::range)
+        op(XRange = 165, (key: Key, flags: Flags, start: Bytes, end: Bytes, count: Integer))
+        => stream::range
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    XRevRange "xrevrange" "5.0.0" V3 Stream Slow [NullList]
+        "Returns the entries of a stream between two ids, newest first."
+        (key: Key, end: Bytes, start: Bytes) "key end start [COUNT count]" parse(stream::range)
+        like(XRange, flags::stream::REVERSE);
+    XRead "xread" "5.0.0" V3 Stream Slow [Blocking MovableKeys StreamList]
+        "Returns the entries of several streams after given ids."
+        (streams: Bytes, key: Bytes, id: Bytes)
+        "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]" parse(stream::read)
+        op(XRead = 166, (flags: Flags, count: Integer, id: Pairs)) => stream::read
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    XReadGroup "xreadgroup" "5.0.0" V3 Stream Slow [Blocking MovableKeys StreamList]
+        "Delivers new or pending entries of several streams to a consumer of a group."
+        (option: Bytes, group: Bytes, consumer: Bytes, streams: Bytes, key: Bytes, id: Bytes)
+        "GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key ... id ..."
+        parse(stream::read)
+        op(XReadGroup = 167, (group: Bytes, consumer: Bytes, flags: Flags, count: Integer,
+            id: Pairs)) => stream::read_group
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    XGroup "xgroup" "5.0.0" V3 Stream Slow []
+        "Manages the consumer groups of a stream."
+        (subcommand: Bytes, key: OptionalKey)
+        "CREATE | SETID | DESTROY | CREATECONSUMER | DELCONSUMER key group [argument ...] | HELP"
+        parse(stream::group)
+        op(XGroup = 168, (key: Key, flags: Flags, group: Bytes, subject: Bytes, read: Integer))
+        => stream::group
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: false }
+        subcommands {
+            "create" [] (key: Key, group: Bytes, id: Bytes)
+                "key group id | $ [MKSTREAM] [ENTRIESREAD count]" => "Creates a consumer group.";
+            "setid" [] (key: Key, group: Bytes, id: Bytes) "key group id | $ [ENTRIESREAD count]"
+                => "Sets the id after which a group continues.";
+            "destroy" [] (key: Key, group: Bytes) => "Deletes a consumer group.";
+            "createconsumer" [] (key: Key, group: Bytes, consumer: Bytes)
+                => "Adds a consumer to a group.";
+            "delconsumer" [] (key: Key, group: Bytes, consumer: Bytes)
+                => "Deletes a consumer with its pending entries.";
+            "help" [] () => "Describes the subcommands.";
+        };
+    XAck "xack" "5.0.0" V3 Stream Fast []
+        "Removes entries from the pending entries of a group."
+        (key: Key, group: Bytes, id: List) op(XAck = 169) => stream::ack
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    XPending "xpending" "5.0.0" V3 Stream Slow [LastNullList]
+        "Describes the entries that a group has received and not acknowledged."
+        (key: Key, group: Bytes) "key group [[IDLE min-idle-time] start end count [consumer]]"
+        tips["nondeterministic_output"] parse(stream::pending)
+        op(XPending = 170, (key: Key, flags: Flags, group: Bytes, idle: Integer, start: Bytes,
+            end: Bytes, count: Integer, consumer: Rest)) => stream::pending
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    XClaim "xclaim" "5.0.0" V3 Stream Fast []
+        "Hands pending entries to another consumer."
+        (key: Key, group: Bytes, consumer: Bytes, idle: Bytes, id: List)
+        "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] \
+         [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]"
+        tips["nondeterministic_output"] parse(stream::claim) op(XClaim = 171) => stream::claim
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    XAutoClaim "xautoclaim" "6.2.0" V3 Stream Fast []
+        "Finds idle pending entries, and hands them to another consumer."
+        (key: Key, group: Bytes, consumer: Bytes, idle: Integer, start: Bytes)
+        "key group consumer min-idle-time start [COUNT count] [JUSTID]"
+        tips["nondeterministic_output"] parse(stream::auto_claim)
+        op(XAutoClaim = 172, (key: Key, flags: Flags, group: Bytes, consumer: Bytes, idle: Integer,
+            start: Bytes, count: Integer)) => stream::auto_claim
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    XInfo "xinfo" "5.0.0" V3 Stream Slow []
+        "Describes a stream, its groups or their consumers."
+        (subcommand: Bytes, key: OptionalKey)
+        "STREAM key [FULL [COUNT count]] | GROUPS key | CONSUMERS key group | HELP"
+        tips["nondeterministic_output"] parse(stream::info)
+        op(XInfo = 173, (key: Key, subcommand: Bytes, rest: Rest)) => stream::info
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false }
+        subcommands {
+            "stream" [] (key: Key) "key [FULL [COUNT count]]" => "Describes a stream.";
+            "groups" [] (key: Key) => "Describes the consumer groups of a stream.";
+            "consumers" [] (key: Key, group: Bytes) => "Describes the consumers of a group.";
+            "help" [] () => "Describes the subcommands.";
+        };
 
     // HyperLogLogs, in strings.
 

@@ -12,8 +12,6 @@ const NAMES: &[&str] = &[
      zinterstore zlexcount zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex \
      zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore \
      zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
-    "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange \
-     xsetid xtrim",
     "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro \
      geosearch geosearchstore pfadd pfcount pfdebug pfmerge pfselftest",
     "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",

@@ -9,7 +9,7 @@ use crate::request::outcome::{NOT_CONFIGURED, OVERLOADED, TaskOutcome};
 use crate::{Outcome, Reply};
 
 /// The first prefix that matches gives the kind. Nodes of earlier versions send these texts.
-const PREFIXES: [(&str, Option<ErrorKind>); 9] = [
+const PREFIXES: [(&str, Option<ErrorKind>); 11] = [
     (OVERLOADED, Some(ErrorKind::Transient)),
     (OUT_OF_ORDER, Some(ErrorKind::Transient)),
     (NOT_CONFIGURED, Some(ErrorKind::Transient)),
@@ -19,6 +19,8 @@ const PREFIXES: [(&str, Option<ErrorKind>); 9] = [
     ("ERR executed, but", Some(ErrorKind::ReplyTooLong)),
     ("ERR ", None),
     ("WRONGTYPE ", None),
+    ("NOGROUP ", None),
+    ("BUSYGROUP ", None),
 ];
 
 impl TaskOutcome {

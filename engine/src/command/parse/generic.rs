@@ -161,7 +161,7 @@ pub(super) fn memory(mut args: Arguments<'_>, header: Header) -> Parsed {
 }
 
 /// Refuses a subcommand that has no row, or the wrong number of arguments.
-fn check_subcommand(args: &Arguments<'_>) -> Result<(), CommandError> {
+pub(super) fn check_subcommand(args: &Arguments<'_>) -> Result<(), CommandError> {
     let name = args.rest()[0];
     match args.spec.subcommand(name) {
         Some(sub) if sub.accepts(args.rest().len() + 1) => Ok(()),

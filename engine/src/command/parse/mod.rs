@@ -10,6 +10,7 @@ mod expiry;
 mod generic;
 mod hash;
 mod keyspace;
+mod stream;
 mod string;
 
 use smallvec::SmallVec;

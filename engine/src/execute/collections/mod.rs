@@ -6,6 +6,7 @@
 
 pub(super) mod hash;
 mod shared;
+pub(super) mod stream;
 
 #[cfg(test)]
 mod tests;

@@ -1,0 +1,197 @@
+//! `XREAD` and `XREADGROUP`, which read several streams at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::edit::{StreamEditor, edit};
+use super::lag::History;
+use super::rows::{Delivery, Entry, Group, Pending};
+use super::view::{Stream, after};
+use super::{at_most, list, no_key_or_group, now_ms};
+use crate::Reply;
+use crate::command::error::CommandError;
+use crate::command::flags::stream::{BLOCKS, NO_ACK};
+use crate::command::stream_id::StreamId;
+use crate::execute::keys::Keys;
+use crate::execute::operands::Pairs;
+use crate::execute::stop::CommandResult;
+use crate::execute::work_budget::WorkBudget;
+
+/// So many bytes of names count as one more changed element.
+const NAME_BYTES_PER_CHANGE: usize = 128;
+
+const ONLY_IN_GROUP: &str = "The > ID can be specified only when calling XREADGROUP using the \
+    GROUP <group> <consumer> option.";
+const NOT_IN_GROUP: &str = "The $ ID is meaningless in the context of XREADGROUP: you want to read \
+    the history of this consumer by specifying a proper ID, or use the > ID to get new messages. \
+    The $ ID would just return an empty result set.";
+const WOULD_BLOCK: &str =
+    "there are no new entries, and blocking is not supported by Coracle; poll without BLOCK";
+
+pub(in crate::execute) fn read(
+    keys: &Keys<'_>,
+    flags: u8,
+    count: i64,
+    streams: Pairs<'_>,
+) -> CommandResult {
+    let (budget, mut found) = (keys.budget(), Vec::new());
+    for (key, id) in streams {
+        let stream = Stream::of(keys, key)?;
+        budget.search(key)?;
+        let last_seen = match id.bytes {
+            b"$" => continue,
+            b">" => return Err(CommandError::other(ONLY_IN_GROUP).into()),
+            id => StreamId::parse(id)?,
+        };
+        let entries = stream.entries(after(last_seen)).take(at_most(count));
+        if entries.len() > 0 {
+            found.push((budget.bulk(keys.name(key))?, list(budget, entries.map(Entry::reply))?));
+        }
+    }
+    reply(found, flags)
+}
+
+pub(in crate::execute) fn read_group(
+    keys: &mut Keys<'_>,
+    group: &[u8],
+    consumer: &[u8],
+    flags: u8,
+    count: i64,
+    streams: Pairs<'_>,
+) -> CommandResult {
+    let (count, is_acknowledged) = (at_most(count), flags & NO_ACK == 0);
+    let reader = Reader { group, consumer, count, is_acknowledged, now_ms: now_ms(keys) };
+    let (budget, mut plans, mut found) = (keys.budget(), BTreeMap::new(), Vec::new());
+    for (key, id) in streams {
+        let stream = Stream::of(keys, key)?;
+        let missing = || no_key_or_group(keys.name(key), group, " in XREADGROUP with GROUP option");
+        let group = stream.group(group).ok_or_else(missing)?;
+        // The names are sent once, and written to each stream.
+        budget.change(1 + (reader.group.len() + consumer.len()) / NAME_BYTES_PER_CHANGE)?;
+        let plan = plans.entry(key).or_insert_with(|| Plan::new(group));
+        let entries = match history_start(id.bytes)? {
+            Some(last_seen) => Some(reader.plan_history(stream, last_seen, plan, budget)?),
+            None => reader.plan_new(stream, plan, budget)?,
+        };
+        if let Some(entries) = entries {
+            found.push((budget.bulk(keys.name(key))?, entries));
+        }
+    }
+    let reply = reply(found, flags)?;
+    for (key, plan) in plans {
+        edit(keys, key, |stream| reader.apply(stream, &plan))?;
+    }
+    Ok(reply)
+}
+
+/// The id after which a consumer reads its pending entries again; `None` if it wants new ones.
+fn history_start(id: &[u8]) -> Result<Option<StreamId>, CommandError> {
+    match id {
+        b"$" => Err(CommandError::other(NOT_IN_GROUP)),
+        b">" => Ok(None),
+        // Redis takes the greatest id for `>`.
+        id => Ok(Some(StreamId::parse(id)?).filter(|&id| id != StreamId::MAX)),
+    }
+}
+
+fn reply(found: Vec<(Reply, Reply)>, flags: u8) -> CommandResult {
+    if !found.is_empty() {
+        Ok(Reply::Map(found))
+    } else if flags & BLOCKS == 0 {
+        Ok(Reply::Null)
+    } else {
+        Err(CommandError::other(WOULD_BLOCK).into())
+    }
+}
+
+/// The arguments of an `XREADGROUP` that hold for all its streams.
+struct Reader<'a> {
+    group: &'a [u8],
+    consumer: &'a [u8],
+    count: usize,
+    /// Entries stay pending until `XACK`.
+    is_acknowledged: bool,
+    now_ms: i64,
+}
+
+/// The changes of one stream. If the command names it again, that read must see them.
+struct Plan {
+    group: Group,
+    deliveries: BTreeMap<StreamId, Delivery>,
+    /// A new entry becomes pending.
+    is_active: bool,
+}
+
+impl Plan {
+    const fn new(group: Group) -> Self {
+        Self { group, deliveries: BTreeMap::new(), is_active: false }
+    }
+
+    fn delivery(&self, stream: Stream<'_>, id: StreamId) -> Option<Delivery> {
+        let stored = || stream.pending(self.group.serial, id).map(|pending| pending.delivery);
+        self.deliveries.get(&id).copied().or_else(stored)
+    }
+}
+
+impl Reader<'_> {
+    /// Returns the entries that the group has not had yet; `None` if there are none.
+    fn plan_new(
+        &self,
+        stream: Stream<'_>,
+        plan: &mut Plan,
+        budget: &WorkBudget,
+    ) -> Result<Option<Reply>, CommandError> {
+        let entries = stream.entries(after(plan.group.last_delivered_id)).take(self.count);
+        if entries.len() == 0 {
+            return Ok(None);
+        }
+        if self.is_acknowledged {
+            budget.change(entries.len())?;
+            plan.is_active = true;
+        }
+        let history = History::of(stream);
+        let deliver = |entry: Entry<'_>| {
+            history.advance(&mut plan.group, entry.id);
+            if self.is_acknowledged {
+                plan.deliveries.insert(entry.id, Delivery::first(self.now_ms));
+            }
+            entry.reply()
+        };
+        list(budget, entries.map(deliver)).map(Some)
+    }
+
+    /// Returns the consumer's pending entries after `last_seen`. A deleted one has null for fields.
+    fn plan_history(
+        &self,
+        stream: Stream<'_>,
+        last_seen: StreamId,
+        plan: &mut Plan,
+        budget: &WorkBudget,
+    ) -> Result<Reply, CommandError> {
+        let planned = plan.deliveries.range(after(last_seen)).take(self.count);
+        let mut ids: BTreeSet<_> = planned.map(|(&id, _)| id).collect();
+        budget.change(ids.len())?;
+        let group = plan.group.serial;
+        if let Some(consumer) = stream.consumer(group, self.consumer) {
+            let stored = stream.pending_for(group, consumer.serial, after(last_seen));
+            budget.change(stored.len().min(self.count))?;
+            ids.extend(stored.take(self.count).map(|pending| pending.id));
+        }
+        let deliver = |id| match stream.entry(id).zip(plan.delivery(stream, id)) {
+            Some((entry, before)) => {
+                plan.deliveries.insert(id, before.repeated(self.now_ms));
+                entry.reply()
+            }
+            None => Reply::Array(vec![id.into(), Reply::Null]),
+        };
+        list(budget, ids.into_iter().take(self.count).map(deliver))
+    }
+
+    fn apply(&self, stream: &mut StreamEditor<'_, '_>, plan: &Plan) {
+        let group = plan.group.serial;
+        stream.put_group(self.group, plan.group);
+        let consumer = stream.see_consumer(group, self.consumer, self.now_ms, plan.is_active);
+        for (&id, &delivery) in &plan.deliveries {
+            stream.put_pending(group, Pending { id, consumer, delivery });
+        }
+    }
+}
