@@ -68,7 +68,7 @@ pub use api::peer::{
     ValueAnswer, ValueWanted, feature_level,
 };
 pub use api::signal::Signal;
-pub use api::stats::{CoreStats, GroupDigest, GroupStatus};
+pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus};
 pub use api::{
     CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,
     ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Via,
@@ -83,7 +83,7 @@ pub use core::{Core, SpaceGauge};
 pub use deprecated::{ShardId, offline};
 pub use execute::workspace::{ScriptRunner, Workspace};
 pub use group::clocks::WallClocks;
-pub use ids::{BucketId, CoreAddr, CoreId, SLOT_COUNT, SlotId, WallMillis};
+pub use ids::{BucketId, CoreAddr, CoreId, Database, SLOT_COUNT, SlotId, WallMillis};
 pub use recovery::{Recovery, inspect};
 pub use reply::{Outcome, Reply, Slice};
 pub use snapshot::consistency_state::Standing;

@@ -375,7 +375,7 @@ impl Values<'_, '_> {
             offset: None,
             detail: format!(
                 "key {} of {}, in {}: {why}",
-                super::readable(key),
+                super::readable_key(key),
                 self.group,
                 at.location
             ),

@@ -185,7 +185,7 @@ fn shown(entry: &Entry) -> Shown {
             match inspect::command(entry.payload.bytes()) {
                 Some(described) => {
                     shown.command = described.name;
-                    shown.keys = described.keys.into_iter().map(readable).collect();
+                    shown.keys = described.keys.into_iter().map(super::readable_key).collect();
                     shown.value = described.value.map(|value| {
                         let short = value.len() <= VALUE_SHOWN_BYTES_MAX;
                         (value.len(), short.then(|| readable(value)))

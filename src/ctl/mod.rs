@@ -72,6 +72,11 @@ fn readable(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string()
 }
 
+/// A stored key as text, with its database unless that is database 0.
+fn readable_key(key: &[u8]) -> String {
+    readable(&coracle_engine::Database::labelled(key))
+}
+
 fn status(exit: Option<Exit>) -> ExitCode {
     exit.map_or(ExitCode::SUCCESS, ExitCode::from)
 }

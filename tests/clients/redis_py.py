@@ -237,11 +237,11 @@ def _():
     true(abs(seconds - time.time()) < 60, "TIME")
 
 
-@case("SELECT 0 only")
+@case("SELECT refuses a database that does not exist")
 def _():
     r = client(single_connection_client=True)
     equal(r.execute_command("SELECT", 0) in (True, "OK"), True)
-    raises(ResponseError, lambda: r.execute_command("SELECT", 1), "")
+    raises(ResponseError, lambda: r.execute_command("SELECT", 16), "")
 
 
 @case("DBSIZE counts new keys")

@@ -44,7 +44,7 @@ fn commands_without_keys_are_executed_with_their_transaction_or_not_at_all() {
         assert_eq!(name, bulk("b"));
     }
 
-    let (reply, _) = transaction(&mut client, &["SELECT 1", "CLIENT LIST", "GET n"], "EXEC");
+    let (reply, _) = transaction(&mut client, &["SELECT 16", "CLIENT LIST", "GET n"], "EXEC");
     let Reply::Array(replies) = reply else { panic!("{reply:?}") };
     assert!(matches!(replies[..], [Reply::Error(_), Reply::Error(_), _]), "{replies:?}");
     assert_eq!(replies[2], bulk("3"));

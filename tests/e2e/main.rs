@@ -8,6 +8,7 @@ mod common;
 mod compose;
 mod ctl;
 mod ctl_cluster;
+mod databases;
 mod demo;
 mod dynamic;
 mod exactly_once;

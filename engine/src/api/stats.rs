@@ -157,6 +157,20 @@ pub struct CoreStats {
     pub snapshot_buckets_spared: u64,
 }
 
+/// The keys of one database on one core.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DatabaseStats {
+    /// Keys of all groups here.
+    pub keys: u64,
+    /// Keys that will expire, of all groups here.
+    pub keys_with_expiry: u64,
+    /// Keys of the groups led here.
+    pub keys_led: u64,
+    /// Keys that will expire, of the groups led here.
+    pub keys_led_with_expiry: u64,
+}
+
 /// The state of one replica, for status tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStatus {

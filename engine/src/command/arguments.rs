@@ -1,6 +1,7 @@
 //! The cursor over a client's arguments that all parsers use.
 
 use crate::command::error::CommandError;
+use crate::command::selection::Selection;
 use crate::command::spec::Spec;
 
 /// The arguments of one call that are not parsed yet. The arity has been checked, so those that the
@@ -8,13 +9,15 @@ use crate::command::spec::Spec;
 #[derive(Clone, Debug)]
 pub(super) struct Arguments<'a> {
     pub(super) spec: &'a Spec,
+    /// Only parsers that name a database themselves need it, see `decode::has_own_databases`.
+    pub(super) selection: Selection,
     rest: &'a [&'a [u8]],
 }
 
 impl<'a> Arguments<'a> {
     /// `call[0]` is the name of the command.
-    pub(super) fn new(spec: &'a Spec, call: &'a [&'a [u8]]) -> Self {
-        Self { spec, rest: &call[1..] }
+    pub(super) fn new(spec: &'a Spec, selection: Selection, call: &'a [&'a [u8]]) -> Self {
+        Self { spec, selection, rest: &call[1..] }
     }
 
     /// The remaining arguments, which it does not take.

@@ -6,9 +6,10 @@ use crate::command::encoding::{HEADER_BYTES, Header};
 use crate::command::error::CommandError;
 use crate::command::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::command::row::Mark;
+use crate::command::selection::Selection;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::{Command, CommandId, Once, Scope, Spec, dump, lookup, parse};
-use crate::{Reply, SlotId, WallMillis};
+use crate::{Database, Reply, SlotId, WallMillis};
 
 /// Decodes a command on keys. `args[0]` is its name; `at` is the time it arrived.
 ///
@@ -22,6 +23,16 @@ pub fn decode(args: &[&[u8]], at: WallMillis) -> Result<Command, Reply> {
 
 /// [`decode`] for a caller that has looked up `spec` already.
 pub fn decode_spec(spec: &Spec, args: &[&[u8]], at: WallMillis) -> Result<Command, Reply> {
+    decode_in(Selection::CLUSTER, spec, args, at)
+}
+
+/// [`decode_spec`] for a client that has selected a database.
+pub fn decode_in(
+    selection: Selection,
+    spec: &Spec,
+    args: &[&[u8]],
+    at: WallMillis,
+) -> Result<Command, Reply> {
     if !spec.accepts(args.len()) {
         return Err(wrong_arity(spec));
     }
@@ -32,13 +43,17 @@ pub fn decode_spec(spec: &Spec, args: &[&[u8]], at: WallMillis) -> Result<Comman
         return Err(Reply::error(format!("ERR '{}' needs the scripts of a node", spec.name)));
     }
     if spec.id == CommandId::KvOnce {
-        return decode_once(&Once::parse(args)?, at);
+        return once_in(selection, &Once::parse(args)?, at);
     }
-    encode(spec, args, at, None).map_err(Reply::from)
+    encode(selection, spec, args, at, None).map_err(Reply::from)
 }
 
 /// [`decode`] for a write of a session.
 pub fn decode_once(once: &Once<'_>, at: WallMillis) -> Result<Command, Reply> {
+    once_in(Selection::CLUSTER, once, at)
+}
+
+fn once_in(selection: Selection, once: &Once<'_>, at: WallMillis) -> Result<Command, Reply> {
     let args = once.command;
     let spec = args.first().and_then(|name| lookup(name)).ok_or_else(|| unknown_command(args))?;
     if matches!(spec.id, CommandId::Exec | CommandId::Discard) {
@@ -53,14 +68,15 @@ pub fn decode_once(once: &Once<'_>, at: WallMillis) -> Result<Command, Reply> {
     if !spec.accepts(args.len()) {
         return Err(wrong_arity(spec));
     }
-    let command = encode(spec, args, at, Some(once.tag))?;
-    once.check_key(command.view().first_key())?;
+    let command = encode(selection, spec, args, at, Some(once.tag))?;
+    once.check_key(command.view().first_key().map(|key| Database::split(key).1))?;
     Ok(command)
 }
 
 /// Parses and encodes a call whose arity is right.
 #[inline]
 fn encode(
+    selection: Selection,
     spec: &Spec,
     args: &[&[u8]],
     at: WallMillis,
@@ -76,12 +92,17 @@ fn encode(
     };
     let op = row.op.expect("a command that the engine executes has an operation");
     let header = Header { flags: row.flags, tag, ..Header::new(op, slot, at) };
-    let command = parse::parse(Arguments::new(spec, args), header)?;
+    let command = parse::parse(Arguments::new(spec, selection, args), header)?;
     // Only the parser knows where such a command has its keys.
     if row.marks.has(Mark::MovableKeys) && command.keys().any(|key| key.len() > KEY_BYTES_MAX) {
         return Err(CommandError::KeyTooLong);
     }
-    Ok(command)
+    if has_own_databases(spec) { Ok(command) } else { selection.place(command, &args[1..]) }
+}
+
+/// Whether the parser of a command says in which databases it works.
+fn has_own_databases(spec: &Spec) -> bool {
+    spec.scope == Scope::Keyspace || matches!(spec.id, CommandId::Copy | CommandId::Move)
 }
 
 /// `-ERR unknown command …`, with the first arguments (redis `server.c`).

@@ -16,7 +16,7 @@ use crate::command::signature::{Arg, Signature};
 pub(crate) use crate::command::table::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
 use crate::command::transaction_id::{TransactionId, decode_slots};
-use crate::{SlotId, WallMillis};
+use crate::{Database, SlotId, WallMillis};
 
 /// Bytes before the first argument.
 pub(crate) const HEADER_BYTES: usize = 24;
@@ -35,6 +35,17 @@ pub(crate) struct Header {
 impl Header {
     pub(crate) const fn new(op: Op, slot: SlotId, at: WallMillis) -> Self {
         Self { op, flags: 0, slot, at, expires_at: 0, tag: None }
+    }
+
+    /// The header and the session tag of an encoded command.
+    pub(super) fn of(view: &CommandView<'_>) -> Self {
+        let CommandView { op, flags, slot, at, expires_at, .. } = *view;
+        Self { op, flags, slot, at, expires_at, tag: view.tag().map(|(tag, _)| tag) }
+    }
+
+    /// Sets the database of a command on the whole keyspace, see [`CommandView::database`].
+    pub(crate) const fn in_database(self, database: Database) -> Self {
+        Self { expires_at: database.get() as i64, ..self }
     }
 
     /// Sets these flags too.
@@ -357,10 +368,21 @@ impl<'a> CommandView<'a> {
     }
 
     /// The keys among its own arguments.
-    fn own_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub(super) fn own_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let Signature { first_key, key_count, key_step, has_counted_keys, .. } = *self.signature();
         let count = if has_counted_keys { self.counted_keys() } else { key_count as usize };
         self.args().skip(first_key as usize).step_by(key_step.into()).take(count)
+    }
+
+    /// The positions of the keys among its own arguments.
+    pub(super) fn key_positions(&self) -> impl Iterator<Item = usize> + use<> {
+        let Signature { first_key, key_step, .. } = *self.signature();
+        (first_key as usize..).step_by(key_step.into()).take(self.own_keys().count())
+    }
+
+    /// For a command on the whole keyspace: its database, which is in the expiry field.
+    pub(crate) fn database(&self) -> Database {
+        u8::try_from(self.expires_at).ok().and_then(Database::new).unwrap_or_default()
     }
 
     /// For [`Op::Script`] and [`Op::Fetch`]: the count of keys, which is in the expiry field.

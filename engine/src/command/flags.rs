@@ -51,7 +51,27 @@ pub(crate) mod getex {
 pub(crate) mod scan {
     /// No key matches, because the `TYPE` option names a type that does not exist.
     pub(crate) const NOTHING: u8 = 1;
+    /// The bits with the type that keys must have: 0 for any, otherwise its position in [`TYPES`],
+    /// counted from 1. Nodes that ignore them have only strings.
+    pub(crate) const TYPE: u8 = 7 << TYPE_SHIFT;
+    const TYPE_SHIFT: u32 = 1;
+    const TYPES: [&str; 6] = ["string", "hash", "list", "set", "zset", "stream"];
+
+    /// The flags for the option `TYPE name`.
+    pub(crate) fn of_type(name: &[u8]) -> u8 {
+        let found = (1..).zip(TYPES).find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes()));
+        found.map_or(NOTHING, |(number, _): (u8, _)| number << TYPE_SHIFT)
+    }
+
+    /// The type that keys must have, as `TYPE` names it.
+    pub(crate) fn wanted_type(flags: u8) -> Option<&'static str> {
+        TYPES.get(usize::from((flags & TYPE) >> TYPE_SHIFT).checked_sub(1)?).copied()
+    }
 }
+
+/// Flag of `Op::Flush`: only the database of the header. A node that ignores it has only database
+/// 0, and gets no flush of another.
+pub(crate) const ONE_DATABASE: u8 = 1;
 
 /// Flags of `Op::Splice`, beside [`set::KEEP_TTL`].
 pub(crate) mod splice {

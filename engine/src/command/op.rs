@@ -1,11 +1,11 @@
 //! Questions about a command that its row in the table answers.
 
-use crate::FeatureLevel;
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
-use crate::command::flags::{TIMED, set, splice, stream};
+use crate::command::flags::{ONE_DATABASE, TIMED, set, splice, stream};
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
+use crate::{Database, FeatureLevel};
 
 impl Op {
     #[inline]
@@ -73,9 +73,25 @@ impl CommandView<'_> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
+        if self.leaves_first_database() {
+            return self.op.definition().level.max(FeatureLevel::V3);
+        }
         let is_new_form = self.has_tag() || (self.op == Op::Set && self.flags & set::BUSY != 0);
         let form = if is_new_form { FeatureLevel::V1 } else { FeatureLevel::V0 };
         self.parts().map(|part| part.level()).fold(form.max(self.op.definition().level), Ord::max)
+    }
+
+    /// Whether it uses a database other than 0. Its parts answer for themselves.
+    fn leaves_first_database(&self) -> bool {
+        if self.op.is_keyspace_wide() {
+            return self.database() != Database::FIRST;
+        }
+        self.own_keys().any(|key| Database::of_key(key) != Database::FIRST)
+    }
+
+    /// The database that a `FLUSHDB` empties; `None` for `FLUSHALL` and all other commands.
+    pub(crate) fn flushed_database(&self) -> Option<Database> {
+        (self.op == Op::Flush && self.flags & ONE_DATABASE != 0).then(|| self.database())
     }
 
     /// Whether it, or one of its parts, is only for a coordinator.
@@ -162,7 +178,7 @@ mod tests {
         let released = "Get Set Append StrLen Del Exists IncrBy MGet MSet GetRange SetRange GetDel \
             Expire Ttl Persist Type Clock Check Scan Size RandomKey Flush Keys GetEx MSetNx \
             IncrByFloat Exec Unchanged Version Writes Reads Time NewClient Fetch Apply Prepare \
-            Decide Finish Forget Script - - - - - - - - - BitField BitFieldRead BitCount BitPos \
+            Decide Finish Forget Script Move - - - - - - - - BitField BitFieldRead BitCount BitPos \
             Dump Describe Rename Copy Bitwise Lcs Recall Wait Holders";
         for (code, name) in (1..).zip(released.split(' ')).filter(|(_, name)| *name != "-") {
             assert_eq!(Op::from_code(code).map(|op| format!("{op:?}")).as_deref(), Some(name));

@@ -2,10 +2,12 @@
 
 use crate::command::encoding::{CommandView, HEADER_BYTES, Header, Op};
 use crate::command::error::CommandError;
-use crate::command::{COMMAND_BYTES_MAX, Command, KEY_BYTES_MAX};
-use crate::{Reply, SlotId, WallMillis};
+use crate::command::{COMMAND_BYTES_MAX, Command, KEY_BYTES_MAX, Selection};
+use crate::{Database, Reply, SlotId, WallMillis};
 
 const READ_ONLY: u8 = 1;
+/// The flags above [`READ_ONLY`] hold the [`Selection`] of the caller.
+const SELECTION_SHIFT: u32 = 1;
 
 /// A call of a script, as [`script()`] got it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +30,17 @@ pub fn script(
     is_read_only: bool,
     at: WallMillis,
 ) -> Result<Command, Reply> {
+    encode(Selection::CLUSTER, body, keys, args, is_read_only, at)
+}
+
+fn encode(
+    selection: Selection,
+    body: &[u8],
+    keys: &[&[u8]],
+    args: &[&[u8]],
+    is_read_only: bool,
+    at: WallMillis,
+) -> Result<Command, Reply> {
     if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
         return Err(CommandError::KeyTooLong.into());
     }
@@ -37,26 +50,37 @@ pub fn script(
         return Err(CommandError::CommandTooLong(total).into());
     }
     let slot = SlotId::of_key(keys.first().copied().unwrap_or_default());
-    let flags = u8::from(is_read_only) * READ_ONLY;
+    let flags = (u8::from(is_read_only) * READ_ONLY) | (selection.code() << SELECTION_SHIFT);
     let header = Header::new(Op::Script, slot, at);
-    Ok(Header { flags, expires_at: keys.len() as i64, ..header }.encode(&all))
+    let command = Header { flags, expires_at: keys.len() as i64, ..header }.encode(&all);
+    Ok(selection.place(command, keys)?)
 }
 
 impl Script<'_> {
     /// Like [`script()`], on behalf of `caller`: a number that the engine does not interpret, and
     /// that [`Workspace::caller`](crate::Workspace::caller) returns while the script runs.
     pub fn command_of(&self, caller: u64) -> Result<Command, Reply> {
+        self.command_in(Selection::CLUSTER, caller)
+    }
+
+    /// [`Script::command_of`] for a caller that has selected a database.
+    pub fn command_in(&self, selection: Selection, caller: u64) -> Result<Command, Reply> {
         // A script is never logged, so its timestamp is free to hold the number.
-        script(self.body, &self.keys, &self.args, self.is_read_only, WallMillis(caller))
+        encode(selection, self.body, &self.keys, &self.args, self.is_read_only, WallMillis(caller))
     }
 }
 
 impl<'a> CommandView<'a> {
+    /// The database in which an [`Op::Script`] begins.
+    pub(crate) fn script_selection(&self) -> Selection {
+        Selection::from_code(self.flags >> SELECTION_SHIFT)
+    }
+
     /// Decodes an [`Op::Script`].
     pub(crate) fn script(&self) -> Script<'a> {
         Script {
             body: self.arg(0),
-            keys: self.keys().collect(),
+            keys: self.keys().map(|key| Database::split(key).1).collect(),
             args: self.args().skip(1).skip(self.counted_keys()).collect(),
             is_read_only: self.flags & READ_ONLY != 0,
         }

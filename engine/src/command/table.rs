@@ -25,7 +25,7 @@
 
 use crate::FeatureLevel;
 use crate::command::declare::{declare, first, signature, spec, syntax};
-use crate::command::flags::{self, IF_ABSENT, SINGLE, set, ttl};
+use crate::command::flags::{self, IF_ABSENT, ONE_DATABASE, SINGLE, set, ttl};
 use crate::command::properties::{Definition, Properties};
 use crate::command::row::{Family, Mark, Marks, Names, Row, Speed};
 use crate::command::signature::{Arg, Signature};
@@ -55,13 +55,14 @@ entries {
     /// A script with its keys and arguments.
     Script = 40 [Write Coordinator Rows] (body: Bytes, key: CountedKeys);
 
+    // These five have their database in the expiry of the header.
     /// Keys of a group's slots, from the slot of the header and this position on.
     Scan = 19 [Read Keyspace Metadata] (position: Integer, count: Integer, pattern: OptionalBytes);
     /// The number of keys in a group.
     Size = 20 [Read Keyspace Metadata] ();
     /// The key of a group that a random number selects.
     RandomKey = 21 [Read Keyspace Metadata] (dice: Integer);
-    /// Removes all keys of a group.
+    /// Removes all keys of a group, or with [`ONE_DATABASE`] those of one database.
     Flush = 22 [Write Keyspace Metadata] ();
     /// The matching keys of all groups. The receiving core turns it into scans.
     Keys = 23 [Read Keyspace Metadata] (pattern: Bytes);
@@ -114,7 +115,7 @@ commands {
         "Resets the connection."
         () scope(Node);
     Select "select" "1.0.0" V0 Connection Fast [Loading Stale]
-        "Changes the selected database; only database 0 exists."
+        "Changes the selected database. The ports of cores have only database 0."
         (index: Integer) scope(Node);
     Client "client" "2.4.0" V0 Connection Slow [NoScript Loading Stale]
         "Inspects and changes client connections."
@@ -203,16 +204,17 @@ commands {
 
     // The whole keyspace.
     DbSize "dbsize" "1.0.0" V0 Database Fast []
-        "Returns the number of keys."
-        () tips["request_policy:all_shards" "response_policy:agg_sum"] like(Size);
+        "Returns the number of keys in the database."
+        () tips["request_policy:all_shards" "response_policy:agg_sum"]
+        parse(keyspace::size) like(Size);
     FlushAll "flushall" "1.0.0" V0 Database Slow [AclDangerous]
         "Removes all keys, atomically within each group."
         () "[ASYNC | SYNC]" tips["request_policy:all_shards" "response_policy:all_succeeded"]
         parse(keyspace::flush) like(Flush);
     FlushDb "flushdb" "1.0.0" V0 Database Slow [AclDangerous]
-        "Removes all keys, like FLUSHALL: there is one database."
+        "Removes all keys of the database, atomically within each group."
         () "[ASYNC | SYNC]" tips["request_policy:all_shards" "response_policy:all_succeeded"]
-        parse(keyspace::flush) like(Flush);
+        parse(keyspace::flush_database) like(Flush, ONE_DATABASE);
     Keys "keys" "1.0.0" V0 Generic Slow [AclDangerous]
         "Returns all key names that match a pattern, if they are not too many."
         (pattern: Bytes) tips["request_policy:all_shards" "nondeterministic_output_order"]
@@ -682,10 +684,16 @@ commands {
         (key: Key, newkey: Key) like(Rename, IF_ABSENT);
     Copy "copy" "6.2.0" V1 Generic Slow []
         "Copies a value and its time to live to another key."
-        (source: Key, destination: Key) "source destination [DB 0] [REPLACE]" parse(generic::copy)
+        (source: Key, destination: Key) "source destination [DB index] [REPLACE]"
+        parse(generic::copy)
         op(Copy = 57, (source: Key, destination: Key, flags: Flags)) => generic::copy
         { access: Write, on: Coordinator, old: Rows, growth: Replaces,
           cost: Linear, joins: false };
+    Move "move" "1.0.0" V3 Generic Fast []
+        "Moves a key to another database, unless it exists there."
+        (key: Key, db: Integer) parse(generic::move_key)
+        op(Move = 41, (key: Key, target: Key)) => generic::move_key
+        { access: Write, on: Coordinator, old: Rows, growth: Never, cost: Constant, joins: false };
     Dump "dump" "2.6.0" V1 Generic Slow []
         "Returns a value in the format that RESTORE takes, here or in Redis."
         (key: Key) tips["nondeterministic_output"] op(Dump = 54) => generic::dump

@@ -15,7 +15,7 @@ const NAMES: &[&str] = &[
     "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro \
      geosearch geosearchstore pfadd pfcount pfdebug pfmerge pfselftest",
     "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
-    "fcall fcall_ro migrate move restore-asking sort sort_ro swapdb waitaof",
+    "fcall fcall_ro migrate restore-asking sort sort_ro swapdb waitaof",
     "failover psync replconf replicaof slaveof sync",
     "acl bgrewriteaof bgsave debug lastsave lolwut module monitor save shutdown",
 ];

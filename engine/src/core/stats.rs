@@ -2,7 +2,8 @@
 
 use coracle_raft::GroupId;
 
-use crate::api::stats::{CoreStats, GroupStatus};
+use crate::Database;
+use crate::api::stats::{CoreStats, DatabaseStats, GroupStatus};
 use crate::core::Core;
 use crate::core::maintenance::log_release;
 
@@ -83,6 +84,22 @@ impl Core {
             sum.recalling += u64::from(!group.raft.remembers());
         }
         sum
+    }
+
+    /// The keys of each database, by its number.
+    pub fn database_stats(&self) -> [DatabaseStats; Database::COUNT] {
+        let mut all = [DatabaseStats::default(); Database::COUNT];
+        for group in self.ctx.groups.shards() {
+            let leads = u64::from(group.leads());
+            for (sum, totals) in all.iter_mut().zip(group.store.totals_by_database()) {
+                let (keys, expiring) = (totals.keys as u64, totals.expiring as u64);
+                sum.keys += keys;
+                sum.keys_with_expiry += expiring;
+                sum.keys_led += leads * keys;
+                sum.keys_led_with_expiry += leads * expiring;
+            }
+        }
+        all
     }
 
     /// Status of one replica; `None` if there is none here.

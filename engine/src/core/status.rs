@@ -86,14 +86,14 @@ impl Core {
         known.or_else(|| self.ctx.peers.checked_hint(group)?.last)
     }
 
-    /// Keys in a slot, 0 if its group has no replica here.
+    /// Keys of database 0 in a slot, 0 if its group has no replica here.
     pub fn keys_in_slot(&self, slot: SlotId) -> u64 {
         let group = self.ctx.config.map.group_of_slot(slot);
         self.ctx.groups.get(group).map_or(0, |group| group.store.keys_in_slot(slot))
     }
 
-    /// Up to `max` keys of a slot as this replica has them, in any order; none if the slot's group
-    /// has no replica here. Takes time in proportion to the keys of the slot's bucket.
+    /// Up to `max` keys of database 0 in a slot as this replica has them, in any order; none if the
+    /// slot's group has no replica here. Takes time in proportion to the keys of the slot.
     pub fn keys_of_slot(&self, slot: SlotId, max: usize) -> Vec<Vec<u8>> {
         let group = self.ctx.config.map.group_of_slot(slot);
         let group = self.ctx.groups.get(group);

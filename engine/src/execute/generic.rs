@@ -86,6 +86,11 @@ pub(super) fn copy(keys: &mut Keys<'_>, source: &[u8], target: &[u8], flags: u8)
     Ok(Reply::Integer(is_copied.into()))
 }
 
+pub(super) fn move_key(keys: &mut Keys<'_>, key: &[u8], target: &[u8]) -> CommandResult {
+    let is_moved = keys.entry(key)?.is_some() && transfer(keys, key, target, IF_ABSENT, false)?;
+    Ok(Reply::Integer(is_moved.into()))
+}
+
 /// Whether `target` has got the value of `source`, which exists.
 fn transfer(
     keys: &mut Keys<'_>,

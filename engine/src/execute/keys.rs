@@ -8,7 +8,6 @@ use std::cell::{Cell, RefCell};
 
 use coracle_raft::{LogIndex, LogLocation, Payload};
 
-use crate::Reply;
 use crate::command::encoding::CommandView;
 use crate::command::error::CommandError;
 use crate::execute::copies::Copies;
@@ -23,6 +22,7 @@ use crate::store::{
     Bucket, Collection, Editor, Item, Key, Kind, LogClock, SMALL_VALUE_BYTES, Value,
 };
 use crate::values::located::Located;
+use crate::{Database, Reply};
 
 /// Where the items of the keys are.
 pub(super) enum Items<'a> {
@@ -119,8 +119,8 @@ impl<'a> Keys<'a> {
     }
 
     /// A key as replies and errors show it.
-    pub(super) const fn name<'k>(&self, key: &'k [u8]) -> &'k [u8] {
-        key
+    pub(super) fn name<'k>(&self, key: &'k [u8]) -> &'k [u8] {
+        Database::split(key).1
     }
 
     /// Looks up a key of any type.

@@ -1,4 +1,5 @@
-//! Iterates over the keys of one group, for `SCAN`, `KEYS`, `RANDOMKEY` and `DBSIZE`.
+//! Iterates over the keys that a database has in one group, for `SCAN`, `KEYS`, `RANDOMKEY` and
+//! `DBSIZE`.
 //!
 //! A key that is there from the first call of a scan to the last is returned: keys are walked slot
 //! by slot, and within a slot by their positions, which never change (`store/table.rs`). A call
@@ -6,11 +7,12 @@
 
 use crate::command::cursor::Cursor;
 use crate::command::encoding::{CommandView, Op};
-use crate::command::{Command, glob};
+use crate::command::{Command, flags, glob};
 use crate::execute::stop::ReadBlocked;
+use crate::execute::value::Entry;
 use crate::planted::{Bug, planted};
 use crate::store::{Item, LogClock, Store};
-use crate::{Reply, SLOT_COUNT, SlotId};
+use crate::{Database, Reply, SLOT_COUNT, SlotId};
 
 /// Keys that one part looks at.
 pub(crate) const PART_KEYS_MAX: usize = 1000;
@@ -68,8 +70,8 @@ pub(crate) fn read(
     now: LogClock,
 ) -> Result<Reply, ReadBlocked> {
     match view.op {
-        Op::Size => Ok(Reply::Integer(i64::try_from(store.keys()).unwrap_or(i64::MAX))),
-        Op::RandomKey => random_key(store, view.number(0) as u64, now),
+        Op::Size => Ok(Reply::Integer(store.keys_in(view.database()).cast_signed())),
+        Op::RandomKey => random_key(store, view.database(), view.number(0) as u64, now),
         Op::Scan => scan(store, waits, view, now),
         _ => Ok(Reply::error("ERR not a read of a group")),
     }
@@ -84,14 +86,26 @@ fn shown(item: &Item, store: &Store, now: LogClock) -> Result<bool, ReadBlocked>
     if is_expired { Ok(false) } else { Err(ReadBlocked::ClockBehind) }
 }
 
+/// The key of an item as clients know it.
+fn name(item: &Item) -> &[u8] {
+    Database::split(item.key.bytes()).1
+}
+
 /// Each key is as likely as any other, as long as few have expired and are not removed.
-fn random_key(store: &Store, dice: u64, now: LogClock) -> Result<Reply, ReadBlocked> {
-    let count = store.keys();
+fn random_key(
+    store: &Store,
+    database: Database,
+    dice: u64,
+    now: LogClock,
+) -> Result<Reply, ReadBlocked> {
+    let count = store.keys_in(database);
     for draw in 0..DRAWS_MAX.min(count) {
         let number = dice.wrapping_add(draw.wrapping_mul(0x9E37_79B9_7F4A_7C15)) % count;
-        let Some(item) = usize::try_from(number).ok().and_then(|n| store.nth(n)) else { break };
+        let Some(item) = usize::try_from(number).ok().and_then(|n| store.nth(database, n)) else {
+            break;
+        };
         if shown(item, store, now)? {
-            return Ok(Reply::Bulk(item.key.bytes().to_vec()));
+            return Ok(Reply::Bulk(name(item).to_vec()));
         }
     }
     Ok(Reply::Null)
@@ -102,6 +116,7 @@ struct Walk<'a> {
     store: &'a Store,
     now: LogClock,
     pattern: Option<&'a [u8]>,
+    wanted_type: Option<&'static str>,
     count: usize,
     part: Part,
     bytes: usize,
@@ -117,7 +132,9 @@ fn scan(
     let count = usize::try_from(view.number(1)).unwrap_or(0).clamp(1, PART_KEYS_MAX);
     let pattern = (view.arg_count() > 2).then(|| view.arg(2));
     let part = Part { next: None, seen: 0, keys: Vec::new() };
-    let mut walk = Walk { store, now, pattern, count, part, bytes: 0, fuel: PART_FUEL };
+    let (database, wanted_type) = (view.database(), flags::scan::wanted_type(view.flags));
+    let mut walk =
+        Walk { store, now, pattern, wanted_type, count, part, bytes: 0, fuel: PART_FUEL };
     let first = view.slot.get();
     let mut from = u64::try_from(view.number(0)).unwrap_or(u64::MAX);
     for number in first..SLOT_COUNT {
@@ -129,7 +146,7 @@ fn scan(
             break;
         }
         let Some(bucket) = store.bucket(slot) else { break };
-        let table = bucket.slot(slot).filter(|table| !table.is_empty()).into_iter();
+        let table = bucket.slot(database, slot).filter(|table| !table.is_empty()).into_iter();
         match walk.slot(slot, table.flat_map(|table| table.walk(from)))? {
             End::Slot => {}
             End::Part => break,
@@ -183,7 +200,7 @@ impl Walk<'_> {
                     return Ok(End::Part);
                 }
                 Some(true) if shown(item, self.store, self.now)? => {
-                    let key = item.key.bytes();
+                    let key = name(item);
                     self.bytes += key.len();
                     self.part.keys.push(Reply::Bulk(key.to_vec()));
                 }
@@ -195,10 +212,13 @@ impl Walk<'_> {
         Ok(End::Slot)
     }
 
-    /// Whether the pattern fits; `None` without fuel.
+    /// Whether the type and the pattern fit; `None` without fuel.
     fn meant(&mut self, item: &Item) -> Option<bool> {
+        if self.wanted_type.is_some_and(|wanted| wanted != Entry(item).type_name()) {
+            return Some(false);
+        }
         let Some(pattern) = self.pattern else { return Some(true) };
-        glob::matches(pattern, item.key.bytes(), &mut self.fuel)
+        glob::matches(pattern, name(item), &mut self.fuel)
     }
 }
 

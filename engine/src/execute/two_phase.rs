@@ -54,7 +54,7 @@ impl Entry<'_, '_> {
         let LogCommand { view, payload, index, .. } = self.command;
         let table = self.bucket.transactions();
         let is_late = match view.flags & AGAIN {
-            0 => self.bucket.slot(txn_id.decider).is_some() && txn_id.number <= table.floor(),
+            0 => self.bucket.has_slot(txn_id.decider) && txn_id.number <= table.floor(),
             _ => !table.prepared().contains_key(&txn_id),
         };
         if !is_late {

@@ -7,7 +7,10 @@ use ahash::RandomState;
 use coracle_raft::Payload;
 
 use crate::command::encoding::{CommandView, Op};
-use crate::command::{Access, Command, Scope, Script, decode_spec, lookup, unknown_command};
+use crate::command::{
+    Access, Command, CommandId, Scope, Script, Selection, decode_in, lookup, unknown_command,
+    wrong_arity,
+};
 use crate::execute::copies::{BYTES_MAX, Copies, WRITTEN};
 use crate::execute::fetch::Found;
 use crate::execute::keys::Items;
@@ -18,7 +21,7 @@ use crate::execute::{REPLY_BYTES_MAX, dispatch, version};
 use crate::store::LogClock;
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
-use crate::{FeatureLevel, Reply, WallMillis};
+use crate::{Database, FeatureLevel, Reply, WallMillis};
 
 /// Runs a script on its keys. With `Err`, which is the reply, the whole command writes nothing.
 pub type ScriptRunner<'a> = dyn FnMut(Script<'_>, &mut Workspace) -> Result<Reply, Reply> + 'a;
@@ -43,6 +46,8 @@ pub struct Workspace {
     is_read_only: bool,
     /// On whose behalf that script runs.
     caller: u64,
+    /// The database of that script. Its `SELECT` ends with it.
+    selection: Selection,
     budget: WorkBudget,
     level: FeatureLevel,
 }
@@ -80,6 +85,7 @@ impl Workspace {
             cache,
             is_read_only: false,
             caller: 0,
+            selection: Selection::CLUSTER,
             budget: WorkBudget::new(seed),
             level,
         }
@@ -95,10 +101,15 @@ impl Workspace {
         let Some(spec) = args.first().and_then(|name| lookup(name)) else {
             return unknown_command(args);
         };
+        if spec.id == CommandId::Select {
+            let [_, index] = args else { return wrong_arity(spec) };
+            return self.select(index);
+        }
         if spec.scope != Scope::Data || spec.has_flag("noscript") {
             return Reply::error("ERR This Redis command is not allowed from script");
         }
-        let mut command = match decode_spec(spec, args, WallMillis(self.clock.wall())) {
+        let mut command = match decode_in(self.selection, spec, args, WallMillis(self.clock.wall()))
+        {
             Ok(command) if !command.has_tag() => command,
             Ok(_) => return Reply::error("ERR This Redis command is not allowed from script"),
             Err(refusal) => return refusal,
@@ -116,6 +127,7 @@ impl Workspace {
             return Reply::error("ERR Write commands are not allowed from read-only scripts.");
         }
         if let Some(key) = view.keys().find(|key| !self.copies.covers(key)) {
+            let key = Database::labelled(key);
             let shown = key[..key.len().min(128)].escape_ascii();
             return Reply::Error(format!(
                 "ERR the script uses the key '{shown}', which is not among its KEYS; pass all keys \
@@ -123,6 +135,14 @@ impl Workspace {
             ));
         }
         self.check_size().map_or_else(|refusal| refusal, |()| self.execute(&view))
+    }
+
+    fn select(&mut self, index: &[u8]) -> Reply {
+        match self.selection.select(index) {
+            Ok(selection) => self.selection = selection,
+            Err(refusal) => return refusal,
+        }
+        Reply::OK
     }
 
     /// Executes a client's command, all of whose keys are here.
@@ -152,6 +172,7 @@ impl Workspace {
                 Op::Script => {
                     let script = step.script();
                     (self.is_read_only, self.caller) = (script.is_read_only, step.at.0);
+                    self.selection = step.script_selection();
                     run(script, self)?
                 }
                 _ => self.execute(&step),

@@ -21,7 +21,7 @@ use crate::reply::ErrorKinds;
 use crate::request::{Origin, Outbox, Task, TaskOutcome};
 use crate::store::{LogClock, PREFETCHED_KEYS, Store, prefetch};
 use crate::values::located::{Fetched, Wanted};
-use crate::{ReadMode, Reply, SlotId, execute};
+use crate::{Database, ReadMode, Reply, SlotId, execute};
 
 /// Entries applied by one group in one turn.
 const APPLY_ENTRIES_PER_TURN: usize = 2048;
@@ -102,7 +102,10 @@ impl Group {
                 return;
             }
             Op::Flush => {
-                self.flush(index, turn);
+                match view.flushed_database() {
+                    Some(database) => self.flush_database(index, clock, database, turn),
+                    None => self.flush(index, turn),
+                }
                 if let Some(task) = task {
                     turn.out.reply(task.origin, Reply::OK);
                 }
@@ -172,6 +175,20 @@ impl Group {
         }
     }
 
+    /// Forgets the keys of one database. What waits in a bucket may concern another one, so there
+    /// the flush waits in line, and later reads behind it.
+    fn flush_database(
+        &mut self,
+        index: LogIndex,
+        clock: LogClock,
+        database: Database,
+        turn: &mut Turn<'_, '_>,
+    ) {
+        for bucket in 0..self.store.buckets().len() {
+            self.execute_in_order(bucket, BlockedStep::Flush { index, clock, database }, turn);
+        }
+    }
+
     /// Does what is next in a bucket's line; gives it back with the values that it lacks.
     fn execute(
         &mut self,
@@ -206,6 +223,9 @@ impl Group {
             }
             BlockedStep::Sweep { index, clock, max } => {
                 self.store.sweep(bucket, index, clock, max);
+            }
+            BlockedStep::Flush { index, clock, database } => {
+                self.store.flush_database(bucket, database, (index, clock), turn.drops);
             }
             BlockedStep::Check { index } => self.check_reached(index, bucket, turn),
             BlockedStep::Read(task) => turn.serve.push(task),
@@ -316,7 +336,9 @@ impl Group {
                     // All the others will be right about it.
                     let _ = self.checks.put(index, bucket, None);
                 }
-                BlockedStep::Write { task: None, .. } | BlockedStep::Sweep { .. } => {}
+                BlockedStep::Write { task: None, .. }
+                | BlockedStep::Sweep { .. }
+                | BlockedStep::Flush { .. } => {}
             }
         }
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use coracle_raft::{LogIndex, LogLocation, Payload};
 
+use crate::Database;
 use crate::command::Command;
 use crate::request::Task;
 use crate::sorted::SortedMap;
@@ -29,6 +30,8 @@ pub(crate) enum BlockedStep {
     },
     /// A clock entry.
     Sweep { index: LogIndex, clock: LogClock, max: usize },
+    /// The flush of one database.
+    Flush { index: LogIndex, clock: LogClock, database: Database },
     /// A consistency check at this entry.
     Check { index: LogIndex },
     /// A read that must see what is before it.
@@ -45,7 +48,9 @@ impl BlockedStep {
     fn bytes(&self) -> usize {
         match self {
             Self::Write { command, .. } => size_of::<Self>() + command.payload().len(),
-            Self::Sweep { .. } | Self::Check { .. } | Self::Read(_) => size_of::<Self>(),
+            Self::Sweep { .. } | Self::Flush { .. } | Self::Check { .. } | Self::Read(_) => {
+                size_of::<Self>()
+            }
         }
     }
 }
@@ -96,7 +101,7 @@ impl BlockedBuckets {
     pub(crate) fn waits_at(&self, bucket: usize) -> Option<(LogIndex, LogClock)> {
         match self.lines.get(&bucket)?.queue.front()? {
             BlockedStep::Write { index, before, .. } => Some((*index, *before)),
-            BlockedStep::Sweep { .. } | BlockedStep::Check { .. } | BlockedStep::Read(_) => None,
+            _ => None,
         }
     }
 
@@ -105,7 +110,9 @@ impl BlockedBuckets {
         let waits = |step: &BlockedStep| match step {
             BlockedStep::Write { task, command, .. } => task.is_some() || changes_tables(command),
             BlockedStep::Read(_) => true,
-            BlockedStep::Sweep { .. } | BlockedStep::Check { .. } => false,
+            BlockedStep::Sweep { .. } | BlockedStep::Flush { .. } | BlockedStep::Check { .. } => {
+                false
+            }
         };
         self.lines.values().any(|line| line.queue.iter().any(waits))
     }
@@ -132,8 +139,16 @@ impl BlockedBuckets {
         let line = self.lines.get(&bucket)?;
         match line.queue.front()? {
             BlockedStep::Write { index, .. } => Some((&line.wanted, *index)),
-            BlockedStep::Sweep { .. } | BlockedStep::Check { .. } | BlockedStep::Read(_) => None,
+            _ => None,
         }
+    }
+
+    /// The first entry in the line of a bucket that flushes a database.
+    pub(crate) fn flush_of(&self, bucket: usize, flushed: Database) -> Option<LogIndex> {
+        self.lines.get(&bucket)?.queue.iter().find_map(|step| match *step {
+            BlockedStep::Flush { index, database, .. } if database == flushed => Some(index),
+            _ => None,
+        })
     }
 
     /// Whether a bucket waits with a command that must not be skipped.
@@ -147,9 +162,7 @@ impl BlockedBuckets {
         let first = |line: &Line| {
             line.queue.iter().find_map(|step| match step {
                 BlockedStep::Write { location, .. } => *location,
-                BlockedStep::Sweep { .. } | BlockedStep::Check { .. } | BlockedStep::Read(_) => {
-                    None
-                }
+                _ => None,
             })
         };
         self.lines.values().filter_map(first).min()

@@ -128,7 +128,7 @@ impl Group {
             let ends = u64::try_from(i64::from_le_bytes(*expires_at)).unwrap_or(0);
             let ends_now = now.is_past(ends) && !coming.is_past(ends);
             let is_stale = has_tag && now.log > coming.log + SESSION_CLOCK_MS;
-            if ends_now || is_stale || bucket.expiry().has_due_between(coming, now) {
+            if ends_now || is_stale || bucket.has_due_between(coming, now) {
                 self.propose_clock(now);
             }
         }

@@ -54,7 +54,7 @@ use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{DropQueue, LogClock, Store};
 use crate::values::located::Wanted;
-use crate::{CoreId, Load, Reply};
+use crate::{CoreId, Database, Load, Reply};
 
 /// Committed entries taken from consensus ahead of the state machine.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
@@ -366,15 +366,19 @@ impl Group {
 
     /// Whether an entry concerns all buckets, and clients wait for what comes before it in some.
     fn must_wait(&self, next: &Committed) -> bool {
+        let flushes_all =
+            |it: &Command| it.op() == Op::Flush && it.view().flushed_database().is_none();
         !self.blocked.is_empty()
             && self.blocked.owe_replies()
-            && matches!(&next.command, Ok(Some(command)) if command.op() == Op::Flush)
+            && matches!(&next.command, Ok(Some(command)) if flushes_all(command))
             && !planted(Bug::FlushOvertakes)
     }
 
-    /// The index of the next entry, if it is a flush that waits for blocked buckets.
-    pub(crate) fn waiting_flush(&self) -> Option<LogIndex> {
-        self.queue.front().filter(|next| self.must_wait(next)).map(|next| next.position.index)
+    /// The index of a flush that waits for a blocked bucket, and will remove this key of it.
+    pub(crate) fn waiting_flush(&self, bucket: usize, key: &[u8]) -> Option<LogIndex> {
+        let of_all = self.queue.front().filter(|next| self.must_wait(next));
+        let in_line = self.blocked.flush_of(bucket, Database::of_key(key));
+        in_line.or(of_all.map(|next| next.position.index))
     }
 
     /// Proposes a write, and keeps its task until the entry is committed or lost.

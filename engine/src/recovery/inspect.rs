@@ -35,7 +35,11 @@ pub fn command(payload: &[u8]) -> Option<Described<'_>> {
         let is_key = keys.iter().any(|key| std::ptr::eq(*key, *last));
         !is_key
     });
-    Some(Described { name: format!("{:?}", view.op).to_ascii_uppercase(), keys, value })
+    let name = match view.flushed_database() {
+        Some(database) => format!("FLUSHDB {}", database.get()),
+        None => format!("{:?}", view.op).to_ascii_uppercase(),
+    };
+    Some(Described { name, keys, value })
 }
 
 /// The entry at which a bucket's snapshot was taken, if this state record is the first of one:

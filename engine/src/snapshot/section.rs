@@ -22,12 +22,12 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Serialize};
 
-use crate::BucketId;
 pub(crate) use crate::snapshot::items::Malformed;
 use crate::snapshot::items::{Items, PieceItem, PieceValue, write_rows};
 use crate::store::chunked_vec::Chunks;
 use crate::store::{Bucket, Item, Key, LogClock, Tables, Value, item_digest};
 use crate::values::located::Located;
+use crate::{BucketId, Database};
 
 /// Stands for a value that is in the section itself.
 const IN_SECTION: u64 = u64::MAX;
@@ -299,8 +299,14 @@ pub(crate) fn decode(bytes: &[u8], bucket: &mut Bucket) -> Result<(), Malformed>
     };
     for archive in archives(bytes)? {
         with(archive?, |section| {
-            bucket.reserve(section.items.len());
-            section.each(&mut |item| insert(bucket, item))
+            // The items of a database are mostly adjacent, so the first one stands for all.
+            let mut count = Some(section.items.len());
+            section.each(&mut |item| {
+                if let Some(count) = count.take() {
+                    bucket.reserve(Database::of_key(item.key.bytes()), count);
+                }
+                insert(bucket, item)
+            })
         })?;
     }
     each_collection(bytes, &mut |item| insert(bucket, item))

@@ -1,10 +1,11 @@
-//! The keys of one bucket: a table for each slot, so that a slot's keys are found without looking
-//! at the others and no table grows large at once.
+//! The keys of one bucket: a table for each database and slot, so that a slot's keys are found
+//! without looking at the others and no table grows large at once.
 
 use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::mem;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use ahash::RandomState;
 use coracle_raft::{LogIndex, LogPosition};
@@ -12,18 +13,18 @@ use coracle_raft::{LogIndex, LogPosition};
 use crate::planted::{Bug, planted};
 use crate::store::clock::LogClock;
 use crate::store::collection::{Collection, Editor, Garbage, Kind};
+use crate::store::databases::{DatabaseKeys, Databases, Share};
 use crate::store::deferred_drop::DropQueue;
 use crate::store::digest::item_digest;
-use crate::store::expiry::ExpiryIndex;
 use crate::store::item::Item;
 use crate::store::live_bytes::LiveBytes;
 use crate::store::sessions::Sessions;
-use crate::store::table::{Probe, SlotTable, Walk};
+use crate::store::table::{Place, Probe, SlotTable, Walk};
 use crate::store::tables::Tables;
 use crate::store::totals::Totals;
 use crate::store::transactions::Transactions;
 use crate::store::views::{Part, View, ViewId};
-use crate::{BucketId, ClusterMap, SLOT_COUNT, SlotId};
+use crate::{BucketId, ClusterMap, Database, SLOT_COUNT, SlotId};
 
 /// Due keys removed by each entry from the bucket it touches.
 const SWEEP_KEYS_PER_ENTRY: usize = 4;
@@ -45,10 +46,9 @@ fn slots_of(bucket: BucketId, bucket_count: u16) -> std::ops::Range<u16> {
 #[derive(Debug)]
 pub(crate) struct Bucket {
     pub(crate) id: BucketId,
-    slots: Vec<SlotTable>,
+    databases: Databases,
     first_slot: u16,
     hasher: RandomState,
-    expiry: ExpiryIndex,
     live: LiveBytes,
     /// Keys whose values are to be written out, but for those that are on their way to the log.
     dirty: BTreeSet<Box<[u8]>>,
@@ -78,9 +78,8 @@ impl Bucket {
         Self {
             id,
             first_slot: slots.start,
-            slots: slots.map(|_| SlotTable::default()).collect(),
+            databases: Databases::new(slots.len()),
             hasher,
-            expiry: ExpiryIndex::default(),
             live: LiveBytes::default(),
             dirty: BTreeSet::new(),
             written: Box::default(),
@@ -96,19 +95,20 @@ impl Bucket {
         }
     }
 
-    /// Makes room for `count` more keys, if they are spread over the slots as keys are.
-    pub(crate) fn reserve(&mut self, count: usize) {
+    /// Makes room for `count` more keys of a database, if they are spread evenly over the slots.
+    pub(crate) fn reserve(&mut self, database: Database, count: usize) {
         // Tables of a few keys grow soon enough; room for them in every slot would be thrown away.
-        let each = count / self.slots.len().max(1);
+        let each = count / self.databases.slot_count().max(1);
         if each == 0 {
             return;
         }
         // So much above the average is rare.
         let each = each + each.isqrt() * 2;
         let hasher = &self.hasher;
-        for table in &mut self.slots {
+        for table in &mut self.databases.get_or_create(database).slots {
             table.reserve(each, hasher);
         }
+        self.totals.databases = self.databases.other_count();
     }
 
     /// The item of `key`, unless it is expired at `clock`.
@@ -118,7 +118,8 @@ impl Bucket {
 
     /// The item of `key`, expired or not.
     pub(crate) fn peek(&self, key: &[u8]) -> Option<&Item> {
-        let table = self.slots.get(self.slot_index(key)?)?;
+        let (database, slot_index) = self.place(key)?;
+        let table = self.databases.slots(database).get(slot_index)?;
         table.find(self.hasher.hash_one(key), key)
     }
 
@@ -129,14 +130,13 @@ impl Bucket {
 
     /// The table and the hash with which to prefetch a key of a slot.
     pub(super) fn probe(&self, slot: SlotId, key: &[u8]) -> Option<Probe<'_>> {
-        let slot_index = slot.get().checked_sub(self.first_slot)?;
-        let table = self.slots.get(usize::from(slot_index))?.table(key);
+        let table = self.slot(Database::of_key(key), slot)?.table(key);
         Some(Probe { table, hash: self.hasher.hash_one(key) })
     }
 
     /// Removes `key` if it is expired, so that what follows sees only live items.
     pub(crate) fn remove_if_expired(&mut self, key: &[u8], clock: LogClock) {
-        if !self.expiry.is_empty() && self.peek(key).is_some_and(|item| item.is_expired(clock)) {
+        if self.totals.expiring > 0 && self.peek(key).is_some_and(|item| item.is_expired(clock)) {
             self.remove(key);
             self.totals.expired += 1;
         }
@@ -144,16 +144,18 @@ impl Bucket {
 
     /// Whether a key belongs to this bucket.
     pub(crate) fn takes(&self, key: &[u8]) -> bool {
-        self.slot_index(key).is_some_and(|slot_index| slot_index < self.slots.len())
+        self.place(key).is_some()
     }
 
     /// Inserts an item, and returns the one that it replaces. Panics if the key is not of this
     /// bucket.
     pub(crate) fn insert(&mut self, item: Item) -> Option<Item> {
         let (key, to) = (item.key.bytes(), item.expires_at);
-        let slot_index = self.slot_index(key).filter(|&slot_index| slot_index < self.slots.len());
-        let slot_index = slot_index.expect("a key is put into the bucket of its slot");
-        let table = &mut self.slots[slot_index];
+        let place = self.place(key).expect("a key is put into the bucket of its slot");
+        let keys = self.databases.get_or_create(place.0);
+        if let Some(share) = &mut keys.share {
+            share.add(&item);
+        }
         self.totals.add(&item);
         self.longest_value = self.longest_value.max(item.value.len());
         self.digest = self.digest.wrapping_add(item_digest(&item, to));
@@ -165,20 +167,21 @@ impl Bucket {
         if is_dirty {
             self.dirty.insert(key.into());
         }
-        let old = table.insert(item, &self.hasher);
+        let old = keys.slots[place.1].insert(item, &self.hasher);
         match &old {
             Some(old) => {
-                self.save(slot_index, old);
+                keys.forget(old, to);
+                self.save(place, old);
                 self.forget(old);
                 if old.value.is_dirty() && !is_dirty {
                     self.dirty.remove(old.key.bytes());
                 }
-                self.expiry.change(old.key.bytes(), old.expires_at, to);
             }
             None => {
                 if let Some(key) = expiring {
-                    self.expiry.add(key, to);
+                    keys.expiry.add(key, to);
                 }
+                self.totals.databases = self.databases.other_count();
             }
         }
         old
@@ -186,15 +189,15 @@ impl Bucket {
 
     /// Removes an item.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Item> {
-        let slot_index = self.slot_index(key)?;
-        let table = self.slots.get_mut(slot_index)?;
-        let item = table.remove(key, &self.hasher)?;
-        self.save(slot_index, &item);
+        let place = self.place(key)?;
+        let keys = self.databases.get_mut(place.0)?;
+        let item = keys.slots[place.1].remove(key, &self.hasher)?;
+        keys.forget(&item, 0);
+        self.save(place, &item);
         self.forget(&item);
         if item.value.is_dirty() {
             self.dirty.remove(key);
         }
-        self.expiry.change(key, item.expires_at, 0);
         self.note_removal(item.version);
         Some(*item)
     }
@@ -211,10 +214,10 @@ impl Bucket {
         self.removed.max(self.base.index).max(dead)
     }
 
-    /// Keeps an item of a slot that is changed or gone for the views that have not come to it.
-    fn save(&mut self, slot: usize, old: &Item) {
+    /// Keeps an item that is changed or gone for the views that have not come to it.
+    fn save(&mut self, place: Place, old: &Item) {
         for view in &mut self.views {
-            if view.lacks(old, slot) {
+            if view.lacks(old, place) {
                 self.totals.memory += view.save(old.clone());
             }
         }
@@ -260,10 +263,10 @@ impl Bucket {
 
     /// Changes an item in place; `None` if there is none.
     pub(crate) fn update<R>(&mut self, key: &[u8], f: impl FnOnce(&mut Item) -> R) -> Option<R> {
-        let slot_index = self.slot_index(key)?;
-        let table = self.slots.get_mut(slot_index)?;
-        let item = table.find_mut(self.hasher.hash_one(key), key)?;
-        let seen = self.views.iter().any(|view| view.lacks(item, slot_index)).then(|| item.clone());
+        let place = self.place(key)?;
+        let DatabaseKeys { slots, expiry, share, .. } = self.databases.get_mut(place.0)?;
+        let item = slots[place.1].find_mut(self.hasher.hash_one(key), key)?;
+        let seen = self.views.iter().any(|view| view.lacks(item, place)).then(|| item.clone());
         let (totals, live) = (&mut self.totals, &mut self.live);
         let (from, was_dirty) = (item.expires_at, item.value.is_dirty());
         totals.subtract(item);
@@ -271,7 +274,13 @@ impl Bucket {
         if let Some(located) = item.value.located() {
             live.subtract(key.len(), &located);
         }
+        if let Some(share) = share {
+            share.subtract(item);
+        }
         let result = f(item);
+        if let Some(share) = share {
+            share.add(item);
+        }
         totals.add(item);
         self.longest_value = self.longest_value.max(item.value.len());
         if let Some(located) = item.value.located() {
@@ -284,12 +293,12 @@ impl Bucket {
         }
         let to = item.expires_at;
         self.digest = self.digest.wrapping_sub(before).wrapping_add(item_digest(item, to));
-        self.expiry.change(key, from, to);
+        expiry.change(key, from, to);
         if let Some(old) = seen {
             // Where its value is may change without a new version, and any location will do.
             let is_other = item.version != old.version || item.value.is_missing();
             if is_other {
-                self.save(slot_index, &old);
+                self.save(place, &old);
             }
         }
         Some(result)
@@ -335,10 +344,15 @@ impl Bucket {
 
     /// The next key to remove. Locked keys do not expire.
     pub(crate) fn first_due(&self, clock: LogClock) -> Option<&[u8]> {
-        let first = self.expiry.first_due(clock)?;
+        if self.totals.expiring == 0 {
+            return None;
+        }
         let is_free =
             |key: &&[u8]| self.transactions().lock(key).is_none() || planted(Bug::LockedKeyExpires);
-        Some(first).filter(is_free).or_else(|| self.expiry.all_due(clock).find(is_free))
+        self.databases.iter().find_map(|DatabaseKeys { expiry, .. }| {
+            let first = Some(expiry.first_due(clock)?);
+            first.filter(is_free).or_else(|| expiry.all_due(clock).find(is_free))
+        })
     }
 
     /// Adds what `other` holds beyond this: only a planted bug does that.
@@ -385,12 +399,18 @@ impl Bucket {
         &self.live
     }
 
-    pub(crate) const fn expiry(&self) -> &ExpiryIndex {
-        &self.expiry
+    pub(super) const fn databases(&self) -> &Databases {
+        &self.databases
+    }
+
+    /// Whether any key is due at `to` that was not at `from`.
+    pub(crate) fn has_due_between(&self, from: LogClock, to: LogClock) -> bool {
+        self.databases.iter().any(|keys| keys.expiry.has_due_between(from, to))
     }
 
     pub(crate) fn items(&self) -> impl Iterator<Item = &Item> {
-        self.slots.iter().filter(|table| !table.is_empty()).flat_map(SlotTable::iter)
+        let tables = self.databases.iter().flat_map(|keys| &keys.slots);
+        tables.filter(|table| !table.is_empty()).flat_map(SlotTable::iter)
     }
 
     /// The items of the next table of a walk, `None` after the last.
@@ -398,52 +418,55 @@ impl Bucket {
         &'a self,
         walk: &mut Walk,
     ) -> Option<impl Iterator<Item = &'a Item> + use<'a>> {
-        walk.next_part(&self.slots)
+        walk.next_part(&|database| self.databases.slots(database))
     }
 
-    /// The items of one of its slots.
-    pub(crate) fn items_of(&self, slot: SlotId) -> impl Iterator<Item = &Item> {
-        self.slot(slot).into_iter().flat_map(SlotTable::iter)
+    /// Whether a slot belongs to this bucket.
+    pub(crate) fn has_slot(&self, slot: SlotId) -> bool {
+        self.slot(Database::FIRST, slot).is_some()
     }
 
-    /// One of its slots.
-    pub(crate) fn slot(&self, slot: SlotId) -> Option<&SlotTable> {
-        let slot_index = slot.get().checked_sub(self.first_slot).map(usize::from);
-        slot_index.and_then(|slot_index| self.slots.get(slot_index))
-    }
-
-    /// The item of this number, in any order that lasts until something changes.
-    pub(crate) fn nth(&self, mut number: usize) -> Option<&Item> {
-        for table in &self.slots {
-            let count = table.len();
-            if number < count {
-                return table.nth(number);
-            }
-            number -= count;
-        }
-        None
+    /// The keys that a database has in one of its slots.
+    #[inline]
+    pub(crate) fn slot(&self, database: Database, slot: SlotId) -> Option<&SlotTable> {
+        self.databases.slots(database).get(usize::from(slot.get().checked_sub(self.first_slot)?))
     }
 
     /// Removes every key, and defers freeing them to `drops`. Sessions and transactions stay.
     pub(crate) fn flush(&mut self, drops: &mut DropQueue) {
-        let expiry = if planted(Bug::FlushForgetsExpiry) {
-            ExpiryIndex::default()
-        } else {
-            mem::take(&mut self.expiry)
-        };
-        let Totals { mut memory, tables, prepared, expired, .. } = self.totals;
-        memory -= tables;
-        for view in self.views.drain(..) {
-            let (saved, bytes) = view.end();
-            memory -= bytes;
-            drops.defer_saved(saved, bytes);
+        self.end_views(|_| true, drops);
+        Database::all().for_each(|database| self.flush_database(database, drops));
+    }
+
+    /// As [`Bucket::flush`], for one database. Views go on with its old tables: beginning again
+    /// would read the other databases once more, perhaps without end.
+    pub(crate) fn flush_database(&mut self, database: Database, drops: &mut DropQueue) {
+        if self.totals.keys == 0 && self.totals.databases == 0 {
+            return;
         }
-        let filled = self.slots.iter_mut().filter(|table| !table.is_empty());
-        drops.defer(filled.map(mem::take), expiry, memory);
-        self.live = LiveBytes::default();
-        self.dirty = BTreeSet::new();
-        self.digest = 0;
-        self.totals = Totals { memory: tables, tables, prepared, expired, ..Totals::default() };
+        let Some(mut keys) = self.databases.take(database) else { return };
+        let share = keys.share.map_or_else(|| self.databases.first_share(self.sums()), |it| *it);
+        self.totals.exchange(share.totals, Totals::default());
+        self.totals.databases = self.databases.other_count();
+        self.digest = self.digest.wrapping_sub(share.digest);
+        self.live.subtract_all(&share.live);
+        if share.totals.dirty > 0 {
+            self.dirty.retain(|key| Database::of_key(key) != database);
+        }
+        if planted(Bug::FlushForgetsExpiry) {
+            mem::swap(&mut keys.expiry, &mut self.databases.get_or_create(Database::FIRST).expiry);
+        }
+        let slots = Arc::new(keys.slots);
+        self.views.iter_mut().for_each(|view| view.keep_flushed(database, &slots));
+        drops.defer(slots, keys.expiry, share.totals.memory);
+    }
+
+    /// The sums over all items.
+    fn sums(&self) -> Share {
+        let saved: usize = self.views.iter().map(View::saved_bytes).sum();
+        let memory = self.totals.memory - self.totals.tables - saved;
+        let totals = Totals { memory, tables: 0, prepared: 0, databases: 0, ..self.totals };
+        Share { totals, digest: self.digest, live: self.live.clone() }
     }
 
     /// Begins a view of what is here now: it has the effect of `at`, and of no entry after it.
@@ -465,7 +488,7 @@ impl Bucket {
         let Some(number) = self.views.iter().position(|view| view.is(id)) else {
             return Part::Lost;
         };
-        let (part, freed) = self.views[number].read(&self.slots, keys_max, take);
+        let (part, freed) = self.views[number].read(&self.databases, keys_max, take);
         self.totals.memory -= freed;
         if part == Part::Last {
             self.views.swap_remove(number);
@@ -491,10 +514,6 @@ impl Bucket {
         }
     }
 
-    pub(crate) fn keys_in(&self, slot: SlotId) -> usize {
-        self.slot(slot).map_or(0, SlotTable::len)
-    }
-
     /// A hash of everything that replicas must agree on. Takes time in proportion to the tables.
     pub(crate) fn digest(&self) -> u64 {
         self.digest.wrapping_add(self.tables.digest())
@@ -508,8 +527,11 @@ impl Bucket {
         })
     }
 
-    fn slot_index(&self, key: &[u8]) -> Option<usize> {
-        SlotId::of_key(key).get().checked_sub(self.first_slot).map(usize::from)
+    /// `None` for a key of another bucket.
+    #[inline]
+    fn place(&self, key: &[u8]) -> Option<Place> {
+        let slot_index = usize::from(SlotId::of_key(key).get().checked_sub(self.first_slot)?);
+        (slot_index < self.databases.slot_count()).then(|| (Database::of_key(key), slot_index))
     }
 }
 

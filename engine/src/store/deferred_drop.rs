@@ -2,6 +2,7 @@
 //! takes a while, so every turn drops some of them, after the client has been answered.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use crate::store::chunked_vec::Chunks;
 use crate::store::collection::Garbage;
@@ -14,6 +15,8 @@ use crate::store::totals::Totals;
 #[derive(Debug, Default)]
 pub(crate) struct DropQueue {
     tables: VecDeque<SlotTable>,
+    /// The tables of flushed databases, which views may still read.
+    viewed: Vec<Arc<Vec<SlotTable>>>,
     expiries: VecDeque<ExpiryIndex>,
     /// What was saved for views that have ended.
     saved: Vec<Chunks<Item>>,
@@ -22,16 +25,18 @@ pub(crate) struct DropQueue {
 }
 
 impl DropQueue {
-    /// Takes what a bucket held, none of it empty, which cost `bytes` of memory.
-    pub(super) fn defer(
-        &mut self,
-        tables: impl Iterator<Item = SlotTable>,
-        expiry: ExpiryIndex,
-        bytes: usize,
-    ) {
-        self.tables.extend(tables);
+    /// Takes what a database held in a bucket, which cost `bytes` of memory.
+    pub(super) fn defer(&mut self, slots: Arc<Vec<SlotTable>>, expiry: ExpiryIndex, bytes: usize) {
+        self.defer_tables(slots);
         self.expiries.extend((!expiry.is_empty()).then_some(expiry));
         self.bytes += bytes;
+    }
+
+    fn defer_tables(&mut self, slots: Arc<Vec<SlotTable>>) {
+        match Arc::try_unwrap(slots) {
+            Ok(slots) => self.tables.extend(slots.into_iter().filter(|table| !table.is_empty())),
+            Err(slots) => self.viewed.push(slots),
+        }
     }
 
     /// Takes what was saved for a view, which cost `bytes` of memory.
@@ -46,6 +51,9 @@ impl DropQueue {
 
     /// Drops about `max` keys or tree nodes, each key after `last` has seen it if it was flushed.
     pub(crate) fn drop_some(&mut self, max: usize, mut last: impl FnMut(&Item)) {
+        for slots in std::mem::take(&mut self.viewed) {
+            self.defer_tables(slots);
+        }
         self.garbage.review();
         let mut count = self.garbage.drop_some(max);
         while count < max
@@ -86,10 +94,11 @@ impl DropQueue {
     pub(crate) fn is_due(&self) -> bool {
         !(self.tables.is_empty() && self.expiries.is_empty() && self.saved.is_empty())
             || self.garbage.is_due()
+            || self.viewed.iter().any(|slots| Arc::strong_count(slots) == 1)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        !self.is_due() && self.garbage.is_empty()
+        !self.is_due() && self.garbage.is_empty() && self.viewed.is_empty()
     }
 
     /// Bytes of memory that are still held.

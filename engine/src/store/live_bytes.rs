@@ -49,6 +49,19 @@ impl LiveBytes {
         let bytes = cost(key_len, located);
         self.counts[at] -= bytes;
         self.total -= bytes;
+        self.trim();
+    }
+
+    /// Subtracts values that were added both here and to `part`.
+    pub(super) fn subtract_all(&mut self, part: &Self) {
+        for (segment, &bytes) in (part.first..).zip(&part.counts).filter(|(_, bytes)| **bytes > 0) {
+            self.counts[(segment - self.first) as usize] -= bytes;
+        }
+        self.total -= part.total;
+        self.trim();
+    }
+
+    fn trim(&mut self) {
         while self.counts.front() == Some(&0) {
             self.counts.pop_front();
             self.first += 1;

@@ -9,6 +9,7 @@ mod bucket;
 pub(crate) mod chunked_vec;
 mod clock;
 pub(crate) mod collection;
+mod databases;
 mod deferred_drop;
 mod digest;
 mod expiry;
@@ -35,13 +36,14 @@ pub(crate) use self::hash::{mix, stable_hash};
 pub(crate) use self::item::{Item, Key, SMALL_VALUE_BYTES, Value};
 pub(crate) use self::prefetch::{PREFETCHED_KEYS, prefetch};
 pub(crate) use self::sessions::{Attempt, REPLY_BYTES, decode_reply, encode_reply};
+use self::table::SlotTable;
 pub(crate) use self::table::Walk;
 pub(crate) use self::tables::Tables;
 pub(crate) use self::totals::Totals;
 pub(crate) use self::transactions::Lock;
 pub(crate) use self::views::{Part, VIEW_PART_KEYS, ViewId};
 use crate::planted::{Bug, planted};
-use crate::{BucketId, ClusterMap, SlotId};
+use crate::{BucketId, ClusterMap, Database, SlotId};
 
 /// The keys of one group.
 #[derive(Debug)]
@@ -165,6 +167,25 @@ impl Store {
         }
     }
 
+    /// Applies the flush of one database at `index` to one bucket, unless the bucket has its effect
+    /// already. With no other database in use, the result must be that of [`Store::flush`], which
+    /// nodes below feature level 3 apply in its place.
+    pub(crate) fn flush_database(
+        &mut self,
+        bucket_index: usize,
+        database: Database,
+        (index, clock): (LogIndex, LogClock),
+        drops: &mut DropQueue,
+    ) {
+        self.change(bucket_index, |bucket| {
+            if index > bucket.base.index {
+                bucket.flush_database(database, drops);
+                bucket.note_removal(index);
+                bucket.change_tables(|tables| tables.sessions.expire(clock.log));
+            }
+        });
+    }
+
     /// The number of buckets with expired keys or sessions.
     pub(crate) fn buckets_due(&self, now: LogClock) -> usize {
         // Leaders ask every few ticks, and each bucket that is looked at is a cache miss.
@@ -177,22 +198,22 @@ impl Store {
         self.buckets.iter().filter(due).count()
     }
 
-    /// The item of this number, in any order that lasts until something changes.
-    pub(crate) fn nth(&self, mut number: usize) -> Option<&Item> {
+    /// The item of this number in a database, in any order that lasts until something changes.
+    pub(crate) fn nth(&self, database: Database, mut number: usize) -> Option<&Item> {
         for bucket in &self.buckets {
-            let count = bucket.totals().keys;
+            let count = bucket.databases().key_count(database, bucket.totals().keys);
             if number < count {
-                return bucket.nth(number);
+                return bucket.databases().nth(database, number);
             }
             number -= count;
         }
         None
     }
 
-    /// Up to `max` live keys of a slot, in any order.
+    /// Up to `max` live keys that database 0 has in a slot, in any order.
     pub(crate) fn keys_of_slot(&self, slot: SlotId, max: usize) -> Vec<Vec<u8>> {
-        let Some(bucket) = self.bucket(slot) else { return Vec::new() };
-        let live = bucket.items_of(slot).filter(|item| !item.is_expired(self.clock));
+        let Some(table) = self.first_table(slot) else { return Vec::new() };
+        let live = table.iter().filter(|item| !item.is_expired(self.clock));
         live.take(max).map(|item| item.key.bytes().to_vec()).collect()
     }
 
@@ -204,14 +225,37 @@ impl Store {
         self.totals.keys as u64
     }
 
+    /// The totals of each database, by its number. What is no item counts for database 0.
+    pub(crate) fn totals_by_database(&self) -> [Totals; Database::COUNT] {
+        let mut all = [Totals::default(); Database::COUNT];
+        all[0] = self.totals;
+        // Each bucket that is looked at is a cache miss.
+        let buckets = self.buckets.iter().take_while(|_| self.totals.databases > 0);
+        for (database, share) in buckets.flat_map(|bucket| bucket.databases().shares()) {
+            all[usize::from(database.get())].exchange(Totals::default(), share.totals);
+            all[0].exchange(share.totals, Totals::default());
+        }
+        all
+    }
+
+    pub(crate) fn keys_in(&self, database: Database) -> u64 {
+        self.totals_by_database()[usize::from(database.get())].keys as u64
+    }
+
     /// The number of keys in the expiry indexes, which must agree with [`Totals::expiring`].
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn keys_with_expiry(&self) -> u64 {
-        self.buckets.iter().map(|bucket| bucket.expiry().len() as u64).sum()
+        let databases = self.buckets.iter().flat_map(|bucket| bucket.databases().iter());
+        databases.map(|keys| keys.expiry.len() as u64).sum()
     }
 
+    /// The number of keys that database 0 has in a slot.
     pub(crate) fn keys_in_slot(&self, slot: SlotId) -> u64 {
-        self.bucket(slot).map_or(0, |bucket| bucket.keys_in(slot) as u64)
+        self.first_table(slot).map_or(0, |table| table.len() as u64)
+    }
+
+    fn first_table(&self, slot: SlotId) -> Option<&SlotTable> {
+        self.bucket(slot)?.slot(Database::FIRST, slot)
     }
 
     /// The oldest segment with a value that the index refers to.

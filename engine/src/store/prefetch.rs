@@ -7,6 +7,7 @@ use std::hint::black_box;
 
 use smallvec::SmallVec;
 
+use crate::Database;
 use crate::command::Command;
 use crate::store::Store;
 use crate::store::bucket::Bucket;
@@ -48,8 +49,8 @@ fn look(commands: &[(&Store, &Command)]) {
     for (bucket, ..) in &keys {
         bucket.touch();
     }
-    for (bucket, slot, _) in &keys {
-        black_box(bucket.slot(*slot).map(SlotTable::is_empty));
+    for (bucket, slot, key) in &keys {
+        black_box(bucket.slot(Database::of_key(key), *slot).map(SlotTable::is_empty));
     }
     if commands.iter().any(|(_, command)| command.has_tag()) {
         look_for_sessions(commands);

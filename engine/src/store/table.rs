@@ -12,6 +12,7 @@ use ahash::RandomState;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
+use crate::Database;
 use crate::command::cursor::POSITION_BITS;
 use crate::planted::{Bug, planted};
 use crate::store::hash::stable_hash;
@@ -35,34 +36,59 @@ pub(super) type Table = HashTable<Box<Item>>;
 /// meanwhile.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Walk {
-    /// The index of a slot.
+    /// The number of a database.
+    database: u8,
+    /// The index of a slot in it.
     slot: usize,
-    /// A position in it.
+    /// A position in that.
     from: u64,
 }
 
+/// The database of a key, and the index of its slot in the bucket.
+pub(super) type Place = (Database, usize);
+
 impl Walk {
-    /// The items of the next table in any order, `None` after the last.
+    /// The items of the next table in any order, `None` after the last. `slots` gives the tables of
+    /// a database.
     pub(super) fn next_part<'a>(
         &mut self,
-        slots: &'a [SlotTable],
+        slots: &dyn Fn(Database) -> &'a [SlotTable],
     ) -> Option<impl Iterator<Item = &'a Item> + use<'a>> {
-        let (part, next) = slots.get(self.slot)?.part(self.from);
+        let (part, next) = self.next_slot(slots)?.part(self.from);
         *self = match next {
             Some(from) => Self { from, ..*self },
-            None => Self { slot: self.slot + 1, from: 0 },
+            None => Self { slot: self.slot + 1, from: 0, ..*self },
         };
         Some(part)
     }
 
     /// Whether the walk is at its end.
-    pub(super) const fn is_over(&self, slots: &[SlotTable]) -> bool {
-        self.slot >= slots.len()
+    pub(super) fn is_over<'a>(mut self, slots: &dyn Fn(Database) -> &'a [SlotTable]) -> bool {
+        self.next_slot(slots).is_none()
     }
 
-    /// Whether the walk has not reached a key of a slot yet.
-    pub(super) fn is_before(&self, slot: usize, key: &[u8]) -> bool {
-        slot > self.slot || (slot == self.slot && position(key) >= self.from)
+    /// Whether the walk has not reached a key yet.
+    pub(super) fn is_before(&self, (database, slot): Place, key: &[u8]) -> bool {
+        let (there, here) = ((database.get(), slot), (self.database, self.slot));
+        there > here || (there == here && position(key) >= self.from)
+    }
+
+    /// Whether the walk has left a database behind.
+    pub(super) const fn is_past(&self, database: Database) -> bool {
+        self.database > database.get()
+    }
+
+    /// Skips to the next database that has tables, if this one has no more.
+    fn next_slot<'a>(
+        &mut self,
+        slots: &dyn Fn(Database) -> &'a [SlotTable],
+    ) -> Option<&'a SlotTable> {
+        loop {
+            if let Some(table) = slots(Database::new(self.database)?).get(self.slot) {
+                return Some(table);
+            }
+            *self = Self { database: self.database + 1, slot: 0, from: 0 };
+        }
     }
 }
 

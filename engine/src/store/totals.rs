@@ -27,6 +27,8 @@ pub(crate) struct Totals {
     pub(crate) tables: usize,
     /// Prepared transactions; one counts in each bucket that it has locks in.
     pub(crate) prepared: usize,
+    /// Databases in use beside database 0; one counts in each bucket that it has tables in.
+    pub(crate) databases: usize,
     /// Keys removed because they were due, by every way this replica has applied.
     pub(crate) expired: u64,
 }
@@ -62,6 +64,7 @@ impl Totals {
         self.expiring = self.expiring - before.expiring + after.expiring;
         self.tables = self.tables - before.tables + after.tables;
         self.prepared = self.prepared - before.prepared + after.prepared;
+        self.databases = self.databases - before.databases + after.databases;
         // A bucket that comes in place of another starts counting at zero.
         self.expired += after.expired.saturating_sub(before.expired);
     }

@@ -2,16 +2,19 @@
 //!
 //! Nothing is copied ahead. Every item names the entry that last changed it, so what is older than
 //! a view and still in the tables is as it was then, and what is newer is passed over. Only an item
-//! that is changed or removed before the view has come to it is saved first.
+//! that is changed or removed before the view has come to it is saved first. When one database
+//! is flushed, the view keeps that database's tables.
 
 use std::sync::Arc;
 
 use coracle_raft::LogIndex;
 
+use crate::Database;
 use crate::planted::{Bug, planted};
 use crate::store::chunked_vec::Chunks;
+use crate::store::databases::Databases;
 use crate::store::item::Item;
-use crate::store::table::{SlotTable, Walk};
+use crate::store::table::{Place, SlotTable, Walk};
 use crate::store::totals::Totals;
 
 /// Items that are looked at for a part, at most, but for the rest of the last of its tables.
@@ -43,6 +46,9 @@ pub(super) struct View {
     saved: Chunks<Item>,
     /// Bytes of `saved`.
     saved_bytes: usize,
+    /// The tables of the databases that were flushed before they were read. They count in the
+    /// [`DropQueue`](crate::store::DropQueue), which frees them when no view has them any more.
+    flushed: Vec<(Database, Arc<Vec<SlotTable>>)>,
 }
 
 impl View {
@@ -55,6 +61,7 @@ impl View {
             walk: Walk::default(),
             saved: Chunks::default(),
             saved_bytes: 0,
+            flushed: Vec::new(),
         };
         (view, ViewId(id))
     }
@@ -74,10 +81,10 @@ impl View {
         self.has(item.version) && !item.value.is_missing()
     }
 
-    /// Whether an item of a slot is to be saved before it changes: it is a part of the view, and
+    /// Whether an item is to be saved before it changes: it is a part of the view, and
     /// has not been read.
-    pub(super) fn lacks(&self, item: &Item, slot: usize) -> bool {
-        self.walk.is_before(slot, item.key.bytes())
+    pub(super) fn lacks(&self, item: &Item, place: Place) -> bool {
+        self.walk.is_before(place, item.key.bytes())
             && self.shows(item)
             && !planted(Bug::ViewMissesChanges)
     }
@@ -90,11 +97,24 @@ impl View {
         cost
     }
 
+    /// Goes on with the tables that a flush takes from a database. Those of a later flush hold
+    /// nothing that is as old as the view.
+    pub(super) fn keep_flushed(&mut self, database: Database, slots: &Arc<Vec<SlotTable>>) {
+        if !self.walk.is_past(database) && self.flushed.iter().all(|it| it.0 != database) {
+            self.flushed.push((database, Arc::clone(slots)));
+        }
+    }
+
+    /// Bytes of the saved items.
+    pub(super) const fn saved_bytes(&self) -> usize {
+        self.saved_bytes
+    }
+
     /// Looks at about `keys_max` items, at least one table, and gives those of the view to `take`,
     /// in any order. Returns whether that was all, and the cost of what is saved no more.
     pub(super) fn read(
         &mut self,
-        slots: &[SlotTable],
+        databases: &Databases,
         keys_max: usize,
         take: &mut dyn FnMut(&Item),
     ) -> (Part, usize) {
@@ -107,6 +127,11 @@ impl View {
             take(&item);
             count += 1;
         }
+        let flushed = &self.flushed;
+        let slots = &|database| match flushed.iter().find(|it| it.0 == database) {
+            Some((_, slots)) => slots.as_slice(),
+            None => databases.slots(database),
+        };
         // Items lie anywhere in memory. A look at many that does little else asks for them at once;
         // whoever takes them finds them in the caches.
         let mut items = Vec::with_capacity(keys_max - count);
@@ -129,7 +154,7 @@ impl View {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, BTreeSet};
 
     use ahash::RandomState;
     use coracle_raft::LogLocation;
@@ -138,15 +163,21 @@ mod tests {
     use super::*;
     use crate::BucketId;
     use crate::store::item::{Key, Value};
+    use crate::store::live_bytes::LiveBytes;
     use crate::store::{Bucket, DropQueue};
     use crate::testing::map_of;
     use crate::values::located::Located;
 
     type Content = BTreeMap<Vec<u8>, (Option<Vec<u8>>, u64, u64)>;
 
-    /// Half of the keys are in one slot, whose tables are cut and joined.
+    /// Half of the keys are in one slot, whose tables are cut and joined. Three databases are used.
     fn key(n: u32) -> Vec<u8> {
-        if n.is_multiple_of(2) { format!("{{t}}{n}") } else { format!("k{n}") }.into_bytes()
+        let name = if n.is_multiple_of(2) { format!("{{t}}{n}") } else { format!("k{n}") };
+        database(n).key(name.as_bytes()).into_owned()
+    }
+
+    fn database(n: u32) -> Database {
+        Database::new([0, 4, 15][n as usize % 3]).unwrap()
     }
 
     fn add(content: &mut Content, item: &Item) {
@@ -163,6 +194,10 @@ mod tests {
         let mut content = Content::new();
         bucket.items().for_each(|item| add(&mut content, item));
         content
+    }
+
+    fn keys_of(bucket: &Bucket) -> BTreeSet<Vec<u8>> {
+        bucket.items().map(|item| item.key.bytes().to_vec()).collect()
     }
 
     /// A view on its way, and what it must come to.
@@ -194,6 +229,7 @@ mod tests {
         Move(u32, u32),
         Lose(u32),
         Sweep(u64),
+        Flush(u32),
         Read(usize),
         Begin,
     }
@@ -208,6 +244,7 @@ mod tests {
             1 => some.prop_map(|(from, count)| Change::Move(from, count)),
             1 => from.prop_map(Change::Lose),
             1 => (0..100u64).prop_map(Change::Sweep),
+            1 => (0..3u32).prop_map(Change::Flush),
             6 => (0..600usize).prop_map(Change::Read),
             1 => Just(Change::Begin),
         ];
@@ -225,7 +262,7 @@ mod tests {
     }
 
     /// What an entry of the log does, or what happens beside the log.
-    fn change(bucket: &mut Bucket, change: &Change, index: u64) {
+    fn change(bucket: &mut Bucket, change: &Change, index: u64, drops: &mut DropQueue) {
         match *change {
             Change::Put(from, count) => {
                 (from..from + count).for_each(|n| drop(bucket.insert(item(n, index))));
@@ -246,6 +283,12 @@ mod tests {
             }),
             Change::Lose(n) => drop(bucket.update(&key(n), |held| held.value = Value::Missing(8))),
             Change::Sweep(clock) => bucket.sweep(clock.into(), 300),
+            Change::Flush(n) => {
+                let mut wanted = keys_of(bucket);
+                wanted.retain(|key| Database::of_key(key) != database(n));
+                bucket.flush_database(database(n), drops);
+                assert_eq!(keys_of(bucket), wanted);
+            }
             Change::Read(_) | Change::Begin => {}
         }
     }
@@ -264,11 +307,12 @@ mod tests {
             let mut bucket = blank();
             (0..first).for_each(|n| drop(bucket.insert(item(n, 1))));
             let (mut readers, mut index) = (vec![Reader::new(&mut bucket, 1)], 1);
-            let mut changes = changes.iter();
+            let (mut changes, mut drops) = (changes.iter(), DropQueue::default());
             while !readers.is_empty() {
                 let step = changes.next().unwrap_or(&Change::Read(100));
                 index += 1;
-                change(&mut bucket, step, index);
+                change(&mut bucket, step, index, &mut drops);
+                drops.drop_some(500, |_| {});
                 if matches!(step, Change::Begin) && readers.len() < 3 {
                     let lacks_values = bucket.items().any(|item| item.value.is_missing());
                     readers.extend((!lacks_values).then(|| Reader::new(&mut bucket, index)));
@@ -292,6 +336,15 @@ mod tests {
             }
             let sum = bucket.items().map(|item| Totals::of(item).memory).sum::<usize>();
             prop_assert_eq!(bucket.totals().memory, sum, "something saved still counts");
+            prop_assert_eq!(bucket.digest(), bucket.digest_of_items());
+            let mut live = LiveBytes::default();
+            for item in bucket.items() {
+                item.value.located().inspect(|it| live.add(item.key.bytes().len(), it));
+            }
+            prop_assert_eq!(bucket.live().oldest(), live.oldest());
+            prop_assert_eq!(bucket.live().total(), live.total());
+            drops.drop_some(usize::MAX, |_| {});
+            prop_assert_eq!((drops.is_empty(), drops.bytes()), (true, 0));
         }
     }
 

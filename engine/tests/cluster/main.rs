@@ -11,6 +11,7 @@ mod carried_expiry;
 mod checkpoint;
 mod commands;
 mod cross_shard;
+mod databases;
 mod divergence;
 mod divergent_moves;
 mod expiry;

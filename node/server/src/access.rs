@@ -6,7 +6,7 @@
 //! Not here: authentication (`AUTH` and `HELLO`, in `admin`).
 
 use coracle_engine::Reply;
-use coracle_engine::command::Spec;
+use coracle_engine::command::{Selection, Spec};
 
 /// The identity of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +32,13 @@ impl User {
     pub(crate) const fn of_id(id: u64) -> Self {
         if id == Self::Default.id() { Self::Default } else { Self::Anonymous }
     }
+}
+
+/// On whose behalf, and in which database, a command is executed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Caller {
+    pub(crate) user: User,
+    pub(crate) selection: Selection,
 }
 
 /// Checks that `client` may execute a command. `_args` begins with its name and may have the wrong

@@ -176,7 +176,7 @@ fn wrong_commands_leave_the_connection_usable() {
         ("SETRANGE a -1 x", "ERR offset is out of range"),
         ("EXPIRE word x", "ERR value is not an integer or out of range"),
         ("MSET a b c", "ERR wrong number of arguments for 'mset' command"),
-        ("SELECT 1", "ERR SELECT is not allowed in cluster mode"),
+        ("SELECT 16", "ERR DB index is out of range"),
         ("CLUSTER FORGET x", "ERR unknown subcommand 'FORGET'. Try CLUSTER HELP."),
         (
             "LPUSH l x",

@@ -1,5 +1,6 @@
 //! Parsers of the commands on keys of any type.
 
+use crate::Database;
 use crate::command::arguments::{Arguments, integer};
 use crate::command::dump;
 use crate::command::encoding::Header;
@@ -7,6 +8,7 @@ use crate::command::error::{CommandError, excerpt};
 use crate::command::flags::{IF_ABSENT, describe, expire, set};
 use crate::command::parse::Parsed;
 use crate::command::parse::expiry::Unit;
+use crate::command::selection::{Selection, stored_key};
 
 const OBJECT_HELP: &[&str] = &[
     "OBJECT <subcommand> [<arg> ...]. Subcommands are:",
@@ -68,29 +70,37 @@ fn expire_in(mut args: Arguments<'_>, mut header: Header, unit: Unit) -> Parsed 
     Ok(unit.apply(integer(number)?, args.spec.name, header)?.encode(&[key]))
 }
 
-/// `COPY source destination [DB 0] [REPLACE]`.
+/// `COPY source destination [DB index] [REPLACE]`.
 pub(super) fn copy(mut args: Arguments<'_>, mut header: Header) -> Parsed {
-    const NOT_AN_INDEX: &str =
-        "value is out of range, value must between -2147483648 and 2147483647";
     let [source, destination] = args.array()?;
+    let (selection, mut target) = (args.selection, args.selection.database());
     header.flags = IF_ABSENT;
     loop {
         if args.keyword("replace") {
             header.flags = 0;
         } else if args.keyword("db") {
-            match i32::try_from(args.integer()?) {
-                Ok(0) => {}
-                Ok(_) => return Err(CommandError::other("DB index is out of range")),
-                Err(_) => return Err(CommandError::other(NOT_AN_INDEX)),
-            }
+            target = selection.other(args.bytes()?)?;
         } else {
             break args.finish()?;
         }
     }
-    if source == destination {
+    transfer(header, (selection.database(), source), (target, destination))
+}
+
+/// `MOVE key index`.
+pub(super) fn move_key(mut args: Arguments<'_>, header: Header) -> Parsed {
+    if args.selection == Selection::CLUSTER {
+        return Err(CommandError::other("MOVE is not allowed in cluster mode"));
+    }
+    let [key, index] = args.array()?;
+    transfer(header, (args.selection.database(), key), (args.selection.other(index)?, key))
+}
+
+fn transfer(header: Header, source: (Database, &[u8]), target: (Database, &[u8])) -> Parsed {
+    if source == target {
         return Err(CommandError::other("source and destination objects are the same"));
     }
-    Ok(header.encode(&[source, destination]))
+    Ok(header.encode(&[&stored_key(source.0, source.1)?, &stored_key(target.0, target.1)?]))
 }
 
 /// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, as a `SET`.

@@ -19,13 +19,18 @@ pub(super) fn session(_: Arguments<'_>, header: Header) -> Parsed {
 }
 
 /// `RANDOMKEY`. The core chooses the random number.
-pub(super) fn random_key(_: Arguments<'_>, header: Header) -> Parsed {
-    Ok(header.encode(&[&[0; 8]]))
+pub(super) fn random_key(args: Arguments<'_>, header: Header) -> Parsed {
+    Ok(header.in_database(args.selection.database()).encode(&[&[0; 8]]))
+}
+
+/// `DBSIZE`.
+pub(super) fn size(args: Arguments<'_>, header: Header) -> Parsed {
+    Ok(header.in_database(args.selection.database()).encode(&[]))
 }
 
 /// `KEYS pattern`.
 pub(super) fn keys(mut args: Arguments<'_>, header: Header) -> Parsed {
-    Ok(header.encode(&[pattern(&mut args)?]))
+    Ok(header.in_database(args.selection.database()).encode(&[pattern(&mut args)?]))
 }
 
 /// `FLUSHALL [ASYNC | SYNC]`. The tables are dropped after the reply either way.
@@ -33,6 +38,12 @@ pub(super) fn flush(mut args: Arguments<'_>, header: Header) -> Parsed {
     args.choice(&[("async", ()), ("sync", ())]);
     args.finish()?;
     Ok(header.encode(&[]))
+}
+
+/// `FLUSHDB [ASYNC | SYNC]`.
+pub(super) fn flush_database(args: Arguments<'_>, header: Header) -> Parsed {
+    let database = args.selection.database();
+    flush(args, header.in_database(database))
 }
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
@@ -46,15 +57,16 @@ pub(super) fn scan(mut args: Arguments<'_>, mut header: Header) -> Parsed {
         } else if args.keyword("count") {
             count = Some(args.integer()?).filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
         } else if args.keyword("type") {
-            let is_string = args.bytes()?.eq_ignore_ascii_case(b"string");
-            header.flags = if is_string { 0 } else { scan::NOTHING };
+            header.flags = scan::of_type(args.bytes()?);
         } else {
             break args.finish()?;
         }
     }
     let encoded = [&cursor.position.to_le_bytes(), &count.to_le_bytes(), wanted];
     let encoded = if wanted == b"*" { &encoded[..2] } else { &encoded };
-    Ok(Header { slot: cursor.slot, ..header }.encode(encoded))
+    Ok(Header { slot: cursor.slot, ..header }
+        .in_database(args.selection.database())
+        .encode(encoded))
 }
 
 pub(super) fn pattern<'a>(args: &mut Arguments<'a>) -> Result<&'a [u8], CommandError> {

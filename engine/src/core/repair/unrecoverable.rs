@@ -86,7 +86,7 @@ pub(super) fn stop_waiting(
         return false;
     };
     let key = wanted.key.clone();
-    let known_at = match group.waiting_flush() {
+    let known_at = match group.waiting_flush(bucket, &key) {
         Some(flush) => flush,
         None if is_given_up && group.blocked().must_keep_first(bucket) => {
             if location != LogLocation::NOWHERE {

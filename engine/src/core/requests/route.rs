@@ -17,7 +17,7 @@ use crate::request::{
     Origin, Task, TaskOutcome, cross_slot, disk_full, not_served, out_of_memory, overloaded,
     refused,
 };
-use crate::{CoreAddr, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via};
+use crate::{CoreAddr, Database, FeatureLevel, Outcome, ReadMode, Reply, SlotId, Via};
 
 /// Times a command is sent on at once before it waits for a tick.
 const HOPS_AT_ONCE_MAX: u8 = 3;
@@ -116,15 +116,14 @@ impl Core {
         if view.op.is_two_phase() || view.op == Op::Fetch {
             let group = map.group_of_slot(view.slot);
             let fits = |key| map.group_of_slot(SlotId::of_key(key)) == group;
-            let is_sound = view.keys().all(|key| key.len() <= KEY_BYTES_MAX && fits(key));
+            let is_sound = view.keys().all(|key| !is_too_long(key) && fits(key));
             return (!is_sound).then(|| Reply::error("ERR malformed command").into());
         }
         let Some(first) = view.first_key() else {
             return Some(Reply::error("ERR the command has no key").into());
         };
         let is_ours = matches!(task.origin, Origin::Client(_));
-        if (!is_ours && view.slot.of_keys() != SlotId::of_key(first)) || first.len() > KEY_BYTES_MAX
-        {
+        if (!is_ours && view.slot.of_keys() != SlotId::of_key(first)) || is_too_long(first) {
             return Some(Reply::error("ERR malformed command").into());
         }
         // Of a batch its leader checks each command.
@@ -317,6 +316,11 @@ impl Core {
             None => self.park(group, task),
         }
     }
+}
+
+/// The prefix of a database does not count.
+fn is_too_long(key: &[u8]) -> bool {
+    key.len() > KEY_BYTES_MAX && Database::split(key).1.len() > KEY_BYTES_MAX
 }
 
 /// Whether a group has a leader that can be reached from here. Then no command is told that the

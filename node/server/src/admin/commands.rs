@@ -80,7 +80,7 @@ fn answer(
             state.reset(view.config);
             Reply::Status("RESET")
         }
-        CommandId::Select => select(args[1]),
+        CommandId::Select => select(args[1], state),
         CommandId::Client => client::answer(&args[1..], state, view),
         CommandId::Command => command::docs::answer(args),
         CommandId::Info => info::answer(&args[1..], state, view),
@@ -210,12 +210,12 @@ fn authenticate(
     Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."))
 }
 
-fn select(index: &[u8]) -> Reply {
-    match command::parse_integer(index) {
-        Some(0) => Reply::OK,
-        Some(_) => Reply::error("ERR SELECT is not allowed in cluster mode"),
-        None => Reply::error("ERR value is not an integer or out of range"),
+fn select(index: &[u8], state: &mut ClientState) -> Reply {
+    match state.selection.select(index) {
+        Ok(selection) => state.selection = selection,
+        Err(refusal) => return refusal,
     }
+    Reply::OK
 }
 
 fn time(now: WallMillis) -> Reply {

@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use coracle_engine::command::parse_integer;
-use coracle_engine::{Reply, matches_name};
+use coracle_engine::{Database, Reply, matches_name};
 use coracle_setup::config::SLOWLOG_LEN_MAX;
 
 use super::node_view::NodeView;
@@ -55,7 +55,7 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
         ("appendonly", "yes".to_owned()),
         ("bind", bind.join(" ")),
         ("cluster-enabled", "yes".to_owned()),
-        ("databases", "1".to_owned()),
+        ("databases", Database::COUNT.to_string()),
         ("dir", config.data_dir.display().to_string()),
         ("maxclients", config.maxclients.to_string()),
         ("maxmemory", config.maxmemory_bytes.to_string()),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use coracle_engine::{CoreAddr, CoreId, CoreStats, Reply, Via, WallClocks};
+use coracle_engine::{CoreAddr, CoreId, CoreStats, Database, Reply, Via, WallClocks};
 use coracle_setup::output::one_line;
 
 use super::cluster_view;
@@ -314,9 +314,12 @@ fn cluster(w: &mut Writer<'_>) {
 }
 
 fn keyspace(w: &mut Writer<'_>) {
-    let (keys, expires) = w.stats.keys_for(w.state.via, w.view.me.core);
-    if keys > 0 {
-        w.line("db0", format_args!("keys={keys},expires={expires},avg_ttl=0"));
+    for database in Database::all() {
+        let (keys, expires) = w.stats.keys_for(w.state.via, w.view.me.core, database);
+        if keys > 0 {
+            let name = format!("db{}", database.get());
+            w.line(&name, format_args!("keys={keys},expires={expires},avg_ttl=0"));
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coracle_control::Resources;
-use coracle_engine::{CoreId, CoreStats, DiskSpace, Via};
+use coracle_engine::{CoreId, CoreStats, Database, DatabaseStats, DiskSpace, Via};
 use coracle_raft::GroupId;
 
 use crate::storage::DiskUse;
@@ -14,6 +14,8 @@ use crate::write_trace::Samples;
 pub(crate) struct NodeStats {
     /// The counters of each engine, by core number.
     pub(crate) cores: Vec<CoreStats>,
+    /// The keys of each database, by core number.
+    pub(crate) databases: Vec<[DatabaseStats; Database::COUNT]>,
     /// The groups with a replica on this node.
     pub(crate) hosted: BTreeSet<GroupId>,
     /// Memory and traffic of the clients, by core number.
@@ -82,15 +84,18 @@ impl ProcessUse {
 }
 
 impl NodeStats {
-    /// The number of keys that a connection is shown, and how many of them expire: on a core's port
-    /// the keys that the core leads, on the plain port those that this node holds.
-    pub(super) fn keys_for(&self, via: Via, core: CoreId) -> (u64, u64) {
+    /// The number of keys of a database that a connection is shown, and how many of them expire: on
+    /// a core's port those of database 0 that the core leads, on the plain port all of this node.
+    pub(super) fn keys_for(&self, via: Via, core: CoreId, database: Database) -> (u64, u64) {
+        let mut cores = self.databases.iter().map(|all| all[usize::from(database.get())]);
         match via {
             Via::Core => {
-                let core = self.cores.get(usize::from(core.0));
-                core.map_or((0, 0), |core| (core.keys_led, core.keys_led_with_expiry))
+                let here = cores.nth(usize::from(core.0)).filter(|_| database == Database::FIRST);
+                here.map_or((0, 0), |it| (it.keys_led, it.keys_led_with_expiry))
             }
-            Via::Plain => (self.sum(|core| core.keys), self.sum(|core| core.keys_with_expiry)),
+            Via::Plain => {
+                cores.fold((0, 0), |sum, it| (sum.0 + it.keys, sum.1 + it.keys_with_expiry))
+            }
         }
     }
 
@@ -136,6 +141,12 @@ impl NodeStats {
             live_bytes: 50 * n,
             ..CoreStats::default()
         };
+        let databases = |n: u64| {
+            let mut each = DatabaseStats::default();
+            (each.keys, each.keys_with_expiry) = (100 * n, 3 * n);
+            (each.keys_led, each.keys_led_with_expiry) = (10 * n, 2 * n);
+            [each; Database::COUNT]
+        };
         let disk = |n| DiskUse {
             log_bytes: 400 * n,
             checkpoint_bytes: 20 * n,
@@ -144,6 +155,7 @@ impl NodeStats {
         };
         Self {
             cores: (1..=u64::from(cores)).map(core).collect(),
+            databases: (1..=u64::from(cores)).map(databases).collect(),
             disks: (1..=u64::from(cores)).map(disk).collect(),
             clients: 3,
             clients_received: 11,

@@ -315,14 +315,14 @@ fn config_shows_names_of_redis_and_changes_nothing() {
     assert_eq!(get(&mut state, "CONFIG GET save"), [pair("save", "")]);
     assert_eq!(get(&mut state, "CONFIG GET appendonly"), [pair("appendonly", "yes")]);
     let two = get(&mut state, "CONFIG GET databases timeout");
-    assert_eq!(two, [pair("databases", "1"), pair("timeout", "0")]);
+    assert_eq!(two, [pair("databases", "16"), pair("timeout", "0")]);
     assert_eq!(get(&mut state, "CONFIG GET nothing"), []);
     let all = get(&mut state, "CONFIG GET *");
     assert!(all.is_sorted() && all.len() > 8, "{all:?}");
     assert!(!format!("{all:?}").contains("canary"), "{all:?}");
     let set = text(fixture.run(&mut state, "CONFIG SET maxmemory 1"));
     assert!(set.contains("immutable") && set.contains("'maxmemory'"), "{set}");
-    for line in ["CONFIG SET maxmemory-policy NoEviction databases 1", "CONFIG RESETSTAT"] {
+    for line in ["CONFIG SET maxmemory-policy NoEviction databases 16", "CONFIG RESETSTAT"] {
         assert_eq!(fixture.run(&mut state, line), Reply::OK, "{line}");
     }
     let unknown = text(fixture.run(&mut state, "CONFIG SET foo 1"));

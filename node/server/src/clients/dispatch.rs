@@ -115,7 +115,7 @@ fn execute(
             Err(refusal) => refuse(connection, refusal),
         };
     }
-    match command::decode_spec(spec, args, context.now) {
+    match command::decode_in(connection.state.selection, spec, args, context.now) {
         Ok(command) => {
             let reply_bytes = context.core.reply_bytes(&command);
             match memory.reserve(connection, reply_bytes) {
@@ -206,7 +206,7 @@ pub(super) fn take_into_transaction(
     let may_end = matches!(spec.id, CommandId::Exec | CommandId::KvOnce);
     let shape =
         if may_end { connection.state.transaction.reply_shape() } else { ReplyShape::Plain };
-    match connection.state.transaction.take(connection.state.user, spec, args, context.now) {
+    match connection.state.transaction.take(connection.state.caller(), spec, args, context.now) {
         Step::Answer(reply) => {
             let reply = keyless::complete(&mut connection.state, None, reply, context);
             connection.answer(reply);

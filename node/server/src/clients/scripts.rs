@@ -44,7 +44,7 @@ pub(super) fn execute(
     if is_queued {
         return take_into_transaction(connection, spec, &args, context);
     }
-    match scripts::decode(connection.state.user, spec, &args) {
+    match scripts::decode(connection.state.caller(), spec, &args) {
         Ok(command) => submit(connection, command, (ReplyShape::Plain, 0), context),
         Err(refusal) => connection.answer(refusal),
     }

@@ -1,5 +1,5 @@
-//! The session state of a client connection: protocol version, user, names, read mode and open
-//! transaction.
+//! The session state of a client connection: protocol version, user, database, names, read mode and
+//! open transaction.
 //!
 //! Not here: its buffers (`connection`) and the commands (`admin`).
 
@@ -8,13 +8,14 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
 
-use coracle_engine::{ReadMode, Reply, Via, WallMillis};
+use coracle_engine::command::Selection;
+use coracle_engine::{Database, ReadMode, Reply, Via, WallMillis};
 use coracle_net::resp::Protocol;
 use coracle_setup::config::{Config, FollowerReads};
 use socket2::{SockAddr, SockRef};
 
 use super::transaction::Transaction;
-use crate::access::User;
+use crate::access::{Caller, User};
 
 /// Longest name a client may give itself or its library.
 const NAME_BYTES_MAX: usize = 256;
@@ -28,6 +29,8 @@ pub(crate) struct ClientState {
     pub(crate) protocol: Protocol,
     /// The user that its commands are authorized for.
     pub(crate) user: User,
+    /// The database of its commands.
+    pub(crate) selection: Selection,
     /// Whether followers may answer this connection's reads.
     pub(crate) read_mode: ReadMode,
     /// The kind of port that accepted the connection.
@@ -85,6 +88,7 @@ impl ClientState {
             id,
             protocol: Protocol::Resp2,
             user: first_user(config),
+            selection: first_selection(via),
             read_mode: first_read_mode(config),
             via,
             name: String::new(),
@@ -109,11 +113,17 @@ impl ClientState {
     pub(crate) fn reset(&mut self, config: &Config) {
         self.protocol = Protocol::Resp2;
         self.user = first_user(config);
+        self.selection = first_selection(self.via);
         self.read_mode = first_read_mode(config);
         self.name.clear();
         self.no_evict = false;
         self.no_touch = false;
         self.transaction = Transaction::default();
+    }
+
+    /// The user and the database of the next command.
+    pub(crate) const fn caller(&self) -> Caller {
+        Caller { user: self.user, selection: self.selection }
     }
 
     /// Records a command.
@@ -131,7 +141,7 @@ impl ClientState {
         // Writing to a string cannot fail.
         let _ = write!(
             line,
-            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db=0 sub=0 psub=0 \
+            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub=0 psub=0 \
              ssub=0 multi={} watch={} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem={} rbs=0 \
              rbp=0 obl=0 oll=0 omem={output_bytes} tot-mem={} events=r cmd={} user=default \
              redir=-1 resp={} lib-name={} lib-ver={} tot-cmds={}",
@@ -142,6 +152,7 @@ impl ClientState {
             seconds(self.created),
             seconds(self.active),
             self.flags(),
+            self.selection.database().get(),
             self.transaction.queued().map_or(-1, |count| count as i64),
             self.transaction.watched(),
             self.transaction.bytes(),
@@ -193,6 +204,14 @@ pub(crate) fn valid_name(what: &str, text: &[u8]) -> Result<String, Reply> {
 
 const fn first_user(config: &Config) -> User {
     if config.password.is_none() { User::Default } else { User::Anonymous }
+}
+
+/// Cluster clients know no databases, so the ports of cores have none beside database 0.
+const fn first_selection(via: Via) -> Selection {
+    match via {
+        Via::Plain => Selection::of(Database::FIRST),
+        Via::Core => Selection::CLUSTER,
+    }
 }
 
 /// The read mode of a new connection.

@@ -2,12 +2,12 @@
 //! commands, and the engine executes them as one.
 
 use coracle_engine::command::{
-    self, COMMAND_BYTES_MAX, Command, CommandId, Once, ReplyShape, Scope, Spec, Wait, Watched,
-    transaction, transaction_once,
+    self, COMMAND_BYTES_MAX, Command, CommandId, Once, ReplyShape, Scope, Selection, Spec, Wait,
+    Watched, transaction, transaction_once,
 };
-use coracle_engine::{Reply, Token, WallMillis};
+use coracle_engine::{Database, Reply, Token, WallMillis};
 
-use crate::access::{User, authorize};
+use crate::access::{Caller, User, authorize};
 use crate::scripts;
 
 /// Memory that an argument or a watched key takes in addition to its own bytes.
@@ -31,6 +31,8 @@ const QUEUED_WAIT: Wait = Wait { replicas: 0, timeout_ms: 1000 };
 struct Queued {
     spec: &'static Spec,
     args: Vec<Box<[u8]>>,
+    /// The database at its place in the transaction.
+    selection: Selection,
 }
 
 impl Queued {
@@ -38,9 +40,10 @@ impl Queued {
     fn decode(&self, user: User, now: WallMillis) -> Result<Command, Reply> {
         let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
         authorize(user, self.spec, &args)?;
+        let selection = self.selection;
         match self.spec.scope {
-            Scope::Script => scripts::decode(user, self.spec, &args),
-            _ => command::decode_spec(self.spec, &args, now),
+            Scope::Script => scripts::decode(Caller { user, selection }, self.spec, &args),
+            _ => command::decode_in(selection, self.spec, &args, now),
         }
     }
 }
@@ -93,11 +96,14 @@ pub(crate) struct Transaction {
     queue: Option<Vec<Queued>>,
     /// The other commands since `MULTI`. They stay until `EXEC` is answered.
     keyless: Vec<Keyless>,
+    /// The database of the next command, once a `SELECT` is queued. That of the connection changes
+    /// only if the transaction is executed.
+    selection: Option<Selection>,
     size: Size,
     /// A command was refused, so `EXEC` will execute none.
     failed: bool,
     watched: Vec<Watched>,
-    /// Keys whose versions are being asked for.
+    /// Keys whose versions are being asked for, with the prefix of their database.
     watching: Vec<Vec<u8>>,
     /// The last of `keyless` is a `WAIT` whose reply is being asked for.
     is_counting: bool,
@@ -160,10 +166,10 @@ impl Transaction {
         self.failed = self.queue.is_some();
     }
 
-    /// Queues or executes a command of `user` for which [`Transaction::takes`] is true.
+    /// Queues or executes a command of `caller` for which [`Transaction::takes`] is true.
     pub(crate) fn take(
         &mut self,
-        user: User,
+        caller: Caller,
         spec: &'static Spec,
         args: &[&[u8]],
         now: WallMillis,
@@ -177,7 +183,9 @@ impl Transaction {
             }
             return Step::Answer(command::wrong_arity(spec));
         }
-        let is_open = self.queue.is_some();
+        let (is_open, user) = (self.queue.is_some(), caller.user);
+        let selection = self.selection.unwrap_or(caller.selection);
+        let caller = Caller { user, selection };
         let refusal = match spec.id {
             CommandId::Multi if is_open => "ERR MULTI calls can not be nested",
             CommandId::Watch if is_open => "ERR WATCH inside MULTI is not allowed",
@@ -189,14 +197,14 @@ impl Transaction {
             {
                 return self.execute(user, Some(args), now);
             }
-            CommandId::Watch => return self.watch(spec, args, now),
+            CommandId::Watch => return self.watch(selection, spec, args, now),
             CommandId::Multi => {
                 self.queue = Some(Vec::new());
                 return Step::Answer(Reply::OK);
             }
             // The reply to `HELLO` could change its protocol halfway; `KV.CONFIG` needs the engine.
             CommandId::Hello | CommandId::KvConfig => {
-                return Step::Answer(self.push(user, spec, args, now));
+                return Step::Answer(self.push(caller, spec, args, now));
             }
             CommandId::Wait if Wait::parse(args[1], args[2]).is_ok() => {
                 let reply = self.push_keyless(spec, args);
@@ -206,6 +214,11 @@ impl Transaction {
                     false => Step::Answer(reply),
                 };
             }
+            CommandId::Select if is_open => {
+                // `EXEC` reports a wrong index, and the commands behind it keep their database.
+                self.selection = Some(selection.select(args[1]).unwrap_or(selection));
+                return Step::Answer(self.push_keyless(spec, args));
+            }
             CommandId::Script => return Step::Answer(self.push_keyless(spec, args)),
             id if is_open && (spec.scope == Scope::Node || id == CommandId::Unwatch) => {
                 return Step::Answer(self.push_keyless(spec, args));
@@ -214,19 +227,25 @@ impl Transaction {
                 *self = Self::default();
                 return Step::Answer(Reply::OK);
             }
-            _ => return Step::Answer(self.push(user, spec, args, now)),
+            _ => return Step::Answer(self.push(caller, spec, args, now)),
         };
         Step::Answer(Reply::error(refusal))
     }
 
     /// Keeps a command for `EXEC`.
-    fn push(&mut self, user: User, spec: &'static Spec, args: &[&[u8]], now: WallMillis) -> Reply {
+    fn push(
+        &mut self,
+        caller: Caller,
+        spec: &'static Spec,
+        args: &[&[u8]],
+        now: WallMillis,
+    ) -> Reply {
         let checked = match spec.scope {
             Scope::Data if spec.id == CommandId::KvOnce => {
                 Err(Reply::error("SESSIONCOMMAND in a transaction, KV.ONCE goes before EXEC only"))
             }
-            Scope::Data => command::decode_spec(spec, args, now),
-            Scope::Script => scripts::decode(user, spec, args),
+            Scope::Data => command::decode_in(caller.selection, spec, args, now),
+            Scope::Script => scripts::decode(caller, spec, args),
             _ => Err(Reply::Error(format!("ERR '{}' is not allowed in a transaction", spec.name))),
         };
         // What is kept may be longer than its encoding, which drops options, or shorter: the
@@ -235,7 +254,11 @@ impl Transaction {
         match checked.and_then(|it| self.size.grow(args.len(), bytes(it))) {
             Ok(()) => {
                 let args = args.iter().map(|&arg| arg.into()).collect();
-                self.queue.get_or_insert_default().push(Queued { spec, args });
+                self.queue.get_or_insert_default().push(Queued {
+                    spec,
+                    args,
+                    selection: caller.selection,
+                });
                 Reply::Status("QUEUED")
             }
             Err(refusal) => {
@@ -319,17 +342,24 @@ impl Transaction {
         // Room for that key, so that a retry with `DISCARD` fits if the first attempt did.
         self.size.grow(0, WATCH_FRAME_BYTES + once.key.len())?;
         let first = commands.first().and_then(|command| command.keys().next());
-        once.check_key(first.or_else(|| Some(&self.watched.first()?.key)))?;
+        let first = first.or_else(|| Some(&self.watched.first()?.key));
+        once.check_key(first.map(|key| Database::split(key).1))?;
         Ok(transaction_once(&self.watched, commands, now, once.tag))
     }
 
     /// Asks for the versions of keys. The connection takes no other command until they are known.
-    fn watch(&mut self, spec: &Spec, args: &[&[u8]], now: WallMillis) -> Step {
-        let keys = &args[1..];
-        let grown = self.size.grow(keys.len(), WATCH_FRAME_BYTES * keys.len() + bytes_of(keys));
-        match grown.and_then(|()| command::decode_spec(spec, args, now)) {
+    fn watch(
+        &mut self,
+        selection: Selection,
+        spec: &Spec,
+        args: &[&[u8]],
+        now: WallMillis,
+    ) -> Step {
+        let (keys, each) = (&args[1..], WATCH_FRAME_BYTES + selection.database().key(b"").len());
+        let grown = self.size.grow(keys.len(), each * keys.len() + bytes_of(keys));
+        match grown.and_then(|()| command::decode_in(selection, spec, args, now)) {
             Ok(command) => {
-                self.watching = keys.iter().map(|key| key.to_vec()).collect();
+                self.watching = command.keys().map(<[u8]>::to_vec).collect();
                 Step::Submit(command)
             }
             // The bytes stay counted, so the next transaction fails as well if this was too much.
@@ -373,6 +403,10 @@ impl Transaction {
 mod tests {
     use super::*;
 
+    const fn caller(user: User) -> Caller {
+        Caller { user, selection: Selection::of(Database::FIRST) }
+    }
+
     /// The reply to a line; `*` if the engine gets a command.
     fn run(transaction: &mut Transaction, line: &str) -> String {
         let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
@@ -383,7 +417,7 @@ mod tests {
         if !transaction.takes(spec) {
             return "at once".to_owned();
         }
-        match transaction.take(User::Default, spec, &args, WallMillis(1)) {
+        match transaction.take(caller(User::Default), spec, &args, WallMillis(1)) {
             Step::Answer(Reply::Status(text)) => text.to_owned(),
             Step::Answer(Reply::Error(text)) => text,
             Step::Answer(other) => format!("{other:?}"),
@@ -399,7 +433,7 @@ mod tests {
             run(&mut transaction, "MULTI");
             assert_eq!(run(&mut transaction, line), "QUEUED");
             let exec = command::lookup(b"EXEC").expect("it exists");
-            let step = transaction.take(User::Anonymous, exec, &[b"EXEC"], WallMillis(1));
+            let step = transaction.take(caller(User::Anonymous), exec, &[b"EXEC"], WallMillis(1));
             assert_eq!(step, Step::Answer(Reply::error("NOAUTH Authentication required.")));
         }
     }
@@ -483,7 +517,7 @@ mod tests {
             let mut take = |line: &str, now| {
                 let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
                 transaction.take(
-                    User::Default,
+                    caller(User::Default),
                     command::lookup(args[0]).expect(line),
                     &args,
                     WallMillis(now),

@@ -8,7 +8,7 @@ use coracle_script::{Flags, Sha};
 
 use super::cache::Origin;
 use super::{Scripts, lock};
-use crate::access::User;
+use crate::access::Caller;
 
 const HELP: &[&str] = &[
     "SCRIPT <subcommand> [<arg> ...]. Subcommands are:",
@@ -32,8 +32,8 @@ pub(crate) enum Action {
     Load(Box<[u8]>),
 }
 
-/// Builds the command that runs a script as `user`. `args[1]` is its source, also for `EVALSHA`.
-pub(crate) fn decode(user: User, spec: &Spec, args: &[&[u8]]) -> Result<Command, Reply> {
+/// Builds the command that runs a script for `caller`. `args[1]` is its source, also for `EVALSHA`.
+pub(crate) fn decode(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Command, Reply> {
     let (keys, rest) = args[3..].split_at(key_count(args)?);
     let flags = Flags::of(args[1])?;
     let is_read_only = matches!(spec.id, CommandId::EvalRo | CommandId::EvalShaRo);
@@ -46,7 +46,7 @@ pub(crate) fn decode(user: User, spec: &Spec, args: &[&[u8]]) -> Result<Command,
     }
     let is_read_only = is_read_only || flags.no_writes;
     Script { body: args[1], keys: keys.to_vec(), args: rest.to_vec(), is_read_only }
-        .command_of(user.id())
+        .command_in(caller.selection, caller.user.id())
 }
 
 fn key_count(args: &[&[u8]]) -> Result<usize, Reply> {

@@ -115,6 +115,7 @@ impl Host for Keys<'_> {
 #[cfg(test)]
 mod tests {
     use coracle_control::{Configuration, Node};
+    use coracle_engine::command::Selection;
     use coracle_engine::testing::addr;
     use coracle_engine::{
         ClientId, ClusterMap, Core, CoreConfig, Drain, Effects, Input, LogWriter, ReadMode,
@@ -124,6 +125,7 @@ mod tests {
     use coracle_setup::config::test_config;
 
     use super::*;
+    use crate::access::Caller;
     use crate::scripts::decode;
 
     struct NoLog;
@@ -146,7 +148,8 @@ mod tests {
         let mut worker = Worker { scripts: &scripts, state, interpreter };
 
         let spec = lookup(b"EVAL").expect("it exists");
-        let command = decode(user, spec, &[b"EVAL", body.as_bytes(), b"0"]).expect("it is valid");
+        let caller = Caller { user, selection: Selection::CLUSTER };
+        let command = decode(caller, spec, &[b"EVAL", body.as_bytes(), b"0"]).expect("it is valid");
         let (client, token, at) = (ClientId(0), Token(0), WallMillis(1));
         let (via, read_mode) = (Via::Plain, ReadMode::Leader);
         core.handle(Input::Request(Request { client, token, via, read_mode, at, command }));

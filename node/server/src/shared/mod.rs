@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use coracle_engine::{ClusterMap, Core, CoreId, CoreStats, WallMillis};
+use coracle_engine::{ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, WallMillis};
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
 use coracle_setup::logging::DroppedLines;
@@ -45,6 +45,8 @@ struct Published {
     stats: Mutex<(CoreStats, ClientUse, DiskUse)>,
     /// The groups that `stats` count.
     hosted: Mutex<Vec<GroupId>>,
+    /// The keys that `stats` count, by database.
+    databases: Mutex<[DatabaseStats; Database::COUNT]>,
     times: Mutex<Samples>,
     clients: AtomicUsize,
     /// Ticks for which the core has had groups without a leader, up to the number that is too many.
@@ -177,6 +179,7 @@ impl Shared {
         // An idle core does no work per group.
         if stats != before {
             lock(&published.hosted).splice(.., core.groups_hosted());
+            *lock(&published.databases) = core.database_stats();
         }
         if before.recalling > 0 && stats.recalling == 0 {
             tracing::info!(target: "raft", core = id.0, "all replicas are built anew, and vote");
@@ -256,6 +259,8 @@ impl Shared {
         let published = self.cores.iter().map(|core| *lock(&core.stats));
         let (mut cores, client_uses, disks): (Vec<_>, _, _) = published.collect();
         cores[usize::from(id.0)] = core.stats();
+        let mut databases: Vec<_> = self.cores.iter().map(|core| *lock(&core.databases)).collect();
+        databases[usize::from(id.0)] = core.database_stats();
         let mut hosted: BTreeSet<_> = core.groups_hosted().collect();
         for (_, other) in (0..).zip(&self.cores).filter(|(number, _)| *number != id.0) {
             hosted.extend(lock(&other.hosted).iter());
@@ -266,6 +271,7 @@ impl Shared {
         let health = Health::of(&self.sample()).word();
         NodeStats {
             cores,
+            databases,
             hosted,
             client_uses,
             disks,

@@ -1,7 +1,7 @@
 //! Turns the events of a core's storage driver into log lines for operators.
 
 use coracle_driver::Event;
-use coracle_engine::{DiskSpace, RepairNews};
+use coracle_engine::{Database, DiskSpace, RepairNews};
 
 /// Logs an event.
 pub(super) fn tell(event: Event) {
@@ -77,7 +77,8 @@ fn tell_repair(news: &RepairNews) {
         }
         RepairNews::GivenUp { group, location, key } => {
             let (group, segment, offset) = (group.get(), location.segment(), location.offset());
-            let key = String::from_utf8_lossy(key);
+            let key = Database::labelled(key);
+            let key = String::from_utf8_lossy(&key);
             tracing::error!(
                 target: "wal", group, segment, offset, ?key,
                 "a damaged value is given up, as no other replica has it: write the key anew"

@@ -1,9 +1,9 @@
-//! Commands on the whole keyspace: `SCAN`, `KEYS`, `DBSIZE`, `RANDOMKEY`, `FLUSHALL`.
+//! Commands on the whole keyspace: `SCAN`, `KEYS`, `DBSIZE`, `RANDOMKEY`, `FLUSHDB`, `FLUSHALL`.
 //!
 //! The core that takes one asks the leaders of the groups, each by a command of its own that finds
 //! its way like any other: through ReadIndex or the log, forwarded where that is due. On the plain
 //! port all groups are meant; on a core's port those that this core leads, because a cluster client
-//! asks every endpoint and puts the answers together; `FLUSHALL` always means all. `WAIT` asks
+//! asks every endpoint and puts the answers together; a flush always means all. `WAIT` asks
 //! groups in the same way, see [`waits`].
 
 mod waits;
@@ -17,11 +17,12 @@ use crate::command::cursor::Cursor;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::scan;
 use crate::core::context::Context;
+use crate::core::requests::admission;
 use crate::core::requests::scan_coverage::Scans;
 use crate::execute::scan::{PART_KEYS_MAX, Part};
 use crate::request::{Origin, TaskOutcome, overloaded};
 use crate::sorted::SortedMap;
-use crate::{Reply, SlotId, Via, WallMillis};
+use crate::{Database, FeatureLevel, Reply, SlotId, Via, WallMillis};
 
 /// Commands of this kind under way on one core.
 const OPEN_MAX: usize = 256;
@@ -58,9 +59,19 @@ struct Open {
     origin: Origin,
     via: Via,
     at: WallMillis,
+    database: Database,
+    /// The flags of the client's command.
+    flags: u8,
     work: Work,
     /// Groups that have not answered what they were asked.
     waiting: usize,
+}
+
+impl Open {
+    /// The header of what a group is asked, from one of its slots on.
+    const fn header(&self, op: Op, slot: SlotId) -> Header {
+        Header::new(op, slot, self.at).with_flags(self.flags).in_database(self.database)
+    }
 }
 
 #[derive(Debug)]
@@ -166,6 +177,9 @@ impl Keyspace {
         command: &Command,
     ) -> Step {
         let view = command.view();
+        if let Some(refusal) = admission::version_refusal(ctx, command) {
+            return Step::Done(origin, refusal);
+        }
         if let Some(refusal) = self.refusal(&view) {
             ctx.counters.refused_overload += 1;
             return Step::Done(origin, refusal);
@@ -173,7 +187,7 @@ impl Keyspace {
         let pattern = |n: usize| (view.arg_count() > n).then(|| view.arg(n).to_vec());
         let gathering = |pattern| Gathering { pattern, ..Gathering::default() };
         let work = match view.op {
-            Op::Scan if view.flags & scan::NOTHING != 0 => {
+            Op::Scan if matches_nothing(ctx, view.flags) => {
                 return Step::Done(origin, scanned(None, Vec::new()).into());
             }
             Op::Scan => {
@@ -190,7 +204,8 @@ impl Keyspace {
         if via == Via::Core && view.op == Op::Scan {
             self.scans.called(from.number(), ctx.ticks);
         }
-        let mut open = Open { origin, via, at, work, waiting: 0 };
+        let (database, flags) = (view.database(), view.flags);
+        let mut open = Open { origin, via, at, database, flags, work, waiting: 0 };
         let first = self.begin(ctx, &mut open, from);
         self.next += 1;
         let id = self.next;
@@ -199,9 +214,9 @@ impl Keyspace {
     }
 
     fn begin(&mut self, ctx: &Context, open: &mut Open, from: Cursor) -> Next {
-        let (via, at) = (open.via, open.at);
+        let via = open.via;
         let ask = |op, via| {
-            let command = |group| (group, for_group(ctx, op, group, at, &[]));
+            let command = |group| (group, open.header(op, first_slot(ctx, group)).encode(&[]));
             Next::Ask(groups_of(ctx, via).map(command).collect())
         };
         match &open.work {
@@ -296,7 +311,7 @@ impl Keyspace {
                 let drawn = draw(sizes, dice(&mut self.random)).filter(|_| *draws <= DRAWS_MAX);
                 let Some(group) = drawn else { return Next::Done(Reply::Null.into()) };
                 let dice = dice(&mut self.random).to_le_bytes();
-                let command = for_group(ctx, Op::RandomKey, group, open.at, &[&dice]);
+                let command = open.header(Op::RandomKey, first_slot(ctx, group)).encode(&[&dice]);
                 Next::Ask(vec![(group, command)])
             }
             Work::Flush { done, unknown, refused } => {
@@ -314,7 +329,7 @@ impl Keyspace {
 
     /// The next part of a `SCAN` or `KEYS` that has got to `cursor`, or its answer.
     fn gather(&mut self, ctx: &Context, open: &mut Open, cursor: Option<Cursor>) -> Next {
-        let (via, at) = (open.via, open.at);
+        let via = open.via;
         let cursor = cursor.and_then(|cursor| self.first_covered(ctx, cursor, via, &open.work));
         let count = match &mut open.work {
             Work::Scan(gathering, count) => {
@@ -343,14 +358,13 @@ impl Keyspace {
             }
             _ => return Next::Wait,
         };
-        let (Some(cursor), Work::Scan(gathering, _) | Work::Keys(gathering)) =
-            (cursor, &mut open.work)
-        else {
+        let Some(cursor) = cursor else { return Next::Wait };
+        let header = open.header(Op::Scan, cursor.slot);
+        let (Work::Scan(gathering, _) | Work::Keys(gathering)) = &mut open.work else {
             return Next::Wait;
         };
         gathering.parts += 1;
         let (position, count) = (cursor.position.to_le_bytes(), count.to_le_bytes());
-        let header = Header::new(Op::Scan, cursor.slot, at);
         let command = match &gathering.pattern {
             Some(pattern) => header.encode(&[&position, &count, pattern]),
             None => header.encode(&[&position, &count]),
@@ -386,10 +400,16 @@ fn groups_of(ctx: &Context, via: Via) -> impl Iterator<Item = GroupId> {
     all.filter(move |&group| via == Via::Plain || ctx.groups.are_led(group))
 }
 
-/// A command that is addressed to a group by its first slot.
-fn for_group(ctx: &Context, op: Op, group: GroupId, at: WallMillis, args: &[&[u8]]) -> Command {
-    let slot = SlotId::new(ctx.config.map.slots_of(group).start);
-    Header::new(op, slot.expect("every group has a slot"), at).encode(args)
+/// The slot by which a group is addressed.
+fn first_slot(ctx: &Context, group: GroupId) -> SlotId {
+    SlotId::new(ctx.config.map.slots_of(group).start).expect("every group has a slot")
+}
+
+/// Whether no key can have the type that a `SCAN` asks for. Leaders that know no collections would
+/// ignore the type, so they are not asked.
+fn matches_nothing(ctx: &Context, flags: u8) -> bool {
+    let wants_collections = scan::wanted_type(flags).is_some_and(|name| name != "string");
+    flags & scan::NOTHING != 0 || (wants_collections && ctx.config.map.level() < FeatureLevel::V3)
 }
 
 /// Splitmix64.
@@ -430,7 +450,7 @@ fn too_many(gathering: &Gathering) -> Option<Reply> {
     Some(Reply::Error(format!("ERR KEYS is given up: more than {limit}, use SCAN instead")))
 }
 
-/// The answer to `FLUSHALL`. If nothing was done for certain, it is the error of one group, which
+/// The answer to a flush. If nothing was done for certain, it is the error of one group, which
 /// says so; if the groups differ, nobody may take it for certain, and it tells which ones did what.
 fn flushed(
     done: &[GroupId],

@@ -10,9 +10,9 @@ use coracle_raft::{GroupId, NodeId};
 use smallvec::SmallVec;
 
 use crate::command::Command;
-use crate::command::encoding::Op;
+use crate::command::encoding::{Header, Op};
 use crate::core::context::Context;
-use crate::core::requests::keyspace::{Step, for_group};
+use crate::core::requests::keyspace::{Step, first_slot};
 use crate::request::{Origin, TaskOutcome};
 use crate::{ClientId, CoreAddr, FeatureLevel, Reply, WallMillis};
 
@@ -182,7 +182,8 @@ impl Wait {
 
     fn ask(&mut self, ctx: &Context, id: u64, is_asked: impl Fn(&Shard) -> bool) -> Step {
         let question = |&Shard { group, index, .. }: &Shard| {
-            (group, for_group(ctx, Op::Holders, group, self.at, &[&index.to_le_bytes()]))
+            let header = Header::new(Op::Holders, first_slot(ctx, group), self.at);
+            (group, header.encode(&[&index.to_le_bytes()]))
         };
         let parts: Vec<_> = self.shards.iter().filter(|it| is_asked(it)).map(question).collect();
         self.unanswered = parts.len();
