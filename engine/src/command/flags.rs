@@ -189,6 +189,46 @@ pub(crate) mod stream {
     pub(crate) const MAKE_STREAM: u8 = 32;
 }
 
+/// Flags of `Op::ZAdd`.
+pub(crate) mod zadd {
+    /// Only members that do not exist.
+    pub(crate) const NX: u8 = 1;
+    /// Only members that exist.
+    pub(crate) const XX: u8 = 2;
+    /// Change a score only to a greater one.
+    pub(crate) const GT: u8 = 4;
+    /// Change a score only to a lesser one.
+    pub(crate) const LT: u8 = 8;
+    /// Count changed members too.
+    pub(crate) const CH: u8 = 16;
+    /// Add to the score of the only member, and reply with the sum.
+    pub(crate) const INCR: u8 = 32;
+}
+
+/// Flags of the ranks, ranges and pops of sorted sets.
+pub(crate) mod zset {
+    /// Begin at the highest score.
+    pub(crate) const REV: u8 = 1;
+    /// Reply with the scores too.
+    pub(crate) const WITH_SCORES: u8 = 2;
+    /// Reply with the only pair, not with a list of pairs.
+    pub(crate) const SINGLE: u8 = 4;
+}
+
+/// Flags of `Op::ZCombine` and `Op::ZCombineStore`. Without any, it is a union with sums.
+pub(crate) mod zcombine {
+    /// The intersection.
+    pub(crate) const INTER: u8 = 1;
+    /// The difference.
+    pub(crate) const DIFF: u8 = 2;
+    /// A member gets its least score.
+    pub(crate) const MIN: u8 = 4;
+    /// A member gets its greatest score.
+    pub(crate) const MAX: u8 = 8;
+    /// Reply with the scores too.
+    pub(crate) const WITH_SCORES: u8 = 16;
+}
+
 /// Flags of `Op::Lcs`.
 pub(crate) mod lcs {
     /// Reply with the length.

@@ -501,8 +501,223 @@ commands {
     // Sets.
 
     // Sorted sets.
+    ZAdd "zadd" "1.2.0" V3 SortedSet Fast []
+        "Adds members to a sorted set, or changes their scores."
+        (key: Key, score: Bytes, member: Bytes)
+        "key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]" parse(sorted_set::add)
+        op(ZAdd = 120, (key: Key, flags: Flags, pairs: List)) => sorted_set::add
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
+    ZIncrBy "zincrby" "1.2.0" V3 SortedSet Fast []
+        "Adds a number to the score of a member. Uses 0 as initial score."
+        (key: Key, increment: Bytes, member: Bytes) parse(sorted_set::add)
+        like(ZAdd, flags::zadd::INCR);
+    ZRem "zrem" "1.2.0" V3 SortedSet Fast []
+        "Removes members of a sorted set, and the key with the last one."
+        (key: Key, member: List) op(ZRem = 121) => sorted_set::remove
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    ZCard "zcard" "1.2.0" V3 SortedSet Fast []
+        "Returns the number of members of a sorted set."
+        (key: Key) op(ZCard = 122) => sorted_set::len
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    ZScore "zscore" "1.2.0" V3 SortedSet Fast []
+        "Returns the score of a member."
+        (key: Key, member: Bytes) op(ZScore = 123) => sorted_set::score
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    ZMScore "zmscore" "6.2.0" V3 SortedSet Fast []
+        "Returns the scores of several members."
+        (key: Key, member: List) op(ZMScore = 124) => sorted_set::scores
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    ZRank "zrank" "2.0.0" V3 SortedSet Fast [NullListIfOptions]
+        "Returns the rank of a member, counted from the lowest score."
+        (key: Key, member: Bytes) "key member [WITHSCORE]" parse(sorted_set::rank)
+        op(ZRank = 125, (key: Key, member: Bytes, flags: Flags)) => sorted_set::rank
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    ZRevRank "zrevrank" "2.0.0" V3 SortedSet Fast [NullListIfOptions]
+        "Returns the rank of a member, counted from the highest score."
+        (key: Key, member: Bytes) "key member [WITHSCORE]" parse(sorted_set::rank)
+        like(ZRank, flags::zset::REV);
+    ZCount "zcount" "2.0.0" V3 SortedSet Fast []
+        "Counts the members in a range of scores."
+        (key: Key, min: Bytes, max: Bytes) parse(sorted_set::span)
+        op(ZCount = 126, (key: Key, span: Bytes)) => sorted_set::count
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    ZLexCount "zlexcount" "2.8.9" V3 SortedSet Fast []
+        "Counts the members in a lexicographical range."
+        (key: Key, min: Bytes, max: Bytes) parse(sorted_set::span) like(ZCount);
+    ZRange "zrange" "1.2.0" V3 SortedSet Slow [FlatPairs]
+        "Returns the members in a range of ranks, scores or names."
+        (key: Key, start: Bytes, stop: Bytes)
+        "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]"
+        parse(sorted_set::range)
+        op(ZRange = 127, (key: Key, span: Bytes, offset: Integer, count: Integer, flags: Flags))
+        => sorted_set::range
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    ZRevRange "zrevrange" "1.2.0" V3 SortedSet Slow [FlatPairs]
+        "Returns the members in a range of ranks, from the highest score."
+        (key: Key, start: Bytes, stop: Bytes) "key start stop [WITHSCORES]"
+        parse(sorted_set::range) like(ZRange, flags::zset::REV);
+    ZRangeByScore "zrangebyscore" "1.0.5" V3 SortedSet Slow [FlatPairs]
+        "Returns the members in a range of scores."
+        (key: Key, min: Bytes, max: Bytes) "key min max [WITHSCORES] [LIMIT offset count]"
+        parse(sorted_set::range) like(ZRange);
+    ZRevRangeByScore "zrevrangebyscore" "2.2.0" V3 SortedSet Slow [FlatPairs]
+        "Returns the members in a range of scores, in reverse order."
+        (key: Key, max: Bytes, min: Bytes) "key max min [WITHSCORES] [LIMIT offset count]"
+        parse(sorted_set::range) like(ZRange, flags::zset::REV);
+    ZRangeByLex "zrangebylex" "2.8.9" V3 SortedSet Slow []
+        "Returns the members in a lexicographical range."
+        (key: Key, min: Bytes, max: Bytes) "key min max [LIMIT offset count]"
+        parse(sorted_set::range) like(ZRange);
+    ZRevRangeByLex "zrevrangebylex" "2.8.9" V3 SortedSet Slow []
+        "Returns the members in a lexicographical range, in reverse order."
+        (key: Key, max: Bytes, min: Bytes) "key max min [LIMIT offset count]"
+        parse(sorted_set::range) like(ZRange, flags::zset::REV);
+    ZRangeStore "zrangestore" "6.2.0" V3 SortedSet Slow []
+        "Stores a range of a sorted set in a key."
+        (dst: Key, src: Key, min: Bytes, max: Bytes)
+        "dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]" parse(sorted_set::range)
+        op(ZRangeStore = 128,
+           (dst: Key, src: Key, span: Bytes, offset: Integer, count: Integer, flags: Flags))
+        => sorted_set::range_store
+        { access: Write, on: Coordinator, old: Rows, growth: Appends, cost: Heavy, joins: false };
+    ZRemRangeByRank "zremrangebyrank" "2.0.0" V3 SortedSet Slow []
+        "Removes the members in a range of ranks."
+        (key: Key, start: Bytes, stop: Bytes) parse(sorted_set::span)
+        op(ZRemRange = 129, (key: Key, span: Bytes)) => sorted_set::remove_span
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+    ZRemRangeByScore "zremrangebyscore" "1.2.0" V3 SortedSet Slow []
+        "Removes the members in a range of scores."
+        (key: Key, min: Bytes, max: Bytes) parse(sorted_set::span) like(ZRemRange);
+    ZRemRangeByLex "zremrangebylex" "2.8.9" V3 SortedSet Slow []
+        "Removes the members in a lexicographical range."
+        (key: Key, min: Bytes, max: Bytes) parse(sorted_set::span) like(ZRemRange);
+    ZPopMin "zpopmin" "5.0.0" V3 SortedSet Fast [FlatPairs]
+        "Removes and returns the members with the lowest scores."
+        (key: Key) "key [count]" parse(sorted_set::pop)
+        op(ZPop = 130, (key: Key, count: Integer, flags: Flags)) => sorted_set::pop
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    ZPopMax "zpopmax" "5.0.0" V3 SortedSet Fast [FlatPairs]
+        "Removes and returns the members with the highest scores."
+        (key: Key) "key [count]" parse(sorted_set::pop) like(ZPop, flags::zset::REV);
+    ZMPop "zmpop" "7.0.0" V3 SortedSet Slow [MovableKeys NullList]
+        "Pops members from the first of several sorted sets that has any."
+        (numkeys: Integer, key: Bytes, end: Bytes) "numkeys key [key ...] MIN | MAX [COUNT count]"
+        parse(sorted_set::pop_first)
+        op(ZMPop = 131, (count: Integer, flags: Flags, key: Keys)) => sorted_set::pop_first
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    ZRandMember "zrandmember" "6.2.0" V3 SortedSet Slow [FlatPairs]
+        "Returns random members of a sorted set."
+        (key: Key) "key [count [WITHSCORES]]" tips["nondeterministic_output"]
+        parse(sorted_set::random)
+        op(ZRandMember = 132, (key: Key, count: Integer, flags: Flags)) => sorted_set::random
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    ZScan "zscan" "2.8.0" V3 SortedSet Slow []
+        "Iterates over the members of a sorted set."
+        (key: Key, cursor: Integer) "key cursor [MATCH pattern] [COUNT count]"
+        tips["nondeterministic_output"] parse(collection::scan)
+        op(ZScan = 133, (key: Key, cursor: Integer, count: Integer, pattern: Bytes))
+        => sorted_set::scan
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    ZUnion "zunion" "6.2.0" V3 SortedSet Slow [MovableKeys FlatPairs]
+        "Returns the union of sorted sets."
+        (numkeys: Integer, key: Bytes)
+        "numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]"
+        parse(sorted_set::combine)
+        op(ZCombine = 134, (flags: Flags, weights: Bytes, key: Keys)) => sorted_set::combine
+        { access: Read, on: Coordinator, old: Elements, growth: Never, cost: Heavy, joins: false };
+    ZInter "zinter" "6.2.0" V3 SortedSet Slow [MovableKeys FlatPairs]
+        "Returns the intersection of sorted sets."
+        (numkeys: Integer, key: Bytes)
+        "numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]"
+        parse(sorted_set::combine) like(ZCombine, flags::zcombine::INTER);
+    ZDiff "zdiff" "6.2.0" V3 SortedSet Slow [MovableKeys FlatPairs]
+        "Returns the members of a sorted set that are in none of the others."
+        (numkeys: Integer, key: Bytes) "numkeys key [key ...] [WITHSCORES]"
+        parse(sorted_set::combine) like(ZCombine, flags::zcombine::DIFF);
+    ZUnionStore "zunionstore" "2.0.0" V3 SortedSet Slow [MovableKeys]
+        "Stores the union of sorted sets in a key."
+        (destination: Key, numkeys: Integer, key: Bytes)
+        "destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX]"
+        parse(sorted_set::combine)
+        op(ZCombineStore = 135, (flags: Flags, weights: Bytes, destination: Key, key: Keys))
+        => sorted_set::combine_store
+        { access: Write, on: Coordinator, old: Rows, growth: Appends, cost: Heavy, joins: false };
+    ZInterStore "zinterstore" "2.0.0" V3 SortedSet Slow [MovableKeys]
+        "Stores the intersection of sorted sets in a key."
+        (destination: Key, numkeys: Integer, key: Bytes)
+        "destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX]"
+        parse(sorted_set::combine) like(ZCombineStore, flags::zcombine::INTER);
+    ZDiffStore "zdiffstore" "6.2.0" V3 SortedSet Slow [MovableKeys]
+        "Stores the difference of sorted sets in a key."
+        (destination: Key, numkeys: Integer, key: Bytes) "destination numkeys key [key ...]"
+        parse(sorted_set::combine) like(ZCombineStore, flags::zcombine::DIFF);
+    ZInterCard "zintercard" "7.0.0" V3 SortedSet Slow [MovableKeys]
+        "Counts the members of the intersection of sorted sets."
+        (numkeys: Integer, key: Bytes) "numkeys key [key ...] [LIMIT limit]"
+        parse(sorted_set::count_common)
+        op(ZInterCard = 136, (limit: Integer, key: Keys)) => sorted_set::count_common
+        { access: Read, on: Coordinator, old: Rows, growth: Never, cost: Heavy, joins: false };
 
     // Places, in sorted sets.
+    GeoAdd "geoadd" "3.2.0" V3 Geo Slow []
+        "Adds places to a sorted set, or moves them."
+        (key: Key, longitude: Bytes, latitude: Bytes, member: Bytes)
+        "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]"
+        parse(geo::add) like(ZAdd);
+    GeoPos "geopos" "3.2.0" V3 Geo Slow [NullList]
+        "Returns the longitudes and latitudes of places."
+        (key: Key, member: Rest) op(GeoPos = 150) => geo::positions
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    GeoHash "geohash" "3.2.0" V3 Geo Slow []
+        "Returns the standard geohashes of places."
+        (key: Key, member: Rest) op(GeoHash = 151) => geo::hashes
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    GeoDist "geodist" "3.2.0" V3 Geo Slow []
+        "Returns the distance between two places."
+        (key: Key, member1: Bytes, member2: Bytes) "key member1 member2 [M | KM | FT | MI]"
+        parse(geo::distance)
+        op(GeoDist = 152, (key: Key, from: Bytes, to: Bytes, unit: Bytes)) => geo::distance
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    GeoSearch "geosearch" "6.2.0" V3 Geo Slow []
+        "Returns the places in a circle or a box."
+        (key: Key, from: Bytes, center: Bytes, by: Bytes, size: Bytes, unit: Bytes)
+        "key FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS radius unit | BYBOX width \
+         height unit [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]"
+        parse(geo::search) op(GeoSearch = 153, (search: Bytes, key: Key)) => geo::search
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    GeoSearchStore "geosearchstore" "6.2.0" V3 Geo Slow []
+        "Stores the places in a circle or a box in a key."
+        (dst: Key, src: Key, from: Bytes, center: Bytes, by: Bytes, size: Bytes, unit: Bytes)
+        "destination source FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS radius unit \
+         | BYBOX width height unit [ASC | DESC] [COUNT count [ANY]] [STOREDIST]"
+        parse(geo::search)
+        op(GeoSearchStore = 154, (search: Bytes, dst: Key, src: Key)) => geo::search_store
+        { access: Write, on: Coordinator, old: Rows, growth: Appends, cost: Heavy, joins: false };
+    GeoRadius "georadius" "3.2.0" V3 Geo Slow [MovableKeys]
+        "Returns or stores the places around a point; an old form of GEOSEARCH."
+        (key: Key, longitude: Bytes, latitude: Bytes, radius: Bytes, unit: Bytes)
+        "key longitude latitude radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] \
+         [ASC | DESC] [STORE key | STOREDIST key]"
+        parse(geo::radius) op(GeoRadius = 155, (search: Bytes, key: Keys)) => geo::radius
+        { access: Write, on: Coordinator, old: Elements, growth: Appends,
+          cost: Heavy, joins: false };
+    GeoRadiusRo "georadius_ro" "3.2.10" V3 Geo Slow []
+        "Returns the places around a point; an old form of GEOSEARCH."
+        (key: Key, longitude: Bytes, latitude: Bytes, radius: Bytes, unit: Bytes)
+        "key longitude latitude radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] \
+         [ASC | DESC]"
+        parse(geo::radius) like(GeoSearch);
+    GeoRadiusByMember "georadiusbymember" "3.2.0" V3 Geo Slow [MovableKeys]
+        "Returns or stores the places around a member; an old form of GEOSEARCH."
+        (key: Key, member: Bytes, radius: Bytes, unit: Bytes)
+        "key member radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] \
+         [STORE key | STOREDIST key]"
+        parse(geo::radius) like(GeoRadius);
+    GeoRadiusByMemberRo "georadiusbymember_ro" "3.2.10" V3 Geo Slow []
+        "Returns the places around a member; an old form of GEOSEARCH."
+        (key: Key, member: Bytes, radius: Bytes, unit: Bytes)
+        "key member radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]"
+        parse(geo::radius) like(GeoSearch);
 
     // Streams.
     XAdd "xadd" "5.0.0" V3 Stream Fast []

@@ -8,12 +8,8 @@ const NAMES: &[&str] = &[
      lrange lrem lset ltrim rpop rpoplpush rpush rpushx",
     "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove \
      spop srandmember srem sscan sunion sunionstore",
-    "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard \
-     zinterstore zlexcount zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex \
-     zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore \
-     zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
-    "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro \
-     geosearch geosearchstore pfadd pfcount pfdebug pfmerge pfselftest",
+    "bzmpop bzpopmax bzpopmin",
+    "pfadd pfcount pfdebug pfmerge pfselftest",
     "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
     "fcall fcall_ro migrate restore-asking sort sort_ro swapdb waitaof",
     "failover psync replconf replicaof slaveof sync",

@@ -8,6 +8,7 @@ use crate::command::properties::{Access, Cost, Properties, Role};
 use crate::command::table::with_handlers;
 use crate::execute::collections::hash;
 use crate::execute::collections::stream;
+use crate::execute::collections::{geo, sorted_set};
 use crate::execute::keys::{Items, Keys};
 use crate::execute::log_command::LogCommand;
 use crate::execute::operands::{Expiry, Operands};

@@ -8,8 +8,10 @@ mod bitmap;
 mod collection;
 mod expiry;
 mod generic;
+mod geo;
 mod hash;
 mod keyspace;
+mod sorted_set;
 mod stream;
 mod string;
 

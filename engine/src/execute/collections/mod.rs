@@ -4,8 +4,10 @@
 //! A handler's result depends only on the rows, its arguments and the time of its command. One that
 //! fails has changed nothing: it builds its reply and spends its budget before the first change.
 
+pub(super) mod geo;
 pub(super) mod hash;
 mod shared;
+pub(super) mod sorted_set;
 pub(super) mod stream;
 
 #[cfg(test)]
