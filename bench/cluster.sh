@@ -2,11 +2,18 @@
 # top of the repository. Needs bash, awk and coreutils.
 
 target=${CARGO_TARGET_DIR:-target}
-# Where coracle and loadgen are.
+# The directory of coracle and loadgen.
 bin=${BIN:-$target/dist}
 if [ -z "${BIN:-}" ] && [ ! -x "$bin/coracle" ] && [ -x "$target/release/coracle" ]; then
   bin=$target/release
   echo "note: these are programs of the profile release; figures are taken with dist" >&2
+fi
+coracle=$bin/coracle
+loadgen=("$bin/loadgen")
+# BIN may also be the path of coracle, which then makes the load too.
+if [ -f "$bin" ]; then
+  coracle=$bin
+  loadgen=("$bin" load)
 fi
 # Not there yet, and removed at the end.
 data=${DATA:-$target/goals}
@@ -27,9 +34,9 @@ die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
 need_programs() {
   local program
-  for program in coracle loadgen; do
-    [ -x "$bin/$program" ] ||
-      die "$bin/$program is missing: cargo build --profile dist -p coracle -p coracle-loadgen --bins"
+  for program in "$coracle" "${loadgen[0]}"; do
+    [ -x "$program" ] ||
+      die "$program is missing: cargo build --profile dist -p coracle -p coracle-loadgen --bins"
   done
 }
 
@@ -47,7 +54,7 @@ ask() {
   shift 2
   while IFS= read -r line; do
     case $line in "$name":*) value=${line#*:} ;; esac
-  done < <("$bin/coracle" cli --endpoints "127.0.0.1:$((port + node))" "$@" 2>/dev/null | tr -d '\r')
+  done < <("$coracle" cli --endpoints "127.0.0.1:$((port + node))" "$@" 2>/dev/null | tr -d '\r')
   echo "$value"
 }
 
@@ -74,7 +81,7 @@ configure() {
 }
 
 launch() {
-  "${server:-$bin/coracle}" node --config "$data/node-$1.toml" >>"$data/node-$1.log" 2>&1 &
+  "${server:-$coracle}" node --config "$data/node-$1.toml" >>"$data/node-$1.log" 2>&1 &
   pids[$1]=$!
 }
 
@@ -118,7 +125,7 @@ leader_changes() {
 load() {
   local i endpoints=
   for ((i = 1; i <= nodes; i++)); do endpoints+=,127.0.0.1:$((port + 10 + i)); done
-  "$bin/loadgen" --endpoints "${endpoints#,}" --cluster --value-size "${value_size:-4096}" --keys "${keys:-20000}" \
+  "${loadgen[@]}" --endpoints "${endpoints#,}" --cluster --value-size "${value_size:-4096}" --keys "${keys:-20000}" \
     --quiet --json "$data/load.json" "$@" >"$data/load.txt" 2>&1 ||
     { cat "$data/load.txt" >&2; die "the load failed"; }
 }
@@ -154,7 +161,7 @@ ratios() {
 
 headline() {
   echo "# $(date -u +%FT%TZ), $(nproc) CPUs, Linux $(uname -r), load $(cut -d' ' -f1-3 /proc/loadavg)"
-  echo "# coracle built $(date -u -r "$bin/coracle" +%FT%TZ)"
+  echo "# coracle built $(date -u -r "$coracle" +%FT%TZ)"
 }
 
 # Those of `runs` that were asked for, all if none was; each is run by `run NAME`.
