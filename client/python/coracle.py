@@ -10,6 +10,11 @@ import redis
 PASSING = {"TRYAGAIN", "CLUSTERDOWN", "SESSIONFULL", "UNCERTAIN"}
 # In a transaction, these would let its commands run outside the session.
 RESERVED = {"MULTI", "EXEC", "DISCARD", "WATCH", "UNWATCH", "RESET", "QUIT", "KV.ONCE"}
+# These have a subcommand or a count of keys before their first key.
+WORD_BEFORE_KEY = {
+    *("BITOP", "OBJECT", "MEMORY", "XGROUP", "XINFO"),
+    *("LMPOP", "SINTERCARD", "ZMPOP", "ZUNION", "ZINTER", "ZDIFF", "ZINTERCARD"),
+}
 
 
 class Unavailable(redis.RedisError):
@@ -24,8 +29,20 @@ class SessionLost(redis.RedisError):
     """The write may have been executed, and its session is gone. Read the data to find out."""
 
 
+def _word(argument: Any) -> str:
+    return os.fsdecode(argument).upper() if isinstance(argument, (str, bytes)) else ""
+
+
 def _first_key(command: tuple[Any, ...]) -> Any:
-    return command[2 if os.fsdecode(command[0]).upper() in {"BITOP", "OBJECT", "MEMORY"} else 1]
+    name = _word(command[0])
+    at = 2 if name in WORD_BEFORE_KEY else 1
+    if name in ("XREAD", "XREADGROUP"):
+        while at < len(command) and _word(command[at]) != "STREAMS":
+            at += 3 if _word(command[at]) == "GROUP" else 1  # A group may be called "streams".
+        at += 1
+    if at >= len(command):
+        raise redis.DataError(f"{name} lacks a key")
+    return command[at]
 
 
 class Client:
@@ -45,7 +62,7 @@ class Client:
 
     def transaction(self, *commands: tuple[Any, ...]) -> Any:
         for name, *_ in commands:
-            if os.fsdecode(name).upper() in RESERVED:
+            if _word(name) in RESERVED:
                 raise redis.DataError(f"{name!r} cannot be part of a transaction; leave it out")
         return self._once(_first_key(commands[0]), [("MULTI",), *commands], ("EXEC",))
 

@@ -61,17 +61,16 @@ impl<'a> Request<'a> {
         check_arguments(commands)?;
         let is_unfit = |command: &&Cmd| words(command).len() < 2 || is_among(command, RESERVED);
         if let Some(command) = commands.iter().find(is_unfit) {
-            let name = String::from_utf8_lossy(words(command).next().unwrap_or_default());
-            return Err(Error::Invalid(format!(
-                "'{name}' lacks a key or cannot be retried safely; use `transaction` or `watch` \
-                 for transactions, and a plain Redis client for administration"
-            )));
+            return Err(unfit(command));
         }
         let Some(first) = commands.first() else {
             return Err(Error::Invalid("a transaction needs at least one command".to_owned()));
         };
         let needs_session = form == Form::Watched || !commands.iter().all(is_read);
-        let key = words(first).nth(1 + usize::from(is_among(first, WITH_SUBCOMMAND)));
+        let key = first_key(first);
+        if needs_session && key.is_none() {
+            return Err(unfit(first));
+        }
         Ok(Self { commands, form, key, needs_session })
     }
 
@@ -90,6 +89,30 @@ impl<'a> Request<'a> {
         }
         pipeline.add_command(last);
         pipeline
+    }
+}
+
+fn unfit(command: &Cmd) -> Error {
+    let name = String::from_utf8_lossy(words(command).next().unwrap_or_default());
+    Error::Invalid(format!(
+        "'{name}' lacks a key or cannot be retried safely; use `transaction` or `watch` for \
+         transactions, and a plain Redis client for administration"
+    ))
+}
+
+/// The key by which a command is routed, and which `KV.ONCE` must name.
+fn first_key(command: &Cmd) -> Option<&[u8]> {
+    let mut rest = words(command).skip(1);
+    if !is_among(command, "XREAD XREADGROUP") {
+        return rest.nth(usize::from(is_among(command, WITH_SUBCOMMAND)));
+    }
+    loop {
+        match &rest.next()?.to_ascii_uppercase()[..] {
+            b"STREAMS" => return rest.next(),
+            // The group or the consumer may be called `streams`.
+            b"GROUP" => _ = rest.nth(1),
+            _ => {}
+        }
     }
 }
 

@@ -228,7 +228,8 @@ impl<'a> Call<'a> {
                 return Ok(None);
             }
             // A saved result, or an error that every attempt gets.
-            "ERR" | "WRONGTYPE" | "CROSSSLOT" | "SESSIONCOMMAND" => {
+            "ERR" | "WRONGTYPE" | "NOGROUP" | "BUSYGROUP" | "BUSYKEY" | "INVALIDOBJ"
+            | "CROSSSLOT" | "SESSIONCOMMAND" => {
                 return Err(Error::Rejected(line));
             }
             "SESSIONEXPIRED" | "SESSIONUNKNOWN" => {

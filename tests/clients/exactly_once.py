@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import redis
@@ -87,6 +88,35 @@ def _():
     faults.update({"KV.ONCE": [LOSE], "GET": [LOSE]})
     equal(client.write("GETDEL", "n"), b"2x")
     equal(client.read("GET", "n"), None)
+
+
+@case("writes on collections take effect once")
+def _():
+    client = proxied()
+    client.write("DEL", "from", "to", "board", "log")
+    read = ("XREADGROUP", "GROUP", "streams", "c", "COUNT", 5, "STREAMS", "log", ">")
+    for command, reply in (
+        (("RPUSH", "from", "a", "b", "c", "d"), 4),
+        (("LPOP", "from"), b"a"),
+        (("LMOVE", "from", "to", "LEFT", "LEFT"), b"b"),
+        (("LMPOP", 2, "n", "from", "RIGHT"), [b"from", [b"d"]]),
+        (("LPOP", "n", 2), None),
+        (("ZINCRBY", "board", 1.5, "ada"), 1.5),
+        (("XADD", "log", "1-*", "f", "v"), b"1-0"),
+        (("XGROUP", "CREATE", "log", "streams", 0), b"OK"),
+        (read, {b"log": [[b"1-0", [b"f", b"v"]]]}),
+    ):
+        faults["KV.ONCE"] = [LOSE]
+        equal(client.write(*command), reply, command[0])
+    equal(client.transaction(("ZINTERCARD", 1, "board"), ("LLEN", "from")), [1, 1])
+    equal(client.read("XLEN", "log"), 1)
+    for command, code in (
+        (("LPUSH", "log", "a"), "WRONGTYPE"),
+        (("XGROUP", "SETID", "log", "none", 0), "NOGROUP"),
+    ):
+        faults["KV.ONCE"] = [LOSE]
+        raises(redis.ResponseError, partial(client.write, *command), code)
+    raises(redis.DataError, lambda: client.write(*read[:6]), "lacks a key")
 
 
 @case("only a write that was always refused gets a new session")

@@ -29,7 +29,7 @@ fn the_client_lists_the_commands_of_the_table() {
         list("Read-only commands on keys.", "READS", |spec| reads(spec, Scope::Data)),
         list("Read-only commands on all keys.", "KEYSPACE_READS", |it| reads(it, Scope::Keyspace)),
         list("Commands with a word before their first key.", "WITH_SUBCOMMAND", |it| {
-            it.first_key == 2
+            it.first_key == 2 || it.syntax.starts_with("numkeys")
         }),
     ];
     let header =

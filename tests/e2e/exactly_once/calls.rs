@@ -62,7 +62,7 @@ async fn every_command_on_keys_can_be_sent() -> Result<(), Error> {
         if spec.scope != coracle_engine::command::Scope::Data || name == "kv.once" {
             continue;
         }
-        let words = (2..5).find(|&words| spec.accepts(words)).expect("at most four words");
+        let words = (2..10).find(|&words| spec.accepts(words)).expect("at most nine words");
         client.set("1", 1).await?;
         proxy.plan("", &[]);
         let call = match name.as_str() {
@@ -70,11 +70,18 @@ async fn every_command_on_keys_can_be_sent() -> Result<(), Error> {
             "copy" => command("copy 1 2"),
             "memory" => command("memory USAGE 1"),
             "object" => command("object ENCODING 1"),
+            "xread" => command("xread STREAMS 1 0"),
+            "xreadgroup" => command("xreadgroup GROUP g c STREAMS 1 0"),
+            "xgroup" => command("xgroup DESTROY 1 g"),
             _ => cmd(&name).arg(vec!["1"; words - 1]).take(),
         };
         let result = client.query::<Value>(&call).await;
         // The proxy passes only text, which no payload of `DUMP` is.
-        let is_refused = name == "restore" && matches!(result, Err(Error::Rejected(_)));
+        // Commands of other types meet a string, or want other arguments.
+        let may_fail =
+            name == "restore" || !["string", "bitmap", "generic", "server"].contains(&spec.group);
+        let is_refused =
+            may_fail && matches!(&result, Err(Error::Rejected(text)) if !text.contains("KV.ONCE"));
         assert!(result.is_ok() || is_refused, "{name}: {result:?}");
         let is_write = spec.has_flag("write") && name != "getex";
         assert_eq!(proxy.seen(&name).is_empty(), is_write, "{name}");

@@ -4,6 +4,7 @@
 #[path = "../../../client/examples/bank.rs"]
 mod bank;
 mod calls;
+mod collections;
 mod errors;
 mod failures;
 mod lost_replies;
