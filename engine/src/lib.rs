@@ -68,7 +68,7 @@ pub use api::peer::{
     ValueAnswer, ValueWanted, feature_level,
 };
 pub use api::signal::Signal;
-pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus};
+pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus, KeyLookups};
 pub use api::{
     CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,
     ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Via,

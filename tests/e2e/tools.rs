@@ -3,7 +3,7 @@
 use coracle_engine::Reply;
 
 use crate::common::client::{bulk, text};
-use crate::common::{Cluster, Options};
+use crate::common::{Cluster, Options, wait_until};
 
 /// Two cores, so that a new connection may be served by another one.
 fn node() -> Cluster {
@@ -70,4 +70,37 @@ fn errors_are_counted_by_their_code_until_a_reset() {
     client.run("CONFIG RESETSTAT");
     assert_eq!(run("INFO errorstats"), "# Errorstats\r\n");
     assert!(run("INFO stats").contains("\ntotal_error_replies:0\r"));
+}
+
+/// Three replicas apply a transaction, and a coordinator fetches before it executes. Neither counts.
+#[test]
+fn each_key_of_a_read_is_one_hit_or_one_miss_in_the_whole_cluster() {
+    let cluster = Cluster::start(&Options::default());
+    let sum = |name: &str| -> u64 {
+        let of_node = |node: &crate::common::Node| {
+            let info = text(&node.client().run("INFO stats"));
+            let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+            value.expect(name).parse::<u64>().expect("a number")
+        };
+        cluster.nodes.iter().map(of_node).sum()
+    };
+    let mut client = cluster.nodes[0].client();
+    let cases: [(&[&str], u64, u64); 7] = [
+        (&["SET a 1", "INCR a", "HSET h f v", "WATCH a b", "UNWATCH", "GET a"], 1, 0),
+        (&["GET b", "HLEN b"], 0, 2),
+        (&["HGET h other", "GET h", "TYPE h"], 3, 0),
+        (&["MGET a {a}b a"], 2, 1),
+        (&["EXISTS a b c h"], 2, 2),
+        (&["MULTI", "INCR a", "GET a", "TTL {a}b", "EXEC"], 1, 1),
+        (&["EVAL redis.call('incr','a');redis.call('get','a');redis.call('get','b') 2 a b"], 1, 1),
+    ];
+    let mut want = (0, 0);
+    for (lines, hits, misses) in cases {
+        lines.iter().for_each(|line| drop(client.run(line)));
+        want = (want.0 + hits, want.1 + misses);
+        let counts = || (sum("keyspace_hits"), sum("keyspace_misses"));
+        // Other cores publish their counts with the next tick.
+        wait_until("the lookups are counted", || counts() >= want);
+        assert_eq!(counts(), want, "{lines:?}");
+    }
 }

@@ -3,13 +3,18 @@
 use coracle_raft::GroupId;
 
 use crate::Database;
-use crate::api::stats::{CoreStats, DatabaseStats, GroupStatus};
+use crate::api::stats::{CoreStats, DatabaseStats, GroupStatus, KeyLookups};
 use crate::core::Core;
 use crate::core::maintenance::log_release;
 
 use crate::snapshot::consistency_state::Standing;
 
 impl Core {
+    /// The lookups of the reads that this core has executed for clients.
+    pub const fn key_lookups(&self) -> KeyLookups {
+        self.ctx.tally.lookups
+    }
+
     /// The counters and gauges of this core.
     pub fn stats(&self) -> CoreStats {
         let ctx = &self.ctx;

@@ -27,7 +27,14 @@ pub(super) fn read(
     clocks: (LogClock, LogClock),
     budget: &WorkBudget,
 ) -> Result<Reply, ReadBlocked> {
-    match call_read(&Keys::for_read(items, values, view, clocks, budget), view) {
+    let keys = Keys::for_read(items, values, view, clocks, budget);
+    let result = call_read(&keys, view);
+    // `WATCH` is no read in Redis.
+    if view.op != Op::Version {
+        let lookups = keys.lookups();
+        values.lookups += lookups;
+    }
+    match result {
         Ok(reply) | Err(Stop::Reply(reply)) => Ok(reply),
         Err(Stop::Blocked(blocked)) => Err(blocked),
     }

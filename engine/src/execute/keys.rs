@@ -8,6 +8,7 @@ use std::cell::{Cell, RefCell};
 
 use coracle_raft::{LogIndex, LogLocation, Payload};
 
+use crate::api::stats::KeyLookups;
 use crate::command::encoding::CommandView;
 use crate::command::error::CommandError;
 use crate::execute::copies::Copies;
@@ -73,6 +74,8 @@ pub(super) struct Keys<'a> {
     needs_reply: bool,
     /// [`Keys::bytes`] was called, which can fail on one replica and not on another.
     has_read_bytes: Cell<bool>,
+    /// The calls of [`Keys::entry`].
+    lookups: Cell<KeyLookups>,
 }
 
 impl<'a> Keys<'a> {
@@ -84,10 +87,21 @@ impl<'a> Keys<'a> {
         (clock, now): (LogClock, LogClock),
         budget: &'a WorkBudget,
     ) -> Self {
-        let values = Values { cache: values.cache, raft: values.raft, fetched: values.fetched };
+        let values = Values::new(values.cache, values.raft, values.fetched);
         let (values, has_read_bytes) = (RefCell::new(values), Cell::new(false));
-        let (origin, needs_reply) = (None, true);
-        Self { items, values, view, budget, clock, now, origin, needs_reply, has_read_bytes }
+        let (origin, needs_reply, lookups) = (None, true, Cell::default());
+        Self {
+            items,
+            values,
+            view,
+            budget,
+            clock,
+            now,
+            origin,
+            needs_reply,
+            has_read_bytes,
+            lookups,
+        }
     }
 
     /// The expired keys of the command are removed, and the values that it needs are loaded.
@@ -128,7 +142,21 @@ impl<'a> Keys<'a> {
     pub(super) fn entry(&self, key: &[u8]) -> Result<Option<Entry<'_>>, Stop> {
         let item = self.items.get(key, self.clock);
         let item = if self.origin.is_some() { item } else { readable(item, self.now)? };
+        self.lookups.set(self.lookups.get().and(item.is_some()));
         Ok(item.map(Entry))
+    }
+
+    /// The hits and misses of a read that has ended. Each of its keys counts once, however often
+    /// the handler has looked it up.
+    #[inline]
+    pub(super) fn lookups(&self) -> KeyLookups {
+        let seen = self.lookups.get();
+        let count = seen.hits + seen.misses;
+        if count <= 1 || count == self.view.keys().count() as u64 {
+            return seen;
+        }
+        let exist = self.view.keys().map(|key| self.items.get(key, self.clock).is_some());
+        exist.fold(KeyLookups::default(), KeyLookups::and)
     }
 
     /// Looks up a key that holds a string. It is the only way to the bytes of one.

@@ -62,7 +62,8 @@ impl PartialReply {
         };
         let view = CommandView::parse(&command).expect("it was checked before");
         let cache = &mut Cache::new(0, RandomState::with_seeds(1, 2, 3, 4));
-        let mut values = Values { cache, raft: None, fetched: &Fetched::new() };
+        let fetched = Fetched::new();
+        let mut values = Values::new(cache, None, &fetched);
         let (items, budget) = (Items::Snapshot(&items), &WorkBudget::new(0));
         let reply = dispatch::read(items, &mut values, &view, (now, now), budget);
         reply.expect("all values are in memory, and the time is the same")

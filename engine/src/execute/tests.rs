@@ -241,7 +241,7 @@ impl Replica {
             LogCommand { view, payload, location: Some(location), index, clock, needs_reply: true };
         let mut fetched = Fetched::new();
         loop {
-            let mut values = Values { cache: &mut self.cache, raft: None, fetched: &fetched };
+            let mut values = Values::new(&mut self.cache, None, &fetched);
             match execute::apply(&mut self.store, 0, &mut values, command, &mut Default::default())
             {
                 Ok(reply) => return reply,
@@ -276,7 +276,7 @@ impl Replica {
         let at = self.store.clock().at(now);
         loop {
             let fetched = Fetched::new();
-            let mut values = Values { cache: &mut self.cache, raft: None, fetched: &fetched };
+            let mut values = Values::new(&mut self.cache, None, &fetched);
             let read = if view.op.is_keyspace_wide() {
                 crate::execute::scan::read(&self.store, |_| false, view, at)
             } else {
@@ -417,7 +417,8 @@ fn a_read_that_waits_for_the_disk_does_not_see_later_writes() {
         let mut replica = Replica::new(1, 0);
         replica.write(&command(&[b"SET", b"k", &[b'a'; 100]]));
         let (read, now) = (command(words), replica.store.clock());
-        let mut values = Values { cache: &mut replica.cache, raft: None, fetched: &Fetched::new() };
+        let fetched = Fetched::new();
+        let mut values = Values::new(&mut replica.cache, None, &fetched);
         let blocked = read::read(&replica.store, &mut values, &read.view(), occasion(now));
         let Err(ReadBlocked::Cold(mut partial)) = blocked else { panic!("{blocked:?}") };
         replica.write(&command(&[b"SET", b"k", &[0; 200]]));

@@ -45,7 +45,8 @@ pub(super) fn execute(
              executed; use fewer keys at once"
         )));
     };
-    let mut values = Values { cache: values.cache, raft: values.raft, fetched: &old };
+    let lookups = &mut values.lookups;
+    let mut values = Values::new(values.cache, values.raft, &old);
     // Only a replica that needs the reply executes the reads, so they share nothing with writes.
     let (reads, writes) = (WorkBudget::new(!command.seed()), WorkBudget::new(command.seed()));
     let (mut results, mut bytes, mut taken_bytes) = (Vec::new(), 0, 0);
@@ -67,6 +68,7 @@ pub(super) fn execute(
             results.push(PartResult { reply, kind, has_taken });
         }
     }
+    *lookups += values.lookups;
     Ok(fit(results, taken_bytes, kinds))
 }
 

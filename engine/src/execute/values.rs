@@ -2,6 +2,7 @@
 
 use coracle_raft::Raft;
 
+use crate::api::stats::KeyLookups;
 use crate::command::encoding::{Op, op_of};
 use crate::store::{Item, Value};
 use crate::values::cache::Cache;
@@ -17,9 +18,17 @@ pub(crate) struct Values<'a> {
     pub(crate) raft: Option<&'a Raft>,
     /// What was read from the disk for this write.
     pub(crate) fetched: &'a Fetched,
+    /// What the reads with these values have looked up. The caller counts it if a client gets the
+    /// result, and not for other replicas or for attempts that fail.
+    pub(crate) lookups: KeyLookups,
 }
 
-impl Values<'_> {
+impl<'a> Values<'a> {
+    #[inline]
+    pub(crate) fn new(cache: &'a mut Cache, raft: Option<&'a Raft>, fetched: &'a Fetched) -> Self {
+        Self { cache, raft, fetched, lookups: KeyLookups::default() }
+    }
+
     /// The value of an item; `Ok(None)` if its record is not what the index says.
     pub(crate) fn slice(
         &mut self,

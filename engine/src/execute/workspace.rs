@@ -6,6 +6,7 @@ use std::fmt;
 use ahash::RandomState;
 use coracle_raft::Payload;
 
+use crate::api::stats::KeyLookups;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::{
     Access, Command, CommandId, Scope, Script, Selection, decode_in, lookup, unknown_command,
@@ -34,6 +35,7 @@ pub(crate) struct Evaluation {
     pub(crate) changes: Vec<Command>,
     /// The reply holds even if the keys were never all as fetched at the same time.
     pub(crate) is_certain: bool,
+    pub(crate) lookups: KeyLookups,
 }
 
 /// The keys of a script.
@@ -49,6 +51,7 @@ pub struct Workspace {
     /// The database of that script. Its `SELECT` ends with it.
     selection: Selection,
     budget: WorkBudget,
+    lookups: KeyLookups,
     level: FeatureLevel,
 }
 
@@ -86,6 +89,7 @@ impl Workspace {
             is_read_only: false,
             caller: 0,
             selection: Selection::CLUSTER,
+            lookups: KeyLookups::default(),
             budget: WorkBudget::new(seed),
             level,
         }
@@ -152,13 +156,14 @@ impl Workspace {
             part.op == Op::Unchanged && part.number(1) != version(self.copies.get(part.key()))
         };
         if view.parts().any(has_changed) {
-            return Evaluation { reply: Reply::Null, changes: Vec::new(), is_certain: true };
+            let (reply, changes, lookups) = (Reply::Null, Vec::new(), self.lookups);
+            return Evaluation { reply, changes, is_certain: true, lookups };
         }
         let result = self.execute_all(&view, run);
         let result = result.and_then(|reply| Ok((reply, self.copies.changes()?)));
         let (reply, changes) = result.unwrap_or_else(|refusal| (refusal, Vec::new()));
         // `WATCH` needs each version on its own.
-        Evaluation { reply, changes, is_certain: view.op == Op::Version }
+        Evaluation { reply, changes, is_certain: view.op == Op::Version, lookups: self.lookups }
     }
 
     fn execute_all(
@@ -212,11 +217,13 @@ impl Workspace {
             return refusal.into();
         }
         self.budget.begin_reply(0);
-        let mut values = Values { cache: &mut self.cache, raft: None, fetched: &Fetched::new() };
+        let fetched = Fetched::new();
+        let mut values = Values::new(&mut self.cache, None, &fetched);
         if view.op.access() == Access::Read {
             let now =
                 source.map_or(clock, |wall| LogClock { log: 0, ahead: Some(wall.cast_signed()) });
             let reply = dispatch::read(items, &mut values, view, (clock, now), &self.budget);
+            self.lookups += values.lookups;
             return reply.expect("all values are in memory, and time stands still");
         }
         let (view, payload) = (*view, &Payload::new(view.bytes(), 0));

@@ -203,7 +203,7 @@ impl Group {
                     (command.view(), command.payload(), task.is_some());
                 let applied = LogCommand { view, payload, location, index, clock, needs_reply };
                 let raft = turn.cache.is_on().then_some(&self.raft);
-                let mut values = Values { cache: turn.cache, raft, fetched };
+                let mut values = Values::new(turn.cache, raft, fetched);
                 let mut kinds = ErrorKinds::default();
                 match execute::apply(&mut self.store, bucket, &mut values, applied, &mut kinds) {
                     Ok(reply) => {
@@ -211,6 +211,7 @@ impl Group {
                             self.locks.note_change();
                         }
                         if let Some(task) = task {
+                            turn.tally.lookups += values.lookups;
                             self.answer(task, reply, &kinds, turn);
                         }
                     }
@@ -400,7 +401,8 @@ impl Group {
             }
             let view = task.command.view();
             let raft = turn.cache.is_on().then_some(&self.raft);
-            let mut values = Values { cache: turn.cache, raft, fetched: &Fetched::new() };
+            let fetched = Fetched::new();
+            let mut values = Values::new(turn.cache, raft, &fetched);
             let read = if view.op.is_keyspace_wide() {
                 scan::read(&self.store, |bucket| self.blocked.holds(bucket), &view, now)
             } else {
@@ -411,6 +413,10 @@ impl Group {
                 };
                 read::read(&self.store, &mut values, &view, Occasion { now, seed, is_local })
             };
+            // Otherwise the read is executed again.
+            if matches!(read, Ok(_) | Err(ReadBlocked::Cold(_))) {
+                turn.tally.lookups += values.lookups;
+            }
             match read {
                 Ok(reply) => {
                     self.followed += u64::from(task.follows);

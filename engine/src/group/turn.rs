@@ -2,6 +2,7 @@
 
 use coracle_raft::{BatchSeq, Drain, LogLocation, NodeId, Ready, Record};
 
+use crate::api::stats::KeyLookups;
 use crate::execute::read::PartialReply;
 use crate::group::clocks::Clocks;
 use crate::group::signal_queue::SignalQueue;
@@ -19,6 +20,7 @@ pub(crate) struct Tally {
     pub(crate) committed: u64,
     pub(crate) applied: u64,
     pub(crate) reads_served: u64,
+    pub(crate) lookups: KeyLookups,
     pub(crate) lost_proposals: u64,
     pub(crate) uncertain: u64,
     pub(crate) failed_loads: u64,

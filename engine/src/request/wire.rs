@@ -162,7 +162,8 @@ mod tests {
             let (view, payload, clock) = (command.view(), command.payload(), store.clock());
             let (index, location) = (LogIndex::new(index), None);
             let command = LogCommand { view, payload, location, index, clock, needs_reply: true };
-            let mut values = Values { cache: &mut cache, raft: None, fetched: &Fetched::new() };
+            let fetched = Fetched::new();
+            let mut values = Values::new(&mut cache, None, &fetched);
             let mut kinds = ErrorKinds::default();
             let reply = execute::apply(store, 0, &mut values, command, &mut kinds).unwrap();
             let outcome = TaskOutcome::applied(reply, &kinds);

@@ -15,6 +15,7 @@
 
 use std::mem;
 
+use crate::api::stats::KeyLookups;
 use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase::{
     self, AGAIN, HAS_REPLICA, LOCAL, Verdict, Vote, WAITS, WITH_LOG_TIME, WITH_ROWS,
@@ -114,6 +115,8 @@ struct Attempt {
     /// The boot clock at the start of the fetch.
     fetch_began_ms: u64,
     reply: Reply,
+    /// They count only if this attempt succeeds.
+    lookups: KeyLookups,
 }
 
 impl Attempt {
@@ -129,6 +132,7 @@ impl Attempt {
             fetched_bytes: 0,
             fetch_began_ms: 0,
             reply: Reply::Null,
+            lookups: KeyLookups::default(),
         }
     }
 
@@ -184,7 +188,8 @@ impl Transaction {
         self.attempts += 1;
         if let Some(reply) = self.error.clone() {
             let changes = vec![two_phase::lock(&self.plan.shards[0].keys[0])];
-            self.evaluated(Evaluation { reply, changes, is_certain: true }, work);
+            let lookups = KeyLookups::default();
+            self.evaluated(Evaluation { reply, changes, is_certain: true, lookups }, work);
         } else if self.plan.is_blind || self.plan.shards.is_empty() {
             self.evaluate(work);
         } else if waits {
@@ -268,8 +273,8 @@ impl Transaction {
     }
 
     pub(super) fn evaluated(&mut self, evaluation: Evaluation, work: &mut Work<'_>) {
-        let Evaluation { reply, changes, is_certain } = evaluation;
-        self.attempt.reply = reply;
+        let Evaluation { reply, changes, is_certain, lookups } = evaluation;
+        (self.attempt.reply, self.attempt.lookups) = (reply, lookups);
         // A session must save its reply, whatever that is.
         let has_tag = self.task.command.has_tag();
         if changes.is_empty() && !has_tag {
@@ -539,6 +544,7 @@ impl Transaction {
     fn succeed(&mut self, work: &mut Work<'_>) {
         self.release(work);
         self.stage = Stage::Over;
+        work.ctx.tally.lookups += self.attempt.lookups;
         // No refusal, which may be tried again: a script can answer with any text.
         work.ctx.out.reply(self.task.origin, mem::replace(&mut self.attempt.reply, Reply::Null));
     }

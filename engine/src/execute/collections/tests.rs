@@ -66,7 +66,8 @@ impl Shard {
         self.index = self.index.next();
         let (view, payload, index) = (command.view(), command.payload(), self.index);
         let cache = &mut Cache::new(0, hasher());
-        let values = &mut Values { cache, raft: None, fetched: &Fetched::new() };
+        let fetched = Fetched::new();
+        let values = &mut Values::new(cache, None, &fetched);
         if command.access() == Access::Read {
             let occasion = Occasion { now: clock, seed: index.get(), is_local: true };
             return read::read(&self.store, values, &view, occasion).expect("nothing is on disk");

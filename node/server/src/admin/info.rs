@@ -179,6 +179,8 @@ fn stats(w: &mut Writer<'_>) {
     w.line("rejected_connections", w.stats.clients_rejected);
     w.sum("expired_keys", |core| core.keys_expired);
     w.line("evicted_keys", 0);
+    w.line("keyspace_hits", w.stats.lookups.hits);
+    w.line("keyspace_misses", w.stats.lookups.misses);
     w.line("total_forks", 0);
     w.line("migrate_cached_sockets", 0);
     w.line("total_error_replies", w.view.timings.errors.sum().total);

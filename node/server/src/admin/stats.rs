@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coracle_control::Resources;
-use coracle_engine::{CoreId, CoreStats, Database, DatabaseStats, DiskSpace, Via};
+use coracle_engine::{CoreId, CoreStats, Database, DatabaseStats, DiskSpace, KeyLookups, Via};
 use coracle_raft::GroupId;
 
 use crate::storage::DiskUse;
@@ -18,6 +18,8 @@ pub(crate) struct NodeStats {
     pub(crate) databases: Vec<[DatabaseStats; Database::COUNT]>,
     /// The groups with a replica on this node.
     pub(crate) hosted: BTreeSet<GroupId>,
+    /// The hits and misses of the reads of all cores.
+    pub(crate) lookups: KeyLookups,
     /// Memory and traffic of the clients, by core number.
     pub(crate) client_uses: Vec<ClientUse>,
     /// Disk usage of the write-ahead logs, by core number.

@@ -78,6 +78,8 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         c.stats.proposals
     }),
     ("coracle_reads_total", "Reads answered here.", |c| c.stats.reads_served),
+    ("coracle_keyspace_hits_total", "Keys that reads here have found.", |c| c.lookups.hits),
+    ("coracle_keyspace_misses_total", "Keys that reads here have not found.", |c| c.lookups.misses),
     ("coracle_commands_forwarded_total", "Commands sent on to another core or node.", |c| {
         c.stats.forwarded
     }),

@@ -13,7 +13,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use coracle_engine::{ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, WallMillis};
+use coracle_engine::{
+    ClusterMap, Core, CoreId, CoreStats, Database, DatabaseStats, KeyLookups, WallMillis,
+};
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
 use coracle_setup::logging::DroppedLines;
@@ -43,6 +45,7 @@ const LEADERLESS_TIMEOUTS_MAX: u32 = 10;
 #[derive(Default)]
 struct Published {
     stats: Mutex<(CoreStats, ClientUse, DiskUse)>,
+    lookups: Mutex<KeyLookups>,
     /// The groups that `stats` count.
     hosted: Mutex<Vec<GroupId>>,
     /// The keys that `stats` count, by database.
@@ -174,6 +177,7 @@ impl Shared {
     ) {
         let published = &self.cores[usize::from(id.0)];
         published.clients.store(open, Ordering::Relaxed);
+        *lock(&published.lookups) = core.key_lookups();
         let stats = core.stats();
         let (before, ..) = std::mem::replace(&mut *lock(&published.stats), (stats, clients, disk));
         // An idle core does no work per group.
@@ -262,8 +266,10 @@ impl Shared {
         let mut databases: Vec<_> = self.cores.iter().map(|core| *lock(&core.databases)).collect();
         databases[usize::from(id.0)] = core.database_stats();
         let mut hosted: BTreeSet<_> = core.groups_hosted().collect();
+        let mut lookups = core.key_lookups();
         for (_, other) in (0..).zip(&self.cores).filter(|(number, _)| *number != id.0) {
             hosted.extend(lock(&other.hosted).iter());
+            lookups += *lock(&other.lookups);
         }
         let mut times = Samples::default();
         self.cores.iter().for_each(|core| times.merge(&lock(&core.times)));
@@ -273,6 +279,7 @@ impl Shared {
             cores,
             databases,
             hosted,
+            lookups,
             client_uses,
             disks,
             times,

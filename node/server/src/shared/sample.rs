@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coracle_engine::{ClusterMap, Core, CoreAddr, CoreId, CoreStats, WallClocks};
+use coracle_engine::{ClusterMap, Core, CoreAddr, CoreId, CoreStats, KeyLookups, WallClocks};
 use coracle_raft::NodeId;
 
 use super::service::{Pulse, Service};
@@ -43,6 +43,8 @@ pub(crate) struct Sample {
 pub(crate) struct CoreSample {
     /// The counters of its engine.
     pub(crate) stats: CoreStats,
+    /// The hits and misses of its reads.
+    pub(crate) lookups: KeyLookups,
     /// Memory and traffic of its clients.
     pub(crate) clients: ClientUse,
     /// Its open client connections.
@@ -138,7 +140,8 @@ impl Published {
         let Pulse { at, service, .. } = (*lock(&self.pulse))?;
         let (stats, clients, disk) = *lock(&self.stats);
         let connections = self.clients.load(Ordering::Relaxed) as u64;
-        Some(CoreSample { stats, clients, connections, disk, service, age: at.elapsed() })
+        let (lookups, age) = (*lock(&self.lookups), at.elapsed());
+        Some(CoreSample { stats, lookups, clients, connections, disk, service, age })
     }
 }
 
