@@ -14,6 +14,9 @@ const KEPT: usize = 2;
 
 /// Bytes of one read, unless a section is longer.
 const WINDOW_BYTES: u64 = 4 << 20;
+/// A longer section is passed on through a memory map. In a buffer it would take as much memory
+/// again as what is built from it, while the system can take mapped pages back.
+const BUFFERED_BYTES_MAX: u64 = 32 << 20;
 
 /// A section whose checksum has been verified.
 #[derive(Clone, Copy, Debug)]
@@ -124,7 +127,7 @@ pub enum SectionDamage {
 
 /// Reads the two newest usable checkpoints, newest first, and calls `visit` with every section
 /// whose checksum matches. Returns the checkpoints in the same order. Modifies no file, and needs
-/// memory for a few MiB or the longest section.
+/// at most 32 MiB of memory for sections: longer ones are checked, and then mapped.
 ///
 /// # Errors
 /// See [`CheckpointError`]. Damage is not an error: see [`CheckpointReport`].
@@ -259,13 +262,26 @@ fn read_sections<D: Disk>(
     for section in order {
         let &Section { group, bucket, offset, len, crc } = section;
         let seed = Section::seed(frame.seed, number, group, bucket, len);
-        let damage = match window.get(disk, (&bulk, &frame.file), section, frame.file_bytes) {
-            Ok(bytes) if bytes.len() as u64 == len && crc32c::crc32c_append(seed, bytes) == crc => {
+        let map;
+        let intact = if len <= BUFFERED_BYTES_MAX {
+            let bytes = window.get(disk, (&bulk, &frame.file), section, frame.file_bytes);
+            let is_intact = |bytes: &&[u8]| {
+                bytes.len() as u64 == len && crc32c::crc32c_append(seed, bytes) == crc
+            };
+            bytes.map(|bytes| Some(bytes).filter(is_intact))
+        } else {
+            map = disk.map(&name).map_err(io(disk, &name, "map"))?;
+            let bytes = map.get(offset as usize..(offset + len) as usize);
+            let found = window.checksum(disk, &frame.file, section, seed);
+            found.map(|found| bytes.filter(|_| found == crc))
+        };
+        let damage = match intact {
+            Ok(Some(bytes)) => {
                 read.section_bytes += len;
                 visit(SectionRead { checkpoint: number, file: &file, group, bucket, bytes });
                 continue;
             }
-            Ok(_) => SectionDamage::Checksum,
+            Ok(None) => SectionDamage::Checksum,
             Err(error) => SectionDamage::Unreadable { error: error.to_string() },
         };
         let (checkpoint, file) = (number, file.clone());
@@ -318,6 +334,26 @@ impl Window {
         let start = ((start - self.offset) as usize).min(bytes.len());
         let end = ((end - self.offset) as usize).min(bytes.len());
         Ok(&bytes[start..end])
+    }
+
+    /// Computes the checksum of a section, part by part. Reading also brings it into the page
+    /// cache, and reports errors that would end the process under a map.
+    fn checksum<D: Disk>(
+        &mut self,
+        disk: &D,
+        file: &D::File,
+        section: &Section,
+        seed: u32,
+    ) -> std::io::Result<u32> {
+        self.resize(WINDOW_BYTES);
+        self.len = 0;
+        let (end, mut crc) = (section.offset + section.len, seed);
+        for offset in (section.offset..end).step_by(WINDOW_BYTES as usize) {
+            let part = &mut self.buffer[..WINDOW_BYTES.min(end - offset) as usize];
+            let read = disk.read_at(file, offset, part)?;
+            crc = crc32c::crc32c_append(crc, &part[..read]);
+        }
+        Ok(crc)
     }
 
     fn resize(&mut self, len: u64) {

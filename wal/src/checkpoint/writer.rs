@@ -39,6 +39,8 @@ pub struct CheckpointWriter<D: Disk> {
     /// Offset of the buffer in the file.
     offset: u64,
     sections: BTreeMap<(GroupId, u16), Section>,
+    /// Offset of the section that is being added in pieces, and the checksum of these alone.
+    pieces: Option<(u64, u32)>,
     failed: bool,
     stage: Stage,
 }
@@ -98,6 +100,7 @@ impl<D: Disk> CheckpointWriter<D> {
             filled: BLOCK_BYTES,
             offset: 0,
             sections: BTreeMap::new(),
+            pieces: None,
             failed: false,
             stage: Stage::Open,
         })
@@ -113,7 +116,23 @@ impl<D: Disk> CheckpointWriter<D> {
         self.offset + self.filled as u64
     }
 
-    /// Adds a section. Writes the buffer when it is full: at most the section and 256 KiB.
+    /// Adds a piece to the beginning of the next section, which [`Self::add`] ends. So a section
+    /// need not be in memory as a whole, and its length need not be known ahead.
+    ///
+    /// # Errors
+    /// See [`CheckpointError`].
+    pub fn add_piece(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
+        self.check()?;
+        if self.pieces.is_none() {
+            self.pad(SECTION_ALIGN)?;
+        }
+        let (offset, crc) = self.pieces.unwrap_or((self.bytes(), 0));
+        self.pieces = Some((offset, crc32c::crc32c_append(crc, bytes)));
+        self.put(bytes)
+    }
+
+    /// Adds a section: the pieces from [`Self::add_piece`], if there are any, and then `bytes`.
+    /// Writes the buffer when it is full: at most `bytes` and 256 KiB.
     ///
     /// # Errors
     /// See [`CheckpointError`].
@@ -129,10 +148,14 @@ impl<D: Disk> CheckpointWriter<D> {
         self.check()?;
         let count = self.sections.len();
         assert!(count < SECTIONS_MAX, "{count} sections, at most {SECTIONS_MAX} are allowed");
-        self.pad(SECTION_ALIGN)?;
-        let (offset, len) = (self.bytes(), bytes.len() as u64);
+        self.add_piece(&[])?;
+        let (offset, pieces_crc) = self.pieces.take().expect("a piece has just been added");
+        let pieces_len = self.bytes() - offset;
+        let len = pieces_len + bytes.len() as u64;
+        // The checksum begins with the length, which was not known while the pieces were written.
         let seed = Section::seed(self.seed, self.number, group, bucket, len);
-        let crc = crc32c::crc32c_append(seed, bytes);
+        let crc = crc32c::crc32c_combine(seed, pieces_crc, pieces_len as usize);
+        let crc = crc32c::crc32c_append(crc, bytes);
         let section = Section { group, bucket, offset, len, crc };
         let before = self.sections.insert(section.key(), section);
         assert!(before.is_none(), "{group} bucket {bucket} has a section already");
@@ -148,6 +171,9 @@ impl<D: Disk> CheckpointWriter<D> {
     ///
     /// # Errors
     /// See [`CheckpointError`].
+    ///
+    /// # Panics
+    /// If [`Self::add_piece`] has begun a section that was not ended.
     pub fn finish(mut self) -> Result<Finished, CheckpointError> {
         loop {
             if let Some(finished) = self.finish_step()? {
@@ -220,6 +246,7 @@ impl<D: Disk> CheckpointWriter<D> {
 
     /// Writes directory and trailer.
     fn complete(&mut self) -> Result<(), CheckpointError> {
+        assert!(self.pieces.is_none(), "the last section has not been ended");
         let entries: Vec<[u8; ENTRY_BYTES]> = self.sections.values().map(Section::encode).collect();
         let directory = entries.as_flattened();
         self.pad(BLOCK)?;

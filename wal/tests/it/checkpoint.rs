@@ -806,3 +806,41 @@ fn checkpoints_on_real_files() {
     assert_eq!(check(&found[1], &sections(2, &lens), "the one before"), []);
     assert_eq!(found[1].sections[&refused[0]].as_ref().expect("whole").len(), 1_500_003);
 }
+
+/// However a section is cut into pieces, the file is the same.
+#[test]
+fn sections_in_pieces_make_the_same_file() {
+    let all = sections(1, &[700, 0, 600_000, 1]);
+    let bytes_of = |disk: &MemDisk| disk.map(&name(1)).expect("it is there").to_vec();
+    let whole = MemDisk::new();
+    write(&whole, 1, &all).expect("written");
+    for (piece_len, last_len) in [(333, 0), (4096, 5), (300_000, 1), (1 << 20, 0)] {
+        let disk = MemDisk::new();
+        let mut writer = CheckpointWriter::create(disk.clone(), identity(), 1).expect("created");
+        for ((of, bucket), bytes) in all.iter().rev() {
+            let (pieces, last) = bytes.split_at(bytes.len().saturating_sub(last_len));
+            pieces.chunks(piece_len).for_each(|piece| writer.add_piece(piece).expect("added"));
+            writer.add(*of, *bucket, last).expect("added");
+        }
+        writer.finish().expect("finished");
+        assert!(bytes_of(&disk) == bytes_of(&whole), "pieces of {piece_len}, then {last_len}");
+    }
+}
+
+/// A section that is too long for a buffer is checked like any other before it is passed on.
+#[test]
+fn a_long_section_is_checked_and_then_mapped() {
+    let mut all = sections(1, &[700, 33_001, 1500]);
+    let long = (group(2), 39);
+    all.entry(long).and_modify(|bytes| *bytes = bytes.repeat(1024));
+    let disk = MemDisk::new();
+    write(&disk, 1, &all).expect("written");
+    assert_eq!(check(&open(&disk).0[0], &all, "intact"), []);
+    disk.flip(&name(1), 33_000_000, 1);
+    assert_eq!(check(&open(&disk).0[0], &all, "a flipped bit"), [long]);
+    disk.flip(&name(1), 33_000_000, 1);
+    disk.make_unreadable(&name(1), 1 << 24..(1 << 24) + 512);
+    let (found, report) = open(&disk);
+    assert_eq!(check(&found[0], &all, "a bad sector"), [long]);
+    assert!(matches!(report.damaged_sections[0].damage, SectionDamage::Unreadable { .. }));
+}
