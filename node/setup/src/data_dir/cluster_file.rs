@@ -62,8 +62,12 @@ impl ClusterFile {
 
     /// Saves a configuration durably, and reserves the space for the next one: draining a node must
     /// work when its disk is full.
+    ///
+    /// Versions below its feature level are locked out first. A core stores nothing of a level
+    /// before it follows a configuration of that level, and it follows only saved ones.
     pub fn write(&self, configuration: &Configuration) -> Result<(), Fatal> {
         let mut identity = self.identity()?;
+        identity.require(configuration.level, &self.dir)?;
         let stored = Stored {
             cluster_id: identity.cluster_id.clone(),
             configuration: serde_json::to_value(configuration).expect("plain fields become JSON"),
@@ -77,11 +81,22 @@ impl ClusterFile {
                 written => written?,
             }
         }
+        identity.reserve_space(&self.dir);
         let longer = vec![b' '; sealed::text_of(&stored).len() + GROWTH_BYTES];
         if let Err(error) = write_beside(&self.dir, CLUSTER, &longer) {
             tracing::warn!(target: "node", %error, "no space is kept for the next configuration");
         }
         Ok(())
+    }
+
+    /// The saved configuration, for a node that is about to follow it. An operator may have copied
+    /// the file from another node, so the format of the directory may still have to be raised.
+    pub(crate) fn read_to_follow(&self) -> Result<Option<Configuration>, Fatal> {
+        let Some(configuration) = self.read()? else { return Ok(None) };
+        let mut identity = self.identity()?;
+        identity.require(configuration.level, &self.dir)?;
+        identity.reserve_space(&self.dir);
+        Ok(Some(configuration))
     }
 
     /// Records durably that the node was removed, so that it never starts again.

@@ -6,7 +6,7 @@ use std::io;
 use std::ops::Not;
 use std::path::Path;
 
-use coracle_control::Founders;
+use coracle_control::{FeatureLevel, Founders};
 use coracle_engine::ClusterMap;
 use coracle_net::layout::has_roles;
 use coracle_raft::NodeId;
@@ -14,14 +14,23 @@ use coracle_text::decode;
 use coracle_wal::RealDisk;
 use serde::{Deserialize, Serialize};
 
-use super::files::{core_dir, disk, exists, holds_files, replace};
+use super::files::{core_dir, disk, exists, holds_files, replace, write_beside};
 use super::starts::PeersFile;
 use crate::fatal::{Exit, Fatal};
 
-/// Version of the directory's layout that this program reads and writes.
-const FORMAT: u32 = 1;
+/// The format of a new directory, which every version opens.
+const FORMAT_FIRST: u32 = 1;
+/// The newest format that this program opens.
+const FORMAT_NEWEST: u32 = format_for(FeatureLevel::NEWEST);
 /// The file that holds the identity.
 pub(super) const IDENTITY: &str = "identity.json";
+
+/// The format of a directory that may hold data of a feature level. From level 3 on each level has
+/// its own: versions up to level 1 skip log entries that they do not know, and check nothing but
+/// the format.
+const fn format_for(level: FeatureLevel) -> u32 {
+    FORMAT_FIRST + level.get().saturating_sub(FeatureLevel::V2.get()) as u32
+}
 
 /// Whether a node has been started with this directory.
 pub fn is_used(dir: &Path) -> bool {
@@ -63,7 +72,7 @@ impl Identity {
     /// The identity of `node` in a cluster of this name, number and layout.
     pub fn new(cluster: &str, cluster_id: u128, node: NodeId, map: &ClusterMap) -> Self {
         Self {
-            format: FORMAT,
+            format: FORMAT_FIRST,
             cluster: cluster.to_owned(),
             cluster_id: format!("{cluster_id:032x}"),
             node: node.get(),
@@ -101,11 +110,11 @@ impl Identity {
             )
         };
         let version: Version = serde_json::from_slice(&text).map_err(damaged)?;
-        if version.format != FORMAT {
+        if !(FORMAT_FIRST..=FORMAT_NEWEST).contains(&version.format) {
             return Err(Fatal::new(
                 Exit::UnknownFormat,
                 format!("{} has format {}", dir.display(), version.format),
-                format!("this version of coracle reads format {FORMAT}"),
+                format!("this version of coracle reads formats up to {FORMAT_NEWEST}"),
                 "use the version that wrote it",
             ));
         }
@@ -114,9 +123,30 @@ impl Identity {
 
     /// Writes this identity to a directory, durably.
     pub(super) fn write(&self, dir: &Path) -> Result<(), Fatal> {
-        let mut text = serde_json::to_string_pretty(self).expect("plain fields become JSON");
-        text.push('\n');
-        replace(dir, IDENTITY, text.as_bytes())
+        replace(dir, IDENTITY, self.text().as_bytes())
+    }
+
+    fn text(&self) -> String {
+        serde_json::to_string_pretty(self).expect("plain fields become JSON") + "\n"
+    }
+
+    /// Raises the format durably, so that no version below `level` opens the directory.
+    pub(super) fn require(&mut self, level: FeatureLevel, dir: &Path) -> Result<(), Fatal> {
+        if self.format >= format_for(level) {
+            return Ok(());
+        }
+        self.format = format_for(level);
+        self.write(dir)
+    }
+
+    /// Reserves the space to raise the format, if that is still to come: a node that cannot raise
+    /// it follows no further configuration, and so could not be drained when its disk is full.
+    pub(super) fn reserve_space(&self, dir: &Path) {
+        if self.format < FORMAT_NEWEST
+            && let Err(error) = write_beside(dir, IDENTITY, self.text().as_bytes())
+        {
+            tracing::warn!(target: "node", %error, "no space is kept for the next feature level");
+        }
     }
 
     /// Whether nothing has ever happened on this directory: its logs exist and are empty, and no

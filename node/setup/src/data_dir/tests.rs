@@ -1,3 +1,4 @@
+use coracle_control::{Configuration, FeatureLevel};
 use coracle_net::peers::{Incarnations, KnownPeers, Start};
 use coracle_raft::NodeId;
 
@@ -234,4 +235,41 @@ fn a_book_of_peers_is_kept() {
         fs::write(&path, text).expect("write");
         assert_eq!(file.read().expect_err("damaged").exit, Exit::DataDamaged);
     }
+}
+
+/// Released versions open only format 1. They must be able to until the level is raised, and no
+/// longer, also if the configuration was copied into the directory.
+#[test]
+fn the_format_rises_with_the_feature_level() {
+    let tmp = tempfile::tempdir().expect("temp dir");
+    let config = config(tmp.path(), "");
+    let identity = tmp.path().join(IDENTITY);
+    let format = || {
+        let json = fs::read(&identity).expect("identity");
+        serde_json::from_slice::<serde_json::Value>(&json).expect("JSON")["format"].clone()
+    };
+    let at = |level| Configuration { level, ..config.map.first_configuration() };
+    let file = open_dir(&config).expect("first start").cluster_file();
+    assert_eq!(format(), 1);
+    file.write(&at(FeatureLevel::V2)).expect("saved");
+    assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::V2)));
+    assert_eq!(format(), 1);
+    assert!(tmp.path().join("identity.json.tmp").exists(), "space is kept for the next one");
+    let before = fs::read(&identity).expect("identity");
+
+    // The configuration is not saved unless the format is.
+    let in_the_way = tmp.path().join("identity.json.tmp");
+    fs::remove_file(&in_the_way).and_then(|()| fs::create_dir(&in_the_way)).expect("a directory");
+    file.write(&at(FeatureLevel::V3)).expect_err("the identity cannot be written");
+    assert_eq!(file.read().expect("read"), Some(at(FeatureLevel::V2)));
+    fs::remove_dir(&in_the_way).expect("removed");
+
+    file.write(&at(FeatureLevel::V3)).expect("saved");
+    assert_eq!(format(), 2);
+    drop(open_dir(&config).expect("this version opens it"));
+    assert_eq!(format(), 2);
+
+    fs::write(&identity, before).expect("write");
+    assert_eq!(file.read_to_follow().expect("read"), Some(at(FeatureLevel::V3)));
+    assert_eq!(format(), 2);
 }

@@ -65,7 +65,7 @@ pub fn enter(config: &mut Config) -> Result<Member, Fatal> {
         join::check_not_running(config, saved, &contacts)?;
     }
     // Read again: only now is it certain that no other process saves a newer one.
-    let map = match data_dir.cluster_file().read()? {
+    let map = match data_dir.cluster_file().read_to_follow()? {
         Some(configuration) => config.map_of(Arc::new(configuration)),
         None => config.map.clone(),
     };
