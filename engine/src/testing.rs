@@ -3,7 +3,7 @@
 use coracle_raft::{GroupId, LogIndex, LogPosition, NodeId};
 
 use crate::snapshot::section::{About, SectionDraft};
-use crate::store::{Item, Key, LogClock, Value};
+use crate::store::{Collection, Item, Key, Kind, LogClock, Value};
 use crate::{BucketId, ClusterMap, CoreAddr, CoreId, NodeInfo, Reply};
 
 pub use crate::core::inspect::{Content, Levels, Stored, View};
@@ -23,6 +23,14 @@ pub fn section_of(bytes: usize) -> SectionDraft {
         SectionDraft::new(About { group, bucket, at, clock: LogClock::default(), values_from: 0 });
     let (key, value) = (Key::new(b"k"), Value::Memory(vec![7; bytes]));
     draft.push(&Item { key, value, version: LogIndex::ZERO, expires_at: 0, checksum: 0 }, 0);
+    draft
+}
+
+/// A section with one list of so many rows.
+pub fn section_of_rows(count: usize, row_bytes: usize) -> SectionDraft {
+    let mut draft = section_of(0);
+    let rows = Collection::from_rows(Kind::List, (0..count).map(|at| vec![at as u8; row_bytes]));
+    draft.push(&Item::of_collection(b"list", rows, LogIndex::ZERO), 0);
     draft
 }
 

@@ -147,7 +147,8 @@ impl Context {
 
     /// Bytes of the indexes of all groups, of the values in them, and of the value cache.
     pub(super) const fn memory_bytes(&self) -> u64 {
-        (self.groups.totals().memory + self.drops.bytes() + self.cache.bytes()) as u64
+        let buckets = self.groups.totals().memory + self.tally.arriving_bytes;
+        (buckets + self.drops.bytes() + self.cache.bytes()) as u64
     }
 
     /// Whether the keys of a command are in several buckets.

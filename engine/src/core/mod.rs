@@ -174,7 +174,7 @@ impl Core {
             moves: Moves::default(),
             replica_admission: ReplicaAdmission::default(),
             absent,
-            checkpoints: Checkpoints::new(recovery.checkpoints()),
+            checkpoints: Checkpoints::new(&recovery),
             gc: Gc::default(),
             scrub: Scrub::new(seed, &ctx.groups),
             value_repairs: ValueRepairs::new(seed.rotate_left(17)),
@@ -345,9 +345,9 @@ impl Core {
 
     /// Goes on with the checkpoint, or begins one: takes about `bytes_budget` bytes of sections,
     /// some hundred keys more at most, and hands out those that are whole with the next
-    /// [`Core::drain`]. Returns about how many bytes it took: none while what was handed out last
-    /// is still to be finished, nor while a replica here has forgotten what it promised and has not
-    /// been told.
+    /// [`Core::drain`]. Returns about how many bytes it took, with the collections of those
+    /// sections: none while what was handed out last is still to be finished, nor while a replica
+    /// here has forgotten what it promised and has not been told.
     ///
     /// To be called at the pace at which the log is to be recycled; never needed for safety.
     pub fn checkpoint_step(&mut self, bytes_budget: usize) -> usize {

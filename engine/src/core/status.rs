@@ -121,6 +121,16 @@ impl Core {
         self.ctx.groups.totals().memory as u64
     }
 
+    /// Bytes of the rows of all collections, as a checkpoint would have them.
+    pub const fn collection_bytes(&self) -> u64 {
+        self.ctx.groups.totals().collections as u64
+    }
+
+    /// Bytes of the rows of collections in the newest checkpoint.
+    pub const fn checkpointed_collection_bytes(&self) -> u64 {
+        self.checkpoints.collection_bytes
+    }
+
     /// Bytes of values in the log that the index refers to, their records included.
     pub fn live_bytes(&self) -> u64 {
         log_release::live_bytes(&self.ctx)

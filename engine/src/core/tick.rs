@@ -77,7 +77,7 @@ impl Core {
                 group.raft.tick();
             }
             group.expire(now, out, tally);
-            group.tick_snapshots(now, config, drops);
+            group.tick_snapshots(now, config, tally, drops);
             group.take_overdue_values(drops)
         });
         for wanted in overdue {

@@ -21,20 +21,33 @@ use crate::reply::ErrorKinds;
 use crate::request::{Origin, Outbox, Task, TaskOutcome};
 use crate::store::{LogClock, PREFETCHED_KEYS, Store, prefetch};
 use crate::values::located::{Fetched, Wanted};
-use crate::{Database, ReadMode, Reply, SlotId, execute};
+use crate::{Database, FeatureLevel, ReadMode, Reply, SlotId, execute};
 
 /// Entries applied by one group in one turn.
 const APPLY_ENTRIES_PER_TURN: usize = 2048;
 /// Bytes applied by one group in one turn.
 const APPLY_BYTES_PER_TURN: usize = 8 << 20;
+/// A byte of a command on collections counts as so many: it may have an element every few bytes,
+/// and each costs as much as a whole command on a string.
+const ELEMENTS_WEIGHT: usize = 16;
+/// Shorter entries are not looked at for that; their number limits them.
+const WEIGHED_BYTES_MIN: usize = APPLY_BYTES_PER_TURN / APPLY_ENTRIES_PER_TURN / ELEMENTS_WEIGHT;
+
+impl Committed {
+    /// What it counts against [`APPLY_BYTES_PER_TURN`].
+    fn weighted_bytes(&self) -> usize {
+        let has_elements = self.size_bytes >= WEIGHED_BYTES_MIN
+            && matches!(&self.command, Ok(Some(it)) if it.view().level() >= FeatureLevel::V3);
+        self.size_bytes * if has_elements { ELEMENTS_WEIGHT } else { 1 }
+    }
+}
 
 impl Group {
     /// Applies a bounded number of committed entries.
     pub(crate) fn apply(&mut self, turn: &mut Turn<'_, '_>) {
-        let mut bytes = 0;
-        let mut count = 0;
+        let (mut bytes, mut weighted_bytes, mut count) = (0, 0, 0);
         while count < APPLY_ENTRIES_PER_TURN
-            && bytes < APPLY_BYTES_PER_TURN
+            && weighted_bytes < APPLY_BYTES_PER_TURN
             && !turn.out.is_full()
             && self.can_apply()
         {
@@ -46,6 +59,7 @@ impl Group {
             let index = next.position.index;
             assert_eq!(index, self.applied.next(), "entries are applied one by one");
             bytes += next.size_bytes;
+            weighted_bytes += next.weighted_bytes();
             count += 1;
             self.applied = index;
             self.apply_entry(next, turn);

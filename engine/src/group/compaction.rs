@@ -126,7 +126,8 @@ impl Group {
     }
 
     fn retention_limits<'a>(&self, config: &'a CoreConfig) -> Limits<'a> {
-        Limits { applied: self.applied, snapshot_bytes: self.store.live_bytes(), config }
+        let snapshot_bytes = self.store.live_bytes() + self.store.totals().collections as u64;
+        Limits { applied: self.applied, snapshot_bytes, config }
     }
 
     /// Forgets followers that have caught up after a snapshot, or do not gain on the log.

@@ -66,7 +66,7 @@ impl Group {
         out.again.extend(self.deferred_reads.drain(..));
         out.again.append(&mut self.ready_reads);
         out.again.extend(self.reads.overdue(u64::MAX));
-        self.drop_incoming(drops);
+        self.drop_incoming(tally, drops);
         for bucket_index in 0..self.store.buckets().len() {
             self.store.change(bucket_index, |bucket| bucket.flush(drops));
         }

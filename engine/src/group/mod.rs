@@ -306,6 +306,7 @@ impl Group {
         clock: LogClock,
         out: &mut Outbox,
         tally: &mut Tally,
+        drops: &mut DropQueue,
     ) {
         self.store.set_clock(clock);
         self.stamped_in = base.term;
@@ -339,7 +340,7 @@ impl Group {
         }
         self.applied = base.index;
         self.entry_locations.forget(base.index);
-        self.incoming = None;
+        self.drop_incoming(tally, drops);
     }
 
     pub(crate) fn pending_proposals(&self) -> usize {

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use coracle_raft::{LogLocation, LogPosition, NodeId, Payload, SnapshotAck, SnapshotPiece};
 
 use crate::group::Group;
-use crate::group::turn::{Turn, ValueWait, Waiter};
+use crate::group::turn::{Tally, Turn, ValueWait, Waiter};
 use crate::planted::{Bug, planted};
 use crate::snapshot::pieces::{
     Items, PIECE_BYTES, Piece, PieceValue, SnapshotBuilder, SnapshotReader, without_long_values,
@@ -15,10 +15,9 @@ use crate::snapshot::pieces::{
 use crate::snapshot::state_queue::{Install, Mark};
 use crate::sorted::SortedSet;
 use crate::store::{Bucket, DropQueue, LogClock, Part, SMALL_VALUE_BYTES, Store};
-use crate::values::cache::Cache;
 use crate::values::located::{OldValue, Relocation, Wanted};
 use crate::values::record::ValueRecord;
-use crate::{BucketId, CoreConfig};
+use crate::{BucketId, CoreConfig, FeatureLevel};
 
 /// Pieces sent ahead of the follower's acknowledgement.
 const WINDOW_PIECES: usize = 4;
@@ -78,6 +77,8 @@ pub(crate) struct Incoming {
     /// The group's log clock at `base`.
     clock: LogClock,
     builder: Option<SnapshotBuilder>,
+    /// The memory of its bucket, as [`Tally::arriving_bytes`] has it.
+    memory_bytes: usize,
     buckets_done: usize,
     moved_at: u64,
 }
@@ -184,11 +185,17 @@ impl Group {
     }
 
     /// Resends unacknowledged pieces, and drops transfers that are no longer wanted.
-    pub(crate) fn tick_snapshots(&mut self, now: u64, config: &CoreConfig, drops: &mut DropQueue) {
+    pub(crate) fn tick_snapshots(
+        &mut self,
+        now: u64,
+        config: &CoreConfig,
+        tally: &mut Tally,
+        drops: &mut DropQueue,
+    ) {
         let (leader, ticks) = (self.raft.leader(), INCOMING_TICKS_MAX);
         let is_over = |i: &Incoming| leader != Some(i.from) || now - i.moved_at >= ticks;
         if self.incoming.as_deref().is_some_and(is_over) {
-            self.drop_incoming(drops);
+            self.drop_incoming(tally, drops);
         }
         self.forget_caught_up(config);
         if self.outgoing.is_empty() {
@@ -246,7 +253,7 @@ impl Group {
                 turn.values_wanted.extend(values);
                 break;
             }
-            let Some(payload) = self.next_payload(&mut outgoing, turn.cache) else { break };
+            let Some(payload) = self.next_payload(&mut outgoing, turn) else { break };
             let (piece, done) = (outgoing.next_piece, outgoing.complete);
             outgoing.next_piece += 1;
             turn.pace.sent(payload.len());
@@ -266,7 +273,7 @@ impl Group {
         self.store.change(bucket_index, |bucket| reader.fill(bucket, PIECE_BYTES))
     }
 
-    fn next_payload(&mut self, outgoing: &mut Outgoing, cache: &Cache) -> Option<Payload> {
+    fn next_payload(&mut self, outgoing: &mut Outgoing, turn: &Turn<'_, '_>) -> Option<Payload> {
         let bucket_count = self.store.buckets().len();
         match &mut outgoing.reader {
             None => {
@@ -288,6 +295,7 @@ impl Group {
                 let mut reader = self
                     .store
                     .change(bucket_index, |bucket| SnapshotReader::new(bucket, at, clock));
+                reader.begin.level = Some(turn.map.level()).filter(|&it| it >= FeatureLevel::V3);
                 let is_move = !self.raft.membership().learners.is_empty();
                 let lacks_sessions = planted(Bug::SnapshotLacksSessions)
                     || (is_move && planted(Bug::MoveLosesSessions));
@@ -306,7 +314,7 @@ impl Group {
                 Some(payload)
             }
             Some(reader) => {
-                let (payload, done) = reader.next(PIECE_BYTES, cache)?;
+                let (payload, done) = reader.next(PIECE_BYTES, turn.cache)?;
                 if done {
                     outgoing.reader = None;
                     outgoing.complete = outgoing.next_bucket == bucket_count;
@@ -323,17 +331,18 @@ impl Group {
         let is_new = self.incoming.as_ref().is_none_or(|i| i.from != from || i.base != base);
         if is_new && self.tell_held(from, piece.piece == 0, turn) {
             // What comes now may have the same base as what was under way, and other pieces.
-            self.drop_incoming(turn.drops);
+            self.drop_incoming(turn.tally, turn.drops);
             return;
         }
         if piece.piece == 0 && !self.is_receiving(from, base) {
-            self.drop_incoming(turn.drops);
+            self.drop_incoming(turn.tally, turn.drops);
             self.incoming = Some(Box::new(Incoming {
                 from,
                 base,
                 next_piece: 0,
                 clock: LogClock::default(),
                 builder: None,
+                memory_bytes: 0,
                 buckets_done: 0,
                 moved_at: now,
             }));
@@ -346,7 +355,7 @@ impl Group {
         if piece.piece == incoming.next_piece {
             if self.take_piece(&piece, turn).is_none() {
                 // Not a snapshot of this group: wait for a better one.
-                self.drop_incoming(turn.drops);
+                self.drop_incoming(turn.tally, turn.drops);
                 return;
             }
             self.has_told_held = false;
@@ -373,10 +382,16 @@ impl Group {
 
     /// Abandons the snapshot that is being received. An incomplete bucket may have many keys to
     /// free.
-    pub(super) fn drop_incoming(&mut self, drops: &mut DropQueue) {
+    pub(super) fn drop_incoming(&mut self, tally: &mut Tally, drops: &mut DropQueue) {
+        tally.arriving_bytes -= self.arriving_bytes();
         if let Some(builder) = self.incoming.take().and_then(|incoming| incoming.builder) {
             builder.end(drops);
         }
+    }
+
+    /// Bytes of memory of the bucket that is arriving.
+    pub(crate) fn arriving_bytes(&self) -> usize {
+        self.incoming.as_ref().map_or(0, |incoming| incoming.memory_bytes)
     }
 
     fn is_receiving(&self, from: NodeId, base: LogPosition) -> bool {
@@ -435,11 +450,8 @@ impl Group {
                 builder.add_tables(bytes).ok()?;
             }
             Piece::End { bucket, index, digest } => {
-                let builder = incoming.builder.take()?;
-                if !is_of(&builder, bucket, index) {
-                    return None;
-                }
-                let arrived = builder.finish(digest).ok()?;
+                let builder = incoming.builder.take_if(|it| is_of(it, bucket, index))?;
+                let arrived = builder.finish(digest, turn.drops).ok()?;
                 incoming.buckets_done += 1;
                 turn.state.end_bucket(self.id, bucket.0, index);
                 self.take_bucket(arrived, turn);
@@ -448,6 +460,10 @@ impl Group {
         }
         let incoming = self.incoming.as_mut()?;
         incoming.next_piece += 1;
+        turn.tally.arriving_bytes -= incoming.memory_bytes;
+        incoming.memory_bytes =
+            incoming.builder.as_ref().map_or(0, |it| it.bucket().totals().memory);
+        turn.tally.arriving_bytes += incoming.memory_bytes;
         turn.state.push(self.id, record);
         Some(())
     }
@@ -477,13 +493,15 @@ impl Group {
     }
 
     /// A bucket is complete. It may be used at once: entries up to its index are skipped for it.
-    fn take_bucket(&mut self, arrived: Bucket, turn: &mut Turn<'_, '_>) {
+    fn take_bucket(&mut self, mut arrived: Bucket, turn: &mut Turn<'_, '_>) {
         let Some(bucket_index) = self.store.index_of(arrived.id) else { return };
         let index = arrived.base.index;
         if index > self.applied && self.store.buckets()[bucket_index].base.index <= index {
             self.store.replace_bucket(arrived, turn.drops);
             self.drop_line(bucket_index, turn.out, turn.tally);
             self.missing.forget(bucket_index);
+        } else {
+            arrived.flush(turn.drops);
         }
     }
 }

@@ -31,6 +31,8 @@ pub(crate) struct Tally {
     pub(crate) inflight_bytes: usize,
     /// Bytes of commands that wait for locks.
     pub(crate) held_bytes: usize,
+    /// Bytes of memory of the buckets that are arriving in snapshots.
+    pub(crate) arriving_bytes: usize,
     /// Bytes of entries that were proposed or received since the last batch.
     pub(crate) unbatched_bytes: usize,
 }

@@ -13,7 +13,7 @@ use crate::snapshot::consistency_state::ConsistencyState;
 use crate::snapshot::pieces::{Apart, Piece, PieceValue, SnapshotBuilder};
 use crate::snapshot::state_queue::{BucketSnapshot, BucketSnapshots};
 use crate::sorted::SortedMap;
-use crate::store::{Bucket, buckets_of};
+use crate::store::{Bucket, DropQueue, buckets_of};
 use crate::{BucketId, ClusterMap};
 
 /// The state of one group, as far as it is replayed.
@@ -288,7 +288,11 @@ impl GroupRecovery {
         match Piece::parse(bytes) {
             Ok(Piece::Begin(begin)) => {
                 let ours = map.buckets_of(id).contains(&begin.bucket.0);
-                if ours {
+                let found = self.buckets.get(&begin.bucket);
+                if found.is_some_and(|found| found.bucket.base > begin.at) {
+                    // It would take as much memory again as the newer one, only to be dropped.
+                    self.builder.remove(&begin.bucket);
+                } else if ours {
                     let blank = Bucket::new(begin.bucket, map, hasher.clone());
                     self.builder.insert(begin.bucket, SnapshotBuilder::new(begin, blank));
                 }
@@ -303,7 +307,7 @@ impl GroupRecovery {
                     }
                     whole
                 }
-                // Its beginning was forgotten, which means that a newer snapshot is whole.
+                // Its beginning was forgotten or skipped: a newer snapshot is whole.
                 _ => true,
             },
             Ok(Piece::Tables { bucket, index, bytes }) => match self.builder.get_mut(&bucket) {
@@ -314,7 +318,9 @@ impl GroupRecovery {
             },
             Ok(Piece::End { bucket, index, digest }) => match self.builder.remove(&bucket) {
                 Some(builder) if builder.begin.at.index == index => {
-                    let Ok(bucket) = builder.finish(digest) else { return false };
+                    let Ok(bucket) = builder.finish(digest, &mut DropQueue::default()) else {
+                        return false;
+                    };
                     self.received(bucket);
                     true
                 }

@@ -49,6 +49,8 @@ pub struct Recovery {
     ignored: u64,
     /// The oldest segment that each checkpoint file refers to, by the number of the file.
     files: SortedMap<u64, u64>,
+    /// Bytes of the rows of collections in the sections that are used.
+    collection_bytes: u64,
     newest_number: u64,
     newest_segment: u64,
     /// The last segment of the log, if the driver has said so.
@@ -88,6 +90,7 @@ impl Recovery {
             hasher,
             ignored: 0,
             files: SortedMap::new(),
+            collection_bytes: 0,
             newest_number: 0,
             newest_segment: 0,
             last_segment: 0,
@@ -116,6 +119,7 @@ impl Recovery {
             let mut content = Bucket::new(bucket, &self.map, self.hasher.clone());
             section::decode(bytes, &mut content).ok()?;
             (content.base, content.base_clock) = (at, clock);
+            self.collection_bytes += content.totals().collections as u64;
             // Until an older file is read the log must give what came before.
             let snapshots = BucketSnapshots { newer: snapshot, ..BucketSnapshots::default() };
             let map = &self.map;
@@ -159,6 +163,12 @@ impl Recovery {
     pub(crate) fn checkpoints(&self) -> (u64, VecDeque<u64>) {
         let newest = self.files.keys().next_back().copied().unwrap_or(0).max(self.newest_number);
         (newest, self.files.values().copied().collect())
+    }
+
+    /// Bytes of the rows of collections in the newest checkpoint, or in what replaces its damaged
+    /// sections.
+    pub(crate) const fn collection_bytes(&self) -> u64 {
+        self.collection_bytes
     }
 
     /// Reserves the numbers of checkpoint files up to `newest`, readable or not.

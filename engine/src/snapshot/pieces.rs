@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 use coracle_raft::{LogIndex, LogLocation, LogPosition, Payload, Term};
 use hashbrown::HashMap;
 
-use crate::BucketId;
 use crate::planted::{Bug, planted};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::items::{Cursor, write_rows};
@@ -20,6 +19,7 @@ use crate::store::{
 };
 use crate::values::cache::Cache;
 use crate::values::located::{Located, Wanted};
+use crate::{BucketId, FeatureLevel};
 
 /// Bytes of items in one piece of a snapshot.
 pub(crate) const PIECE_BYTES: usize = 256 << 10;
@@ -32,6 +32,8 @@ const STANDING: u8 = 5;
 /// A begin in a group with log time: by how much the wall clock is ahead of it comes last, i64.
 const BEGIN_WITH_LOG_TIME: u8 = 6;
 const TABLES: u8 = 7;
+/// From level 3 on, a begin comes after this kind and the sender's feature level, u16.
+const WITH_LEVEL: u8 = 8;
 
 /// More than the tables of one bucket can have.
 const TABLES_BYTES_MAX: usize = 256 << 20;
@@ -46,6 +48,8 @@ pub(crate) struct Begin {
     pub(crate) clock: LogClock,
     /// Items that follow.
     pub(crate) count: u64,
+    /// The feature level of its sender, from level 3 on: the bucket may hold anything of it.
+    pub(crate) level: Option<FeatureLevel>,
 }
 
 /// One payload of a snapshot.
@@ -82,7 +86,12 @@ pub(crate) enum Piece<'a> {
 impl<'a> Piece<'a> {
     /// Decodes an untrusted payload.
     pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self, Malformed> {
-        Self::read(bytes).ok_or(Malformed)
+        let [WITH_LEVEL, low, high, rest @ ..] = bytes else {
+            return Self::read(bytes).ok_or(Malformed);
+        };
+        let Some(Self::Begin(begin)) = Self::read(rest) else { return Err(Malformed) };
+        let level = Some(FeatureLevel::new(u16::from_le_bytes([*low, *high])));
+        Ok(Self::Begin(Begin { level, ..begin }))
     }
 
     fn read(bytes: &'a [u8]) -> Option<Self> {
@@ -99,7 +108,13 @@ impl<'a> Piece<'a> {
                 let (log, count) = (cursor.u64()?, cursor.u64()?);
                 let timed = kind == BEGIN_WITH_LOG_TIME;
                 let ahead = if timed { Some(cursor.u64()?.cast_signed()) } else { None };
-                Self::Begin(Begin { bucket, at, clock: LogClock { log, ahead }, count })
+                Self::Begin(Begin {
+                    bucket,
+                    at,
+                    clock: LogClock { log, ahead },
+                    count,
+                    level: None,
+                })
             }
             ITEMS => {
                 let (bucket, index) = (bucket(&mut cursor)?, LogIndex::new(cursor.u64()?));
@@ -138,7 +153,11 @@ fn payload(bytes: Vec<u8>) -> Payload {
 impl Begin {
     pub(crate) fn encode(&self) -> Payload {
         let (at, LogClock { log, ahead }) = (self.at, self.clock);
-        let mut bytes = Vec::with_capacity(43);
+        let mut bytes = Vec::with_capacity(46);
+        if let Some(level) = self.level {
+            bytes.push(WITH_LEVEL);
+            bytes.extend_from_slice(&level.get().to_le_bytes());
+        }
         bytes.push(if ahead.is_some() { BEGIN_WITH_LOG_TIME } else { BEGIN });
         bytes.extend_from_slice(&self.bucket.0.to_le_bytes());
         for word in [at.term.get(), at.index.get(), log, self.count] {
@@ -239,7 +258,8 @@ pub(crate) struct SnapshotReader {
 impl SnapshotReader {
     /// Begins with what is in `bucket` now, where `at` is the last entry that has changed it.
     pub(crate) fn new(bucket: &mut Bucket, at: LogPosition, clock: LogClock) -> Self {
-        let begin = Begin { bucket: bucket.id, at, clock, count: bucket.totals().keys as u64 };
+        let count = bucket.totals().keys as u64;
+        let begin = Begin { bucket: bucket.id, at, clock, count, level: None };
         let hasher = ahash::RandomState::with_seeds(at.index.get(), 1, 2, 3);
         let fetched = HashMap::with_hasher(hasher);
         let (view, items) = (Some(bucket.begin_view(at.index)), VecDeque::new());
@@ -435,13 +455,25 @@ impl SnapshotBuilder {
         self.bucket.flush(drops);
     }
 
-    /// The bucket, if it matches the sender's digest.
-    pub(crate) fn finish(mut self, digest: u64) -> Result<Bucket, Malformed> {
+    /// The bucket, if it matches the sender's digest. Otherwise it is left to `drops`.
+    pub(crate) fn finish(
+        mut self,
+        digest: u64,
+        drops: &mut DropQueue,
+    ) -> Result<Bucket, Malformed> {
+        if let Err(malformed) = self.complete(digest) {
+            self.end(drops);
+            return Err(malformed);
+        }
+        Ok(self.bucket)
+    }
+
+    fn complete(&mut self, digest: u64) -> Result<(), Malformed> {
         let found = Tables::decode(&self.tables).ok_or(Malformed)?;
         self.bucket.change_tables(|tables| *tables = found);
         let whole =
             self.bucket.digest() == digest && self.bucket.totals().keys as u64 == self.begin.count;
-        if whole { Ok(self.bucket) } else { Err(Malformed) }
+        if whole { Ok(()) } else { Err(Malformed) }
     }
 }
 
@@ -538,7 +570,9 @@ mod tests {
                 Piece::Tables { bytes, .. } => {
                     builder.as_mut().ok_or(Malformed)?.add_tables(bytes)?;
                 }
-                Piece::End { digest, .. } => return builder.ok_or(Malformed)?.finish(digest),
+                Piece::End { digest, .. } => {
+                    return builder.ok_or(Malformed)?.finish(digest, &mut DropQueue::default());
+                }
                 Piece::Base { .. } | Piece::Standing(_) => return Err(Malformed),
             }
         }

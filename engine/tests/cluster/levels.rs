@@ -1,10 +1,10 @@
 //! Nothing is used before all nodes know it, and no replica passes over what it does not know.
 
 use coracle_control::{Change, Configuration, Policy};
-use coracle_driver::testing::ClusterOptions;
+use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, Reply};
-use coracle_raft::GroupId;
+use coracle_raft::{GroupId, Record};
 
 use crate::moves::{checkpoint, cluster_of, options, restart};
 
@@ -56,7 +56,7 @@ fn the_level_rises_when_every_node_runs_it_and_never_falls() {
 fn a_replica_stops_before_an_entry_that_it_does_not_know() {
     let shard = GroupId::new(0);
     let mut cluster = cluster_of(options(), 0);
-    let in_shard = |cluster: &coracle_driver::testing::Cluster, group| {
+    let in_shard = |cluster: &Cluster, group| {
         let is_in = |key: &String| {
             cluster.map().group_of_slot(coracle_engine::SlotId::of_key(key.as_bytes())).get()
                 == group
@@ -82,5 +82,44 @@ fn a_replica_stops_before_an_entry_that_it_does_not_know() {
         // The entry must outlast checkpoints, for the version that knows it.
         checkpoint(&mut cluster);
         restart(&mut cluster, 1..=3);
+    }
+}
+
+/// Its directory would still be open to versions that skip what they do not know.
+#[test]
+fn a_follower_stores_nothing_of_a_level_before_it_has_saved_it() {
+    for by_snapshot in [false, true] {
+        let mut cluster = cluster_of(ClusterOptions { groups: 1, ..options() }, 0);
+        cluster.run(1000);
+        let (first, late) = (addr(1, 0), addr(3, 0));
+        cluster.block_configurations(3, true);
+        (1..=3).for_each(|node| cluster.speak(node, PROTOCOL_V2 + 1));
+        let level = |cluster: &Cluster, at| cluster.core(at).config().map.level();
+        assert!(cluster.run_until(2000, |it| level(it, first) == FeatureLevel::V3));
+        cluster.run(100);
+        if by_snapshot {
+            cluster.kill(3);
+            cluster.wait_for_leaders();
+        }
+        assert_eq!(cluster.call(first, "HSET hash field value"), Reply::Integer(1));
+        if by_snapshot {
+            checkpoint(&mut cluster);
+            cluster.start(3);
+        }
+        let has_hash = |cluster: &Cluster| {
+            let stored = cluster.disk(late).into_iter().filter_map(|record| match record {
+                Record::Entry { entry, .. } if !by_snapshot => Some(entry.payload),
+                Record::State { payload, .. } => Some(payload),
+                _ => None,
+            });
+            stored.into_iter().any(|payload| payload.bytes().windows(5).any(|it| it == b"field"))
+        };
+        cluster.run(2000);
+        assert!(level(&cluster, late) < FeatureLevel::V3 && !has_hash(&cluster), "{by_snapshot}");
+
+        cluster.block_configurations(3, false);
+        cluster.run(3000);
+        assert!(level(&cluster, late) >= FeatureLevel::V3 && has_hash(&cluster), "{by_snapshot}");
+        cluster.assert_replicas_agree();
     }
 }

@@ -17,6 +17,7 @@ mod divergent_moves;
 mod expiry;
 mod faults;
 mod keyspace;
+mod large_collections;
 mod late_steps;
 mod layout;
 mod leases;

@@ -11,6 +11,7 @@
 
 pub(super) mod controller;
 pub(super) mod leadership;
+mod level_gate;
 pub(super) mod message;
 pub(super) mod moves;
 mod peers;

@@ -6,7 +6,7 @@ use coracle_raft::Body;
 
 use crate::api::peer::PeerMessage;
 use crate::core::Core;
-use crate::core::cluster::time;
+use crate::core::cluster::{level_gate, time};
 use crate::core::context::Context;
 use crate::core::maintenance::disk_space;
 use crate::core::peer_table::Link;
@@ -31,7 +31,7 @@ impl Core {
                 let is_meant = message.from == from.node
                     && message.to == ctx.config.addr.node
                     && ctx.is_replica(group, from);
-                if !is_meant {
+                if !is_meant || !level_gate::may_store(ctx, &message) {
                     ctx.counters.ignored_messages += 1;
                 } else if disk_space::has_space_for(ctx, &message) {
                     if let Body::Append { entries, .. } = &message.body {

@@ -63,7 +63,8 @@ impl ReplicaAdmission {
 
     fn lacks_memory(&self, ctx: &Context, poll: Poll) -> bool {
         let still_to_come = |(id, bytes): (GroupId, u64)| {
-            let here = ctx.groups.get(id).map_or(0, |group| group.store.totals().memory);
+            let group = ctx.groups.get(id);
+            let here = group.map_or(0, |it| it.store.totals().memory + it.arriving_bytes());
             bytes.saturating_sub(here as u64)
         };
         let others = self.reserved.iter().map(|(&id, reserved)| (id, reserved.memory_bytes));

@@ -9,13 +9,13 @@ use std::collections::VecDeque;
 
 use coracle_raft::{BatchSeq, GroupId, LogIndex, LogPosition};
 
-use crate::CheckpointWork;
 use crate::core::context::Context;
 use crate::core::maintenance::log_release;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
 use crate::snapshot::section::{About, SectionDraft};
 use crate::store::{Item, Part, VIEW_PART_KEYS, ViewId};
+use crate::{CheckpointWork, Recovery};
 
 /// An estimate of a key's bytes in a section, which turns a budget into a number of keys.
 const KEY_BYTES: usize = 64;
@@ -30,6 +30,8 @@ pub(in crate::core) struct Cycle {
     /// only ever move to newer ones.
     values_from: u64,
     taken: Vec<(GroupId, usize, LogIndex)>,
+    /// Bytes of the rows of collections in the sections that were taken.
+    collection_bytes: u64,
     /// The section of the bucket that comes next, as far as it is there.
     open: Option<OpenSection>,
     stage: Stage,
@@ -40,6 +42,8 @@ pub(in crate::core) struct Cycle {
 struct OpenSection {
     view: ViewId,
     draft: SectionDraft,
+    /// Bytes of the rows of collections in the whole view.
+    collection_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +61,8 @@ pub(in crate::core) struct Checkpoints {
     pub(in crate::core) newest: u64,
     /// The oldest segments that the kept files refer to, older file first.
     pub(in crate::core) kept: VecDeque<u64>,
+    /// Bytes of the rows of collections in the newest file.
+    pub(in crate::core) collection_bytes: u64,
     pub(super) cycle: Option<Cycle>,
     /// Work for the next drain.
     pub(in crate::core) work: Vec<CheckpointWork>,
@@ -67,9 +73,10 @@ pub(in crate::core) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// `newest` is the number of the newest file, `kept` the oldest segments that files refer to.
-    pub(in crate::core) fn new((newest, kept): (u64, VecDeque<u64>)) -> Self {
-        Self { newest, kept, ..Self::default() }
+    /// The files that recovery has found.
+    pub(in crate::core) fn new(recovery: &Recovery) -> Self {
+        let (newest, kept) = recovery.checkpoints();
+        Self { newest, kept, collection_bytes: recovery.collection_bytes(), ..Self::default() }
     }
 
     /// See [`crate::Core::checkpoint_step`].
@@ -119,7 +126,7 @@ impl Checkpoints {
         self.work.push(CheckpointWork::Begin { number });
         let (taken, stage) = (Vec::new(), Stage::Sections);
         let next = ctx.groups.ids().first().map(|&id| (id, 0));
-        Cycle { number, next, values_from, taken, open: None, stage }
+        Cycle { number, next, values_from, taken, collection_bytes: 0, open: None, stage }
     }
 
     /// Takes a part of the next section, about `bytes_max`; its bytes. `None` while the bucket
@@ -133,7 +140,7 @@ impl Checkpoints {
     ) -> Option<usize> {
         let before = cycle.open.as_ref().map_or(0, |open| open.draft.bytes());
         let open = cycle.open.take().or_else(|| open_section(ctx, (id, bucket), cycle.values_from));
-        let OpenSection { view, mut draft } = open?;
+        let OpenSection { view, mut draft, collection_bytes } = open?;
         let lacks_expiries = planted(Bug::CheckpointLacksExpiries);
         let keys_max = (bytes_max / KEY_BYTES).clamp(1, VIEW_PART_KEYS);
         let take = &mut |item: &Item| {
@@ -147,9 +154,12 @@ impl Checkpoints {
             Part::More => {
                 // Keys that are too new give nothing, and take time as well.
                 bytes = bytes.max(keys_max * KEY_BYTES / 2);
-                cycle.open = Some(OpenSection { view, draft });
+                cycle.open = Some(OpenSection { view, draft, collection_bytes });
             }
             Part::Last => {
+                // Not earlier: the pause that they cause must not keep their clones alive.
+                bytes += draft.collection_bytes();
+                cycle.collection_bytes += collection_bytes;
                 let (number, about) = (cycle.number, *draft.about());
                 cycle.taken.push((id, bucket, about.at.index));
                 cycle.next = Some((id, bucket + 1));
@@ -176,7 +186,7 @@ impl Checkpoints {
 
     /// Gives up a section that is not whole.
     fn discard(&mut self, ctx: &mut Context, cycle: &mut Cycle) {
-        let Some(OpenSection { view, draft }) = cycle.open.take() else { return };
+        let Some(OpenSection { view, draft, .. }) = cycle.open.take() else { return };
         if let Some((id, bucket)) = cycle.next {
             let drops = &mut ctx.drops;
             ctx.groups.change(id, |group| {
@@ -212,6 +222,7 @@ impl Checkpoints {
             self.discard(ctx, &mut cycle);
             return;
         }
+        self.collection_bytes = cycle.collection_bytes;
         ctx.counters.checkpoints += 1;
         ctx.counters.checkpointed_buckets += cycle.taken.len() as u64;
         for (id, bucket, index) in cycle.taken {
@@ -271,7 +282,7 @@ fn open_section(
         let term = group.raft.term_of(index).unwrap_or(group.raft.base().term);
         (at, clock) = (LogPosition { term, index }, then);
     }
-    let bucket_id = content.id;
+    let (bucket_id, collection_bytes) = (content.id, content.totals().collections as u64);
     let view = group.store.change(bucket, |content| content.begin_view(at.index));
     if planted(Bug::CheckpointIndexTooHigh) {
         at.index = group.raft.last_index();
@@ -282,5 +293,5 @@ fn open_section(
     let lacking = tables
         .without(planted(Bug::CheckpointLacksSessions), planted(Bug::CheckpointLacksTransactions));
     draft.set_tables(lacking.as_ref().unwrap_or(tables));
-    Some(OpenSection { view, draft })
+    Some(OpenSection { view, draft, collection_bytes })
 }

@@ -86,11 +86,11 @@ fn install_snapshot(ctx: &mut Context, install: Install) {
     if !ctx.groups.contains(id) {
         return;
     }
-    let (out, tally) = (&mut ctx.out, &mut ctx.tally);
+    let (out, tally, drops) = (&mut ctx.out, &mut ctx.tally, &mut ctx.drops);
     ctx.counters.snapshots_installed += ctx.groups.change(id, |group| {
         let is_installed = group.raft.snapshot_installed(from, base, membership, round);
         if is_installed {
-            group.installed(base, clock, out, tally);
+            group.installed(base, clock, out, tally, drops);
         } else {
             group.note_purged(base.index);
         }
