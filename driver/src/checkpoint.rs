@@ -2,30 +2,53 @@
 //!
 //! No error here is fatal: the file is abandoned, the log keeps what the checkpoint would have
 //! replaced, and another checkpoint is tried later.
+//!
+//! A section with collections is written piece by piece, by as many jobs as that takes. They follow
+//! each other without a pause, because until the section is written its clones keep the old version
+//! of every row that changes. The pause that the pace asks for comes afterwards.
 
 use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow;
 
-use coracle_engine::{CheckpointWork, Input};
+use coracle_engine::{CheckpointWork, Input, SectionDraft};
+use coracle_raft::GroupId;
 use coracle_wal::{CheckpointError, CheckpointWriter, Disk, Finished, Identity};
 
 use crate::event::Event;
 
 /// Bytes of sections per job; equal to the size of one write to the file.
 const JOB_BYTES: usize = 256 << 10;
+/// A job ends after this many times [`JOB_BYTES`] of pieces: measurements of the free space and a
+/// shutdown wait for it.
+const PIECES_PER_JOB: usize = 16;
 
 /// Blocking work on checkpoint files, to be run on a background thread.
 pub struct CheckpointJob<D: Disk> {
     disk: D,
     identity: Identity,
+    /// It comes before `work`.
+    section: Option<OpenSection>,
     work: VecDeque<CheckpointWork>,
+    /// Bytes of pieces that this job may still write.
+    pieces_left_bytes: usize,
     writer: Option<CheckpointWriter<D>>,
     outcomes: Vec<(u64, Result<Finished, CheckpointError>)>,
 }
 
+/// A section that is being written piece by piece.
+struct OpenSection {
+    number: u64,
+    group: GroupId,
+    bucket: u16,
+    pieces: Box<dyn Iterator<Item = Vec<u8>> + Send>,
+}
+
 /// The result of a [`CheckpointJob`].
 pub struct CheckpointDone<D: Disk> {
+    /// The section in which the job has ended, and the work behind it.
+    section: Option<OpenSection>,
+    work: VecDeque<CheckpointWork>,
     writer: Option<CheckpointWriter<D>>,
     outcomes: Vec<(u64, Result<Finished, CheckpointError>)>,
     /// Free disk space in bytes after the job.
@@ -51,6 +74,12 @@ pub(crate) struct CheckpointFiles<D: Disk> {
     queued_bytes: usize,
     /// The file that is being written, unless a job has it.
     writer: Option<CheckpointWriter<D>>,
+    /// Its length after the last job.
+    written_bytes: u64,
+    /// The section that the next job goes on with.
+    section: Option<OpenSection>,
+    /// The last job has ended inside a section.
+    is_behind: bool,
     is_running: bool,
     /// A job must measure the free disk space even if there is no other work.
     is_measuring: bool,
@@ -65,6 +94,9 @@ impl<D: Disk> CheckpointFiles<D> {
             queue: VecDeque::new(),
             queued_bytes: 0,
             writer: None,
+            written_bytes: 0,
+            section: None,
+            is_behind: false,
             is_running: false,
             is_measuring: false,
             available: None,
@@ -84,7 +116,12 @@ impl<D: Disk> CheckpointFiles<D> {
 
     /// Whether the queue has room for more sections.
     pub(crate) const fn has_room(&self) -> bool {
-        self.queued_bytes < self.job_bytes
+        !self.is_behind && self.queued_bytes < self.job_bytes
+    }
+
+    /// Length of the file that is being written, 0 if there is none.
+    pub(crate) const fn written_bytes(&self) -> u64 {
+        self.written_bytes
     }
 
     /// Length of the newest file, 0 if there is none.
@@ -96,7 +133,7 @@ impl<D: Disk> CheckpointFiles<D> {
     pub(crate) fn push(&mut self, work: impl Iterator<Item = CheckpointWork>) {
         for work in work {
             if let CheckpointWork::Section { draft, .. } | CheckpointWork::Discard(draft) = &work {
-                self.queued_bytes += draft.bytes();
+                self.queued_bytes += draft.bytes() + draft.collection_bytes();
             }
             self.queue.push_back(work);
         }
@@ -105,7 +142,7 @@ impl<D: Disk> CheckpointFiles<D> {
     /// Whether the queued work is worth a job: handing one over costs more than a section.
     fn has_job(&self) -> bool {
         let is_end = matches!(self.queue.back(), Some(CheckpointWork::Finish { .. }));
-        is_end || self.queued_bytes >= self.job_bytes || self.is_measuring
+        is_end || self.is_behind || self.queued_bytes >= self.job_bytes || self.is_measuring
     }
 
     /// The next job, if enough work is queued and no job is running.
@@ -114,8 +151,15 @@ impl<D: Disk> CheckpointFiles<D> {
             return None;
         }
         (self.is_running, self.is_measuring, self.queued_bytes) = (true, false, 0);
-        let (work, writer) = (std::mem::take(&mut self.queue), self.writer.take());
-        Some(CheckpointJob { disk: disk.clone(), identity, work, writer, outcomes: Vec::new() })
+        Some(CheckpointJob {
+            disk: disk.clone(),
+            identity,
+            section: self.section.take(),
+            work: std::mem::take(&mut self.queue),
+            pieces_left_bytes: (PIECES_PER_JOB * self.job_bytes).max(1),
+            writer: self.writer.take(),
+            outcomes: Vec::new(),
+        })
     }
 
     /// Completes a job, `seconds` after the newest checkpoint began. Returns the inputs for the
@@ -127,7 +171,11 @@ impl<D: Disk> CheckpointFiles<D> {
         events: &mut Vec<Event>,
     ) -> Vec<Input> {
         self.is_running = false;
-        self.writer = done.writer;
+        self.written_bytes = done.writer.as_ref().map_or(0, CheckpointWriter::bytes);
+        self.is_behind = done.section.is_some();
+        (self.writer, self.section) = (done.writer, done.section);
+        let later = std::mem::replace(&mut self.queue, done.work);
+        self.queue.extend(later);
         match done.available {
             Ok(available) => self.available = available.or(self.available),
             Err(error) => events.push(Event::SpaceUnknown(error)),
@@ -173,14 +221,14 @@ impl<D: Disk> CheckpointFiles<D> {
 }
 
 impl<D: Disk> CheckpointJob<D> {
-    /// Whether the job completes a file, unless it fails.
+    /// Whether the job completes a file, unless it fails or ends inside a section.
     pub fn ends_file(&self) -> bool {
         self.work.iter().any(|work| matches!(work, CheckpointWork::Finish { .. }))
     }
 
     /// Whether the next [`Self::step`] waits for the disk, for example until a file is durable.
     pub fn waits_for_disk(&self) -> bool {
-        matches!(self.work.front(), Some(CheckpointWork::Finish { .. }))
+        self.section.is_none() && matches!(self.work.front(), Some(CheckpointWork::Finish { .. }))
     }
 
     /// Runs the whole job.
@@ -193,15 +241,24 @@ impl<D: Disk> CheckpointJob<D> {
         }
     }
 
-    /// Runs the next step: one section, or one or two operations on the file. The host may do more
+    /// Runs the next step: one section or a piece of one, or one or two operations on the file. The host may do more
     /// urgent work between steps. After a failure the rest of that file is skipped. The last step
     /// measures the free disk space.
     pub fn step(mut self) -> ControlFlow<CheckpointDone<D>, Self> {
-        let Some(work) = self.work.pop_front() else {
-            let Self { disk, writer, outcomes, .. } = self;
+        if let Some(section) = self.section.take_if(|_| self.pieces_left_bytes > 0) {
+            self.write_piece(section);
+        } else if let Some(work) = self.work.pop_front_if(|_| self.section.is_none()) {
+            self.execute(work);
+        } else {
+            let Self { disk, section, work, writer, outcomes, .. } = self;
             let available = disk.available_bytes();
-            return ControlFlow::Break(CheckpointDone { writer, outcomes, available });
-        };
+            let done = CheckpointDone { section, work, writer, outcomes, available };
+            return ControlFlow::Break(done);
+        }
+        ControlFlow::Continue(self)
+    }
+
+    fn execute(&mut self, work: CheckpointWork) {
         match work {
             CheckpointWork::Begin { number } => {
                 // The previous writer must remove its temporary file first.
@@ -212,11 +269,7 @@ impl<D: Disk> CheckpointJob<D> {
                 }
             }
             CheckpointWork::Section { number, group, bucket, draft } => {
-                if let Some(open) = self.writer_of(number)
-                    && let Err(error) = open.add(group, bucket, &draft.encode())
-                {
-                    self.end_file(number, Err(error));
-                }
+                self.begin_section(number, group, bucket, draft);
             }
             CheckpointWork::Discard(draft) => drop(draft),
             CheckpointWork::Finish { number } => {
@@ -228,7 +281,34 @@ impl<D: Disk> CheckpointJob<D> {
                 }
             }
         }
-        ControlFlow::Continue(self)
+    }
+
+    /// Writes a section without collections at once: all of it is in memory anyway.
+    fn begin_section(&mut self, number: u64, group: GroupId, bucket: u16, draft: SectionDraft) {
+        let Some(writer) = self.writer_of(number) else { return };
+        if draft.collection_bytes() > 0 {
+            let pieces = Box::new(draft.pieces());
+            self.section = Some(OpenSection { number, group, bucket, pieces });
+        } else if let Err(error) = writer.add(group, bucket, &draft.encode()) {
+            self.end_file(number, Err(error));
+        }
+    }
+
+    /// Writes the next piece of a section, or ends it. Its clones are dropped here, off the core's
+    /// thread, when it has ended or failed.
+    fn write_piece(&mut self, mut section: OpenSection) {
+        let OpenSection { number, group, bucket, .. } = section;
+        let Some(writer) = self.writer_of(number) else { return };
+        let written = match section.pieces.next() {
+            Some(piece) => writer.add_piece(&piece).map(|()| {
+                self.pieces_left_bytes = self.pieces_left_bytes.saturating_sub(piece.len());
+                self.section = Some(section);
+            }),
+            None => writer.add(group, bucket, &[]),
+        };
+        if let Err(error) = written {
+            self.end_file(number, Err(error));
+        }
     }
 
     /// The writer, if the file of this number is still being written.
@@ -246,8 +326,7 @@ impl<D: Disk> CheckpointJob<D> {
 mod tests {
     use std::io;
 
-    use coracle_engine::testing::section_of;
-    use coracle_raft::GroupId;
+    use coracle_engine::testing::{section_of, section_of_rows};
     use coracle_wal::{DiskOp, MemDisk};
 
     use super::*;
@@ -311,6 +390,45 @@ mod tests {
         let mut names = rig.disk.list().expect("names");
         names.sort();
         assert_eq!(names, ["0000000001.ckp", "0000000003.ckp"]);
+    }
+
+    /// 10 MB of rows, a short section, and the end of the file.
+    fn long_file(number: u64) -> Vec<CheckpointWork> {
+        let (group, draft) = (GroupId::new(1), section_of_rows(1000, 10_000));
+        let long = CheckpointWork::Section { number, group, bucket: 0, draft };
+        vec![begin(number), long, section(number, 1), CheckpointWork::Finish { number }]
+    }
+
+    /// No job is long, the core hands over nothing more meanwhile, and the order of the work stays.
+    #[test]
+    fn a_section_with_collections_is_written_by_several_jobs() {
+        let mut rig = Rig::new();
+        let mut work = long_file(1);
+        let finish = work.split_off(3);
+        rig.files.push(work.into_iter());
+        let job = rig.files.next_job(&rig.disk, Identity::default()).expect("enough for a job");
+        rig.files.push(finish.into_iter());
+        assert!(rig.files.done(job.run(), 1.0, &mut rig.events).is_empty());
+        assert!((4 << 20..5 << 20).contains(&rig.files.written_bytes()));
+        assert!(!rig.files.has_room());
+        assert_eq!(rig.run(Vec::new()), [(1, Ok(()))]);
+        assert!(rig.files.has_room() && rig.files.written_bytes() == 0);
+        let mut found = Vec::new();
+        coracle_wal::read_checkpoints(&rig.disk, Identity::default(), &mut |section| {
+            found.push(section.bytes.to_vec());
+        })
+        .expect("readable");
+        assert!(found == [section_of_rows(1000, 10_000).encode(), section_of(300_000).encode()]);
+    }
+
+    /// The rest of the section is dropped with the file.
+    #[test]
+    fn a_checkpoint_may_fail_inside_a_section() {
+        let mut rig = Rig::new();
+        rig.disk.fail(DiskOp::Write, 20, io::ErrorKind::StorageFull);
+        assert!(matches!(rig.run(long_file(1))[..], [(1, Err(_))]));
+        assert!(rig.files.has_room() && rig.disk.list().expect("names").is_empty());
+        assert_eq!(rig.run(long_file(2)), [(2, Ok(()))]);
     }
 
     /// A file that was not finished gives way to the next one.

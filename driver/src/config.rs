@@ -16,9 +16,11 @@ pub struct Config {
     /// it. Default: 1 GiB, sixteen segments.
     pub log_bytes_max: u64,
     /// Bytes appended between two checkpoints, or ten times the length of the newest checkpoint
-    /// file if that is more; less if the log has no room for that. Default: 128 MiB.
+    /// file without its collections if that is more; less if the log has no room for that. Half
+    /// the bytes of collections are added. Default: 128 MiB.
     pub checkpoint_bytes: u64,
-    /// Longest time between two checkpoints if anything is appended. Default: 300 s.
+    /// Longest time between two checkpoints if anything is appended, plus a second for each MiB of
+    /// collections. Default: 300 s.
     pub checkpoint_period: Duration,
     /// Cores that share the disk. Default: 1.
     pub cores: u16,

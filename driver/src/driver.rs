@@ -34,6 +34,9 @@ pub struct Driver<D: Disk> {
     new_bytes: u64,
     /// Nothing was appended since the last tick.
     is_idle: bool,
+    /// Bytes of log that recovery has read, until the first tick: what they mean for the next
+    /// checkpoint depends on what the core holds.
+    recovered_bytes: Option<u64>,
 }
 
 /// What one drain of the core has appended.
@@ -73,24 +76,18 @@ impl<D: Disk> Driver<D> {
         let log = LogDriver::open(wal, &config, now)?;
         let wal = log.wal();
         let segment_bytes = wal.options().segment_bytes;
-        let mut upkeep = Upkeep::new(config.in_full_size(), now);
-        let read = wal.bytes_from(wal.log_start().number());
-        let levels = Levels {
-            newest_bytes: config.full(newest.map_or(0, |newest| newest.bytes)),
-            segment_bytes: config.full(segment_bytes),
-            ..Levels::default()
-        };
-        upkeep.started(config.full(read), &levels);
+        let recovered_bytes = Some(wal.bytes_from(wal.log_start().number()));
         Ok(Self {
             log,
             config,
             values: Values::default(),
             checkpoints: CheckpointFiles::new(newest, config.scale_down),
-            upkeep,
+            upkeep: Upkeep::new(config.in_full_size(), now),
             space: FreeSpace::new(segment_bytes, &config),
             drain: None,
             new_bytes: 0,
             is_idle: true,
+            recovered_bytes,
         })
     }
 
@@ -300,7 +297,11 @@ impl<D: Disk> Driver<D> {
             return;
         }
         self.look_at_space(core);
-        if self.upkeep.tick(&self.levels(core), now) {
+        let levels = self.levels(core);
+        if let Some(bytes) = self.recovered_bytes.take() {
+            self.upkeep.started(self.config.full(bytes), &levels);
+        }
+        if self.upkeep.tick(&levels, now) {
             let made = core.checkpoint_step(1);
             self.sections_made(made);
         }
@@ -330,10 +331,17 @@ impl<D: Disk> Driver<D> {
             self.checkpoints.measure();
         }
         let newest = self.checkpoints.newest_bytes();
+        let index = newest.saturating_sub(core.checkpointed_collection_bytes());
+        let (checkpoint_bytes, next_checkpoint_bytes) = match newest {
+            0 => (core.index_bytes(), core.index_bytes()),
+            _ => (newest, index + core.collection_bytes()),
+        };
         let sizes = Sizes {
             log_bytes: self.log.wal.disk_bytes(),
             reserved_bytes: self.log.wal.reserved_bytes(),
-            checkpoint_bytes: if newest > 0 { newest } else { core.index_bytes() },
+            checkpoint_bytes,
+            next_checkpoint_bytes,
+            written_bytes: self.checkpoints.written_bytes(),
             is_taking_space: self.log.wal.is_taking_space(),
         };
         if let Some(available) = self.checkpoints.take_available() {
@@ -358,7 +366,9 @@ impl<D: Disk> Driver<D> {
         Levels {
             is_checkpointing: core.is_checkpointing(),
             newest_bytes: config.full(self.checkpoints.newest_bytes()),
+            newest_collection_bytes: config.full(core.checkpointed_collection_bytes()),
             index_bytes: config.full(core.index_bytes()),
+            collection_bytes: config.full(core.collection_bytes()),
             live_bytes: config.full(core.live_bytes()),
             log_bytes: config.full(self.log.wal.bytes_from(oldest.min(start))),
             has_old_values: oldest < start,

@@ -5,6 +5,11 @@
 //! Last it waits until the two newest checkpoints reflect that. So the first and the last part each
 //! span a few checkpoint intervals, and the interval is shortened if the log would otherwise have
 //! no room for its values.
+//!
+//! Collections are data, and can be far larger than an index. With the ratios of the index they
+//! would take fifteen times their size in the log, so they get a ratio of their own.
+
+use std::time::Duration;
 
 use crate::config::Config;
 
@@ -14,6 +19,12 @@ const INTERVAL_PER_FILE: u64 = 10;
 /// To keep the log within its limit the interval may shrink to this many times the checkpoint's
 /// length; write amplification then grows by a third.
 const INTERVAL_PER_FILE_MIN: u64 = 3;
+/// The interval grows by the bytes of collections divided by this. They then take 2.5 times their
+/// size in the log, and a byte of the log causes up to two bytes of checkpoints.
+const COLLECTIONS_PER_INTERVAL: u64 = 2;
+/// The longest time between two checkpoints grows by a second for so many bytes of collections, or
+/// a core that is nearly idle would do little else than write them again.
+const COLLECTION_BYTES_PER_SECOND: u64 = 1 << 20;
 /// The interval never shrinks below this many bytes.
 const INTERVAL_BYTES_MIN: u64 = 4 << 20;
 
@@ -37,8 +48,12 @@ pub(crate) struct Levels {
     pub(crate) is_checkpointing: bool,
     /// Length of the newest checkpoint file; 0 if there is none.
     pub(crate) newest_bytes: u64,
-    /// Size of the index: the estimate for a checkpoint if none exists yet.
+    /// The part of that file that is collections.
+    pub(crate) newest_collection_bytes: u64,
+    /// Size of the index with its collections: the estimate for a checkpoint if none exists yet.
     pub(crate) index_bytes: u64,
+    /// Bytes that collections would take in a checkpoint now.
+    pub(crate) collection_bytes: u64,
     /// Bytes of live values in the log.
     pub(crate) live_bytes: u64,
     /// Bytes of the log from the oldest live value or the start of recovery, whichever is earlier.
@@ -50,6 +65,14 @@ pub(crate) struct Levels {
     pub(crate) segment_bytes: u64,
     /// Disk space is low.
     pub(crate) is_pressed: bool,
+}
+
+impl Levels {
+    /// The longest time between two checkpoints if anything is appended.
+    pub(crate) const fn checkpoint_period(&self, config: &Config) -> Duration {
+        let more = Duration::from_secs(self.collection_bytes / COLLECTION_BYTES_PER_SECOND);
+        config.checkpoint_period.saturating_add(more)
+    }
 }
 
 /// The space budget of one log, in bytes.
@@ -66,8 +89,11 @@ pub(crate) struct Plan {
 impl Plan {
     /// Computes the budget for the size limit in `config`.
     pub(crate) fn new(config: &Config, levels: &Levels) -> Self {
-        let wanted = config.checkpoint_bytes.max(INTERVAL_PER_FILE * levels.newest_bytes);
-        let least = INTERVAL_BYTES_MIN.max(INTERVAL_PER_FILE_MIN * levels.newest_bytes).min(wanted);
+        let index = levels.newest_bytes.saturating_sub(levels.newest_collection_bytes);
+        let wanted = config.checkpoint_bytes.max(INTERVAL_PER_FILE * index);
+        let least = INTERVAL_BYTES_MIN.max(INTERVAL_PER_FILE_MIN * index).min(wanted);
+        let for_collections = levels.collection_bytes / COLLECTIONS_PER_INTERVAL;
+        let (wanted, least) = (wanted + for_collections, least + for_collections);
         let parts = |interval: u64| 2.0 * INTERVALS_PER_PART * interval as f64;
         let live = levels.live_bytes as f64;
         let ahead = SEGMENTS_AHEAD * levels.segment_bytes;
@@ -120,6 +146,33 @@ mod tests {
             let Plan { interval, in_use, files } = Plan::new(&config, &levels);
             let plan = [interval, in_use, files].map(|bytes| bytes / MIB);
             assert_eq!(plan, want, "{live} in use of {bytes_max}, checkpoints of {newest}");
+        }
+    }
+
+    /// Only what is not collections counts tenfold, also if they have grown or gone since.
+    #[test]
+    fn collections_add_half_their_size_to_the_interval() {
+        // Newest checkpoint, its collections, collections now; interval, all files. In MiB, with a
+        // bound of 1000 and segments of 16.
+        let cases = [
+            ([100, 100, 100], [178, 1000]),
+            ([1024, 1024, 1024], [516, 2628]),
+            ([1044, 1024, 1024], [572, 2908]),
+            ([520, 500, 1024], [572, 2908]),
+            ([1034, 1024, 0], [128, 1000]),
+        ];
+        for ([newest, then, now], want) in cases {
+            let levels = Levels {
+                newest_bytes: newest * MIB,
+                newest_collection_bytes: then * MIB,
+                collection_bytes: now * MIB,
+                segment_bytes: 16 * MIB,
+                ..Levels::default()
+            };
+            let config = Config { log_bytes_max: 1000 * MIB, ..Config::default() };
+            let Plan { interval, files, .. } = Plan::new(&config, &levels);
+            assert_eq!([interval / MIB, files / MIB], want, "{newest} with {then}, now {now}");
+            assert_eq!(levels.checkpoint_period(&config).as_secs(), 300 + now);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::config::Config;
 
 /// Ticks between two measurements of the free space.
 const MEASURE_TICKS: u32 = 10;
-/// The next checkpoint is expected to grow by the newest one's length divided by this.
+/// The next checkpoint is expected to grow by its estimated length divided by this.
 const CHECKPOINT_GROWTH: u64 = 4;
 /// Further bytes by which the next checkpoint is expected to grow.
 const CHECKPOINT_MORE_BYTES: u64 = 1 << 20;
@@ -31,6 +31,10 @@ pub(crate) struct Sizes {
     pub(crate) is_taking_space: bool,
     /// Length of the newest checkpoint, or an estimate for the first one.
     pub(crate) checkpoint_bytes: u64,
+    /// An estimate of the next one. Collections can grow by half between two checkpoints.
+    pub(crate) next_checkpoint_bytes: u64,
+    /// The part of the next one that is on the disk already.
+    pub(crate) written_bytes: u64,
 }
 
 /// Tracks the disk space available to one core's log.
@@ -135,17 +139,17 @@ impl FreeSpace {
 
     /// Recomputes the space level. Returns it if it has changed.
     pub(crate) fn look(&mut self, sizes: &Sizes) -> Option<DiskSpace> {
-        let &Sizes { log_bytes, reserved_bytes, is_taking_space, checkpoint_bytes } = sizes;
+        let &Sizes { log_bytes, reserved_bytes, is_taking_space, checkpoint_bytes, .. } = sizes;
         let coming = if is_taking_space { self.segment_bytes } else { 0 };
         let shared = self.estimate(sizes).map(|free| free.saturating_sub(coming) / self.cores);
         // Both kept checkpoints count.
-        let used = log_bytes + coming + 2 * checkpoint_bytes;
+        let used = log_bytes + coming + 2 * checkpoint_bytes + sizes.written_bytes;
         let own = self.bytes_max.map(|bytes_max| bytes_max.saturating_sub(used));
         let free = shared.into_iter().chain(own).min()?;
         self.free_bytes = free;
-        let next =
-            checkpoint_bytes + checkpoint_bytes / CHECKPOINT_GROWTH + self.checkpoint_more_bytes;
-        let for_log = free.saturating_sub(next);
+        let next = sizes.next_checkpoint_bytes;
+        let next = next + next / CHECKPOINT_GROWTH + self.checkpoint_more_bytes;
+        let for_log = free.saturating_sub(next.saturating_sub(sizes.written_bytes));
         self.is_saving_space = for_log < self.segment_bytes;
         // Only whole segments can be used.
         self.room_bytes =
@@ -191,6 +195,8 @@ mod tests {
             log_bytes: log * MIB,
             reserved_bytes: reserved * MIB,
             checkpoint_bytes: checkpoint * MIB,
+            next_checkpoint_bytes: checkpoint * MIB,
+            written_bytes: 0,
             is_taking_space: false,
         }
     }
@@ -219,6 +225,24 @@ mod tests {
             let case = format!("{free} free, {reserved} reserved, {checkpoint}");
             assert_eq!(room.level(), level, "{case}");
             assert_eq!((room.is_saving_space(), room.is_pressed()), (thrifty, pressed), "{case}");
+        }
+    }
+
+    /// Collections that have grown need their space before the checkpoint begins, and it counts
+    /// once while the file takes it.
+    #[test]
+    fn the_next_checkpoint_is_reserved_once() {
+        for disk_bytes_max in [None, Some(601 * MIB)] {
+            let config = Config { disk_bytes_max, ..Config::default() };
+            let mut room = FreeSpace::new(10 * MIB, &config);
+            for written in [0, 100, 200] {
+                let (next_checkpoint_bytes, written_bytes) = (200 * MIB, written * MIB);
+                let now = Sizes { next_checkpoint_bytes, written_bytes, ..sizes(100, 0, 100) };
+                let free = if disk_bytes_max.is_some() { 10_000 } else { 301 - written };
+                room.measured(free * MIB, &now);
+                room.look(&now);
+                assert_eq!(room.room_bytes, 50 * MIB, "{written} written, {disk_bytes_max:?}");
+            }
         }
     }
 

@@ -150,8 +150,8 @@ impl Upkeep {
     pub(crate) fn started(&mut self, log_bytes: u64, levels: &Levels) {
         let interval = Plan::new(&self.config, levels).interval;
         let between = if levels.newest_bytes > 0 { interval } else { 0 };
-        self.appended_bytes = log_bytes.saturating_sub(between);
-        self.bytes_between = log_bytes - self.appended_bytes;
+        self.appended_bytes += log_bytes.saturating_sub(between);
+        self.bytes_between = log_bytes.min(between);
     }
 
     /// Records that the log has grown by `bytes`. Of these, `moved` are relocated values, which
@@ -171,7 +171,8 @@ impl Upkeep {
     pub(crate) fn tick(&mut self, levels: &Levels, now: Duration) -> bool {
         let seconds = now.saturating_sub(self.looked_at).as_secs_f64();
         self.looked_at = now;
-        let is_quiet = self.quiet.tick(&self.config, now);
+        let checkpoint_period = levels.checkpoint_period(&self.config);
+        let is_quiet = self.quiet.tick(&Config { checkpoint_period, ..self.config }, now);
         self.plan = Plan::new(&self.config, levels);
         let interval = self.plan.interval;
         if levels.newest_bytes != self.newest_bytes {
@@ -189,7 +190,7 @@ impl Upkeep {
             let grown = levels.index_bytes.saturating_sub(held);
             let cycle = (self.newest_bytes + grown) as f64;
             self.sections_per_appended = cycle / (interval as f64 * CYCLE_PER_INTERVAL);
-            let period = self.config.checkpoint_period.as_secs_f64() * CYCLE_PER_INTERVAL;
+            let period = checkpoint_period.as_secs_f64() * CYCLE_PER_INTERVAL;
             let pressed = if levels.is_pressed { PRESSED_BYTES_PER_SECOND } else { 0.0 };
             let quiet = self.quiet.bytes_per_second();
             let least = (cycle / period).max(SECTIONS_BYTES_PER_SECOND).max(pressed).max(quiet);
@@ -200,7 +201,7 @@ impl Upkeep {
             return false;
         }
         let due = self.appended_bytes >= interval
-            || (self.appended_bytes > 0 && now >= self.began + self.config.checkpoint_period)
+            || (self.appended_bytes > 0 && now >= self.began + checkpoint_period)
             || self.is_due_for_space(levels, now)
             || self.retry_at.is_some();
         let is_for_start = !due && self.is_start_long();

@@ -168,11 +168,12 @@ pub struct Flags {
     /// still have the value; 0: never [default: 604800, a week]
     #[arg(long, env = "CORACLE_WAL_SCRUB_INTERVAL", value_name = "SECONDS")]
     pub(super) wal_scrub_interval: Option<u32>,
-    /// Bytes appended to the log of a core between two checkpoints of its index; more if the index
-    /// is large, less if the log has no room for so much [default: 128MiB]
+    /// Bytes appended to the log of a core between two checkpoints; more if the index or the
+    /// collections are large, less if the log has no room for so much [default: 128MiB]
     #[arg(long, env = "CORACLE_CHECKPOINT_BYTES", value_name = "SIZE")]
     pub(super) checkpoint_bytes: Option<ByteSize>,
-    /// Longest time in seconds between two checkpoints if anything is written [default: 300]
+    /// Longest time in seconds between two checkpoints if anything is written, plus one for each
+    /// MiB of collections [default: 300]
     #[arg(long, env = "CORACLE_CHECKPOINT_PERIOD", value_name = "SECONDS")]
     pub(super) checkpoint_period: Option<u32>,
     /// Length of a tick in milliseconds
