@@ -20,6 +20,7 @@ mod full_disk;
 mod history;
 mod keyless;
 mod keyspace;
+mod large_collection;
 mod leases;
 mod like_redis;
 mod links;

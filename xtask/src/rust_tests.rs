@@ -17,6 +17,8 @@ use crate::steps::CARGO_LIMIT;
 
 /// Seeds of each random test of `coracle-raft`, and of the comparison with Redis, in a soak run.
 const FRESH_SEED_COUNTS: [(&str, u64); 2] = [("RAFT_SEEDS", 1000), ("LIKE_REDIS_SEEDS", 480)];
+/// Size of the hash of `tests/e2e/large_collection.rs` in a soak run.
+const LARGE_COLLECTION_MIB: &str = "1024";
 
 pub(crate) fn build(context: &Context) -> Result<Outcome> {
     process::run(&mut in_test_build(context, &["test", "--no-run"]), CARGO_LIMIT)?;
@@ -87,6 +89,7 @@ fn run_with_skips(context: &Context, profile: &str, mut command: Command) -> Res
     if let Some(seed) = context.soak_seed() {
         command.envs(["SOAK_SEED", "PROPTEST_RNG_SEED"].map(|name| (name, seed.to_string())));
         command.envs(FRESH_SEED_COUNTS.map(|(name, n)| (name, format!("{seed}..{}", seed + n))));
+        command.env("LARGE_COLLECTION_MIB", LARGE_COLLECTION_MIB);
     }
     let mut outcome = process::run_counted(&mut command, CARGO_LIMIT)?;
     for line in crate::context::read(&skips)?.lines() {

@@ -106,3 +106,12 @@ pub fn copy(from: &Path, to: &Path) {
         }
     }
 }
+
+/// Kills a node and removes its directory. Returns the number of the lost disk.
+pub fn lose_disk(node: &mut Node) -> String {
+    node.kill();
+    let starts = fs::read(node.data_dir.join("starts.json")).expect("it has run");
+    let starts: serde_json::Value = serde_json::from_slice(&starts).expect("JSON");
+    fs::remove_dir_all(&node.data_dir).expect("remove");
+    starts["content"]["disk"].as_str().expect("a number").to_owned()
+}

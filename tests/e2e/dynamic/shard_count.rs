@@ -3,11 +3,16 @@
 use std::process::Command;
 
 use coracle_control::Change;
+use coracle_engine::Reply;
 
 use super::load::Load;
 use super::lose_disk;
+use crate::common::client::{bulk, text};
 use crate::common::stored::{self, info};
 use crate::common::{CORACLE, Cluster, Node, Options, alone, wait_until};
+
+/// Exit status of a node that is too old for its directory.
+const UNKNOWN_FORMAT: i32 = 6;
 
 /// Nodes without settings for the counts, which are expected to have `groups` shards.
 fn without_counts(nodes: u32, groups: u32) -> Cluster {
@@ -37,18 +42,22 @@ fn a_new_cluster_has_64_shards_or_as_many_as_set() {
     }
 }
 
-/// The nodes begin with 8 shards, as the binary of any release in the variable `RELEASED_CORACLE`,
-/// or else as this version. Node 3 loses its disk before any other is upgraded.
+/// Starts a node with 8 shards, as the binary of any release in the variable `RELEASED_CORACLE`, or
+/// else as this version.
+fn start_released(node: &mut Node) {
+    let mut command = Command::new(std::env::var_os("RELEASED_CORACLE").unwrap_or(CORACLE.into()));
+    command.env_clear().env("CORACLE_GROUPS", "8");
+    node.start_by(command);
+}
+
+/// Node 3 loses its disk before any other is upgraded, and node 2 goes back once. The release is
+/// one without collections: they begin with the last node, and then it cannot come back.
 #[test]
 fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
     let _alone = alone();
     let mut cluster = without_counts(3, 8);
-    for node in &mut cluster.nodes {
-        let mut command =
-            Command::new(std::env::var_os("RELEASED_CORACLE").unwrap_or(CORACLE.into()));
-        command.env_clear().env("CORACLE_GROUPS", "8");
-        node.start_by(command);
-    }
+    let has_release = std::env::var_os("RELEASED_CORACLE").is_some();
+    cluster.nodes.iter_mut().for_each(start_released);
     cluster.wait_until_ready();
     let load = Load::start(&cluster.nodes);
     let lost = lose_disk(&mut cluster.nodes[2]);
@@ -58,16 +67,32 @@ fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
     wait_until("it is rebuilt", || {
         info(&mut cluster.nodes[2].client(), "coracle_groups_recalling") == 0
     });
-    for index in [1, 0] {
+    let upgrade: fn(&mut Node) = Node::start;
+    for (index, start) in [(1, upgrade), (1, start_released), (1, upgrade), (0, upgrade)] {
         load.wait_for_writes();
+        if has_release {
+            let reply = text(&cluster.nodes[2].client().run("HSET hash early value"));
+            assert!(reply.starts_with("TRYAGAIN "), "{reply}");
+        }
         assert!(cluster.nodes[index].terminate().success());
-        cluster.nodes[index].start();
+        start(&mut cluster.nodes[index]);
         cluster.wait_until_ready();
     }
+    wait_until("collections work", || {
+        matches!(cluster.nodes[2].client().run("HSET hash field value"), Reply::Integer(_))
+    });
     assert_eq!(cluster.settle().shards, [1; 8]);
     cluster.join(1);
     cluster.change(&Change::Replace { old: 1, new: 4 });
     cluster.settle();
     cluster.nodes[1].kill();
     load.check(&cluster.nodes[3]);
+    let fields = cluster.nodes[3].client().run("HMGET hash early field");
+    assert_eq!(fields, Reply::Array(vec![Reply::Null, bulk("value")]));
+    if has_release {
+        let node = &mut cluster.nodes[1];
+        start_released(node);
+        assert_eq!(node.wait_for_exit().code(), Some(UNKNOWN_FORMAT));
+        assert!(node.log().contains("this version of coracle reads format 1"), "{}", node.log());
+    }
 }
