@@ -103,6 +103,26 @@ pub(crate) mod hash {
     pub(crate) const VALUES: u8 = 2;
 }
 
+/// Flags of the operations on lists, beside [`random::HAS_COUNT`].
+pub(crate) mod list {
+    /// Elements are taken at the tail instead of the head.
+    pub(crate) const FROM_TAIL: u8 = 2;
+    /// Elements are added at the tail instead of the head.
+    pub(crate) const TO_TAIL: u8 = 4;
+    /// `Op::LPush`: only if the list exists.
+    pub(crate) const IF_EXISTS: u8 = 8;
+    /// `Op::LInsert`: after the pivot instead of before it.
+    pub(crate) const AFTER: u8 = 16;
+}
+
+/// Flags of `Op::SCombine` and `Op::SStore`: one of them, or none for the intersection.
+pub(crate) mod algebra {
+    /// Members of any set.
+    pub(crate) const UNION: u8 = 1;
+    /// Members of the first set alone.
+    pub(crate) const DIFFERENCE: u8 = 2;
+}
+
 /// Flags of `Op::Ttl`.
 pub(crate) mod ttl {
     /// In milliseconds instead of seconds.

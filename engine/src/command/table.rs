@@ -497,8 +497,154 @@ commands {
         { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
 
     // Lists.
+    LPush "lpush" "1.0.0" V3 List Fast []
+        "Adds elements at the head of a list, and returns its length."
+        (key: Key, element: List)
+        op(LPush = 80, (key: Key, element: List, flags: Flags)) => list::push
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
+    RPush "rpush" "1.0.0" V3 List Fast []
+        "Adds elements at the tail of a list, and returns its length."
+        (key: Key, element: List) like(LPush, flags::list::TO_TAIL);
+    LPushX "lpushx" "2.2.0" V3 List Fast []
+        "Adds elements at the head of a list only when the list exists."
+        (key: Key, element: List) like(LPush, flags::list::IF_EXISTS);
+    RPushX "rpushx" "2.2.0" V3 List Fast []
+        "Adds elements at the tail of a list only when the list exists."
+        (key: Key, element: List) like(LPush, flags::list::TO_TAIL | flags::list::IF_EXISTS);
+    LPop "lpop" "1.0.0" V3 List Fast [NullListIfOptions]
+        "Removes and returns the first elements of a list."
+        (key: Key) "key [count]" parse(list::pop)
+        op(LPop = 81, (key: Key, count: Integer, flags: Flags)) => list::pop
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    RPop "rpop" "1.0.0" V3 List Fast [NullListIfOptions]
+        "Removes and returns the last elements of a list."
+        (key: Key) "key [count]" parse(list::pop) like(LPop, flags::list::FROM_TAIL);
+    LMPop "lmpop" "7.0.0" V3 List Slow [MovableKeys NullList]
+        "Removes and returns elements at one end of the first list that exists."
+        (numkeys: Integer, key: Bytes, end: Bytes)
+        "numkeys key [key ...] LEFT | RIGHT [COUNT count]" parse(list::pop_first)
+        op(LMPop = 82, (count: Integer, key: Keys, flags: Flags)) => list::pop_first
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    LMove "lmove" "6.2.0" V3 List Slow []
+        "Moves an element from one end of a list to one end of another, and returns it."
+        (source: Key, destination: Key, wherefrom: Bytes, whereto: Bytes) parse(list::move_element)
+        op(LMove = 83, (source: Key, destination: Key, flags: Flags)) => list::move_element
+        { access: Write, on: Shard, old: Elements, growth: Appends, cost: Constant, joins: false };
+    RPopLPush "rpoplpush" "1.2.0" V3 List Slow []
+        "Moves the last element of a list to the head of another, and returns it."
+        (source: Key, destination: Key) like(LMove, flags::list::FROM_TAIL);
+    LLen "llen" "1.0.0" V3 List Fast []
+        "Returns the length of a list."
+        (key: Key) op(LLen = 84) => list::len
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    LIndex "lindex" "1.0.0" V3 List Slow []
+        "Returns the element at an index of a list."
+        (key: Key, index: Bytes) op(LIndex = 85) => list::get
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    LSet "lset" "1.0.0" V3 List Slow []
+        "Replaces the element at an index of a list."
+        (key: Key, index: Bytes, element: Bytes) op(LSet = 86) => list::set
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
+    LRange "lrange" "1.0.0" V3 List Slow []
+        "Returns the elements in a range of indexes."
+        (key: Key, start: Integer, stop: Integer) op(LRange = 87) => list::range
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    LTrim "ltrim" "1.0.0" V3 List Slow []
+        "Removes the elements outside a range of indexes."
+        (key: Key, start: Integer, stop: Integer) op(LTrim = 88) => list::trim
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    LRem "lrem" "1.0.0" V3 List Slow []
+        "Removes the first, the last or all occurrences of an element."
+        (key: Key, count: Integer, element: Bytes) op(LRem = 89) => list::remove
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+    LInsert "linsert" "2.2.0" V3 List Slow []
+        "Inserts an element before or after the first occurrence of another."
+        (key: Key, side: Bytes, pivot: Bytes, element: Bytes) parse(list::insert)
+        op(LInsert = 90, (key: Key, pivot: Bytes, element: Bytes, flags: Flags)) => list::insert
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: false };
+    LPos "lpos" "6.0.6" V3 List Slow []
+        "Returns the indexes at which a list has an element."
+        (key: Key, element: Bytes) "key element [RANK rank] [COUNT num-matches] [MAXLEN len]"
+        parse(list::position)
+        op(LPos = 91, (
+            key: Key, element: Bytes, rank: Integer, count: Integer, max_len: Integer, flags: Flags
+        )) => list::position
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
 
     // Sets.
+    SAdd "sadd" "1.0.0" V3 Set Fast []
+        "Adds members to a set, and returns how many are new."
+        (key: Key, member: List) op(SAdd = 100) => set::add
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: true };
+    SRem "srem" "1.0.0" V3 Set Fast []
+        "Removes members of a set, and the key with the last one."
+        (key: Key, member: List) op(SRem = 101) => set::remove
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    SMove "smove" "1.0.0" V3 Set Fast []
+        "Moves a member from one set to another."
+        (source: Key, destination: Key, member: Bytes) op(SMove = 102) => set::move_member
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
+    SPop "spop" "1.0.0" V3 Set Fast []
+        "Removes and returns random members of a set."
+        (key: Key) "key [count]" tips["nondeterministic_output"] parse(set::pop)
+        op(SPop = 103, (key: Key, count: Integer, flags: Flags)) => set::pop
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    SRandMember "srandmember" "1.0.0" V3 Set Slow []
+        "Returns random members of a set."
+        (key: Key) "key [count]" tips["nondeterministic_output"] parse(set::random)
+        op(SRandMember = 104, (key: Key, count: Integer, flags: Flags)) => set::random
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    SCard "scard" "1.0.0" V3 Set Fast []
+        "Returns the number of members of a set."
+        (key: Key) op(SCard = 105) => set::len
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    SIsMember "sismember" "1.0.0" V3 Set Fast []
+        "Determines whether a set has a member."
+        (key: Key, member: Bytes) op(SIsMember = 106) => set::contains
+        { access: Read, on: Shard, old: Rows, growth: Never, cost: Constant, joins: true };
+    SMIsMember "smismember" "6.2.0" V3 Set Fast []
+        "Determines for each of several members whether a set has it."
+        (key: Key, member: List) op(SMIsMember = 107) => set::contains_many
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    SMembers "smembers" "1.0.0" V3 Set Slow []
+        "Returns all members of a set."
+        (key: Key) tips["nondeterministic_output_order"] op(SMembers = 108) => set::members
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    SScan "sscan" "2.8.0" V3 Set Slow []
+        "Iterates over the members of a set."
+        (key: Key, cursor: Integer) "key cursor [MATCH pattern] [COUNT count]"
+        tips["nondeterministic_output"] parse(collection::scan)
+        op(SScan = 109, (key: Key, cursor: Integer, count: Integer, pattern: Bytes)) => set::scan
+        { access: Read, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    SInter "sinter" "1.0.0" V3 Set Slow []
+        "Returns the members that all sets have."
+        (key: Keys) tips["nondeterministic_output_order"]
+        op(SCombine = 110, (key: Keys, flags: Flags)) => set_algebra::combine
+        { access: Read, on: Coordinator, old: Elements, growth: Never, cost: Heavy, joins: false };
+    SUnion "sunion" "1.0.0" V3 Set Slow []
+        "Returns the members that any of the sets has."
+        (key: Keys) tips["nondeterministic_output_order"] like(SCombine, flags::algebra::UNION);
+    SDiff "sdiff" "1.0.0" V3 Set Slow []
+        "Returns the members that only the first set has."
+        (key: Keys) tips["nondeterministic_output_order"]
+        like(SCombine, flags::algebra::DIFFERENCE);
+    SInterStore "sinterstore" "1.0.0" V3 Set Slow []
+        "Stores the members that all sets have."
+        (destination: Key, key: Keys)
+        op(SStore = 111, (destination: Key, key: Keys, flags: Flags)) => set_algebra::store
+        { access: Write, on: Coordinator, old: Rows, growth: Replaces, cost: Heavy, joins: false };
+    SUnionStore "sunionstore" "1.0.0" V3 Set Slow []
+        "Stores the members that any of the sets has."
+        (destination: Key, key: Keys) like(SStore, flags::algebra::UNION);
+    SDiffStore "sdiffstore" "1.0.0" V3 Set Slow []
+        "Stores the members that only the first set has."
+        (destination: Key, key: Keys) like(SStore, flags::algebra::DIFFERENCE);
+    SInterCard "sintercard" "7.0.0" V3 Set Slow [MovableKeys]
+        "Counts the members that all sets have."
+        (numkeys: Integer, key: Bytes) "numkeys key [key ...] [LIMIT limit]"
+        parse(set::count_common)
+        op(SInterCard = 112, (limit: Integer, key: Keys)) => set_algebra::count_common
+        { access: Read, on: Coordinator, old: Rows, growth: Never, cost: Heavy, joins: false };
 
     // Sorted sets.
     ZAdd "zadd" "1.2.0" V3 SortedSet Fast []

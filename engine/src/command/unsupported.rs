@@ -4,10 +4,7 @@
 pub(super) const NOTE: &str = "(not supported by Coracle; docs/commands.md lists what is)";
 
 const NAMES: &[&str] = &[
-    "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx \
-     lrange lrem lset ltrim rpop rpoplpush rpush rpushx",
-    "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove \
-     spop srandmember srem sscan sunion sunionstore",
+    "blmove blmpop blpop brpop brpoplpush",
     "bzmpop bzpopmax bzpopmin",
     "pfadd pfcount pfdebug pfmerge pfselftest",
     "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",

@@ -9,6 +9,7 @@ use crate::command::table::with_handlers;
 use crate::execute::collections::hash;
 use crate::execute::collections::stream;
 use crate::execute::collections::{geo, sorted_set};
+use crate::execute::collections::{list, set, set_algebra};
 use crate::execute::keys::{Items, Keys};
 use crate::execute::log_command::LogCommand;
 use crate::execute::operands::{Expiry, Operands};

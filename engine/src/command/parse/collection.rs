@@ -30,12 +30,7 @@ pub(super) fn random(mut args: Arguments<'_>, mut header: Header, word: Option<&
     let (key, mut count) = (args.bytes()?, 1);
     if !args.is_empty() {
         header.flags |= HAS_COUNT;
-        count = args.integer()?;
-    }
-    if count == i64::MIN {
-        let (min, max) = (-i64::MAX, i64::MAX);
-        let text = format!("value is out of range, value must between {min} and {max}");
-        return Err(CommandError::other(text));
+        count = negatable(args.integer()?)?;
     }
     let has_values = word.is_some_and(|word| args.keyword(word));
     args.finish()?;
@@ -44,6 +39,15 @@ pub(super) fn random(mut args: Arguments<'_>, mut header: Header, word: Option<&
     }
     header.flags |= u8::from(has_values) * WITH_VALUES;
     Ok(header.encode(&[key, &count.to_le_bytes()]))
+}
+
+/// Refuses the one integer whose opposite is none.
+pub(super) fn negatable(number: i64) -> Result<i64, CommandError> {
+    if number != i64::MIN {
+        return Ok(number);
+    }
+    let (min, max) = (-i64::MAX, i64::MAX);
+    Err(CommandError::other(format!("value is out of range, value must between {min} and {max}")))
 }
 
 /// Takes an integer of at least `min`. Anything else is the error `text`.

@@ -11,6 +11,8 @@ mod generic;
 mod geo;
 mod hash;
 mod keyspace;
+mod list;
+mod set;
 mod sorted_set;
 mod stream;
 mod string;

@@ -6,6 +6,9 @@
 
 pub(super) mod geo;
 pub(super) mod hash;
+pub(super) mod list;
+pub(super) mod set;
+pub(super) mod set_algebra;
 mod shared;
 pub(super) mod sorted_set;
 pub(super) mod stream;
