@@ -7,3 +7,5 @@ pub const VALUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Largest encoded command in bytes: one value of the largest size, or many that together are
 /// hardly more, so that a command always fits in a peer frame.
 pub const COMMAND_BYTES_MAX: usize = VALUE_BYTES_MAX + 1024 * 1024;
+/// Bytes of a HyperLogLog in the dense encoding.
+pub(crate) const HYPERLOGLOG_BYTES: usize = 12_304;

@@ -3,6 +3,7 @@
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
 use crate::command::flags::{ONE_DATABASE, TIMED, set, splice, stream};
+use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
 use crate::{Database, FeatureLevel};
@@ -142,6 +143,7 @@ impl CommandView<'_> {
         match self.op.properties().growth {
             Growth::AtOffset => usize::try_from(self.number(1)).unwrap_or(0) + self.arg(2).len(),
             Growth::AtFields => Fields::of(self.arg(1)).written_end(),
+            Growth::ToRegisters => HYPERLOGLOG_BYTES,
             Growth::Never | Growth::Replaces | Growth::Appends => 0,
         }
     }
@@ -201,7 +203,7 @@ mod tests {
             let writes = access == Access::Write;
             assert!(writes || growth == Growth::Never, "{op:?}: a read makes nothing grow");
             assert!(writes || old != Old::Ignored, "{op:?}: a read is not answered at commit");
-            let edits = matches!(growth, Growth::Appends | Growth::AtOffset | Growth::AtFields);
+            let edits = !matches!(growth, Growth::Never | Growth::Replaces);
             let has_old = matches!(old, Old::Bytes | Old::Rows | Old::Elements);
             assert!(!edits || has_old, "{op:?}: an edit needs the old value");
             assert!(!joins || old != Old::Elements, "{op:?}: its reply may be long");

@@ -64,6 +64,8 @@ pub(crate) enum Growth {
     AtOffset,
     /// Its arguments are a key and bit fields to write.
     AtFields,
+    /// The value may become a dense HyperLogLog, however short the command is.
+    ToRegisters,
 }
 
 /// How the work of an operation depends on the lengths of its values.

@@ -978,6 +978,18 @@ commands {
         };
 
     // HyperLogLogs, in strings.
+    PfAdd "pfadd" "2.8.9" V3 HyperLogLog Fast []
+        "Adds elements to a HyperLogLog, and tells whether its registers have changed."
+        (key: Key, element: Rest) op(PfAdd = 190) => hyperloglog::add
+        { access: Write, on: Shard, old: Bytes, growth: ToRegisters, cost: Constant, joins: false };
+    PfCount "pfcount" "2.8.9" V3 HyperLogLog Slow []
+        "Estimates the number of distinct elements in the union of HyperLogLogs."
+        (key: Keys) op(PfCount = 191) => hyperloglog::count
+        { access: Read, on: Shard, old: Bytes, growth: Never, cost: Linear, joins: false };
+    PfMerge "pfmerge" "2.8.9" V3 HyperLogLog Slow []
+        "Adds the elements of the other HyperLogLogs to the first."
+        (key: Keys) "destkey [sourcekey [sourcekey ...]]" op(PfMerge = 192) => hyperloglog::merge
+        { access: Write, on: Coordinator, old: Bytes, growth: Replaces, cost: Heavy, joins: false };
 
     // Keys of any type.
     Del "del" "1.0.0" V0 Generic Slow []

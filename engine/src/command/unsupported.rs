@@ -6,7 +6,7 @@ pub(super) const NOTE: &str = "(not supported by Coracle; docs/commands.md lists
 const NAMES: &[&str] = &[
     "blmove blmpop blpop brpop brpoplpush",
     "bzmpop bzpopmax bzpopmin",
-    "pfadd pfcount pfdebug pfmerge pfselftest",
+    "pfdebug pfselftest",
     "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
     "fcall fcall_ro migrate restore-asking sort sort_ro swapdb waitaof",
     "failover psync replconf replicaof slaveof sync",

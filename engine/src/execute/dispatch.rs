@@ -7,6 +7,7 @@ use crate::command::field::Fields;
 use crate::command::properties::{Access, Cost, Properties, Role};
 use crate::command::table::with_handlers;
 use crate::execute::collections::hash;
+use crate::execute::collections::hyperloglog;
 use crate::execute::collections::stream;
 use crate::execute::collections::{geo, sorted_set};
 use crate::execute::collections::{list, set, set_algebra};

@@ -292,6 +292,17 @@ impl<'a> Keys<'a> {
         self.values.get_mut().forget(old.as_ref());
     }
 
+    /// The bytes of a string, unless this replica cannot read them. The row must say `old: Bytes`.
+    ///
+    /// Replicas differ if the length or version of a key comes to depend on them.
+    pub(super) fn bytes_on_this_replica(&self, key: &[u8]) -> Option<Bytes<'_>> {
+        let value = self.string(key).ok()??;
+        let had_read_bytes = self.has_read_bytes.get();
+        let bytes = self.bytes(Some(value)).ok();
+        self.has_read_bytes.set(had_read_bytes);
+        bytes
+    }
+
     /// Pads a string with zeros to `len` bytes, and changes it. It creates a missing key.
     ///
     /// If this replica cannot read the old bytes, only the length changes and the result is `None`.

@@ -9,7 +9,7 @@ use crate::request::outcome::{NOT_CONFIGURED, OVERLOADED, TaskOutcome};
 use crate::{Outcome, Reply};
 
 /// The first prefix that matches gives the kind. Nodes of earlier versions send these texts.
-const PREFIXES: [(&str, Option<ErrorKind>); 11] = [
+const PREFIXES: [(&str, Option<ErrorKind>); 12] = [
     (OVERLOADED, Some(ErrorKind::Transient)),
     (OUT_OF_ORDER, Some(ErrorKind::Transient)),
     (NOT_CONFIGURED, Some(ErrorKind::Transient)),
@@ -21,6 +21,7 @@ const PREFIXES: [(&str, Option<ErrorKind>); 11] = [
     ("WRONGTYPE ", None),
     ("NOGROUP ", None),
     ("BUSYGROUP ", None),
+    ("INVALIDOBJ ", None),
 ];
 
 impl TaskOutcome {

@@ -12,8 +12,10 @@ use coracle_raft::Term;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
-use crate::command::properties::Growth::{Appends, AtFields, AtOffset, Never, Replaces};
-use crate::command::{Access, Command, VALUE_BYTES_MAX};
+use crate::command::properties::Growth::{
+    Appends, AtFields, AtOffset, Never, Replaces, ToRegisters,
+};
+use crate::command::{Access, Command, HYPERLOGLOG_BYTES, VALUE_BYTES_MAX};
 use crate::core::requests::keyspace::Written;
 use crate::request::{ClientCommand, TaskOutcome};
 use crate::{BucketId, ClientId, Request, Token};
@@ -87,6 +89,7 @@ impl Growth {
             _ if command.is_transaction() => self.added_bytes += bytes,
             Appends => self.added_bytes += bytes,
             AtOffset | AtFields => self.replaced_bytes = VALUE_BYTES_MAX,
+            ToRegisters => self.replaced_bytes = self.replaced_bytes.max(HYPERLOGLOG_BYTES),
             Never | Replaces => self.replaced_bytes = self.replaced_bytes.max(bytes),
         }
     }
