@@ -402,6 +402,7 @@ impl<'a> Keys<'a> {
         };
         let item = if keeps_source { copies.get(source).cloned() } else { copies.remove(source) };
         let item = item.expect("the handler has looked the source up");
+        assert!(!item.is_emptied(), "the row of this command must say `old: Rows`");
         copies.insert(Item { key: Key::new(destination), version, ..item });
     }
 

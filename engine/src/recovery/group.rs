@@ -356,7 +356,7 @@ fn build(
     while let Some(item) = items.next().ok()? {
         match item.value {
             PieceValue::Apart(len) => {
-                builder.add(item.with(apart.find(bucket, &item, len)?)).ok()?
+                builder.add(item.with(apart.find(bucket, &item, len)?)).ok()?;
             }
             PieceValue::Here(_) | PieceValue::Rows { .. } => builder.add_inline(&item).ok()?,
         }

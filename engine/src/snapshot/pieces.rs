@@ -357,7 +357,7 @@ impl SnapshotReader {
             let out = &mut writer.bytes;
             match &item.value {
                 Value::Memory(bytes) => {
-                    PieceItem { value: PieceValue::Here(bytes), ..head }.write(out)
+                    PieceItem { value: PieceValue::Here(bytes), ..head }.write(out);
                 }
                 Value::Log(located) => {
                     let payload = self.fetched.get(&located.location);
