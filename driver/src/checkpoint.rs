@@ -241,9 +241,9 @@ impl<D: Disk> CheckpointJob<D> {
         }
     }
 
-    /// Runs the next step: one section or a piece of one, or one or two operations on the file. The host may do more
-    /// urgent work between steps. After a failure the rest of that file is skipped. The last step
-    /// measures the free disk space.
+    /// Runs the next step: one section or a piece of one, or one or two operations on the file. The
+    /// host may do more urgent work between steps. After a failure the rest of that file is
+    /// skipped. The last step measures the free disk space.
     pub fn step(mut self) -> ControlFlow<CheckpointDone<D>, Self> {
         if let Some(section) = self.section.take_if(|_| self.pieces_left_bytes > 0) {
             self.write_piece(section);

@@ -334,8 +334,8 @@ impl SnapshotReader {
         }
     }
 
-    /// The next payload: items of about `bytes_max` but at least one string or row, then the end. `None` if a
-    /// value of it is not there.
+    /// The next payload: items of about `bytes_max` but at least one string or row, then the end.
+    /// `None` if a value of it is not there.
     pub(crate) fn next(&mut self, bytes_max: usize, cache: &Cache) -> Option<(Payload, bool)> {
         let Begin { bucket, at, .. } = self.begin;
         if self.items.is_empty() && !self.tables.is_empty() {
