@@ -30,7 +30,7 @@ pub fn format_double(number: f64) -> String {
 
 /// Parses a score, a weight or a coordinate. It may be infinite, but must not become infinite or
 /// zero merely because a double cannot hold it. Never NaN.
-pub(super) fn parse_double(text: &[u8]) -> Option<f64> {
+pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
     let (number, is_in_range) = read(text)?;
     is_in_range.then_some(number)
 }

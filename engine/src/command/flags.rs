@@ -123,6 +123,16 @@ pub(crate) mod algebra {
     pub(crate) const DIFFERENCE: u8 = 2;
 }
 
+/// Flags of `Op::Sort` and `Op::SortRo`.
+pub(crate) mod sort {
+    /// The last element comes first.
+    pub(crate) const DESCENDING: u8 = 1;
+    /// Elements are compared as bytes instead of numbers.
+    pub(crate) const ALPHA: u8 = 2;
+    /// Elements keep the order of their collection.
+    pub(crate) const UNSORTED: u8 = 4;
+}
+
 /// Flags of `Op::Ttl`.
 pub(crate) mod ttl {
     /// In milliseconds instead of seconds.

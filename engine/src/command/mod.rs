@@ -10,7 +10,7 @@ pub(crate) mod decimal;
 mod declare;
 mod decode;
 pub mod docs;
-mod double;
+pub(crate) mod double;
 pub(crate) mod dump;
 pub(crate) mod encoding;
 pub(crate) mod error;

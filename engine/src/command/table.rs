@@ -1067,6 +1067,22 @@ commands {
         (key: Key, db: Integer) parse(generic::move_key)
         op(Move = 41, (key: Key, target: Key)) => generic::move_key
         { access: Write, on: Coordinator, old: Rows, growth: Never, cost: Constant, joins: false };
+    Sort "sort" "1.0.0" V3 Generic Slow [MovableKeys AclDangerous]
+        "Returns or stores the elements of a list, set or sorted set in order."
+        (key: Key)
+        "key [BY nosort] [LIMIT offset count] [GET #] [ASC | DESC] [ALPHA] [STORE destination]"
+        parse(sort::sort)
+        op(Sort = 195, (offset: Integer, count: Integer, columns: Bytes, key: Keys, flags: Flags))
+        => sort::write
+        { access: Write, on: Coordinator, old: Elements, growth: Replaces,
+          cost: Heavy, joins: false };
+    SortRo "sort_ro" "7.0.0" V3 Generic Slow [AclDangerous]
+        "Returns the elements of a list, set or sorted set in order."
+        (key: Key) "key [BY nosort] [LIMIT offset count] [GET #] [ASC | DESC] [ALPHA]"
+        parse(sort::sort)
+        op(SortRo = 196, (offset: Integer, count: Integer, columns: Bytes, key: Key, flags: Flags))
+        => sort::read
+        { access: Read, on: Coordinator, old: Elements, growth: Never, cost: Heavy, joins: false };
     Dump "dump" "2.6.0" V1 Generic Slow []
         "Returns a value in the format that RESTORE takes, here or in Redis."
         (key: Key) tips["nondeterministic_output"] op(Dump = 54) => generic::dump

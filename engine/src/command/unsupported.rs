@@ -8,7 +8,7 @@ const NAMES: &[&str] = &[
     "bzmpop bzpopmax bzpopmin",
     "pfdebug pfselftest",
     "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
-    "fcall fcall_ro migrate restore-asking sort sort_ro swapdb waitaof",
+    "fcall fcall_ro migrate restore-asking swapdb waitaof",
     "failover psync replconf replicaof slaveof sync",
     "acl bgrewriteaof bgsave debug lastsave lolwut module monitor save shutdown",
 ];

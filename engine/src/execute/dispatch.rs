@@ -6,11 +6,9 @@ use crate::command::error::CommandError;
 use crate::command::field::Fields;
 use crate::command::properties::{Access, Cost, Properties, Role};
 use crate::command::table::with_handlers;
-use crate::execute::collections::hash;
-use crate::execute::collections::hyperloglog;
-use crate::execute::collections::stream;
-use crate::execute::collections::{geo, sorted_set};
-use crate::execute::collections::{list, set, set_algebra};
+use crate::execute::collections::{
+    geo, hash, hyperloglog, list, set, set_algebra, sort, sorted_set, stream,
+};
 use crate::execute::keys::{Items, Keys};
 use crate::execute::log_command::LogCommand;
 use crate::execute::operands::{Expiry, Operands};

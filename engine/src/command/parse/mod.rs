@@ -13,6 +13,7 @@ mod hash;
 mod keyspace;
 mod list;
 mod set;
+mod sort;
 mod sorted_set;
 mod stream;
 mod string;

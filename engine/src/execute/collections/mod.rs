@@ -11,6 +11,7 @@ pub(super) mod list;
 pub(super) mod set;
 pub(super) mod set_algebra;
 mod shared;
+pub(super) mod sort;
 pub(super) mod sorted_set;
 pub(super) mod stream;
 
