@@ -98,33 +98,27 @@ fn key_specs(spec: &Spec) -> Vec<Reply> {
             (bulk("find_keys"), search("range", half.into())),
         ])];
     }
-    if spec.has_flag("movablekeys") {
+    let key_spec = |flags: &[&'static str], index: i32, find_keys: Reply| {
+        Reply::Map(vec![
+            (bulk("flags"), Reply::Set(flags.iter().map(|flag| Reply::Status(flag)).collect())),
+            (bulk("begin_search"), search("index", vec![(bulk("index"), number(index))])),
+            (bulk("find_keys"), find_keys),
+        ])
+    };
+    let find = |kind, fields: [(&str, i32); 3]| {
+        search(kind, fields.map(|(name, value)| (bulk(name), number(value))).into())
+    };
+    let fixed = (spec.first_key > 0).then(|| {
+        let range = find("range", [("lastkey", last), ("keystep", spec.step), ("limit", 0)]);
+        key_spec(if spec.has_flag("write") { &["RW"] } else { &["RO"] }, spec.first_key, range)
+    });
+    let counted = (1..).zip(spec.syntax.split(' ')).find(|(_, word)| *word == "numkeys");
+    let counted = counted.map(|(index, _)| {
         let access: &[_] =
             if spec.has_flag("readonly") { &["RO", "access"] } else { &["RW", "access", "update"] };
-        let counted = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)];
-        let counted = counted.map(|(name, value)| (bulk(name), number(value)));
-        return vec![Reply::Map(vec![
-            (bulk("flags"), Reply::Set(access.iter().map(|flag| Reply::Status(flag)).collect())),
-            (bulk("begin_search"), search("index", vec![(bulk("index"), number(2))])),
-            (bulk("find_keys"), search("keynum", counted.into())),
-        ])];
-    }
-    let access = if spec.has_flag("write") { "RW" } else { "RO" };
-    vec![Reply::Map(vec![
-        (bulk("flags"), Reply::Set(vec![Reply::Status(access)])),
-        (bulk("begin_search"), search("index", vec![(bulk("index"), number(spec.first_key))])),
-        (
-            bulk("find_keys"),
-            search(
-                "range",
-                vec![
-                    (bulk("lastkey"), number(last)),
-                    (bulk("keystep"), number(spec.step)),
-                    (bulk("limit"), number(0)),
-                ],
-            ),
-        ),
-    ])]
+        key_spec(access, index, find("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]))
+    });
+    fixed.into_iter().chain(counted).collect()
 }
 
 fn docs(spec: &Spec) -> Reply {
