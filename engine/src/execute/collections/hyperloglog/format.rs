@@ -1,7 +1,7 @@
 //! The string that holds a HyperLogLog. It is the format of Redis, so values can move both ways.
 //!
 //! A header of 16 bytes has `HYLL`, the encoding, three unused bytes and a cached cardinality
-//! (little-endian; the top bit marks it stale). The 16,384 registers follow in one of two encodings:
+//! (little-endian; the top bit marks it stale). The 16,384 registers follow, in one encoding:
 //!
 //! | encoding | registers |
 //! |---|---|

@@ -2,8 +2,8 @@
 //!
 //! `PFADD` runs on its shard, where one replica may lack the bytes of a long string (see
 //! [`crate::group::missing_values`]). So its effect on length and version follows from the length
-//! alone: a value is sparse only while it is so short that every replica has its bytes, and a longer
-//! one becomes dense and counts as changed even if no register does.
+//! alone: a value is sparse only while it is so short that every replica has its bytes, and a
+//! longer one becomes dense and counts as changed even if no register does.
 //!
 //! One case remains. A replica that lacks the bytes takes them for a valid HyperLogLog. If they are
 //! not, it changes a key that the others leave alone, and the consistency check reports it.
