@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use serde::Serialize;
 
-use crate::collections::Kind;
 use crate::keys::Distribution;
 use crate::password::Password;
 use crate::stamp::STAMP_BYTES;
@@ -247,6 +246,12 @@ impl fmt::Display for UsageError {
 
 impl std::error::Error for UsageError {}
 
+impl Command {
+    const fn is_on_collections(self) -> bool {
+        matches!(self, Self::Hset | Self::Lpush | Self::Zadd)
+    }
+}
+
 impl Options {
     /// Maximum number of connections.
     pub const CONNECTIONS_MAX: usize = 10_000;
@@ -278,7 +283,7 @@ impl Options {
             .map_err(|_| UsageError("--connections x --pipeline is above 1000000".to_owned()))?;
         range("keys", self.keys as f64, 1.0, 1e12)?;
         range("elements", self.elements as f64, 1.0, 1e9)?;
-        if self.preload && Kind::of(self.command).is_some() {
+        if self.preload && self.command.is_on_collections() {
             range("keys x --elements", self.keys as f64 * self.elements as f64, 1.0, 1e12)?;
         }
         range("key-prefix length", self.key_prefix.len() as f64, 0.0, 1024.0)?;
@@ -313,7 +318,7 @@ impl Options {
         if self.check_acked.is_some() {
             return Err(UsageError("--check-acked and --history exclude each other".to_owned()));
         }
-        if Kind::of(self.command).is_some() {
+        if self.command.is_on_collections() {
             return Err(UsageError("--history needs a --command on strings".to_owned()));
         }
         if self.command != Command::Incr && self.value_size < STAMP_BYTES {

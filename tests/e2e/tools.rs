@@ -72,7 +72,8 @@ fn errors_are_counted_by_their_code_until_a_reset() {
     assert!(run("INFO stats").contains("\ntotal_error_replies:0\r"));
 }
 
-/// Three replicas apply a transaction, and a coordinator fetches before it executes. Neither counts.
+/// Three replicas apply a transaction, and a coordinator fetches before it executes. Neither
+/// counts.
 #[test]
 fn each_key_of_a_read_is_one_hit_or_one_miss_in_the_whole_cluster() {
     let cluster = Cluster::start(&Options::default());

@@ -74,7 +74,7 @@ impl CommandView<'_> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
-        if self.leaves_first_database() {
+        if self.op == Op::Splice || self.leaves_first_database() {
             return self.op.definition().level.max(FeatureLevel::V3);
         }
         let is_new_form = self.has_tag() || (self.op == Op::Set && self.flags & set::BUSY != 0);

@@ -1,8 +1,8 @@
 //! Executes commands: what they do to keys, and what they reply.
 //!
 //! `string`, `bitmap`, `lcs`, `collections` and `generic` hold the handlers that the command table
-//! names. They reach keys only through [`keys::Keys`]. The other modules call them: for a log entry,
-//! a read, a transaction, or on a coordinator's copies of keys.
+//! names. They reach keys only through [`keys::Keys`]. The other modules call them: for a log
+//! entry, a read, a transaction, or on a coordinator's copies of keys.
 
 mod bitmap;
 mod carried_expiry;
@@ -76,7 +76,10 @@ pub(crate) fn apply(
                 return transaction::execute(bucket, values, command, kinds);
             }
             command.check_loaded(bucket, values)?;
-            Ok(dispatch::apply(bucket, values, &command, &WorkBudget::new(command.seed())))
+            let budget = WorkBudget::new(command.seed());
+            let reply = dispatch::apply(bucket, values, &command, &budget);
+            values.work += budget.work();
+            Ok(reply)
         })
     })
 }

@@ -44,13 +44,10 @@ pub(crate) fn read(
         let saved = bucket.sessions().recall(tag, fingerprint);
         return Ok(saved.map_or(Reply::Null, |reply| Reply::Array(vec![reply])));
     }
-    dispatch::read(
-        Items::Shared(bucket),
-        values,
-        view,
-        (store.clock(), now),
-        &WorkBudget::new(seed),
-    )
+    let budget = WorkBudget::new(seed);
+    let reply = dispatch::read(Items::Shared(bucket), values, view, (store.clock(), now), &budget);
+    values.work += budget.work();
+    reply
 }
 
 impl PartialReply {

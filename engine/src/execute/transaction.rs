@@ -45,7 +45,7 @@ pub(super) fn execute(
              executed; use fewer keys at once"
         )));
     };
-    let lookups = &mut values.lookups;
+    let (lookups, work) = (&mut values.lookups, &mut values.work);
     let mut values = Values::new(values.cache, values.raft, &old);
     // Only a replica that needs the reply executes the reads, so they share nothing with writes.
     let (reads, writes) = (WorkBudget::new(!command.seed()), WorkBudget::new(command.seed()));
@@ -69,6 +69,7 @@ pub(super) fn execute(
         }
     }
     *lookups += values.lookups;
+    *work += reads.work() + writes.work();
     Ok(fit(results, taken_bytes, kinds))
 }
 

@@ -154,6 +154,8 @@ impl Entry<'_, '_> {
     /// replicas would stop at the same edit.
     fn splice(&mut self, part: &CommandView<'_>) -> Option<Item> {
         let (key, kind) = (part.key(), Kind::from_code(part.flags & splice::KIND)?);
+        // An edit has a few bytes at least, and takes as long as looking at as many elements.
+        self.values.work += part.arg(1).len() as u64;
         let replaces = part.flags & splice::REPLACES != 0;
         let old = replaces.then(|| self.bucket.remove(key)).flatten();
         let current = self.bucket.peek(key).and_then(|item| item.value.collection());

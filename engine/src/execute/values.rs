@@ -21,12 +21,14 @@ pub(crate) struct Values<'a> {
     /// What the reads with these values have looked up. The caller counts it if a client gets the
     /// result, and not for other replicas or for attempts that fail.
     pub(crate) lookups: KeyLookups,
+    /// The work of the commands on collections, by which the caller ends its turn.
+    pub(crate) work: u64,
 }
 
 impl<'a> Values<'a> {
     #[inline]
     pub(crate) fn new(cache: &'a mut Cache, raft: Option<&'a Raft>, fetched: &'a Fetched) -> Self {
-        Self { cache, raft, fetched, lookups: KeyLookups::default() }
+        Self { cache, raft, fetched, lookups: KeyLookups::default(), work: 0 }
     }
 
     /// The value of an item; `Ok(None)` if its record is not what the index says.

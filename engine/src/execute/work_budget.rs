@@ -20,6 +20,9 @@ const SEARCHED_MAX: usize = 4_000_000;
 /// So many bytes of an element count as one more element.
 const ELEMENT_BYTES: usize = 128;
 
+/// Changing an element takes about as long as looking at so many.
+const CHANGE_WEIGHT: usize = 16;
+
 /// The work done so far, and the source of random choices.
 #[derive(Debug)]
 pub(super) struct WorkBudget {
@@ -42,6 +45,12 @@ impl WorkBudget {
             reply_bytes: Cell::new(0),
             dice: Cell::new(seed),
         }
+    }
+
+    /// The work on collections so far, in elements that are looked at.
+    #[inline]
+    pub(super) const fn work(&self) -> u64 {
+        (self.searched.get() + CHANGE_WEIGHT * self.changed.get()) as u64
     }
 
     /// Begins the reply of another command, of whose room `used_bytes` are taken.

@@ -21,33 +21,23 @@ use crate::reply::ErrorKinds;
 use crate::request::{Origin, Outbox, Task, TaskOutcome};
 use crate::store::{LogClock, PREFETCHED_KEYS, Store, prefetch};
 use crate::values::located::{Fetched, Wanted};
-use crate::{Database, FeatureLevel, ReadMode, Reply, SlotId, execute};
+use crate::{Database, ReadMode, Reply, SlotId, execute};
 
 /// Entries applied by one group in one turn.
 const APPLY_ENTRIES_PER_TURN: usize = 2048;
 /// Bytes applied by one group in one turn.
 const APPLY_BYTES_PER_TURN: usize = 8 << 20;
-/// A byte of a command on collections counts as so many: it may have an element every few bytes,
-/// and each costs as much as a whole command on a string.
-const ELEMENTS_WEIGHT: usize = 16;
-/// Shorter entries are not looked at for that; their number limits them.
-const WEIGHED_BYTES_MIN: usize = APPLY_BYTES_PER_TURN / APPLY_ENTRIES_PER_TURN / ELEMENTS_WEIGHT;
-
-impl Committed {
-    /// What it counts against [`APPLY_BYTES_PER_TURN`].
-    fn weighted_bytes(&self) -> usize {
-        let has_elements = self.size_bytes >= WEIGHED_BYTES_MIN
-            && matches!(&self.command, Ok(Some(it)) if it.view().level() >= FeatureLevel::V3);
-        self.size_bytes * if has_elements { ELEMENTS_WEIGHT } else { 1 }
-    }
-}
+/// Work on collections after which a group stops applying, and stops reading, in one turn: some
+/// milliseconds. A short command can cause much of it.
+const WORK_PER_TURN: u64 = 200_000;
 
 impl Group {
     /// Applies a bounded number of committed entries.
     pub(crate) fn apply(&mut self, turn: &mut Turn<'_, '_>) {
-        let (mut bytes, mut weighted_bytes, mut count) = (0, 0, 0);
+        let (mut bytes, mut count, work_end) = (0, 0, turn.tally.work + WORK_PER_TURN);
         while count < APPLY_ENTRIES_PER_TURN
-            && weighted_bytes < APPLY_BYTES_PER_TURN
+            && bytes < APPLY_BYTES_PER_TURN
+            && turn.tally.work < work_end
             && !turn.out.is_full()
             && self.can_apply()
         {
@@ -59,7 +49,6 @@ impl Group {
             let index = next.position.index;
             assert_eq!(index, self.applied.next(), "entries are applied one by one");
             bytes += next.size_bytes;
-            weighted_bytes += next.weighted_bytes();
             count += 1;
             self.applied = index;
             self.apply_entry(next, turn);
@@ -76,6 +65,15 @@ impl Group {
             }
             self.reads.applied(self.applied, turn.serve);
         }
+    }
+
+    /// Whether the next committed entry may be applied.
+    pub(crate) fn can_apply(&self) -> bool {
+        let is_written = |next: &Committed| self.entry_locations.get(next.position).is_some();
+        !self.blocked.is_full()
+            && self.queue.front().is_some_and(|next| {
+                next.command.is_ok() && is_written(next) && !self.must_wait(next)
+            })
     }
 
     /// The next commands for the store, for [`prefetch`].
@@ -221,6 +219,7 @@ impl Group {
                 let mut kinds = ErrorKinds::default();
                 match execute::apply(&mut self.store, bucket, &mut values, applied, &mut kinds) {
                     Ok(reply) => {
+                        turn.tally.work += values.work;
                         if view.op.is_two_phase() {
                             self.locks.note_change();
                         }
@@ -379,7 +378,9 @@ impl Group {
         let settled = self.blocked.first().map_or(self.applied, LogIndex::prev);
         self.reads.settled(settled, turn.serve);
         self.deferred_reads.extend(turn.serve.drain(..));
+        let work_end = turn.tally.work + WORK_PER_TURN;
         while !turn.out.is_full()
+            && turn.tally.work < work_end
             && let Some(mut task) = self.deferred_reads.pop_front()
         {
             if !may_serve || (task.command.asks_for_log_time() && !self.can_stamp()) {
@@ -431,6 +432,7 @@ impl Group {
             if matches!(read, Ok(_) | Err(ReadBlocked::Cold(_))) {
                 turn.tally.lookups += values.lookups;
             }
+            turn.tally.work += values.work;
             match read {
                 Ok(reply) => {
                     self.followed += u64::from(task.follows);

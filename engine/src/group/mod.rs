@@ -356,15 +356,6 @@ impl Group {
             || !self.resumable_snapshots.is_empty()
     }
 
-    /// Whether the next committed entry may be applied.
-    pub(crate) fn can_apply(&self) -> bool {
-        let is_written = |next: &Committed| self.entry_locations.get(next.position).is_some();
-        !self.blocked.is_full()
-            && self.queue.front().is_some_and(|next| {
-                next.command.is_ok() && is_written(next) && !self.must_wait(next)
-            })
-    }
-
     /// Whether an entry concerns all buckets, and clients wait for what comes before it in some.
     fn must_wait(&self, next: &Committed) -> bool {
         let flushes_all =

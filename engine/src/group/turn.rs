@@ -20,6 +20,8 @@ pub(crate) struct Tally {
     pub(crate) committed: u64,
     pub(crate) applied: u64,
     pub(crate) reads_served: u64,
+    /// Work on collections, in elements that are looked at.
+    pub(crate) work: u64,
     pub(crate) lookups: KeyLookups,
     pub(crate) lost_proposals: u64,
     pub(crate) uncertain: u64,

@@ -35,7 +35,9 @@ pub(crate) use self::digest::item_digest;
 pub(crate) use self::hash::{mix, stable_hash};
 pub(crate) use self::item::{Item, Key, SMALL_VALUE_BYTES, Value};
 pub(crate) use self::prefetch::{PREFETCHED_KEYS, prefetch};
-pub(crate) use self::sessions::{Attempt, REPLY_BYTES, decode_reply, encode_reply};
+pub(crate) use self::sessions::{
+    Attempt, REPLY_BYTES, decode_reply, encode_reply, is_reply_of_collections,
+};
 use self::table::SlotTable;
 pub(crate) use self::table::Walk;
 pub(crate) use self::tables::Tables;

@@ -7,9 +7,10 @@
 use coracle_raft::{Body, Entry, EntryKind, Message};
 
 use crate::FeatureLevel;
-use crate::command::encoding::CommandView;
+use crate::command::encoding::{CommandView, Op};
 use crate::core::context::Context;
 use crate::snapshot::pieces::Piece;
+use crate::store::is_reply_of_collections;
 
 /// Whether a message of a leader may go to the log.
 pub(super) fn may_store(ctx: &Context, message: &Message) -> bool {
@@ -31,5 +32,8 @@ pub(super) fn may_store(ctx: &Context, message: &Message) -> bool {
 
 fn level_of(entry: &Entry) -> Option<FeatureLevel> {
     let command = (entry.kind == EntryKind::Command).then(|| entry.payload.bytes())?;
-    Some(CommandView::parse(command)?.level())
+    let view = CommandView::parse(command)?;
+    let saved = (view.op == Op::Decide).then(|| view.decided_reply()).flatten();
+    let saves_new_form = saved.is_some_and(|(.., reply)| is_reply_of_collections(reply));
+    Some(if saves_new_form { FeatureLevel::V3 } else { view.level() })
 }

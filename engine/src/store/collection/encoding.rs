@@ -36,8 +36,8 @@ pub(crate) fn take_row<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     bytes.split_off(..len)
 }
 
-/// Appends the rows from rank `first` on, until `out` has `bytes_max`, but at least one. Returns the
-/// next rank.
+/// Appends the rows from rank `first` on, until `out` has `bytes_max`, but at least one. Returns
+/// the next rank.
 pub(crate) fn encode_rows(
     collection: &Collection,
     first: usize,

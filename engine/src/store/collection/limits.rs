@@ -3,6 +3,10 @@
 
 /// Sizes that are free to differ between replicas, and to change at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    not(any(test, feature = "testing")),
+    expect(unreachable_pub, reason = "only the module `testing` exports it")
+)]
 pub struct TreeLimits {
     /// Bytes of a leaf with more than one row. A change copies its leaf. Range: 4..=65535.
     pub leaf_bytes: usize,

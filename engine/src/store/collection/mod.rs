@@ -17,10 +17,14 @@ mod tree;
 pub(crate) use self::editor::{Editor, edit_from_nothing};
 pub(crate) use self::encoding::{decode_rows, encode_rows, put_number, take_row};
 pub(crate) use self::garbage::Garbage;
+#[cfg_attr(
+    not(any(test, feature = "testing")),
+    expect(unreachable_pub, reason = "only the module `testing` exports it")
+)]
 pub use self::limits::TreeLimits;
 #[cfg(any(test, feature = "testing"))]
 pub use self::limits::set_tree_limits;
-pub(crate) use self::rows::{Collection, Kind, Rows};
+pub(crate) use self::rows::{Collection, Kind};
 
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use hashbrown::HashTable;
 use smallvec::SmallVec;
 
 use self::saved::SavedReply;
-pub(crate) use self::saved::{decode_reply, encode_reply};
+pub(crate) use self::saved::{decode_reply, encode_reply, is_reply_of_collections};
 use crate::Reply;
 use crate::command::{SessionLimits, SessionTag, already_acknowledged};
 use crate::planted::{Bug, planted};
