@@ -40,8 +40,8 @@ impl Plan {
     #[must_use]
     pub fn with_leases(mut self, profile: Profile) -> Self {
         let mut rng = Rng::new(self.seed, "leases");
-        if profile != Profile::Leases && !(profile == Profile::TransactionMoves && rng.chance(0.2))
-        {
+        let is_optional = matches!(profile, Profile::TransactionMoves | Profile::CollectionMoves);
+        if profile != Profile::Leases && !(is_optional && rng.chance(0.2)) {
             return self;
         }
         let most = LEASE_DRIFT_PERCENT * 10_000;

@@ -46,6 +46,7 @@ mod storage;
 pub mod trace;
 mod traffic;
 mod transactions;
+mod trees;
 mod upgrade;
 mod values;
 mod versions;

@@ -157,6 +157,7 @@ impl World {
         }
         self.counters.starts += 1;
         self.set_up_leases(node);
+        self.choose_tree_limits(node);
         let executors = self.rng.between(1, u64::from(self.plan.cores)) as usize;
         self.nodes[node].busy = vec![self.now; executors];
         for host in self.hosts_of(node) {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_engine::SlotId;
+use coracle_engine::testing::set_tree_limits;
 use coracle_raft::{GroupId, plant_named};
 
 use crate::checker;
@@ -79,7 +80,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let plan = Plan::draw(seed, options.profile, options.seconds);
     let plan = if options.fixed { plan } else { plan.with_changes(options.profile) };
     let plan = plan.with_sessions(options.profile).with_leases(options.profile);
-    let plan = plan.with_transactions(options.profile);
+    let plan = plan.with_transactions(options.profile).with_collections(options.profile);
     let mut world = None;
     plant_named(options.bug);
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
@@ -88,6 +89,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
         phases(world)
     }));
     plant_named(None);
+    set_tree_limits(None);
     let failure = match result {
         Ok(Ok(())) => None,
         Ok(Err(failure)) => Some(failure),
@@ -501,6 +503,19 @@ mod tests {
             all.watches_failed.min(all.outcomes_learned).min(all.scripts_killed) > 0,
             "{all:?}"
         );
+    }
+
+    #[test]
+    fn collections_are_moved_watched_and_refused_as_too_large() {
+        let options = Options { profile: Profile::CollectionMoves, ..MOVES };
+        let mut all = Counters::default();
+        for outcome in (0..12).map(|seed| run(seed, &options, None)) {
+            assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+            all.merge(&outcome.counters);
+        }
+        assert!(all.collection_commands >= 2000 && all.cross_shard_writes >= 80, "{all:?}");
+        assert!(all.snapshots.min(all.checkpoints).min(all.watches_held) >= 16, "{all:?}");
+        assert!(all.collections_remote.min(all.outcomes_learned) > 0, "{all:?}");
     }
 
     #[test]

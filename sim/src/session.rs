@@ -106,7 +106,8 @@ impl Session {
         request.attempts += 1;
         let commands = request.parts.iter().map(|part| part.call.args.clone()).collect();
         let tag = Some(SessionTag { client, number, acknowledged, limits });
-        (Attempt { form, tag, commands, watched }, Awaited::Request { number, acknowledged })
+        let key = request.parts[0].call.key.to_vec();
+        (Attempt { form, tag, key, commands, watched }, Awaited::Request { number, acknowledged })
     }
 
     /// Acknowledges the oldest answered requests, so that `kept` are left to be repeated.
@@ -125,6 +126,8 @@ impl Session {
 pub(crate) struct Attempt {
     pub(crate) form: Form,
     pub(crate) tag: Option<SessionTag>,
+    /// The key of `KV.ONCE`, if there is a tag.
+    pub(crate) key: Vec<u8>,
     pub(crate) commands: Vec<Vec<Vec<u8>>>,
     pub(crate) watched: Vec<Watched>,
 }
@@ -132,7 +135,7 @@ pub(crate) struct Attempt {
 impl Attempt {
     pub(crate) fn plain(args: &[&[u8]]) -> Self {
         let commands = vec![args.iter().map(|arg| arg.to_vec()).collect()];
-        Self { form: Form::Plain, tag: None, commands, watched: Vec::new() }
+        Self { form: Form::Plain, tag: None, key: Vec::new(), commands, watched: Vec::new() }
     }
 
     pub(crate) fn decode(&self, at: WallMillis) -> Result<Command, Reply> {
@@ -142,7 +145,7 @@ impl Attempt {
         let parts = || commands.iter().map(|args| decode(args, at)).collect::<Result<Vec<_>, _>>();
         match (self.tag, self.form) {
             (None, Form::Write) | (_, Form::Plain) => decode(command, at),
-            (Some(tag), Form::Write) => decode_once(&Once { key: command[1], tag, command }, at),
+            (Some(tag), Form::Write) => decode_once(&Once { key: &self.key, tag, command }, at),
             (None, _) => Ok(transaction(&self.watched, &parts()?, at)),
             (Some(tag), _) => Ok(transaction_once(&self.watched, &parts()?, at, tag)),
         }

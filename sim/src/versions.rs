@@ -8,6 +8,8 @@ use crate::rng::Rng;
 
 /// The newest version in which clusters cannot change.
 pub(crate) const PROTOCOL_FIXED: u16 = PROTOCOL_DYNAMIC - 1;
+/// The newest version without collections.
+const PROTOCOL_STRINGS: u16 = 4;
 
 /// The version of each node at its first start. Some clusters are in the middle of an upgrade.
 pub(crate) fn first_versions(plan: &Plan) -> impl Iterator<Item = u16> {
@@ -19,7 +21,7 @@ pub(crate) fn first_versions(plan: &Plan) -> impl Iterator<Item = u16> {
         Some(changes) if changes.has_upgrade && node < plan.nodes => PROTOCOL_FIXED,
         // An old node that is left alone would find no lower level than that of its code.
         Some(changes) if is_mixed && changes.replicas_min > 1 && node < plan.nodes => {
-            PROTOCOL_DYNAMIC
+            if plan.collections.is_some() { PROTOCOL_STRINGS } else { PROTOCOL_DYNAMIC }
         }
         Some(_) => PROTOCOL,
     })

@@ -292,6 +292,7 @@ impl World {
             self.wake(host);
             return Ok(());
         }
+        self.choose_tree_limits(node);
         let mut cost = TURN_COST;
         for _ in 0..TURN_ARRIVALS_MAX {
             let Some(arrival) = self.hosts[host].inbox.pop_front() else { break };

@@ -29,6 +29,7 @@ pub(crate) fn stored_seeds(context: &Context) -> Result<Outcome> {
         format!("regressions {PROFILES}"),
         "--seeds 0..4 --seconds 10 --doublecheck".to_owned(),
         "--seeds 0..4 --seconds 4 --doublecheck --profile transaction-moves".to_owned(),
+        "--seeds 0..4 --seconds 4 --doublecheck --profile collection-moves".to_owned(),
     ];
     run_all(context, &runs)
 }

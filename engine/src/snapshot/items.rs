@@ -4,7 +4,7 @@
 
 use coracle_raft::LogIndex;
 
-use crate::store::collection::{decode_rows, encode_rows};
+use crate::store::collection::{TreeLimits, decode_rows, encode_rows};
 use crate::store::{Collection, Editor, Garbage, Item, Key, Kind, Value};
 
 /// Stands for the length of a value that is a record of its own.
@@ -163,7 +163,8 @@ pub(super) fn write_rows(
     out: &mut Vec<u8>,
 ) -> usize {
     let mut rows = Vec::new();
-    let next = encode_rows(collection, first, bytes_max.saturating_sub(out.len()), &mut rows);
+    let room = bytes_max.saturating_sub(out.len()).min(TreeLimits::current().part_bytes());
+    let next = encode_rows(collection, first, room, &mut rows);
     let value = PieceValue::Rows { kind: collection.kind(), rows: &rows, are_first: first == 0 };
     PieceItem { value, ..item }.write(out);
     next

@@ -5,6 +5,7 @@
 //! that does everything (Groce et al., "Swarm Testing", ISSTA 2012).
 
 mod changes;
+mod collections;
 mod draw_sessions;
 mod leases;
 mod sessions;
@@ -17,6 +18,7 @@ use coracle_engine::testing;
 use coracle_raft::{GroupId, NodeId};
 
 pub use self::changes::ChangePlan;
+pub use self::collections::CollectionPlan;
 pub use self::leases::LeasePlan;
 pub use self::sessions::SessionPlan;
 pub use self::transactions::TransactionPlan;
@@ -70,6 +72,10 @@ pub enum Profile {
     Transactions,
     /// As `moves`, with such transactions and scripts, and sometimes with leases.
     TransactionMoves,
+    /// As `transactions`, on hashes, lists, sets, sorted sets and streams.
+    Collections,
+    /// As `transaction-moves`, on such collections.
+    CollectionMoves,
 }
 
 impl Profile {
@@ -78,11 +84,22 @@ impl Profile {
     }
 
     const fn has_transactions(self) -> bool {
-        matches!(self, Self::Transactions | Self::TransactionMoves)
+        matches!(self, Self::Transactions | Self::TransactionMoves) || self.has_collections()
+    }
+
+    const fn has_collections(self) -> bool {
+        matches!(self, Self::Collections | Self::CollectionMoves)
     }
 
     const fn is_condensed(self) -> bool {
-        matches!(self, Self::Moves | Self::SessionMoves | Self::Leases | Self::TransactionMoves)
+        matches!(
+            self,
+            Self::Moves
+                | Self::SessionMoves
+                | Self::Leases
+                | Self::TransactionMoves
+                | Self::CollectionMoves
+        )
     }
 }
 
@@ -326,6 +343,8 @@ pub struct Plan {
     pub leases: Option<LeasePlan>,
     /// Transactions; none if each command stays in one bucket.
     pub transactions: Option<TransactionPlan>,
+    /// Collections; none if all keys hold strings.
+    pub collections: Option<CollectionPlan>,
 }
 
 impl Fault {
@@ -364,7 +383,9 @@ impl Plan {
             | Profile::SessionMoves
             | Profile::Leases
             | Profile::Transactions
-            | Profile::TransactionMoves => *rng.pick(&[
+            | Profile::TransactionMoves
+            | Profile::Collections
+            | Profile::CollectionMoves => *rng.pick(&[
                 Profile::Mix,
                 Profile::Mix,
                 Profile::Mix,
@@ -508,6 +529,7 @@ impl Plan {
             sessions: None,
             leases: None,
             transactions: None,
+            collections: None,
         }
     }
 }
@@ -583,6 +605,7 @@ impl fmt::Display for Plan {
         self.changes.iter().try_for_each(|changes| write!(f, "; {changes}"))?;
         self.leases.iter().try_for_each(|leases| write!(f, "; {leases}"))?;
         self.transactions.iter().try_for_each(|it| write!(f, "; {it}"))?;
+        self.collections.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))
     }
 }

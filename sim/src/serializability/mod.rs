@@ -6,12 +6,14 @@
 //! come anywhere after its call, or nowhere. One that was refused is not in the history, so any
 //! effect of it shows.
 
+mod collections;
 mod model;
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::fmt::Write as _;
 
+pub(crate) use self::collections::{Call, NIL, is_id, key_of};
 pub(crate) use self::model::{Answer, Command, KEYS_MAX, Key, State, Ttl, Value};
 
 /// The penalty of a guess in the best-first search, in transactions placed. A guess is that a key
@@ -21,8 +23,8 @@ const GUESS_COST: i64 = 3;
 /// Commands that took effect atomically.
 #[derive(Clone, Debug)]
 pub(crate) struct Transaction {
-    /// The values that keys must have for the transaction to be executed.
-    pub(crate) guards: Vec<(Key, Option<Value>)>,
+    /// Reads, and the answers that they must have for the transaction to be executed.
+    pub(crate) guards: Vec<(Command, Answer)>,
     pub(crate) commands: Vec<Command>,
     pub(crate) call_ns: u64,
     /// Those of one pipeline that share a key take effect in the order of their calls.
@@ -44,18 +46,16 @@ impl Transaction {
         self.result.as_ref().map_or(u64::MAX, |(return_ns, _)| *return_ns)
     }
 
-    /// The state after it, if it can have been executed in this one.
-    fn after(&self, mut state: State) -> Option<State> {
-        if self.guards.iter().any(|&(key, value)| state.value(key) != value) {
-            return None;
-        }
-        for (at, command) in self.commands.iter().enumerate() {
-            let answer = state.execute(command);
-            if self.result.as_ref().is_some_and(|(_, answers)| answers[at] != answer) {
-                return None;
-            }
-        }
-        Some(state)
+    /// The states that it can leave, if it is executed in this one.
+    fn after(&self, state: &State) -> Vec<State> {
+        let guards = self.guards.iter().map(|(read, answer)| (read, Some(answer)));
+        let answer = |at: usize| self.result.as_ref().map(|(_, answers)| &answers[at]);
+        let commands = self.commands.iter().enumerate().map(|(at, command)| (command, answer(at)));
+        guards.chain(commands).fold(vec![state.clone()], |states, (command, seen)| {
+            let outcomes = states.into_iter().flat_map(|state| state.outcomes(command));
+            let fitting = outcomes.filter(|(answer, _)| seen.is_none_or(|seen| seen == answer));
+            fitting.map(|(_, state)| state).collect()
+        })
     }
 
     fn is_ahead_of(&self, other: &Self) -> bool {
@@ -77,6 +77,7 @@ pub(crate) enum Rejection {
 
 /// Checks a history whose keys are missing at first, and visits at most `points_max` points.
 pub(crate) fn check(history: &[Transaction], points_max: usize) -> Result<(), Rejection> {
+    let history = with_known_ids(history);
     let mut sorted: Vec<&Transaction> = history.iter().collect();
     sorted.sort_by_key(|transaction| transaction.call_ns);
     let (answered, mut open): (Vec<_>, Vec<_>) =
@@ -92,6 +93,21 @@ pub(crate) fn check(history: &[Transaction], points_max: usize) -> Result<(), Re
     let seen = HashMap::with_hasher(ahash::RandomState::with_seeds(1, 2, 3, 4));
     let (points, queue) = (Vec::new(), BinaryHeap::new());
     Search { answered, open, twins, points, queue, seen }.run(points_max)
+}
+
+/// The history with the ids that `XADD *` has chosen, as far as any answer shows them.
+fn with_known_ids(history: &[Transaction]) -> Vec<Transaction> {
+    let results = history.iter().filter_map(|transaction| transaction.result.as_ref());
+    let all: Vec<_> = results.flat_map(|(_, answers)| answers).filter_map(Answer::words).collect();
+    let mut history = history.to_vec();
+    for Transaction { commands, result, .. } in &mut history {
+        for (at, command) in commands.iter_mut().enumerate() {
+            if let Command::Call(call) = command {
+                call.learn_id(result.as_ref().map(|(_, answers)| &answers[at]), &all);
+            }
+        }
+    }
+    history
 }
 
 /// Which of the answered transactions an order has.
@@ -161,7 +177,7 @@ impl Search<'_> {
 
     /// Queues a point, unless an equal one has used only a subset of its unanswered transactions.
     fn reach(&mut self, point: Point) {
-        let others = self.seen.entry((point.placed.clone(), point.state)).or_default();
+        let others = self.seen.entry((point.placed.clone(), point.state.clone())).or_default();
         if others.iter().all(|other| other & !point.used != 0) {
             others.push(point.used);
             self.queue.push((point.score, self.points.len()));
@@ -192,7 +208,8 @@ impl Search<'_> {
             if due.iter().any(|&other| self.answered[other].is_ahead_of(transaction)) {
                 continue;
             }
-            let Some(state) = transaction.after(point.state) else { continue };
+            // Its answers tell which choices it has made.
+            let Some(state) = transaction.after(&point.state).pop() else { continue };
             let (placed, score) = (point.placed.with(at), point.score + 1);
             let next = Point { placed, state, used: point.used, score };
             // A read that fits here is in nobody's way, so no other order needs a try.
@@ -208,12 +225,10 @@ impl Search<'_> {
         steps.extend(point.state.expirations().map(|state| guess(state, point.used)));
         let is_used = |at: usize| point.used >> at & 1 == 1;
         for (at, transaction) in self.open.iter().enumerate() {
-            if transaction.call_ns <= until_ns
-                && !is_used(at)
-                && self.twins[at].is_none_or(is_used)
-                && let Some(state) = transaction.after(point.state)
+            if transaction.call_ns <= until_ns && !is_used(at) && self.twins[at].is_none_or(is_used)
             {
-                steps.push(guess(state, point.used | 1 << at));
+                let states = transaction.after(&point.state).into_iter();
+                steps.extend(states.map(|state| guess(state, point.used | 1 << at)));
             }
         }
         for next in steps {

@@ -1,5 +1,9 @@
 //! The sequential specification of commands on a few keys.
 
+use std::rc::Rc;
+
+use super::collections::{Call, Collection, WRONG_TYPE};
+
 /// Maximum number of keys in one history.
 pub(crate) const KEYS_MAX: usize = 6;
 
@@ -54,6 +58,8 @@ pub(crate) enum Command {
         from: Key,
         to: Key,
     },
+    /// A command on collections, or on keys of any type.
+    Call(Call),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +69,14 @@ pub(crate) enum Answer {
     Value(Option<Value>),
     Values(Vec<Option<Value>>),
     NotANumber,
+    /// The reply to a [`Call`], or the code of an error.
+    Words(Vec<String>),
+}
+
+impl Answer {
+    pub(crate) fn words(&self) -> Option<&[String]> {
+        if let Self::Words(words) = self { Some(words) } else { None }
+    }
 }
 
 impl Command {
@@ -80,11 +94,16 @@ impl Command {
             }
             Self::MSet(pairs) | Self::MSetNx(pairs) => pairs.iter().map(|pair| pair.0).collect(),
             Self::Transfer { from, to, .. } | Self::Mirror { from, to } => vec![*from, *to],
+            Self::Call(call) => call.keys(),
         }
     }
 
     pub(crate) const fn writes(&self) -> bool {
-        !matches!(self, Self::Get(_) | Self::Ttl(_) | Self::MGet(_) | Self::Exists(_))
+        match self {
+            Self::Get(_) | Self::Ttl(_) | Self::MGet(_) | Self::Exists(_) => false,
+            Self::Call(call) => call.writes(),
+            _ => true,
+        }
     }
 
     pub(crate) const fn is_script(&self) -> bool {
@@ -92,36 +111,57 @@ impl Command {
     }
 }
 
+/// What a key holds.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Content {
+    String(Value),
+    Collection(Rc<Collection>),
+}
+
 /// All keys at one moment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct State([Option<(Value, Ttl)>; KEYS_MAX]);
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct State(pub(super) [Option<(Content, Ttl)>; KEYS_MAX]);
 
 impl State {
-    pub(crate) fn value(&self, key: Key) -> Option<Value> {
-        self.0[key].map(|(value, _)| value)
+    /// `None` also for a collection.
+    fn value(&self, key: Key) -> Option<Value> {
+        if let Some((Content::String(value), _)) = self.0[key] { Some(value) } else { None }
     }
 
     /// The states after one key has expired, for each key that can.
-    pub(crate) fn expirations(self) -> impl Iterator<Item = Self> {
+    pub(crate) fn expirations(&self) -> impl Iterator<Item = Self> {
         let can_expire = move |&key: &Key| matches!(self.0[key], Some((_, Ttl::Short(_))));
         (0..KEYS_MAX).filter(can_expire).map(move |key| {
-            let mut next = self;
+            let mut next = self.clone();
             next.0[key] = None;
             next
         })
     }
 
-    pub(crate) fn execute(&mut self, command: &Command) -> Answer {
+    /// Every legal answer to a command, each with the state after it.
+    pub(crate) fn outcomes(mut self, command: &Command) -> Vec<(Answer, Self)> {
+        match command {
+            Command::Call(call) => self.call(call),
+            _ => vec![(self.execute(command), self)],
+        }
+    }
+
+    /// Executes a command that leaves no choice.
+    pub(super) fn execute(&mut self, command: &Command) -> Answer {
         match *command {
+            Command::Call(_) => unreachable!("a call may have several outcomes"),
+            Command::Get(key) if matches!(self.0[key], Some((Content::Collection(_), _))) => {
+                Answer::Words(vec![WRONG_TYPE.to_owned()])
+            }
             Command::Get(key) => Answer::Value(self.value(key)),
             Command::SetNx(key, ..) if self.0[key].is_some() => Answer::Value(None),
             Command::Set(key, value, ttl) | Command::SetNx(key, value, ttl) => {
-                self.0[key] = Some((value, ttl));
+                self.0[key] = Some((Content::String(value), ttl));
                 Answer::Ok
             }
             Command::Incr(key, by) => self.add(key, by).map_or(Answer::NotANumber, Answer::Integer),
             Command::Expire(key, ttl) => {
-                self.0[key] = self.value(key).map(|value| (value, ttl));
+                self.0[key] = self.0[key].take().map(|(content, _)| (content, ttl));
                 Answer::Integer(self.0[key].is_some().into())
             }
             Command::Ttl(key) => Answer::Integer(match self.0[key] {
@@ -161,15 +201,15 @@ impl State {
                 Answer::Integer(is_covered.into())
             }
             Command::Mirror { from, to } => {
-                self.0[to] = self.value(from).map(|value| (value, Ttl::None));
+                self.0[to] = self.value(from).map(|value| (Content::String(value), Ttl::None));
                 Answer::Value(self.value(to))
             }
         }
     }
 
     fn add(&mut self, key: Key, by: i64) -> Option<i64> {
-        let (Value::Number(number), _) = self.0[key].get_or_insert((Value::Number(0), Ttl::None))
-        else {
+        let zero = (Content::String(Value::Number(0)), Ttl::None);
+        let (Content::String(Value::Number(number)), _) = self.0[key].get_or_insert(zero) else {
             return None;
         };
         *number += by;
@@ -178,7 +218,7 @@ impl State {
 
     fn set_all(&mut self, pairs: &[(Key, Value)]) {
         for &(key, value) in pairs {
-            self.0[key] = Some((value, Ttl::None));
+            self.0[key] = Some((Content::String(value), Ttl::None));
         }
     }
 

@@ -37,7 +37,8 @@ fn is_accepted(history: &[Transaction]) -> bool {
 fn anomalies_are_rejected_and_their_neighbours_accepted() {
     let mirror = |from, to, seen| done((2, 9), Mirror { from, to }, Answer::Value(Some(n(seen))));
     let transfer = || open(2, &[Incr(0, -1), Incr(1, 1)]);
-    let guarded = |value| Transaction { guards: vec![(0, Some(n(1)))], ..write((2, 9), value, 0) };
+    let guards = || vec![(Get(0), Answer::Value(Some(n(1))))];
+    let guarded = |value| Transaction { guards: guards(), ..write((2, 9), value, 0) };
     let piped = |transaction| Transaction { pipeline: Some(1), ..transaction };
     let expiring = |ttl| done((2, 3), Set(0, n(5), ttl), Answer::Ok);
     let (new, short) = (|| write((2, 9), 3, 4), Ttl::Short(1));
@@ -79,7 +80,7 @@ fn a_search_ends_at_its_limit_and_a_rejection_names_what_does_not_fit() {
 }
 
 /// Tries every order, without any shortcut.
-fn has_order(left: &[&Transaction], state: State) -> bool {
+fn has_order(left: &[&Transaction], state: &State) -> bool {
     let may_be_next = |next: &Transaction| {
         let is_before = |other: &&Transaction| {
             let are_answered = other.result.is_some() && next.result.is_some();
@@ -88,10 +89,10 @@ fn has_order(left: &[&Transaction], state: State) -> bool {
         !left.iter().any(is_before)
     };
     left.iter().all(|transaction| transaction.result.is_none())
-        || state.expirations().any(|state| has_order(left, state))
+        || state.expirations().any(|state| has_order(left, &state))
         || (0..left.len()).filter(|&at| may_be_next(left[at])).any(|at| {
             let rest = [&left[..at], &left[at + 1..]].concat();
-            left[at].after(state).is_some_and(|state| has_order(&rest, state))
+            left[at].after(state).iter().any(|state| has_order(&rest, state))
         })
 }
 
@@ -124,7 +125,7 @@ fn the_search_agrees_with_trying_every_order() {
             let pipeline = rng.chance(0.3).then_some(0);
             history.push(Transaction { pipeline, result, ..open(call_ns, &commands) });
         }
-        let expected = has_order(&history.iter().collect::<Vec<_>>(), State::default());
+        let expected = has_order(&history.iter().collect::<Vec<_>>(), &State::default());
         assert_eq!(is_accepted(&history), expected, "{history:#?}");
         verdicts[usize::from(expected)] += 1;
     }

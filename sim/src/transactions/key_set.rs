@@ -25,6 +25,48 @@ pub(super) enum Kind {
     Expiring,
     /// Locks that are taken with `SET … NX PX`, and never given back.
     Locks,
+    Collections(Collections),
+}
+
+/// The workload of a set whose keys hold collections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Collections {
+    /// What each key holds most of the time.
+    pub(super) types: [Type; KEYS_MAX],
+    /// Keys get short times to live.
+    pub(super) expires: bool,
+    /// `XADD` leaves the ids to the server.
+    pub(super) has_clock_ids: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Type {
+    Hash,
+    List,
+    Set,
+    SortedSet,
+    Stream,
+}
+
+impl Type {
+    pub(super) const ALL: &[Self] =
+        &[Self::Hash, Self::List, Self::Set, Self::SortedSet, Self::Stream];
+}
+
+impl Kind {
+    pub(super) fn of_strings(rng: &mut Rng) -> Self {
+        use Kind::{Bank, Expiring, Locks, Registers};
+        *rng.pick(&[Bank, Bank, Bank, Registers, Registers, Registers, Expiring, Locks])
+    }
+
+    /// Most sets have one type, so that commands on two keys find what they need.
+    pub(super) fn of_collections(rng: &mut Rng) -> Self {
+        let (usual, others) = (*rng.pick(Type::ALL), *rng.pick(&[0.0, 0.0, 0.7]));
+        let types =
+            std::array::from_fn(|_| if rng.chance(others) { *rng.pick(Type::ALL) } else { usual });
+        let (expires, has_clock_ids) = (rng.chance(0.3), rng.chance(0.4));
+        Self::Collections(Collections { types, expires, has_clock_ids })
+    }
 }
 
 pub(super) struct KeySet {
@@ -39,12 +81,10 @@ pub(super) struct KeySet {
 
 impl KeySet {
     /// Draws the set of this number: over all shards, in one shard or in one bucket.
-    pub(super) fn draw(number: usize, map: &ClusterMap, rng: &mut Rng) -> Self {
-        use Kind::{Bank, Expiring, Locks, Registers};
-        let kind = *rng.pick(&[Bank, Bank, Bank, Registers, Registers, Registers, Expiring, Locks]);
+    pub(super) fn draw(number: usize, kind: Kind, map: &ClusterMap, rng: &mut Rng) -> Self {
         let bucket_of = |name: &[u8]| map.bucket_of(SlotId::of_key(name));
         let first = bucket_of(&rng.next().to_le_bytes());
-        let spread = rng.below(10);
+        let spread = rng.below(if matches!(kind, Kind::Collections(_)) { 6 } else { 10 });
         let fits = |bucket: BucketId| match spread {
             0 => bucket == first,
             1 | 2 => map.group_of(bucket) == map.group_of(first),

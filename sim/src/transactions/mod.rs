@@ -1,5 +1,6 @@
 //! Clients that send transactions and scripts on keys of any shards, and their state.
 
+mod collection_workload;
 mod key_set;
 mod replies;
 pub(crate) mod scripts;
@@ -14,7 +15,7 @@ use coracle_engine::Reply;
 
 use self::key_set::KeySet;
 pub(crate) use self::key_set::is_in_a_set;
-use crate::serializability::{Command, Key, Transaction, Value};
+use crate::serializability::{Answer, Command, Key, Transaction};
 
 /// The transactions of a run.
 #[derive(Default)]
@@ -69,12 +70,13 @@ enum Awaited {
     Request(Box<Request>),
 }
 
-/// `WATCH` and `MGET` of some keys, and their replies once they are there.
+/// `WATCH` and a read of some keys, and their replies once they are there.
 struct Watch {
     set: usize,
     keys: Vec<Key>,
     versions: Option<Vec<i64>>,
-    values: Option<Vec<Option<Value>>>,
+    /// For each key, a read and its answer.
+    seen: Option<Vec<(Command, Answer)>>,
 }
 
 /// How commands are sent.

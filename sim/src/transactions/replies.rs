@@ -3,10 +3,10 @@
 //! A request in a session enters its history once, from its first attempt to its first result. So
 //! the history is not serializable if a second execution shows, or a first one is missing.
 
-use coracle_engine::Reply;
+use coracle_engine::{FeatureLevel, Reply};
 
 use super::key_set::Kind;
-use super::{Awaited, Request, Shape, scripts};
+use super::{Awaited, Request, Shape, scripts, wire};
 use crate::client::{self, Verdict};
 use crate::event::Step;
 use crate::history::Bytes;
@@ -16,6 +16,10 @@ use crate::world::World;
 
 /// Answered requests that a client leaves unacknowledged, to repeat them later.
 const KEPT_MAX: usize = 6;
+/// The refusal of a coordinator that can get a collection neither sent nor from its own node.
+const TOO_LARGE: &str = "ERR not executed: a collection of more than";
+/// Commands that create a collection, which older nodes would not do.
+const CREATING: &[&str] = &["HSET", "LPUSH", "RPUSH", "SADD", "ZADD", "XADD"];
 
 impl World {
     pub(crate) fn transaction_reply(&mut self, client: usize, step: usize, reply: &Reply) -> Step {
@@ -75,7 +79,10 @@ impl World {
             let teller = self.transactions.of(client);
             teller.session.take_if(|id| request.once.is_some_and(|once| once.0 == *id));
             self.give_up_on(request);
-        } else if error.is_empty() || error.starts_with("ERR value is not") {
+        } else if error.starts_with(TOO_LARGE) && self.plan.has_remote_collections() {
+            // A session saves this refusal, so no earlier attempt was executed either.
+            self.counters.collections_remote += 1;
+        } else if error.is_empty() || wire::is_result(error) {
             self.take_transaction_result(client, request, reply)?;
         } else {
             request.is_uncertain |= is_excused || !self.is_refusal(client, error)?;
@@ -121,8 +128,14 @@ impl World {
 
     fn take_transaction_result(&mut self, client: usize, request: Request, reply: &Reply) -> Step {
         let commands = &request.transaction.commands;
+        let set = &self.transactions.sets[request.set];
+        // The connection of a repeat may have the other version of RESP.
+        let is_same = |first: &Reply| match set.kind {
+            Kind::Collections(_) => set.words(first) == set.words(reply),
+            _ => first == reply,
+        };
         match &request.reply {
-            Some(first) if first == reply => self.counters.replies_repeated += 1,
+            Some(first) if is_same(first) => self.counters.replies_repeated += 1,
             Some(first) => {
                 let text = format!("{commands:?} is answered {first:?}, and then {reply:?}");
                 return Err(self.failure("sessions", text));
@@ -131,7 +144,7 @@ impl World {
                 self.counters.watches_failed += 1;
             }
             None => {
-                let Some(answers) = request.answers(reply) else {
+                let Some(answers) = request.answers(set, reply) else {
                     let text = format!("{:?} {commands:?} is answered {reply:?}", request.shape);
                     return Err(self.failure("answers", text));
                 };
@@ -149,10 +162,16 @@ impl World {
         Ok(())
     }
 
-    /// The checks that need no search: totals and locks.
+    /// The checks that need no search: totals, locks and the feature level.
     fn check_answers(&mut self, request: &Request, answers: &[Answer]) -> Step {
         let times = (request.transaction.call_ns, self.moment());
         let (set, commands) = (&self.transactions.sets[request.set], &request.transaction.commands);
+        let creates =
+            |it: &Command| matches!(it, Command::Call(it) if CREATING.contains(&it.name()));
+        if self.invariants.configuration().level < FeatureLevel::V3 && commands.iter().any(creates)
+        {
+            return Err(self.failure("codec", format!("{commands:?} precedes its feature level")));
+        }
         // A read that began before the bank was open may find nothing.
         let opening = set.history.iter().filter(|it| it.writes()).find_map(|it| it.result.as_ref());
         if self.plan.load.flush == 0.0 && opening.is_some_and(|(opened, _)| *opened < times.0) {
@@ -173,10 +192,12 @@ impl World {
 
     fn record_transaction(&mut self, client: usize, request: &Request, answers: Vec<Answer>) {
         let mut transaction = request.transaction.clone();
-        if let (Some(watch), [Answer::Values(values)]) =
-            (&mut self.transactions.of(client).watch, &answers[..])
-        {
-            watch.values = Some(values.clone());
+        if let Some(watch) = &mut self.transactions.of(client).watch {
+            let get = |(&key, &value): (&_, &_)| (Command::Get(key), Answer::Value(value));
+            watch.seen = Some(match &answers[..] {
+                [Answer::Values(values)] => watch.keys.iter().zip(values).map(get).collect(),
+                _ => transaction.commands.iter().cloned().zip(answers.clone()).collect(),
+            });
         }
         transaction.result = Some((self.moment(), answers));
         let (set, counters) = (&mut self.transactions.sets[request.set], &mut self.counters);
@@ -184,6 +205,8 @@ impl World {
         counters.count_answer(writes);
         counters.cross_shard_writes += u64::from(spans && writes);
         counters.cross_shard_reads += u64::from(spans && !writes);
+        let calls = transaction.commands.iter().filter(|it| matches!(it, Command::Call(_)));
+        counters.collection_commands += calls.count() as u64;
         counters.watches_held += u64::from(!request.watched.is_empty());
         counters.outcomes_learned += u64::from(request.is_uncertain);
         set.is_open |= writes && set.kind == Kind::Bank;

@@ -68,7 +68,13 @@ pub(crate) fn run(script: &Script<'_>, keys: &mut Workspace) -> Result<Reply, Re
             while let [count, more @ ..] = rest {
                 let command;
                 (command, rest) = more.split_at(length(count));
-                replies.push(keys.call(command));
+                match keys.call(command) {
+                    // Collections wait for the end of an upgrade.
+                    Reply::Error(text) if text.starts_with("TRYAGAIN") => {
+                        return Err(Reply::Error(text));
+                    }
+                    reply => replies.push(reply),
+                }
             }
             if body == CALL { Ok(Reply::Array(replies)) } else { Err(Reply::error(KILLED)) }
         }

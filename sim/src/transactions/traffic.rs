@@ -10,7 +10,7 @@ use crate::arrival::Arrival;
 use crate::client::Client;
 use crate::event::Event;
 use crate::plan::{MS, TransactionPlan};
-use crate::serializability::Command;
+use crate::serializability::{Answer, Command, Key};
 use crate::session::Attempt;
 use crate::world::World;
 
@@ -36,16 +36,17 @@ impl World {
         if let Some(request) = teller.due.take() {
             return self.send_requests(client, vec![request]);
         }
-        if let Some(Watch { set, keys, versions: Some(versions), values: Some(values) }) =
+        if let Some(Watch { set, keys, versions: Some(versions), seen: Some(seen) }) =
             teller.watch.take()
         {
-            let mut request = self.workload(set).after_watch(&keys, &values);
+            let mut request = self.workload(set).after_watch(&keys, &seen);
             request.watched = keys.iter().copied().zip(versions).collect();
             // A key that was missing may have come and gone since, and have been read meanwhile.
-            let guard = |(&(key, version), value): (&_, Option<_>)| {
-                (key, value.filter(|_| version != 0_i64))
+            let guard = |(&(key, version), seen): (&(Key, i64), _)| match version {
+                0 => (Command::Exists(vec![key]), Answer::Integer(0)),
+                _ => seen,
             };
-            request.transaction.guards = request.watched.iter().zip(values).map(guard).collect();
+            request.transaction.guards = request.watched.iter().zip(seen).map(guard).collect();
             return self.send_write(client, request);
         }
         if teller.wants_session && teller.session.is_none() && rng.chance(0.5) {
@@ -97,10 +98,9 @@ impl World {
         let keys = self.workload(set).keys();
         let args = self.transactions.sets[set].on_keys("WATCH", &keys);
         let watch = Attempt::plain(&args.iter().map(Vec::as_slice).collect::<Vec<_>>());
-        let read = Request::new(set, Shape::Alone, vec![Command::MGet(keys.clone())]);
+        let read = self.workload(set).read_watched(&keys);
         let read = self.attempt(client, read, None);
-        self.transactions.of(client).watch =
-            Some(Watch { set, keys, versions: None, values: None });
+        self.transactions.of(client).watch = Some(Watch { set, keys, versions: None, seen: None });
         self.send_all(client, vec![(watch, Awaited::Versions), read]);
     }
 
@@ -183,7 +183,11 @@ impl World {
 
     fn new_set(&mut self) -> usize {
         let number = self.transactions.sets.len();
-        self.transactions.sets.push(KeySet::draw(number, &self.map, &mut self.rng));
+        let kind = match self.plan.collections {
+            Some(_) => Kind::of_collections(&mut self.rng),
+            None => Kind::of_strings(&mut self.rng),
+        };
+        self.transactions.sets.push(KeySet::draw(number, kind, &self.map, &mut self.rng));
         number
     }
 

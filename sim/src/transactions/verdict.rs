@@ -9,7 +9,7 @@ use crate::event::Step;
 use crate::keyspace_ops::{Did, KeyspaceOp};
 use crate::plan::{MS, SECOND};
 use crate::queue::Micros;
-use crate::serializability::{self, Answer, Command, Rejection, Transaction, Value};
+use crate::serializability::{self, Answer, Command, Rejection, Transaction, Ttl, Value};
 use crate::world::World;
 
 /// Search limit of the check of one set.
@@ -37,7 +37,12 @@ impl World {
             }
         }
         for set in 0..self.transactions.sets.len() {
-            self.insist(reader, set, &Command::MGet(self.transactions.sets[set].all()))?;
+            let keys = self.transactions.sets[set].all();
+            let reads = match self.transactions.sets[set].kind {
+                Kind::Collections(all) => keys.iter().flat_map(|&key| all.read_any(key)).collect(),
+                _ => vec![Command::MGet(keys)],
+            };
+            self.insist(reader, set, &reads)?;
         }
         Ok(())
     }
@@ -53,9 +58,12 @@ impl World {
             let writes = match set.kind {
                 Kind::Bank if !set.is_open => continue,
                 Kind::Bank => set.all().into_iter().map(|key| Command::Incr(key, 0)).collect(),
+                Kind::Collections(_) => {
+                    set.all().into_iter().map(|key| Command::Expire(key, Ttl::Long)).collect()
+                }
                 _ => vec![Command::MSet(pairs)],
             };
-            writes.iter().try_for_each(|write| self.insist(writer, at, write))?;
+            writes.chunks(1).try_for_each(|write| self.insist(writer, at, write))?;
         }
         let end = self.now + CLEANUP_MAX;
         while let Some(text) = self.leftover() {
@@ -114,12 +122,13 @@ impl World {
         Ok(())
     }
 
-    /// Sends a command until it has a result.
-    fn insist(&mut self, client: usize, set: usize, command: &Command) -> Step {
+    /// Sends commands as one request until it has a result.
+    fn insist(&mut self, client: usize, set: usize, commands: &[Command]) -> Step {
+        let shape = if commands.len() == 1 { Shape::Alone } else { Shape::Multi };
         let end = self.now + 2 * self.plan.recovery_max;
         let results = self.transactions.of(client).results;
         while self.transactions.of(client).results == results {
-            self.ask_anywhere(client, Request::new(set, Shape::Alone, vec![command.clone()]), end)?;
+            self.ask_anywhere(client, Request::new(set, shape, commands.to_vec()), end)?;
         }
         Ok(())
     }

@@ -6,11 +6,23 @@ use coracle_engine::command::{SessionTag, Watched};
 use super::key_set::KeySet;
 use super::scripts::{self, decimal, number};
 use super::{Request, Shape};
-use crate::serializability::{Answer, Command, Key, Ttl, Value};
+use crate::serializability::{Answer, Command, Key, NIL, Ttl, Value, key_of};
 use crate::session::{Attempt, DISCARD_VERSION, Form};
 
 /// [`Ttl::Long`]: more than a hundred days.
 const LONG_MS: i64 = 10_000_000_000;
+
+/// How the errors begin that are results of commands, not refusals.
+const RESULTS: &[&str] = &[
+    "ERR value is not",
+    "WRONGTYPE",
+    "NOGROUP",
+    "BUSYGROUP",
+    "ERR no such key",
+    "ERR index out of range",
+    "ERR The ID specified in XADD is equal or smaller",
+    "ERR The XGROUP subcommand requires the key to exist",
+];
 
 type Args = Vec<Vec<u8>>;
 
@@ -31,18 +43,23 @@ impl Request {
             watched = vec![Watched { key: names[0].clone(), version: DISCARD_VERSION }];
         }
         let form = if self.shape == Shape::Multi { Form::Transaction } else { Form::Write };
-        Attempt { form, tag, commands, watched }
+        Attempt { form, tag, key: names[0].clone(), commands, watched }
     }
 
     /// Decodes a reply into an answer per command; `None` if it has the wrong type.
-    pub(super) fn answers(&self, reply: &Reply) -> Option<Vec<Answer>> {
+    pub(super) fn answers(&self, set: &KeySet, reply: &Reply) -> Option<Vec<Answer>> {
         let commands = &self.transaction.commands;
         let replies = match (self.shape, reply) {
             (Shape::Alone, _) => std::slice::from_ref(reply),
             (_, Reply::Array(replies)) if replies.len() == commands.len() => replies,
             _ => return None,
         };
-        commands.iter().zip(replies).map(|(command, reply)| answer(command, reply)).collect()
+        let answer = |(command, reply): (&Command, &Reply)| match (command, reply) {
+            (Command::Call(call), _) => Some(call.answer(set.words(reply)?)),
+            (Command::Get(_), Reply::Error(_)) => set.words(reply).map(Answer::Words),
+            _ => answer(command, reply),
+        };
+        commands.iter().zip(replies).map(answer).collect()
     }
 }
 
@@ -79,8 +96,43 @@ impl KeySet {
             Command::Clear(_) => unreachable!("other clients flush"),
             Command::Transfer { amount, .. } => script(scripts::TRANSFER, vec![decimal(amount)]),
             Command::Mirror { .. } => script(scripts::MIRROR, Vec::new()),
+            Command::Call(ref call) => {
+                let name = |word: &String| key_of(word).map(|key| self.names[key].clone());
+                call.words()
+                    .iter()
+                    .map(|it| name(it).unwrap_or_else(|| it.clone().into()))
+                    .collect()
+            }
         }
     }
+
+    /// Flattens a reply into the words of the model; `None` if no command of it answers so.
+    pub(super) fn words(&self, reply: &Reply) -> Option<Vec<String>> {
+        let all = |parts: Vec<&Reply>| {
+            let words: Option<Vec<_>> = parts.into_iter().map(|part| self.words(part)).collect();
+            Some(words?.concat())
+        };
+        Some(vec![match reply {
+            Reply::Array(parts) | Reply::Set(parts) => return all(parts.iter().collect()),
+            Reply::Map(pairs) => return all(pairs.iter().flat_map(|(a, b)| [a, b]).collect()),
+            Reply::Bulk(bytes) => match self.names.iter().position(|name| name == bytes) {
+                Some(key) => format!("@{key}"),
+                None => String::from_utf8(bytes.clone()).ok()?,
+            },
+            Reply::Status(text) => (*text).to_owned(),
+            Reply::OwnedStatus(text) => text.clone(),
+            Reply::Integer(number) => number.to_string(),
+            Reply::Double(number) => number.to_string(),
+            Reply::Null => NIL.to_owned(),
+            Reply::Error(text) if is_result(text) => format!("-{}", text.split(' ').next()?),
+            _ => return None,
+        }])
+    }
+}
+
+/// Whether an error is the result of an executed command.
+pub(super) fn is_result(error: &str) -> bool {
+    RESULTS.iter().any(|start| error.starts_with(start))
 }
 
 fn millis(ttl: Ttl) -> Option<Vec<u8>> {

@@ -4,7 +4,7 @@ use super::key_set::{KeySet, Kind, OPENING_BALANCE};
 use super::{Request, Shape};
 use crate::plan::LoadPlan;
 use crate::rng::Rng;
-use crate::serializability::{Command, Key, Ttl, Value};
+use crate::serializability::{Answer, Command, Key, Ttl, Value};
 
 /// Draws requests for one set.
 pub(super) struct Workload<'a> {
@@ -24,6 +24,7 @@ impl Workload<'_> {
             }
             _ if self.rng.chance(0.35) => return self.read(),
             Kind::Bank => self.transfer(),
+            Kind::Collections(set) => self.collection_writes(set),
             Kind::Locks => self.keys().into_iter().map(|key| self.lock(key)).collect(),
             Kind::Registers | Kind::Expiring if self.rng.chance(0.6) => vec![self.write()],
             Kind::Registers | Kind::Expiring => {
@@ -36,6 +37,10 @@ impl Workload<'_> {
     }
 
     pub(super) fn read(&mut self) -> Request {
+        if let Kind::Collections(set) = self.set.kind {
+            let commands = self.collection_reads(set);
+            return self.shaped(commands);
+        }
         let commands = match self.rng.below(10) {
             0..4 => vec![Command::MGet(self.all())],
             4..6 => self.all().into_iter().map(Command::Get).collect(),
@@ -44,10 +49,25 @@ impl Workload<'_> {
         self.shaped(commands)
     }
 
-    /// Draws the transaction of a client that has read these values of its watched keys.
-    pub(super) fn after_watch(&mut self, keys: &[Key], values: &[Option<Value>]) -> Request {
+    /// The read that follows a `WATCH` of these keys.
+    pub(super) fn read_watched(&self, keys: &[Key]) -> Request {
+        let Kind::Collections(set) = self.set.kind else {
+            return Request::new(self.at, Shape::Alone, vec![Command::MGet(keys.to_vec())]);
+        };
+        let reads = keys.iter().map(|&key| set.types[key].read_whole(key));
+        Request::new(self.at, Shape::Multi, reads.collect())
+    }
+
+    /// Draws the transaction of a client that has seen this of its watched keys.
+    pub(super) fn after_watch(&mut self, keys: &[Key], seen: &[(Command, Answer)]) -> Request {
         let amount = self.amount();
-        let commands = match (self.set.kind, keys, values) {
+        let value = |(_, answer): &(_, Answer)| match *answer {
+            Answer::Value(value) => value,
+            _ => None,
+        };
+        let values: Vec<_> = seen.iter().map(value).collect();
+        let commands = match (self.set.kind, keys, &values[..]) {
+            (Kind::Collections(set), ..) => self.collection_writes(set),
             (Kind::Bank, [from, to, ..], [Some(Value::Number(a)), Some(Value::Number(b)), ..]) => {
                 let pairs = [(*from, Value::Number(a - amount)), (*to, Value::Number(b + amount))];
                 pairs.map(|(key, value)| Command::Set(key, value, Ttl::None)).to_vec()
@@ -143,7 +163,7 @@ impl Workload<'_> {
         keys.into_iter().map(|key| (key, self.value())).collect()
     }
 
-    fn value(&mut self) -> Value {
+    pub(super) fn value(&mut self) -> Value {
         *self.values += 1;
         let id = *self.values;
         if self.rng.chance(self.load.long_values.max(0.3)) {

@@ -19,6 +19,11 @@ pub struct TreeLimits {
 impl TreeLimits {
     const USUAL: Self = Self { leaf_bytes: 1024, children: 32, fetch_bytes: 1 << 20 };
 
+    /// Bytes of a collection after which a snapshot or a checkpoint cuts it: usually 256 KiB.
+    pub(crate) const fn part_bytes(self) -> usize {
+        8 * self.children * self.leaf_bytes
+    }
+
     #[cfg(not(any(test, feature = "testing")))]
     pub(crate) const fn current() -> Self {
         Self::USUAL
