@@ -204,6 +204,37 @@ coracle_raft::planted_bugs! {
     SnapshotLacksTransactions "snapshot-lacks-transactions"
         "A snapshot for a follower leaves out prepared transactions and decisions (Raft paper §7).";
 
+    // Collections.
+    EditKeepsVersion "edit-keeps-version"
+        "A write on a collection leaves the version of its key as it was, so that transactions miss \
+         it (docs/internals/transactions.md).";
+    EditsOnExpiredRows "edits-on-expired-rows"
+        "A transaction that found a collection expired adds its rows to the old ones (Redis, \
+         \"EXPIRE\").";
+    EditsExpireWhileLocked "edits-expire-while-locked"
+        "The edits of a transaction are dropped if their collection's time has passed while it was \
+         locked (docs/internals/transactions.md).";
+    FetchesMixed "fetches-mixed"
+        "Two fetches from one shard count as one consistent read (Afek et al., JACM 1993, double \
+         collect).";
+    FullNodeRefusesPops "full-node-refuses-pops"
+        "A pop counts as adding data, because a session may save its reply (Redis, \"maxmemory\").";
+    PopOutgrowsReply "pop-outgrows-reply"
+        "A pop removes more elements than a reply may hold (docs/limits.md).";
+    PopByTreeShape "pop-by-tree-shape"
+        "A set that fits one leaf pops its first members, although leaves differ between replicas \
+         (Raft paper §2, replicated state machines).";
+    CloneCountedTwice "clone-counted-twice"
+        "The rows that a checkpoint shares with a bucket count twice against the memory budget \
+         (docs/limits.md).";
+    CloneFreedAtOnce "clone-freed-at-once"
+        "A large collection is freed in one turn, by whoever drops its last clone \
+         (docs/internals/decisions/runtime.md).";
+    SnapshotLosesRows "snapshot-loses-rows"
+        "A snapshot has only the first part of a collection that spans pieces (Raft paper §7).";
+    CheckpointLosesRows "checkpoint-loses-rows"
+        "A checkpoint has only the first part of a collection that spans pieces (Raft paper §7).";
+
     // Moves.
     MembershipForgotten "membership-forgotten"
         "A checkpoint releases the record of the membership at the log's base (Raft paper §7).";

@@ -6,6 +6,7 @@ use crate::command::flags::{ONE_DATABASE, TIMED, set, splice, stream};
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
+use crate::planted::{Bug, planted};
 use crate::{Database, FeatureLevel};
 
 impl Op {
@@ -133,6 +134,7 @@ impl CommandView<'_> {
         let grows = |view: &Self| match view.op {
             Op::Splice => view.flags & splice::GROWS != 0,
             Op::XGroup => view.flags & (stream::CREATE | stream::CREATE_CONSUMER) != 0,
+            _ if planted(Bug::FullNodeRefusesPops) && view.returns_elements() => view.may_write(),
             op => op.properties().growth != Growth::Never,
         };
         grows(self) || self.parts().any(|part| grows(&part))

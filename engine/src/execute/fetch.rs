@@ -142,6 +142,15 @@ pub(crate) fn too_long_to_fetch() -> Reply {
 }
 
 impl ShardState {
+    /// Prefers the keys that an earlier fetch has brought whole; only a planted bug does that.
+    pub(crate) fn mix_with(&mut self, earlier: &mut Vec<Found>) {
+        let is_whole = |found: &Found| found.collection.as_ref().is_none_or(|it| !it.is_empty());
+        for (new, old) in self.keys.iter_mut().zip(&*earlier).filter(|(_, old)| is_whole(old)) {
+            new.clone_from(old);
+        }
+        earlier.clone_from(&self.keys);
+    }
+
     /// Reads the answer for `count` keys. The error is the reply to the client.
     pub(crate) fn parse(reply: Reply, count: usize) -> Result<Self, Reply> {
         let Reply::Array(mut replies) = reply else { return Err(reply) };

@@ -157,7 +157,12 @@ impl Entry<'_, '_> {
         // An edit has a few bytes at least, and takes as long as looking at as many elements.
         self.values.work += part.arg(1).len() as u64;
         let replaces = part.flags & splice::REPLACES != 0;
-        let old = replaces.then(|| self.bucket.remove(key)).flatten();
+        let has_expired = || self.bucket.get(key, self.command.clock).is_none();
+        if planted(Bug::EditsExpireWhileLocked) && !replaces && has_expired() {
+            return None;
+        }
+        let removes = replaces && !(planted(Bug::EditsOnExpiredRows) && has_expired());
+        let old = removes.then(|| self.bucket.remove(key)).flatten();
         let current = self.bucket.peek(key).and_then(|item| item.value.collection());
         if replaces || current.is_some_and(|it| it.kind() == kind) {
             self.bucket.edit(key, (kind, self.command.index), |rows| rows.replay(part.arg(1)));

@@ -9,6 +9,7 @@ use std::cell::Cell;
 use crate::Reply;
 use crate::command::error::CommandError;
 use crate::execute::REPLY_BYTES_MAX;
+use crate::planted::{Bug, planted};
 use crate::store::mix;
 
 /// Bytes of strings that may be gone through.
@@ -111,7 +112,8 @@ impl WorkBudget {
         let bytes = element.bytes();
         self.reply_bytes.update(|before| before + bytes);
         self.search_bytes(bytes)?;
-        if self.reply_bytes.get() > REPLY_BYTES_MAX { Err(reply_too_long()) } else { Ok(element) }
+        let fits = self.reply_bytes.get() <= REPLY_BYTES_MAX || planted(Bug::PopOutgrowsReply);
+        if fits { Ok(element) } else { Err(reply_too_long()) }
     }
 
     /// Makes bytes an element of the reply.

@@ -368,7 +368,7 @@ impl SnapshotReader {
                 Value::Missing(_) => return None,
                 Value::Collection(collection) => {
                     rows_sent = write_rows(head, (collection, rows_sent), bytes_max, out);
-                    if rows_sent < collection.len() {
+                    if rows_sent < collection.len() && !planted(Bug::SnapshotLosesRows) {
                         break;
                     }
                 }

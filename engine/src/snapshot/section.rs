@@ -22,6 +22,7 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Serialize};
 
+use crate::planted::{Bug, planted};
 pub(crate) use crate::snapshot::items::Malformed;
 use crate::snapshot::items::{Items, PieceItem, PieceValue, write_rows};
 use crate::store::chunked_vec::Chunks;
@@ -208,7 +209,7 @@ impl SectionDraft {
                 let rows = item.value.collection().expect("only collections are cloned");
                 let head = PieceItem::of(item, *expires_at);
                 rank = write_rows(head, (rows, rank), PIECE_BYTES, &mut piece);
-                if rank == rows.len() {
+                if rank == rows.len() || planted(Bug::CheckpointLosesRows) {
                     (current, rank) = (left.pop(), 0);
                 }
             }

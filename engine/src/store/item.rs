@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coracle_raft::{LogIndex, Payload};
 
 use crate::BucketId;
+use crate::planted::{Bug, planted};
 use crate::store::clock::LogClock;
 use crate::store::collection::{Collection, Editor, Garbage};
 use crate::values::located::Located;
@@ -139,7 +140,7 @@ impl Item {
         };
         let mut editor = Editor::new(collection, garbage, edits);
         let result = edit(&mut editor);
-        if editor.is_changed() {
+        if editor.is_changed() && !planted(Bug::EditKeepsVersion) {
             self.version = version;
         }
         result

@@ -1,5 +1,6 @@
 //! Memory accounting and key counts.
 
+use crate::planted::{Bug, planted};
 use crate::store::item::{Item, Key};
 
 /// What an item costs beside a long key and a value in memory: its allocation and its entry in
@@ -88,7 +89,9 @@ impl Totals {
     /// shared with the bucket, or count as [`Garbage`](crate::store::Garbage).
     pub(super) fn saved_bytes(item: &Item) -> usize {
         match item.value.collection() {
-            Some(collection) if collection.is_large() => Self::index_bytes(item),
+            Some(collection) if collection.is_large() && !planted(Bug::CloneCountedTwice) => {
+                Self::index_bytes(item)
+            }
             _ => Self::of(item).memory,
         }
     }

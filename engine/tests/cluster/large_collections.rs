@@ -67,7 +67,7 @@ fn the_older_checkpoint_replaces_a_lost_one() {
 /// If the part that has arrived counted as overhead, or as still to come, a node with room for the
 /// hash would give up in the middle, again and again.
 #[test]
-fn an_arriving_collection_counts_once() {
+pub(super) fn an_arriving_collection_counts_once() {
     let mut cluster = cluster();
     checkpoint(&mut cluster);
     cluster.add_spare(1);

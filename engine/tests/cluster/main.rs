@@ -9,6 +9,7 @@
 mod bits;
 mod carried_expiry;
 mod checkpoint;
+mod collections;
 mod commands;
 mod cross_shard;
 mod databases;

@@ -13,8 +13,9 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
-    Nowhere, checkpoint, divergence, faults, keyspace, late_steps, leases, moves, nemesis,
-    pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase, values, views,
+    Nowhere, checkpoint, collections, divergence, faults, keyspace, large_collections, late_steps,
+    leases, moves, nemesis, pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase,
+    values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -73,6 +74,26 @@ fn transactions_find_planted_bugs() {
             Bug::LockedKeyExpires,
             two_phase::locked_keys_do_not_expire_and_new_times_to_live_begin_with_the_outcome,
             "[$1 $0 _]",
+        ),
+    ]);
+}
+
+/// Those that need more keys, bytes or luck than the simulator has.
+#[test]
+fn collections_find_planted_bugs() {
+    let locked = collections::a_collection_outlives_its_time_while_it_is_locked;
+    let cloned = collections::a_clone_counts_once_and_is_freed_in_steps;
+    check(&[
+        (Bug::EditsExpireWhileLocked, locked as fn(), "is lost"),
+        (Bug::EditsOnExpiredRows, collections::edits_do_not_revive_an_expired_collection, "back"),
+        (Bug::FullNodeRefusesPops, collections::a_full_node_pops, "OOM"),
+        (Bug::PopOutgrowsReply, collections::a_pop_takes_no_more_than_its_reply_holds, "gone"),
+        (Bug::CloneCountedTwice, cloned, "counted twice"),
+        (Bug::CloneFreedAtOnce, cloned, "not kept"),
+        (
+            Bug::SnapshotLosesRows,
+            large_collections::an_arriving_collection_counts_once,
+            "bytes / 2",
         ),
     ]);
 }

@@ -382,7 +382,10 @@ impl Transaction {
     ) -> Result<(), Failure> {
         let (plan, attempt) = (&self.plan.shards[shard], &mut self.attempt);
         let state = outcome.parse(|reply| ShardState::parse(reply, plan.keys.len()));
-        let state = state.map_err(Failure::Refused)?;
+        let mut state = state.map_err(Failure::Refused)?;
+        if planted(Bug::FetchesMixed) && self.stage == Stage::Fetching {
+            state.mix_with(&mut attempt.shards[shard].found);
+        }
         if self.stage == Stage::Fetching && plan.with_rows && state.lacks_rows(plan.with_values) {
             return self.fetch_locally(shard, work);
         }

@@ -8,6 +8,7 @@ use crate::execute::collections::shared::{FieldRows, Scan, random_ranks};
 use crate::execute::keys::Keys;
 use crate::execute::stop::CommandResult;
 use crate::execute::work_budget::WorkBudget;
+use crate::planted::{Bug, planted};
 use crate::store::{Collection, Editor, Kind};
 
 const ROWS: FieldRows = FieldRows::UNTAGGED;
@@ -68,6 +69,9 @@ pub(in crate::execute) fn pop(
     let budget = keys.budget();
     keys.edit(key, Kind::Set, |set| {
         let mut ranks = random_ranks(set.len(), count, budget)?;
+        if planted(Bug::PopByTreeShape) && !set.is_large() {
+            ranks = (0..ranks.len()).collect();
+        }
         let members = members_at(set, &ranks, budget)?;
         if ranks.len() == set.len() {
             set.remove(0..ranks.len());

@@ -7,6 +7,7 @@
 use std::mem;
 use std::sync::Arc;
 
+use crate::planted::{Bug, planted};
 use crate::store::collection::rows::Collection;
 use crate::store::collection::tree::{Change, Tree};
 
@@ -117,7 +118,7 @@ impl Garbage {
     }
 
     fn keep(&mut self, collection: &Arc<Collection>, bytes: usize) {
-        if collection.is_large() {
+        if collection.is_large() && !planted(Bug::CloneFreedAtOnce) {
             self.versions.push(Version { collection: Arc::clone(collection), bytes });
             self.version_bytes += bytes;
         }

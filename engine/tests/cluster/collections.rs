@@ -1,0 +1,136 @@
+//! Collections at the limits of expiry, memory and replies, which the simulator does not reach.
+
+use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::command::{SessionLimits, SessionTag, transaction_once};
+use coracle_engine::testing::{TreeLimits, addr, set_tree_limits, show};
+use coracle_engine::{CoreConfig, Drain, Effects, FeatureLevel, PROTOCOL_DYNAMIC, Reply};
+use coracle_raft::GroupId;
+
+use crate::Nowhere;
+use crate::cross_shard::{
+    A, B, assert_nothing_is_left, call, cluster_of, command, multi, run, submit,
+};
+use crate::locked_reads::{self, stall};
+
+/// One node with one shard.
+fn single(buckets: u16, configure: fn(&mut CoreConfig)) -> Cluster {
+    let (version, segment_bytes) = (PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1, 32 << 20);
+    let options = ClusterOptions {
+        nodes: 1,
+        groups: 1,
+        buckets,
+        version,
+        segment_bytes,
+        ..Default::default()
+    };
+    let mut cluster = Cluster::with_config(options, configure);
+    cluster.configuration();
+    cluster.run(300);
+    cluster
+}
+
+/// The transaction has seen the hash alive, so its edits and its `PERSIST` both count.
+#[test]
+pub(super) fn a_collection_outlives_its_time_while_it_is_locked() {
+    let (mut cluster, key) = (locked_reads::cluster(), format!("{{{B}}}hash"));
+    call(&mut cluster, 1, &format!("HSET {key} old {}", "x".repeat(50)));
+    call(&mut cluster, 1, &format!("PEXPIRE {key} 400"));
+    let lines = [format!("INCR {A}"), format!("HSET {key} new 1"), format!("PERSIST {key}")];
+    stall(&mut cluster, 4, &lines, 3);
+    cluster.run(100);
+    call(&mut cluster, 1, &format!("SET {{{B}}}time passes"));
+    cluster.pause(4, false);
+    assert_eq!(call(&mut cluster, 1, &format!("GET {A}")), "$1");
+    assert_eq!(call(&mut cluster, 1, &format!("HLEN {key}")), ":2", "an edit is lost");
+    assert_eq!(call(&mut cluster, 1, &format!("TTL {key}")), ":-1");
+    assert_nothing_is_left(&mut cluster);
+}
+
+/// So many keys expire before the hash that it is still in its bucket when the edits arrive.
+#[test]
+pub(super) fn edits_do_not_revive_an_expired_collection() {
+    let (mut cluster, key) = (cluster_of(1, 1), format!("{{{B}}}hash"));
+    let end = cluster.wall().0 + 2000;
+    for number in 0..5000 {
+        let set = command(&cluster, &format!("SET {{{B}}}{number} v PXAT {end}"));
+        submit(&mut cluster, 1, set);
+    }
+    call(&mut cluster, 1, &format!("HSET {key} old 1"));
+    assert_eq!(call(&mut cluster, 1, &format!("PEXPIREAT {key} {}", end + 1)), ":1");
+    assert!(cluster.run_until(1000, |it| it.wall().0 > end + 1));
+    let both = multi(&cluster, &[], &[format!("INCR {A}"), format!("HSET {key} new 1")]);
+    assert_eq!(run(&mut cluster, 1, both), "[:1 :1]");
+    assert_eq!(call(&mut cluster, 1, &format!("HKEYS {key}")), "[$new]", "old rows are back");
+    assert_eq!(call(&mut cluster, 1, &format!("TTL {key}")), ":-1");
+}
+
+/// Pops are how a queue makes room: alone, in a session, and in a transaction over buckets.
+#[test]
+pub(super) fn a_full_node_pops() {
+    let mut cluster = single(16, |config| config.memory_budget_bytes = 64 << 10);
+    let Reply::Integer(client) = cluster.call(addr(1, 0), "KV.SESSION") else { panic!("no id") };
+    assert_eq!(call(&mut cluster, 1, &format!("RPUSH {B} 1 2 3 4 5")), ":5");
+    assert_eq!(call(&mut cluster, 1, &format!("RPUSH {A} {}", "x".repeat(100_000))), ":1");
+    assert!(call(&mut cluster, 1, &format!("RPUSH {B} 6")).starts_with("-OOM"));
+    assert_eq!(call(&mut cluster, 1, &format!("LPOP {B}")), "$1");
+    let (client, limits) = (client.cast_unsigned(), SessionLimits::default());
+    let tag = SessionTag { client, number: 1, acknowledged: 0, limits };
+    let pop = [command(&cluster, &format!("LPOP {B}"))];
+    let once = transaction_once(&[], &pop, cluster.wall(), tag);
+    assert_eq!(run(&mut cluster, 1, once), "[$2]");
+    let both = multi(&cluster, &[], &[format!("LPOP {B}"), format!("LLEN {A}")]);
+    assert_eq!(run(&mut cluster, 1, both), "[$3 :1]");
+    assert_eq!(call(&mut cluster, 1, &format!("LPOP {A}")).len(), 100_001);
+    cluster.run(20);
+    assert_eq!(call(&mut cluster, 1, &format!("RPUSH {B} 6")), ":3");
+}
+
+/// Elements that fit no reply would be lost, so they stay.
+#[test]
+pub(super) fn a_pop_takes_no_more_than_its_reply_holds() {
+    let (mut cluster, at, value) = (single(1, |_| {}), addr(1, 0), vec![b'x'; 1 << 20]);
+    for _ in 0..20 {
+        let token = cluster.submit(at, &[b"RPUSH", b"list", &value]);
+        cluster.wait(token);
+    }
+    let is_refusal =
+        |reply: &Reply| matches!(reply, Reply::Error(_)) && show(reply).contains("fewer");
+    let reply = cluster.call(at, "LPOP list 20");
+    assert_eq!(call(&mut cluster, 1, "LLEN list"), ":20", "elements are gone");
+    assert!(is_refusal(&reply));
+    let twice = multi(&cluster, &[], &["LPOP list 10", "LPOP list 10"].map(str::to_owned));
+    let token = submit(&mut cluster, 1, twice);
+    let Reply::Array(replies) = cluster.wait(token) else { panic!("it is not executed") };
+    assert!(matches!(&replies[0], Reply::Array(popped) if popped.len() == 10));
+    assert!(is_refusal(&replies[1]));
+    assert_eq!(call(&mut cluster, 1, "LLEN list"), ":10");
+}
+
+/// Views, as checkpoints have them, keep the rows of a hash that is changed, or deleted.
+#[test]
+pub(super) fn a_clone_counts_once_and_is_freed_in_steps() {
+    set_tree_limits(Some(TreeLimits { leaf_bytes: 16, children: 3, fetch_bytes: 0 }));
+    let (mut cluster, at, group) = (single(1, |_| {}), addr(1, 0), GroupId::new(0));
+    let memory = |cluster: &Cluster| cluster.core(at).memory_bytes();
+    let empty = memory(&cluster);
+    let fields: String = (0..20_000).map(|number| format!(" {number} value")).collect();
+    assert_eq!(call(&mut cluster, 1, &format!("HSET hash{fields}")), ":20000");
+    let (full, view) = (memory(&cluster), cluster.core_mut(at).begin_view(group));
+    let part = (full - empty) / 4;
+    assert_eq!(call(&mut cluster, 1, "HSET hash 7 other"), ":0");
+    assert!(memory(&cluster) < full + part, "counted twice: {} of {full}", memory(&cluster));
+    assert!(!cluster.core_mut(at).is_view_lost(group, &view));
+    let view = cluster.core_mut(at).begin_view(group);
+    assert_eq!(call(&mut cluster, 1, "DEL hash"), ":1");
+    cluster.run(100);
+    assert!(memory(&cluster).abs_diff(full) < part, "not kept: {} of {full}", memory(&cluster));
+    assert!(!cluster.core_mut(at).is_view_lost(group, &view));
+    // A step of the cluster would have as many turns as the freeing takes.
+    for _ in 0..200 {
+        let before = memory(&cluster);
+        cluster.core_mut(at).drain(Drain::Urgent, &mut Nowhere, &mut Effects::default());
+        assert!(before < memory(&cluster) + part, "freed at once: {before} bytes");
+    }
+    assert!(memory(&cluster) < empty + part / 10, "{} bytes are left", memory(&cluster));
+    set_tree_limits(None);
+}
