@@ -206,8 +206,8 @@ coracle_raft::planted_bugs! {
 
     // Collections.
     EditKeepsVersion "edit-keeps-version"
-        "A write on a collection leaves the version of its key as it was, so that transactions miss \
-         it (docs/internals/transactions.md).";
+        "A write on a collection leaves the version of its key as it was, so that transactions \
+         miss it (docs/internals/transactions.md).";
     EditsOnExpiredRows "edits-on-expired-rows"
         "A transaction that found a collection expired adds its rows to the old ones (Redis, \
          \"EXPIRE\").";

@@ -8,6 +8,7 @@ mod changes;
 mod collections;
 mod draw_sessions;
 mod leases;
+mod profile;
 mod sessions;
 mod transactions;
 
@@ -20,6 +21,7 @@ use coracle_raft::{GroupId, NodeId};
 pub use self::changes::ChangePlan;
 pub use self::collections::CollectionPlan;
 pub use self::leases::LeasePlan;
+pub use self::profile::Profile;
 pub use self::sessions::SessionPlan;
 pub use self::transactions::TransactionPlan;
 use crate::queue::Micros;
@@ -40,76 +42,6 @@ pub(crate) const ELECTION_TIMEOUT_MAX: Micros = 40 * TICK;
 /// may need a snapshot, of which a lost piece is sent again after one; and the probes of every
 /// group follow each other, each up to half a timeout at every host that cannot serve.
 const RECOVERY_ELECTIONS: u64 = 12;
-
-/// Which faults a run may meet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Profile {
-    /// One of the others, or a mixture without damage to disks, chosen per seed.
-    Mix,
-    /// No faults: how fast a healthy cluster runs.
-    Calm,
-    /// Crashes, power losses, pauses.
-    Crash,
-    /// Partitions, loss, duplicates, reordering, corruption.
-    Network,
-    /// Slow, stuck, full, failing disks.
-    Disk,
-    /// Damage at rest on one node, beside everything that passes.
-    Rot,
-    /// One node's disk is wiped, or replaced by an old copy, beside crashes.
-    Amnesia,
-    /// Wall clocks are wrong, for a while or for good, beside crashes, pauses and partitions.
-    Clocks,
-    /// As `mix`, but always with reconfiguration, more faults and few commands: cheap, short runs.
-    Moves,
-    /// As `mix`, and clients retry their writes in sessions. Shards move in half of the runs.
-    Sessions,
-    /// As `moves`, and clients retry their writes in sessions.
-    SessionMoves,
-    /// As `moves`, and leaders serve reads by leases.
-    Leases,
-    /// As `mix` with few moves, and clients send transactions and scripts on keys of any shards.
-    Transactions,
-    /// As `moves`, with such transactions and scripts, and sometimes with leases.
-    TransactionMoves,
-    /// As `transactions`, on hashes, lists, sets, sorted sets and streams.
-    Collections,
-    /// As `transaction-moves`, on such collections.
-    CollectionMoves,
-}
-
-impl Profile {
-    const fn has_sessions(self) -> bool {
-        matches!(self, Self::Sessions | Self::SessionMoves)
-    }
-
-    const fn has_transactions(self) -> bool {
-        matches!(self, Self::Transactions | Self::TransactionMoves) || self.has_collections()
-    }
-
-    const fn has_collections(self) -> bool {
-        matches!(self, Self::Collections | Self::CollectionMoves)
-    }
-
-    const fn is_condensed(self) -> bool {
-        matches!(
-            self,
-            Self::Moves
-                | Self::SessionMoves
-                | Self::Leases
-                | Self::TransactionMoves
-                | Self::CollectionMoves
-        )
-    }
-}
-
-impl fmt::Display for Profile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name =
-            clap::ValueEnum::to_possible_value(self).map(|value| value.get_name().to_owned());
-        f.write_str(&name.unwrap_or_default())
-    }
-}
 
 macro_rules! kinds {
     ($( $(#[$doc:meta])* $kind:ident $name:literal $($profile:ident)*, )*) => {

@@ -1,0 +1,73 @@
+//! The profiles of runs, and which parts of a plan each has.
+
+use std::fmt;
+
+/// Which faults a run may meet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Profile {
+    /// One of the others, or a mixture without damage to disks, chosen per seed.
+    Mix,
+    /// No faults: how fast a healthy cluster runs.
+    Calm,
+    /// Crashes, power losses, pauses.
+    Crash,
+    /// Partitions, loss, duplicates, reordering, corruption.
+    Network,
+    /// Slow, stuck, full, failing disks.
+    Disk,
+    /// Damage at rest on one node, beside everything that passes.
+    Rot,
+    /// One node's disk is wiped, or replaced by an old copy, beside crashes.
+    Amnesia,
+    /// Wall clocks are wrong, for a while or for good, beside crashes, pauses and partitions.
+    Clocks,
+    /// As `mix`, but always with reconfiguration, more faults and few commands: cheap, short runs.
+    Moves,
+    /// As `mix`, and clients retry their writes in sessions. Shards move in half of the runs.
+    Sessions,
+    /// As `moves`, and clients retry their writes in sessions.
+    SessionMoves,
+    /// As `moves`, and leaders serve reads by leases.
+    Leases,
+    /// As `mix` with few moves, and clients send transactions and scripts on keys of any shards.
+    Transactions,
+    /// As `moves`, with such transactions and scripts, and sometimes with leases.
+    TransactionMoves,
+    /// As `transactions`, on hashes, lists, sets, sorted sets and streams.
+    Collections,
+    /// As `transaction-moves`, on such collections.
+    CollectionMoves,
+}
+
+impl Profile {
+    pub(super) const fn has_sessions(self) -> bool {
+        matches!(self, Self::Sessions | Self::SessionMoves)
+    }
+
+    pub(super) const fn has_transactions(self) -> bool {
+        matches!(self, Self::Transactions | Self::TransactionMoves) || self.has_collections()
+    }
+
+    pub(super) const fn has_collections(self) -> bool {
+        matches!(self, Self::Collections | Self::CollectionMoves)
+    }
+
+    pub(super) const fn is_condensed(self) -> bool {
+        matches!(
+            self,
+            Self::Moves
+                | Self::SessionMoves
+                | Self::Leases
+                | Self::TransactionMoves
+                | Self::CollectionMoves
+        )
+    }
+}
+
+impl fmt::Display for Profile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name =
+            clap::ValueEnum::to_possible_value(self).map(|value| value.get_name().to_owned());
+        f.write_str(&name.unwrap_or_default())
+    }
+}
