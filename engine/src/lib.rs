@@ -68,7 +68,7 @@ pub use api::peer::{
     ValueAnswer, ValueWanted, feature_level,
 };
 pub use api::signal::Signal;
-pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus, KeyLookups};
+pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus};
 pub use api::{
     CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,
     ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Via,
@@ -81,6 +81,7 @@ pub use coracle_raft::Drain;
 pub use core::{Core, SpaceGauge};
 #[expect(deprecated, reason = "exported for old programs")]
 pub use deprecated::{ShardId, offline};
+pub use execute::lookups::KeyLookups;
 pub use execute::workspace::{ScriptRunner, Workspace};
 pub use group::clocks::WallClocks;
 pub use ids::{BucketId, CoreAddr, CoreId, Database, SLOT_COUNT, SlotId, WallMillis};

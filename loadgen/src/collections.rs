@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::fleet::Request;
 use crate::options::{Command, Options};
-use crate::request::{Op, Outgoing, Pool, decimal_digits, fill_digits, filler};
+use crate::request::{Op, Outgoing, Pool, Request, decimal_digits, fill_digits, filler};
 use crate::rng::Rng;
 use crate::session::Once;
 

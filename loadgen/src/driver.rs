@@ -13,7 +13,7 @@ use coracle_ring::{Event, Ring, RingConfig, SocketId};
 use indicatif::ProgressBar;
 
 use crate::client::{Unreachable, resolve};
-use crate::fleet::{Fleet, Request, State};
+use crate::fleet::{Fleet, State};
 use crate::history::History;
 use crate::host::ThreadTime;
 use crate::layout::{self, Refresher};
@@ -23,7 +23,7 @@ use crate::options::Options;
 use crate::password::Password;
 use crate::progress::Progress;
 use crate::replies::NOT_NOW;
-use crate::request::{Encoder, Op};
+use crate::request::{Encoder, Op, Request};
 use crate::session::{self, Session};
 use crate::source::{Load, Source};
 

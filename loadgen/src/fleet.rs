@@ -11,7 +11,7 @@ use coracle_ring::{Chunk, Ring, SocketId};
 use crate::layout::Range;
 use crate::meter::Meter;
 use crate::options::Options;
-use crate::request::{Encoder, Op, Outgoing, Pool};
+use crate::request::{Encoder, Op, Outgoing, Pool, Request};
 use crate::session::Session;
 
 /// Maximum number of distinct slot owners.
@@ -23,24 +23,6 @@ const RETRY_NS_MAX: u64 = 1_000_000_000;
 /// The target for slots without an owner, which has no address. Without `--cluster` it is the only
 /// target, and has all addresses.
 const FIRST_TARGET: usize = 0;
-
-/// One request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Request {
-    pub(crate) key: u64,
-    /// For a write, its sequence number. For a read, the lowest sequence number that it may find.
-    pub(crate) sequence: u64,
-    pub(crate) intended_ns: u64,
-    /// When it was sent; before that, when it was made or began to wait for a free key.
-    pub(crate) sent_ns: u64,
-    pub(crate) op: Op,
-    /// In the preload, which of its key's requests this is.
-    pub(crate) fill: Option<u32>,
-    /// Number of redirections and retries so far.
-    pub(crate) redirects: u8,
-    /// The connection it was sent on; before that, 0.
-    pub(crate) conn: u32,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {

@@ -25,9 +25,8 @@ use anyhow::Context;
 use coracle_net::resp::ReplyKind;
 use serde::Serialize;
 
-use crate::fleet::Request;
 use crate::options::{Command, Options};
-use crate::request::{Encoder, Op};
+use crate::request::{Encoder, Op, Request};
 
 /// Writes the operations of one run.
 #[derive(Debug)]

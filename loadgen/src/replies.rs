@@ -3,10 +3,9 @@
 use coracle_net::resp::{ProtocolError, ReplyKind, Skipped, skip_reply};
 
 use crate::driver::Driver;
-use crate::fleet::Request;
 use crate::layout::parse_moved;
 use crate::options::Command;
-use crate::request::Op;
+use crate::request::{Op, Request};
 use crate::stamp::read_stamp;
 
 /// Maximum number of redirections and retries of one request.

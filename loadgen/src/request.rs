@@ -10,7 +10,6 @@ use coracle_net::resp;
 use coracle_ring::Chunk;
 
 use crate::collections::CollectionEncoder;
-use crate::fleet::Request;
 use crate::options::{Command, Options};
 use crate::rng::Rng;
 use crate::session::Once;
@@ -28,6 +27,24 @@ const DIGITS_MAX: usize = 13;
 pub(crate) enum Op {
     Read,
     Write,
+}
+
+/// One request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Request {
+    pub(crate) key: u64,
+    /// For a write, its sequence number. For a read, the lowest sequence number that it may find.
+    pub(crate) sequence: u64,
+    pub(crate) intended_ns: u64,
+    /// When it was sent; before that, when it was made or began to wait for a free key.
+    pub(crate) sent_ns: u64,
+    pub(crate) op: Op,
+    /// In the preload, which of its key's requests this is.
+    pub(crate) fill: Option<u32>,
+    /// Number of redirections and retries so far.
+    pub(crate) redirects: u8,
+    /// The connection it was sent on; before that, 0.
+    pub(crate) conn: u32,
 }
 
 /// Encodes requests from templates.

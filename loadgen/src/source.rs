@@ -1,12 +1,11 @@
 //! Request generation: open loop, closed loop, and the preload.
 
 use crate::collections::fills_per_key;
-use crate::fleet::Request;
 use crate::keys::KeyChooser;
 use crate::ledger::Ledger;
 use crate::meter::Meter;
 use crate::options::{Command, Options};
-use crate::request::Op;
+use crate::request::{Op, Request};
 use crate::rng::Rng;
 use crate::schedule::Schedule;
 

@@ -46,11 +46,11 @@ pub(super) fn parse_double_leniently(text: &[u8]) -> Option<f64> {
 
 /// Reads the notations of C's `strtod` except NaN, and tells whether the number is in range.
 fn read(text: &[u8]) -> Option<(f64, bool)> {
-    let text = str::from_utf8(text).ok()?;
-    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
-    let hex = unsigned.strip_prefix("0x").or_else(|| unsigned.strip_prefix("0X"));
+    let (is_negative, text) = (text.starts_with(b"-"), str::from_utf8(text).ok()?);
+    let unsigned = &text[usize::from(matches!(text.as_bytes(), [b'+' | b'-', ..]))..];
+    let hex = matches!(unsigned.as_bytes(), [b'0', b'x' | b'X', ..]).then(|| &unsigned[2..]);
     let number = match hex {
-        Some(hex) if text.starts_with('-') => -read_hex(hex)?,
+        Some(hex) if is_negative => -read_hex(hex)?,
         Some(hex) => read_hex(hex)?,
         None => text.parse().ok().filter(|number: &f64| !number.is_nan())?,
     };

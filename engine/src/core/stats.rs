@@ -3,9 +3,10 @@
 use coracle_raft::GroupId;
 
 use crate::Database;
-use crate::api::stats::{CoreStats, DatabaseStats, GroupStatus, KeyLookups};
+use crate::api::stats::{CoreStats, DatabaseStats, GroupStatus};
 use crate::core::Core;
 use crate::core::maintenance::log_release;
+use crate::execute::lookups::KeyLookups;
 
 use crate::snapshot::consistency_state::Standing;
 

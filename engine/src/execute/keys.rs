@@ -8,11 +8,11 @@ use std::cell::{Cell, RefCell};
 
 use coracle_raft::{LogIndex, LogLocation, Payload};
 
-use crate::api::stats::KeyLookups;
 use crate::command::encoding::CommandView;
 use crate::command::error::CommandError;
 use crate::execute::copies::Copies;
 use crate::execute::log_command::LogCommand;
+use crate::execute::lookups::KeyLookups;
 use crate::execute::operands::{Argument, Expiry};
 use crate::execute::partial_reply::PartialReply;
 use crate::execute::stop::{CommandResult, ReadBlocked, Stop, readable};

@@ -14,6 +14,7 @@ mod generic;
 mod keys;
 mod lcs;
 pub(crate) mod log_command;
+pub(crate) mod lookups;
 mod once;
 mod operands;
 mod partial_reply;

@@ -2,8 +2,8 @@
 
 use coracle_raft::Raft;
 
-use crate::api::stats::KeyLookups;
 use crate::command::encoding::{Op, op_of};
+use crate::execute::lookups::KeyLookups;
 use crate::store::{Item, Value};
 use crate::values::cache::Cache;
 use crate::values::located::{Fetched, Located, Wanted};

@@ -6,7 +6,6 @@ use std::fmt;
 use ahash::RandomState;
 use coracle_raft::Payload;
 
-use crate::api::stats::KeyLookups;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::{
     Access, Command, CommandId, Scope, Script, Selection, decode_in, lookup, unknown_command,
@@ -16,6 +15,7 @@ use crate::execute::copies::{BYTES_MAX, Copies, WRITTEN};
 use crate::execute::fetch::Found;
 use crate::execute::keys::Items;
 use crate::execute::log_command::LogCommand;
+use crate::execute::lookups::KeyLookups;
 use crate::execute::values::Values;
 use crate::execute::work_budget::WorkBudget;
 use crate::execute::{REPLY_BYTES_MAX, dispatch, version};

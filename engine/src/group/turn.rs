@@ -2,7 +2,7 @@
 
 use coracle_raft::{BatchSeq, Drain, LogLocation, NodeId, Ready, Record};
 
-use crate::api::stats::KeyLookups;
+use crate::execute::lookups::KeyLookups;
 use crate::execute::read::PartialReply;
 use crate::group::clocks::Clocks;
 use crate::group::signal_queue::SignalQueue;

@@ -15,7 +15,6 @@
 
 use std::mem;
 
-use crate::api::stats::KeyLookups;
 use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase::{
     self, AGAIN, HAS_REPLICA, LOCAL, Verdict, Vote, WAITS, WITH_LOG_TIME, WITH_ROWS,
@@ -26,6 +25,7 @@ use crate::core::coordinator::Coordinator;
 use crate::core::coordinator::plan::Plan;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Found, ShardState, too_large_to_send, too_long_to_fetch};
+use crate::execute::lookups::KeyLookups;
 use crate::execute::workspace::{Evaluation, Setting, Workspace};
 use crate::planted::{Bug, planted};
 use crate::request::{self, Origin, Task, TaskOutcome, contended, overloaded};
