@@ -97,7 +97,9 @@ impl Garbage {
             count += 1;
         }
         if self.trees.is_empty() {
-            self.tree_bytes = 0;
+            // What could not be freed is shared with an older version.
+            let left = mem::take(&mut self.tree_bytes);
+            self.kept_bytes += if self.versions.is_empty() { 0 } else { left };
         }
         count
     }

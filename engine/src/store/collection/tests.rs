@@ -135,3 +135,19 @@ fn a_clone_counts_with_what_has_changed_and_is_freed_in_steps() {
     assert!(drain(&mut garbage) > 50);
     assert_eq!((garbage.bytes(), garbage.is_empty()), (0, true));
 }
+
+/// Freeing the newer version gives nothing back while a clone of the older one has its nodes.
+#[test]
+fn a_clone_counts_in_full_after_its_collection_was_changed_and_removed() {
+    let (mut collection, mut garbage) = (numbered(100_000), Garbage::default());
+    let (clone, whole) = (Arc::clone(&collection), collection.memory_bytes());
+    Editor::new(&mut collection, &mut garbage, None).replace(0, b"new");
+    garbage.removed(&collection);
+    drop(collection);
+    drain(&mut garbage);
+    garbage.review();
+    assert!((whole * 9 / 10..=whole).contains(&garbage.bytes()), "{garbage:?} of {whole}");
+    drop(clone);
+    drain(&mut garbage);
+    assert_eq!((garbage.bytes(), garbage.is_empty()), (0, true));
+}
