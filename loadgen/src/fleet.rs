@@ -11,7 +11,7 @@ use coracle_ring::{Chunk, Ring, SocketId};
 use crate::layout::Range;
 use crate::meter::Meter;
 use crate::options::Options;
-use crate::request::{Encoder, Op, Outgoing, Pool, Request};
+use crate::request::{Encoder, Outgoing, Pool, Request};
 use crate::session::Session;
 
 /// Maximum number of distinct slot owners.

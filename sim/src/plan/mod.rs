@@ -6,6 +6,7 @@
 
 mod changes;
 mod collections;
+mod draw_collections;
 mod draw_sessions;
 mod leases;
 mod profile;

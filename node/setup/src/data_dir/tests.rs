@@ -1,4 +1,4 @@
-use coracle_control::{Configuration, FeatureLevel};
+use coracle_control::{Configuration, FeatureLevel, Node};
 use coracle_net::peers::{Incarnations, KnownPeers, Start};
 use coracle_raft::NodeId;
 
@@ -248,7 +248,10 @@ fn the_format_rises_with_the_feature_level() {
         let json = fs::read(&identity).expect("identity");
         serde_json::from_slice::<serde_json::Value>(&json).expect("JSON")["format"].clone()
     };
-    let at = |level| Configuration { level, ..config.map.first_configuration() };
+    let (host, plain_port, core_port, peer_port) = ("127.0.0.1".to_owned(), 7000, 7100, 7200);
+    let node = Node { host, plain_port, core_port, peer_port, ..Node::default() };
+    let first = Configuration::first([(1, node)].into(), 1, 64, 4);
+    let at = |level| Configuration { level, ..first.clone() };
     let file = open_dir(&config).expect("first start").cluster_file();
     assert_eq!(format(), 1);
     file.write(&at(FeatureLevel::V2)).expect("saved");
