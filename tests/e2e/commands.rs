@@ -6,7 +6,7 @@ use std::process::Command;
 use coracle_engine::command::SPECS;
 use coracle_engine::{Reply, SlotId};
 
-use crate::common::client::{Client, bulk, text};
+use crate::common::client::{Client, bulk, text, words};
 use crate::common::{CORACLE, Cluster, Options, wait_until};
 
 /// What a reply must be.
@@ -15,6 +15,8 @@ enum Want {
     Is(Reply),
     /// Anything that this accepts.
     Like(fn(&Reply) -> bool),
+    /// These [`words`], where `@` stands for the hash tag.
+    Words(&'static str),
 }
 
 fn is(reply: Reply) -> Want {
@@ -54,6 +56,57 @@ fn is_first_page(reply: &Reply) -> bool {
         },
         _ => false,
     }
+}
+
+/// Commands on collections, each with the words of its reply. `@` is the hash tag. They leave no
+/// key behind. `like_redis` has their details.
+const COLLECTIONS: &str = "
+    HSET @h f 1 => 1; HMSET @h f 2 => OK; HSETNX @h f 3 => 0; HGET @h f => 2; HMGET @h f g => 2 _
+    HINCRBY @h f 2 => 4; HINCRBYFLOAT @h f .5 => 4.5; HSTRLEN @h f => 3; HEXISTS @h f => 1
+    HLEN @h => 1; HKEYS @h => f; HVALS @h => 4.5; HGETALL @h => f 4.5; HSCAN @h 0 => 0 f 4.5
+    LCS @none @h => ERR The specified keys must contain string values
+    HRANDFIELD @h 1 WITHVALUES => f 4.5; TYPE @h => hash; HDEL @h f g => 1; EXISTS @h => 0
+
+    RPUSH @l c d => 2; LPUSH @l b => 3; LPUSHX @l a => 4; RPUSHX @l e => 5; LLEN @l => 5
+    LINSERT @l AFTER e f => 6; LSET @l -1 g => OK; LINDEX @l 5 => g; LPOS @l c => 2
+    SORT_RO @l ALPHA DESC LIMIT 0 2 => g e; SORT @l ALPHA STORE @m => 6; LTRIM @m 1 2 => OK
+    LMOVE @l @m LEFT RIGHT => a; RPOPLPUSH @l @m => g; LRANGE @m 0 -1 => g b c a; LREM @l 0 c => 1
+    LPOP @l => b; RPOP @l 5 => e d; LMPOP 2 @l @m LEFT COUNT 9 => @m g b c a
+
+    SADD @s a b => 2; SMOVE @s @t b => 1; SCARD @s => 1; SISMEMBER @s a => 1; SMEMBERS @t => b
+    SMISMEMBER @s a b => 1 0; SRANDMEMBER @s -2 => a a; SSCAN @s 0 => 0 a; SDIFF @s @t => a
+    SUNIONSTORE @u @s @t => 2; SINTER @u @t => b; SUNION @s @none => a; SINTERCARD 2 @s @u => 1
+    SDIFFSTORE @u @u @t => 1; SINTERSTORE @u @u @t => 0; SPOP @s => a; SREM @t b => 1
+
+    ZADD @z 1 a 2 b 3 c 4 d => 4; ZINCRBY @z .5 d => 4.5; ZSCORE @z a => 1; ZMSCORE @z b x => 2 _
+    ZCARD @z => 4; ZCOUNT @z (1 3 => 2; ZRANK @z b => 1; ZREVRANK @z b WITHSCORE => 2 2
+    ZRANGE @z 0 1 WITHSCORES => a 1 b 2; ZREVRANGE @z 0 1 => d c; ZRANGEBYSCORE @z 3 inf => c d
+    ZREVRANGEBYSCORE @z 2 0 => b a; ZRANGESTORE @y @z 0 0 => 1; ZSCAN @y 0 => 0 a 1
+    ZRANDMEMBER @y => a; ZUNION 2 @y @z => a b c d; ZINTER 2 @y @z WITHSCORES => a 2
+    ZDIFF 2 @z @y => b c d; ZINTERCARD 2 @y @z => 1; ZINTERSTORE @y 2 @y @z => 1
+    ZDIFFSTORE @y 2 @z @y => 3; ZUNIONSTORE @y 1 @z WEIGHTS 0 => 4; ZLEXCOUNT @y (a + => 3
+    ZRANGEBYLEX @y - [b => a b; ZREVRANGEBYLEX @y + (b => d c; ZREMRANGEBYLEX @y - (c => 2
+    ZREMRANGEBYRANK @y 0 0 => 1; ZREMRANGEBYSCORE @y 0 0 => 1; ZPOPMIN @z => a 1
+    ZPOPMAX @z => d 4.5; ZMPOP 2 @y @z MIN => @z b 2; ZREM @z c => 1
+
+    XADD @x 1 f a => 1-0; XADD @x 1-* f b => 1-1; XLEN @x => 2; XRANGE @x (1-0 + => 1-1 f b
+    XREVRANGE @x + - COUNT 1 => 1-1 f b; XREAD STREAMS @x 1-0 => @x 1-1 f b
+    XGROUP CREATE @x g 0 => OK; XREADGROUP GROUP g c COUNT 1 STREAMS @x > => @x 1-0 f a
+    XCLAIM @x g d 0 1 JUSTID => 1-0; XAUTOCLAIM @x g e 0 0 => 0-0 1-0 f a
+    XPENDING @x g => 1 1-0 1-0 e 1; XACK @x g 1 => 1; XGROUP DESTROY @x g => 1
+    XINFO GROUPS @x =>; XDEL @x 1 => 1; XTRIM @x MAXLEN 0 => 1; XSETID @x 5 => OK; DEL @x => 1
+
+    PFADD @p a b => 1; PFMERGE @q @p => OK; PFCOUNT @p @q => 2; DEL @p @q => 2
+
+    GEOADD @g 13 38 a 15 37 b => 2; GEODIST @g a a => 0.0000; GEOHASH @g x => _; GEOPOS @g x => _
+    GEORADIUS @g 13 38 1 KM => a; GEORADIUS_RO @g 15 37 1 KM => b
+    GEORADIUSBYMEMBER @g a 300 KM ASC => a b; GEORADIUSBYMEMBER_RO @g a 300 KM DESC => b a
+    GEOSEARCH @g FROMMEMBER b BYBOX 1 1 KM => b; GEOSEARCHSTORE @g @g FROMMEMBER b BYRADIUS 1 M => 1
+    DEL @g => 1";
+
+fn collections() -> impl Iterator<Item = (&'static str, Want)> {
+    let cases = COLLECTIONS.split([';', '\n']).filter_map(|case| case.split_once("=>"));
+    cases.map(|(line, reply)| (line.trim(), Want::Words(reply.trim())))
 }
 
 /// All commands with the data each meets; the order matters. Keys of one hash tag are one shard.
@@ -158,6 +211,8 @@ fn script() -> Vec<(&'static str, Want)> {
         ("COPY {t}a {t}b", int(1)),
         ("RENAMENX {t}a {t}b", int(0)),
         ("RENAME {t}a {t}b", ok()),
+        // The ports of cores have no other database. `databases.rs` moves keys.
+        ("MOVE {t}b 0", Want::Like(|reply| text(reply).starts_with("ERR "))),
         ("LCS {t}b {t}k", is(bulk("A"))),
         ("DUMP {t}b", Want::Like(is_text)),
         ("RESTORE {t}a 0 junk", is(Reply::error("ERR DUMP payload version or checksum are wrong"))),
@@ -227,14 +282,16 @@ fn all_answers(cluster: &Cluster, protocol: &str, on_core: bool) -> bool {
         matches!(id, Reply::Integer(_))
     });
     let Reply::Integer(id) = id else { unreachable!() };
-    for (line, want) in script() {
-        let line = line.replace("{client}", &id.to_string());
+    let tagged = |line: &str| line.replace('@', &format!("{{{tag}}}"));
+    for (line, want) in collections().chain(script()) {
+        let line = tagged(line).replace("{client}", &id.to_string());
         let slot = SlotId::of_key(tag.as_bytes()).get().to_string();
         let line = line.replace("{t}", &format!("{{{tag}}}")).replace("{slot}", &slot);
         let reply = client.run(&line);
         let good = match &want {
             Want::Is(exact) => reply == *exact,
             Want::Like(accepts) => accepts(&reply),
+            Want::Words(want) => words(&reply) == tagged(want),
         };
         if !good && is_change_of_leader(&reply) {
             return false;

@@ -3,6 +3,7 @@
 mod amnesia;
 mod bad_input;
 mod clocks;
+mod collections;
 mod commands;
 mod common;
 mod compose;

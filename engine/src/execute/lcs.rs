@@ -5,7 +5,7 @@ use crate::Reply;
 use crate::command::error::CommandError;
 use crate::command::flags::lcs::{IDX, LEN, WITH_MATCH_LEN};
 use crate::execute::keys::Keys;
-use crate::execute::stop::CommandResult;
+use crate::execute::stop::{CommandResult, Stop};
 
 /// Limit on the product of both lengths. The table takes one bit for each pair of bytes, and the
 /// time grows alike.
@@ -26,7 +26,12 @@ pub(super) fn lcs(
     match_bytes_min: i64,
     flags: u8,
 ) -> CommandResult {
-    let (first, second) = (keys.bytes(keys.string(first)?)?, keys.bytes(keys.string(second)?)?);
+    let string = |key| -> Result<_, Stop> {
+        let refusal = || CommandError::other("The specified keys must contain string values");
+        Ok(keys.entry(key)?.map(|entry| entry.string().ok_or_else(refusal)).transpose()?)
+    };
+    let (first, second) = (string(first)?, string(second)?);
+    let (first, second) = (keys.bytes(first)?, keys.bytes(second)?);
     if first.len() * second.len() > PAIRS_MAX {
         Err(CommandError::other(format!(
             "values of {} and {} bytes are too long for LCS: the product of their lengths may be \

@@ -3,7 +3,7 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{Once, SPECS, Scope, decode_once};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{PROTOCOL_DYNAMIC, ReadMode, Reply, Token, Via};
+use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Reply, Token, Via};
 
 use crate::moves::{checkpoint, move_to, restart};
 
@@ -25,7 +25,12 @@ impl Session {
     }
 
     fn on(nodes: u32) -> Self {
-        let mut cluster = Cluster::with_config(ClusterOptions { nodes, ..options() }, |config| {
+        Self::with(ClusterOptions { nodes, ..options() })
+    }
+
+    fn with(options: ClusterOptions) -> Self {
+        let nodes = options.nodes;
+        let mut cluster = Cluster::with_config(options, |config| {
             (config.value_cache_bytes_max, config.kept_entries_max) = (0, 0);
         });
         cluster.configuration();
@@ -43,7 +48,7 @@ impl Session {
     }
 
     fn submit(&mut self, node: u32, number: u64, command: &str) -> Token {
-        let key = command.split(' ').nth(if command.starts_with("BITOP") { 2 } else { 1 }).unwrap();
+        let key = command.split(' ').find(|word| word.contains(char::is_lowercase)).unwrap();
         let line = format!("KV.ONCE {key} {} {number} 0 {command}", self.client);
         let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
         let mut once = Once::parse(&args).unwrap();
@@ -77,6 +82,83 @@ fn long() -> String {
     "old".repeat(100_000)
 }
 
+/// For each type: what makes the keys `k` and `{k}2`, what shows them, and the writes. All words
+/// before a command's first key are in capitals.
+const COLLECTIONS: [(&str, &str, &str); 7] = [
+    (
+        "HSET k f 1 g 2",
+        "HGETALL @",
+        "HSET k h 1,HMSET k f 2,HSETNX k h 1,HDEL k f,HINCRBY k f 2,HINCRBYFLOAT k f 0.5,\
+         COPY k {k}2,RENAME k {k}2,DEL k",
+    ),
+    (
+        "RPUSH k 3 1 2 1",
+        "LRANGE @ 0 -1",
+        "LPUSH k a,RPUSH k a,LPUSHX k a,RPUSHX k a,LPOP k,RPOP k 2,LSET k 0 a,LTRIM k 1 -1,\
+         LINSERT k AFTER 1 a,LREM k 1 1,LMOVE k {k}2 LEFT LEFT,RPOPLPUSH k k,LMPOP 2 {k}2 k LEFT,\
+         SORT k STORE {k}2,SORT k",
+    ),
+    (
+        "SADD k a,SADD {k}2 a b",
+        "SMEMBERS @",
+        "SADD k b,SREM k a,SPOP k,SPOP {k}2 2,SMOVE {k}2 k b,SUNIONSTORE k k {k}2,\
+         SINTERSTORE {k}2 k {k}2,SDIFFSTORE k {k}2 k",
+    ),
+    (
+        "ZADD k 1 a 1 b 1 c,ZADD {k}2 5 a",
+        "ZRANGE @ 0 -1 WITHSCORES",
+        "ZADD k 2 d,ZADD k INCR 2 a,ZINCRBY k 0.5 a,ZREM k a,ZPOPMIN k,ZPOPMAX k 2,ZMPOP 1 k MIN,\
+         ZREMRANGEBYRANK k 0 0,ZREMRANGEBYSCORE k 1 1,ZREMRANGEBYLEX k - [b,ZRANGESTORE k k 1 -1,\
+         ZUNIONSTORE k 2 k {k}2,ZINTERSTORE k 2 k {k}2,ZDIFFSTORE k 2 k {k}2",
+    ),
+    (
+        "XADD k 1 f a,XADD k 2 f b,XGROUP CREATE k G 0,XREADGROUP GROUP G C COUNT 1 STREAMS k >",
+        "XRANGE @ - +,XPENDING @ G,XINFO GROUPS @",
+        "XADD k 2-* f c,XDEL k 1,XTRIM k MAXLEN 1,XSETID k 9,XGROUP CREATE k H $,XACK k G 1,\
+         XGROUP DELCONSUMER k G C,XREADGROUP GROUP G D STREAMS k >,XCLAIM k G D 0 1,\
+         XAUTOCLAIM k G D 0 0",
+    ),
+    ("PFADD k a,PFADD {k}2 b", "PFCOUNT @", "PFADD k b,PFMERGE k {k}2"),
+    (
+        "GEOADD k 13 38 a 15 37 b",
+        "ZRANGE @ 0 -1 WITHSCORES",
+        "GEOADD k 1 2 c,GEORADIUS k 13 38 1 KM STORE {k}2,GEORADIUSBYMEMBER k a 1 KM STORE k,\
+         GEORADIUS k 13 38 1 KM WITHDIST,GEOSEARCHSTORE {k}2 k FROMMEMBER b BYRADIUS 1 KM",
+    ),
+];
+
+#[test]
+fn a_write_on_a_collection_answers_as_without_a_session_and_takes_effect_once() {
+    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
+    let options = ClusterOptions { version, ..options() };
+    let (mut session, mut number) = (Session::with(options), 0);
+    for (setup, reads, writes) in COLLECTIONS {
+        let prepare = |session: &mut Session| {
+            for line in ["FLUSHALL"].into_iter().chain(setup.split(',')) {
+                assert!(!session.call(line).starts_with('-'), "{line}");
+            }
+        };
+        let contents = |session: &mut Session| -> Vec<_> {
+            let reads = ["k", "{k}2"].map(|key| reads.replace('@', key)).join(",");
+            reads.split(',').map(|read| session.call(read)).collect()
+        };
+        for write in writes.split(',') {
+            number += 1;
+            prepare(&mut session);
+            let (reply, after) = (session.call(write), contents(&mut session));
+            assert!(!reply.starts_with('-'), "{write}: {reply}");
+            prepare(&mut session);
+            assert_eq!(session.once(1, number, write), reply, "{write}");
+            assert_eq!(contents(&mut session), after, "{write}");
+            prepare(&mut session);
+            let before = contents(&mut session);
+            assert_eq!(session.once(2, number, write), reply, "the retry of {write}");
+            assert_eq!(contents(&mut session), before, "the retry of {write}");
+        }
+    }
+    session.cluster.assert_replicas_agree();
+}
+
 #[test]
 fn every_write_answers_as_without_a_session_and_its_retry_changes_nothing() {
     let writes = "SET @ v,SET @ v GET PX 9000,SET @ v NX,PUT @ v,GETSET @ v,SETNX @ v,SETEX @ 9 v,\
@@ -87,9 +169,11 @@ fn every_write_answers_as_without_a_session_and_its_retry_changes_nothing() {
         COPY {@}0 @,RENAME @ @,RENAMENX @ @";
     for spec in SPECS.iter().filter(|it| it.scope == Scope::Data && it.has_flag("write")) {
         let name = format!("{} ", spec.name.to_uppercase());
-        // The payload of `RESTORE` is no text; `like_redis` sends it in sessions.
-        let is_apart = name == "KV.ONCE " || name == "RESTORE ";
-        assert!(is_apart || writes.split(',').any(|it| it.starts_with(&name)), "{name}");
+        // `RESTORE` takes no text, and `MOVE` a database; `like_redis` sends both in sessions.
+        let is_apart = ["KV.ONCE ", "RESTORE ", "MOVE "].contains(&name.as_str());
+        let all = COLLECTIONS.iter().map(|it| it.2).chain([writes]);
+        let has_case = all.flat_map(|it| it.split(',')).any(|it| it.starts_with(&name));
+        assert!(is_apart || has_case, "{name}");
     }
     let (mut session, mut number) = (Session::new(), 0);
     for old in ["5".to_owned(), "x".repeat(200)] {

@@ -179,8 +179,8 @@ fn wrong_commands_leave_the_connection_usable() {
         ("SELECT 16", "ERR DB index is out of range"),
         ("CLUSTER FORGET x", "ERR unknown subcommand 'FORGET'. Try CLUSTER HELP."),
         (
-            "LPUSH l x",
-            "ERR unknown command 'LPUSH', with args beginning with: 'l' 'x' (not supported by \
+            "SWAPDB 0 1",
+            "ERR unknown command 'SWAPDB', with args beginning with: '0' '1' (not supported by \
              Coracle; docs/commands.md lists what is)",
         ),
     ];

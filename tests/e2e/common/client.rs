@@ -112,6 +112,20 @@ pub fn text(reply: &Reply) -> String {
     }
 }
 
+/// The strings and numbers of a reply, with spaces between them and `_` for a null. They are the
+/// same in both protocols.
+pub fn words(reply: &Reply) -> String {
+    let parts: Vec<_> = match reply {
+        Reply::Array(items) | Reply::Set(items) => items.iter().map(words).collect(),
+        Reply::Map(pairs) => pairs.iter().flat_map(|(a, b)| [words(a), words(b)]).collect(),
+        Reply::Integer(number) => return number.to_string(),
+        Reply::Double(number) => return number.to_string(),
+        Reply::Null => return "_".to_owned(),
+        other => return text(other),
+    };
+    parts.join(" ").trim_end().to_owned()
+}
+
 /// A reply with a value.
 pub fn bulk(text: &str) -> Reply {
     Reply::Bulk(text.as_bytes().to_vec())

@@ -3,9 +3,13 @@
 use coracle_engine::Reply;
 use coracle_engine::command::parse_integer;
 
+use super::episode::is_valid;
 use super::generate::{ABSOLUTE_FROM, TTL_STEP_SECONDS};
-use super::wire::Call;
-use crate::common::client::text;
+use super::mirror::Echo;
+use super::tree::{Mismatch, Tree};
+use super::unordered::{is_possible, ordered};
+use super::wire::{Answer, Call, Words};
+use crate::common::client::{text, words};
 
 /// What a known difference leaves behind.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -17,15 +21,54 @@ pub(crate) enum Known {
 }
 
 /// Whether it is known that the replies to `call` differ like this, in this version of Redis.
-pub(crate) fn known(
-    version: (u32, u32),
-    call: &Call,
-    ours: &Reply,
-    redis: &Reply,
-) -> Option<Known> {
+pub(crate) fn known(version: (u32, u32), call: &Call, ours: &Answer, echo: &Echo) -> Option<Known> {
+    let [our_tree, redis_tree] = [ours, &echo.answer].map(|it| comparable(version, call, it));
+    let choices = echo.choices.as_ref().map(Answer::tree);
+    if our_tree.matches(&redis_tree, &|part| is_known_part(version, call, part))
+        || is_possible(call, &our_tree, &redis_tree, choices.as_ref())
+    {
+        return Some(Known::InReply);
+    }
+    known_whole(version, call, &ours.reply, &echo.answer.reply)
+}
+
+fn comparable(version: (u32, u32), call: &Call, answer: &Answer) -> Tree {
+    let reply = ordered(call, answer.tree());
+    // Redis 7.0 lacks two of these fields, and miscounts after unread entries were deleted.
+    let is_older = call.word(0) == "XINFO" && version < (7, 2);
+    if is_older {
+        reply.without(&["inactive", "active-time", "entries-read", "lag"])
+    } else {
+        reply
+    }
+}
+
+/// Whether one number in a reply may differ like this.
+fn is_known_part(version: (u32, u32), call: &Call, part: &Mismatch<'_>) -> bool {
+    let (Some(ours), Some(redis)) = (part.ours.number(), part.redis.number()) else { return false };
+    let is_same_time =
+        ours.min(redis) >= 0.0 && (ours - redis).abs() < (TTL_STEP_SECONDS * 1000 / 2) as f64;
+    match (call.word(0).as_str(), part.label) {
+        // Coracle has no radix tree.
+        ("XINFO", b"radix-tree-keys" | b"radix-tree-nodes") => true,
+        // The servers do not execute a command at the same moment.
+        ("XINFO", b"idle" | b"inactive" | b"seen-time" | b"active-time") => is_same_time,
+        ("XINFO", _) => is_same_time && redis > 1e11 && part.ours.kind == b':',
+        ("XPENDING", _) => is_same_time && part.index == 2 && part.ours.kind == b':',
+        // Coracle writes the shortest text of a number. Redis has 17 decimal places for
+        // coordinates, and before 7.2 it had 17 digits for scores.
+        (name, _) if name.starts_with("GEO") => (ours - redis).abs() < 1e-16,
+        // The servers have different mathematical libraries, and this key holds distances.
+        ("ZRANGE", _) if call[1] == b"{a}9" => (ours - redis).abs() <= redis * 1e-12,
+        // Coracle stores a score of -0 as 0.
+        (name, _) if name.starts_with('Z') => ours == redis && (version < (7, 2) || ours == 0.0),
+        _ => false,
+    }
+}
+
+fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) -> Option<Known> {
     use Reply::{Bulk, Error, Integer, Null};
-    let word =
-        |at: usize| String::from_utf8_lossy(call.get(at).map_or(&[], |it| it)).to_uppercase();
+    let word = |at: usize| call.word(at);
     let is_near =
         |a: &i64, b: &i64, unit| a.min(b) > &0 && (a - b).abs() < TTL_STEP_SECONDS / 2 * unit;
     let in_reply = match (word(0).as_str(), ours, redis) {
@@ -36,6 +79,7 @@ pub(crate) fn known(
         ("PEXPIRETIME", Integer(a), Integer(b)) => *b < ABSOLUTE_FROM * 1000 && is_near(a, b, 1000),
 
         // Coracle checks all arguments before it looks at the key.
+        (name, Error(_), _) if !is_valid(call) && is_about_the_key(name, redis) => true,
         ("BITCOUNT", Error(_), Integer(0)) | ("BITPOS", Error(_), Integer(0 | -1)) => {
             version < (7, 4) && is_bad_argument(ours)
         }
@@ -47,21 +91,42 @@ pub(crate) fn known(
         ("RESTORE", Error(error), Reply::Status("OK")) if error.contains("invalid expire") => {
             return (word(2) == i64::MAX.to_string()).then_some(Known::InContents);
         }
+        // Redis reads a negative cursor as a large one.
+        ("HSCAN" | "SSCAN" | "ZSCAN", Error(error), _) => {
+            error == "ERR invalid cursor" && word(2).starts_with('-')
+        }
+        // Redis writes the count into the value, which a read-only script may not.
+        ("PFCOUNT", _, Error(error)) => error.contains("not allowed from read-only scripts"),
+        ("XREAD" | "XREADGROUP", Error(a), Error(b)) => {
+            version < (7, 2) && a.starts_with("ERR Unbalanced") && b.starts_with("ERR Unbalanced")
+        }
         // The version in the payload, and so its checksum.
         ("DUMP", Bulk(a), Bulk(b)) => a[..a.len() - 10] == b[..b.len() - 10],
+        ("DUMP", Error(error), Bulk(payload)) => payload[0] != 0 && !error.starts_with("WRONGTYPE"),
         ("MEMORY", Integer(a), Integer(b)) => *a > 0 && *b > 0,
         // Redis also measures a key that has expired and is not removed yet.
         ("MEMORY", Null, Integer(_)) => true,
         ("OBJECT", ..) => is_known_of_object(&word(1), ours, redis),
-        ("INCRBYFLOAT", ..) => return is_rounding(ours, redis).then_some(Known::InContents),
+        ("INCRBYFLOAT" | "HINCRBYFLOAT", ..) => {
+            return is_rounding(ours, redis).then_some(Known::InContents);
+        }
         _ => false,
     };
     in_reply.then_some(Known::InReply)
 }
 
+/// Whether this version of Redis can show what `call` should do.
+pub(crate) fn is_comparable(version: (u32, u32), call: &Call) -> bool {
+    let is_newer = ["ZRANK", "ZREVRANK"].contains(&call.word(0).as_str()) && call.len() > 3;
+    // In a short list Redis 7.2 cuts this index to 32 bits.
+    let index = call.get(2).and_then(|it| parse_integer(it)).filter(|_| call.word(0) == "LSET");
+    let is_cut = version >= (7, 2) && index.is_some_and(|it| i32::try_from(it).is_err());
+    !is_cut && !overflows_in_redis(call) && (version >= (7, 2) || !is_newer)
+}
+
 /// Whether `call` may saturate a signed field with a number so low that Redis overflows in its
 /// check, and stores the highest value instead of the lowest. No reply shows that.
-pub(crate) fn overflows_in_redis(call: &Call) -> bool {
+fn overflows_in_redis(call: &Call) -> bool {
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     let is_low = |word: &[u8]| parse_integer(word).is_some_and(|number| number < i64::MIN / 2);
     call.iter().any(|word| is(word, "sat"))
@@ -77,9 +142,47 @@ pub(crate) fn is_beyond_lua(reply: &Reply) -> bool {
     }
 }
 
-/// Whether Coracle may count `call` as a change of a watched key though its value stays the same.
-pub(crate) fn always_changes(call: &Call) -> bool {
-    [&b"setbit"[..], b"bitfield"].iter().any(|name| call[0].eq_ignore_ascii_case(name))
+/// Whether only one of the servers may count `call` as a change of a watched key.
+pub(crate) fn is_watched_otherwise(call: &Call) -> bool {
+    match call.word(0).as_str() {
+        // For Coracle these are changes even if no bit changes.
+        "SETBIT" | "BITFIELD" => true,
+        // For Redis the groups and counters of a stream are no part of its value.
+        "XREADGROUP" | "XACK" | "XCLAIM" | "XAUTOCLAIM" | "XGROUP" | "XSETID" => true,
+        // Redis keeps the count in the value.
+        "PFCOUNT" => true,
+        _ => false,
+    }
+}
+
+/// Whether Redis has answered for a key that is missing or of another type, which these commands
+/// look at before they have checked all arguments.
+fn is_about_the_key(name: &str, redis: &Reply) -> bool {
+    let is_wrong_type = text(redis).starts_with("WRONGTYPE");
+    match name {
+        "HSCAN" | "SSCAN" | "ZSCAN" => is_wrong_type || words(redis) == "0",
+        "GEORADIUSBYMEMBER" | "GEORADIUSBYMEMBER_RO" => {
+            ["", "0"].contains(&words(redis).as_str()) || is_wrong_type || is_no_member(redis)
+        }
+        _ if name.starts_with("GEORADIUS") || name.starts_with("GEOSEARCH") => {
+            is_wrong_type || is_no_member(redis)
+        }
+        "GETEX" | "BITCOUNT" | "BITPOS" | "INCRBYFLOAT" | "LINDEX" | "LSET" if is_wrong_type => {
+            true
+        }
+        "LINDEX" => *redis == Reply::Null,
+        "LSET" => text(redis) == "ERR no such key",
+        "LCS" => text(redis).contains("must contain string values"),
+        "XGROUP" => {
+            let is_missing = |it| text(redis).contains(it);
+            is_wrong_type || is_missing("NOGROUP") || is_missing("requires the key to exist")
+        }
+        _ => ["ZUNION", "ZINTER", "ZDIFF"].iter().any(|it| name.starts_with(it)) && is_wrong_type,
+    }
+}
+
+fn is_no_member(reply: &Reply) -> bool {
+    text(reply).contains("could not decode requested zset member")
 }
 
 fn is_bad_argument(reply: &Reply) -> bool {
@@ -93,7 +196,11 @@ fn is_known_of_object(subcommand: &str, ours: &Reply, redis: &Reply) -> bool {
         // In Redis it also depends on the commands that made the value.
         "ENCODING" => matches!(
             (ours_text.as_str(), redis_text.as_str()),
-            ("int" | "embstr", "raw") | ("int", "embstr")
+            ("int" | "embstr", "raw")
+                | ("int", "embstr")
+                | ("hashtable" | "skiplist" | "quicklist", "listpack")
+                | ("listpack", "hashtable" | "skiplist" | "quicklist")
+                | ("hashtable" | "listpack", "intset")
         ),
         // Redis shares small integers, and values with the queue of a transaction.
         "REFCOUNT" => matches!((ours, redis), (Reply::Integer(1), Reply::Integer(2..))),

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use coracle_engine::command::{self, CommandId, Scope};
-use coracle_engine::{Reply, WallMillis};
+use coracle_engine::command::{self, Command, CommandId, Scope};
+use coracle_engine::{Reply, SlotId, WallMillis};
 
-use super::differences::{Known, always_changes, is_beyond_lua, known, overflows_in_redis};
+use super::differences::{Known, is_beyond_lua, is_comparable, is_watched_otherwise, known};
+use super::forms::DATABASE_NUMBERS;
 use super::generate::Generator;
+use super::mirror::{Echo, Mirror, for_redis};
 use super::redis::Redis;
-use super::wire::{Answer, Call, Wire, call, show};
+use super::wire::{Answer, Call, Wire, Words, call, show};
 use crate::common::client::text;
 
 /// Pipelines, transactions, scripts and writes of a session in one episode.
@@ -27,6 +29,7 @@ pub(crate) struct Episode<'a> {
     ours: Wire,
     theirs: Wire,
     version: (u32, u32),
+    protocol: u64,
     /// The id for `KV.ONCE`, and its last number.
     session: (i64, u64),
     /// The commands that both servers have executed without an error.
@@ -45,18 +48,23 @@ impl<'a> Episode<'a> {
         let Reply::Integer(client) = ours.call(&call("KV.SESSION")).reply else {
             panic!("no session")
         };
-        Self { generator, ours, theirs, version: redis.version, session: (client, 0), compared }
+        let (version, session) = (redis.version, (client, 0));
+        Self { generator, ours, theirs, version, protocol, session, compared }
     }
 
     pub(crate) fn run(mut self) -> Result<(), End> {
-        let fill = self.generator.fill("MSET $key $value $key $value $key $value $key $value");
-        self.both(&[call("FLUSHALL"), fill])?;
+        self.both(&[call("FLUSHALL")])?;
+        for _ in 0..5 {
+            self.add_content(false)?;
+        }
         for _ in 0..STEPS {
-            match self.generator.rng.u8(..9) {
+            match self.generator.rng.u8(..12) {
                 0 => self.write_in_session()?,
                 1 => self.transaction(false)?,
-                3 => self.scripts()?,
                 2 => self.watched_transaction()?,
+                3 | 4 => self.scripts()?,
+                5 => self.add_content(false)?,
+                6 => self.add_content(true)?,
                 _ => {
                     let count = self.generator.rng.usize(1..12);
                     let calls: Vec<_> = (0..count).map(|_| self.any_call()).collect();
@@ -67,25 +75,43 @@ impl<'a> Episode<'a> {
         self.compare_contents()
     }
 
+    fn add_content(&mut self, is_anew: bool) -> Result<(), End> {
+        let calls = self.generator.content(is_anew);
+        self.both(&calls)
+    }
+
     /// Sends a pipeline to both, and compares the replies.
     fn both(&mut self, calls: &[Call]) -> Result<(), End> {
         let ours = self.ours.pipeline(calls);
-        let theirs = self.theirs.pipeline(&calls.iter().map(for_redis).collect::<Vec<_>>());
-        self.compare_all(calls, &ours, &theirs)
+        let mirrors = self.mirrors(calls, &ours);
+        let theirs = self.theirs.pipeline(&flatten(&mirrors));
+        self.compare_all(calls, &ours, &mirrors, theirs)
+    }
+
+    fn mirrors(&self, calls: &[Call], ours: &[Answer]) -> Vec<Mirror> {
+        calls.iter().zip(ours).map(|(call, ours)| Mirror::of(self.version, call, ours)).collect()
+    }
+
+    fn ask_redis(&mut self, mirror: &Mirror) -> Echo {
+        let calls: Vec<_> = mirror.calls().collect();
+        mirror.echo(&mut self.theirs.pipeline(&calls).into_iter())
     }
 
     fn compare_all(
         &mut self,
         calls: &[Call],
         ours: &[Answer],
-        theirs: &[Answer],
+        mirrors: &[Mirror],
+        theirs: Vec<Answer>,
     ) -> Result<(), End> {
-        let mut answers = calls.iter().zip(ours.iter().zip(theirs));
-        answers.try_for_each(|(call, (ours, theirs))| self.compare(call, ours, theirs))
+        let mut theirs = theirs.into_iter();
+        let mut all = calls.iter().zip(ours).zip(mirrors);
+        all.try_for_each(|((call, ours), it)| self.compare(call, ours, &it.echo(&mut theirs)))
     }
 
-    fn compare(&mut self, call: &Call, ours: &Answer, theirs: &Answer) -> Result<(), End> {
+    fn compare(&mut self, call: &Call, ours: &Answer, echo: &Echo) -> Result<(), End> {
         let id = command::lookup(&call[0]).expect("a command of the table").id;
+        let theirs = &echo.answer;
         if !matches!(ours.reply, Reply::Error(_)) {
             self.compared.insert(id);
         }
@@ -93,7 +119,7 @@ impl<'a> Episode<'a> {
         if ours.bytes == theirs.bytes || (id == CommandId::Put && is_other_name()) {
             return Ok(());
         }
-        match known(self.version, call, &ours.reply, &theirs.reply) {
+        match known(self.version, call, ours, echo) {
             Some(Known::InReply) => Ok(()),
             Some(Known::InContents) => Err(End::Parted),
             None => Err(End::Differs(format!(
@@ -110,7 +136,8 @@ impl<'a> Episode<'a> {
         let (write, key) = loop {
             let call = self.valid_call();
             let spec = command::lookup(&call[0]).expect("it is valid");
-            let key = spec.key_positions(call.len()).next().map(|at| call[at].clone());
+            let slot = decode(&call).map(|command| command.slot());
+            let key = call[1..].iter().find(|word| Some(SlotId::of_key(word)) == slot).cloned();
             if let Some(key) = key.filter(|_| spec.scope == Scope::Data && spec.has_flag("write")) {
                 break (call, key);
             }
@@ -120,21 +147,32 @@ impl<'a> Episode<'a> {
         let mut once = call(&format!("KV.ONCE - {client} {number} {}", number - 1));
         once[1] = key;
         once.extend(write.clone());
-        let theirs = self.theirs.call(&for_redis(&write));
-        for _ in 0..2 {
-            let ours = self.ours.call(&once);
-            self.compare(&write, &ours, &theirs)?;
+        let (first, second) = (self.ours.call(&once), self.ours.call(&once));
+        if first.bytes != second.bytes {
+            let replies = [first, second].map(|it| it.bytes.escape_ascii().to_string());
+            return Err(End::Differs(format!("{} and its retry: {replies:?}", show(&once))));
         }
+        let echo = self.ask_redis(&Mirror::of(self.version, &write, &first));
+        self.compare(&write, &first, &echo)?;
         self.compared.insert(CommandId::KvOnce);
         Ok(())
     }
 
     /// A script that passes any command on, and one of those that libraries use.
     fn scripts(&mut self) -> Result<(), End> {
-        let inner = self.valid_call();
+        let mut calls = std::iter::repeat_with(|| self.valid_call());
+        // A script cannot declare the keys of another database.
+        let is_here = |call: &Call| !["SELECT", "MOVE", "DB"].iter().any(|word| call.has(word));
+        let inner = calls.find(is_here).expect("it never ends");
         let spec = command::lookup(&inner[0]).expect("it is valid");
-        let keys: Vec<_> = spec.key_positions(inner.len()).map(|at| inner[at].clone()).collect();
-        let body = b"return redis.pcall(unpack(ARGV))".to_vec();
+        // A script may declare more keys than it uses.
+        let keys = match spec.has_flag("movablekeys") {
+            true => inner[1..].to_vec(),
+            false => spec.key_positions(inner.len()).map(|at| inner[at].clone()).collect(),
+        };
+        let protocol = self.generator.rng.u64(2..=self.protocol);
+        let body = format!("redis.setresp({protocol}) return redis.pcall(unpack(ARGV))");
+        let body = body.into_bytes();
         let load = vec![b"SCRIPT".to_vec(), b"LOAD".to_vec(), body.clone()];
         self.both(std::slice::from_ref(&load))?;
         let digest = text(&self.ours.call(&load).reply).into_bytes();
@@ -144,10 +182,13 @@ impl<'a> Episode<'a> {
         };
         let name = if spec.has_flag("write") { name.to_owned() } else { format!("{name}_RO") };
         let head = vec![name.clone().into(), script, keys.len().to_string().into()];
-        let eval = [head, keys, for_redis(&inner)].concat();
-        let (ours, theirs) = (self.ours.call(&eval), self.theirs.call(&eval));
+        let head = [head, keys].concat();
+        let ours = self.ours.call(&[head.clone(), for_redis(&inner)].concat());
+        let mut mirror = Mirror::of(self.version, &inner, &ours);
+        mirror.call = [head, mirror.call].concat();
+        let echo = self.ask_redis(&mirror);
         if !is_beyond_lua(&ours.reply) {
-            self.compare(&inner, &ours, &theirs)?;
+            self.compare(&inner, &ours, &echo)?;
         }
         if !matches!(ours.reply, Reply::Error(_)) {
             self.compared.insert(command::lookup(name.as_bytes()).expect("it exists").id);
@@ -158,53 +199,76 @@ impl<'a> Episode<'a> {
 
     fn watched_transaction(&mut self) -> Result<(), End> {
         let (watch, between) = (self.generator.fill("WATCH $key $key"), self.any_call());
-        let may_abort = always_changes(&between);
+        let is_open = is_watched_otherwise(&between);
         let unwatch = (self.generator.rng.u8(..8) == 0).then(|| call("UNWATCH"));
         self.both(&[watch, between].into_iter().chain(unwatch).collect::<Vec<_>>())?;
-        self.transaction(may_abort)
+        self.transaction(is_open)
     }
 
-    fn transaction(&mut self, may_abort: bool) -> Result<(), End> {
+    /// If `is_open`, the servers may disagree on whether a watched key has changed.
+    fn transaction(&mut self, is_open: bool) -> Result<(), End> {
         let mut calls = vec![call("MULTI")];
         for _ in 0..self.generator.rng.usize(..7) {
             let is_any = self.generator.rng.u8(..8) == 0;
             calls.push(if is_any { self.any_call() } else { self.valid_call() });
         }
-        let ours = self.ours.pipeline(&calls);
-        let theirs = self.theirs.pipeline(&calls.iter().map(for_redis).collect::<Vec<_>>());
-        // Coracle refuses a wrong option at once, and then the whole transaction. Redis queues it.
+        if is_open {
+            self.theirs.call(&call("UNWATCH"));
+        }
+        calls.push(call(if self.generator.rng.u8(..12) == 0 { "DISCARD" } else { "EXEC" }));
+        let mut ours = self.ours.pipeline(&calls);
+        let (end, outcome) = (calls.pop().expect("pushed"), ours.pop().expect("its reply"));
+        match &outcome.reply {
+            Reply::Array(_) => self.executed(&calls[1..], &outcome),
+            Reply::Null if is_open => Ok(()),
+            _ => self.not_executed(&calls, &ours, &end, &outcome),
+        }
+    }
+
+    /// Redis must execute the transaction too.
+    fn executed(&mut self, calls: &[Call], outcome: &Answer) -> Result<(), End> {
+        let ours = outcome.items();
+        assert_eq!(ours.len(), calls.len(), "{:?}", outcome.reply);
+        let mirrors = self.mirrors(calls, &ours);
+        self.theirs.pipeline(&[vec![call("MULTI")], flatten(&mirrors)].concat());
+        let answer = self.theirs.call(&call("EXEC"));
+        if !matches!(answer.reply, Reply::Array(_)) {
+            return self.compare(&call("EXEC"), outcome, &Echo { answer, choices: None });
+        }
+        self.compared.extend([CommandId::Multi, CommandId::Exec]);
+        self.compare_all(calls, &ours, &mirrors, answer.items())
+    }
+
+    /// Redis must not execute the transaction either, unless Coracle has refused a wrong option at
+    /// once, and then the whole transaction. Redis queues such a command.
+    fn not_executed(
+        &mut self,
+        calls: &[Call],
+        ours: &[Answer],
+        end: &Call,
+        outcome: &Answer,
+    ) -> Result<(), End> {
         let mut is_refused = false;
-        for (call, (ours, theirs)) in calls.iter().zip(ours.iter().zip(&theirs)) {
+        for (call, ours) in calls.iter().zip(ours) {
+            let answer = self.theirs.call(&for_redis(call));
             let is_early = matches!(ours.reply, Reply::Error(_)) && !is_valid(call);
-            if is_early && theirs.reply == Reply::Status("QUEUED") {
+            if is_early && answer.reply == Reply::Status("QUEUED") {
                 is_refused = true;
             } else {
-                self.compare(call, ours, theirs)?;
+                self.compare(call, ours, &Echo { answer, choices: None })?;
             }
         }
-        let (exec, discard) = (call("EXEC"), call("DISCARD"));
-        if self.generator.rng.u8(..12) == 0 {
-            return self.both(&[discard]);
-        }
-        let ours = self.ours.call(&exec);
-        let is_aborted = text(&ours.reply).starts_with("EXECABORT");
-        if (is_refused && is_aborted) || (may_abort && ours.reply == Reply::Null) {
-            self.theirs.call(&discard);
+        if is_refused && text(&outcome.reply).starts_with("EXECABORT") {
+            self.theirs.call(&call("DISCARD"));
             return Ok(());
         }
-        let theirs = self.theirs.call(&exec);
-        match (&ours.reply, &theirs.reply) {
-            (Reply::Array(a), Reply::Array(b)) if a.len() == b.len() => {
-                self.compared.insert(CommandId::Exec);
-                self.compare_all(&calls[1..], &ours.items(), &theirs.items())
-            }
-            _ => self.compare(&exec, &ours, &theirs),
-        }
+        let answer = self.theirs.call(end);
+        self.compare(end, outcome, &Echo { answer, choices: None })
     }
 
     fn any_call(&mut self) -> Call {
         let mut calls = std::iter::repeat_with(|| self.generator.call());
-        calls.find(|call| !overflows_in_redis(call)).expect("it never ends")
+        calls.find(|call| is_comparable(self.version, call)).expect("it never ends")
     }
 
     fn valid_call(&mut self) -> Call {
@@ -212,28 +276,53 @@ impl<'a> Episode<'a> {
     }
 
     fn compare_contents(&mut self) -> Result<(), End> {
-        let keys = |wire: &mut Wire| {
-            let Reply::Array(keys) = wire.call(&call("KEYS *")).reply else { panic!("no keys") };
-            let bytes = |key| if let Reply::Bulk(key) = key { key } else { panic!("{key:?}") };
-            keys.into_iter().map(bytes).collect::<BTreeSet<_>>()
+        for database in DATABASE_NUMBERS {
+            self.both(&[call(&format!("SELECT {database}")), call("KEYS *"), call("DBSIZE")])?;
+            for key in self.theirs.call(&call("KEYS *")).tree().texts() {
+                self.compare_key(key)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_key(&mut self, key: &[u8]) -> Result<(), End> {
+        let on_key = |line: &str| -> Call {
+            line.split(' ')
+                .map(|word| if word == "@" { key } else { word.as_bytes() }.into())
+                .collect()
         };
-        let all = &keys(&mut self.ours) | &keys(&mut self.theirs);
-        let reads =
-            |key: Vec<u8>| ["GET", "PEXPIRETIME"].map(|name| vec![name.into(), key.clone()]);
-        self.both(&all.into_iter().flat_map(reads).collect::<Vec<_>>())
+        let read = match text(&self.theirs.call(&on_key("TYPE @")).reply).as_str() {
+            "hash" => "HGETALL @",
+            "list" => "LRANGE @ 0 -1",
+            "set" => "SMEMBERS @",
+            "zset" => "ZRANGE @ 0 -1 WITHSCORES",
+            "stream" => "XINFO STREAM @ FULL COUNT 0",
+            _ => "GET @",
+        };
+        self.both(&[on_key("TYPE @"), on_key("PEXPIRETIME @")])?;
+        let registers = self.theirs.call(&on_key("PFDEBUG GETREG @"));
+        if matches!(registers.reply, Reply::Error(_)) {
+            return self.both(&[on_key(read)]);
+        }
+        // Redis must find the same registers in Coracle's bytes of a HyperLogLog.
+        let value = self.ours.call(&on_key("GET @")).tree().text;
+        self.theirs.call(&[on_key("SET @"), vec![value]].concat());
+        let ours = self.theirs.call(&on_key("PFDEBUG GETREG @"));
+        self.compare(&on_key("GET @"), &ours, &Echo { answer: registers, choices: None })
     }
 }
 
-fn is_valid(call: &Call) -> bool {
+fn flatten(mirrors: &[Mirror]) -> Vec<Call> {
+    mirrors.iter().flat_map(Mirror::calls).collect()
+}
+
+fn decode(call: &Call) -> Option<Command> {
     let args: Vec<_> = call.iter().map(Vec::as_slice).collect();
-    command::decode(&args, WallMillis(1)).is_ok()
+    command::decode(&args, WallMillis(1)).ok()
 }
 
-/// Redis has no `PUT`.
-fn for_redis(call: &Call) -> Call {
-    let mut call = call.clone();
-    if call[0].eq_ignore_ascii_case(b"put") {
-        call[0] = b"SET".to_vec();
-    }
-    call
+/// Whether Coracle finds nothing wrong with the arguments alone.
+pub(crate) fn is_valid(call: &Call) -> bool {
+    let is_database = || DATABASE_NUMBERS.iter().any(|it| it.to_string() == call.word(1));
+    decode(call).is_some() || (call.word(0) == "SELECT" && call.len() == 2 && is_database())
 }

@@ -2,65 +2,14 @@
 
 use fastrand::Rng;
 
+use super::forms::{THEMES, Theme};
 use super::wire::Call;
 
-/// Each command with options, of which a call gets up to three in any order. `a|b` is one of two
-/// words; [`Generator::word`] explains those with `$`.
-const FORMS: &[(&str, &[&str])] = &[
-    ("GET|STRLEN|TYPE|DUMP $key", &[]),
-    ("SET|PUT $key $value", &[]),
-    ("SET $key $value", &["NX|XX|GET|KEEPTTL", "NX|XX|GET", "EX $s", "PX $ms", "EXAT $at"]),
-    ("SET $key $value", &["PXAT $atms", "GET"]),
-    ("APPEND|GETSET|SETNX $key $value", &[]),
-    ("SETEX $key $s $value", &[]),
-    ("PSETEX $key $ms $value", &[]),
-    ("GETDEL|PERSIST $key", &[]),
-    ("GETEX $key", &["EX $s", "PX $ms", "EXAT $at", "PXAT $atms", "PERSIST"]),
-    ("INCR|DECR $key", &[]),
-    ("INCRBY|DECRBY $key $number", &[]),
-    ("INCRBYFLOAT $key 0.5|-2.25|3|1e3|.125|+1.0|-0|2.5E-1|+inf|nan", &[]),
-    ("GETRANGE|SUBSTR $key $index $index", &[]),
-    ("SETRANGE $key $offset $value", &[]),
-    ("MGET|EXISTS|TOUCH|DEL|UNLINK $key", &["$key"]),
-    ("MSET|MSETNX $key $value", &["$key $value"]),
-    ("EXPIRE $key $s", &["NX|XX|GT|LT"]),
-    ("PEXPIRE $key $ms", &["NX|XX|GT|LT"]),
-    ("EXPIREAT $key $at", &["NX|XX|GT|LT"]),
-    ("PEXPIREAT $key $atms", &["NX|XX|GT|LT"]),
-    ("TTL|PTTL|EXPIRETIME|PEXPIRETIME $key", &[]),
-    ("SETBIT $key $offset 0|1", &[]),
-    ("GETBIT $key $offset", &[]),
-    ("BITCOUNT $key", &["$index $index"]),
-    ("BITCOUNT $key $index $index BIT|BYTE", &[]),
-    ("BITPOS $key 0|1", &["$index"]),
-    ("BITPOS $key 0|1 $index $index BIT|BYTE", &[]),
-    ("BITFIELD $key", &["GET $type $field", "SET|INCRBY $type $field $number"]),
-    ("BITFIELD $key OVERFLOW WRAP|SAT|FAIL", &["SET|INCRBY $type $field $number"]),
-    ("BITFIELD_RO $key", &["GET $type $field", "GET $type $field", "SET u8 0 1", "OVERFLOW SAT"]),
-    ("BITOP AND|OR|XOR|NOT $key $key", &["$key"]),
-    ("RENAME|RENAMENX $key $key", &[]),
-    ("COPY $key $key", &["REPLACE", "DB 0|0|1"]),
-    ("LCS $key $key", &["LEN|IDX|IDX", "IDX WITHMATCHLEN", "MINMATCHLEN 1|2|4"]),
-    ("RESTORE $key 0|$ms $payload", &["REPLACE", "REPLACE", "IDLETIME 7", "FREQ 0|255|256"]),
-    ("RESTORE $key $atms $payload ABSTTL", &["REPLACE"]),
-    ("OBJECT ENCODING|ENCODING|ENCODING|REFCOUNT|IDLETIME|FREQ $key", &[]),
-    ("MEMORY USAGE $key", &["SAMPLES 0|5"]),
-];
-
-/// Scripts on two keys, with a value and a time to live in milliseconds.
-const SCRIPTS: &[&str] = &[
-    "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0",
-    "return {redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]), redis.call('GET', KEYS[2])}",
-    "local old = redis.call('MGET', KEYS[1], KEYS[2]) \
-     redis.call('MSET', KEYS[1], old[2] or ARGV[1], KEYS[2], old[1] or #ARGV[1] / 4) return old",
-    "local n = redis.pcall('INCRBY', KEYS[1], #ARGV[1]) \
-     if type(n) == 'number' then return redis.call('PEXPIRE', KEYS[1], ARGV[2]) end return n",
-    "redis.setresp(3) return {redis.call('GET', KEYS[1]) == nil, {double = #ARGV[1] / 8}}",
-    "return {#ARGV[1] / -3, true, false, redis.status_reply('FINE'), {map = {a = 1}}, nil, 1}",
-    "redis.call('APPEND', KEYS[1], redis.sha1hex(ARGV[1])) return redis.error_reply('MINE no')",
-    "local text = cjson.encode({ARGV[1], #ARGV[1] / 7}) return {text, cjson.decode(text)[1]}",
-    "redis.call('SET', KEYS[1], 2^(#ARGV[1] % 53)) return bit.tobit(#ARGV[1] * 2^50 + 77)",
-    "return {bit.tohex(bit.rol(#ARGV[1], 29)), struct.pack('>I2<i4s', #ARGV[1], -2, KEYS[1])}",
+/// Keys of one bucket, and keys of all shards.
+const KEYS: [&[&str]; 3] = [
+    &["{a}1", "{a}2", "{a}3", "{a}4"],
+    &["a", "b", "c", "d"],
+    &["{a}1", "{a}2", "b", "c", "d", "e", "f"],
 ];
 
 /// What replaces an argument or is added. None is a short time to live, which would end during the
@@ -88,18 +37,59 @@ pub(crate) const TTL_STEP_SECONDS: i64 = 1000;
 pub(crate) struct Generator {
     pub(crate) rng: Rng,
     keys: &'static [&'static str],
+    theme: &'static Theme,
+    /// The index of the family whose keys `$key` prefers, and the key for `$same`.
+    family: usize,
+    same: &'static str,
+    /// How many different members there are. A few meet often, many fill several leaves of a tree.
+    members: u32,
+    /// Whether all members are numbers, which `SORT` needs.
+    is_numeric: bool,
+    /// The milliseconds of the latest id of a stream.
+    latest_id: u64,
     /// For `RESTORE`.
     payloads: Vec<Vec<u8>>,
 }
 
 impl Generator {
-    pub(crate) fn new(seed: u64, keys: &'static [&'static str], payloads: &[Vec<u8>]) -> Self {
-        Self { rng: Rng::with_seed(seed), keys, payloads: payloads.to_vec() }
+    pub(crate) fn new(seed: u64, payloads: &[Vec<u8>]) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        Self {
+            keys: KEYS[seed as usize % KEYS.len()],
+            theme: &THEMES[seed as usize % THEMES.len()],
+            family: 0,
+            same: "",
+            members: [4, 8, 8, 30, 400][rng.usize(..5)],
+            is_numeric: rng.u8(..3) == 0,
+            latest_id: 0,
+            payloads: payloads.to_vec(),
+            rng,
+        }
+    }
+
+    /// Commands that add to a key, after its deletion if `is_anew`.
+    pub(crate) fn content(&mut self, is_anew: bool) -> Vec<Call> {
+        self.family = self.rng.usize(..self.theme.families.len());
+        self.same = self.own_key();
+        let mut calls = if is_anew { vec![self.fill("DEL $same")] } else { Vec::new() };
+        for (head, element) in self.theme.families[self.family].fills {
+            let mut call = self.fill(head);
+            for _ in 0..if element.is_empty() { 0 } else { self.rng.u32(1..=self.members) } {
+                call.extend(self.fill(element));
+            }
+            calls.push(call);
+        }
+        calls
     }
 
     /// Any command; one in eight has an argument wrong, missing or too many.
     pub(crate) fn call(&mut self) -> Call {
-        let (head, options) = self.pick(FORMS);
+        self.family = self.rng.usize(..self.theme.families.len());
+        let forms = match self.rng.u8(..5) {
+            0 => self.pick(self.theme.guests),
+            _ => self.theme.families[self.family].forms,
+        };
+        let (head, options) = self.pick(forms);
         let mut call = self.fill(head);
         for _ in 0..if options.is_empty() { 0 } else { self.pick(&[0, 1, 1, 1, 2, 3]) } {
             let option = self.pick(options);
@@ -115,20 +105,53 @@ impl Generator {
         call
     }
 
-    /// An `EVAL` of one of [`SCRIPTS`].
+    /// An `EVAL` of one of the theme's scripts.
     pub(crate) fn script(&mut self) -> Call {
-        let head = vec![b"EVAL".to_vec(), self.pick(SCRIPTS).into()];
+        let head = vec![b"EVAL".to_vec(), self.pick(self.theme.scripts).into()];
         [head, self.fill("2 $key $key $value $ms")].concat()
     }
 
     /// The words of a form.
     pub(crate) fn fill(&mut self, form: &str) -> Call {
-        form.split(' ').map(|word| self.word(word)).collect()
+        form.split(' ').flat_map(|choices| self.words(choices)).collect()
     }
 
-    fn word(&mut self, choices: &str) -> Vec<u8> {
-        let text = match self.pick(&choices.split('|').collect::<Vec<_>>()) {
-            "$key" => self.pick(self.keys).to_owned(),
+    fn words(&mut self, choices: &str) -> Call {
+        let form = match self.pick(&choices.split('|').collect::<Vec<_>>()) {
+            "$keys" => self.pick(&["1 $key", "2 $key $key", "2 $key $any", "3 $key $key $any"]),
+            "$center" => self.pick(&["FROMMEMBER $member", "FROMLONLAT $place"]),
+            "$shape" => self.pick(&["BYRADIUS $length $unit", "BYBOX $length $length $unit"]),
+            "$unit" => "M|KM|KM|FT|MI",
+            "$length" => "0|-1|30|150|150.5|900|7000|30000|400000",
+            "$count" => "-1|0|1|1|2|2|3|5",
+            "$group" => "g|g|g|h",
+            "$consumer" => "ann|bob|",
+            "$place" => return self.place(),
+            word => return vec![self.word(word)],
+        };
+        self.fill(form)
+    }
+
+    fn word(&mut self, word: &str) -> Vec<u8> {
+        let text = match word {
+            "$key" if self.rng.u8(..8) > 0 => self.own_key().to_owned(),
+            "$key" | "$any" => self.pick(self.keys).to_owned(),
+            "$same" => self.same.to_owned(),
+            "$member" => return self.member(),
+            "$rank" => self.rank().to_string(),
+            "$score" => self.score(),
+            "$bound" => format!("{}{}", self.pick(&["", "("]), self.score()),
+            "$lex" if self.rng.u8(..3) == 0 => self.pick(&["-", "+"]).to_owned(),
+            "$lex" => return [vec![self.pick(b"[(")], self.member()].concat(),
+            "$id" => self.id(),
+            "$from" => format!("{}{}", self.pick(&["", "("]), self.id()),
+            "$newid" => {
+                self.latest_id += u64::from(self.rng.u8(..4) > 0);
+                let sequence = self.pick(&["", "-0", "-1", "-*", "-*"]);
+                format!("{}{sequence}", self.latest_id)
+            }
+            // Between the idle times that `$ms` sets.
+            "$idle" => ((self.seconds() - TTL_STEP_SECONDS / 2) * 1000).to_string(),
             "$value" => return self.value(),
             "$payload" => return self.payloads[self.rng.usize(..self.payloads.len())].clone(),
             "$number" => self.number().to_string(),
@@ -157,6 +180,61 @@ impl Generator {
             word => word.to_owned(),
         };
         text.into_bytes()
+    }
+
+    /// One of the keys that the current family has to itself, if there are enough.
+    fn own_key(&mut self) -> &'static str {
+        let own = self.keys.iter().skip(self.family % self.keys.len());
+        self.pick(&own.step_by(self.theme.families.len()).copied().collect::<Vec<_>>())
+    }
+
+    /// A field, member or element. Some begin alike for longer than a tree compares at first.
+    fn member(&mut self) -> Vec<u8> {
+        match self.rng.u32(..self.members) {
+            number if self.is_numeric || number % 4 == 0 => number.to_string().into(),
+            2 => Vec::new(),
+            3 => b"m1\xFF\r\n".to_vec(),
+            number if number % 4 == 2 => format!("{}{number}", "long".repeat(20)).into(),
+            number => format!("m{number}").into(),
+        }
+    }
+
+    fn rank(&mut self) -> i64 {
+        let reach = i64::from(self.members);
+        let (near, any) = (self.rng.i64(-3..3), self.rng.i64(-reach..=reach));
+        self.pick(&[0, -1, near, near, near, any, any, any, any, i64::MAX, i64::MIN])
+    }
+
+    /// Mostly one whose sums are exact, in whichever order they are made.
+    fn score(&mut self) -> String {
+        match self.rng.u8(..16) {
+            0 | 1 => self.pick(&["inf", "+inf", "-inf", "-inf"]).to_owned(),
+            2 => self.pick(&["0", "-0", "1e3", ".5", "+2", "4294967296"]).to_owned(),
+            3..8 => (f64::from(self.rng.i8(-40..40)) / 8.0).to_string(),
+            _ => self.rng.i8(-3..6).to_string(),
+        }
+    }
+
+    /// An id of a stream: mostly a recent one, and sometimes one at a border.
+    fn id(&mut self) -> String {
+        let (recent, max) = (self.latest_id.saturating_sub(self.rng.u64(..12)), u64::MAX);
+        match self.rng.u8(..40) {
+            0 => format!("{max}-{}", max - self.rng.u64(..2)),
+            1 => format!("{recent}-{max}"),
+            2 => self.pick(&["0-0", "0-1", "1-", "1-x", "18446744073709551616", "-", "+"]).into(),
+            _ => format!("{recent}{}", self.pick(&["", "-0", "-0", "-1"])),
+        }
+    }
+
+    /// Longitude and latitude: in one region, on both sides of the date line, or anywhere.
+    fn place(&mut self) -> Call {
+        let (x, y) = (self.rng.f64() * 2.0 - 1.0, self.rng.f64() * 2.0 - 1.0);
+        let place = match self.rng.u8(..4) {
+            0 => [x * 180.0, y * 85.0],
+            1 => [180f64.copysign(x) - x, 80.0 + y * 5.0],
+            _ => [13.0 + x, 38.0 + y],
+        };
+        place.map(|degrees| format!("{degrees:.6}").into()).to_vec()
     }
 
     /// Values of up to 64 bytes are kept in the index, longer ones in the log.

@@ -3,8 +3,12 @@
 
 mod differences;
 mod episode;
+mod forms;
 mod generate;
+mod mirror;
 mod redis;
+mod tree;
+mod unordered;
 mod wire;
 
 use std::collections::BTreeSet;
@@ -20,17 +24,10 @@ use crate::common::client::{Client, text};
 use crate::common::{Cluster, Options, wait_until};
 
 /// The seeds that are run, unless `LIKE_REDIS_SEEDS` gives others in the same notation.
-const SEEDS: Range<u64> = 0..48;
+const SEEDS: Range<u64> = 0..102;
 
 /// Commands on keys that Redis 7 lacks, and that no form stands for.
 const NOT_IN_REDIS: &[CommandId] = &[];
-
-/// Keys of one bucket, and keys of all shards.
-const KEYS: [&[&str]; 3] = [
-    &["{a}1", "{a}2", "{a}3", "{a}4"],
-    &["a", "b", "c", "d"],
-    &["{a}1", "{a}2", "b", "c", "d", "e", "f"],
-];
 
 /// One node, so that no election can leave the outcome of a command open. Its shards are on two
 /// cores.
@@ -57,7 +54,7 @@ fn random_commands_are_answered_as_by_redis() {
         return;
     };
     let mut client = Client::connect(redis.port).expect("it serves");
-    let mut values = Generator::new(0, KEYS[0], &[]);
+    let mut values = Generator::new(0, &[]);
     let payloads: Vec<_> = (0..40).map(|_| dump(&mut client, &values.value())).collect();
     assert_eq!(client.run("CONFIG SET rdbcompression no"), Reply::OK);
 
@@ -68,7 +65,7 @@ fn random_commands_are_answered_as_by_redis() {
     let count = seeds.end - seeds.start;
     let (mut compared, mut differences, mut parted) = (BTreeSet::new(), Vec::new(), 0);
     for seed in seeds {
-        let generator = Generator::new(seed, KEYS[seed as usize % KEYS.len()], &payloads);
+        let generator = Generator::new(seed, &payloads);
         let (servers, protocol) = ((cluster.nodes[0].ports.plain, &redis), 2 + seed % 2);
         match Episode::new(generator, servers, protocol, &mut compared).run() {
             Ok(()) => {}
@@ -89,12 +86,15 @@ fn random_commands_are_answered_as_by_redis() {
 /// Holds a new command to the comparison also on a machine without Redis.
 #[test]
 fn every_data_command_is_generated() {
-    let mut generator = Generator::new(0, KEYS[0], &[Vec::new()]);
-    let names = (0..5000).map(|_| generator.call().remove(0));
-    let mut generated: BTreeSet<_> = names.map(|name| lookup(&name).expect("known").id).collect();
+    let mut generated = BTreeSet::new();
+    for seed in 0..forms::THEMES.len() as u64 {
+        let mut generator = Generator::new(seed, &[Vec::new()]);
+        let names = (0..2000).map(|_| generator.call().remove(0));
+        generated.extend(names.map(|name| lookup(&name).expect("known").id));
+    }
     generated.extend(NOT_IN_REDIS.iter().chain([&CommandId::KvOnce]));
     for spec in SPECS.iter().filter(|spec| spec.scope == Scope::Data) {
-        assert!(generated.contains(&spec.id), "add {} to FORMS in generate.rs", spec.name);
+        assert!(generated.contains(&spec.id), "add {} to forms.rs", spec.name);
     }
 }
 

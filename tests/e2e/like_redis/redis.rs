@@ -26,7 +26,10 @@ impl Redis {
         let dir = TempDir::new().expect("make a directory");
         let child = Command::new("redis-server")
             .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
-            .args(["--save", "", "--databases", "1"])
+            // With one entry in each node of a stream, `~` trims exactly, as in Coracle.
+            .args(["--save", "", "--stream-node-max-entries", "1"])
+            // `SORT … ALPHA` goes by the locale.
+            .env("LC_ALL", "C")
             .current_dir(dir.path())
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -7,10 +7,28 @@ use std::net::{Ipv4Addr, TcpStream};
 use coracle_engine::Reply;
 use coracle_net::resp::{encode_request, parse_reply};
 
+use super::tree::Tree;
 use crate::common::PATIENCE;
 
 /// The name and the arguments of a command.
 pub(crate) type Call = Vec<Vec<u8>>;
+
+pub(crate) trait Words {
+    /// The argument at an index in capitals; empty if there is none.
+    fn word(&self, at: usize) -> String;
+    /// Whether any argument is this keyword.
+    fn has(&self, keyword: &str) -> bool;
+}
+
+impl Words for Call {
+    fn word(&self, at: usize) -> String {
+        String::from_utf8_lossy(self.get(at).map_or(&[], |it| it)).to_uppercase()
+    }
+
+    fn has(&self, keyword: &str) -> bool {
+        self.iter().any(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))
+    }
+}
 
 pub(crate) struct Answer {
     pub(crate) reply: Reply,
@@ -18,6 +36,10 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
+    pub(crate) fn tree(&self) -> Tree {
+        Tree::take(&mut &self.bytes[..])
+    }
+
     /// The replies in that of an `EXEC`.
     pub(crate) fn items(&self) -> Vec<Self> {
         let head = self.bytes.iter().position(|&byte| byte == b'\n').expect("a whole reply");
