@@ -59,11 +59,11 @@ impl Session {
 
     fn once(&mut self, node: u32, number: u64, command: &str) -> String {
         let token = self.submit(node, number, command);
-        show(&self.cluster.wait(token))
+        show(&as_lists(self.cluster.wait(token)))
     }
 
     fn call(&mut self, command: &str) -> String {
-        show(&self.cluster.call(addr(1, 0), command))
+        show(&as_lists(self.cluster.call(addr(1, 0), command)))
     }
 
     /// Saves a short reply, and one that takes two pieces of a snapshot.
@@ -76,6 +76,16 @@ impl Session {
         assert!(self.once(node, 1, "GETDEL k")[1..] == long(), "executed twice");
         assert_eq!(self.once(node, 2, "INCR k"), ":1", "executed twice");
     }
+}
+
+/// A reply with lists for its sets and maps, of which [`show`] does not show the bytes.
+fn as_lists(reply: Reply) -> Reply {
+    let items = match reply {
+        Reply::Array(items) | Reply::Set(items) => items,
+        Reply::Map(pairs) => pairs.into_iter().flat_map(<[Reply; 2]>::from).collect(),
+        other => return other,
+    };
+    Reply::Array(items.into_iter().map(as_lists).collect())
 }
 
 fn long() -> String {
