@@ -428,8 +428,9 @@ impl Group {
                 };
                 read::read(&self.store, &mut values, &view, Occasion { now, seed, is_local })
             };
-            // Otherwise the read is executed again.
-            if matches!(read, Ok(_) | Err(ReadBlocked::Cold(_))) {
+            // Otherwise the read is executed again. The controller's keys are no client's.
+            if matches!(read, Ok(_) | Err(ReadBlocked::Cold(_))) && view.slot != SlotId::CONTROLLER
+            {
                 turn.tally.lookups += values.lookups;
             }
             turn.tally.work += values.work;
