@@ -50,7 +50,8 @@ pub(super) fn usage(spec: &Spec) -> String {
 
 /// The name with the fewest typing errors, or else one that `typed` begins with, as in `delete`.
 fn closest<'a>(typed: &str, names: &'a [String]) -> Option<&'a str> {
-    let names = names.iter().map(String::as_str).chain(["exit", "help"]);
+    // The first one wins a tie, and `hlep` is as close to `hlen`.
+    let names = ["exit", "help"].into_iter().chain(names.iter().map(String::as_str));
     let errors_max = if typed.len() < 6 { 1 } else { 2 };
     // The length is compared first because the distance takes time by the square of it.
     let near = names.clone().filter(|name| name.len().abs_diff(typed.len()) <= errors_max);
