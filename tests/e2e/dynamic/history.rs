@@ -189,5 +189,7 @@ fn a_node_below_the_feature_level_is_refused() {
             }
         }
     };
-    assert!(refusal.contains("has feature level 1, while the cluster uses level 2"), "{refusal}");
+    let levels =
+        format!("has feature level 1, while the cluster uses level {}", configuration.level);
+    assert!(refusal.contains(&levels), "{refusal}");
 }

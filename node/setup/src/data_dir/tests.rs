@@ -250,7 +250,9 @@ fn the_format_rises_with_the_feature_level() {
     };
     let (host, plain_port, core_port, peer_port) = ("127.0.0.1".to_owned(), 7000, 7100, 7200);
     let node = Node { host, plain_port, core_port, peer_port, ..Node::default() };
-    let first = Configuration::first([(1, node)].into(), 1, 64, 4);
+    let (nodes, map) = ([(1, node)].into(), &config.map);
+    let first =
+        Configuration::first(nodes, map.core_count(), map.bucket_count(), map.group_count());
     let at = |level| Configuration { level, ..first.clone() };
     let file = open_dir(&config).expect("first start").cluster_file();
     assert_eq!(format(), 1);
