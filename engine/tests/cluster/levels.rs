@@ -43,7 +43,7 @@ fn the_level_rises_when_every_node_runs_it_and_never_falls() {
     assert_eq!(cluster.map().level(), FeatureLevel::V1, "one that is down may come back older");
 
     cluster.start(4);
-    assert!(cluster.run_until(2000, |it| it.map().level() == FeatureLevel::NEWEST));
+    assert!(cluster.run_until(2000, |it| it.map().level() == FeatureLevel::V2));
     cluster.run(100);
     let change = Change::Policy(Policy::Auto { timeout_seconds: 60 });
     let next = cluster.configuration().changed(&change).unwrap();
@@ -89,7 +89,9 @@ fn a_replica_stops_before_an_entry_that_it_does_not_know() {
 #[test]
 fn a_follower_stores_nothing_of_a_level_before_it_has_saved_it() {
     for by_snapshot in [false, true] {
-        let mut cluster = cluster_of(ClusterOptions { groups: 1, ..options() }, 0);
+        let options = ClusterOptions { groups: 1, ..options() };
+        let mut cluster = Cluster::with_config(options, |config| config.kept_entries_max = 0);
+        cluster.wait_for_leaders();
         cluster.run(1000);
         let (first, late) = (addr(1, 0), addr(3, 0));
         cluster.block_configurations(3, true);
@@ -119,7 +121,9 @@ fn a_follower_stores_nothing_of_a_level_before_it_has_saved_it() {
 
         cluster.block_configurations(3, false);
         cluster.run(3000);
-        assert!(level(&cluster, late) >= FeatureLevel::V3 && has_hash(&cluster), "{by_snapshot}");
+        assert_eq!(level(&cluster, late), FeatureLevel::V3);
+        assert_eq!(cluster.core(late).stats().snapshots_installed > 0, by_snapshot);
+        assert!(has_hash(&cluster), "{by_snapshot}");
         cluster.assert_replicas_agree();
     }
 }
