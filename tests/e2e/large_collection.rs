@@ -82,16 +82,19 @@ impl Run {
         let mut client = self.cluster.nodes[0].client();
         let mut log_bytes = 0;
         for (count, numbers) in self.commands().enumerate() {
-            let mut args = vec![b"HSET".to_vec(), KEY.into()];
-            args.extend(numbers.flat_map(|number| [field(number).into(), value_of(number)]));
-            let reply = client.call(&args).expect("a reply");
+            let reply = client.call(&hset(numbers)).expect("a reply");
             assert_eq!(reply, Reply::Integer(FIELDS_PER_COMMAND.cast_signed()));
             if count % 64 == 0 {
                 log_bytes = log_bytes.max(info(&mut client, "coracle_log_bytes"));
             }
         }
+        // Only writes make a checkpoint due, and the last one may have begun early.
+        let mut again = self.commands().collect::<Vec<_>>().into_iter().cycle();
         for node in &self.cluster.nodes {
             self.wait("two checkpoints are written", || {
+                for numbers in again.by_ref().take(8) {
+                    assert_eq!(client.call(&hset(numbers)).expect("a reply"), Reply::Integer(0));
+                }
                 let mut client = node.client();
                 log_bytes = log_bytes.max(info(&mut client, "coracle_log_bytes"));
                 assert_eq!(info(&mut client, "coracle_checkpoints_failed"), 0);
@@ -113,8 +116,7 @@ impl Run {
 
     /// The newest checkpoint of one node is also damaged, inside the hash.
     fn kill_all(&mut self) {
-        let args = [b"HSET".to_vec(), KEY.into(), field(0).into(), value_of(0)];
-        assert_eq!(self.ask(&mut self.cluster.nodes[0].client(), &args), Reply::Integer(0));
+        assert_eq!(self.ask(&mut self.cluster.nodes[0].client(), &hset(0..1)), Reply::Integer(0));
         self.compare_replicas();
         self.cluster.nodes.iter_mut().for_each(Node::kill);
         let node = &self.cluster.nodes[0];
@@ -187,7 +189,10 @@ impl Run {
     /// Checks the length of the hash, and the fields of one command in `step`.
     fn read_back(&self, node: usize, step: usize) {
         let port = self.cluster.nodes[node].ports.plain;
-        self.wait("the node serves", || Client::connect(port).is_ok());
+        // The socket of a killed process accepts connections until the kernel has closed its ring.
+        self.wait("the node serves", || {
+            Client::connect(port).and_then(|mut it| it.call(&["PING"])).is_ok()
+        });
         let mut client = self.cluster.nodes[node].client();
         let len = self.ask(&mut client, &[b"HLEN".to_vec(), KEY.into()]);
         assert_eq!(len, Reply::Integer((self.bytes / FIELD_BYTES).cast_signed()));
@@ -284,6 +289,11 @@ impl Run {
             );
         }
     }
+}
+
+fn hset(numbers: Range<u64>) -> Vec<Vec<u8>> {
+    let pairs = numbers.flat_map(|number| [field(number).into(), value_of(number)]);
+    [b"HSET".to_vec(), KEY.into()].into_iter().chain(pairs).collect()
 }
 
 fn field(number: u64) -> String {
