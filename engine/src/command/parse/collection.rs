@@ -5,23 +5,14 @@ use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::flags::random::{HAS_COUNT, WITH_VALUES};
 use crate::command::parse::Parsed;
-use crate::command::parse::keyspace::{SCAN_COUNT, pattern};
+use crate::command::parse::keyspace::scan_options;
 
 /// `…SCAN key cursor [MATCH pattern] [COUNT count]`, as key, cursor, count and pattern.
 pub(super) fn scan(mut args: Arguments<'_>, header: Header) -> Parsed {
     let [key, cursor] = args.array()?;
     let cursor = str::from_utf8(cursor).ok().and_then(|text| text.parse::<u64>().ok());
     let cursor = cursor.ok_or_else(|| CommandError::other("invalid cursor"))?;
-    let (mut count, mut wanted) = (SCAN_COUNT, &b"*"[..]);
-    loop {
-        if args.keyword("match") {
-            wanted = pattern(&mut args)?;
-        } else if args.keyword("count") {
-            count = Some(args.integer()?).filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
-        } else {
-            break args.finish()?;
-        }
-    }
+    let (count, wanted) = scan_options(&mut args, None)?;
     Ok(header.encode(&[key, &cursor.to_le_bytes(), &count.to_le_bytes(), wanted]))
 }
 

@@ -11,7 +11,7 @@ use crate::command::parse::Parsed;
 /// Longest pattern in bytes.
 const PATTERN_BYTES_MAX: usize = 1024;
 /// Keys that a scan looks at in one call unless it says otherwise (Redis, "SCAN").
-pub(super) const SCAN_COUNT: i64 = 10;
+const SCAN_COUNT: i64 = 10;
 
 /// `KV.SESSION`.
 pub(super) fn session(_: Arguments<'_>, header: Header) -> Parsed {
@@ -50,18 +50,7 @@ pub(super) fn flush_database(args: Arguments<'_>, header: Header) -> Parsed {
 pub(super) fn scan(mut args: Arguments<'_>, mut header: Header) -> Parsed {
     let cursor =
         Cursor::parse(args.bytes()?).ok_or_else(|| CommandError::other("invalid cursor"))?;
-    let (mut count, mut wanted) = (SCAN_COUNT, &b"*"[..]);
-    loop {
-        if args.keyword("match") {
-            wanted = pattern(&mut args)?;
-        } else if args.keyword("count") {
-            count = Some(args.integer()?).filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
-        } else if args.keyword("type") {
-            header.flags = scan::of_type(args.bytes()?);
-        } else {
-            break args.finish()?;
-        }
-    }
+    let (count, wanted) = scan_options(&mut args, Some(&mut header.flags))?;
     let encoded = [&cursor.position.to_le_bytes(), &count.to_le_bytes(), wanted];
     let encoded = if wanted == b"*" { &encoded[..2] } else { &encoded };
     Ok(Header { slot: cursor.slot, ..header }
@@ -69,7 +58,27 @@ pub(super) fn scan(mut args: Arguments<'_>, mut header: Header) -> Parsed {
         .encode(encoded))
 }
 
-pub(super) fn pattern<'a>(args: &mut Arguments<'a>) -> Result<&'a [u8], CommandError> {
+/// The count and the pattern of a scan. `TYPE` is an option only where there are `type_flags`.
+pub(super) fn scan_options<'a>(
+    args: &mut Arguments<'a>,
+    mut type_flags: Option<&mut u8>,
+) -> Result<(i64, &'a [u8]), CommandError> {
+    let (mut count, mut wanted) = (SCAN_COUNT, &b"*"[..]);
+    while !args.is_empty() {
+        if args.keyword("match") {
+            wanted = pattern(args)?;
+        } else if args.keyword("count") {
+            count = Some(args.integer()?).filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
+        } else if let Some(flags) = type_flags.as_deref_mut().filter(|_| args.keyword("type")) {
+            *flags = scan::of_type(args.bytes()?);
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    Ok((count, wanted))
+}
+
+fn pattern<'a>(args: &mut Arguments<'a>) -> Result<&'a [u8], CommandError> {
     let too_long =
         || CommandError::other(format!("pattern is longer than {PATTERN_BYTES_MAX} bytes"));
     Some(args.bytes()?).filter(|pattern| pattern.len() <= PATTERN_BYTES_MAX).ok_or_else(too_long)
