@@ -103,14 +103,18 @@ impl Core {
         }
         // Sessions save maps, which `LCS` answers with, from level 3 on.
         let saves_maps = ctx.config.map.level() >= FeatureLevel::V3;
-        let is_unsaved = |step: CommandView<'_>| {
-            step.op == Op::Script || (!saves_maps && step.op.properties().cost == Cost::Quadratic)
+        let unsaved = |step: CommandView<'_>| match (step.op, step.op.properties().cost) {
+            (Op::Script, _) => Some("a script"),
+            (_, Cost::Quadratic) if !saves_maps => Some("LCS below feature level 3"),
+            _ => None,
         };
-        if command.has_tag() && command.view().steps().any(is_unsaved) {
-            return Some(refused(
-                "SESSIONCOMMAND a session cannot save the reply of a script or of LCS; send the \
-                 transaction without KV.ONCE",
-            ));
+        if command.has_tag()
+            && let Some(what) = command.view().steps().find_map(unsaved)
+        {
+            return Some(refused(format!(
+                "SESSIONCOMMAND a session cannot save the reply of {what}; send the transaction \
+                 without KV.ONCE"
+            )));
         }
         admission::coordinated_refusal(ctx, command)
     }
