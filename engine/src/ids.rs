@@ -84,7 +84,7 @@ impl Database {
     #[inline]
     pub fn split(key: &[u8]) -> (Self, &[u8]) {
         match key.split_first_chunk::<PREFIX_BYTES>() {
-            Some((head, name)) if head.starts_with(&MARK) => {
+            Some((head, name)) if head[0] == MARK[0] => {
                 let number = head[MARK.len()];
                 let is_prefix = number > 0 && PREFIXES.get(usize::from(number)) == Some(head);
                 if is_prefix { (Self(number), name) } else { (Self::FIRST, key) }
@@ -169,29 +169,35 @@ fn hash_tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// CRC16-XMODEM: polynomial 0x1021, initial value 0, no reflection.
-const fn crc16_table() -> [u16; 256] {
-    let mut table = [0u16; 256];
-    let mut byte = 0;
+/// CRC16-XMODEM (polynomial 0x1021, initial value 0, no reflection) of each byte, and in table `n`
+/// of that byte followed by `n` zeros.
+static CRC16: [[u16; 256]; 4] = {
+    let (mut tables, mut byte) = ([[0; 256]; 4], 0);
     while byte < 256 {
-        let mut crc = (byte as u16) << 8;
-        let mut bit = 0;
-        while bit < 8 {
+        let (mut crc, mut bit) = ((byte as u16) << 8, 0);
+        while bit < 8 * tables.len() {
             crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
+            tables[bit / 8][byte] = crc;
             bit += 1;
         }
-        table[byte] = crc;
         byte += 1;
     }
-    table
-}
+    tables
+};
 
-static CRC16: [u16; 256] = crc16_table();
-
+/// Takes four bytes in a step ("slicing-by-4"), because each command needs the slot several times.
 const fn crc16_xmodem(mut bytes: &[u8]) -> u16 {
     let mut crc: u16 = 0;
+    while let [a, b, c, d, rest @ ..] = bytes {
+        let [high, low] = crc.to_be_bytes();
+        crc = CRC16[3][(high ^ *a) as usize]
+            ^ CRC16[2][(low ^ *b) as usize]
+            ^ CRC16[1][*c as usize]
+            ^ CRC16[0][*d as usize];
+        bytes = rest;
+    }
     while let [byte, rest @ ..] = bytes {
-        crc = (crc << 8) ^ CRC16[((crc >> 8) as u8 ^ *byte) as usize];
+        crc = (crc << 8) ^ CRC16[0][((crc >> 8) as u8 ^ *byte) as usize];
         bytes = rest;
     }
     crc

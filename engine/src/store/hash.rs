@@ -10,17 +10,37 @@ pub(crate) const fn mix(a: u64, b: u64) -> u64 {
 
 /// A hash of bytes that is the same in every version.
 pub(crate) fn stable_hash(bytes: &[u8], seed: u64) -> u64 {
-    let word = |bytes: &[u8]| {
-        let mut word = [0; 8];
-        word[..bytes.len()].copy_from_slice(bytes);
-        u64::from_le_bytes(word)
-    };
     let mut hash = seed ^ mix(bytes.len() as u64 ^ 0xA076_1D64_78BD_642F, KEY_SEED);
-    let mut chunks = bytes.chunks_exact(16);
-    for chunk in &mut chunks {
-        let (low, high) = (word(&chunk[..8]), word(&chunk[8..]));
+    let (chunks, rest) = bytes.as_chunks();
+    for chunk in chunks.iter().map(|chunk| u128::from_le_bytes(*chunk)) {
+        let (low, high) = (chunk as u64, (chunk >> 64) as u64);
         hash = mix(low ^ 0xE703_7ED1_A0B4_28DB ^ hash, high ^ 0x8EBC_6AF0_9C88_C6E3);
     }
-    let (low, high) = chunks.remainder().split_at(chunks.remainder().len().min(8));
+    let (low, high) = rest.split_at(rest.len().min(8));
     mix(word(low) ^ 0x5899_65CC_7537_4CC3 ^ hash, word(high) ^ 0x1D8E_4E27_C47D_124F)
+}
+
+/// Up to eight bytes as a little-endian number. Overlapping loads are faster than `memcpy`.
+#[inline]
+fn word(bytes: &[u8]) -> u64 {
+    let len = bytes.len();
+    if let Some((low, high)) = bytes.first_chunk().zip(bytes.last_chunk()) {
+        let [low, high] = [low, high].map(|it| u64::from(u32::from_le_bytes(*it)));
+        return low | high << (8 * (len - 4));
+    }
+    bytes.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_word_is_padded_with_zeros() {
+        let bytes = [0x81, 2, 0xF3, 4, 5, 0x66, 7, 0xC8];
+        for len in 0..=bytes.len() {
+            let padded = std::array::from_fn(|at| if at < len { bytes[at] } else { 0 });
+            assert_eq!(word(&bytes[..len]), u64::from_le_bytes(padded), "{len} bytes");
+        }
+    }
 }
