@@ -71,11 +71,17 @@ impl WorkBudget {
     /// Counts elements that are about to be changed one by one.
     #[inline]
     pub(super) fn change(&self, count: usize) -> Result<(), CommandError> {
-        let changed = self.changed.get().saturating_add(count);
-        if changed > CHANGED_MAX {
+        self.check_change(count)?;
+        self.changed.update(|before| before + count);
+        Ok(())
+    }
+
+    /// Refuses at once what would change at least so many elements. It counts nothing.
+    #[inline]
+    pub(super) fn check_change(&self, count: usize) -> Result<(), CommandError> {
+        if self.changed.get().saturating_add(count) > CHANGED_MAX {
             return Err(exceeded(format_args!("change {CHANGED_MAX} elements")));
         }
-        self.changed.set(changed);
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use crate::Reply;
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::random::HAS_COUNT;
-use crate::execute::collections::shared::{FieldRows, Scan, random_ranks};
+use crate::execute::collections::shared::{FieldRows, Scan, random_ranks, to_count};
 use crate::execute::keys::Keys;
 use crate::execute::stop::CommandResult;
 use crate::execute::work_budget::WorkBudget;
@@ -68,6 +68,9 @@ pub(in crate::execute) fn pop(
 ) -> CommandResult {
     let budget = keys.budget();
     keys.edit(key, Kind::Set, |set| {
+        if to_count(count) < set.len() {
+            budget.change(to_count(count))?;
+        }
         let mut ranks = random_ranks(set.len(), count, budget)?;
         if planted(Bug::PopByTreeShape) && !set.is_large() {
             ranks = (0..ranks.len()).collect();
@@ -76,7 +79,6 @@ pub(in crate::execute) fn pop(
         if ranks.len() == set.len() {
             set.remove(0..ranks.len());
         } else {
-            budget.change(ranks.len())?;
             // From the end, so that the other ranks stay valid.
             ranks.sort_unstable();
             ranks.iter().rev().for_each(|&rank| set.remove(rank..rank + 1));

@@ -27,8 +27,8 @@ pub(in crate::execute) fn read(
     key: &[u8],
     flags: u8,
 ) -> CommandResult {
-    let (elements, budget) = (selected(keys, key, (offset, count), flags)?, keys.budget());
-    budget.check_elements(elements.len().saturating_mul(columns.len()))?;
+    let budget = keys.budget();
+    let elements = selected(keys, key, (offset, count), columns.len(), flags)?;
     let values = values(&elements, columns)
         .map(|value| value.map_or_else(|| budget.element(Reply::Null), |it| budget.bulk(it)));
     Ok(Reply::Array(values.collect::<Result<_, _>>()?))
@@ -47,7 +47,7 @@ pub(in crate::execute) fn write(
     let Some(destination) = names.next() else {
         return read(keys, offset, count, columns, key, flags);
     };
-    let elements = selected(keys, key, (offset, count), flags)?;
+    let elements = selected(keys, key, (offset, count), 0, flags)?;
     let rows = searched(values(&elements, columns).map(Option::unwrap_or_default), keys.budget())?;
     let (len, list) = (rows.len(), Collection::from_rows(Kind::List, rows));
     keys.store(destination, list);
@@ -63,6 +63,7 @@ fn selected<'k>(
     keys: &'k Keys<'_>,
     key: &[u8],
     (offset, count): (i64, i64),
+    reply_columns: usize,
     flags: u8,
 ) -> Result<Vec<&'k [u8]>, Stop> {
     let kind = keys.entry(key)?.and_then(Entry::collection).map(Collection::kind);
@@ -73,6 +74,7 @@ fn selected<'k>(
     let start = to_count(offset).min(len);
     let end = if count < 0 { len } else { start.saturating_add(to_count(count)).min(len) };
     let ranks = if flags & DESCENDING == 0 { start..end } else { len - end..len - start };
+    budget.check_elements(ranks.len().saturating_mul(reply_columns))?;
     // A set has no order of its own. Redis sorts it as text wherever the order would be stored.
     let mut elements = if flags & UNSORTED != 0 && kind != Some(Kind::Set) {
         elements(rows, ranks, budget)?

@@ -221,3 +221,21 @@ fn a_command_above_a_limit_changes_nothing() {
     let replies = shard.multi(&["HGET h a", "HGET h b", "HDEL h a"]);
     assert!(replies[0].bytes() > 8 << 20 && show(&replies[1]).starts_with("-ERR executed, but"));
 }
+
+/// `SORT` and `ZUNION…` would meet another error if they began their work.
+#[test]
+fn a_result_that_is_too_large_is_refused_before_it_is_computed() {
+    let mut shard = Shard::new();
+    for members in [0..250_000, 250_000..250_002] {
+        let members = Vec::from_iter(members.map(|n| format!("m{n}")));
+        shard.check(&[(&format!("SADD s {}", members.join(" ")), &members.len().to_string())]);
+    }
+    let too_many = "-ERR not executed: one command, transaction or script may change";
+    shard.check(&[
+        ("SORT s GET # GET # GET # GET #", "-ERR not executed: the reply"),
+        (&format!("ZUNIONSTORE d 17{}", " s".repeat(17)), too_many),
+        ("ZINTERSTORE d 2 s none", "0"),
+        ("SPOP s 250001", too_many),
+        ("SCARD s", "250002"),
+    ]);
+}

@@ -19,7 +19,9 @@ pub(in crate::execute) fn combine(
     weights: &[u8],
     sources: EncodedArgs<'_>,
 ) -> CommandResult {
-    let mut entries = evaluate(inputs(keys, sources, weights)?, flags, keys.budget())?;
+    let inputs = inputs(keys, sources, weights)?;
+    keys.budget().check_elements(least_len(&inputs, flags))?;
+    let mut entries = evaluate(inputs, flags, keys.budget())?;
     keys.budget().check_elements(entries.len())?;
     entries.sort_unstable_by_key(|&(member, score)| (Score::new(score), member));
     Ok(Reply::Array(show(entries.into_iter(), flags & WITH_SCORES != 0, keys.budget())?))
@@ -32,7 +34,9 @@ pub(in crate::execute) fn combine_store(
     destination: &[u8],
     sources: EncodedArgs<'_>,
 ) -> CommandResult {
-    let entries = evaluate(inputs(keys, sources, weights)?, flags, keys.budget())?;
+    let inputs = inputs(keys, sources, weights)?;
+    keys.budget().check_change(least_len(&inputs, flags))?;
+    let entries = evaluate(inputs, flags, keys.budget())?;
     let result = build(entries.into_iter(), keys.budget())?;
     Ok(store(keys, destination, result))
 }
@@ -96,6 +100,12 @@ fn inputs<'k>(
         Ok(Input { rows, weight: weights.next().unwrap_or(1.0) })
     };
     sources.map(input).collect()
+}
+
+/// A lower bound on the length of the result, so that a large union is refused before its sort.
+fn least_len(inputs: &[Input<'_>], flags: u8) -> usize {
+    let is_union = flags & (DIFF | INTER) == 0;
+    inputs.iter().map(Input::len).max().filter(|_| is_union).unwrap_or(0)
 }
 
 /// The result in any order. There is at least one input.
