@@ -1,10 +1,16 @@
 //! Collections at the limits of expiry, memory and replies, which the simulator does not reach.
 
-use coracle_driver::testing::{Cluster, ClusterOptions};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use coracle_driver::testing::{Cluster, ClusterOptions, Watch};
 use coracle_engine::command::{SessionLimits, SessionTag, transaction_once};
 use coracle_engine::testing::{TreeLimits, addr, set_tree_limits, show};
-use coracle_engine::{CoreConfig, Drain, Effects, FeatureLevel, PROTOCOL_DYNAMIC, Reply};
-use coracle_raft::GroupId;
+use coracle_engine::{
+    Core, CoreAddr, CoreConfig, Drain, Effects, FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Reply,
+    Via,
+};
+use coracle_raft::{GroupId, Record};
 
 use crate::Nowhere;
 use crate::cross_shard::{
@@ -133,4 +139,34 @@ pub(super) fn a_clone_counts_once_and_is_freed_in_steps() {
     }
     assert!(memory(&cluster) < empty + part / 10, "{} bytes are left", memory(&cluster));
     set_tree_limits(None);
+}
+
+/// Notes after each turn how many entries and reads a core has executed so far.
+struct Executed(Rc<RefCell<Vec<u64>>>);
+
+impl Watch for Executed {
+    fn drained(&mut self, _: CoreAddr, core: &Core, _: &Effects) {
+        let applied = core.group_status(GroupId::new(0)).unwrap().applied;
+        self.0.borrow_mut().push(applied.get() + core.stats().reads_served);
+    }
+
+    fn started(&mut self, _: CoreAddr, _: &Core) {}
+    fn stopped(&mut self, _: CoreAddr) {}
+    fn durable(&mut self, _: CoreAddr, _: &[Record]) {}
+}
+
+/// Limits on the number and the bytes of commands would let all of them into one turn.
+#[test]
+fn short_commands_with_much_work_are_spread_over_turns() {
+    let (mut cluster, at) = (single(1, |_| {}), addr(1, 0));
+    assert_eq!(call(&mut cluster, 1, &format!("RPUSH list{}", " x".repeat(50_000))), ":50000");
+    let executed = Rc::new(RefCell::new(Vec::new()));
+    cluster.watch(Box::new(Executed(Rc::clone(&executed))));
+    for line in ["LREM list 0 absent", "LPOS list absent"] {
+        let pipeline = vec![command(&cluster, line); 20];
+        let tokens = cluster.submit_all(at, Via::Plain, ReadMode::Leader, None, pipeline);
+        assert!(tokens.into_iter().all(|it| !matches!(cluster.wait(it), Reply::Error(_))));
+        let most = executed.take().windows(2).map(|pair| pair[1] - pair[0]).max();
+        assert!(matches!(most, Some(2..=5)), "{line}: {most:?} in one turn");
+    }
 }

@@ -6,6 +6,7 @@ use coracle_engine::testing::{addr, show};
 use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, Reply};
 use coracle_raft::{GroupId, Record};
 
+use crate::cross_shard::{A, B, multi, run};
 use crate::moves::{checkpoint, cluster_of, options, restart};
 
 const PROTOCOL_V2: u16 = PROTOCOL_DYNAMIC + 1;
@@ -88,7 +89,8 @@ fn a_replica_stops_before_an_entry_that_it_does_not_know() {
 /// Its directory would still be open to versions that skip what they do not know.
 #[test]
 fn a_follower_stores_nothing_of_a_level_before_it_has_saved_it() {
-    for by_snapshot in [false, true] {
+    for way in ["command", "edit", "snapshot"] {
+        let by_snapshot = way == "snapshot";
         let options = ClusterOptions { groups: 1, ..options() };
         let mut cluster = Cluster::with_config(options, |config| config.kept_entries_max = 0);
         cluster.wait_for_leaders();
@@ -103,7 +105,11 @@ fn a_follower_stores_nothing_of_a_level_before_it_has_saved_it() {
             cluster.kill(3);
             cluster.wait_for_leaders();
         }
-        assert_eq!(cluster.call(first, "HSET hash field value"), Reply::Integer(1));
+        // A coordinator logs what it has done as edits, without the command.
+        let mut lines = vec![format!("HSET {A} field value")];
+        lines.extend((way == "edit").then(|| format!("INCR {B}")));
+        let write = multi(&cluster, &[], &lines);
+        assert!(run(&mut cluster, 1, write).starts_with("[:1"), "{way}");
         if by_snapshot {
             checkpoint(&mut cluster);
             cluster.start(3);
@@ -117,13 +123,13 @@ fn a_follower_stores_nothing_of_a_level_before_it_has_saved_it() {
             stored.into_iter().any(|payload| payload.bytes().windows(5).any(|it| it == b"field"))
         };
         cluster.run(2000);
-        assert!(level(&cluster, late) < FeatureLevel::V3 && !has_hash(&cluster), "{by_snapshot}");
+        assert!(level(&cluster, late) < FeatureLevel::V3 && !has_hash(&cluster), "{way}");
 
         cluster.block_configurations(3, false);
         cluster.run(3000);
         assert_eq!(level(&cluster, late), FeatureLevel::V3);
         assert_eq!(cluster.core(late).stats().snapshots_installed > 0, by_snapshot);
-        assert!(has_hash(&cluster), "{by_snapshot}");
+        assert!(has_hash(&cluster), "{way}");
         cluster.assert_replicas_agree();
     }
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{BLOCKED_BYTES_MAX, MISSING_MAX, addr};
-use coracle_engine::{CoreConfig, SlotId};
+use coracle_engine::{CoreConfig, FeatureLevel, SlotId};
 use coracle_raft::GroupId;
 
+use crate::cross_shard::{call, cluster_at};
 use crate::repair::{followers, read_at, set};
 use crate::values::long;
 
@@ -49,6 +50,30 @@ fn buckets_that_wait_for_each_other_go_on() {
     cluster.assert_replicas_agree();
     for at in [leader, behind] {
         assert_eq!(read_at(&mut cluster, at, "b"), format!("${}y", long(2)), "{at}");
+    }
+}
+
+/// Length and version of a HyperLogLog follow from the log alone, whether it was dense or sparse,
+/// and whether a register changes or not.
+#[test]
+fn a_hyperloglog_is_added_to_without_its_bytes() {
+    let header = |encoding: u8| [&b"HYLL"[..], &[encoding], &[0; 10], &[0x80]].concat();
+    for value in [[header(0), vec![0; 12_288]].concat(), [header(1), vec![63; 256]].concat()] {
+        let mut cluster = cluster_at(FeatureLevel::NEWEST, 3, 1);
+        let leader = cluster.leader(cluster.map().group_of_slot(SlotId::of_key(b"h")).get());
+        let [behind, other] = followers(leader.unwrap());
+        let set = cluster.submit(other, &[b"SET", b"h", &value]);
+        cluster.wait(set);
+        cluster.assert_replicas_agree();
+        cluster.damage_values(behind, &value);
+        cluster.isolate(behind.node.get());
+        for (line, reply) in [("PFADD h a b", ":1"), ("PFADD h a", ":0"), ("PFADD h c", ":1")] {
+            assert_eq!(call(&mut cluster, other.node.get(), line), reply);
+        }
+        cluster.heal();
+        cluster.assert_replicas_agree();
+        assert_eq!(cluster.core(behind).stats().values_repaired, 1);
+        assert_eq!(read_at(&mut cluster, behind, "h"), read_at(&mut cluster, other, "h"));
     }
 }
 
