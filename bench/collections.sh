@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # What collections cost: writes on one hot key against INCR, and memory against redis-server.
 #
-#   bench/collections.sh           everything, about three minutes
+#   bench/collections.sh           everything, about ten minutes
 #   bench/collections.sh zadd      only this; see `runs` below for the names
 #
 # Rates: 50 clients on three nodes. ROUNDS=3 loads of one second on the collection and on a counter,
@@ -9,12 +9,14 @@
 # LARGE=10000000. Values have 16 bytes.
 # Memory: how much the resident memory of one node grows, and that of REDIS=redis-server, with
 # HASHES=1000000 hashes of ten fields, and with one sorted set of MEMBERS=1000000.
+# Limits: commands at the limits of docs/limits.md, on one node with collections of LARGE elements.
+# Each time includes that of `coracle cli`.
 #
 # BIN is the path of coracle, or its directory. DATA, PORT and LEADERS are as in goals.sh.
 set -eu
 cd "$(dirname "$0")/.."
 
-runs=(hset lpush zadd memory)
+runs=(hset lpush zadd memory limits)
 short_seconds=1
 value_size=16
 . bench/cluster.sh
@@ -45,7 +47,8 @@ rates() {
   finish
 }
 
-resident_kib() { awk '$1 == "VmRSS:" { print $2 }' "/proc/$1/status"; }
+# resident_kib PID [VmHWM]: now, or at its peak.
+resident_kib() { awk -v name="${2:-VmRSS}:" '$1 == name { print $2 }' "/proc/$1/status"; }
 
 # growth PID PORT FLAGS…: prints the KiB by which a preload makes a server grow.
 growth() {
@@ -90,9 +93,45 @@ memory() {
   against_redis "sorted set of $members" --command zadd --keys 1 --elements "$members" --pipeline 4
 }
 
+# timed COMMAND…: prints its time, how far the resident memory rises, and the start of its reply.
+timed() {
+  local pid=${pids[1]} before began ended
+  # Resets the peak.
+  echo 5 >"/proc/$pid/clear_refs"
+  before=$(resident_kib "$pid")
+  began=$(date +%s%3N)
+  "$coracle" cli --endpoints "127.0.0.1:$((port + 1))" "$@" >"$data/reply.txt" 2>&1 || true
+  ended=$(date +%s%3N)
+  printf '%-40s %5d ms %4d MiB  %.40s\n' "$*" $((ended - began)) \
+    $((($(resident_kib "$pid" VmHWM) - before) / 1024)) "$(head -n 1 "$data/reply.txt")"
+}
+
+limits() {
+  local nodes=1 leaders=1 keys=1 large=${LARGE:-10000000} list=key:0:l zset=key:0:z
+  start
+  load "${fill_flags[@]}" --pipeline 4 --command lpush --elements "$large"
+  load "${fill_flags[@]}" --pipeline 4 --command zadd --elements "$large"
+  timed LRANGE "$list" 0 399999
+  timed LRANGE "$list" 0 -1
+  timed LPOP "$list" 400000
+  timed LREM "$list" 0 absent
+  timed LTRIM "$list" 0 3899999
+  timed LREM "$list" 0 absent
+  timed ZRANGE "$zset" 0 399999
+  timed ZRANDMEMBER "$zset" 400000
+  timed ZREMRANGEBYRANK "$zset" 0 249999
+  timed ZREMRANGEBYRANK "$zset" 0 250000
+  timed ZUNIONSTORE result 1 "$zset"
+  timed DEL "$zset"
+  finish
+}
+
 choose "$@"
 [[ " ${chosen[*]} " != *" memory "* ]] || command -v "$redis" >/dev/null || die "$redis is missing: set REDIS"
 headline
 for name in "${chosen[@]}"; do
-  if [ "$name" = memory ]; then memory; else rates "$name"; fi
+  case $name in
+    memory | limits) "$name" ;;
+    *) rates "$name" ;;
+  esac
 done
