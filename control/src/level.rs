@@ -23,8 +23,10 @@ impl FeatureLevel {
     pub const V2: Self = Self(2);
     /// Collections, and databases other than 0.
     pub const V3: Self = Self(3);
+    /// Blocking commands, pub/sub, sessions of cores, and batches of coordinated commands.
+    pub const V4: Self = Self(4);
     /// The level of this version.
-    pub const NEWEST: Self = Self::V3;
+    pub const NEWEST: Self = Self::V4;
 
     /// The level with this number, which may be one of a later version.
     pub const fn new(number: u16) -> Self {

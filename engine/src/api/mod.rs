@@ -284,6 +284,17 @@ pub struct NewLeader {
     pub leader: NodeId,
 }
 
+/// A message that a script has published. Its transaction is committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Publication {
+    /// The channel.
+    pub channel: Box<[u8]>,
+    /// The message.
+    pub message: Box<[u8]>,
+    /// It is of `SPUBLISH`.
+    pub is_sharded: bool,
+}
+
 /// The append side of a core's write-ahead log.
 pub trait LogWriter {
     /// Adds a record to a batch; returns where it is from now on. All records that are added during
@@ -304,6 +315,9 @@ pub struct Effects {
     pub sends: Vec<(CoreAddr, PeerMessage)>,
     /// Answers to clients.
     pub replies: Vec<(Token, Reply)>,
+    /// Messages for subscribers, in their order, each with the command whose script has published
+    /// it. They are to be sent before that command's reply, and also if its client is gone.
+    pub publications: Vec<(Token, Publication)>,
     /// Commands to execute off the core's thread. Each must be answered.
     pub jobs: Vec<Job>,
     /// Log entries to read from the disk.
@@ -340,6 +354,7 @@ impl Effects {
         self.batch.is_none()
             && self.sends.is_empty()
             && self.replies.is_empty()
+            && self.publications.is_empty()
             && self.jobs.is_empty()
             && self.loads.is_empty()
             && self.leaders.is_empty()

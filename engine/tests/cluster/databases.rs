@@ -135,7 +135,7 @@ fn other_databases_wait_for_their_feature_level() {
         ],
     );
     (1..=3).for_each(|node| cluster.speak(node, PROTOCOL_DYNAMIC + 2));
-    assert!(cluster.run_until(2000, |it| it.map().level() == FeatureLevel::V3));
+    assert!(cluster.run_until(2000, |it| it.map().level() >= FeatureLevel::V3));
     cluster.run(100);
     check(&mut cluster, &[(1, "SET a 1", "+OK")]);
 }
