@@ -12,6 +12,9 @@ pub const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Maximum nesting depth of tables in a reply.
 pub const REPLY_DEPTH_MAX: usize = 64;
 
+/// Calls of [`Budget::step`] between two checks.
+const STEPS_PER_CHECK: u32 = 16;
+
 /// Resource limits of a script.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -73,11 +76,13 @@ pub(crate) struct Budget {
     kill: Arc<AtomicBool>,
     started: Cell<Instant>,
     stopped: Cell<Option<Stopped>>,
+    steps: Cell<u32>,
 }
 
 impl Budget {
     pub(crate) fn new(limits: Limits, kill: Arc<AtomicBool>) -> Self {
-        Self { limits, kill, started: Cell::new(Instant::now()), stopped: Cell::new(None) }
+        let (stopped, steps) = Default::default();
+        Self { limits, kill, started: Cell::new(Instant::now()), stopped, steps }
     }
 
     /// Begins a run, whose time counts from `started`.
@@ -96,6 +101,18 @@ impl Budget {
         } else {
             Ok(())
         }
+    }
+
+    /// Counts one element of a conversion, and checks now and then: reading the clock would take
+    /// as long as most elements.
+    pub(crate) fn step(&self) -> mlua::Result<()> {
+        self.steps.set((self.steps.get() + 1) % STEPS_PER_CHECK);
+        if self.steps.get() == 0 { self.check() } else { Ok(()) }
+    }
+
+    /// A length for a format that has 32 bits for it. More counts as a lack of memory.
+    pub(crate) fn length(&self, length: usize) -> mlua::Result<u32> {
+        u32::try_from(length).map_err(|_| self.out_of_memory())
     }
 
     /// Fails if a buffer of `bytes` outside of Lua's heap would exceed the memory limit.

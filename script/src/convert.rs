@@ -38,12 +38,14 @@ impl<'a> Converter<'a> {
                 let member = |item| Ok((self.value(item)?, Value::Boolean(true)));
                 self.tagged("set", self.table(items.iter().map(member))?)
             }
-            Reply::Array(items) | Reply::Set(items) => self.list(items.iter()),
+            Reply::Array(items) | Reply::Set(items) => self.list(items.len(), items.iter()),
             Reply::Map(pairs) if self.is_resp3 => {
                 let pair = |(key, value): &(_, _)| Ok((self.value(key)?, self.value(value)?));
                 self.tagged("map", self.table(pairs.iter().map(pair))?)
             }
-            Reply::Map(pairs) => self.list(pairs.iter().flat_map(|(key, value)| [key, value])),
+            Reply::Map(pairs) => {
+                self.list(2 * pairs.len(), pairs.iter().flat_map(|(key, value)| [key, value]))
+            }
             Reply::Double(number) if self.is_resp3 => self.tagged("double", *number),
             Reply::Double(number) => string(format_double(*number).as_bytes()),
             Reply::Boolean(truth) if self.is_resp3 => Ok(Value::Boolean(*truth)),
@@ -60,15 +62,19 @@ impl<'a> Converter<'a> {
         self.lua.create_table_from([(tag, value)]).map(Value::Table)
     }
 
-    fn list<'r>(&self, items: impl Iterator<Item = &'r Reply>) -> Result<Value> {
-        let pair = |(index, item)| Ok((Value::Integer(index), self.value(item)?));
-        self.table((1..).zip(items).map(pair))
+    fn list<'r>(&self, length: usize, items: impl Iterator<Item = &'r Reply>) -> Result<Value> {
+        let table = self.lua.create_table_with_capacity(length, 0)?;
+        for (index, item) in items.enumerate() {
+            self.budget.step()?;
+            table.raw_seti(index + 1, self.value(item)?)?;
+        }
+        Ok(Value::Table(table))
     }
 
     fn table(&self, pairs: impl Iterator<Item = Result<(Value, Value)>>) -> Result<Value> {
         let table = self.lua.create_table()?;
         for pair in pairs {
-            self.budget.check()?;
+            self.budget.step()?;
             let (key, value) = pair?;
             table.raw_set(key, value)?;
         }
@@ -77,7 +83,7 @@ impl<'a> Converter<'a> {
 
     /// Converts a script's result to a reply, at nesting level `depth`. No metamethod is called.
     pub(crate) fn reply(&mut self, value: &Value, depth: usize) -> Result<Reply> {
-        self.budget.check()?;
+        self.budget.step()?;
         self.count(ELEMENT_BYTES)?;
         Ok(match value {
             Value::Boolean(truth) if self.is_resp3 => Reply::Boolean(*truth),

@@ -1,6 +1,7 @@
 //! The interpreter: compiles scripts, caches the compiled functions, and runs them.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -44,6 +45,11 @@ pub trait Host {
     fn call(&mut self, args: &[&[u8]]) -> Reply;
     /// Takes a line of `redis.log`.
     fn log(&mut self, level: LogLevel, line: &str);
+    /// The seed of `math.random`, asked for once per run. A host that repeats a run gives the same
+    /// seed again. The default is a new one each time.
+    fn seed(&self) -> u64 {
+        RandomState::new().hash_one(())
+    }
 }
 
 /// One run of a script.
@@ -75,13 +81,24 @@ impl Interpreter {
 
     /// Compiles a script without running it.
     pub fn compile(&mut self, body: &[u8]) -> Result<(), Stopped> {
-        self.with_machine(Instant::now(), |machine| machine.compiled(body).map(drop))
+        self.with_machine(Instant::now(), |machine| machine.compiled(Sha::of(body), body).map(drop))
     }
 
     /// Runs a script. An error that it raises is a reply like any other: as in Redis, its earlier
     /// writes are not rolled back.
     pub fn run(&mut self, call: Call<'_>, host: &mut dyn Host) -> Result<Reply, Stopped> {
-        self.with_machine(call.started, |machine| machine.run(call, host))
+        self.run_by_digest(Sha::of(call.body), call, host)
+    }
+
+    /// [`Interpreter::run`] for a caller that knows `sha`, the digest of the script. If the script
+    /// is already compiled, its text is not read.
+    pub fn run_by_digest(
+        &mut self,
+        sha: Sha,
+        call: Call<'_>,
+        host: &mut dyn Host,
+    ) -> Result<Reply, Stopped> {
+        self.with_machine(call.started, |machine| machine.run(sha, call, host))
     }
 
     fn with_machine<T>(
@@ -123,9 +140,9 @@ impl Interpreter {
 struct Machine {
     /// Runs a compiled script in the sandbox.
     enter: Function,
-    /// Compiled scripts by source text. They are in the registry because `mlua` can hold only 8,000
+    /// Compiled scripts by digest. They are in the registry because `mlua` can hold only 8,000
     /// values directly.
-    compiled: HashMap<Box<[u8]>, RegistryKey>,
+    compiled: HashMap<Sha, RegistryKey>,
     compiled_bytes: usize,
     run: Rc<Run>,
     lua: Lua,
@@ -140,22 +157,22 @@ impl Machine {
         Ok(Self { enter, compiled: HashMap::new(), compiled_bytes: 0, run, lua })
     }
 
-    fn compiled(&mut self, body: &[u8]) -> mlua::Result<Function> {
-        if let Some(key) = self.compiled.get(body) {
+    fn compiled(&mut self, sha: Sha, body: &[u8]) -> mlua::Result<Function> {
+        if let Some(key) = self.compiled.get(&sha) {
             return self.lua.registry_value(key);
         }
         // Lua does not verify bytecode, so it must never load any.
         let chunk = self.lua.load(code(body)).set_name(SCRIPT_NAME).set_mode(ChunkMode::Text);
         let function = chunk.into_function()?;
-        self.compiled.insert(body.into(), self.lua.create_registry_value(&function)?);
+        self.compiled.insert(sha, self.lua.create_registry_value(&function)?);
         self.compiled_bytes += COMPILED_EACH_BYTES + body.len();
         Ok(function)
     }
 
-    fn run(&mut self, call: Call<'_>, host: &mut dyn Host) -> mlua::Result<Reply> {
-        let script = self.compiled(call.body)?;
+    fn run(&mut self, sha: Sha, call: Call<'_>, host: &mut dyn Host) -> mlua::Result<Reply> {
+        let script = self.compiled(sha, call.body)?;
         let (lua, run) = (&self.lua, &*self.run);
-        run.reset();
+        run.reset(host.seed());
         let (keys, args) = (list(lua, run, call.keys)?, list(lua, run, call.args)?);
         let mut log_lines = 0;
         let (is_ok, result): (bool, Value) = lua.scope(|scope| {
@@ -174,11 +191,11 @@ impl Machine {
             })?;
             self.enter.call((script, keys, args, host))
         })?;
+        run.budget.check()?;
         if is_ok {
             Converter::new(lua, &run.budget, run.is_resp3.get()).reply(&result, 0)
         } else {
-            run.budget.check()?;
-            uncaught(lua, &result, call.body, run.error_line.get())
+            uncaught(lua, &result, sha, run.error_line.get())
         }
     }
 }
@@ -188,7 +205,7 @@ fn list(lua: &Lua, run: &Run, items: &[&[u8]]) -> mlua::Result<Table> {
     let table = lua.create_table_with_capacity(items.len(), 0)?;
     for (index, item) in items.iter().enumerate() {
         // Lua hashes at most 32 bytes of a string, so it may compare each with all before it.
-        run.budget.check()?;
+        run.budget.step()?;
         table.raw_seti(index + 1, lua.create_string(item)?)?;
     }
     Ok(table)
@@ -196,7 +213,7 @@ fn list(lua: &Lua, run: &Run, items: &[&[u8]]) -> mlua::Result<Table> {
 
 /// `redis.call` and `redis.pcall`, with `count` arguments.
 fn execute(host: &mut dyn Host, args: &Table, count: usize, is_resp3: bool) -> mlua::Result<Reply> {
-    let (mut bytes, mut ranges) = (Vec::new(), Vec::with_capacity(count));
+    let (mut bytes, mut ranges) = (Vec::with_capacity(256), Vec::with_capacity(count));
     for index in 1..=count {
         let start = bytes.len();
         if !push_text(&args.raw_get(index)?, &mut bytes) {
@@ -212,10 +229,6 @@ fn execute(host: &mut dyn Host, args: &Table, count: usize, is_resp3: bool) -> m
     let args: Vec<&[u8]> = ranges.into_iter().map(|range| &bytes[range]).collect();
     Ok(match args.first() {
         None => Reply::error("ERR Please specify at least one argument for this redis lib call"),
-        Some(name) if name.eq_ignore_ascii_case(b"time") => Reply::error(
-            "ERR TIME is not available in scripts, which have no clock; pass the time as an \
-             argument",
-        ),
         Some(name) => match lookup(name).filter(|_| !is_resp3) {
             Some(spec) => ReplyShape::of(spec, &args).flatten(host.call(&args)),
             None => host.call(&args),
@@ -262,7 +275,7 @@ fn push_text(value: &Value, out: &mut Vec<u8>) -> bool {
 }
 
 /// The reply for an error that the script did not catch, in the form of Redis 7.
-fn uncaught(lua: &Lua, error: &Value, body: &[u8], line: Option<usize>) -> mlua::Result<Reply> {
+fn uncaught(lua: &Lua, error: &Value, sha: Sha, line: Option<usize>) -> mlua::Result<Reply> {
     let text_of = |value| Ok::<_, Error>(lua.coerce_string(value)?.map(|it| it.to_string_lossy()));
     let mut text = match error {
         Value::Table(table) => {
@@ -275,7 +288,7 @@ fn uncaught(lua: &Lua, error: &Value, body: &[u8], line: Option<usize>) -> mlua:
     if let Some((_, rest)) = text.strip_prefix("ERR sandbox:").and_then(|at| at.split_once(' ')) {
         text = format!("ERR {rest}");
     }
-    let (text, sha) = (cut(&text), Sha::of(body));
+    let text = cut(&text);
     Ok(Reply::Error(match line {
         Some(line) => format!("{text} script: {sha}, on {SCRIPT_NAME}:{line}."),
         // After `return f()`, Lua has no frame of the script any more.

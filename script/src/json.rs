@@ -1,76 +1,93 @@
-//! The library `cjson`, with the default settings of Lua CJSON. Strings are bytes and need not be
-//! UTF-8, which rules out the usual JSON crates.
+//! The library `cjson`, with the interface of Lua CJSON. Strings are bytes and need not be UTF-8,
+//! which rules out the usual JSON crates.
+
+use std::cell::Cell;
+use std::io::Write;
+use std::rc::Rc;
 
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
 use crate::budget::Budget;
 use crate::convert::{number, type_name};
+use crate::json_settings::{self, DEPTH_MAX, InvalidNumbers, Settings};
 use crate::library::Library;
 
-/// Maximum nesting depth of arrays and objects.
-const DEPTH_MAX: usize = 1000;
-/// An array may have any number of holes up to this length; a longer one must be half full.
-const SPARSE_LENGTH_MAX: usize = 10;
+/// The field of a metatable that marks its tables as arrays, as in Redis 8.
+const ARRAY_MARK: &str = "__is_cjson_array";
 /// Bytes that are written with a backslash and a letter, and those letters.
 const ESCAPED: &[u8] = b"\"\\/\x08\x0c\n\r\t";
 const ESCAPES: &[u8] = b"\"\\/bfnrt";
 
-pub(crate) fn install(cjson: &Library<'_>) -> Result<()> {
+/// Fills `cjson` with functions that share `settings`.
+pub(crate) fn install(cjson: &Library<'_>, settings: &Rc<Cell<Settings>>) -> Result<()> {
     cjson.set("null", Value::NULL)?;
-    cjson.add("encode", |lua, run, value: Value| {
-        let mut encoder = Encoder { lua, budget: &run.budget, out: Vec::new() };
+    cjson.set("_NAME", "cjson")?;
+    cjson.set("_VERSION", "2.1.0")?;
+    let shared = Rc::clone(settings);
+    cjson.add("encode", move |lua, run, value: Value| {
+        let mut encoder = Encoder { budget: &run.budget, settings: shared.get(), out: Vec::new() };
         encoder.value(&value, 0)?;
         lua.create_string(encoder.out)
     })?;
-    cjson.add("decode", |lua, run, text: LuaString| {
-        let mut decoder = Decoder { lua, budget: &run.budget, text: &text.as_bytes(), at: 0 };
+    let shared = Rc::clone(settings);
+    cjson.add("decode", move |lua, run, text: LuaString| {
+        let (budget, settings, text) = (&run.budget, shared.get(), &text.as_bytes());
+        let mut decoder = Decoder { lua, budget, settings, text, at: 0 };
         let value = decoder.value(0)?;
         if decoder.peek().is_some() { Err(decoder.expected("the end")) } else { Ok(value) }
-    })
+    })?;
+    cjson.add_constructor("new", |cjson| install(cjson, &Rc::default()))?;
+    json_settings::install(cjson, settings)
 }
 
 struct Encoder<'a> {
-    lua: &'a Lua,
     budget: &'a Budget,
+    settings: Settings,
     out: Vec<u8>,
 }
 
 impl Encoder<'_> {
     fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
-        self.budget.check()?;
+        self.budget.step()?;
         match value {
             Value::Nil | Value::LightUserData(_) => self.out.extend_from_slice(b"null"),
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
             Value::Boolean(false) => self.out.extend_from_slice(b"false"),
             Value::Integer(_) | Value::Number(_) => self.number(value)?,
             Value::String(text) => self.string(&text.as_bytes())?,
-            Value::Table(_) if depth == DEPTH_MAX => {
+            Value::Table(_) if depth == self.settings.encode_depth_max.min(DEPTH_MAX) => {
                 let text = format!("Cannot serialise, excessive nesting ({})", depth + 1);
                 return Err(Error::runtime(text));
             }
-            Value::Table(table) => match array_length(table)? {
-                0 => self.object(table, depth + 1)?,
-                length => self.array(table, length, depth + 1)?,
+            Value::Table(table) => match self.array_length(table)? {
+                None => self.object(table, depth + 1)?,
+                Some(length) => self.array(table, length, depth + 1)?,
             },
             other => return Err(cannot_serialise(type_name(other), "type not supported")),
         }
         self.budget.check_size(self.out.len())
     }
 
-    /// With 14 digits, as Lua writes numbers.
     fn number(&mut self, value: &Value) -> Result<()> {
-        if !number(value).is_some_and(f64::is_finite) {
-            return Err(cannot_serialise("number", "must not be NaN or Inf"));
+        let number = number(value).unwrap_or(f64::NAN);
+        match self.settings.invalid_numbers {
+            _ if number.is_finite() => {
+                write_number(&mut self.out, number, self.settings.precision)?
+            }
+            InvalidNumbers::Refuse => {
+                return Err(cannot_serialise("number", "must not be NaN or Inf"));
+            }
+            InvalidNumbers::Write if number.is_nan() => self.out.extend_from_slice(b"nan"),
+            InvalidNumbers::Write => write!(self.out, "{number}")?,
+            InvalidNumbers::WriteNull => self.out.extend_from_slice(b"null"),
         }
-        let text: LuaString = self.lua.convert(value)?;
-        self.out.extend_from_slice(&text.as_bytes());
         Ok(())
     }
 
     fn string(&mut self, text: &[u8]) -> Result<()> {
         self.out.push(b'"');
-        for part in text.chunks(64 << 10) {
-            self.budget.check()?;
+        for part in text.chunks(16 << 10) {
+            self.budget.step()?;
             self.budget.check_size(self.out.len())?;
             for &byte in part {
                 if byte > b'/' && byte != b'\\' && byte != 0x7f {
@@ -91,8 +108,9 @@ impl Encoder<'_> {
     }
 
     fn array(&mut self, table: &Table, length: usize, depth: usize) -> Result<()> {
+        self.out.push(b'[');
         for index in 1..=length {
-            self.out.push(if index == 1 { b'[' } else { b',' });
+            self.out.extend((index > 1).then_some(b','));
             self.value(&table.raw_get(index)?, depth)?;
         }
         self.out.push(b']');
@@ -122,19 +140,52 @@ impl Encoder<'_> {
         self.out.push(b'}');
         Ok(())
     }
+
+    /// The length of a table that is encoded as an array: one that is marked as such, or whose
+    /// keys are all positive 32-bit integers.
+    fn array_length(&self, table: &Table) -> Result<Option<usize>> {
+        if let Some(metatable) = table.metatable()
+            && metatable.raw_get(ARRAY_MARK)?
+        {
+            return Ok(Some(table.raw_len()));
+        }
+        let (mut length, mut count) = (0, 0);
+        for pair in table.pairs::<Value, Value>() {
+            let Value::Integer(index @ 1..=0x7FFF_FFFF) = pair?.0 else { return Ok(None) };
+            (length, count) = (length.max(index as usize), count + 1);
+        }
+        let Settings { converts_sparse, sparse_ratio, sparse_safe, .. } = self.settings;
+        if sparse_ratio == 0 || length <= sparse_safe.max(sparse_ratio * count) {
+            Ok((length > 0).then_some(length))
+        } else if converts_sparse {
+            Ok(None)
+        } else {
+            Err(cannot_serialise("table", "excessively sparse array"))
+        }
+    }
 }
 
-/// The highest key, if all keys are positive 32-bit integers; otherwise 0.
-fn array_length(table: &Table) -> Result<usize> {
-    let (mut length, mut count) = (0, 0);
-    for pair in table.pairs::<Value, Value>() {
-        let Value::Integer(index @ 1..=0x7FFF_FFFF) = pair?.0 else { return Ok(0) };
-        (length, count) = (length.max(index as usize), count + 1);
+/// Writes a finite number as `%g` of C does, with `precision` significant digits.
+fn write_number(out: &mut Vec<u8>, number: f64, precision: usize) -> std::io::Result<()> {
+    if number != 0.0 && number.fract() == 0.0 && number.abs() < 10u64.pow(precision as u32) as f64 {
+        return write!(out, "{}", number as i64);
     }
-    if length > SPARSE_LENGTH_MAX.max(2 * count) {
-        return Err(cannot_serialise("table", "excessively sparse array"));
+    fn trimmed(digits: &str) -> &str {
+        if digits.contains('.') {
+            digits.trim_end_matches('0').trim_end_matches('.')
+        } else {
+            digits
+        }
     }
-    Ok(length)
+    let scientific = format!("{number:.*e}", precision - 1);
+    let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");
+    let exponent: i32 = exponent.parse().expect("an exponent is an integer");
+    if (-4..precision as i32).contains(&exponent) {
+        let decimals = (precision as i32 - 1 - exponent) as usize;
+        out.write_all(trimmed(&format!("{number:.decimals$}")).as_bytes())
+    } else {
+        write!(out, "{}e{exponent:+03}", trimmed(mantissa))
+    }
 }
 
 fn cannot_serialise(kind: &str, why: &str) -> Error {
@@ -144,15 +195,17 @@ fn cannot_serialise(kind: &str, why: &str) -> Error {
 struct Decoder<'a> {
     lua: &'a Lua,
     budget: &'a Budget,
+    settings: Settings,
     text: &'a [u8],
     at: usize,
 }
 
 impl Decoder<'_> {
     fn value(&mut self, depth: usize) -> Result<Value> {
-        self.budget.check()?;
+        self.budget.step()?;
+        let depth_max = self.settings.decode_depth_max.min(DEPTH_MAX);
         match self.peek() {
-            Some(b'[' | b'{') if depth == DEPTH_MAX => Err(Error::runtime(format!(
+            Some(b'[' | b'{') if depth == depth_max => Err(Error::runtime(format!(
                 "Found too many nested data structures ({}) at character {}",
                 depth + 1,
                 self.at + 1
@@ -174,6 +227,14 @@ impl Decoder<'_> {
             b"false" => Value::Boolean(false),
             b"null" => Value::NULL,
             [b'.', ..] => return Err(self.expected("value")),
+            _ if !self.settings.decodes_invalid_numbers && !is_json_number(word) => {
+                let is_numeric = matches!(word, [b'-' | b'0'..=b'9', ..]);
+                return Err(if is_numeric {
+                    self.found("value", "invalid number")
+                } else {
+                    self.expected("value")
+                });
+            }
             _ => Value::Number(match String::from_utf8_lossy(word).parse() {
                 Ok(number) => number,
                 // Lua CJSON takes all that `strtod` does, such as hexadecimal numbers.
@@ -188,6 +249,9 @@ impl Decoder<'_> {
     fn array(&mut self, depth: usize) -> Result<Table> {
         self.at += 1;
         let table = self.lua.create_table()?;
+        if self.settings.marks_arrays {
+            table.set_metatable(Some(self.lua.create_table_from([(ARRAY_MARK, true)])?))?;
+        }
         let mut count = 0;
         while !self.take(b']') {
             if count > 0 && !self.take(b',') {
@@ -267,6 +331,14 @@ impl Decoder<'_> {
     fn found(&self, expected: &str, found: &str) -> Error {
         let at = self.at + 1;
         Error::runtime(format!("Expected {expected} but found {found} at character {at}"))
+    }
+}
+
+/// Whether a number begins as JSON demands: with a decimal digit, and without a leading zero.
+fn is_json_number(word: &[u8]) -> bool {
+    match word.strip_prefix(b"-").unwrap_or(word) {
+        [b'0', b'0'..=b'9' | b'x' | b'X', ..] => false,
+        digits => digits.first().is_some_and(u8::is_ascii_digit),
     }
 }
 

@@ -6,7 +6,8 @@
 //! [`Reply`](coracle_engine::Reply), or the reason why the script was stopped.
 //!
 //! A script reaches nothing but its host: no file, clock or socket, and nothing that an earlier run
-//! has left. So it may be run again any number of times. Only `math.random` differs between runs.
+//! has left. So it may be run again any number of times. With the same replies and the same
+//! [`Host::seed`] it does the same, unless it looks at addresses or at the size of the heap.
 //!
 //! Not here: threads and the cache of scripts (`node/server`), keys and transactions (`engine`).
 
@@ -17,7 +18,9 @@ mod budget;
 mod convert;
 mod interpreter;
 mod json;
+mod json_settings;
 mod library;
+mod msgpack;
 mod pack;
 mod pattern;
 mod source;

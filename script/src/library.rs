@@ -1,17 +1,18 @@
 //! Sets up a Lua state: the functions written in Rust, and `sandbox.lua` around them.
 
 use std::cell::Cell;
-use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 
+use coracle_engine::command::lookup;
 use mlua::{
     Error, FromLuaMulti, Function, HookTriggers, IntoLuaMulti, Lua, LuaString, Result, Table,
     Value, VmState,
 };
 
 use crate::budget::Budget;
+use crate::json_settings::Settings;
 use crate::source::Sha;
-use crate::{bit, json, pack, strings};
+use crate::{bit, json, msgpack, pack, strings};
 
 /// The chunk name of a script in error messages; the `@` makes Lua show it like a file name.
 pub(crate) const SCRIPT_NAME: &str = "@user_script";
@@ -30,20 +31,23 @@ pub(crate) struct Run {
     /// Bytes in the buffers of `gsub`.
     pub(crate) buffer_bytes: Cell<usize>,
     random: Cell<u64>,
+    /// The settings of the global `cjson`.
+    json: Rc<Cell<Settings>>,
 }
 
 impl Run {
     pub(crate) fn new(budget: Budget) -> Self {
-        let (is_resp3, error_line, buffer_bytes, random) = Default::default();
-        Self { budget, is_resp3, error_line, buffer_bytes, random }
+        let (is_resp3, error_line, buffer_bytes, random, json) = Default::default();
+        Self { budget, is_resp3, error_line, buffer_bytes, random, json }
     }
 
     /// Clears the state of the previous run.
-    pub(crate) fn reset(&self) {
+    pub(crate) fn reset(&self, seed: u64) {
         self.is_resp3.set(false);
         self.error_line.set(None);
+        self.json.take();
         // Redis continues one sequence. Here no run may see the seed that another has chosen.
-        self.random.set(RandomState::new().hash_one(()));
+        self.random.set(scrambled(seed));
     }
 
     /// Seeds the generator like `srand48` of POSIX, which Redis uses.
@@ -69,6 +73,13 @@ impl Run {
     }
 }
 
+/// The finalizer of SplitMix64. Without it, similar seeds would draw similar first numbers.
+const fn scrambled(mut seed: u64) -> u64 {
+    seed = (seed ^ (seed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    seed = (seed ^ (seed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    seed ^ (seed >> 31)
+}
+
 /// A table that is being filled with functions.
 pub(crate) struct Library<'a> {
     lua: &'a Lua,
@@ -85,6 +96,20 @@ impl Library<'_> {
     ) -> Result<()> {
         let run = Rc::clone(self.run);
         self.set(name, self.lua.create_function(move |lua, args| function(lua, &run, args))?)
+    }
+
+    /// Adds a function that returns a new table, which `fill` has filled.
+    pub(crate) fn add_constructor(
+        &self,
+        name: &str,
+        fill: fn(&Library<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let run = Rc::clone(self.run);
+        let construct = move |lua: &Lua, ()| {
+            let library = Library { lua, run: &run, table: lua.create_table()? };
+            fill(&library).map(|()| library.table)
+        };
+        self.set(name, self.lua.create_function(construct)?)
     }
 
     /// Adds a value.
@@ -118,6 +143,7 @@ pub(crate) fn install(lua: &Lua, run: &Rc<Run>) -> Result<Function> {
         run.budget.check()?;
         Ok(Sha::of(&text.as_bytes()).to_string())
     })?;
+    native.add("is_command", |_, _, name: LuaString| Ok(lookup(&name.as_bytes()).is_some()))?;
     native.add("random", |_, run, (first, second)| run.random(first, second))?;
     native.add("randomseed", |_, run, seed: f64| {
         run.seed(seed as i64 as u32);
@@ -125,8 +151,9 @@ pub(crate) fn install(lua: &Lua, run: &Rc<Run>) -> Result<Function> {
     })?;
     strings::install(&native)?;
     pack::install(&native)?;
+    msgpack::install(&native)?;
     bit::install(&native.inner("bit")?)?;
-    json::install(&native.inner("cjson")?)?;
+    json::install(&native.inner("cjson")?, &run.json)?;
     let enter = lua.load(include_str!("sandbox.lua")).set_name("@sandbox").call(native.table)?;
     let run = Rc::clone(run);
     let triggers = HookTriggers::new().every_nth_instruction(CHECK_INSTRUCTIONS);

@@ -141,23 +141,43 @@ function redis.setresp(...)
   native.set_resp3(version == 3)
 end
 
-function redis.set_repl(mode)
-  if mode ~= redis.REPL_ALL then fail('every write is replicated: only REPL_ALL is supported') end
+-- Every write is replicated, whatever the script asks for.
+function redis.set_repl(...)
+  if select('#', ...) ~= 1 then fail('redis.set_repl() requires one argument.') end
+  local mode = tonumber((...)) or 0
+  if not (mode >= 0 and mode <= redis.REPL_ALL) then
+    fail('Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.')
+  end
 end
 
 function redis.replicate_commands() return true end
 function redis.breakpoint() return false end
-function redis.acl_check_cmd() return true end
+
+-- Whoever may run a script may run every command.
+function redis.acl_check_cmd(name)
+  if name == nil then fail('Please specify at least one argument for this redis lib call') end
+  if not native.is_command(name) then fail('Invalid command passed to redis.acl_check_cmd()') end
+  return true
+end
 
 local struct = { size = native.struct_size }
 function struct.pack(format, ...) return native.struct_pack(format, { ... }) end
 function struct.unpack(...) return unpack(native.struct_unpack(...)) end
 
+local function unpack_values(input, limit, offset)
+  local values, count = native.msgpack_unpack(input, limit, offset or 0)
+  return unpack(values, 1, count)
+end
+
+local cmsgpack = { _NAME = 'cmsgpack', unpack_limit = unpack_values }
+function cmsgpack.pack(...) return native.msgpack_pack({ ... }, select('#', ...)) end
+function cmsgpack.unpack(input) return unpack_values(input, 0) end
+function cmsgpack.unpack_one(input, offset) return unpack_values(input, 1, offset) end
+
 local functions = {
   _VERSION = _VERSION, assert = assert, error = error, gcinfo = gcinfo,
-  getmetatable = getmetatable, ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal,
-  rawget = rawget, rawset = rawset, select = select, setmetatable = setmetatable,
-  tonumber = tonumber, tostring = tostring, type = type,
+  ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, rawget = rawget,
+  rawset = rawset, select = select, tonumber = tonumber, tostring = tostring, type = type,
 }
 
 function functions.pcall(...) return with_error_text(guard(pcall(...))) end
@@ -166,10 +186,10 @@ function functions.pcall(...) return with_error_text(guard(pcall(...))) end
 function functions.xpcall(body, handler) return handle(handler, guard(pcall(body))) end
 
 function functions.unpack(list, first, last)
-  if first or last then
-    check_index('unpack', first)
-    check_index('unpack', last)
-  end
+  -- Each argument takes one of the 8,000 places of the results.
+  if not (first or last) then return unpack(list) end
+  check_index('unpack', first)
+  check_index('unpack', last)
   return unpack(list, first, last)
 end
 
@@ -184,14 +204,29 @@ end
 
 local function refuse_write() error('Attempt to modify a readonly table', 2) end
 
+-- What Lua's own `getmetatable` returns for a view. No script gets hold of it.
+local hidden = {}
+
 local function view_of(contents)
-  return { __index = contents, __newindex = refuse_write, __metatable = false }
+  return { __index = contents, __newindex = refuse_write, __metatable = hidden }
+end
+
+local getmetatable = getmetatable
+function functions.getmetatable(value)
+  local metatable = getmetatable(value)
+  if metatable == hidden then return setmetatable({}, view_of(nil)) end
+  return metatable
+end
+
+function functions.setmetatable(value, ...)
+  if getmetatable(value) == hidden then error('Attempt to modify a readonly table', 2) end
+  return setmetatable(value, ...)
 end
 
 local libraries = {
-  bit = view_of(native.bit), cjson = view_of(native.cjson), coroutine = view_of(coroutine),
-  math = view_of(math), redis = view_of(redis), string = view_of(string),
-  struct = view_of(struct), table = view_of(table),
+  bit = view_of(native.bit), cjson = view_of(native.cjson), cmsgpack = view_of(cmsgpack),
+  coroutine = view_of(coroutine), math = view_of(math), redis = view_of(redis),
+  string = view_of(string), struct = view_of(struct), table = view_of(table),
 }
 
 -- Each run gets its own empty tables in front of the libraries, because `rawset` and `table.insert`

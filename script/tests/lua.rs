@@ -20,6 +20,21 @@ struct Store {
     kill: Arc<AtomicBool>,
 }
 
+/// A host that repeats a run.
+struct Seeded(u64);
+
+impl Host for Seeded {
+    fn call(&mut self, _: &[&[u8]]) -> Reply {
+        Reply::OK
+    }
+
+    fn log(&mut self, _: LogLevel, _: &str) {}
+
+    fn seed(&self) -> u64 {
+        self.0
+    }
+}
+
 impl Host for Store {
     fn call(&mut self, args: &[&[u8]]) -> Reply {
         let get = |key: &&[u8]| self.values.get(*key).cloned().map_or(Reply::Null, Reply::Bulk);
@@ -141,13 +156,15 @@ fn nothing_outside_the_sandbox_has_a_name() {
 #[test]
 fn a_run_leaves_nothing_for_the_next() {
     let body = "local seen = {rawget(_G, 'x') or 0, math.x or 0, string[1] or 0, #KEYS, \
-                    tostring(redis.call('get', 'k2'))} \
+                    tostring(redis.call('get', 'k2')), cjson.encode(1/3), \
+                    getmetatable(_G).x or 0} \
+                cjson.encode_number_precision(1) rawset(getmetatable(_G), 'x', 1) \
                 rawset(_G, 'x', 1) rawset(math, 'x', 1) table.insert(string, 1) KEYS[3] = 1 \
                 rawset(redis, 'call', 1) redis.setresp(3) \
                 return seen";
     with(AMPLE, |lua| {
         for _ in 0..3 {
-            assert_eq!(lua.show(body), "[:0 :0 :0 :2 $false]");
+            assert_eq!(lua.show(body), "[:0 :0 :0 :2 $false $0.33333333333333 :0]");
         }
     });
 }
@@ -165,6 +182,22 @@ fn every_run_draws_other_random_numbers() {
             }
             assert!(drawn.insert(lua.show("return {math.random(1e9), math.random(1e9)}")));
         }
+    });
+}
+
+/// The passes of a script must ask for the same keys, on whichever thread they run.
+#[test]
+fn a_run_with_the_same_seed_does_the_same() {
+    let body = b"local t, order = {}, {} for i = 1, 50 do t['k' .. math.random(1e9)] = i end \
+                 for key in pairs(t) do order[#order + 1] = key end \
+                 return {order, cjson.encode(t), cmsgpack.pack(t)}";
+    with(AMPLE, move |lua| {
+        let call = Call { body, keys: &[], args: &[], started: Instant::now() };
+        let first = lua.interpreter.run(call, &mut Seeded(1));
+        assert!(matches!(first, Ok(Reply::Array(_))));
+        assert_ne!(lua.interpreter.run(call, &mut Seeded(2)), first);
+        assert_eq!(lua.interpreter.run_by_digest(Sha::of(body), call, &mut Seeded(1)), first);
+        assert_eq!(Interpreter::new(AMPLE, Arc::default()).run(call, &mut Seeded(1)), first);
     });
 }
 
@@ -209,6 +242,8 @@ const ENDLESS: &[&str] = &[
     "for _ in ('('):rep(1e6):gmatch('%b()') do end",
     "('a'):gsub('a', function() while true do end end)",
     "while true do string.rep('', 2^31 - 1) end",
+    "local t = {} for i = 1, 9 do t[i] = t end cmsgpack.pack(t)",
+    "cjson.encode_sparse_array(false, 0) cjson.encode({[2^31 - 1] = 1})",
     "table.sort({1, 2}, function() while true do end end)",
 ];
 
@@ -238,6 +273,9 @@ fn no_script_outgrows_its_memory() {
         "local s = ('x'):rep(2^16) s:gsub('.', s)",
         "local s = ('x'):rep(2^20) .. '!' local function f() s:gsub('!', f) end f()",
         "local t = {('x'):rep(2^16)} for i = 1, 40 do t = {t, t} end cjson.encode(t)",
+        "local t = {('x'):rep(2^16)} for i = 1, 12 do t = {t, t} end cmsgpack.pack(t)",
+        "cmsgpack.unpack('\\221\\0\\2\\0\\0' .. ('\\144'):rep(2^17))",
+        "local t = {} for i = 1, 1e9 do t[i] = cjson.new() end",
         "cjson.decode('[' .. ('{},'):rep(2^17) .. '1]')",
         "local s = ('x'):rep(2^20) struct.pack('sssss', s, s, s, s, s)",
     ];
