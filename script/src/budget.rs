@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use coracle_engine::Reply;
+use mlua::Lua;
 
 /// Maximum size of a script's reply, as [`Reply::bytes`] counts it: twice the longest value.
 pub const REPLY_BYTES_MAX: usize = 16 << 20;
@@ -14,6 +15,9 @@ pub const REPLY_DEPTH_MAX: usize = 64;
 
 /// Calls of [`Budget::step`] between two checks.
 const STEPS_PER_CHECK: u32 = 16;
+
+/// The longest input of [`Budget::build`] that counts as short. Its values take at most 2 MiB.
+const SHORT_INPUT_BYTES: usize = 8 << 10;
 
 /// Resource limits of a script.
 #[derive(Clone, Copy, Debug)]
@@ -108,6 +112,24 @@ impl Budget {
     pub(crate) fn step(&self) -> mlua::Result<()> {
         self.steps.set((self.steps.get() + 1) % STEPS_PER_CHECK);
         if self.steps.get() == 0 { self.check() } else { Ok(()) }
+    }
+
+    /// Calls `build`, which makes Lua values of an input of `input_bytes` and runs no Lua code.
+    /// For a short input, the memory limit is checked afterwards: while Lua has a limit, `mlua`
+    /// wraps each allocation in a protected call, which costs several times as much.
+    pub(crate) fn build<T>(
+        &self,
+        lua: &Lua,
+        input_bytes: usize,
+        build: impl FnOnce() -> mlua::Result<T>,
+    ) -> mlua::Result<T> {
+        if input_bytes > SHORT_INPUT_BYTES {
+            return build();
+        }
+        let limit = lua.set_memory_limit(0)?;
+        let built = build();
+        lua.set_memory_limit(limit)?;
+        if lua.used_memory() > limit { Err(self.out_of_memory()) } else { built }
     }
 
     /// A length for a format that has 32 bits for it. More counts as a lack of memory.

@@ -181,7 +181,8 @@ impl Machine {
                 let Some::<f64>(level) = level else {
                     let reply = execute(host, &args, count, run.is_resp3.get())?;
                     let converter = Converter::new(lua, &run.budget, run.is_resp3.get());
-                    return Ok((converter.value(&reply)?, matches!(reply, Reply::Error(_))));
+                    let value = run.budget.build(lua, reply.bytes(), || converter.value(&reply))?;
+                    return Ok((value, matches!(reply, Reply::Error(_))));
                 };
                 log_lines += 1;
                 if log_lines <= LOG_LINES_MAX {
@@ -202,13 +203,16 @@ impl Machine {
 
 /// `KEYS` or `ARGV`.
 fn list(lua: &Lua, run: &Run, items: &[&[u8]]) -> mlua::Result<Table> {
-    let table = lua.create_table_with_capacity(items.len(), 0)?;
-    for (index, item) in items.iter().enumerate() {
-        // Lua hashes at most 32 bytes of a string, so it may compare each with all before it.
-        run.budget.step()?;
-        table.raw_seti(index + 1, lua.create_string(item)?)?;
-    }
-    Ok(table)
+    let bytes = items.iter().map(|item| 1 + item.len()).sum();
+    run.budget.build(lua, bytes, || {
+        let table = lua.create_table_with_capacity(items.len(), 0)?;
+        for (index, item) in items.iter().enumerate() {
+            // Lua hashes at most 32 bytes of a string, so it may compare each with all before it.
+            run.budget.step()?;
+            table.raw_seti(index + 1, lua.create_string(item)?)?;
+        }
+        Ok(table)
+    })
 }
 
 /// `redis.call` and `redis.pcall`, with `count` arguments.

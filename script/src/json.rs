@@ -33,7 +33,7 @@ pub(crate) fn install(cjson: &Library<'_>, settings: &Rc<Cell<Settings>>) -> Res
     cjson.add("decode", move |lua, run, text: LuaString| {
         let (budget, settings, text) = (&run.budget, shared.get(), &text.as_bytes());
         let mut decoder = Decoder { lua, budget, settings, text, at: 0 };
-        let value = decoder.value(0)?;
+        let value = budget.build(lua, text.len(), || decoder.value(0))?;
         if decoder.peek().is_some() { Err(decoder.expected("the end")) } else { Ok(value) }
     })?;
     cjson.add_constructor("new", |cjson| install(cjson, &Rc::default()))?;

@@ -23,7 +23,8 @@ pub(crate) fn install(native: &Library<'_>) -> Result<()> {
         lua.create_string(packer.out)
     })?;
     native.add("msgpack_unpack", |lua, run, (input, limit, offset): (LuaString, f64, f64)| {
-        unpack(lua, &run.budget, &input.as_bytes(), limit as i64, offset as i64)
+        let (input, budget) = (input.as_bytes(), &run.budget);
+        budget.build(lua, input.len(), || unpack(lua, budget, &input, limit as i64, offset as i64))
     })
 }
 

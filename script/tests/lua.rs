@@ -276,6 +276,7 @@ fn no_script_outgrows_its_memory() {
         "local t = {('x'):rep(2^16)} for i = 1, 12 do t = {t, t} end cmsgpack.pack(t)",
         "cmsgpack.unpack('\\221\\0\\2\\0\\0' .. ('\\144'):rep(2^17))",
         "local t = {} for i = 1, 1e9 do t[i] = cjson.new() end",
+        "local s, t = '[' .. ('{},'):rep(999) .. '1]' while true do t = {t, cjson.decode(s)} end",
         "cjson.decode('[' .. ('{},'):rep(2^17) .. '1]')",
         "local s = ('x'):rep(2^20) struct.pack('sssss', s, s, s, s, s)",
     ];
