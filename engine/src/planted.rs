@@ -235,6 +235,22 @@ coracle_raft::planted_bugs! {
     CheckpointLosesRows "checkpoint-loses-rows"
         "A checkpoint has only the first part of a collection that spans pieces (Raft paper §7).";
 
+    // Queues.
+    PushOvertakes "push-overtakes"
+        "A push does not wait for the earlier writes of its connection in other buckets \
+         (docs/blocking.md).";
+    DepartedWaiterPops "departed-waiter-pops"
+        "A blocked command takes an element after its client has closed the connection \
+         (docs/blocking.md).";
+    WakeUpLost "wake-up-lost"
+        "A key is not polled again for the waiters behind one that was woken \
+         (docs/internals/decisions/blocking.md).";
+    KeyPriorityIgnored "key-priority-ignored"
+        "A waiter pops the key that woke it, although an earlier key has elements (Redis, \
+         \"BLPOP\").";
+    UnknownPopRepeated "unknown-pop-repeated"
+        "A waiter tries again after a try whose outcome is unknown (docs/blocking.md).";
+
     // Moves.
     MembershipForgotten "membership-forgotten"
         "A checkpoint releases the record of the membership at the log's base (Raft paper §7).";

@@ -441,6 +441,8 @@ impl World {
         }
         self.start_io(host);
         self.send(host, effects.sends.drain(..));
+        // The reply tells a client as much as the end of its connection would, or more.
+        effects.disconnects.clear();
         for (token, reply) in effects.replies.drain(..) {
             let Some((asker, bytes)) = self.hosts[host].answer(token, &reply) else { continue };
             if asker.client == OPERATOR {

@@ -63,6 +63,16 @@ impl Cluster {
         self.core(at).waiting_commands(self.clients[&token])
     }
 
+    /// The connection of `token`.
+    pub fn client_of(&self, token: Token) -> ClientId {
+        self.clients[&token]
+    }
+
+    /// Whether the connection is to be closed in place of the answer to `token`.
+    pub fn is_disconnected(&self, token: Token) -> bool {
+        self.disconnects.contains(&token)
+    }
+
     fn token(&mut self) -> Token {
         self.next_token += 1;
         Token(self.next_token - 1)

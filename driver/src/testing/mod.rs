@@ -108,6 +108,7 @@ pub struct Cluster {
     clocks: clocks::Clocks,
     random: u64,
     next_token: u64,
+    disconnects: BTreeSet<Token>,
     /// Number of connections opened so far.
     connections: u32,
     /// The connection that each command came by.
@@ -141,6 +142,7 @@ impl Cluster {
             wall_ms: 1_700_000_000_000,
             clocks: clocks::Clocks::default(),
             random: options.seed,
+            disconnects: BTreeSet::new(),
             next_token: 1,
             connections: 0,
             clients: BTreeMap::new(),
@@ -342,6 +344,7 @@ impl Cluster {
             }
         }
         self.divergences.extend(effects.divergences.drain(..).map(|found| (at, found)));
+        self.disconnects.extend(effects.disconnects.drain(..));
         for (token, reply) in effects.replies.drain(..) {
             let slot = self.answers.get_mut(&token);
             let slot = slot.unwrap_or_else(|| panic!("{token:?} was not asked: {reply:?}"));

@@ -60,6 +60,17 @@ pub struct Request {
     pub command: Command,
 }
 
+/// The way in which [`Core::unblock`](crate::Core::unblock) ends a blocking command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unblock {
+    /// As at its timeout.
+    Timeout,
+    /// With the error `UNBLOCKED`.
+    Error,
+    /// With its connection, see [`Effects::disconnects`].
+    Disconnect,
+}
+
 /// One event for a core.
 #[derive(Debug)]
 pub enum Input {
@@ -315,6 +326,9 @@ pub struct Effects {
     pub sends: Vec<(CoreAddr, PeerMessage)>,
     /// Answers to clients.
     pub replies: Vec<(Token, Reply)>,
+    /// Blocking commands among those whose connection is to be closed in place of the answer, which
+    /// only tells whether the command may have been executed.
+    pub disconnects: Vec<Token>,
     /// Messages for subscribers, in their order, each with the command whose script has published
     /// it. They are to be sent before that command's reply, and also if its client is gone.
     pub publications: Vec<(Token, Publication)>,
@@ -354,6 +368,7 @@ impl Effects {
         self.batch.is_none()
             && self.sends.is_empty()
             && self.replies.is_empty()
+            && self.disconnects.is_empty()
             && self.publications.is_empty()
             && self.jobs.is_empty()
             && self.loads.is_empty()

@@ -58,6 +58,8 @@ pub struct CoreStats {
     pub forwards_open: u64,
     /// Commands that wait for a leader.
     pub parked: u64,
+    /// Clients whose blocking command has found nothing, and waits.
+    pub blocked_clients: u64,
     /// Times a replica here became leader (counter).
     pub elections_won: u64,
     /// Times a replica here saw its leader change (counter).

@@ -69,6 +69,13 @@ fn once_in(selection: Selection, once: &Once<'_>, at: WallMillis) -> Result<Comm
         return Err(wrong_arity(spec));
     }
     let command = encode(selection, spec, args, at, Some(once.tag))?;
+    if command.blocks() {
+        return Err(Reply::Error(format!(
+            "SESSIONCOMMAND a session cannot hold a '{}' that blocks; send it without KV.ONCE, or \
+             use its non-blocking form",
+            spec.name
+        )));
+    }
     once.check_key(command.view().first_key().map(|key| Database::split(key).1))?;
     Ok(command)
 }

@@ -72,7 +72,12 @@ impl Header {
             command[1] |= TAGGED;
         }
         let checksum = crc32c::crc32c(bytes);
-        Command { payload: Payload::new(shared, checksum), slot: self.slot, op: self.op }
+        Command {
+            payload: Payload::new(shared, checksum),
+            slot: self.slot,
+            op: self.op,
+            timeout: None,
+        }
     }
 
     /// Fills `bytes`, which has exactly the right length.

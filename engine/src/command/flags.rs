@@ -197,8 +197,9 @@ pub(crate) mod stream {
     pub(crate) const ONLY_EXISTING: u8 = 4;
     /// `Op::XRange`: newest first.
     pub(crate) const REVERSE: u8 = 1;
-    /// `Op::XRead`, `Op::XReadGroup`: the client wants to wait for entries.
-    pub(crate) const BLOCKS: u8 = 1;
+    /// `Op::XRead`: in place of null, reply with the last id of each stream. From feature level 4
+    /// on.
+    pub(crate) const LAST_IDS: u8 = 4;
     /// `Op::XReadGroup`: new entries do not become pending.
     pub(crate) const NO_ACK: u8 = 2;
     /// `Op::XPending`: reply with counts.

@@ -4,6 +4,7 @@
 //! Not here: what a command does to keys, which is in `execute`.
 
 mod arguments;
+pub(crate) mod blocking;
 mod controller;
 pub(crate) mod cursor;
 pub(crate) mod decimal;
@@ -23,6 +24,7 @@ mod lookup;
 mod once;
 mod op;
 mod parse;
+pub(crate) mod poll;
 pub(crate) mod properties;
 mod row;
 mod script;
@@ -75,13 +77,15 @@ pub struct Command {
     payload: Payload,
     slot: SlotId,
     op: Op,
+    /// Of a blocking command. It is no part of the encoding.
+    timeout: Option<blocking::Timeout>,
 }
 
 impl Command {
     /// Checks the encoding of a command that comes from a log or from another node.
     pub fn parse(payload: Payload) -> Option<Self> {
         let CommandView { slot, op, .. } = CommandView::parse(payload.bytes())?;
-        Some(Self { payload, slot, op })
+        Some(Self { payload, slot, op, timeout: None })
     }
 
     /// Slot of its first key.
@@ -134,7 +138,7 @@ impl Command {
     pub(crate) fn parts(&self) -> impl Iterator<Item = Self> {
         self.view().parts().map(|part| {
             let payload = Payload::new(part.bytes(), crc32c::crc32c(part.bytes()));
-            Self { payload, slot: part.slot, op: part.op }
+            Self { payload, slot: part.slot, op: part.op, timeout: None }
         })
     }
 

@@ -81,6 +81,8 @@ pub(super) enum Mark {
     AllowBusy,
     /// The positions of keys depend on the arguments.
     MovableKeys,
+    /// A timeout follows the keys that the row declares.
+    TimeoutLast,
     AclAdmin,
     AclDangerous,
     AclConnection,
@@ -139,11 +141,12 @@ impl Row {
     /// `flags` and `acl` are [`Row::flag_names`] and [`Row::categories`], kept in constants.
     pub(super) const fn spec(&self, flags: &'static Names, acl: &'static Names) -> Spec {
         let Signature { count_min, count_max, first_key, key_count, key_step, .. } = self.signature;
-        let words = (self.name_words + count_min).cast_signed();
+        let timeouts = self.marks.has(Mark::TimeoutLast) as i32;
+        let words = (self.name_words + count_min).cast_signed() + timeouts;
         let first = (self.name_words + first_key).cast_signed();
         let (first_key, last_key, step) = match key_count {
             0 => (0, 0, 0),
-            ANY => (first, -1, key_step as i32),
+            ANY => (first, -1 - timeouts, key_step as i32),
             count => (first, first + count.cast_signed() - 1, 1),
         };
         Spec {

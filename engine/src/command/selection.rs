@@ -94,7 +94,7 @@ fn with_prefixes(command: &Command, database: Database) -> Result<Command, Comma
         args[position] = stored_key(database, name)?;
     }
     let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-    let command = Header::of(&view).encode(&args);
+    let command = Header::of(&view).encode(&args).blocking(command.timeout());
     match command.payload().len() {
         ..=COMMAND_BYTES_MAX => Ok(command),
         bytes => Err(CommandError::CommandTooLong(bytes)),

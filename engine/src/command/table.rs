@@ -71,6 +71,8 @@ entries {
     /// A log index (-1: the commit index), and the voting followers that have the log up to it.
     /// From feature level 2 on.
     Holders = 62 [Read Keyspace Metadata] (index: Integer);
+    /// Waits until keys of a shard have elements, see `poll`. From feature level 4 on.
+    Poll = 179 [Read Keyspace Metadata] (want: List);
 
     // From a coordinator to the leader of a shard, see `two_phase`.
     /// Versions and expiries of keys of one shard. The expiry of the header says for how many of
@@ -131,6 +133,8 @@ commands {
                 => "Lists the connections of this node.";
             "kill" [Admin] (filter: Bytes) "ip:port | filter value [filter value ...]"
                 => "Closes connections of this node.";
+            "unblock" [Admin] (id: Integer) "client-id [TIMEOUT | ERROR]"
+                => "Ends the blocking command of a connection of this node.";
             "no-evict" [Admin] (state: Bytes) => "Accepted; connections are never evicted.";
             "no-touch" [] (state: Bytes) => "Accepted; keys have no access times.";
             "reply" [] (mode: Bytes) => "Accepts ON only.";
@@ -533,6 +537,28 @@ commands {
     RPopLPush "rpoplpush" "1.2.0" V3 List Slow []
         "Moves the last element of a list to the head of another, and returns it."
         (source: Key, destination: Key) like(LMove, flags::list::FROM_TAIL);
+    BLPop "blpop" "2.0.0" V4 List Slow [Blocking TimeoutLast NullList]
+        "Removes and returns the head of the first list that exists. Blocks until there is one."
+        (key: Keys) "key [key ...] timeout" parse(blocking::pop)
+        op(BLPop = 92, (key: Keys, flags: Flags)) => list::pop_one
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    BRPop "brpop" "2.0.0" V4 List Slow [Blocking TimeoutLast NullList]
+        "Removes and returns the tail of the first list that exists. Blocks until there is one."
+        (key: Keys) "key [key ...] timeout" parse(blocking::pop)
+        like(BLPop, flags::list::FROM_TAIL);
+    BLMPop "blmpop" "7.0.0" V4 List Slow [Blocking MovableKeys NullList]
+        "Pops elements from the first list that exists. Blocks until there is one."
+        (timeout: Bytes, numkeys: Integer, key: Bytes, end: Bytes)
+        "timeout numkeys key [key ...] LEFT | RIGHT [COUNT count]" parse(blocking::pop_first)
+        like(LMPop);
+    BLMove "blmove" "6.2.0" V4 List Slow [Blocking]
+        "Moves an element from one list to another, and returns it. Blocks until there is one."
+        (source: Key, destination: Key, wherefrom: Bytes, whereto: Bytes, timeout: Bytes)
+        parse(blocking::move_element) like(LMove);
+    BRPopLPush "brpoplpush" "2.2.0" V4 List Slow [Blocking]
+        "Moves the last element of a list to the head of another. Blocks until there is one."
+        (source: Key, destination: Key, timeout: Bytes) parse(blocking::pop)
+        like(LMove, flags::list::FROM_TAIL);
     LLen "llen" "1.0.0" V3 List Fast []
         "Returns the length of a list."
         (key: Key) op(LLen = 84) => list::len
@@ -751,6 +777,19 @@ commands {
         parse(sorted_set::pop_first)
         op(ZMPop = 131, (count: Integer, flags: Flags, key: Keys)) => sorted_set::pop_first
         { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    BZPopMin "bzpopmin" "5.0.0" V4 SortedSet Fast [Blocking TimeoutLast NullList]
+        "Pops the lowest member of the first sorted set that exists. Blocks until there is one."
+        (key: Keys) "key [key ...] timeout" parse(blocking::pop)
+        op(BZPop = 137, (flags: Flags, key: Keys)) => sorted_set::pop_one
+        { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false };
+    BZPopMax "bzpopmax" "5.0.0" V4 SortedSet Fast [Blocking TimeoutLast NullList]
+        "Pops the highest member of the first sorted set that exists. Blocks until there is one."
+        (key: Keys) "key [key ...] timeout" parse(blocking::pop) like(BZPop, flags::zset::REV);
+    BZMPop "bzmpop" "7.0.0" V4 SortedSet Slow [Blocking MovableKeys NullList]
+        "Pops members from the first sorted set that exists. Blocks until there is one."
+        (timeout: Bytes, numkeys: Integer, key: Bytes, end: Bytes)
+        "timeout numkeys key [key ...] MIN | MAX [COUNT count]" parse(blocking::pop_first)
+        like(ZMPop);
     ZRandMember "zrandmember" "6.2.0" V3 SortedSet Slow [FlatPairs]
         "Returns random members of a sorted set."
         (key: Key) "key [count [WITHSCORES]]" tips["nondeterministic_output"]

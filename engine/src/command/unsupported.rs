@@ -4,8 +4,6 @@
 pub(super) const NOTE: &str = "(not supported by Coracle; docs/commands.md lists what is)";
 
 const NAMES: &[&str] = &[
-    "blmove blmpop blpop brpop brpoplpush",
-    "bzmpop bzpopmax bzpopmin",
     "pfdebug pfselftest",
     "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
     "fcall fcall_ro migrate restore-asking swapdb waitaof",

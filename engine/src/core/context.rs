@@ -17,6 +17,7 @@ use crate::core::reads::read_rounds::ReadRounds;
 use crate::core::values::pending_reads::PendingReads;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::group::clocks::Clocks;
+use crate::group::polls::HeldPolls;
 use crate::group::turn::Tally;
 use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task, TaskOutcome};
@@ -74,6 +75,8 @@ pub(super) struct Context {
     pub(super) out: Outbox,
     pub(super) outgoing: Outgoing,
     pub(super) read_rounds: ReadRounds,
+    /// The polls of blocked clients that leaders here hold.
+    pub(super) polls: HeldPolls,
     pub(super) promises: Promises,
     pub(super) memos: Memos,
     pub(super) counters: CoreStats,

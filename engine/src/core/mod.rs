@@ -2,8 +2,9 @@
 //!
 //! [`Context`] has the shared state. A part with state of its own keeps it private, and gets the
 //! context with each call. The folders are `requests` (the path of a command), `reads`, `values`,
-//! `coordinator` (transactions), `cluster`, `maintenance` and `repair`.
+//! `coordinator` (transactions), `blocking`, `cluster`, `maintenance` and `repair`.
 
+mod blocking;
 mod cluster;
 mod context;
 mod coordinator;
@@ -32,6 +33,7 @@ use coracle_raft::{BatchSeq, Drain, GroupId, NodeId, Raft, Ready, Role};
 
 use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
+use crate::core::blocking::{Blocking, leader};
 use crate::core::cluster::controller::Controller;
 use crate::core::cluster::leadership::Leaderships;
 use crate::core::cluster::moves::Moves;
@@ -61,6 +63,7 @@ use crate::core::values::pending_reads::PendingReads;
 use crate::core::values::value_writer;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
+use crate::group::polls::HeldPolls;
 use crate::group::turn::{OpenBatch, Tally, Turn, ValueWait};
 use crate::recovery::Recovery;
 use crate::request::{Origin, Outbox, Task, TaskOutcome};
@@ -83,6 +86,7 @@ pub struct Core {
     parked: Parked,
     keyspace: Keyspace,
     coordinator: Coordinator,
+    blocking: Blocking,
     leaderships: Leaderships,
     controller: Controller,
     moves: Moves,
@@ -155,6 +159,7 @@ impl Core {
             out: Outbox::default(),
             outgoing: Outgoing::new(addr.core, divergences),
             read_rounds: ReadRounds::new(count, config.random("read rounds")),
+            polls: HeldPolls::default(),
             promises: Promises::default(),
             memos: Memos::default(),
             counters: CoreStats::default(),
@@ -169,6 +174,7 @@ impl Core {
             forwards: Forwards::new(ctx.config.random("forwards"), hasher),
             parked: Parked::default(),
             keyspace: Keyspace::new(seed),
+            blocking: Blocking::default(),
             leaderships: Leaderships::new(count),
             controller: Controller::default(),
             moves: Moves::default(),
@@ -258,6 +264,7 @@ impl Core {
     /// empty; it is appended to.
     pub fn drain(&mut self, mode: Drain, log: &mut dyn LogWriter, effects: &mut Effects) {
         self.advance_clients();
+        self.send_polls();
         self.ctx.drop_flushed();
         if mode == Drain::All {
             value_writer::write_out(&mut self.ctx);
@@ -298,7 +305,9 @@ impl Core {
             self.ctx.next_batch = batch.number.next();
             self.ctx.counters.batches += 1;
         }
+        leader::answer_polls(&mut self.ctx);
         self.send_outcomes(effects);
+        effects.disconnects.append(&mut self.blocking.disconnects);
         effects.jobs.append(&mut self.coordinator.jobs);
         effects.checkpoint.append(&mut self.checkpoints.work);
         effects.values_from = self.checkpoints.values_from.take().or(effects.values_from);
@@ -310,6 +319,7 @@ impl Core {
     /// Whether [`Core::drain`] in this mode would have something to hand out or to do.
     pub fn has_pending(&self, mode: Drain) -> bool {
         self.pipelines.are_ready()
+            || self.blocking.has_polls_due()
             || self.ctx.has_effects()
             || !self.coordinator.jobs.is_empty()
             || !self.checkpoints.work.is_empty()
@@ -399,6 +409,7 @@ impl Core {
         // Ahead of its turn, in which consensus forgets entries that are applied.
         if let Some((before, leadership)) = group.take_leadership_change() {
             self.ctx.read_rounds.next_epoch();
+            leader::release_polls(&mut self.ctx, id);
             self.leadership_changed(id, before, leadership, effects);
         }
         let could_stamp = self.ctx.groups[id].can_stamp();
@@ -408,6 +419,7 @@ impl Core {
             out,
             outgoing,
             tally,
+            polls,
             cache,
             state,
             drops,
@@ -426,6 +438,7 @@ impl Core {
             out,
             signals: outgoing.signals(),
             tally,
+            polls,
             serve,
             cache,
             values_wanted,
@@ -498,6 +511,8 @@ impl Core {
                     effects.replies.push((command.token, outcome.into_reply()));
                 }
             }
+            Origin::Waiter(id) => self.try_answered(id, outcome),
+            Origin::Poll(id) => self.poll_answered(id, outcome),
             Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
             Origin::Part { id, group } => {
                 let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
@@ -563,6 +578,7 @@ impl Core {
 
     /// Drops what has not begun for this client.
     fn client_gone(&mut self, client: ClientId) {
+        self.forget_waiter(client);
         let generation = self.pipelines.forget(client);
         let is_its = |origin| match origin {
             Origin::Client(command) => (command.client, command.generation) == (client, generation),

@@ -43,6 +43,7 @@ impl Core {
             reads_open: ctx.groups.reads_open() as u64,
             forwards_open: self.forwards.len() as u64,
             parked: self.parked.len() as u64,
+            blocked_clients: self.blocking.blocked() as u64,
             committed: ctx.tally.committed,
             applied: ctx.tally.applied,
             applied_offset: shards.applied_offset,

@@ -61,6 +61,7 @@ impl Core {
         for step in self.keyspace.waits.tick(&self.ctx, |it| self.pipelines.is_leaving(it)) {
             self.go_on(step);
         }
+        self.tick_blocking();
         self.expire_forwards();
         self.tick_coordinator();
         self.tick_controller();

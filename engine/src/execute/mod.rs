@@ -18,6 +18,7 @@ pub(crate) mod lookups;
 mod once;
 mod operands;
 mod partial_reply;
+pub(crate) mod poll;
 pub(crate) mod read;
 pub(crate) mod scan;
 mod stop;

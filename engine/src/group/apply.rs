@@ -114,6 +114,7 @@ impl Group {
                 return;
             }
             Op::Flush => {
+                turn.polls.note_flush(self.id);
                 match view.flushed_database() {
                     Some(database) => self.flush_database(index, clock, database, turn),
                     None => self.flush(index, turn),
@@ -217,6 +218,7 @@ impl Group {
                 let raft = turn.cache.is_on().then_some(&self.raft);
                 let mut values = Values::new(turn.cache, raft, fetched);
                 let mut kinds = ErrorKinds::default();
+                turn.polls.note_write(&self.store.buckets()[bucket], &view);
                 match execute::apply(&mut self.store, bucket, &mut values, applied, &mut kinds) {
                     Ok(reply) => {
                         turn.tally.work += values.work;

@@ -15,6 +15,7 @@ pub(crate) mod locks;
 pub(crate) mod log_retention;
 pub(crate) mod log_time;
 pub(crate) mod missing_values;
+pub(crate) mod polls;
 mod prefetch;
 pub(crate) mod read_index;
 mod reads;

@@ -5,6 +5,7 @@ use coracle_raft::{BatchSeq, Drain, LogLocation, NodeId, Ready, Record};
 use crate::execute::lookups::KeyLookups;
 use crate::execute::read::PartialReply;
 use crate::group::clocks::Clocks;
+use crate::group::polls::HeldPolls;
 use crate::group::signal_queue::SignalQueue;
 use crate::request::{Outbox, Task};
 use crate::snapshot::pace::SnapshotPace;
@@ -59,6 +60,7 @@ pub(crate) struct Turn<'a, 'b> {
     pub(crate) out: &'a mut Outbox,
     pub(crate) signals: &'a mut SignalQueue,
     pub(crate) tally: &'a mut Tally,
+    pub(crate) polls: &'a mut HeldPolls,
     pub(crate) serve: &'a mut Vec<Task>,
     pub(crate) cache: &'a mut Cache,
     pub(crate) values_wanted: &'a mut Vec<ValueWait>,

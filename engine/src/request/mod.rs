@@ -27,6 +27,10 @@ pub(crate) enum Origin {
     Batch { id: u64, client: ClientId, bucket: Option<BucketId> },
     /// A batch that this core executes, of which this is one command.
     Step { batch: u64, step: usize },
+    /// A blocked command of this core, of which this is a try.
+    Waiter(u64),
+    /// Blocked commands of this core, for which this is the poll of this number.
+    Poll(u64),
     /// This core itself, which reads or stores a configuration.
     Controller,
     /// A command that this core coordinates, of which this is the part of its shard of this number.
@@ -63,6 +67,8 @@ pub(crate) struct ClientCommand {
     pub(crate) bucket: Option<BucketId>,
     /// Its place among the client's commands on that bucket.
     pub(crate) number: u64,
+    /// See `core::requests::push_order`.
+    pub(crate) epoch: u64,
 }
 
 /// A command that has not been answered.

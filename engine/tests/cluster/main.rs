@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod bits;
+mod blocking;
 mod carried_expiry;
 mod checkpoint;
 mod collections;
@@ -33,6 +34,7 @@ mod pace;
 mod pipeline;
 #[cfg(feature = "planted")]
 mod planted;
+mod push_order;
 mod quiescence;
 mod read_rounds;
 mod rebuild;

@@ -5,6 +5,7 @@
 //! of Redis. A row without a parser uses [`declared`].
 
 mod bitmap;
+mod blocking;
 mod collection;
 mod expiry;
 mod generic;

@@ -10,11 +10,11 @@ use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::flags::TIMED;
 use crate::command::flags::stream::{
-    BLOCKS, CREATE, CREATE_CONSUMER, DELETE_CONSUMER, DESTROY, JUST_ID, MAKE_STREAM, MAX_LEN,
-    MIN_ID, NO_ACK, ONLY_EXISTING, REVERSE, SET_ID, SUMMARY,
+    CREATE, CREATE_CONSUMER, DELETE_CONSUMER, DESTROY, JUST_ID, MAKE_STREAM, MAX_LEN, MIN_ID,
+    NO_ACK, ONLY_EXISTING, REVERSE, SET_ID, SUMMARY,
 };
-use crate::command::parse::Parsed;
 use crate::command::parse::generic::check_subcommand;
+use crate::command::parse::{Parsed, blocking};
 use crate::command::stream_id::{NewId, StreamId};
 use crate::command::{CommandId, parse_integer};
 
@@ -179,11 +179,11 @@ pub(super) fn set_id(mut args: Arguments<'_>, header: Header) -> Parsed {
 /// has `GROUP group consumer` and `NOACK`. Each key is encoded beside its id.
 pub(super) fn read(mut args: Arguments<'_>, mut header: Header) -> Parsed {
     let has_group = args.spec.id == CommandId::XReadGroup;
-    let (mut count, mut names) = (0, None);
+    let (mut count, mut names, mut timeout) = (0, None, None);
     while !option(&mut args, "streams") {
         if option(&mut args, "block") {
-            check_timeout(args.bytes()?, &header)?;
-            header.flags |= BLOCKS;
+            let ms = integer_or(args.bytes()?, "timeout is not an integer or out of range")?;
+            timeout = Some(blocking::milliseconds(ms, &header)?);
         } else if option(&mut args, "count") {
             count = args.integer()?;
         } else if args.rest().len() > 2 && args.keyword("group") {
@@ -213,13 +213,7 @@ pub(super) fn read(mut args: Arguments<'_>, mut header: Header) -> Parsed {
     }
     encoded.push(&count);
     encoded.extend(keys.iter().zip(ids).flat_map(|(&key, &id)| [key, id]));
-    Ok(header.on(keys[0]).encode(&encoded))
-}
-
-fn check_timeout(text: &[u8], header: &Header) -> Result<(), CommandError> {
-    let ms = integer_or(text, "timeout is not an integer or out of range")?;
-    let end = not_negative(ms, "timeout is negative")?.checked_add_unsigned(header.at.0);
-    end.map(drop).ok_or_else(|| CommandError::other("timeout is out of range"))
+    Ok(header.on(keys[0]).encode(&encoded).blocking(timeout))
 }
 
 fn only_in_group(has_group: bool, option: &str) -> Result<(), CommandError> {

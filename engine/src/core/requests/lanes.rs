@@ -17,8 +17,9 @@ use crate::command::properties::Growth::{
 };
 use crate::command::{Access, Command, HYPERLOGLOG_BYTES, VALUE_BYTES_MAX};
 use crate::core::requests::keyspace::Written;
+use crate::core::requests::push_order::{self, Deferred, NO_EPOCH, PushOrder};
 use crate::request::{ClientCommand, TaskOutcome};
-use crate::{BucketId, ClientId, Request, Token};
+use crate::{BucketId, ClientId, Request, Token, Unblock};
 
 /// Commands on several buckets that one client may have in flight.
 const CLAIMS_MAX: usize = 32;
@@ -43,6 +44,8 @@ pub(in crate::core) struct Waiting {
     pub(in crate::core) request: Request,
     /// Its place in the lane, from 1.
     number: u64,
+    /// See [`push_order`].
+    epoch: u64,
     /// It was a part of a mixed run that was refused, and joins no other.
     pub(super) is_alone: bool,
 }
@@ -52,6 +55,8 @@ pub(in crate::core) struct Waiting {
 pub(in crate::core) struct Lane {
     /// In the order of their numbers.
     pub(super) queue: VecDeque<Waiting>,
+    /// Later commands that wait outside, see [`push_order`].
+    deferred: u32,
     /// Commands in flight, and the reads among them.
     count: u32,
     reads: u32,
@@ -172,6 +177,9 @@ pub(in crate::core) struct Pipeline {
     pub(in crate::core) lanes: HashMap<BucketId, Lane, RandomState>,
     /// Of the commands without a lane that are in flight.
     claims: Vec<(Token, Claim)>,
+    /// Those among them that pushes wait for.
+    awaited_claims: Vec<Token>,
+    pushes: PushOrder,
     /// The first of `behind` has come back, and waits for the next tick.
     is_delayed: bool,
     /// As [`Lane::retries_until`], for the commands without a lane.
@@ -182,6 +190,8 @@ pub(in crate::core) struct Pipeline {
     pub(in crate::core) written: Written,
     /// The client has closed its side, and may be gone: `WAIT` must not block for ever.
     pub(in crate::core) is_leaving: bool,
+    /// How its latest blocking command is to end, if it is not to wait.
+    pub(in crate::core) unblock: Option<Unblock>,
 }
 
 impl Pipeline {
@@ -194,11 +204,14 @@ impl Pipeline {
             waiting_bytes: 0,
             lanes,
             claims,
+            awaited_claims: Vec::new(),
+            pushes: PushOrder::default(),
             is_delayed,
             retries_until: None,
             is_listed,
             written: Written::default(),
             is_leaving: false,
+            unblock: None,
         }
     }
 
@@ -207,7 +220,47 @@ impl Pipeline {
         self.behind.pop_front_if(|_| !self.is_delayed)
     }
 
-    pub(super) fn is_claimed(&self, bucket: BucketId) -> bool {
+    /// Whether a command may leave `behind` for its lane.
+    #[inline]
+    pub(super) fn may_enter(&self, bucket: BucketId, request: &Request) -> bool {
+        !self.is_claimed(bucket)
+            && (self.awaited_claims.is_empty() || !push_order::is_push(request))
+    }
+
+    /// Whether a command must wait outside its lane: it is a push, or behind one that does.
+    #[inline]
+    pub(super) fn must_defer(&self, bucket: BucketId, request: &Request) -> bool {
+        self.pushes.holds_back(bucket, request)
+            || (self.pushes.has_deferred()
+                && self.lanes.get(&bucket).is_some_and(|it| it.deferred > 0))
+    }
+
+    /// Whether a command without a lane is a push that has to wait for earlier writes.
+    pub(super) fn holds_back_push(&self, request: &Request) -> bool {
+        !(self.pushes.is_idle() && self.awaited_claims.is_empty()) && push_order::is_push(request)
+    }
+
+    /// A command is in flight from now on, without having waited in its lane.
+    #[inline]
+    pub(super) fn begin_at_once(
+        &mut self,
+        bucket: BucketId,
+        number: u64,
+        request: &Request,
+    ) -> ClientCommand {
+        let epoch = self.pushes.count(bucket, request);
+        ClientCommand {
+            epoch,
+            ..ClientCommand::new(request, self.generation, Some(bucket), number)
+        }
+    }
+
+    fn end_claim(&mut self, token: Token) {
+        self.claims.retain(|(other, _)| *other != token);
+        self.awaited_claims.retain(|other| *other != token);
+    }
+
+    fn is_claimed(&self, bucket: BucketId) -> bool {
         self.claims.iter().any(|(_, claim)| match claim {
             Claim::All => true,
             Claim::Buckets(buckets) => buckets.contains(&bucket),
@@ -229,6 +282,7 @@ impl Pipeline {
     /// A command that was taken out of `behind` is in flight from now on.
     pub(super) fn claim(&mut self, request: &Request, claim: Claim) -> ClientCommand {
         self.claims.push((request.token, claim));
+        self.awaited_claims.extend(push_order::is_awaited(request).then_some(request.token));
         self.waiting_bytes -= request.command.payload().len();
         ClientCommand::new(request, self.generation, None, 0)
     }
@@ -245,10 +299,12 @@ impl Pipeline {
         led: Option<Term>,
     ) -> (ClientCommand, Request) {
         let lane = self.lane(bucket);
-        let Waiting { request, number, .. } = lane.queue.pop_front().expect("it was looked at");
+        let Waiting { request, number, epoch, .. } =
+            lane.queue.pop_front().expect("it was looked at");
         lane.begin(&request.command, led);
         self.waiting_bytes -= request.command.payload().len();
-        (ClientCommand::new(&request, self.generation, Some(bucket), number), request)
+        let id = ClientCommand::new(&request, self.generation, Some(bucket), number);
+        (ClientCommand { epoch, ..id }, request)
     }
 }
 
@@ -260,7 +316,7 @@ impl ClientCommand {
         number: u64,
     ) -> Self {
         let (client, token, access) = (request.client, request.token, request.command.access());
-        Self { client, generation, token, access, bucket, number }
+        Self { client, generation, token, access, bucket, number, epoch: NO_EPOCH }
     }
 }
 
@@ -307,10 +363,20 @@ impl Pipelines {
 
     /// Puts a command at the end of its lane. The caller counts its bytes.
     pub(in crate::core) fn push(&mut self, bucket: BucketId, request: Request) {
+        let pipeline = self.of(request.client);
+        if pipeline.must_defer(bucket, &request) {
+            pipeline.lanes.entry(bucket).or_default().deferred += 1;
+            return pipeline.pushes.defer(bucket, request);
+        }
+        let epoch = pipeline.pushes.count(bucket, &request);
+        self.enqueue(bucket, request, epoch);
+    }
+
+    fn enqueue(&mut self, bucket: BucketId, request: Request, epoch: u64) {
         let client = request.client;
         let lane = self.of(client).lanes.entry(bucket).or_default();
         let number = lane.next_number();
-        lane.queue.push_back(Waiting { request, number, is_alone: false });
+        lane.queue.push_back(Waiting { request, number, epoch, is_alone: false });
         if !std::mem::replace(&mut lane.is_listed, true) {
             self.ready.push((client, Some(bucket)));
         }
@@ -359,17 +425,24 @@ impl Pipelines {
             if !outcome.is_transient() {
                 (lane.last_done, lane.retries_until) = (lane.last_done.max(command.number), None);
             }
-            if lane.queue.is_empty() && lane.count == 0 {
+            if lane.queue.is_empty() && lane.count == 0 && lane.deferred == 0 {
                 entry.remove();
             } else if !lane.queue.is_empty() && !std::mem::replace(&mut lane.is_listed, true) {
                 self.ready.push((command.client, Some(bucket)));
             }
         } else {
-            pipeline.claims.retain(|(token, _)| *token != command.token);
+            pipeline.end_claim(command.token);
             pipeline.retries_until.take_if(|_| !outcome.is_transient());
         }
         if !pipeline.behind.is_empty() && !std::mem::replace(&mut pipeline.is_listed, true) {
             self.ready.push((command.client, None));
+        }
+        pipeline.pushes.answered(command.epoch);
+        while let Some(Deferred { bucket, request, epoch, .. }) =
+            self.of(command.client).pushes.next_released()
+        {
+            self.of(command.client).lane(bucket).deferred -= 1;
+            self.enqueue(bucket, request, epoch);
         }
         true
     }
@@ -408,7 +481,7 @@ impl Pipelines {
         pipeline.waiting_bytes += bytes;
         let Some(bucket) = command.bucket else {
             // Nothing on its buckets has passed its claim.
-            pipeline.claims.retain(|(token, _)| *token != command.token);
+            pipeline.end_claim(command.token);
             pipeline.behind.push_front(request);
             pipeline.is_delayed = true;
             self.delayed.push((command.client, None));
@@ -418,7 +491,8 @@ impl Pipelines {
         lane.end(command.access);
         lane.held_until = lane.held_until.max(Some(from));
         let place = lane.queue.partition_point(|other| other.number < command.number);
-        lane.queue.insert(place, Waiting { request, number: command.number, is_alone });
+        let ClientCommand { number, epoch, .. } = *command;
+        lane.queue.insert(place, Waiting { request, number, epoch, is_alone });
         if !std::mem::replace(&mut lane.is_listed, true) {
             self.ready.push((command.client, Some(bucket)));
         }
@@ -448,7 +522,9 @@ impl Pipelines {
     #[cfg(any(test, feature = "testing"))]
     pub(in crate::core) fn waiting_commands(&self, client: ClientId) -> usize {
         let Some(pipeline) = self.list.get(client.0 as usize) else { return 0 };
-        pipeline.behind.len() + pipeline.lanes.values().map(|lane| lane.queue.len()).sum::<usize>()
+        let in_lanes =
+            pipeline.lanes.values().map(|lane| lane.queue.len() + lane.deferred as usize);
+        pipeline.behind.len() + in_lanes.sum::<usize>()
     }
 
     /// Bytes of the commands of a client that have not begun.

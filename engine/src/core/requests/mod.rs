@@ -12,5 +12,6 @@ pub(super) mod lanes;
 pub(super) mod leader_change;
 mod mixed_run;
 mod pipeline;
+mod push_order;
 mod route;
 mod scan_coverage;

@@ -58,7 +58,8 @@ impl Core {
         }
         let pipeline = self.pipelines.of(client);
         let is_next = pipeline.behind.is_empty();
-        let Some(bucket) = bucket.filter(|&bucket| is_next && !pipeline.is_claimed(bucket)) else {
+        let Some(bucket) = bucket.filter(|&it| is_next && pipeline.may_enter(it, &request)) else {
+            pipeline.unblock.take_if(|_| request.command.blocks());
             pipeline.waiting_bytes += bytes;
             pipeline.behind.push_back(request);
             if is_next {
@@ -66,19 +67,20 @@ impl Core {
             }
             return;
         };
-        let generation = pipeline.generation;
+        let is_deferred = pipeline.must_defer(bucket, &request);
         let (lane, access) = (pipeline.lanes.entry(bucket).or_default(), request.command.access());
         let is_forwarded = request.via == Via::Plain && led.is_none();
         // Once in flight, the read would hold up a write that arrives with it.
         let may_begin_run = access == Access::Read && lane.is_writing();
         let order = lane.order(access, led);
-        if is_forwarded || may_begin_run || !lane.queue.is_empty() || order == Order::Waits {
+        let waits = is_deferred || !lane.queue.is_empty() || order == Order::Waits;
+        if is_forwarded || may_begin_run || waits {
             pipeline.waiting_bytes += bytes;
             return self.pipelines.push(bucket, request);
         }
         let number = lane.next_number();
         lane.begin(&request.command, led);
-        let id = ClientCommand::new(&request, generation, Some(bucket), number);
+        let id = pipeline.begin_at_once(bucket, number, &request);
         self.begin(request, id, order);
     }
 
@@ -96,9 +98,11 @@ impl Core {
     }
 
     /// Reports that a client has closed its side of the connection, and may be gone. Its commands
-    /// are still executed, but a `WAIT` answers with what it finds, instead of blocking.
+    /// are still executed, but a `WAIT` answers with what it finds, instead of blocking, and a
+    /// blocked command takes nothing.
     pub fn client_leaves(&mut self, client: ClientId) {
         self.pipelines.of(client).is_leaving = true;
+        self.review_waiter(client);
     }
 
     /// Begins the commands that need not wait any more.
@@ -125,10 +129,12 @@ impl Core {
             let claim = bucket.is_none().then(|| self.claim_of(&request.command));
             let pipeline = self.pipelines.of(client);
             match (bucket, claim) {
-                (Some(bucket), _) if !pipeline.is_claimed(bucket) => {
+                (Some(bucket), _) if pipeline.may_enter(bucket, &request) => {
                     self.pipelines.push(bucket, request);
                 }
-                (_, Some(claim)) if pipeline.may_claim(&claim) => {
+                (_, Some(claim))
+                    if pipeline.may_claim(&claim) && !pipeline.holds_back_push(&request) =>
+                {
                     let id = pipeline.claim(&request, claim);
                     self.begin(request, id, Order::Free);
                 }
@@ -235,7 +241,9 @@ impl Core {
         }
         let mut task = Task::new(origin, command, at, self.ctx.deadline());
         (task.via, task.read_mode, task.follows) = (via, read_mode, order == Order::Follows);
-        if id.bucket.is_none() || task.command.needs_coordinator() {
+        if task.command.blocks() {
+            self.block(id, &task);
+        } else if id.bucket.is_none() || task.command.needs_coordinator() {
             self.coordinate(task);
         } else {
             self.route(task);
@@ -306,17 +314,18 @@ impl Core {
         }
     }
 
-    /// `None` for a command that concerns several buckets, or all.
+    /// `None` for a command that concerns several buckets, or all, or that blocks.
     fn bucket_of(&self, request: &Request) -> Option<BucketId> {
         let command = &request.command;
-        let is_in_one = !command.is_keyspace_wide() && !self.ctx.spans_buckets(command);
+        let is_in_one =
+            !command.is_keyspace_wide() && !command.blocks() && !self.ctx.spans_buckets(command);
         is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
     }
 
     /// The buckets of such a command.
     fn claim_of(&self, command: &Command) -> Claim {
         let bucket_of = |key| self.ctx.config.map.bucket_of(SlotId::of_key(key));
-        match command.is_keyspace_wide() {
+        match command.is_keyspace_wide() || command.blocks() {
             true => Claim::All,
             false => Claim::Buckets(command.view().keys().map(bucket_of).collect()),
         }

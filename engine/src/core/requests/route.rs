@@ -6,6 +6,7 @@ use coracle_raft::{GroupId, LogIndex, NodeId, ProposeError, ReadPolicy};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::{Access, Command, KEY_BYTES_MAX};
 use crate::core::Core;
+use crate::core::blocking::leader;
 use crate::core::cluster::time;
 use crate::core::context::Context;
 use crate::core::maintenance::disk_space;
@@ -214,6 +215,9 @@ impl Core {
     }
 
     fn read(&mut self, id: GroupId, task: Task) {
+        if task.command.op() == Op::Poll {
+            return leader::take_poll(&mut self.ctx, id, task);
+        }
         if task.follows && self.ctx.groups[id].holds_command_before(&task) {
             return self.hold(id, task);
         }

@@ -10,7 +10,7 @@ use crate::command::error::CommandError;
 use crate::command::flags::list::{AFTER, FROM_TAIL, IF_EXISTS, TO_TAIL};
 use crate::command::flags::random::HAS_COUNT;
 use crate::command::parse_integer;
-use crate::execute::collections::shared::ranks;
+use crate::execute::collections::shared::{flattened, ranks};
 use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
 use crate::execute::stop::{CommandResult, Stop};
@@ -68,6 +68,15 @@ pub(in crate::execute) fn pop_first(
         }
     }
     Ok(Reply::Null)
+}
+
+/// `BLPOP` and `BRPOP`, without the waiting.
+pub(in crate::execute) fn pop_one(
+    keys: &mut Keys<'_>,
+    candidates: KeyList<'_>,
+    flags: u8,
+) -> CommandResult {
+    pop_first(keys, 1, candidates, flags).map(flattened)
 }
 
 /// Removes up to `count` elements at one end, and returns them; `None` if the key is missing.

@@ -168,3 +168,13 @@ pub(super) fn ranks(len: usize, start: i64, stop: i64) -> Range<usize> {
 pub(super) fn to_count(number: i64) -> usize {
     usize::try_from(number.max(0)).unwrap_or(usize::MAX)
 }
+
+/// Puts the elements of the list at the end of a reply in place of that list.
+pub(super) fn flattened(mut reply: Reply) -> Reply {
+    if let Reply::Array(outer) = &mut reply
+        && let Some(Reply::Array(inner)) = outer.pop_if(|last| matches!(last, Reply::Array(_)))
+    {
+        outer.extend(inner);
+    }
+    reply
+}

@@ -1,6 +1,6 @@
 //! `CLIENT`: properties of the current connection, and queries about all connections.
 
-use coracle_engine::{Reply, command};
+use coracle_engine::{Reply, Unblock, command};
 
 use super::core_queries::{CoreQuery, Filter};
 use super::node_view::NodeView;
@@ -30,6 +30,8 @@ const HELP: &[&str] = &[
     "    Set the name or version of the client library.",
     "SETNAME <name>",
     "    Set the name of the current connection.",
+    "UNBLOCK <client-id> [TIMEOUT|ERROR]",
+    "    End the blocking command of a connection of this node.",
     "HELP",
     "    Print this help.",
 ];
@@ -79,8 +81,22 @@ pub(super) fn core_query(args: &[&[u8]], state: &ClientState) -> Option<Result<C
             Some(Ok(CoreQuery::KillOne(Filter { addr, ..Filter::default() })))
         }
         options if is("kill") => Some(kill(options, state.id).map(CoreQuery::Kill)),
+        options if is("unblock") => Some(unblock(options)),
         _ => None,
     }
+}
+
+fn unblock(options: &[&[u8]]) -> Result<CoreQuery, Reply> {
+    let how = match options {
+        [_] => Unblock::Timeout,
+        [_, how] if how.eq_ignore_ascii_case(b"timeout") => Unblock::Timeout,
+        [_, how] if how.eq_ignore_ascii_case(b"error") => Unblock::Error,
+        [_, _] => return Err(Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
+        _ => return Err(wrong_sub_arity("client", b"unblock")),
+    };
+    let id = command::parse_integer(options[0]);
+    let id = id.ok_or_else(|| Reply::error("ERR value is not an integer or out of range"))?;
+    Ok(CoreQuery::Unblock(id.cast_unsigned(), how))
 }
 
 fn list(options: &[&[u8]]) -> Result<Filter, Reply> {

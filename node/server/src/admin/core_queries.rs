@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use coracle_engine::{CoreId, Reply, Token};
+use coracle_engine::{CoreId, Reply, Token, Unblock};
 
 use crate::clients::state::ClientState;
 
@@ -53,6 +53,8 @@ pub(crate) enum CoreQuery {
     /// The same in the old form of Redis, which returns `OK`, or an error if there was no such
     /// client.
     KillOne(Filter),
+    /// End the blocking command of the client with this id, and return whether it had one.
+    Unblock(u64, Unblock),
     /// Return the digests of the last consistency checks; with `now`, leaders start a new check.
     Digests { now: bool },
 }
@@ -62,7 +64,7 @@ pub(crate) enum CoreQuery {
 pub(crate) enum CoreAnswer {
     /// Id and line of each client.
     Lines(Vec<(u64, String)>),
-    /// Number of connections that were closed.
+    /// Number of connections that were closed or unblocked.
     Killed(u64),
     /// A row for each group.
     Digests(Vec<(u32, Reply)>),
@@ -98,7 +100,9 @@ impl OpenQuery {
                 digests.sort_unstable_by_key(|(group, _)| *group);
                 Reply::Array(digests.into_iter().map(|(_, row)| row).collect())
             }
-            CoreQuery::Kill(_) => Reply::Integer(i64::try_from(killed).unwrap_or(i64::MAX)),
+            CoreQuery::Kill(_) | CoreQuery::Unblock(..) => {
+                Reply::Integer(i64::try_from(killed).unwrap_or(i64::MAX))
+            }
             CoreQuery::KillOne(_) if killed == 0 => Reply::error("ERR No such client"),
             CoreQuery::KillOne(_) => Reply::OK,
         }

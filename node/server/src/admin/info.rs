@@ -113,7 +113,7 @@ fn clients(w: &mut Writer<'_>) {
     w.line("connected_clients", w.stats.clients);
     w.line("cluster_connections", 0);
     w.line("maxclients", w.view.config.maxclients);
-    w.line("blocked_clients", 0);
+    w.sum("blocked_clients", |core| core.blocked_clients);
     w.line(
         "evicted_clients",
         w.stats.client_uses.iter().map(|clients| clients.evicted).sum::<u64>(),

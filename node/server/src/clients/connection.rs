@@ -30,6 +30,8 @@ pub(super) const OUTPUT_SOFT_MAX: usize = 8 << 20;
 const OUTPUT_HARD_MAX: usize = 32 << 20;
 /// Bytes that are received from a client that does not read its replies meanwhile.
 const INPUT_MAX: usize = 32 << 20;
+/// Bytes that are received behind a blocking command while memory is short.
+const BLOCKED_INPUT_MAX: usize = 64 << 10;
 /// Bits of a token that number the commands of a connection slot; the rest name the slot.
 const SEQUENCE_BITS: u32 = 40;
 
@@ -244,6 +246,10 @@ impl Connection {
         assert!(pending.reply.is_none(), "token {} was answered twice", token.0);
         // An exclusive command is always the last one.
         self.exclusive &= offset + 1 < pending_count;
+        // So is a blocking one.
+        if offset + 1 == pending_count && std::mem::take(&mut self.state.is_blocked) {
+            self.calls.restart(&mut pending.call);
+        }
         let mut reply = self.state.transaction.answered(token, reply);
         if pending.protocol == Protocol::Resp2 && pending.shape != ReplyShape::Plain {
             reply = pending.shape.flatten(reply);
@@ -266,6 +272,20 @@ impl Connection {
         }
     }
 
+    /// Drops the blocking command of this token, and takes no further one.
+    pub(super) fn abandon(&mut self, token: Token) {
+        if self.state.is_blocked && token == self.token(self.next_sequence() - 1) {
+            // The engine has answered all earlier commands.
+            self.first += self.pending.drain(..).len() as u64;
+            (self.awaited_bytes, self.state.is_blocked, self.closing) = (0, false, true);
+        }
+    }
+
+    /// Whether the ring receives from the client.
+    pub(super) fn is_receiving(&self) -> bool {
+        self.receive != Receive::Nothing
+    }
+
     /// Whether no further command may be taken now. While memory is short, commands are taken one
     /// by one.
     pub(super) fn is_full(&self, short: bool, core: &Core) -> bool {
@@ -275,6 +295,7 @@ impl Connection {
     fn is_full_of_replies(&self, short: bool) -> bool {
         let replies = self.reply_bytes();
         self.exclusive
+            || self.state.is_blocked
             || self.state.transaction.needs_reply()
             || self.pending.len() >= PENDING_MAX
             || replies >= OUTPUT_SOFT_MAX
@@ -293,6 +314,9 @@ impl Connection {
     pub(super) fn may_buffer_input(&self, short: bool) -> bool {
         let unread = self.unread_bytes();
         let is_open = !self.closing && !self.half_closed && !self.memory_paused;
+        if self.state.is_blocked {
+            return is_open && self.input.len() < if short { BLOCKED_INPUT_MAX } else { INPUT_MAX };
+        }
         is_open && !short && unread >= OUTPUT_SOFT_MAX / 2 && self.input.len() < INPUT_MAX
     }
 

@@ -25,6 +25,9 @@ impl Clients {
                 CoreQuery::Kill(filter) | CoreQuery::KillOne(filter) => {
                     CoreAnswer::Killed(self.kill(&filter, ring, context.core))
                 }
+                CoreQuery::Unblock(id, how) => {
+                    CoreAnswer::Killed(self.unblock(id, how, context.core).into())
+                }
                 CoreQuery::Digests { now } => CoreAnswer::Digests(digest_rows(context.core, now)),
             };
             queries.answer(here, number, answer);

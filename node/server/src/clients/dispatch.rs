@@ -12,7 +12,7 @@ use super::context::Context;
 use super::memory::ClientMemory;
 use super::state::ClientState;
 use super::transaction::Step;
-use super::{keyless, scripts};
+use super::{blocked, keyless, scripts};
 use crate::access::authorize;
 use crate::admin::{self, Outcome};
 
@@ -120,7 +120,7 @@ fn execute(
             let reply_bytes = context.core.reply_bytes(&command);
             match memory.reserve(connection, reply_bytes) {
                 Ok(()) => {
-                    let shape = ReplyShape::of(spec, args);
+                    let shape = blocked::begin(connection, &command, ReplyShape::of(spec, args));
                     submit(connection, command, (shape, reply_bytes), context);
                 }
                 Err(refusal) => connection.answer(refusal),

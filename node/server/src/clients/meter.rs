@@ -145,6 +145,11 @@ impl Calls {
         self.meter.set_time(Instant::now());
     }
 
+    /// Leaves the time until now out of a command's latency: it has waited for other clients.
+    pub(super) fn restart(&self, call: &mut Call) {
+        call.usec = self.meter.now_us.get();
+    }
+
     /// Records the latency and the outcome of a command.
     pub(super) fn answered(&self, call: &mut Call, reply: &Reply) {
         call.usec = self.meter.now_us.get().saturating_sub(call.usec);

@@ -1,5 +1,6 @@
 //! The client connections of one core: accepting, receiving, sending, backpressure and closing.
 
+mod blocked;
 mod connection;
 mod context;
 mod core_queries;
@@ -167,8 +168,9 @@ impl Clients {
 
     /// Handles the end of a client's input, or a broken connection. Complete commands are still
     /// executed.
-    pub(crate) fn ended(&mut self, index: usize) {
+    pub(crate) fn ended(&mut self, index: usize, core: &mut Core) {
         if let Some(connection) = self.slots[index].connection.as_mut() {
+            core.client_leaves(connection.client());
             connection.half_closed = true;
             connection.draining = false;
             self.touch(index);
@@ -278,9 +280,6 @@ impl Clients {
                 take_buffered(connection, &mut ranges, &mut self.memory, context);
             }
             connection.closing |= connection.half_closed && !connection.paused;
-            if connection.half_closed {
-                context.core.client_leaves(connection.client());
-            }
             // The engine may begin its commands in the next turn, which makes room.
             let makes_room =
                 connection.paused && context.core.waiting_bytes(connection.client()) > 0;
@@ -293,6 +292,7 @@ impl Clients {
             }
             self.memory.count(index, connection, context.core);
             connection.set_receive(self.memory.receive(index, connection), ring);
+            blocked::check(connection, context.core);
             let is_done = connection.closing && connection.is_drained();
             if connection.is_overflowing() || (is_done && !connection.draining) {
                 self.close(index, ring, context.core);

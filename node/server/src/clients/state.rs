@@ -59,6 +59,8 @@ pub(crate) struct ClientState {
     pub(crate) no_evict: bool,
     /// `CLIENT NO-TOUCH`.
     pub(crate) no_touch: bool,
+    /// Its last command may block, and is not answered yet.
+    pub(crate) is_blocked: bool,
     /// The open transaction and the watched keys.
     pub(crate) transaction: Transaction,
 }
@@ -105,6 +107,7 @@ impl ClientState {
             commands: 0,
             no_evict: false,
             no_touch: false,
+            is_blocked: false,
             transaction: Transaction::default(),
         }
     }
@@ -182,6 +185,9 @@ impl ClientState {
         }
         if self.transaction.queued().is_some() {
             flags.push('x');
+        }
+        if self.is_blocked {
+            flags.push('b');
         }
         if flags.is_empty() { "N".to_owned() } else { flags }
     }

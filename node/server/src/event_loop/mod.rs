@@ -198,7 +198,7 @@ impl EventLoop {
                 _ => {}
             },
             Event::ReceiveClosed { socket, key, .. } => match split(key) {
-                (Kind::Client, index) => self.clients.ended(index),
+                (Kind::Client, index) => self.clients.ended(index, &mut self.core),
                 _ => self.peer_ended(socket, key),
             },
             Event::SendFailed { socket, key, .. } => match split(key) {
@@ -291,6 +291,7 @@ impl EventLoop {
         for found in effects.divergences.drain(..) {
             admin::log_divergence(self.me.core.0, &found);
         }
+        effects.disconnects.drain(..).for_each(|token| self.clients.disconnect(token));
         if !effects.replies.is_empty() {
             // Once for all of them: what this turn has done so far is part of their time.
             self.meter.set_time(Instant::now());

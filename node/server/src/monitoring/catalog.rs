@@ -123,6 +123,9 @@ const OF_CORES: &[(&str, &str, Number)] = &[
     ("coracle_client_memory_bytes", "Memory for commands and replies that are under way.", |c| {
         c.clients.bytes
     }),
+    ("coracle_blocked_clients", "Clients that wait in a blocking command.", |c| {
+        c.stats.blocked_clients
+    }),
     ("coracle_keys", "Keys of all replicas here.", |c| c.stats.keys),
     (
         "coracle_keys_led",

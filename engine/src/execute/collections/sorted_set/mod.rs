@@ -18,7 +18,7 @@ use crate::command::flags::zadd::{CH, GT, INCR, LT, NX, XX};
 use crate::command::flags::zset::{REV, SINGLE, WITH_SCORES};
 use crate::command::format_double;
 use crate::command::span::{Score, Span};
-use crate::execute::collections::shared::{Scan, random_ranks, to_count};
+use crate::execute::collections::shared::{Scan, flattened, random_ranks, to_count};
 use crate::execute::keys::Keys;
 use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::work_budget::WorkBudget;
@@ -145,6 +145,15 @@ pub(in crate::execute) fn pop_first(
         }
     }
     Ok(Reply::Null)
+}
+
+/// `BZPOPMIN` and `BZPOPMAX`, without the waiting.
+pub(in crate::execute) fn pop_one(
+    keys: &mut Keys<'_>,
+    flags: u8,
+    candidates: EncodedArgs<'_>,
+) -> CommandResult {
+    pop_first(keys, 1, flags, candidates).map(|reply| flattened(flattened(reply)))
 }
 
 fn pop_pairs(keys: &mut Keys<'_>, key: &[u8], count: i64, flags: u8) -> Result<Vec<Reply>, Stop> {

@@ -20,7 +20,7 @@ pub(in crate::execute) use claim::{auto_claim, claim};
 pub(in crate::execute) use entries::{add, del, len, range, set_id, trim};
 pub(in crate::execute) use groups::{ack, group, pending};
 pub(in crate::execute) use info::info;
-pub(in crate::execute) use read::{read, read_group};
+pub(in crate::execute) use read::{count_after, count_undelivered, read, read_group};
 
 use crate::Reply;
 use crate::command::error::{CommandError, excerpt};

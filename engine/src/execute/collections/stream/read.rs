@@ -9,12 +9,13 @@ use super::view::{Stream, after};
 use super::{at_most, list, no_key_or_group, now_ms};
 use crate::Reply;
 use crate::command::error::CommandError;
-use crate::command::flags::stream::{BLOCKS, NO_ACK};
+use crate::command::flags::stream::{LAST_IDS, NO_ACK};
 use crate::command::stream_id::StreamId;
 use crate::execute::keys::Keys;
 use crate::execute::operands::Pairs;
 use crate::execute::stop::CommandResult;
 use crate::execute::work_budget::WorkBudget;
+use crate::store::Collection;
 
 /// So many bytes of names count as one more changed element.
 const NAME_BYTES_PER_CHANGE: usize = 128;
@@ -24,8 +25,6 @@ const ONLY_IN_GROUP: &str = "The > ID can be specified only when calling XREADGR
 const NOT_IN_GROUP: &str = "The $ ID is meaningless in the context of XREADGROUP: you want to read \
     the history of this consumer by specifying a proper ID, or use the > ID to get new messages. \
     The $ ID would just return an empty result set.";
-const WOULD_BLOCK: &str =
-    "there are no new entries, and blocking is not supported by Coracle; poll without BLOCK";
 
 pub(in crate::execute) fn read(
     keys: &Keys<'_>,
@@ -33,10 +32,13 @@ pub(in crate::execute) fn read(
     count: i64,
     streams: Pairs<'_>,
 ) -> CommandResult {
-    let (budget, mut found) = (keys.budget(), Vec::new());
+    let (budget, mut found, mut last_ids) = (keys.budget(), Vec::new(), Vec::new());
     for (key, id) in streams {
         let stream = Stream::of(keys, key)?;
         budget.search(key)?;
+        if flags & LAST_IDS != 0 {
+            last_ids.push(stream.head().last_id.into());
+        }
         let last_seen = match id.bytes {
             b"$" => continue,
             b">" => return Err(CommandError::other(ONLY_IN_GROUP).into()),
@@ -47,7 +49,11 @@ pub(in crate::execute) fn read(
             found.push((budget.bulk(keys.name(key))?, list(budget, entries.map(Entry::reply))?));
         }
     }
-    reply(found, flags)
+    Ok(if found.is_empty() && flags & LAST_IDS != 0 {
+        Reply::Array(last_ids)
+    } else {
+        reply(found)
+    })
 }
 
 pub(in crate::execute) fn read_group(
@@ -76,11 +82,10 @@ pub(in crate::execute) fn read_group(
             found.push((budget.bulk(keys.name(key))?, entries));
         }
     }
-    let reply = reply(found, flags)?;
     for (key, plan) in plans {
         edit(keys, key, |stream| reader.apply(stream, &plan))?;
     }
-    Ok(reply)
+    Ok(reply(found))
 }
 
 /// The id after which a consumer reads its pending entries again; `None` if it wants new ones.
@@ -93,14 +98,18 @@ fn history_start(id: &[u8]) -> Result<Option<StreamId>, CommandError> {
     }
 }
 
-fn reply(found: Vec<(Reply, Reply)>, flags: u8) -> CommandResult {
-    if !found.is_empty() {
-        Ok(Reply::Map(found))
-    } else if flags & BLOCKS == 0 {
-        Ok(Reply::Null)
-    } else {
-        Err(CommandError::other(WOULD_BLOCK).into())
-    }
+fn reply(found: Vec<(Reply, Reply)>) -> Reply {
+    if found.is_empty() { Reply::Null } else { Reply::Map(found) }
+}
+
+/// The number of entries after an id.
+pub(in crate::execute) fn count_after(rows: &Collection, id: StreamId) -> usize {
+    Stream(rows).entries(after(id)).len()
+}
+
+/// The number of entries that a group has not had yet; `None` if there is no such group.
+pub(in crate::execute) fn count_undelivered(rows: &Collection, group: &[u8]) -> Option<usize> {
+    Some(count_after(rows, Stream(rows).group(group)?.last_delivered_id))
 }
 
 /// The arguments of an `XREADGROUP` that hold for all its streams.

@@ -1,0 +1,147 @@
+//! One blocked command: which try it makes, and what the result of a try means.
+
+use crate::command::Command;
+use crate::command::blocking::BlockingCommand;
+use crate::command::poll::Want;
+use crate::core::context::Context;
+use crate::planted::{Bug, planted};
+use crate::reply::ErrorKind;
+use crate::request::{ClientCommand, Origin, Task, TaskOutcome};
+use crate::{ReadMode, Reply, Via, WallMillis};
+
+/// A non-blocking command on behalf of a waiter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Try {
+    /// A read of whether any key of a pop exists. It takes no log entry.
+    Probe,
+    /// A pop of one key alone, by its position. It needs no coordinator. Only the first key may be
+    /// tried so: what it has comes first whatever the others have.
+    OneKey(usize),
+    /// The command on all its keys at once.
+    Whole,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Trying(Try),
+    /// It is in the lines of its keys.
+    Sleeping,
+    /// Its try was refused, and it goes on in the next tick.
+    Resting,
+}
+
+/// What follows from the result of a try.
+pub(super) enum Verdict {
+    Answer(TaskOutcome),
+    /// The try may have taken an element.
+    Unknown(TaskOutcome),
+    Next(Try),
+    Sleep,
+    /// The try was certainly not executed.
+    Rest(TaskOutcome),
+}
+
+#[derive(Debug)]
+pub(super) struct Waiter {
+    pub(super) client: ClientCommand,
+    pub(super) command: BlockingCommand,
+    pub(super) wants: Vec<Want>,
+    pub(super) state: State,
+    /// A try has found all keys empty at once, so null is a linearizable answer.
+    pub(super) has_found_nothing: bool,
+    /// The line that waits for its try.
+    pub(super) woken_by: Option<Want>,
+    /// Its timeout, by the boot clock.
+    pub(super) until_ms: Option<u64>,
+    /// The tick until which refused tries are repeated, however short the timeout is.
+    pub(super) deadline: u64,
+    /// The memory that it is accounted with.
+    pub(super) bytes: usize,
+    /// It is a pop with a choice of keys in several buckets.
+    is_scattered: bool,
+    via: Via,
+    read_mode: ReadMode,
+    /// The wall clock minus the boot clock, when it began.
+    wall_offset_ms: u64,
+}
+
+impl Waiter {
+    pub(super) fn new(ctx: &Context, client: ClientCommand, task: &Task) -> Self {
+        let (command, now_ms) = (BlockingCommand::new(task.command.clone()), ctx.clocks.boot_ms());
+        let timeout_ms = task.command.timeout().and_then(|timeout| timeout.ms());
+        let wants = command.wants();
+        // A stream with `$` has no want yet.
+        let line_bytes = wants.iter().map(super::want_bytes).sum::<usize>()
+            + super::LINE_BYTES * task.command.keys().count().saturating_sub(wants.len());
+        Self {
+            client,
+            is_scattered: command.has_choice() && ctx.spans_buckets(&task.command),
+            command,
+            wants,
+            state: State::Resting,
+            has_found_nothing: false,
+            woken_by: None,
+            // The clock may be almost a millisecond behind.
+            until_ms: timeout_ms.map(|ms| now_ms + ms + 1),
+            deadline: task.deadline,
+            bytes: size_of::<Self>() + 2 * task.size_bytes() + line_bytes,
+            via: task.via,
+            read_mode: task.read_mode,
+            wall_offset_ms: task.at.0.wrapping_sub(now_ms),
+        }
+    }
+
+    /// The cheapest try, if `looks_empty` guesses right. A wrong guess costs a further try.
+    pub(super) fn first_try(&self, looks_empty: impl Fn(&Want) -> bool) -> Try {
+        match self.command.is_pop().then(|| self.wants.iter().position(|it| !looks_empty(it))) {
+            None => Try::Whole,
+            Some(None) => Try::Probe,
+            Some(Some(position)) => self.try_for(position),
+        }
+    }
+
+    /// The try for elements in the key of this position.
+    pub(super) fn try_for(&self, position: usize) -> Try {
+        let is_alone = position == 0 || planted(Bug::KeyPriorityIgnored);
+        if self.is_scattered && is_alone { Try::OneKey(position) } else { Try::Whole }
+    }
+
+    pub(super) fn task(&self, ctx: &Context, id: u64, kind: Try) -> Task {
+        let at = WallMillis(self.wall_offset_ms.wrapping_add(ctx.clocks.boot_ms()));
+        let command: Command = match kind {
+            Try::Probe => self.command.probe(at),
+            Try::OneKey(position) => self.command.on_one_key(position, at),
+            Try::Whole => self.command.whole(at),
+        };
+        let task = Task::new(Origin::Waiter(id), command, at, ctx.deadline());
+        Task { via: self.via, read_mode: self.read_mode, ..task }
+    }
+
+    /// Takes the result of the try that is under way.
+    pub(super) fn judge(&mut self, outcome: TaskOutcome) -> Verdict {
+        let State::Trying(kind) = self.state else { unreachable!("a try is answered once") };
+        let is_empty = match (&outcome, outcome.kind()) {
+            (_, Some(ErrorKind::Transient | ErrorKind::Unavailable)) => {
+                return Verdict::Rest(outcome);
+            }
+            (_, Some(ErrorKind::Uncertain)) if planted(Bug::UnknownPopRepeated) => {
+                return Verdict::Rest(outcome);
+            }
+            (_, Some(ErrorKind::Uncertain)) => return Verdict::Unknown(outcome),
+            (TaskOutcome::Done(Reply::Integer(0)), _) => true,
+            (TaskOutcome::Done(Reply::Integer(_)), _) => return Verdict::Next(self.try_for(0)),
+            (TaskOutcome::Done(reply), _) => self.command.finds_nothing(reply),
+            _ => false,
+        };
+        if !is_empty {
+            return Verdict::Answer(outcome);
+        }
+        if !self.has_found_nothing {
+            if matches!(kind, Try::OneKey(_)) {
+                return Verdict::Next(Try::Whole);
+            }
+            (self.has_found_nothing, self.wants) = (true, self.command.wants());
+        }
+        Verdict::Sleep
+    }
+}

@@ -1,0 +1,110 @@
+//! The polls that the leaders of one core hold until a key has elements.
+//!
+//! A poll is a hint, not a linearizable read: it is answered from the applied state, needs no
+//! quorum and wakes no quiescent group. It is level-triggered, so nothing is missed between two.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coracle_raft::GroupId;
+use smallvec::SmallVec;
+
+use crate::command::Command;
+use crate::command::encoding::CommandView;
+use crate::command::poll::Want;
+use crate::request::{Origin, Task};
+use crate::store::Bucket;
+
+/// Bytes accounted for each key of a poll, beside two copies of it.
+const KEY_BYTES: usize = 96;
+
+/// A poll's group, and its number in the order of arrival.
+pub(crate) type PollId = (GroupId, u64);
+
+#[derive(Debug, Default)]
+pub(crate) struct HeldPolls {
+    last_number: u64,
+    held: BTreeMap<PollId, (Origin, Command)>,
+    by_key: BTreeMap<Box<[u8]>, SmallVec<[PollId; 1]>>,
+    /// Those with a key that may have changed since they were evaluated.
+    changed: BTreeSet<PollId>,
+    bytes: usize,
+}
+
+impl HeldPolls {
+    pub(crate) fn hold(&mut self, group: GroupId, Task { origin, command, .. }: Task) {
+        self.last_number += 1;
+        let id = (group, self.last_number);
+        for key in keys_of(&command) {
+            self.by_key.entry(key.into()).or_default().push(id);
+        }
+        self.bytes += bytes_of(&command);
+        self.held.insert(id, (origin, command));
+    }
+
+    pub(crate) fn get(&self, id: PollId) -> Option<&Command> {
+        self.held.get(&id).map(|(_, command)| command)
+    }
+
+    /// Takes out a poll that is held, and returns who waits for its answer.
+    pub(crate) fn remove(&mut self, id: PollId) -> Origin {
+        let (origin, command) = self.held.remove(&id).expect("the poll is held");
+        for key in keys_of(&command) {
+            if let Some(polls) = self.by_key.get_mut(key) {
+                polls.retain(|other| *other != id);
+                if polls.is_empty() {
+                    self.by_key.remove(key);
+                }
+            }
+        }
+        self.bytes -= bytes_of(&command);
+        origin
+    }
+
+    /// The groups that have polls.
+    pub(crate) fn groups(&self) -> Vec<GroupId> {
+        let after = |&group: &GroupId| Some(self.held.range((group, u64::MAX)..).next()?.0.0);
+        std::iter::successors(self.held.keys().next().map(|id| id.0), after).collect()
+    }
+
+    pub(crate) fn of_group(&self, group: GroupId) -> Vec<PollId> {
+        self.held.range((group, 0)..=(group, u64::MAX)).map(|(&id, _)| id).collect()
+    }
+
+    pub(crate) fn next_changed(&mut self) -> Option<PollId> {
+        self.changed.pop_first()
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Notes a write that is about to be applied to a bucket.
+    #[inline]
+    pub(super) fn note_write(&mut self, bucket: &Bucket, write: &CommandView<'_>) {
+        if self.held.is_empty() {
+            return;
+        }
+        write.keys().for_each(|key| self.note_key(key));
+        // The outcome of a transaction does not name the keys that it changes.
+        if write.op.is_two_phase() {
+            bucket.transactions().locks().for_each(|(key, _)| self.note_key(key));
+        }
+    }
+
+    /// Notes that keys of a group were flushed.
+    pub(super) fn note_flush(&mut self, group: GroupId) {
+        self.changed.extend(self.of_group(group));
+    }
+
+    fn note_key(&mut self, key: &[u8]) {
+        self.changed.extend(self.by_key.get(key).into_iter().flatten());
+    }
+}
+
+fn keys_of(poll: &Command) -> impl Iterator<Item = &[u8]> {
+    poll.view().args().filter_map(Want::parse).map(|(key, _)| key)
+}
+
+fn bytes_of(poll: &Command) -> usize {
+    size_of::<Task>() + 2 * poll.payload().len() + KEY_BYTES * poll.view().arg_count()
+}
