@@ -5,10 +5,9 @@ use coracle_setup::error_kind::ErrorKind;
 
 /// Common commands of Redis that Coracle lacks. A similar name, such as `lpop` for `blpop`, would
 /// hide the reason.
-const MISSING: [(&str, &str); 3] = [
+const MISSING: [(&str, &str); 2] = [
     ("blocking commands", "blpop brpop blmove blmpop brpoplpush bzpopmin bzpopmax bzmpop"),
     ("functions", "fcall fcall_ro"),
-    ("pub/sub", "publish subscribe psubscribe unsubscribe pubsub"),
 ];
 
 /// Advice for the error reply to `words`. `names` are the commands that the prompt knows.

@@ -144,7 +144,8 @@ pub enum PeerMessage {
     /// version 2 of the protocol on.
     Times(Payload),
     /// A message about configurations and shard moves, in this crate's encoding. From
-    /// [`PROTOCOL_DYNAMIC`] on.
+    /// [`PROTOCOL_DYNAMIC`] on. Those that begin with byte 255 belong to the driver, which carries
+    /// pub/sub in them.
     Control(Payload),
     /// The heartbeats, read rounds and acknowledgements of many groups, see [`crate::Signal`]. From
     /// [`PROTOCOL_DYNAMIC`] on.

@@ -4,7 +4,7 @@
 //! proportion to its length times that of the key (CVE-2022-36021, CVE-2024-31228).
 
 /// Whether all of `text` is as `pattern` says; `None` if that takes more steps than `fuel` has.
-pub(crate) fn matches(pattern: &[u8], text: &[u8], fuel: &mut u32) -> Option<bool> {
+pub fn matches(pattern: &[u8], text: &[u8], fuel: &mut u32) -> Option<bool> {
     let (mut p, mut t) = (0, 0);
     // Where to go on if what follows the last star does not fit: with one more byte for the star.
     // What stood before that star fits already, and can leave it no better start.

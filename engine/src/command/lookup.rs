@@ -1,7 +1,7 @@
 //! Finds the row of a command or subcommand by its name.
 
 use crate::FeatureLevel;
-use crate::command::row::Row;
+use crate::command::row::{Family, Row};
 use crate::command::spec::Spec;
 use crate::command::table::{ROWS, SPECS, SUBCOMMANDS};
 
@@ -18,6 +18,12 @@ impl Spec {
     /// The feature level that the cluster needs for every form of the command.
     pub fn level(&self) -> FeatureLevel {
         self.row().level
+    }
+
+    /// Whether it is a command of pub/sub.
+    #[inline]
+    pub const fn is_pubsub(&self) -> bool {
+        matches!(self.row().family, Family::PubSub)
     }
 
     /// The subcommands, with names such as `client|list`; empty if there are none.

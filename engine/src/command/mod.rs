@@ -49,6 +49,7 @@ pub use controller::read_configuration;
 pub(crate) use controller::{CLIENTS_KEY, store_configuration};
 pub use decode::{decode, decode_in, decode_once, decode_spec, unknown_command, wrong_arity};
 pub use double::format_double;
+pub use glob::matches as matches_pattern;
 pub(crate) use limits::HYPERLOGLOG_BYTES;
 pub use limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use lookup::lookup;

@@ -129,8 +129,8 @@ commands {
             "setinfo" [] (attribute: Bytes, value: Bytes)
                 => "Sets the name or version of the client library.";
             "info" [] () => "Describes the connection.";
-            "list" [Admin] () "[TYPE NORMAL | ID id [id ...]]"
-                => "Lists the connections of this node.";
+            "list" [Admin] () "[TYPE NORMAL | PUBSUB] [ID id [id ...]]"
+                => "Lists the connections of all nodes; on a core's port, of this node.";
             "kill" [Admin] (filter: Bytes) "ip:port | filter value [filter value ...]"
                 => "Closes connections of this node.";
             "unblock" [Admin] (id: Integer) "client-id [TIMEOUT | ERROR]"
@@ -205,6 +205,44 @@ commands {
     Asking "asking" "3.0.0" V0 Cluster Fast [AclConnection]
         "Accepted for compatibility; slots never redirect with ASK."
         () scope(Node);
+
+    // Pub/sub.
+    Subscribe "subscribe" "2.0.0" V4 PubSub Slow [NoScript Loading Stale]
+        "Listens for messages that are published to channels."
+        (channel: List) scope(Node);
+    Unsubscribe "unsubscribe" "2.0.0" V4 PubSub Slow [NoScript Loading Stale]
+        "Stops listening to the given channels, or to all."
+        (channel: Rest) scope(Node);
+    PSubscribe "psubscribe" "2.0.0" V4 PubSub Slow [NoScript Loading Stale]
+        "Listens for messages on all channels that match patterns."
+        (pattern: List) scope(Node);
+    PUnsubscribe "punsubscribe" "2.0.0" V4 PubSub Slow [NoScript Loading Stale]
+        "Stops listening to the given patterns, or to all."
+        (pattern: Rest) scope(Node);
+    SSubscribe "ssubscribe" "7.0.0" V4 PubSub Slow [NoScript Loading Stale]
+        "Listens for messages that are published to shard channels."
+        (shardchannel: List) scope(Node);
+    SUnsubscribe "sunsubscribe" "7.0.0" V4 PubSub Slow [NoScript Loading Stale]
+        "Stops listening to the given shard channels, or to all."
+        (shardchannel: Rest) scope(Node);
+    Publish "publish" "2.0.0" V4 PubSub Fast [Loading Stale]
+        "Sends a message to a channel's subscribers on all nodes, and counts them."
+        (channel: Bytes, message: Bytes) scope(Node);
+    SPublish "spublish" "7.0.0" V4 PubSub Fast [Loading Stale]
+        "Sends a message to a shard channel's subscribers on all nodes, and counts them."
+        (shardchannel: Bytes, message: Bytes) scope(Node);
+    PubSub "pubsub" "2.8.0" V4 PubSub Slow [Loading Stale]
+        "Describes the subscriptions of all nodes."
+        (subcommand: Bytes) "subcommand [arguments ...]" scope(Node)
+        subcommands {
+            "channels" [] () "[pattern]" => "Returns the channels that have subscribers.";
+            "numsub" [] () "[channel ...]" => "Counts the subscribers of channels.";
+            "numpat" [] () => "Counts the distinct patterns that have subscribers.";
+            "shardchannels" [] () "[pattern]"
+                => "Returns the shard channels that have subscribers.";
+            "shardnumsub" [] () "[shardchannel ...]" => "Counts the subscribers of shard channels.";
+            "help" [] () => "Describes the subcommands.";
+        };
 
     // The whole keyspace.
     DbSize "dbsize" "1.0.0" V0 Database Fast []

@@ -5,7 +5,6 @@ pub(super) const NOTE: &str = "(not supported by Coracle; docs/commands.md lists
 
 const NAMES: &[&str] = &[
     "pfdebug pfselftest",
-    "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
     "fcall fcall_ro migrate restore-asking swapdb waitaof",
     "failover psync replconf replicaof slaveof sync",
     "acl bgrewriteaof bgsave debug lastsave lolwut module monitor save shutdown",

@@ -18,8 +18,8 @@ pub fn encode_reply(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
             push_integer(*value, out);
             out.extend_from_slice(b"\r\n");
         }
-        Reply::Bulk(bytes) => push_bulk(bytes, out),
-        Reply::Value(slice) => push_bulk(slice.bytes(), out),
+        Reply::Bulk(bytes) => encode_bulk(bytes, out),
+        Reply::Value(slice) => encode_bulk(slice.bytes(), out),
         Reply::Null => out.extend_from_slice(if resp3 { b"_\r\n" } else { b"$-1\r\n" }),
         Reply::Array(items) => {
             push_head(b'*', items.len(), out);
@@ -45,7 +45,7 @@ pub fn encode_reply(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
             if resp3 {
                 push_line(b',', &text, out);
             } else {
-                push_bulk(text.as_bytes(), out);
+                encode_bulk(text.as_bytes(), out);
             }
         }
         Reply::Boolean(value) => out.extend_from_slice(match (resp3, value) {
@@ -61,7 +61,7 @@ pub fn encode_reply(reply: &Reply, protocol: Protocol, out: &mut Vec<u8>) {
                 out.extend_from_slice(text.as_bytes());
                 out.extend_from_slice(b"\r\n");
             } else {
-                push_bulk(text.as_bytes(), out);
+                encode_bulk(text.as_bytes(), out);
             }
         }
     }
@@ -95,7 +95,22 @@ pub fn encode_no_list(protocol: Protocol, out: &mut Vec<u8>) {
 pub fn encode_request(args: &[&[u8]], out: &mut Vec<u8>) {
     push_head(b'*', args.len(), out);
     for arg in args {
-        push_bulk(arg, out);
+        encode_bulk(arg, out);
+    }
+}
+
+/// Appends the beginning of a message that no command has asked for; `len` elements must follow.
+pub fn encode_push_head(len: usize, protocol: Protocol, out: &mut Vec<u8>) {
+    push_head(if protocol == Protocol::Resp3 { b'>' } else { b'*' }, len, out);
+}
+
+/// Appends each of `messages`, which are arrays, in the same way.
+pub fn encode_pushes(messages: &[Reply], protocol: Protocol, out: &mut Vec<u8>) {
+    for message in messages {
+        if let Reply::Array(items) = message {
+            encode_push_head(items.len(), protocol, out);
+            push_all(items, protocol, out);
+        }
     }
 }
 
@@ -105,7 +120,8 @@ fn push_all(items: &[Reply], protocol: Protocol, out: &mut Vec<u8>) {
     }
 }
 
-fn push_bulk(bytes: &[u8], out: &mut Vec<u8>) {
+/// Appends a bulk string.
+pub fn encode_bulk(bytes: &[u8], out: &mut Vec<u8>) {
     const FRAMING_BYTES: usize = 1 + 20 + 2 + 2;
     out.reserve(bytes.len() + FRAMING_BYTES);
     out.push(b'$');

@@ -10,7 +10,10 @@ mod reply;
 mod request;
 mod skip;
 
-pub use encode::{encode_no_list, encode_reply, encode_request, encode_shaped};
+pub use encode::{
+    encode_bulk, encode_no_list, encode_push_head, encode_pushes, encode_reply, encode_request,
+    encode_shaped,
+};
 pub use error::ProtocolError;
 pub use reader::ReplyReader;
 pub use reply::{ReplyParser, parse_reply};

@@ -6,9 +6,9 @@
 //! drives them. `admin` answers commands that concern the node rather than the data. A module
 //! imports only those before it in this order:
 //!
-//! `access`, `clock`, `keepalive`, `ring_key`, `storage`, `write_trace` → `scripts` →
-//! `clients::transaction` → `clients::state` → `admin` → `shared` → `peers` → the rest of `clients`
-//! → `event_loop` → `monitoring` → `start`.
+//! `access`, `broadcast`, `clock`, `keepalive`, `ring_key`, `storage`, `write_trace` → `scripts` →
+//! `clients::subscriptions`, `clients::transaction` → `clients::state` → `admin` → `shared` →
+//! `peers` → the rest of `clients` → `event_loop` → `monitoring` → `start`.
 
 /// A named place where tests can end or stop the process (tests/README.md): nothing without the
 /// feature `failpoints`.
@@ -22,6 +22,7 @@ macro_rules! failpoint {
 mod access;
 mod admin;
 mod background;
+mod broadcast;
 mod clients;
 mod clock;
 mod event_loop;

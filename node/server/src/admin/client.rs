@@ -2,7 +2,7 @@
 
 use coracle_engine::{Reply, Unblock, command};
 
-use super::core_queries::{CoreQuery, Filter};
+use super::core_queries::{ClientType, CoreQuery, Filter};
 use super::node_view::NodeView;
 use super::replies::{bulk, help, number, printable, unknown_sub, wrong_sub_arity};
 use crate::clients::state::{ClientState, valid_name};
@@ -18,10 +18,10 @@ const HELP: &[&str] = &[
     "KILL <ip:port>",
     "    Close the connection from this address.",
     "KILL <option> <value> [<option> <value> ...]",
-    "    Close connections; options are ADDR <ip:port>, LADDR <ip:port>, ID <client-id>,",
-    "    TYPE normal, USER <username>, SKIPME (YES|NO).",
-    "LIST [TYPE normal] [ID <client-id> [<client-id> ...]]",
-    "    Return information about the connections of this node.",
+    "    Close connections of this node; options are ADDR <ip:port>, LADDR <ip:port>,",
+    "    ID <client-id>, TYPE (NORMAL|PUBSUB), USER <username>, SKIPME (YES|NO).",
+    "LIST [TYPE (NORMAL|PUBSUB)] [ID <client-id> [<client-id> ...]]",
+    "    Describe the connections of all nodes; on a core's port, those of this node.",
     "NO-EVICT (ON|OFF)",
     "    Accepted; connections are never evicted.",
     "NO-TOUCH (ON|OFF)",
@@ -74,7 +74,7 @@ pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_
 pub(super) fn core_query(args: &[&[u8]], state: &ClientState) -> Option<Result<CoreQuery, Reply>> {
     let is = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
     match &args[1..] {
-        options if is("list") => Some(list(options).map(CoreQuery::List)),
+        options if is("list") => Some(list_filter(options).map(CoreQuery::List)),
         [] if is("kill") => Some(Err(wrong_sub_arity("client", b"kill"))),
         [addr] if is("kill") => {
             let addr = Some(String::from_utf8_lossy(addr).into_owned());
@@ -99,11 +99,12 @@ fn unblock(options: &[&[u8]]) -> Result<CoreQuery, Reply> {
     Ok(CoreQuery::Unblock(id.cast_unsigned(), how))
 }
 
-fn list(options: &[&[u8]]) -> Result<Filter, Reply> {
+/// The clients that `CLIENT LIST` with these options asks for. The error is the reply.
+pub(crate) fn list_filter(options: &[&[u8]]) -> Result<Filter, Reply> {
     match options {
         [] => Ok(Filter::default()),
         [option, kind] if option.eq_ignore_ascii_case(b"type") => {
-            Ok(Filter { matches_none: !is_normal(kind)?, ..Filter::default() })
+            Ok(Filter { kind: Some(client_type(kind)?), ..Filter::default() })
         }
         [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
             let ids = ids.iter().map(|id| client_id(id)).collect::<Result<_, _>>()?;
@@ -125,7 +126,7 @@ fn kill(options: &[&[u8]], own: u64) -> Result<Filter, Reply> {
             b"id" => filter.ids = Some(vec![client_id(value)?]),
             b"addr" => filter.addr = text(),
             b"laddr" => filter.laddr = text(),
-            b"type" => filter.matches_none |= !is_normal(value)?,
+            b"type" => filter.kind = Some(client_type(value)?),
             b"user" if *value == b"default" => {}
             b"user" => {
                 let user = printable(value);
@@ -139,11 +140,11 @@ fn kill(options: &[&[u8]], own: u64) -> Result<Filter, Reply> {
     Ok(filter)
 }
 
-/// Whether this is the type of all clients of this server; the other types of Redis have none here.
-fn is_normal(kind: &[u8]) -> Result<bool, Reply> {
+fn client_type(kind: &[u8]) -> Result<ClientType, Reply> {
     match &kind.to_ascii_lowercase()[..] {
-        b"normal" => Ok(true),
-        b"master" | b"primary" | b"replica" | b"slave" | b"pubsub" => Ok(false),
+        b"normal" => Ok(ClientType::Normal),
+        b"pubsub" => Ok(ClientType::Subscriber),
+        b"master" | b"primary" | b"replica" | b"slave" => Ok(ClientType::Replication),
         _ => {
             let kind = printable(kind);
             Err(Reply::error(format!("ERR Unknown client type '{kind}'")))

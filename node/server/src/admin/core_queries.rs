@@ -28,14 +28,25 @@ pub(crate) struct Filter {
     pub(crate) laddr: Option<String>,
     /// The client does not have this id.
     pub(crate) skip: Option<u64>,
-    /// No client passes: the command asks for a type of clients that this server does not have.
-    pub(crate) matches_none: bool,
+    /// The client is of this type.
+    pub(crate) kind: Option<ClientType>,
+}
+
+/// The types of clients in Redis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientType {
+    Normal,
+    Subscriber,
+    /// Masters and replicas, which are no clients here.
+    Replication,
 }
 
 impl Filter {
     /// Whether a client is selected.
     pub(crate) fn matches(&self, state: &ClientState) -> bool {
-        !self.matches_none
+        let is_subscriber = state.subscriptions.any();
+        let own = if is_subscriber { ClientType::Subscriber } else { ClientType::Normal };
+        self.kind.is_none_or(|kind| kind == own)
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&state.id))
             && self.addr.as_ref().is_none_or(|addr| *addr == state.peer)
             && self.laddr.as_ref().is_none_or(|addr| *addr == state.local)

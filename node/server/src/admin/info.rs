@@ -9,7 +9,7 @@ use coracle_setup::output::one_line;
 use super::cluster_view;
 use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number};
-use super::stats::{ClientUse, NodeStats};
+use super::stats::{ClientUse, NodeStats, PubSubUse};
 use crate::clients::state::ClientState;
 use crate::write_trace::Stage;
 
@@ -77,6 +77,10 @@ impl Writer<'_> {
     fn sum(&mut self, name: &str, number: impl Fn(&CoreStats) -> u64) {
         self.line(name, self.stats.sum(number));
     }
+
+    fn sum_pubsub(&mut self, name: &str, number: impl Fn(&PubSubUse) -> u64) {
+        self.line(name, self.stats.client_uses.iter().map(|it| number(&it.pubsub)).sum::<u64>());
+    }
 }
 
 /// The same on all cores, because any of them may serve a client of the plain port.
@@ -114,6 +118,7 @@ fn clients(w: &mut Writer<'_>) {
     w.line("cluster_connections", 0);
     w.line("maxclients", w.view.config.maxclients);
     w.sum("blocked_clients", |core| core.blocked_clients);
+    w.sum_pubsub("pubsub_clients", |core| core.subscribers);
     w.line(
         "evicted_clients",
         w.stats.client_uses.iter().map(|clients| clients.evicted).sum::<u64>(),
@@ -137,6 +142,7 @@ fn memory(w: &mut Writer<'_>) {
     w.line("number_of_functions", 0);
     w.line("number_of_libraries", 0);
     w.line("coracle_data_memory_bytes", data);
+    w.sum_pubsub("coracle_pubsub_bytes", |core| core.bytes);
     w.sum("coracle_uncommitted_bytes", |core| core.uncommitted_bytes);
     w.sum("coracle_value_cache_bytes", |core| core.value_cache_bytes);
 }
@@ -181,9 +187,17 @@ fn stats(w: &mut Writer<'_>) {
     w.line("evicted_keys", 0);
     w.line("keyspace_hits", w.stats.lookups.hits);
     w.line("keyspace_misses", w.stats.lookups.misses);
+    w.sum_pubsub("pubsub_channels", |core| core.channels);
+    w.sum_pubsub("pubsub_patterns", |core| core.patterns);
+    w.sum_pubsub("pubsubshard_channels", |core| core.shard_channels);
     w.line("total_forks", 0);
     w.line("migrate_cached_sockets", 0);
     w.line("total_error_replies", w.view.timings.errors.sum().total);
+    w.sum_pubsub("coracle_messages_published", |core| core.published);
+    w.sum_pubsub("coracle_messages_delivered", |core| core.delivered);
+    w.sum_pubsub("coracle_subscribers_closed_slow", |core| core.closed_slow);
+    w.sum_pubsub("coracle_subscribers_closed_lost", |core| core.closed_lost);
+    w.sum_pubsub("coracle_pubsub_lagging_cores", |core| core.lagging_cores);
     w.sum("coracle_proposals", |core| core.proposals);
     w.sum("coracle_committed", |core| core.committed);
     w.sum("coracle_applied", |core| core.applied);

@@ -22,10 +22,12 @@ mod thresholds;
 mod timings;
 
 pub(crate) use self::auth_backoff::AuthBackoff;
+pub(crate) use self::client::list_filter;
 pub(crate) use self::commands::{Outcome, execute};
 pub(crate) use self::core_queries::{CoreAnswer, CoreQueries, CoreQuery, Filter};
 pub(crate) use self::digests::{digest_rows, log_divergence};
 pub(crate) use self::node_view::NodeView;
-pub(crate) use self::stats::{ClientUse, NodeStats, ProcessUse};
+pub(crate) use self::replies::{help, unknown_sub};
+pub(crate) use self::stats::{ClientUse, NodeStats, ProcessUse, PubSubUse};
 pub(crate) use self::thresholds::Thresholds;
 pub(crate) use self::timings::{Event, SlowCommand, Timings, Verdict};

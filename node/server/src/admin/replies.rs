@@ -7,7 +7,7 @@ pub(super) fn wrong_sub_arity(command: &str, sub: &[u8]) -> Reply {
     Reply::error(format!("ERR wrong number of arguments for '{command}|{sub}' command"))
 }
 
-pub(super) fn unknown_sub(command: &str, sub: &[u8]) -> Reply {
+pub(crate) fn unknown_sub(command: &str, sub: &[u8]) -> Reply {
     let sub = printable(sub);
     Reply::error(format!("ERR unknown subcommand '{sub}'. Try {command} HELP."))
 }
@@ -16,7 +16,7 @@ pub(super) fn unknown_argument(word: &[u8]) -> Reply {
     Reply::error(format!("ERR unknown argument '{}'", printable(word)))
 }
 
-pub(super) fn help(lines: &'static [&'static str]) -> Reply {
+pub(crate) fn help(lines: &'static [&'static str]) -> Reply {
     Reply::Array(lines.iter().map(|line| Reply::Status(line)).collect())
 }
 

@@ -180,6 +180,33 @@ pub(crate) struct ClientUse {
     pub(crate) received_bytes: u64,
     /// Bytes sent to clients.
     pub(crate) sent_bytes: u64,
+    /// Subscriptions and messages.
+    pub(crate) pubsub: PubSubUse,
+}
+
+/// The subscriptions and messages of one core.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PubSubUse {
+    /// Connections with subscriptions.
+    pub(crate) subscribers: u64,
+    /// Channels with subscribers.
+    pub(crate) channels: u64,
+    /// Patterns with subscribers.
+    pub(crate) patterns: u64,
+    /// Shard channels with subscribers.
+    pub(crate) shard_channels: u64,
+    /// Memory of subscriptions, and of undelivered and unacknowledged messages.
+    pub(crate) bytes: u64,
+    /// Cores that this one does not wait for when it publishes.
+    pub(crate) lagging_cores: u64,
+    /// Messages that were published here.
+    pub(crate) published: u64,
+    /// Messages that were queued for subscribers, once for each.
+    pub(crate) delivered: u64,
+    /// Subscribers that were closed because they read too slowly.
+    pub(crate) closed_slow: u64,
+    /// Subscribers that were closed because they may have missed a message.
+    pub(crate) closed_lost: u64,
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use coracle_net::resp::Protocol;
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::{Config, test_config};
 
+use super::core_queries::ClientType;
 use super::core_queries::Filter;
 use super::node_view::REDIS_VERSION;
 use super::replies::bulk;
@@ -260,11 +261,12 @@ fn small_commands_answer_like_redis() {
 fn client_list_and_kill_ask_all_cores() {
     let fixture = Fixture::new("");
     let all = Filter::default;
+    let of_type = |kind| CoreQuery::List(Filter { kind: Some(kind), ..all() });
     let some = |text: &str| Some(text.to_owned());
     let cases = [
         ("CLIENT LIST", CoreQuery::List(all())),
-        ("client list type NORMAL", CoreQuery::List(all())),
-        ("CLIENT LIST TYPE pubsub", CoreQuery::List(Filter { matches_none: true, ..all() })),
+        ("client list type NORMAL", of_type(ClientType::Normal)),
+        ("CLIENT LIST TYPE pubsub", of_type(ClientType::Subscriber)),
         ("CLIENT LIST ID 4 5", CoreQuery::List(Filter { ids: Some(vec![4, 5]), ..all() })),
         ("CLIENT KILL a:1", CoreQuery::KillOne(Filter { addr: some("a:1"), ..all() })),
         (
@@ -365,11 +367,13 @@ fn command_lists_the_whole_table() {
     }
 }
 
-/// Every command of node scope is answered with its least arguments, whatever they are.
+/// Every command of node scope but pub/sub is answered with its least arguments, whatever they are.
 #[test]
 fn every_node_command_has_an_answer() {
     let fixture = Fixture::new("");
-    for spec in command::SPECS.iter().filter(|spec| spec.scope == command::Scope::Node) {
+    for spec in
+        command::SPECS.iter().filter(|it| it.scope == command::Scope::Node && !it.is_pubsub())
+    {
         let line = format!("{}{}", spec.name, " 0".repeat(spec.arity.unsigned_abs() as usize - 1));
         let outcome = fixture.outcome(&mut state(Via::Plain, &fixture.config), &line);
         let (Outcome::Reply(reply) | Outcome::ReplyThenClose(reply)) = outcome else { continue };

@@ -10,10 +10,12 @@ use std::time::Instant;
 use coracle_engine::command::ReplyShape;
 use coracle_engine::{ClientId, Core, Reply, Token, WallMillis};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, ProtocolError, RequestParser};
-use coracle_ring::{Ring, SocketId};
+use coracle_ring::{Chunk, Ring, SocketId};
 
 use super::input::{BUFFER_KEEP, InputBuffer};
 use super::meter::{Call, Calls, Meter};
+use super::pubsub::Held;
+use super::pushes::{Backlog, Piece, Pushes};
 use super::state::ClientState;
 use super::timeouts::{Overdue, State, Timeouts};
 
@@ -96,6 +98,8 @@ pub(super) struct Connection {
     pub(super) timeouts: Timeouts,
     /// Measures the latency of its commands.
     pub(super) calls: Calls,
+    /// A command of pub/sub that was taken, and waits for its turn.
+    pub(super) held: Option<Held>,
     receive: Receive,
     parser: RequestParser,
     pending: VecDeque<Pending>,
@@ -106,6 +110,10 @@ pub(super) struct Connection {
     slot: u64,
     /// The last command is exclusive, see [`Self::expect_exclusive`].
     exclusive: bool,
+    /// The sequence number after the last command that publishes.
+    published_until: u64,
+    /// Messages for a subscriber. They are sent between the replies of `output`.
+    pushes: Pushes,
     output: Vec<u8>,
     /// Bytes that the kernel is sending.
     sent_bytes: usize,
@@ -147,6 +155,9 @@ impl Connection {
             first,
             slot: slot as u64,
             exclusive: false,
+            held: None,
+            published_until: first,
+            pushes: Pushes::default(),
             output: Vec::new(),
             sent_bytes: 0,
             spare: Vec::new(),
@@ -161,6 +172,11 @@ impl Connection {
     /// The id by which the engine knows this connection.
     pub(super) fn client(&self) -> ClientId {
         ClientId(u32::try_from(self.slot).expect("a core has far fewer connections"))
+    }
+
+    /// Its place in the table of connections.
+    pub(super) const fn slot(&self) -> usize {
+        self.slot as usize
     }
 
     /// Finds the next command at the start of `input`.
@@ -218,21 +234,26 @@ impl Connection {
 
     /// Formats the connection's line of `CLIENT LIST`.
     pub(super) fn line(&self, now: WallMillis) -> String {
-        self.state.line(now, self.input.len(), self.output.len())
+        self.state.line(now, self.input.len(), self.output.len() + self.pushes.bytes())
     }
 
     /// Answers a command that was executed here.
     pub(super) fn answer(&mut self, reply: Reply) {
         if self.pending.is_empty() {
-            self.first += 1;
-            let mut call = self.calls.take();
-            self.calls.answered(&mut call, &reply);
-            self.calls.finish(call, &self.state);
+            self.finish_at_once(&reply);
             resp::encode_reply(&reply, self.state.protocol, &mut self.output);
         } else {
             let bytes = reply.bytes();
             self.push(Some(reply), bytes);
         }
+    }
+
+    /// Counts a command that is answered without ever being pending.
+    fn finish_at_once(&mut self, reply: &Reply) {
+        self.first += 1;
+        let mut call = self.calls.take();
+        self.calls.answered(&mut call, reply);
+        self.calls.finish(call, &self.state);
     }
 
     /// Fills in the reply to an earlier command. Unknown tokens belong to earlier connections of
@@ -269,6 +290,7 @@ impl Connection {
             }
             self.pending.pop_front();
             self.first += 1;
+            self.pushes.release(self.first, self.output.len());
         }
     }
 
@@ -286,6 +308,51 @@ impl Connection {
         self.receive != Receive::Nothing
     }
 
+    /// Whether all commands that were executed have their replies.
+    pub(super) fn is_answered(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Records that the last command publishes, and that all before it do so too or are answered.
+    pub(super) fn note_publication(&mut self) {
+        self.published_until = self.next_sequence();
+    }
+
+    /// Whether no unanswered command does anything but publish.
+    pub(super) fn awaits_only_publications(&self) -> bool {
+        self.is_answered() || self.published_until == self.next_sequence()
+    }
+
+    /// Answers a change of subscriptions. All earlier commands must be answered.
+    pub(super) fn confirm(&mut self, confirmations: &[Reply]) {
+        self.finish_at_once(&Reply::OK);
+        resp::encode_pushes(confirmations, self.state.protocol, &mut self.output);
+    }
+
+    /// Sends confirmations that have no place in the reply of their transaction.
+    pub(super) fn push_confirmations(&mut self, confirmations: &[Reply], backlog: &Backlog) {
+        let mut bytes = Vec::new();
+        resp::encode_pushes(confirmations, self.state.protocol, &mut bytes);
+        self.push_message(&backlog.piece(&bytes));
+    }
+
+    /// Sends a piece of a message. As in Redis, a client's own message follows the reply to the
+    /// command that has published it.
+    pub(super) fn push_message(&mut self, piece: &Rc<Piece>) {
+        self.pushes.push(piece, self.published_until);
+        self.pushes.release(self.first, self.output.len());
+    }
+
+    /// Bytes of messages that wait for the client.
+    pub(super) const fn unread_message_bytes(&self) -> usize {
+        self.pushes.bytes()
+    }
+
+    /// Whether the client reads its messages so slowly that it must be closed.
+    pub(super) const fn is_slow_subscriber(&self) -> bool {
+        self.pushes.bytes() > OUTPUT_HARD_MAX
+    }
+
     /// Whether no further command may be taken now. While memory is short, commands are taken one
     /// by one.
     pub(super) fn is_full(&self, short: bool, core: &Core) -> bool {
@@ -296,6 +363,7 @@ impl Connection {
         let replies = self.reply_bytes();
         self.exclusive
             || self.state.is_blocked
+            || self.held.is_some()
             || self.state.transaction.needs_reply()
             || self.pending.len() >= PENDING_MAX
             || replies >= OUTPUT_SOFT_MAX
@@ -370,6 +438,7 @@ impl Connection {
             + self.spare.capacity()
             + self.reply_bytes()
             + commands
+            + self.held.as_ref().map_or(0, Held::bytes)
             + self.calls.bytes()
     }
 
@@ -388,9 +457,9 @@ impl Connection {
     pub(super) fn check_timeouts(&mut self, idle_max_seconds: u32) -> Option<Overdue> {
         let state = State {
             authenticated: self.state.user.is_authenticated(),
-            busy: !self.pending.is_empty(),
+            busy: !self.pending.is_empty() || self.held.is_some() || self.state.subscriptions.any(),
             in_command: !self.input.is_empty() && !self.paused && !self.memory_paused,
-            over_output_limit: self.reply_bytes() >= OUTPUT_SOFT_MAX,
+            over_output_limit: self.reply_bytes() + self.pushes.bytes() >= OUTPUT_SOFT_MAX,
             draining: self.draining,
         };
         self.timeouts.check(state, idle_max_seconds)
@@ -398,24 +467,31 @@ impl Connection {
 
     /// Whether everything taken is answered and handed to the kernel.
     pub(super) fn is_drained(&self) -> bool {
-        self.pending.is_empty() && self.output.is_empty() && !self.sending
+        self.pending.is_empty() && self.held.is_none() && !self.has_output() && !self.sending
+    }
+
+    const fn has_output(&self) -> bool {
+        !self.output.is_empty() || self.pushes.has_queued()
     }
 
     /// Bytes to send now, if any and if no send is under way.
-    pub(super) fn take_output(&mut self) -> Option<Vec<u8>> {
-        if self.sending || self.output.is_empty() {
+    pub(super) fn take_output(&mut self) -> Option<Vec<Chunk>> {
+        if self.sending || !self.has_output() {
             return None;
         }
         // The client has a second from now on to read it.
         (self.sending, self.timeouts.active) = (true, true);
         self.sent_bytes = self.output.len();
-        Some(std::mem::replace(&mut self.output, std::mem::take(&mut self.spare)))
+        Some(
+            self.pushes.merge(std::mem::replace(&mut self.output, std::mem::take(&mut self.spare))),
+        )
     }
 
     /// Handles a completed send, and keeps its buffer for reuse.
     pub(super) fn sent(&mut self, mut buffer: Vec<u8>) {
         self.sending = false;
         self.sent_bytes = 0;
+        self.pushes.sent();
         if buffer.capacity() <= BUFFER_KEEP {
             buffer.clear();
             self.spare = buffer;

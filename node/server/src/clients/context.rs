@@ -2,6 +2,7 @@
 
 use coracle_engine::{Core, CoreAddr, WallMillis};
 
+use super::PubSub;
 use crate::peers::Peers;
 use crate::scripts::TaskQueue;
 use crate::shared::Shared;
@@ -15,6 +16,8 @@ pub(crate) struct Context<'a> {
     pub(crate) me: CoreAddr,
     /// Its links to other nodes.
     pub(crate) peers: &'a Peers,
+    /// Its subscriptions, and the messages under way.
+    pub(crate) pubsub: &'a mut PubSub,
     /// The state that all cores of the node share.
     pub(crate) shared: &'a Shared,
     /// Samples the latency of writes.

@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use coracle_engine::Core;
 use coracle_ring::Ring;
 
 use super::connection::Connection;
@@ -23,7 +22,7 @@ impl Clients {
                     CoreAnswer::Lines(selected.map(line).collect())
                 }
                 CoreQuery::Kill(filter) | CoreQuery::KillOne(filter) => {
-                    CoreAnswer::Killed(self.kill(&filter, ring, context.core))
+                    CoreAnswer::Killed(self.kill(&filter, ring, context))
                 }
                 CoreQuery::Unblock(id, how) => {
                     CoreAnswer::Killed(self.unblock(id, how, context.core).into())
@@ -39,7 +38,7 @@ impl Clients {
 
     /// Closes connections, and returns their number. A connection that waits for the reply of a
     /// core query gets that first.
-    fn kill(&mut self, filter: &Filter, ring: &mut Ring, core: &mut Core) -> u64 {
+    fn kill(&mut self, filter: &Filter, ring: &mut Ring, context: &mut Context<'_>) -> u64 {
         let mut count = 0;
         for index in 0..self.slots.len() {
             let Some(connection) = self.slots[index].connection.as_mut() else { continue };
@@ -51,7 +50,7 @@ impl Clients {
                 connection.closing = true;
                 self.touch(index);
             } else {
-                self.close(index, ring, core);
+                self.close(index, ring, context);
             }
         }
         count

@@ -12,7 +12,7 @@ use super::context::Context;
 use super::memory::ClientMemory;
 use super::state::ClientState;
 use super::transaction::Step;
-use super::{blocked, keyless, scripts};
+use super::{blocked, keyless, pubsub, scripts};
 use crate::access::authorize;
 use crate::admin::{self, Outcome};
 
@@ -107,6 +107,9 @@ fn execute(
     connection.calls.name(spec);
     if let Err(refusal) = authorize(connection.state.user, spec, args) {
         return refuse(connection, refusal);
+    }
+    if pubsub::intercept(connection, spec, args, context) {
+        return;
     }
     if connection.state.transaction.takes(spec) || matches!(spec.scope, Scope::Node | Scope::Script)
     {
@@ -207,10 +210,7 @@ pub(super) fn take_into_transaction(
     let shape =
         if may_end { connection.state.transaction.reply_shape() } else { ReplyShape::Plain };
     match connection.state.transaction.take(connection.state.caller(), spec, args, context.now) {
-        Step::Answer(reply) => {
-            let reply = keyless::complete(&mut connection.state, None, reply, context);
-            connection.answer(reply);
-        }
+        Step::Answer(reply) => keyless::complete(connection, None, reply, context),
         Step::Submit(command) => {
             let reply_bytes = context.core.reply_bytes(&command);
             submit(connection, command, (shape, reply_bytes), context);

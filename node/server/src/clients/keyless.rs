@@ -1,10 +1,12 @@
 //! Commands without keys, which the node executes itself: alone, or as parts of a transaction.
 
-use coracle_engine::command::{CommandId, Spec};
+use coracle_engine::command::{CommandId, ReplyShape, Spec};
 use coracle_engine::{Reply, Token};
 use coracle_script::Sha;
 
+use super::connection::Connection;
 use super::context::Context;
+use super::pubsub;
 use super::state::ClientState;
 use super::transaction::Keyless;
 use crate::access::authorize;
@@ -44,21 +46,47 @@ pub(super) fn execute(
     admin::execute(spec, args, state, &view)
 }
 
-/// If `reply` says that a transaction was executed, executes its commands without keys and inserts
-/// their replies. `token` is that of the engine's answer, if it is one.
+/// Gives a connection the reply to the command with `token`, or else to the one that it is taking.
+/// If the reply says that a transaction was executed, its commands without keys are executed first,
+/// and their replies inserted.
 pub(super) fn complete(
-    state: &mut ClientState,
+    connection: &mut Connection,
     token: Option<Token>,
     reply: Reply,
-    context: &Context<'_>,
-) -> Reply {
-    let Some(keyless) = state.transaction.take_keyless(token) else { return reply };
-    let Reply::Array(on_keys) = reply else { return reply };
+    context: &mut Context<'_>,
+) {
+    let has_pubsub = |keyless: &[Keyless]| keyless.iter().any(|it| it.spec.is_pubsub());
+    let mut effects = pubsub::Effects::default();
+    let reply = match (connection.state.transaction.take_keyless(token), reply) {
+        (Some(keyless), Reply::Array(on_keys)) => {
+            let replies = execute_parts(connection, &keyless, on_keys, &mut effects, context);
+            if has_pubsub(&keyless) {
+                let token = token.unwrap_or_else(|| connection.expect(ReplyShape::Plain, 0));
+                return effects.finish(connection, token, replies, context.pubsub);
+            }
+            Reply::Array(replies)
+        }
+        (_, reply) => reply,
+    };
+    match token {
+        Some(token) => connection.reply(token, reply),
+        None => connection.answer(reply),
+    }
+}
+
+/// Executes the commands without keys of a transaction. Returns the replies of all its commands.
+fn execute_parts(
+    connection: &mut Connection,
+    keyless: &[Keyless],
+    on_keys: Vec<Reply>,
+    effects: &mut pubsub::Effects,
+    context: &mut Context<'_>,
+) -> Vec<Reply> {
     let (mut on_keys, mut replies, mut bytes) = (on_keys.into_iter(), Vec::new(), 0);
     for command in keyless {
         replies.extend(on_keys.by_ref().take(command.position - replies.len()));
         let reply = if bytes <= REPLY_BYTES_MAX {
-            execute_part(&command, state, context)
+            execute_part(command, connection, effects, context)
         } else {
             Reply::Error(format!(
                 "ERR not executed: the transaction answers with more than {REPLY_BYTES_MAX} bytes"
@@ -68,16 +96,25 @@ pub(super) fn complete(
         replies.push(reply);
     }
     replies.extend(on_keys);
-    Reply::Array(replies)
+    replies
 }
 
-fn execute_part(command: &Keyless, state: &mut ClientState, context: &Context<'_>) -> Reply {
+fn execute_part(
+    command: &Keyless,
+    connection: &mut Connection,
+    effects: &mut pubsub::Effects,
+    context: &mut Context<'_>,
+) -> Reply {
     let args: Vec<&[u8]> = command.args.iter().map(|arg| &**arg).collect();
-    if let Err(refusal) = authorize(state.user, command.spec, &args) {
+    if let Err(refusal) = authorize(connection.state.user, command.spec, &args) {
         return refusal;
     }
     if let Some(reply) = &command.reply {
         return reply.clone();
+    }
+    if command.spec.is_pubsub() {
+        let call = (command.spec, &args[..], command.position);
+        return pubsub::execute_part(connection, call, effects, context.pubsub);
     }
     if command.spec.id == CommandId::Unwatch {
         // `EXEC` has forgotten the watched keys.
@@ -91,7 +128,7 @@ fn execute_part(command: &Keyless, state: &mut ClientState, context: &Context<'_
             Action::Load(body) => scripts.keep(&body).map_or_else(|refusal| refusal, Sha::reply),
         };
     }
-    match execute(command.spec, &args, state, context) {
+    match execute(command.spec, &args, &mut connection.state, context) {
         Outcome::Reply(reply) => reply,
         _ => Reply::error("ERR this subcommand waits for other cores; send it outside of MULTI"),
     }

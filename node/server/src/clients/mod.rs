@@ -10,8 +10,11 @@ mod input;
 mod keyless;
 mod memory;
 mod meter;
+mod pubsub;
+mod pushes;
 mod scripts;
 pub(crate) mod state;
+mod subscriptions;
 mod timeouts;
 mod transaction;
 
@@ -19,7 +22,7 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use coracle_engine::{Core, Input, Reply, Token, Via};
+use coracle_engine::{ClientId, Core, Input, Publication, Reply, Token, Via};
 use coracle_ring::{Chunk, Ring, SocketId};
 use socket2::SockRef;
 
@@ -34,6 +37,7 @@ use crate::ring_key::{Kind, key};
 
 pub(crate) use self::context::Context;
 pub(crate) use self::meter::Meter;
+pub(crate) use self::pubsub::PubSub;
 
 /// An incomplete command is extended by at least this many bytes before it is parsed again, so that
 /// a request that trickles in is not parsed byte by byte.
@@ -43,6 +47,17 @@ const TOP_UP_MIN: usize = 64;
 struct Slot {
     connection: Option<Connection>,
     next_sequence: u64,
+    orphan: Option<Box<Orphan>>,
+}
+
+/// An `EXEC` with messages whose connection was closed. They have to go out if it commits, so the
+/// engine keeps the client, and the slot stays taken, until it is answered.
+struct Orphan {
+    client: ClientId,
+    token: Token,
+    publications: Vec<Publication>,
+    /// The ring has released the socket.
+    is_released: bool,
 }
 
 /// All client connections of a core.
@@ -87,8 +102,8 @@ impl Clients {
     }
 
     /// Memory and traffic of the clients.
-    pub(crate) const fn usage(&self) -> ClientUse {
-        ClientUse { bytes: self.memory.used() as u64, ..self.used }
+    pub(crate) fn usage(&self, pubsub: &PubSub) -> ClientUse {
+        ClientUse { bytes: self.memory.used() as u64, pubsub: pubsub.usage(), ..self.used }
     }
 
     /// Adds an accepted connection, or rejects it at `maxclients`.
@@ -117,7 +132,7 @@ impl Clients {
     /// Reserves a table slot; its number goes into the ring key of the connection's socket.
     fn reserve(&mut self) -> usize {
         self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { connection: None, next_sequence: 0 });
+            self.slots.push(Slot { connection: None, next_sequence: 0, orphan: None });
             self.slots.len() - 1
         })
     }
@@ -178,28 +193,43 @@ impl Clients {
     }
 
     /// Closes a connection at once.
-    pub(crate) fn close(&mut self, index: usize, ring: &mut Ring, core: &mut Core) {
+    pub(crate) fn close(&mut self, index: usize, ring: &mut Ring, context: &mut Context<'_>) {
         let slot = &mut self.slots[index];
-        let Some(connection) = slot.connection.take() else { return };
+        let Some(mut connection) = slot.connection.take() else { return };
         slot.next_sequence = connection.next_sequence();
         self.memory.release(index, &connection);
-        core.handle(Input::ClientGone(connection.client()));
+        context.pubsub.forget(&mut connection);
+        let client = connection.client();
+        if let Some((token, publications)) = connection.state.transaction.publications() {
+            slot.orphan =
+                Some(Box::new(Orphan { client, token, publications, is_released: false }));
+        } else {
+            context.core.handle(Input::ClientGone(client));
+        }
         ring.close(connection.socket);
         self.open -= 1;
     }
 
     /// Frees the slot of a socket that the ring has released.
     pub(crate) fn closed(&mut self, index: usize) {
-        self.free.push(index);
+        match &mut self.slots[index].orphan {
+            Some(orphan) => orphan.is_released = true,
+            None => self.free.push(index),
+        }
     }
 
     /// Delivers a reply of the engine.
-    pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &Context<'_>) {
+    pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &mut Context<'_>) {
         let index = slot_of(token);
         if let Some(connection) = self.slots[index].connection.as_mut() {
-            let reply = keyless::complete(&mut connection.state, Some(token), reply, context);
-            connection.reply(token, reply);
+            keyless::complete(connection, Some(token), reply, context);
             self.touch(index);
+        } else if let Some(orphan) = self.slots[index].orphan.take_if(|it| it.token == token) {
+            if matches!(reply, Reply::Array(_)) {
+                orphan.publications.iter().for_each(|it| context.pubsub.publish(it));
+            }
+            context.core.handle(Input::ClientGone(orphan.client));
+            self.free.extend(orphan.is_released.then_some(index));
         }
     }
 
@@ -225,7 +255,7 @@ impl Clients {
         while let Some(deadline) = self.draining.next() {
             let client = self.slots[deadline.index].connection.as_mut();
             if self.draining.ends(&deadline, client) {
-                self.close(deadline.index, ring, context.core);
+                self.close(deadline.index, ring, context);
             }
         }
         for index in (self.ticks % ticks_per_second..self.slots.len()).step_by(ticks_per_second) {
@@ -244,7 +274,7 @@ impl Clients {
                 } else {
                     tracing::debug!(target: "net", core, client, %why, "client closed");
                 }
-                self.close(index, ring, context.core);
+                self.close(index, ring, context);
             } else if connection.paused {
                 // Memory may not be short any more.
                 self.touch(index);
@@ -275,9 +305,11 @@ impl Clients {
         for index in touched.drain(..) {
             let Some(connection) = self.slots[index].connection.as_mut() else { continue };
             connection.touched = false;
+            pubsub::resume(connection, context);
             if connection.paused && connection.may_resume(self.memory.is_short(), context.core) {
                 connection.paused = false;
                 take_buffered(connection, &mut ranges, &mut self.memory, context);
+                pubsub::resume(connection, context);
             }
             connection.closing |= connection.half_closed && !connection.paused;
             // The engine may begin its commands in the next turn, which makes room.
@@ -287,15 +319,18 @@ impl Clients {
                 self.touched.push(index);
             }
             if let Some(output) = connection.take_output() {
-                self.used.sent_bytes += output.len() as u64;
-                ring.send(connection.socket, vec![Chunk::Owned(output)]);
+                self.used.sent_bytes +=
+                    output.iter().map(|it| it.bytes().len() as u64).sum::<u64>();
+                ring.send(connection.socket, output);
             }
             self.memory.count(index, connection, context.core);
             connection.set_receive(self.memory.receive(index, connection), ring);
             blocked::check(connection, context.core);
             let is_done = connection.closing && connection.is_drained();
-            if connection.is_overflowing() || (is_done && !connection.draining) {
-                self.close(index, ring, context.core);
+            if connection.is_slow_subscriber() {
+                self.close_slow_subscriber(index, ring, context);
+            } else if connection.is_overflowing() || (is_done && !connection.draining) {
+                self.close(index, ring, context);
             } else if is_done {
                 self.draining.begin(index, connection, ring);
             }
@@ -318,7 +353,7 @@ impl Clients {
                 tracing::debug!(target: "net", core, client, bytes, "client closed: out of memory");
             }
             self.used.evicted += 1;
-            self.close(index, ring, context.core);
+            self.close(index, ring, context);
         }
         while let Some(index) = self.memory.next() {
             let connection = self.slots[index].connection.as_mut();

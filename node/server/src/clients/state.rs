@@ -14,6 +14,7 @@ use coracle_net::resp::Protocol;
 use coracle_setup::config::{Config, FollowerReads};
 use socket2::{SockAddr, SockRef};
 
+use super::subscriptions::{Space, Subscriptions};
 use super::transaction::Transaction;
 use crate::access::{Caller, User};
 
@@ -23,7 +24,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// The session state of one client connection.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientState {
-    /// Number of the connection, unique in this process.
+    /// Number of the connection, unique in the cluster.
     pub(crate) id: u64,
     /// Protocol version that replies are written in.
     pub(crate) protocol: Protocol,
@@ -63,6 +64,8 @@ pub(crate) struct ClientState {
     pub(crate) is_blocked: bool,
     /// The open transaction and the watched keys.
     pub(crate) transaction: Transaction,
+    /// Its channels and patterns.
+    pub(crate) subscriptions: Subscriptions,
 }
 
 impl ClientState {
@@ -109,6 +112,7 @@ impl ClientState {
             no_touch: false,
             is_blocked: false,
             transaction: Transaction::default(),
+            subscriptions: Subscriptions::default(),
         }
     }
 
@@ -144,9 +148,9 @@ impl ClientState {
         // Writing to a string cannot fail.
         let _ = write!(
             line,
-            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub=0 psub=0 \
-             ssub=0 multi={} watch={} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem={} rbs=0 \
-             rbp=0 obl=0 oll=0 omem={output_bytes} tot-mem={} events=r cmd={} user=default \
+            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub={} psub={} \
+             ssub={} multi={} watch={} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem={} \
+             rbs=0 rbp=0 obl=0 oll=0 omem={output_bytes} tot-mem={} events=r cmd={} user=default \
              redir=-1 resp={} lib-name={} lib-ver={} tot-cmds={}",
             self.id,
             self.peer,
@@ -156,6 +160,9 @@ impl ClientState {
             seconds(self.active),
             self.flags(),
             self.selection.database().get(),
+            self.subscriptions.of(Space::Channels).len(),
+            self.subscriptions.of(Space::Patterns).len(),
+            self.subscriptions.of(Space::ShardChannels).len(),
             self.transaction.queued().map_or(-1, |count| count as i64),
             self.transaction.watched(),
             self.transaction.bytes(),
@@ -174,6 +181,9 @@ impl ClientState {
 
     fn flags(&self) -> String {
         let mut flags = String::new();
+        if self.subscriptions.any() {
+            flags.push('P');
+        }
         if self.read_mode == ReadMode::AnyReplica {
             flags.push('r');
         }

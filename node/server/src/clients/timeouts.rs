@@ -48,7 +48,7 @@ impl fmt::Display for Overdue {
 pub(super) struct State {
     /// The client has given the password, or needs none.
     pub(super) authenticated: bool,
-    /// Commands are being executed.
+    /// Commands are being executed, or the client waits for messages.
     pub(super) busy: bool,
     /// Part of a command has arrived, and the node waits for the rest.
     pub(super) in_command: bool,

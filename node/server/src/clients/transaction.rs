@@ -5,7 +5,7 @@ use coracle_engine::command::{
     self, COMMAND_BYTES_MAX, Command, CommandId, Once, ReplyShape, Scope, Selection, Spec, Wait,
     Watched, transaction, transaction_once,
 };
-use coracle_engine::{Database, Reply, Token, WallMillis};
+use coracle_engine::{Database, Publication, Reply, Token, WallMillis};
 
 use crate::access::{Caller, User, authorize};
 use crate::scripts;
@@ -21,6 +21,7 @@ const FRAME_BYTES: usize = 64;
 const COMMAND_FRAME_BYTES: usize = 4;
 const WATCH_FRAME_BYTES: usize = 44;
 /// Commands without keys in one transaction: all of them are executed in one turn of the core.
+/// Messages do not count, as they are only queued then.
 const KEYLESS_MAX: usize = 1024;
 /// What a `WAIT` in a transaction becomes. As in Redis it waits for no replica, and counts those
 /// that have the writes before the transaction; so it is asked when it is queued.
@@ -96,6 +97,8 @@ pub(crate) struct Transaction {
     queue: Option<Vec<Queued>>,
     /// The other commands since `MULTI`. They stay until `EXEC` is answered.
     keyless: Vec<Keyless>,
+    /// How many of them count against [`KEYLESS_MAX`].
+    keyless_count: usize,
     /// The database of the next command, once a `SELECT` is queued. That of the connection changes
     /// only if the transaction is executed.
     selection: Option<Selection>,
@@ -113,6 +116,10 @@ pub(crate) struct Transaction {
 
 fn bytes_of(args: &[&[u8]]) -> usize {
     args.iter().map(|arg| arg.len()).sum()
+}
+
+const fn is_message(spec: &Spec) -> bool {
+    matches!(spec.id, CommandId::Publish | CommandId::SPublish)
 }
 
 fn is_named(name: &[u8], id: CommandId) -> bool {
@@ -271,7 +278,8 @@ impl Transaction {
 
     /// Keeps a command without keys for `EXEC`.
     fn push_keyless(&mut self, spec: &'static Spec, args: &[&[u8]]) -> Reply {
-        let fits = (self.keyless.len() < KEYLESS_MAX).then_some(()).ok_or_else(|| {
+        self.keyless_count += usize::from(!is_message(spec));
+        let fits = (self.keyless_count <= KEYLESS_MAX).then_some(()).ok_or_else(|| {
             Reply::Error(format!("ERR a transaction may have {KEYLESS_MAX} commands without keys"))
         });
         if let Err(refusal) = fits.and_then(|()| self.size.grow(args.len(), bytes_of(args))) {
@@ -290,6 +298,24 @@ impl Transaction {
         (self.is_executing() && self.token == token).then(|| std::mem::take(self).keyless)
     }
 
+    /// Whether a command of pub/sub is queued, or waits for the answer to its `EXEC`.
+    pub(crate) fn has_pubsub(&self) -> bool {
+        self.keyless.iter().any(|command| command.spec.is_pubsub())
+    }
+
+    /// The `EXEC` that the engine is executing and its messages, if it has any.
+    pub(crate) fn publications(&self) -> Option<(Token, Vec<Publication>)> {
+        let token = self.token.filter(|_| self.is_executing())?;
+        let publication = |command: &Keyless| Publication {
+            channel: command.args[1].clone(),
+            message: command.args[2].clone(),
+            is_sharded: command.spec.id == CommandId::SPublish,
+        };
+        let all: Vec<_> =
+            self.keyless.iter().filter(|it| is_message(it.spec)).map(publication).collect();
+        (!all.is_empty()).then_some((token, all))
+    }
+
     /// Whether commands without keys wait for the answer to their `EXEC`.
     const fn is_executing(&self) -> bool {
         !self.keyless.is_empty() && self.queue.is_none()
@@ -302,6 +328,10 @@ impl Transaction {
             (self.keyless, self.size) = (std::mem::take(&mut ended.keyless), ended.size);
         }
         let command = ended.commands(user, now).and_then(|commands| match once {
+            // A saved reply does not tell whether the first attempt has sent the messages.
+            Some(_) if self.has_pubsub() => Err(Reply::error(
+                "SESSIONCOMMAND a transaction with pub/sub has no session; end it with EXEC",
+            )),
             Some(args) => ended.in_session(&Once::parse(args)?, &commands, now),
             None if commands.is_empty() && ended.watched.is_empty() => {
                 Err(Reply::Array(Vec::new()))

@@ -21,8 +21,7 @@ use coracle_setup::fatal::{Exit, Fatal};
 use self::clock_warnings::ClockWarnings;
 use self::shutdown::Shutdown;
 use self::unknown_entries::UnknownEntries;
-use crate::admin;
-use crate::clients::{self, Clients, Meter};
+use crate::clients::{self, Clients, Meter, PubSub};
 use crate::clock::{boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
@@ -30,6 +29,7 @@ use crate::scripts::{Done, Task, TaskQueue};
 use crate::shared::{News, Phase, Shared};
 use crate::storage::Storage;
 use crate::write_trace::{Stage, WriteTrace};
+use crate::{admin, broadcast};
 
 pub(crate) use self::mailbox::{Mailbox, Mailboxes};
 
@@ -51,6 +51,7 @@ pub(crate) struct EventLoop {
     core: Core,
     storage: Storage,
     clients: Clients,
+    pubsub: PubSub,
     peers: Peers,
     mailboxes: Mailboxes,
     script_tasks: TaskQueue,
@@ -83,6 +84,7 @@ impl EventLoop {
         Self {
             me: core.config().addr,
             script_tasks: shared.scripts().task_queue(ring.waker()),
+            pubsub: PubSub::new(core.config().addr, config, &core.config().map),
             ring,
             core,
             storage,
@@ -113,6 +115,7 @@ impl EventLoop {
             if self.shared.layouts().number() > self.core.config().map.number() {
                 let map = self.shared.layouts().current();
                 self.core.handle(Input::Layout(Arc::clone(&map)));
+                self.pubsub.follow(&map);
                 self.with_peers(|peers, context| peers.follow(map, context))?;
             }
             for (count, event) in events.drain(..).enumerate() {
@@ -203,9 +206,9 @@ impl EventLoop {
             },
             Event::SendFailed { socket, key, .. } => match split(key) {
                 // Nothing reaches the client any more.
-                (Kind::Client, index) => {
-                    self.clients.close(index, &mut self.ring, &mut self.core);
-                }
+                (Kind::Client, index) => self.with_clients(now, |clients, ring, context| {
+                    clients.close(index, ring, context);
+                }),
                 _ => self.peer_ended(socket, key),
             },
             Event::Sent { socket, key, chunks, bytes } => match split(key) {
@@ -292,6 +295,7 @@ impl EventLoop {
             admin::log_divergence(self.me.core.0, &found);
         }
         effects.disconnects.drain(..).for_each(|token| self.clients.disconnect(token));
+        effects.publications.drain(..).for_each(|(_, it)| self.pubsub.publish(&it));
         if !effects.replies.is_empty() {
             // Once for all of them: what this turn has done so far is part of their time.
             self.meter.set_time(Instant::now());
@@ -306,9 +310,23 @@ impl EventLoop {
         self.storage.read(&mut effects, &mut self.ring, &mut self.core);
         self.effects = effects;
         self.again |= self.storage.upkeep(&mut self.core);
+        self.run_pubsub(now);
         self.with_peers(Peers::flush);
         self.with_clients(now, Clients::flush);
-        self.again |= self.mailboxes.flush();
+        self.again |= self.mailboxes.flush() | self.pubsub.has_work();
+    }
+
+    /// Delivers the messages that have arrived, and queues the frames of the broadcast.
+    fn run_pubsub(&mut self, now: WallMillis) {
+        self.peers.take_broadcasts().for_each(|(from, frame)| self.pubsub.receive(from, frame));
+        self.with_clients(now, Clients::run_pubsub);
+        for (to, frame) in self.pubsub.take_sends() {
+            if to.node == self.me.node {
+                self.mailboxes.push(to, frame);
+            } else {
+                self.peers.push(to, frame);
+            }
+        }
     }
 
     /// Calls `act` with the client connections and their context.
@@ -319,8 +337,9 @@ impl EventLoop {
     ) -> T {
         let (core, peers, shared) = (&mut self.core, &self.peers, &*self.shared);
         let (trace, script_tasks) = (&mut self.trace, &mut self.script_tasks);
+        let (me, pubsub) = (self.me, &mut self.pubsub);
         let mut context =
-            clients::Context { core, me: self.me, peers, shared, trace, script_tasks, now };
+            clients::Context { core, me, peers, pubsub, shared, trace, script_tasks, now };
         act(&mut self.clients, &mut self.ring, &mut context)
     }
 
@@ -340,7 +359,11 @@ impl EventLoop {
             self.core.handle(Input::Boot(boot_ms()));
         }
         for (from, message) in mail {
-            self.core.handle(Input::Peer { from, message });
+            if broadcast::is_frame(&message) {
+                self.pubsub.receive(from, message);
+            } else {
+                self.core.handle(Input::Peer { from, message });
+            }
         }
     }
 
@@ -361,6 +384,7 @@ impl EventLoop {
     fn on_tick(&mut self, now: WallMillis) {
         self.core.handle(Input::Tick { at: now });
         self.with_peers(Peers::tick);
+        self.pubsub.tick(|core| self.peers.reaches(core));
         self.storage.tick(&mut self.core);
         self.with_clients(now, Clients::tick);
         self.meter.tick(self.shared.config().raft.tick_ms);
@@ -375,7 +399,7 @@ impl EventLoop {
             self.clock_warnings.update(&self.core.wall_clocks(), Instant::now());
         }
         self.unknown_entries.tick(&self.core);
-        let (clients, disk) = (self.clients.usage(), self.storage.disk_use());
+        let (clients, disk) = (self.clients.usage(&self.pubsub), self.storage.disk_use());
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
         self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
         self.shared.publish_times(self.me.core, &mut self.trace.samples);

@@ -116,6 +116,33 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         "Connections closed because clients used too much memory.",
         |c| c.clients.evicted,
     ),
+    ("coracle_subscribers", "Connections with subscriptions.", |c| c.clients.pubsub.subscribers),
+    (
+        "coracle_messages_published_total",
+        "Messages that clients and scripts have published here.",
+        |c| c.clients.pubsub.published,
+    ),
+    ("coracle_messages_delivered_total", "Messages queued for subscribers, once for each.", |c| {
+        c.clients.pubsub.delivered
+    }),
+    (
+        "coracle_subscribers_closed_slow_total",
+        "Subscribers closed because they read too slowly.",
+        |c| c.clients.pubsub.closed_slow,
+    ),
+    (
+        "coracle_subscribers_closed_lost_total",
+        "Subscribers closed because they may have missed a message.",
+        |c| c.clients.pubsub.closed_lost,
+    ),
+    ("coracle_pubsub_lagging_cores", "Cores that publishers on this one do not wait for.", |c| {
+        c.clients.pubsub.lagging_cores
+    }),
+    (
+        "coracle_pubsub_memory_bytes",
+        "Memory for subscriptions, and for undelivered and unacknowledged messages.",
+        |c| c.clients.pubsub.bytes,
+    ),
     ("coracle_client_received_bytes_total", "Bytes received from clients.", |c| {
         c.clients.received_bytes
     }),

@@ -30,6 +30,7 @@ use socket2::SockRef;
 
 use super::in_link::{InLink, LocalCore, Stage, check_version, foreign};
 use super::{Context, Peers};
+use crate::broadcast;
 use crate::ring_key::{Kind, key};
 
 /// Ticks that a peer has from its connection to its admission.
@@ -129,8 +130,10 @@ impl Peers {
                 }
             };
             match (std::mem::replace(&mut link.stage, Stage::Connected), frame) {
-                (Stage::Admitted(from), Incoming::Messages(messages)) => {
+                (Stage::Admitted(from), Incoming::Messages(mut messages)) => {
                     link.stage = Stage::Admitted(from);
+                    let frames = messages.extract_if(.., |message| broadcast::is_frame(message));
+                    self.broadcasts.extend(frames.map(|frame| (from, frame)));
                     context.core.handle_messages(from, messages);
                 }
                 (Stage::Newcomer(hello), Incoming::Messages(messages)) => {

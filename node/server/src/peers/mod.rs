@@ -47,6 +47,8 @@ pub(crate) struct Peers {
     known_starts: KnownStarts,
     out_links: OutLinks,
     in_links: Vec<Option<InLink>>,
+    /// Frames of the broadcast that have arrived. They are not for the engine.
+    broadcasts: Vec<(CoreAddr, PeerMessage)>,
     resolver: Resolver,
     outages: Outages,
     /// Nodes that this core has refused because of their disks, and not admitted since.
@@ -89,6 +91,7 @@ impl Peers {
             map,
             departing: Vec::new(),
             in_links: Vec::new(),
+            broadcasts: Vec::new(),
             resolver: Resolver::new(ring.waker()),
             outages: Outages::default(),
             stale_nodes: HashSet::new(),
@@ -102,6 +105,11 @@ impl Peers {
     /// Queues a message for a core of another node; it leaves with the next [`Self::flush`].
     pub(crate) fn push(&mut self, to: CoreAddr, message: PeerMessage) {
         self.out_links.push(to, message);
+    }
+
+    /// Takes the frames of the broadcast that have arrived, with their senders.
+    pub(crate) fn take_broadcasts(&mut self) -> impl Iterator<Item = (CoreAddr, PeerMessage)> {
+        self.broadcasts.drain(..)
     }
 
     /// Whether another core accepts messages of this one. The cores of one node live and die

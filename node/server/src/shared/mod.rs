@@ -147,9 +147,12 @@ impl Shared {
         self.cluster_id
     }
 
-    /// An id for a new client, unique in this process.
+    /// An id for a new client. It begins with the id of the node, because `CLIENT LIST` shows those
+    /// of all nodes, and the id of another node's client must name none here.
     pub(crate) fn next_client_id(&self) -> u64 {
-        self.client_ids.fetch_add(1, Ordering::Relaxed)
+        const PER_NODE: u64 = 1_000_000_000_000;
+        let node = u64::from(self.node().get()) % (i64::MAX.unsigned_abs() / PER_NODE);
+        node * PER_NODE + self.client_ids.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Whether one more client is allowed, given the exact number of this core and the last

@@ -1,0 +1,313 @@
+//! The pub/sub commands of a connection, alone and in transactions, and the subscribed mode of
+//! RESP2 (Redis, "Pub/Sub").
+
+use coracle_engine::command::{self, CommandId, KEY_BYTES_MAX, ReplyShape, Spec, VALUE_BYTES_MAX};
+use coracle_engine::{Reply, Token, Via};
+use coracle_net::resp::Protocol;
+
+use super::queries::{self, Merge};
+use super::{PubSub, QUERIES_MAX, Request, Waiter};
+use crate::admin;
+use crate::clients::connection::Connection;
+use crate::clients::context::Context;
+use crate::clients::dispatch::{refuse, take_into_transaction};
+use crate::clients::state::ClientState;
+use crate::clients::subscriptions::Space;
+
+const NOT_UPGRADED: &str = "TRYAGAIN pub/sub works once all nodes have started with this version; \
+                            see 'coracle ctl status'";
+
+/// A command that cannot be executed yet. Its connection takes no other meanwhile.
+pub(in crate::clients) struct Held {
+    spec: &'static Spec,
+    args: Vec<Box<[u8]>>,
+    /// It is on the list of those that wait for the core.
+    pub(super) is_listed: bool,
+}
+
+impl Held {
+    pub(in crate::clients) fn bytes(&self) -> usize {
+        self.args.iter().map(|arg| arg.len() + size_of_val(arg)).sum()
+    }
+}
+
+/// What a pub/sub command results in.
+enum Outcome {
+    Reply(Reply),
+    /// One for each name, at least one.
+    Confirmations(Vec<Reply>),
+    Broadcast(Request),
+}
+
+/// What a command has to wait for.
+#[derive(PartialEq, Eq)]
+enum Obstacle {
+    /// The replies to earlier commands of its connection.
+    Connection,
+    /// The start of the core, or room for another message or query.
+    Core,
+}
+
+/// Executes, queues or holds an authorized command if it concerns pub/sub. Returns whether it did.
+#[inline]
+pub(in crate::clients) fn intercept(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    context: &mut Context<'_>,
+) -> bool {
+    if connection.state.subscriptions.any() && in_subscribed_mode(connection, spec, args, context) {
+        return true;
+    }
+    let state = &connection.state;
+    let is_meant = match spec.id {
+        CommandId::Exec => state.transaction.has_pubsub(),
+        CommandId::Client => {
+            let is_global = state.via == Via::Plain && context.pubsub.is_enabled;
+            let is_list = args.get(1).is_some_and(|it| it.eq_ignore_ascii_case(b"list"));
+            is_global && is_list && !state.transaction.takes(spec)
+        }
+        _ => spec.is_pubsub(),
+    };
+    if !is_meant {
+        return false;
+    }
+    if obstacle(connection, spec, context.pubsub).is_none() {
+        execute(connection, spec, args, context);
+    } else {
+        let args = args.iter().map(|&arg| arg.into()).collect();
+        connection.held = Some(Held { spec, args, is_listed: false });
+    }
+    true
+}
+
+/// Executes the held command of a connection, if it has one and may. Otherwise makes sure that the
+/// connection is looked at again.
+pub(in crate::clients) fn resume(connection: &mut Connection, context: &mut Context<'_>) {
+    let Some(mut held) = connection.held.take() else { return };
+    let Some(obstacle) = obstacle(connection, held.spec, context.pubsub) else {
+        let args: Vec<&[u8]> = held.args.iter().map(|arg| &**arg).collect();
+        return execute(connection, held.spec, &args, context);
+    };
+    if obstacle == Obstacle::Core && !std::mem::replace(&mut held.is_listed, true) {
+        context.pubsub.held.push(connection.slot());
+    }
+    connection.held = Some(held);
+}
+
+/// Handles what differs for a subscriber. Returns whether the command is answered.
+fn in_subscribed_mode(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    context: &mut Context<'_>,
+) -> bool {
+    if !spec.accepts(args.len()) {
+        return false;
+    }
+    if matches!(spec.id, CommandId::Reset | CommandId::Quit) {
+        context.pubsub.index.remove_all(connection.slot(), &mut connection.state.subscriptions);
+        return false;
+    }
+    if connection.state.protocol == Protocol::Resp3 || change_of(spec).is_some() {
+        return false;
+    }
+    connection.answer(match (spec.id, args) {
+        (CommandId::Ping, [_] | [_, _]) => {
+            let message = args.get(1).copied().unwrap_or_default();
+            Reply::Array(vec![Reply::Bulk(b"pong".to_vec()), Reply::Bulk(message.to_vec())])
+        }
+        (CommandId::Ping, _) => command::wrong_arity(spec),
+        _ => Reply::Error(format!(
+            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
+             are allowed in this context",
+            args.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec).name
+        )),
+    });
+    true
+}
+
+/// A message must not overtake the writes before it, and confirmations go out at once. Messages of
+/// one connection do not wait for each other, because the broadcast keeps their order.
+fn obstacle(connection: &Connection, spec: &Spec, pubsub: &PubSub) -> Option<Obstacle> {
+    let may_ask = pubsub.broadcast.has_room() && pubsub.open_queries < QUERIES_MAX;
+    let (is_turn, has_room) = match spec.id {
+        CommandId::Exec => (connection.is_answered(), may_ask),
+        _ if connection.state.transaction.takes(spec) => (true, true),
+        CommandId::Publish | CommandId::SPublish => {
+            (connection.awaits_only_publications(), pubsub.broadcast.has_room())
+        }
+        CommandId::PubSub | CommandId::Client => (true, may_ask),
+        _ => (connection.is_answered(), true),
+    };
+    if !is_turn {
+        return Some(Obstacle::Connection);
+    }
+    (!has_room || pubsub.is_starting()).then_some(Obstacle::Core)
+}
+
+fn execute(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    context: &mut Context<'_>,
+) {
+    if spec.id != CommandId::Exec
+        && let Err(refusal) = check(spec, args, context.pubsub)
+    {
+        return refuse(connection, refusal);
+    }
+    if connection.state.transaction.takes(spec) {
+        return take_into_transaction(connection, spec, args, context);
+    }
+    match run(spec, args, connection.slot(), &mut connection.state, context.pubsub) {
+        Outcome::Reply(reply) => connection.answer(reply),
+        Outcome::Confirmations(confirmations) => connection.confirm(&confirmations),
+        Outcome::Broadcast(request) => {
+            let token = match request.merge {
+                Merge::Sum => {
+                    let token = connection.expect(ReplyShape::Plain, request.body.len());
+                    connection.note_publication();
+                    token
+                }
+                _ => connection.expect_exclusive(),
+            };
+            context.pubsub.send(request, |merge| Waiter::Command(token, merge));
+        }
+    }
+}
+
+/// The checks that do not depend on the state of the connection.
+fn check(spec: &Spec, args: &[&[u8]], pubsub: &PubSub) -> Result<(), Reply> {
+    if !spec.accepts(args.len()) {
+        return Err(command::wrong_arity(spec));
+    }
+    if !pubsub.is_enabled {
+        return Err(Reply::error(NOT_UPGRADED));
+    }
+    let is_message = matches!(spec.id, CommandId::Publish | CommandId::SPublish);
+    let (names, message) = args.split_at(args.len() - usize::from(is_message));
+    let (what, max) = if names.iter().any(|name| name.len() > KEY_BYTES_MAX) {
+        ("a channel or pattern", KEY_BYTES_MAX)
+    } else if message.iter().any(|message| message.len() > VALUE_BYTES_MAX) {
+        ("a message", VALUE_BYTES_MAX)
+    } else if names.iter().map(|name| name.len() + 4).sum::<usize>() > VALUE_BYTES_MAX {
+        ("the names of one command", VALUE_BYTES_MAX)
+    } else {
+        return Ok(());
+    };
+    Err(Reply::Error(format!("ERR {what} may have at most {max} bytes")))
+}
+
+/// The space that a command changes, and whether it subscribes.
+const fn change_of(spec: &Spec) -> Option<(Space, bool)> {
+    Some(match spec.id {
+        CommandId::Subscribe => (Space::Channels, true),
+        CommandId::Unsubscribe => (Space::Channels, false),
+        CommandId::PSubscribe => (Space::Patterns, true),
+        CommandId::PUnsubscribe => (Space::Patterns, false),
+        CommandId::SSubscribe => (Space::ShardChannels, true),
+        CommandId::SUnsubscribe => (Space::ShardChannels, false),
+        _ => return None,
+    })
+}
+
+fn run(
+    spec: &'static Spec,
+    args: &[&[u8]],
+    slot: usize,
+    state: &mut ClientState,
+    pubsub: &mut PubSub,
+) -> Outcome {
+    let Some((space, subscribes)) = change_of(spec) else {
+        let request = match spec.id {
+            CommandId::PubSub => queries::request(spec, args),
+            CommandId::Client => admin::list_filter(&args[2..])
+                .map(|_| Request::new("client|list", &args[2..], Merge::Clients)),
+            _ => Ok(Request::new(spec.name, &args[1..], Merge::Sum)),
+        };
+        return request.map_or_else(Outcome::Reply, Outcome::Broadcast);
+    };
+    let (own, mut names) = (&mut state.subscriptions, args[1..].to_vec());
+    if subscribes && let Err(refusal) = pubsub.index.check_room(own, space, &names) {
+        return Outcome::Reply(refusal);
+    }
+    let all: Vec<_>;
+    if names.is_empty() {
+        all = own.of(space).iter().cloned().collect();
+        names = all.iter().map(|name| &**name).collect();
+    }
+    let confirmation = |name: Reply, count: usize| {
+        Reply::Array(vec![Reply::Bulk(spec.name.into()), name, Reply::Integer(count as i64)])
+    };
+    if names.is_empty() {
+        return Outcome::Confirmations(vec![confirmation(Reply::Null, own.count_for(space))]);
+    }
+    let change = |name: &[u8]| {
+        match subscribes {
+            true => pubsub.index.add(slot, own, space, name),
+            false => pubsub.index.remove(slot, own, space, name),
+        }
+        confirmation(Reply::Bulk(name.to_vec()), own.count_for(space))
+    };
+    Outcome::Confirmations(names.into_iter().map(change).collect())
+}
+
+/// What the pub/sub commands of a committed transaction leave to do.
+#[derive(Default)]
+pub(in crate::clients) struct Effects {
+    /// With their positions in the reply.
+    requests: Vec<(usize, Request)>,
+    queries: usize,
+    /// A command has one place in the reply, so its further confirmations follow that.
+    confirmations: Vec<Reply>,
+}
+
+/// Executes a pub/sub command of a committed transaction, which has `position` in its reply.
+pub(in crate::clients) fn execute_part(
+    connection: &mut Connection,
+    (spec, args, position): (&'static Spec, &[&[u8]], usize),
+    effects: &mut Effects,
+    pubsub: &mut PubSub,
+) -> Reply {
+    match run(spec, args, connection.slot(), &mut connection.state, pubsub) {
+        Outcome::Reply(reply) => reply,
+        Outcome::Confirmations(mut confirmations) => {
+            effects.confirmations.extend(confirmations.drain(1..));
+            confirmations.swap_remove(0)
+        }
+        Outcome::Broadcast(request) => {
+            effects.queries += usize::from(spec.id == CommandId::PubSub);
+            if spec.id == CommandId::PubSub && effects.queries > QUERIES_MAX {
+                let text = format!("ERR a transaction may call PUBSUB {QUERIES_MAX} times");
+                return Reply::Error(text);
+            }
+            effects.requests.push((position, request));
+            Reply::Null
+        }
+    }
+}
+
+impl Effects {
+    /// Sends the messages and queries of the `EXEC` with this token. Its reply follows once they
+    /// are answered.
+    pub(in crate::clients) fn finish(
+        self,
+        connection: &mut Connection,
+        token: Token,
+        replies: Vec<Reply>,
+        pubsub: &mut PubSub,
+    ) {
+        connection.note_publication();
+        if !self.confirmations.is_empty() {
+            connection.push_confirmations(&self.confirmations, &pubsub.backlog);
+        }
+        if self.requests.is_empty() {
+            return connection.reply(token, Reply::Array(replies));
+        }
+        pubsub.transactions.insert(token, (replies, self.requests.len()));
+        for (position, request) in self.requests {
+            pubsub.send(request, |merge| Waiter::Part(token, position, merge));
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! Handles what the cores have broadcast: hands messages to subscribers, answers queries, and
+//! closes subscribers that are too slow or have missed a message.
+//!
+//! The work of a turn is limited, and a message may take several turns. It is acknowledged only
+//! then, so a busy core slows the publishers down instead of delaying its other work.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use coracle_engine::command::matches_pattern;
+use coracle_net::resp::{self, Protocol};
+use coracle_ring::Ring;
+
+use super::PubSub;
+use super::queries::{self, answer_of};
+use crate::admin;
+use crate::broadcast::{Event, Item, strings};
+use crate::clients::connection::Connection;
+use crate::clients::pushes::{Backlog, Piece};
+use crate::clients::subscriptions::{Name, Space};
+use crate::clients::{Clients, Context};
+
+/// The work of one turn, about a millisecond. A step is one of pattern matching, or a copied byte.
+const TURN_STEPS: usize = 1 << 20;
+/// The steps that it counts for to take an item or a pattern, or to queue a message.
+const EACH_STEPS: usize = 128;
+/// Matching may take this many steps for each byte of pattern and channel. Ordinary patterns take
+/// two or three, but the worst ones take the product of both lengths.
+const MATCH_STEPS_PER_BYTE: usize = 64;
+/// A longer message is a piece of its own, so that it is not copied for each pattern.
+const JOINED_BYTES_MAX: usize = 512;
+
+/// A message whose delivery has begun.
+pub(super) struct Delivery {
+    item: Item,
+    /// The last pattern that was tried.
+    pattern: Option<Name>,
+    /// The encoded message, once a subscriber needs it, if it is long.
+    long: Option<Rc<Piece>>,
+    receivers: u64,
+}
+
+/// Why a subscriber is closed.
+#[derive(Clone, Copy)]
+enum Reason {
+    Slow,
+    Lost,
+    Pattern,
+}
+
+impl Clients {
+    /// The pub/sub work of one turn.
+    pub(crate) fn run_pubsub(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
+        if !context.pubsub.has_work() && context.pubsub.held.is_empty() {
+            return;
+        }
+        let mut steps = 0;
+        while steps < TURN_STEPS {
+            if let Some(delivery) = context.pubsub.delivery.take() {
+                self.match_patterns(delivery, &mut steps, ring, context);
+                continue;
+            }
+            match context.pubsub.broadcast.next_event() {
+                Some(Event::Item(item)) => self.take_item(item, &mut steps, ring, context),
+                Some(Event::Loss(from)) => {
+                    let slots: Vec<_> = self.subscribers().map(|it| it.slot()).collect();
+                    if !slots.is_empty() {
+                        let (core, subscribers) = (context.me.core.0, slots.len());
+                        tracing::warn!(
+                            target: "net", core, %from, subscribers,
+                            "subscribers closed: published messages did not get here in time"
+                        );
+                    }
+                    self.close_subscribers(slots, Reason::Lost, ring, context);
+                }
+                None => break,
+            }
+        }
+        context.pubsub.broadcast.acknowledge();
+        while let Some((token, reply)) = context.pubsub.take_reply() {
+            self.reply(token, reply, context);
+        }
+        if context.pubsub.broadcast.has_room() && !context.pubsub.is_starting() {
+            for index in std::mem::take(&mut context.pubsub.held) {
+                let connection = self.slots[index].connection.as_mut();
+                if let Some(held) = connection.and_then(|it| it.held.as_mut()) {
+                    held.is_listed = false;
+                    self.touch(index);
+                }
+            }
+        }
+    }
+
+    fn subscribers(&self) -> impl Iterator<Item = &Connection> {
+        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        open.filter(|connection| connection.state.subscriptions.any())
+    }
+
+    /// Answers a query, or gives a message to the subscribers of its channel.
+    fn take_item(
+        &mut self,
+        item: Item,
+        steps: &mut usize,
+        ring: &mut Ring,
+        context: &mut Context<'_>,
+    ) {
+        *steps += EACH_STEPS + item.body().len();
+        let mut words = strings(item.body());
+        let (name, first) = (words.next().unwrap_or_default(), words.next());
+        let (space, kind) = match name {
+            b"publish" => (Space::Channels, "message"),
+            b"spublish" => (Space::ShardChannels, "smessage"),
+            _ => {
+                let args: Vec<_> = first.into_iter().chain(words).collect();
+                let answer = match name {
+                    b"client|list" => self.list(&args, steps, context),
+                    _ => queries::answer(name, &args, &context.pubsub.index, steps),
+                };
+                *steps += answer.len();
+                return context.pubsub.broadcast.answer(&item, answer);
+            }
+        };
+        let pubsub = &mut *context.pubsub;
+        let slots = pubsub.index.of(space).get(first.unwrap_or_default());
+        drop(words);
+        let mut delivery = Delivery { item, pattern: None, long: None, receivers: 0 };
+        if let Some(slots) = slots {
+            *steps += self.push(&mut delivery, &[kind.as_bytes()], slots, &pubsub.backlog);
+        }
+        match space {
+            Space::Channels => pubsub.delivery = Some(delivery),
+            _ => pubsub.finish(&delivery),
+        }
+        self.limit_backlog(ring, context);
+    }
+
+    /// This core's answer to `CLIENT LIST`.
+    fn list(&self, options: &[&[u8]], steps: &mut usize, context: &Context<'_>) -> Vec<u8> {
+        let Ok(filter) = admin::list_filter(options) else { return Vec::new() };
+        *steps += self.slots.len();
+        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        answer_of(open.filter(|it| filter.matches(&it.state)).map(|it| it.line(context.now)))
+    }
+
+    /// Tries the next pattern, or ends the delivery if there is none.
+    fn match_patterns(
+        &mut self,
+        mut delivery: Delivery,
+        steps: &mut usize,
+        ring: &mut Ring,
+        context: &mut Context<'_>,
+    ) {
+        let pubsub = &mut *context.pubsub;
+        let Some((pattern, slots)) = pubsub.index.pattern_after(delivery.pattern.as_deref()) else {
+            return pubsub.finish(&delivery);
+        };
+        let channel = strings(delivery.item.body()).nth(1).unwrap_or_default();
+        let allowed = MATCH_STEPS_PER_BYTE * (pattern.len() + channel.len() + 1);
+        let allowed = u32::try_from(allowed).unwrap_or(u32::MAX);
+        let mut fuel = allowed;
+        let verdict = matches_pattern(pattern, channel, &mut fuel);
+        *steps += EACH_STEPS + (allowed - fuel) as usize;
+        delivery.pattern = Some(Name::clone(pattern));
+        match verdict {
+            Some(true) => {
+                *steps += self.push(&mut delivery, &[b"pmessage", pattern], slots, &pubsub.backlog);
+                self.limit_backlog(ring, context);
+            }
+            Some(false) => {}
+            // Whether they should get the message is not known, and none may be missed silently.
+            None => {
+                let slots = slots.iter().copied().collect();
+                self.close_subscribers(slots, Reason::Pattern, ring, context);
+            }
+        }
+        context.pubsub.delivery = Some(delivery);
+    }
+
+    /// Queues a message for the connections in `slots`. `prefix` are the strings before its
+    /// channel. Returns the steps that it took.
+    fn push(
+        &mut self,
+        delivery: &mut Delivery,
+        prefix: &[&[u8]],
+        slots: &BTreeSet<usize>,
+        backlog: &Backlog,
+    ) -> usize {
+        let mut words = strings(delivery.item.body()).skip(1);
+        let [channel, message] = [(); 2].map(|()| words.next().unwrap_or_default());
+        let is_long = message.len() > JOINED_BYTES_MAX;
+        let long = is_long.then(|| {
+            &*delivery.long.get_or_insert_with(|| {
+                let mut bytes = Vec::new();
+                resp::encode_bulk(message, &mut bytes);
+                backlog.piece(&bytes)
+            })
+        });
+        let head = |protocol| {
+            let mut bytes = Vec::new();
+            resp::encode_push_head(prefix.len() + 2, protocol, &mut bytes);
+            let joined = prefix.iter().chain([&channel]).chain((!is_long).then_some(&message));
+            joined.for_each(|string| resp::encode_bulk(string, &mut bytes));
+            backlog.piece(&bytes)
+        };
+        let mut heads = [None, None];
+        for &index in slots {
+            let connection = self.slots[index].connection.as_mut().expect("a subscriber is open");
+            // It would never be drained.
+            if connection.closing {
+                continue;
+            }
+            let protocol = connection.state.protocol;
+            let cached = &mut heads[usize::from(protocol == Protocol::Resp3)];
+            connection.push_message(cached.get_or_insert_with(|| head(protocol)));
+            if let Some(long) = long {
+                connection.push_message(long);
+            }
+            delivery.receivers += 1;
+            self.touch(index);
+        }
+        slots.len() * EACH_STEPS + channel.len() + prefix.iter().map(|it| it.len()).sum::<usize>()
+    }
+
+    /// Closes the subscribers that are furthest behind while undelivered messages take too much.
+    fn limit_backlog(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
+        let max = context.pubsub.backlog_bytes_max;
+        if context.pubsub.backlog.bytes() <= max {
+            return;
+        }
+        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        let mut behind: Vec<_> = open.map(|it| (it.unread_message_bytes(), it.slot())).collect();
+        behind.sort_unstable();
+        // Well below the limit, so that the next message does not sort them again.
+        while context.pubsub.backlog.bytes() > max / 4 * 3
+            && let Some((1.., index)) = behind.pop()
+        {
+            self.close_subscribers(vec![index], Reason::Slow, ring, context);
+        }
+    }
+
+    /// Closes a subscriber whose unread messages exceed the limit of one connection.
+    pub(in crate::clients) fn close_slow_subscriber(
+        &mut self,
+        index: usize,
+        ring: &mut Ring,
+        context: &mut Context<'_>,
+    ) {
+        self.close_subscribers(vec![index], Reason::Slow, ring, context);
+    }
+
+    fn close_subscribers(
+        &mut self,
+        slots: Vec<usize>,
+        reason: Reason,
+        ring: &mut Ring,
+        context: &mut Context<'_>,
+    ) {
+        for index in slots {
+            let Some(connection) = &self.slots[index].connection else { continue };
+            let (core, client) = (context.me.core.0, &connection.state.peer);
+            match reason {
+                Reason::Slow => {
+                    context.pubsub.closed_slow += 1;
+                    let why = "it reads its messages too slowly";
+                    tracing::warn!(target: "net", core, client, why, "subscriber closed");
+                }
+                Reason::Pattern => {
+                    context.pubsub.closed_lost += 1;
+                    let why = "one of its patterns takes too long to match";
+                    tracing::warn!(target: "net", core, client, why, "subscriber closed");
+                }
+                Reason::Lost => context.pubsub.closed_lost += 1,
+            }
+            self.close(index, ring, context);
+        }
+    }
+}
+
+impl PubSub {
+    /// Tells the publisher's core how many have got a message.
+    fn finish(&mut self, delivery: &Delivery) {
+        self.delivered += delivery.receivers;
+        let count = (delivery.receivers > 0).then(|| delivery.receivers.to_le_bytes());
+        self.broadcast.answer(&delivery.item, answer_of(count.into_iter()));
+    }
+
+    /// Ends the subscriptions of a connection that is closed.
+    pub(in crate::clients) fn forget(&mut self, connection: &mut Connection) {
+        self.index.remove_all(connection.slot(), &mut connection.state.subscriptions);
+    }
+}

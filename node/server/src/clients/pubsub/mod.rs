@@ -1,0 +1,193 @@
+//! Pub/sub on one core. Subscriptions stay on the subscriber's core; every message is broadcast to
+//! all cores, and so are the queries `PUBSUB` and `CLIENT LIST`. Nothing is logged.
+//!
+//! `commands` takes the commands of clients, `delivery` handles what cores have broadcast, and
+//! `queries` answers and merges queries.
+
+mod commands;
+mod delivery;
+mod queries;
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+
+use coracle_engine::{ClusterMap, CoreAddr, FeatureLevel, PeerMessage, Publication, Reply, Token};
+use coracle_setup::config::Config;
+
+use self::delivery::Delivery;
+use self::queries::Merge;
+use super::pushes::Backlog;
+use super::subscriptions::Index;
+use crate::admin::PubSubUse;
+use crate::broadcast::{Broadcast, Kind, Limits, push_string};
+
+pub(super) use self::commands::{Effects, Held, execute_part, intercept, resume};
+
+/// Queries of one core that may be unanswered. Their answers may be long, so more have to wait.
+const QUERIES_MAX: usize = 16;
+/// How long after the start commands wait for a new cluster to reach its feature level.
+const LEVEL_WAIT_MS: u32 = 3000;
+
+/// Whoever waits for the answers to an item.
+#[derive(Debug)]
+enum Waiter {
+    /// A script has published it, or a client that is gone.
+    Nobody,
+    /// A command, whose reply they are.
+    Command(Token, Merge),
+    /// An `EXEC`, in whose reply they have this position.
+    Part(Token, usize, Merge),
+}
+
+/// A message or a query, ready to be broadcast. Its body is a command, as a list of strings.
+#[derive(Debug)]
+struct Request {
+    body: Vec<u8>,
+    merge: Merge,
+}
+
+impl Request {
+    /// `name` is that of the command's row in the table.
+    fn new(name: &str, args: &[&[u8]], merge: Merge) -> Self {
+        let mut body = Vec::with_capacity(args.iter().map(|arg| arg.len() + 4).sum::<usize>() + 32);
+        [name.as_bytes()].iter().chain(args).for_each(|string| push_string(string, &mut body));
+        Self { body, merge }
+    }
+}
+
+/// The pub/sub state of one core.
+pub(crate) struct PubSub {
+    broadcast: Broadcast<Waiter>,
+    index: Index,
+    /// The cluster has the feature level for it.
+    is_enabled: bool,
+    /// Ticks for which commands still wait for that.
+    level_wait_ticks: u32,
+    /// The message that is being delivered, if that takes several turns.
+    delivery: Option<Delivery>,
+    backlog: Backlog,
+    backlog_bytes_max: usize,
+    open_queries: usize,
+    /// The replies of transactions that wait for the answers to so many of their commands.
+    transactions: BTreeMap<Token, (Vec<Reply>, usize)>,
+    /// The slots of connections whose next command waits for room, or for the start.
+    held: Vec<usize>,
+    published: u64,
+    delivered: u64,
+    closed_slow: u64,
+    closed_lost: u64,
+}
+
+impl PubSub {
+    pub(crate) fn new(me: CoreAddr, config: &Config, map: &ClusterMap) -> Self {
+        let (epoch, memory) =
+            (RandomState::new().hash_one(me), config.client_memory_per_core_bytes());
+        let mut pubsub = Self {
+            broadcast: Broadcast::new(me, epoch, Limits::of_node(config.raft.tick_ms)),
+            index: Index::new(memory / 2),
+            is_enabled: false,
+            level_wait_ticks: LEVEL_WAIT_MS / config.raft.tick_ms,
+            delivery: None,
+            backlog: Backlog::default(),
+            backlog_bytes_max: memory,
+            open_queries: 0,
+            transactions: BTreeMap::new(),
+            held: Vec::new(),
+            published: 0,
+            delivered: 0,
+            closed_slow: 0,
+            closed_lost: 0,
+        };
+        pubsub.follow(map);
+        pubsub
+    }
+
+    /// Adapts to a new layout.
+    pub(crate) fn follow(&mut self, map: &ClusterMap) {
+        self.is_enabled = map.level() >= FeatureLevel::V4;
+        self.broadcast.set_cores(&map.cores().collect::<Vec<_>>());
+    }
+
+    /// Takes a frame of another core.
+    pub(crate) fn receive(&mut self, from: CoreAddr, message: PeerMessage) {
+        self.broadcast.receive(from, message);
+    }
+
+    /// Advances the timers. `reaches` tells whether the link to a core is up.
+    pub(crate) fn tick(&mut self, reaches: impl Fn(CoreAddr) -> bool) {
+        self.level_wait_ticks = self.level_wait_ticks.saturating_sub(1);
+        if self.is_enabled {
+            self.broadcast.tick(reaches);
+        }
+    }
+
+    /// Sends a message for which nobody waits.
+    pub(crate) fn publish(&mut self, publication: &Publication) {
+        let name = if publication.is_sharded { "spublish" } else { "publish" };
+        let request = Request::new(name, &[&publication.channel, &publication.message], Merge::Sum);
+        self.send(request, |_| Waiter::Nobody);
+    }
+
+    /// Takes the frames for other cores.
+    pub(crate) fn take_sends(&mut self) -> impl Iterator<Item = (CoreAddr, PeerMessage)> {
+        self.broadcast.take_sends()
+    }
+
+    /// Whether the next turn has something to do.
+    pub(crate) fn has_work(&self) -> bool {
+        self.delivery.is_some() || self.broadcast.has_work()
+    }
+
+    /// The numbers for `INFO` and the metrics.
+    pub(crate) fn usage(&self) -> PubSubUse {
+        use super::subscriptions::Space::{Channels, Patterns, ShardChannels};
+        let [channels, patterns, shard_channels] =
+            [Channels, Patterns, ShardChannels].map(|space| self.index.of(space).len() as u64);
+        PubSubUse {
+            subscribers: self.index.subscribers() as u64,
+            channels,
+            patterns,
+            shard_channels,
+            bytes: (self.index.bytes() + self.backlog.bytes() + self.broadcast.bytes()) as u64,
+            lagging_cores: if self.is_enabled { self.broadcast.lagging() as u64 } else { 0 },
+            published: self.published,
+            delivered: self.delivered,
+            closed_slow: self.closed_slow,
+            closed_lost: self.closed_lost,
+        }
+    }
+
+    /// Whether commands have to wait, because the core has only just started.
+    const fn is_starting(&self) -> bool {
+        if self.is_enabled { self.broadcast.is_starting() } else { self.level_wait_ticks > 0 }
+    }
+
+    fn send(&mut self, Request { body, merge }: Request, waiter: impl FnOnce(Merge) -> Waiter) {
+        let kind = merge.kind();
+        match kind {
+            Kind::Message => self.published += 1,
+            Kind::Query => self.open_queries += 1,
+        }
+        self.broadcast.send(kind, &body, waiter(merge));
+    }
+
+    /// The next reply for which all answers have come.
+    fn take_reply(&mut self) -> Option<(Token, Reply)> {
+        loop {
+            let (token, position, merge, answers) = match self.broadcast.take_finished()? {
+                (Waiter::Nobody, _) => continue,
+                (Waiter::Command(token, merge), answers) => (token, None, merge, answers),
+                (Waiter::Part(token, at, merge), answers) => (token, Some(at), merge, answers),
+            };
+            self.open_queries -= usize::from(merge.kind() == Kind::Query);
+            let reply = merge.reply(&answers);
+            let Some(position) = position else { return Some((token, reply)) };
+            let (replies, missing) = self.transactions.get_mut(&token).expect("it has parts");
+            replies[position] = reply;
+            *missing -= 1;
+            if *missing == 0 {
+                return self.transactions.remove(&token).map(|it| (token, Reply::Array(it.0)));
+            }
+        }
+    }
+}

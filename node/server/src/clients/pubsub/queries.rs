@@ -1,0 +1,139 @@
+//! `PUBSUB`, and `CLIENT LIST` on the plain port: each core answers for its own clients, and the
+//! asking core merges the answers. An answer is a list of strings.
+
+use std::collections::BTreeSet;
+
+use coracle_engine::Reply;
+use coracle_engine::command::{self, Spec};
+
+use super::Request;
+use crate::admin;
+use crate::broadcast::{Kind, push_string, strings};
+use crate::clients::subscriptions::{Index, Space};
+
+/// The longest answer of one core; it has to fit into a peer frame.
+const ANSWER_BYTES_MAX: usize = 14 << 20;
+/// Steps that one core may spend on matching its channels against a pattern.
+const MATCH_STEPS_MAX: u32 = 10_000_000;
+/// The answer of a core that exceeds either. No list of strings is so short.
+const TOO_MUCH: &[u8] = &[0];
+
+const HELP: &[&str] = &[
+    "PUBSUB <subcommand> [<arg> ...]. All subcommands cover the whole cluster:",
+    "CHANNELS [<pattern>]",
+    "    List the channels that have subscribers.",
+    "NUMSUB [<channel> ...]",
+    "    Count the subscribers of each channel, without those of patterns.",
+    "NUMPAT",
+    "    Count the distinct patterns that have subscribers.",
+    "SHARDCHANNELS [<pattern>]",
+    "    List the shard channels that have subscribers.",
+    "SHARDNUMSUB [<channel> ...]",
+    "    Count the subscribers of each shard channel.",
+    "HELP",
+    "    Print this help.",
+];
+
+/// How the answers of the cores become a reply.
+#[derive(Debug)]
+pub(super) enum Merge {
+    /// The number of a message's receivers.
+    Sum,
+    /// The subscribers of each of these channels.
+    Counts(Vec<Vec<u8>>),
+    /// The distinct names.
+    Names,
+    /// The number of distinct names.
+    NameCount,
+    /// The lines of clients, in the order of their ids.
+    Clients,
+}
+
+impl Merge {
+    pub(super) const fn kind(&self) -> Kind {
+        if matches!(self, Self::Sum) { Kind::Message } else { Kind::Query }
+    }
+
+    pub(super) fn reply(self, answers: &[Vec<u8>]) -> Reply {
+        if answers.iter().any(|answer| answer == TOO_MUCH) {
+            return Reply::Error(format!(
+                "ERR a core's answer would take more than {ANSWER_BYTES_MAX} bytes or \
+                 {MATCH_STEPS_MAX} steps of matching; ask for less, or use a simpler pattern"
+            ));
+        }
+        let all = answers.iter().flat_map(|answer| strings(answer));
+        let number = |string: &[u8]| string.try_into().map_or(0, i64::from_le_bytes);
+        match self {
+            Self::Sum => Reply::Integer(all.map(number).fold(0, i64::saturating_add)),
+            Self::Counts(names) => {
+                let mut sums = vec![0_i64; names.len()];
+                for answer in answers {
+                    let pairs = sums.iter_mut().zip(strings(answer));
+                    pairs.for_each(|(sum, count)| *sum = sum.saturating_add(number(count)));
+                }
+                let pair = |(name, sum)| [Reply::Bulk(name), Reply::Integer(sum)];
+                Reply::Array(names.into_iter().zip(sums).flat_map(pair).collect())
+            }
+            Self::Names => {
+                let names = all.collect::<BTreeSet<_>>().into_iter();
+                Reply::Array(names.map(|name| Reply::Bulk(name.to_vec())).collect())
+            }
+            Self::NameCount => Reply::Integer(all.collect::<BTreeSet<_>>().len() as i64),
+            Self::Clients => {
+                let mut lines: Vec<_> = all.collect();
+                // A line begins with the id, and a shorter id is a lower one.
+                lines.sort_by_key(|line| (line.iter().position(|&byte| byte == b' '), *line));
+                let text = |line| String::from_utf8_lossy(line) + "\n";
+                Reply::Verbatim(lines.into_iter().map(text).collect())
+            }
+        }
+    }
+}
+
+/// The query for a call of `PUBSUB`. The error is the reply, also that of `HELP`.
+pub(super) fn request(spec: &Spec, args: &[&[u8]]) -> Result<Request, Reply> {
+    let sub = spec.subcommand(args[1]).ok_or_else(|| admin::unknown_sub("PUBSUB", args[1]))?;
+    let merge = match (sub.name, &args[2..]) {
+        ("pubsub|channels" | "pubsub|shardchannels", [] | [_]) => Merge::Names,
+        ("pubsub|numsub" | "pubsub|shardnumsub", names) => {
+            Merge::Counts(names.iter().map(|name| name.to_vec()).collect())
+        }
+        ("pubsub|numpat", []) => Merge::NameCount,
+        ("pubsub|help", []) => return Err(admin::help(HELP)),
+        _ => return Err(command::wrong_arity(sub)),
+    };
+    Ok(Request::new(sub.name, &args[2..], merge))
+}
+
+/// This core's answer to a subcommand of `PUBSUB`. Adds the steps of matching to `steps`.
+pub(super) fn answer(name: &[u8], args: &[&[u8]], index: &Index, steps: &mut usize) -> Vec<u8> {
+    let names = index.of(match name {
+        b"pubsub|numpat" => Space::Patterns,
+        b"pubsub|shardchannels" | b"pubsub|shardnumsub" => Space::ShardChannels,
+        _ => Space::Channels,
+    });
+    if name.ends_with(b"numsub") {
+        let count = |name: &&[u8]| names.get(*name).map_or(0, BTreeSet::len) as u64;
+        return answer_of(args.iter().map(|name| count(name).to_le_bytes()));
+    }
+    let (pattern, mut fuel) = (args.first().copied().unwrap_or(b"*"), MATCH_STEPS_MAX);
+    let mut found = Vec::new();
+    let is_complete = names.keys().try_for_each(|name| {
+        found.extend(command::matches_pattern(pattern, name, &mut fuel)?.then_some(name));
+        Some(())
+    });
+    *steps += (MATCH_STEPS_MAX - fuel) as usize;
+    is_complete.map_or_else(|| TOO_MUCH.to_vec(), |()| answer_of(found.into_iter()))
+}
+
+/// Encodes an answer.
+pub(super) fn answer_of(strings: impl Iterator<Item = impl AsRef<[u8]>>) -> Vec<u8> {
+    let mut answer = Vec::new();
+    for string in strings {
+        push_string(string.as_ref(), &mut answer);
+        if answer.len() > ANSWER_BYTES_MAX {
+            return TOO_MUCH.to_vec();
+        }
+    }
+    answer
+}
