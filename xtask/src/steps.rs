@@ -37,8 +37,10 @@ pub(crate) const TEST: Plan = Plan(&[
             step("doctest", "examples in the documentation", &["build"], rust_tests::doctests),
             step("package", "every public crate can be packaged", &[], package),
             step("deny", "licences and advisories of dependencies", &[], deny),
+        ]),
+        // A lane of its own, because the steps above often have work for only one CPU.
+        Lane::Idle(&[
             step("sim", "simulated clusters, stored seeds", &["build"], simulator::stored_seeds),
-            // Last, because it keeps all CPUs busy once the other lane has ended.
             step("logic", "tests that only compute", &["build"], rust_tests::logic),
         ]),
     ],
