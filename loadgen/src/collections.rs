@@ -29,7 +29,7 @@ impl Kind {
             Command::Hset => Some(Self::Hash),
             Command::Lpush => Some(Self::List),
             Command::Zadd => Some(Self::SortedSet),
-            Command::Set | Command::Get | Command::Incr | Command::Append => None,
+            Command::Set | Command::Get | Command::Incr | Command::Append | Command::Eval => None,
         }
     }
 

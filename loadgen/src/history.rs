@@ -114,7 +114,7 @@ impl History {
         let (op, arg) = match (request.op, self.command) {
             (Op::Read, _) => ("get", None),
             (Op::Write, Command::Append) => ("append", value()),
-            (Op::Write, Command::Incr) => ("incr", Some(Value::Number(1))),
+            (Op::Write, Command::Incr | Command::Eval) => ("incr", Some(Value::Number(1))),
             // A load on collections has no history.
             (Op::Write, _) => ("set", value()),
         };

@@ -182,6 +182,8 @@ pub enum Command {
     Lpush,
     /// `ZADD key score member`, both random, on keys that end in `:z`; reads are `ZSCORE`.
     Zadd,
+    /// `EVAL` of a script that calls `INCR`, on the keys of `incr`.
+    Eval,
 }
 
 impl Command {
@@ -189,7 +191,7 @@ impl Command {
     pub(crate) const fn key_suffix(self) -> &'static str {
         match self {
             Self::Set | Self::Get | Self::Append => "",
-            Self::Incr => ":n",
+            Self::Incr | Self::Eval => ":n",
             Self::Hset => ":h",
             Self::Lpush => ":l",
             Self::Zadd => ":z",
@@ -321,7 +323,7 @@ impl Options {
         if self.command.is_on_collections() {
             return Err(UsageError("--history needs a --command on strings".to_owned()));
         }
-        if self.command != Command::Incr && self.value_size < STAMP_BYTES {
+        if !matches!(self.command, Command::Incr | Command::Eval) && self.value_size < STAMP_BYTES {
             return Err(UsageError(format!(
                 "--history needs a value of its own for every write: --value-size is {}, but must \
                  be at least {STAMP_BYTES}",

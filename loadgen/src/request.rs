@@ -97,6 +97,7 @@ impl Encoder {
         let args: &[&[u8]] = match options.command {
             Command::Append => &[b"APPEND", &key, &value],
             Command::Incr => &[b"INCR", &key],
+            Command::Eval => &[b"EVAL", b"return redis.call('INCR', KEYS[1])", b"1", &key],
             // The only writes of a run of reads are those of its preload.
             _ => &[b"SET", &key, &value],
         };
@@ -192,10 +193,14 @@ impl Encoder {
 }
 
 impl Template {
+    /// The key is the last of `args`, unless there are three: then a value follows it.
     fn new(args: &[&[u8]]) -> Self {
         let mut bytes = Vec::new();
         resp::encode_request(args, &mut bytes);
-        let (key, value) = (args[1], args.get(2));
+        let (key, value) = match *args {
+            [_, key, value] => (key, Some(value)),
+            _ => (args[args.len() - 1], None),
+        };
         // From the end, because the key's bytes may also occur in what precedes it.
         let after_key = value.map_or(0, |v| v.len() + 2 + bulk_header_bytes(v.len()));
         let key_at = bytes.len() - after_key - 2 - key.len();

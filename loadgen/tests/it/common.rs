@@ -162,7 +162,7 @@ impl Store {
                 whole.extend_from_slice(value);
                 Reply::Integer(whole.len() as i64)
             }
-            [b"INCR", key] => {
+            [b"INCR", key] | [b"EVAL", _, b"1", key] => {
                 let value = map.entry(key.to_vec()).or_insert_with(|| b"0".to_vec());
                 let next = String::from_utf8_lossy(value).parse::<i64>().expect("a number") + 1;
                 *value = next.to_string().into_bytes();

@@ -109,7 +109,7 @@ fn an_open_loop_keeps_its_rate_and_mix() {
 /// Values of every size, in pieces of every size, and all commands.
 #[test]
 fn all_commands_and_sizes_work() {
-    for command in [Command::Set, Command::Append, Command::Incr, Command::Get] {
+    for command in [Command::Set, Command::Append, Command::Incr, Command::Eval, Command::Get] {
         for value_size in [0, 10, 5_000, 200_000] {
             if command == Command::Append && value_size > 5_000 {
                 continue;
