@@ -8,8 +8,8 @@ import sys
 import time
 import traceback
 
-PLAIN_PORTS = [int(port) for port in os.environ["CORACLE_PLAIN_PORTS"].split()]
-CORE_PORTS = [int(port) for port in os.environ["CORACLE_CORE_PORTS"].split()]
+PLAIN_PORTS = [int(port) for port in os.environ.get("CORACLE_PLAIN_PORTS", "").split()]
+CORE_PORTS = [int(port) for port in os.environ.get("CORACLE_CORE_PORTS", "").split()]
 
 _cases = []
 

@@ -12,7 +12,7 @@ from cases import PLAIN_PORTS, case, equal, run, true, wait_until
 
 URLS = [f"redis://127.0.0.1:{port}/0" for port in PLAIN_PORTS]
 # The third strategy, `moving-window`, needs lists.
-STRATEGIES = ("fixed-window", "sliding-window-counter")
+STRATEGIES = ("fixed-window", "moving-window", "sliding-window-counter")
 
 
 def cached_apps():
@@ -108,6 +108,14 @@ for strategy in STRATEGIES:
         equal(request().status_code, 200)
         wait_until("a request is admitted", lambda: request(1).status_code == 200)
         true(time.monotonic() - start > 0.5, "a request was admitted in the same window")
+
+
+@case("Flask-Limiter: reset forgets all counts")
+def _():
+    request = limited("fixed-window", "1/hour")
+    equal([request().status_code, request(1).status_code], [200, 429])
+    Limiter(str, app=Flask(__name__), storage_uri=URLS[-1]).reset()
+    equal(request().status_code, 200)
 
 
 run("flask")

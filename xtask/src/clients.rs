@@ -3,9 +3,10 @@
 //! A script finds the ports in `CORACLE_PLAIN_PORTS` and `CORACLE_CORE_PORTS`, separated by
 //! spaces, and prints one line per case: `ok NAME`, `FAIL NAME: why` or `skip NAME: why`.
 
-use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+use std::{env, fs};
 
 use anyhow::{Context as _, Result};
 
@@ -18,11 +19,33 @@ use crate::{environment, process};
 /// Longest that one script may take; the longest takes some ten seconds.
 const SCRIPT_LIMIT: Duration = Duration::from_secs(5 * 60);
 
+/// Jobs of each library in `queues_under_faults.py` in a soak run, unless `QUEUE_JOBS` is set.
+const SOAK_JOBS: &str = "20000";
+
+/// Longest that so many may take.
+const SOAK_JOBS_LIMIT: Duration = Duration::from_secs(60 * 60);
+
 pub(crate) fn run(context: &Context) -> Result<Outcome> {
     let mut outcome = run_on(context, Kind::Fixed)?;
     outcome.absorb(run_on(context, Kind::Changing)?);
     outcome.absorb(run_on(context, Kind::Failing)?);
+    outcome.absorb(run_queues_under_faults(context)?);
     Ok(outcome)
+}
+
+/// This script starts its own nodes, because it restarts them.
+fn run_queues_under_faults(context: &Context) -> Result<Outcome> {
+    const NAME: &str = "queues_under_faults.py";
+    if !(environment::python_is_ready(context) && environment::node_is_ready(context)) {
+        let mut outcome = Outcome::default();
+        outcome.skip(NAME, "Python or Node packages are missing, see step environment");
+        return Ok(outcome);
+    }
+    say(format_args!("-- {NAME}"));
+    let mut command = script_command(context, &environment::python(context), NAME);
+    let jobs = env::var_os("QUEUE_JOBS").or(context.soak_seed().map(|_| SOAK_JOBS.into()));
+    let limit = if jobs.is_some() { SOAK_JOBS_LIMIT } else { SCRIPT_LIMIT };
+    process::run_counted(command.envs(jobs.map(|jobs| ("QUEUE_JOBS", jobs))), limit)
 }
 
 fn run_on(context: &Context, kind: Kind) -> Result<Outcome> {
@@ -58,7 +81,7 @@ fn run_on(context: &Context, kind: Kind) -> Result<Outcome> {
 
 struct Script {
     name: &'static str,
-    program: std::path::PathBuf,
+    program: PathBuf,
     /// Why it cannot run here.
     missing: Option<&'static str>,
 }
@@ -85,8 +108,10 @@ fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
         Script { name: "ioredis_cluster.js", program: "node".into(), missing: no_node },
         Script { name: "redis_py_any_keys.py", program: python.clone(), missing: no_python },
         Script { name: "django_cache.py", program: python.clone(), missing: no_python },
-        Script { name: "flask_extensions.py", program: python, missing: no_python },
+        Script { name: "flask_extensions.py", program: python.clone(), missing: no_python },
         Script { name: "node_libraries.js", program: "node".into(), missing: no_node },
+        Script { name: "python_queues.py", program: python, missing: no_python },
+        Script { name: "bullmq.js", program: "node".into(), missing: no_node },
         // Last, because a `SCAN` in small steps needs a minute for the keys that it leaves.
         Script { name: "redis_benchmark.sh", program: "bash".into(), missing: no_tools },
     ]
@@ -94,14 +119,20 @@ fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
 
 fn run_script(context: &Context, cluster: &Cluster, script: &Script) -> Result<Outcome> {
     let words = |ports: &[u16]| ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
-    let mut command: Command = context.command(&script.program);
+    let mut command = script_command(context, &script.program, script.name);
     command
-        .arg(context.root().join("tests/clients").join(script.name))
         .env("CORACLE_PLAIN_PORTS", words(&cluster.plain_ports()))
-        .env("CORACLE_CORE_PORTS", words(cluster.core_ports()))
+        .env("CORACLE_CORE_PORTS", words(cluster.core_ports()));
+    process::run_counted(&mut command, SCRIPT_LIMIT)
+}
+
+fn script_command(context: &Context, program: &Path, name: &str) -> Command {
+    let mut command = context.command(program);
+    command
+        .arg(context.root().join("tests/clients").join(name))
         .env("CORACLE_BINARY", context.binary("coracle"))
         .env("LOADGEN_BINARY", context.binary("loadgen"))
         .env("NODE_PATH", environment::node_modules(context))
         .env("PYTHONDONTWRITEBYTECODE", "1");
-    process::run_counted(&mut command, SCRIPT_LIMIT)
+    command
 }
