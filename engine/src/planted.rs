@@ -66,6 +66,19 @@ coracle_raft::planted_bugs! {
     LostForwardRetried "lost-forward-retried"
         "A forwarded write whose link broke is sent again, though it may be executed \
          (redisraft#13).";
+    ForwardOutlivesTerm "forward-outlives-term"
+        "A leader appends a forwarded write that was meant for another term \
+         (docs/internals/forwarding.md).";
+    ResolvedWriteAppended "resolved-write-appended"
+        "A leader appends a forwarded write after it has said that it was not executed \
+         (docs/internals/forwarding.md).";
+    ReceiptsAcknowledgedEarly "receipts-acknowledged-early"
+        "A forwarded write drops the receipts of earlier ones that are not answered (thesis §6.3).";
+    DroppedReceiptForgotten "dropped-receipt-forgotten"
+        "A write whose receipt was dropped is taken for one that was not executed (thesis §6.3).";
+    TermEndLosesAll "term-end-loses-all"
+        "A leader that hears of the end of its term sends all its open writes to the next one \
+         (docs/internals/forwarding.md).";
     UncertainCalledRetryable "uncertain-called-retryable"
         "A write of unknown fate is answered as certainly not executed (redisraft#23).";
 

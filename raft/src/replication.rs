@@ -5,7 +5,7 @@ use crate::planted::{Bug, planted};
 use crate::raft::{NUMBER_MAX, Needs, Raft, Role};
 use crate::{
     AppendOutcome, Body, Drain, Entry, EntryKind, LoadRange, LogIndex, LogPosition, Membership,
-    MembershipChange, MembershipError, NodeId, Payload, Progress, ProposeError, SendState,
+    MembershipChange, MembershipError, NodeId, Payload, Progress, ProposeError, SendState, Term,
     quorum_value,
 };
 
@@ -308,6 +308,24 @@ impl Raft {
         let own_term = self.log.term_of(reached) == Some(self.term);
         if reached > self.log.commit() && (own_term || planted(Bug::OldTermCounted)) {
             self.commit_to(reached);
+        }
+    }
+
+    /// Tells a replica that the entry at `position` is committed, as another replica knew in its
+    /// term `known_in`. If this log has that entry, it is committed up to there, also when no
+    /// leader sends entries to this replica any more.
+    ///
+    /// The replica enters that term first: a leader of an earlier one may lack the entry (Raft
+    /// paper §5.4.2), and must not be told that the logs match up to the commit index.
+    pub fn learn_commit(&mut self, position: LogPosition, known_in: Term) {
+        if !self.remembers() || self.removed_in().is_some() || known_in.get() > NUMBER_MAX {
+            return;
+        }
+        if known_in > self.term {
+            self.enter_term(known_in);
+        }
+        if self.role != Role::Leader && self.log.term_of(position.index) == Some(position.term) {
+            self.commit_to(position.index);
         }
     }
 

@@ -7,6 +7,7 @@
 
 mod acquaintances;
 mod arrival;
+mod certainty;
 pub mod checker;
 mod client;
 mod confirmation;

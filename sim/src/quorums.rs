@@ -22,6 +22,7 @@ impl World {
     /// Checks all leaders, and schedules the next check.
     pub(crate) fn check_quorums(&mut self) -> Step {
         self.queue.push(self.now + EVERY, Event::CheckQuorum);
+        self.sample_certainty();
         let mut without_quorum = BTreeMap::new();
         for host in 0..self.hosts.len() {
             let node = self.node_of(host);
@@ -82,7 +83,7 @@ impl World {
     }
 
     /// Whether no fault keeps a node from taking part.
-    fn is_undisturbed(&self, node: usize) -> bool {
+    pub(crate) fn is_undisturbed(&self, node: usize) -> bool {
         let state = &self.nodes[node];
         let well = state.up && !state.damaged && state.paused_until <= self.now;
         let well = well && !self.is_recalling(node);
@@ -91,7 +92,7 @@ impl World {
 }
 
 /// Whether the nodes that count are a majority of the voters, and of the outgoing ones.
-fn is_quorum(membership: &Membership, counts: impl Fn(usize) -> bool) -> bool {
+pub(crate) fn is_quorum(membership: &Membership, counts: impl Fn(usize) -> bool) -> bool {
     let are_most = |voters: &[NodeId]| {
         2 * voters.iter().filter(|&&id| counts(index_of(id))).count() > voters.len()
     };

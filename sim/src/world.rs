@@ -8,6 +8,7 @@ use coracle_engine::{
 use coracle_raft::{GroupId, NodeId, Role};
 
 use crate::arrival::{Arrival, IoStep};
+use crate::certainty::Certainty;
 use crate::client::Client;
 use crate::event::{Event, Step};
 use crate::history::Op;
@@ -64,6 +65,7 @@ pub(crate) struct World {
     /// When [`Fault::ReadError`] last failed a read on the core of a group's only replica.
     pub(crate) lone_read_errors: BTreeMap<GroupId, Micros>,
     pub(crate) quorum_uptime: QuorumUptime,
+    pub(crate) certainty: Certainty,
     pub(crate) locks: Locks,
     /// When the faults that last for a while end, by kind and node.
     pub(crate) spells: BTreeMap<(Fault, usize), Micros>,
@@ -131,6 +133,7 @@ impl World {
             without_quorum: BTreeMap::new(),
             lone_read_errors: BTreeMap::new(),
             quorum_uptime: QuorumUptime::default(),
+            certainty: Certainty::default(),
             locks: Locks::default(),
             spells: BTreeMap::new(),
             phases: Vec::new(),
@@ -450,6 +453,7 @@ impl World {
                 continue;
             }
             self.check_confirmed(host, &asker, &reply)?;
+            self.check_certain(host, &asker, &reply)?;
             let way = self.client_way();
             let (client, serial, step) = (asker.client, asker.serial, asker.step);
             self.queue.push(self.now + way, Event::Reply { client, serial, step, bytes });

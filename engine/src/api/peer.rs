@@ -106,8 +106,8 @@ pub enum PeerMessage {
     },
     /// A forwarded command.
     Forward(Forward),
-    /// A forwarded write that the receiver may append only as leader of this term. From version 2
-    /// of the protocol on.
+    /// A forwarded write that the receiver may append only as leader of this term. Earlier releases
+    /// send it, from version 2 of the protocol on.
     ForwardIn {
         /// The term.
         term: Term,

@@ -23,6 +23,8 @@ pub struct CoreStats {
     pub sessions: u64,
     /// Bytes accounted to sessions, including their saved replies.
     pub session_bytes: u64,
+    /// Bytes of the replies to forwarded writes that replicas here keep for their senders.
+    pub receipt_bytes: u64,
     /// Prepared transactions that wait for a decision; one counts in each bucket in which it has
     /// locked keys.
     pub transactions_prepared: u64,
@@ -86,6 +88,8 @@ pub struct CoreStats {
     pub forwards_received: u64,
     /// Commands of other cores refused because this one does not lead (counter).
     pub forwards_refused: u64,
+    /// Forwarded writes without an answer whose outcome this core has found out.
+    pub forwards_resolved: u64,
     /// `MOVED` redirections (counter).
     pub moved: u64,
     /// Commands refused by backpressure (counter).

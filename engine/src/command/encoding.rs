@@ -1,7 +1,8 @@
 //! The encoding of commands in the log and between nodes.
 //!
 //! Layout, little-endian: op u8, flags u8, slot u16, argument count u32, stamp u64, expiry i64,
-//! then each argument as length u32 and bytes. Only a [`SessionTag`] may follow the last one.
+//! then each argument as length u32 and bytes. Only a [`SessionTag`] and a
+//! [forward tag](super::forward_tag) may follow the last one.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use coracle_raft::Payload;
 use crate::command::Command;
 use crate::command::field;
 use crate::command::flags::{TAGGED, TIMED};
+use crate::command::forward_tag::{FORWARD_TAG_BYTES, HAS_FORWARD_TAG};
 use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
 pub(crate) use crate::command::table::Op;
@@ -228,7 +230,7 @@ impl<'a> CommandView<'a> {
             slot,
             at: WallMillis(word(1)),
             expires_at: word(2).cast_signed(),
-            count: u32::from_le_bytes(header.as_chunks().0[1]),
+            count: u32::from_le_bytes(header.as_chunks().0[1]) & !HAS_FORWARD_TAG,
             bytes,
         }
     }
@@ -251,7 +253,7 @@ impl<'a> CommandView<'a> {
         }
         let is_well_formed = !view.signature().has_formats || has_formats(&view);
         let tag_bytes = if view.has_tag() { TAG_BYTES } else { 0 };
-        (rest.len() == tag_bytes && is_well_formed).then_some(view)
+        (rest.len() == tag_bytes + view.forward_tag_bytes() && is_well_formed).then_some(view)
     }
 
     const fn signature(&self) -> &'static Signature {
@@ -268,7 +270,12 @@ impl<'a> CommandView<'a> {
 
     /// The session tag and the fingerprint, if the command belongs to a session.
     pub(crate) fn tag(&self) -> Option<(SessionTag, u32)> {
-        self.bytes.last_chunk().filter(|_| self.has_tag()).map(SessionTag::decode)
+        let bytes = &self.bytes[..self.bytes.len() - self.forward_tag_bytes()];
+        bytes.last_chunk().filter(|_| self.has_tag()).map(SessionTag::decode)
+    }
+
+    const fn forward_tag_bytes(&self) -> usize {
+        if self.has_forward_tag() { FORWARD_TAG_BYTES } else { 0 }
     }
 
     /// A checksum of what a retry has in common with the first attempt: neither stamps nor the

@@ -17,6 +17,7 @@ pub(crate) mod encoding;
 pub(crate) mod error;
 pub(crate) mod field;
 pub(crate) mod flags;
+pub(crate) mod forward_tag;
 pub(crate) mod geo;
 pub(crate) mod glob;
 mod limits;

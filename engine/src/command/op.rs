@@ -75,6 +75,9 @@ impl CommandView<'_> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
+        if self.op == Op::Resolve || self.has_forward_tag() {
+            return FeatureLevel::V4;
+        }
         if self.op == Op::Splice || self.leaves_first_database() {
             return self.op.definition().level.max(FeatureLevel::V3);
         }

@@ -52,6 +52,9 @@ entries {
     Writes = 30 [Write Batch Metadata] (command: Commands);
     /// Forwarded reads on one bucket.
     Reads = 31 [Read Batch Metadata] (command: Commands);
+    /// The receipts of forwarded writes, see `forward_tag`. From feature level 4 on.
+    Resolve = 49 [Write Internal Metadata]
+        (sender: Integer, start: Integer, end: Integer, acknowledged: Integer);
     /// A script with its keys and arguments.
     Script = 40 [Write Coordinator Rows] (body: Bytes, key: CountedKeys);
 

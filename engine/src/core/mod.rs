@@ -55,10 +55,12 @@ use crate::core::repair::entry_repair::EntryRepairs;
 use crate::core::repair::scrub::Scrub;
 use crate::core::repair::value_lending::ValueLending;
 use crate::core::repair::value_repair::ValueRepairs;
+use crate::core::requests::deposed::RetiredTermEnds;
 use crate::core::requests::forward::{Forwards, Parked};
 use crate::core::requests::forwarded_batch::{Answered, ForwardedBatches};
 use crate::core::requests::keyspace::{Keyspace, Step};
 use crate::core::requests::lanes::Pipelines;
+use crate::core::requests::resolution::TaggedWrites;
 use crate::core::values::pending_reads::PendingReads;
 use crate::core::values::value_writer;
 use crate::group::Group;
@@ -83,6 +85,8 @@ pub struct Core {
     pipelines: Pipelines,
     forwarded_batches: ForwardedBatches,
     forwards: Forwards,
+    tagged: TaggedWrites,
+    retired_term_ends: RetiredTermEnds,
     parked: Parked,
     keyspace: Keyspace,
     coordinator: Coordinator,
@@ -172,6 +176,8 @@ impl Core {
             forwarded_batches: ForwardedBatches::new(hasher.clone()),
             coordinator: Coordinator::new(hasher.hash_one(addr)),
             forwards: Forwards::new(ctx.config.random("forwards"), hasher),
+            tagged: TaggedWrites::new(&ctx.config),
+            retired_term_ends: RetiredTermEnds::default(),
             parked: Parked::default(),
             keyspace: Keyspace::new(seed),
             blocking: Blocking::default(),
@@ -520,6 +526,7 @@ impl Core {
             }
             Origin::Coordinated { id, shard } => self.shard_answered(id, shard, outcome),
             Origin::Delivery { id, shard } => self.delivery_answered(id, shard, outcome),
+            Origin::Resolution { number } => self.resolution_answered(number, outcome),
             Origin::Batch { id, .. } => self.batch_answered(id, outcome),
             Origin::Step { batch, step } => {
                 match self.forwarded_batches.step_answered(batch, step, outcome) {

@@ -28,6 +28,7 @@ impl Core {
             keys: shards.keys,
             keys_led: shards.keys_led,
             sessions: shards.sessions,
+            receipt_bytes: shards.receipt_bytes,
             session_bytes: shards.session_bytes,
             transactions_prepared: ctx.groups.totals().prepared as u64,
             transactions_decided: shards.transactions_decided,
@@ -79,6 +80,7 @@ impl Core {
             for bucket in group.store.buckets().iter().take_while(|_| has_tables) {
                 sum.sessions += bucket.sessions().len() as u64;
                 sum.session_bytes += bucket.sessions().bytes() as u64;
+                sum.receipt_bytes += bucket.tables().receipts.bytes() as u64;
                 sum.transactions_decided += bucket.transactions().decided().len() as u64;
             }
             sum.keys_with_expiry += expiring;

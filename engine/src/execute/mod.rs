@@ -32,6 +32,7 @@ pub(crate) mod workspace;
 
 use crate::Reply;
 use crate::command::encoding::Op;
+use crate::command::forward_tag::Resolve;
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::execute::work_budget::WorkBudget;
@@ -72,7 +73,14 @@ pub(crate) fn apply(
         if command.view.op.is_two_phase() {
             return Ok(two_phase::execute(bucket, values, command));
         }
-        once::execute(bucket, command, |bucket, command| {
+        if command.view.op == Op::Resolve {
+            let asked = Resolve::of(&command.view);
+            return Ok(bucket.change_tables(|tables| tables.receipts.resolve(asked)).into_reply());
+        }
+        // The sender of a forwarded write may ask any replica, so all of them compute the reply.
+        let tag = command.view.forward_tag();
+        let command = LogCommand { needs_reply: command.needs_reply || tag.is_some(), ..command };
+        let reply = once::execute(bucket, command, |bucket, command| {
             // Before anything is changed: the command comes again when the values are there.
             if command.view.op == Op::Exec {
                 return transaction::execute(bucket, values, command, kinds);
@@ -82,7 +90,11 @@ pub(crate) fn apply(
             let reply = dispatch::apply(bucket, values, &command, &budget);
             values.work += budget.work();
             Ok(reply)
-        })
+        })?;
+        if let Some(tag) = tag {
+            bucket.change_tables(|tables| tables.receipts.save(tag, &reply, command.clock.log));
+        }
+        Ok(reply)
     })
 }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use coracle_raft::{LogIndex, LogPosition};
 
-use crate::command::encoding::Op;
+use crate::command::encoding::{CommandView, Op};
 use crate::command::{Command, client_id};
 use crate::execute::log_command::LogCommand;
 use crate::execute::read::{Occasion, ReadBlocked};
@@ -122,7 +122,7 @@ impl Group {
                 if let Some(task) = task {
                     turn.out.reply(task.origin, Reply::OK);
                 }
-                return;
+                return self.leave_receipt(&view, index, clock, turn);
             }
             _ => {}
         }
@@ -136,7 +136,7 @@ impl Group {
                 let step = BlockedStep::Write { index, command, location, before, clock, task };
                 self.execute_in_order(bucket, step, turn);
             }
-            return;
+            return self.leave_receipt(&view, index, clock, turn);
         }
         let Some(bucket) = self.store.index_of_slot(view.slot) else {
             if let Some(task) = task {
@@ -146,6 +146,19 @@ impl Group {
         };
         let step = BlockedStep::Write { index, command, location, before, clock, task };
         self.execute_in_order(bucket, step, turn);
+    }
+
+    /// A forwarded entry on several buckets has its receipt in the bucket of its slot.
+    fn leave_receipt(
+        &mut self,
+        view: &CommandView<'_>,
+        index: LogIndex,
+        clock: LogClock,
+        turn: &mut Turn<'_, '_>,
+    ) {
+        if let Some((tag, bucket)) = view.forward_tag().zip(self.store.index_of_slot(view.slot)) {
+            self.execute_in_order(bucket, BlockedStep::Receipt { index, clock, tag }, turn);
+        }
     }
 
     /// Executes a command, unless it must wait for a value, or behind one that does.
@@ -243,6 +256,11 @@ impl Group {
             BlockedStep::Flush { index, clock, database } => {
                 self.store.flush_database(bucket, database, (index, clock), turn.drops);
             }
+            BlockedStep::Receipt { index, clock, tag } => self.store.change(bucket, |bucket| {
+                if index > bucket.base.index {
+                    bucket.change_tables(|tables| tables.receipts.save(tag, &Reply::OK, clock.log));
+                }
+            }),
             BlockedStep::Check { index } => self.check_reached(index, bucket, turn),
             BlockedStep::Read(task) => turn.serve.push(task),
         }
@@ -300,15 +318,28 @@ impl Group {
                 first.forsake(turn);
             }
             while let Some(next) = line.pop_front() {
-                if let Some((wanted, first)) = self.execute(bucket, next, &fetched, turn)
-                    && (!gives_up || first.must_keep_its_place())
-                {
-                    self.block(bucket, wanted, fetched, first, line, turn);
-                    break;
+                if let Some((wanted, first)) = self.execute(bucket, next, &fetched, turn) {
+                    if !gives_up || first.must_keep_its_place() {
+                        self.block(bucket, wanted, fetched, first, line, turn);
+                        break;
+                    }
+                    self.skipped(bucket, &first);
                 }
                 gives_up = false;
                 fetched.clear();
             }
+        }
+    }
+
+    /// A write that was given up may take effect after a restart, so its sender must not conclude
+    /// from the lack of a receipt that it never will.
+    fn skipped(&mut self, bucket: usize, step: &BlockedStep) {
+        if let BlockedStep::Write { command, .. } = step
+            && let Some(tag) = command.view().forward_tag()
+        {
+            self.store.change(bucket, |bucket| {
+                bucket.change_tables(|tables| tables.receipts.raise_floor(tag.number));
+            });
         }
     }
 
@@ -354,6 +385,7 @@ impl Group {
                 }
                 BlockedStep::Write { task: None, .. }
                 | BlockedStep::Sweep { .. }
+                | BlockedStep::Receipt { .. }
                 | BlockedStep::Flush { .. } => {}
             }
         }

@@ -7,6 +7,7 @@ use coracle_raft::{LogIndex, LogLocation, Payload};
 
 use crate::Database;
 use crate::command::Command;
+use crate::command::forward_tag::ForwardTag;
 use crate::request::Task;
 use crate::sorted::SortedMap;
 use crate::store::LogClock;
@@ -32,6 +33,8 @@ pub(crate) enum BlockedStep {
     Sweep { index: LogIndex, clock: LogClock, max: usize },
     /// The flush of one database.
     Flush { index: LogIndex, clock: LogClock, database: Database },
+    /// The receipt for an entry on several buckets, whose reply is always `OK`.
+    Receipt { index: LogIndex, clock: LogClock, tag: ForwardTag },
     /// A consistency check at this entry.
     Check { index: LogIndex },
     /// A read that must see what is before it.
@@ -48,9 +51,11 @@ impl BlockedStep {
     fn bytes(&self) -> usize {
         match self {
             Self::Write { command, .. } => size_of::<Self>() + command.payload().len(),
-            Self::Sweep { .. } | Self::Flush { .. } | Self::Check { .. } | Self::Read(_) => {
-                size_of::<Self>()
-            }
+            Self::Sweep { .. }
+            | Self::Flush { .. }
+            | Self::Receipt { .. }
+            | Self::Check { .. }
+            | Self::Read(_) => size_of::<Self>(),
         }
     }
 }
@@ -108,13 +113,21 @@ impl BlockedBuckets {
     /// Whether a client, a session or a transaction waits for anything in any line.
     pub(crate) fn owe_replies(&self) -> bool {
         let waits = |step: &BlockedStep| match step {
-            BlockedStep::Write { task, command, .. } => task.is_some() || changes_tables(command),
-            BlockedStep::Read(_) => true,
+            BlockedStep::Write { task, command, .. } => {
+                task.is_some() || changes_tables(command) || command.view().has_forward_tag()
+            }
+            BlockedStep::Read(_) | BlockedStep::Receipt { .. } => true,
             BlockedStep::Sweep { .. } | BlockedStep::Flush { .. } | BlockedStep::Check { .. } => {
                 false
             }
         };
         self.lines.values().any(|line| line.queue.iter().any(waits))
+    }
+
+    /// Whether a task of this core waits for the result of a write in any line.
+    pub(crate) fn have_writers(&self) -> bool {
+        let mut steps = self.lines.values().flat_map(|line| &line.queue);
+        steps.any(|step| matches!(step, BlockedStep::Write { task: Some(_), .. }))
     }
 
     /// The commands of the log that wait, each bucket's in their order.

@@ -122,7 +122,7 @@ impl Clocks {
     }
 
     /// The Unix time by this node's own clock, unless a majority has another one.
-    pub(super) fn wall(&self) -> u64 {
+    pub(crate) fn wall(&self) -> u64 {
         self.agreed().unwrap_or_else(|| self.own())
     }
 

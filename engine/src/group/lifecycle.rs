@@ -1,16 +1,16 @@
-//! Creation, membership queries and shutdown of a replica while its core runs.
+//! Creation, membership queries, replacement and shutdown of a replica while its core runs.
 
 use ahash::RandomState;
-use coracle_raft::{GroupId, NodeId, Progress};
+use coracle_raft::{GroupId, LogPosition, NodeId, Progress};
 
 use crate::ClusterMap;
 use crate::group::entry_locations::EntryLocations;
 use crate::group::turn::Tally;
-use crate::group::{Group, GroupState};
+use crate::group::{Group, GroupState, Pending};
 use crate::request::{Outbox, TaskOutcome};
 use crate::snapshot::consistency_state::ConsistencyState;
 use crate::snapshot::state_queue::BucketSnapshots;
-use crate::store::{DropQueue, Store};
+use crate::store::{DropQueue, LogClock, Store};
 
 impl GroupState {
     pub(crate) fn empty(id: GroupId, map: &ClusterMap, hasher: &RandomState) -> Self {
@@ -46,6 +46,52 @@ impl Group {
             None if has_log => all,
             None => 0,
         }
+    }
+
+    /// Handles an installed snapshot that replaces everything up to `base`; its buckets are in the
+    /// store already.
+    pub(crate) fn installed(
+        &mut self,
+        base: LogPosition,
+        clock: LogClock,
+        out: &mut Outbox,
+        tally: &mut Tally,
+        drops: &mut DropQueue,
+    ) {
+        self.store.set_clock(clock);
+        self.stamped_in = base.term;
+        self.term_ends.skip_to(Some(base));
+        self.queue_bytes = 0;
+        let committed: Vec<_> = self.queue.drain(..).filter_map(|queued| queued.task).collect();
+        for task in committed {
+            tally.uncertain += 1;
+            out.reply(
+                task.origin,
+                TaskOutcome::unknown("a snapshot holds the result of the write"),
+            );
+        }
+        while let Some(front) =
+            self.pending.front().filter(|front| front.position.term <= base.term)
+        {
+            if front.position.term == base.term && front.position.index > base.index {
+                break;
+            }
+            let Some(Pending { position, task, .. }) = self.pending.pop_front() else { break };
+            tally.inflight_bytes -= task.size_bytes();
+            if position.index > base.index {
+                tally.lost_proposals += 1;
+                out.again.push(task);
+            } else {
+                tally.uncertain += 1;
+                out.reply(
+                    task.origin,
+                    TaskOutcome::unknown("a snapshot covers the place of the write"),
+                );
+            }
+        }
+        self.applied = base.index;
+        self.entry_locations.forget(base.index);
+        self.drop_incoming(tally, drops);
     }
 
     /// Ends a replica that is no member any more. Its reads go elsewhere.

@@ -41,6 +41,9 @@ pub(crate) const STAMP_AHEAD_MS_MAX: u64 = 5_000;
 /// How old log time may be when a session is renewed. A stamp on each write would cost a copy.
 const SESSION_CLOCK_MS: u64 = 1000;
 
+/// The same when a write leaves a receipt, which needs no exact life.
+const RECEIPT_CLOCK_MS: u64 = 10_000;
+
 /// Due keys that one clock entry removes from a group, or a few more: half a millisecond of work.
 const SWEEP_KEYS: usize = 512;
 
@@ -127,7 +130,9 @@ impl Group {
             // A Unix time that has come since ends the key with this command, not after the next.
             let ends = u64::try_from(i64::from_le_bytes(*expires_at)).unwrap_or(0);
             let ends_now = now.is_past(ends) && !coming.is_past(ends);
-            let is_stale = has_tag && now.log > coming.log + SESSION_CLOCK_MS;
+            let age = now.log.saturating_sub(coming.log);
+            let is_stale = (has_tag && age > SESSION_CLOCK_MS)
+                || (age > RECEIPT_CLOCK_MS && task.command.view().has_forward_tag());
             if ends_now || is_stale || bucket.has_due_between(coming, now) {
                 self.propose_clock(now);
             }

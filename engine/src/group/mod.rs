@@ -15,6 +15,7 @@ pub(crate) mod locks;
 pub(crate) mod log_retention;
 pub(crate) mod log_time;
 pub(crate) mod missing_values;
+pub(crate) mod outcomes;
 pub(crate) mod polls;
 mod prefetch;
 pub(crate) mod read_index;
@@ -44,6 +45,7 @@ use crate::group::leadership::Leadership;
 use crate::group::locks::Locks;
 use crate::group::log_retention::LogRetention;
 use crate::group::missing_values::MissingValues;
+use crate::group::outcomes::{Fences, TermEnds};
 use crate::group::read_index::Reads;
 use crate::group::running_time::RunningTime;
 use crate::group::snapshot_transfer::{Incoming, Outgoing};
@@ -53,7 +55,7 @@ use crate::request::{Outbox, Task, TaskOutcome};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::state_queue::BucketSnapshots;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::{DropQueue, LogClock, Store};
+use crate::store::{DropQueue, Store};
 use crate::values::located::Wanted;
 use crate::{CoreId, Database, Load, Reply};
 
@@ -106,6 +108,8 @@ pub(crate) struct Group {
     pub(crate) store: Store,
     reads: Reads,
     locks: Locks,
+    fences: Fences,
+    term_ends: TermEnds,
     /// The consistency checks.
     pub(crate) checks: Checks,
     /// Ordered by (term, index), which is also the order in which they were proposed.
@@ -184,6 +188,8 @@ impl Group {
         let stamped_in = raft.term_of(applied).unwrap_or_default();
         let GroupState { store, entry_locations, snapshots, is_void, has_remains, consistency } =
             state;
+        let mut term_ends = TermEnds::default();
+        term_ends.skip_to(raft.term_of(applied).map(|term| LogPosition { term, index: applied }));
         let differs = consistency.standing != Standing::Agreed;
         Self {
             is_void,
@@ -214,6 +220,8 @@ impl Group {
             store,
             reads: Reads::default(),
             locks: Locks::default(),
+            fences: Fences::default(),
+            term_ends,
             pending: VecDeque::new(),
             queue: VecDeque::new(),
             queue_bytes: 0,
@@ -299,51 +307,6 @@ impl Group {
         self.store.buckets().iter().any(|bucket| bucket.base.index > self.applied)
     }
 
-    /// Handles an installed snapshot that replaces everything up to `base`; its buckets are in the
-    /// store already.
-    pub(crate) fn installed(
-        &mut self,
-        base: LogPosition,
-        clock: LogClock,
-        out: &mut Outbox,
-        tally: &mut Tally,
-        drops: &mut DropQueue,
-    ) {
-        self.store.set_clock(clock);
-        self.stamped_in = base.term;
-        self.queue_bytes = 0;
-        let committed: Vec<_> = self.queue.drain(..).filter_map(|queued| queued.task).collect();
-        for task in committed {
-            tally.uncertain += 1;
-            out.reply(
-                task.origin,
-                TaskOutcome::unknown("a snapshot holds the result of the write"),
-            );
-        }
-        while let Some(front) =
-            self.pending.front().filter(|front| front.position.term <= base.term)
-        {
-            if front.position.term == base.term && front.position.index > base.index {
-                break;
-            }
-            let Some(Pending { position, task, .. }) = self.pending.pop_front() else { break };
-            tally.inflight_bytes -= task.size_bytes();
-            if position.index > base.index {
-                tally.lost_proposals += 1;
-                out.again.push(task);
-            } else {
-                tally.uncertain += 1;
-                out.reply(
-                    task.origin,
-                    TaskOutcome::unknown("a snapshot covers the place of the write"),
-                );
-            }
-        }
-        self.applied = base.index;
-        self.entry_locations.forget(base.index);
-        self.drop_incoming(tally, drops);
-    }
-
     pub(crate) fn pending_proposals(&self) -> usize {
         self.pending.len()
     }
@@ -387,6 +350,7 @@ impl Group {
                 if task.command.op().is_two_phase() {
                     self.locks.appended(position.index, &task.command);
                 }
+                self.fence(&task.command);
                 tally.inflight_bytes += task.size_bytes();
                 tally.unbatched_bytes += task.command.payload().len();
                 self.pending.push_back(Pending { position, task, early, deadline });
@@ -553,6 +517,7 @@ impl Group {
         let task = self.resolve(position, out, tally);
         self.queue_bytes += size_bytes;
         self.retention.committed(&entry);
+        self.term_ends.committed(position, self.raft.term());
         let command = match entry.kind {
             EntryKind::Command => Command::parse(entry.payload).map(Some).ok_or(UnknownEntry),
             _ => Ok(None),

@@ -1,6 +1,5 @@
 //! Read-only queries on a group, for its core.
 
-use ahash::RandomState;
 use coracle_raft::{Drain, LogIndex};
 
 use crate::group::Group;
@@ -36,10 +35,6 @@ impl Group {
 
     pub(crate) fn has_unapplied(&self) -> bool {
         self.raft.commit() > self.applied
-    }
-
-    pub(crate) const fn hasher(&self) -> &RandomState {
-        &self.hasher
     }
 
     pub(crate) const fn blocked(&self) -> &BlockedBuckets {

@@ -37,6 +37,8 @@ pub(crate) enum Origin {
     Coordinated { id: u64, shard: usize },
     /// A transaction whose outcome this core passes on, to the shard of this number.
     Delivery { id: u64, shard: usize },
+    /// This core, which asks what has become of its forwarded write with this number.
+    Resolution { number: u64 },
 }
 
 impl Origin {

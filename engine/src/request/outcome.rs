@@ -95,6 +95,14 @@ impl TaskOutcome {
         matches!(self.kind(), Some(ErrorKind::Uncertain))
     }
 
+    /// Whether that holds for the command, or for one of its parts.
+    pub(crate) fn has_unknown(&self) -> bool {
+        match self {
+            Self::Parts(parts) => parts.iter().any(Self::is_unknown),
+            whole => whole.is_unknown(),
+        }
+    }
+
     /// As [`Reply::bytes`] of [`TaskOutcome::into_reply`].
     pub(crate) fn bytes(&self) -> usize {
         match self {

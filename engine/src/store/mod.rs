@@ -35,6 +35,7 @@ pub(crate) use self::digest::item_digest;
 pub(crate) use self::hash::{mix, stable_hash};
 pub(crate) use self::item::{Item, Key, SMALL_VALUE_BYTES, Value};
 pub(crate) use self::prefetch::{PREFETCHED_KEYS, prefetch};
+pub(crate) use self::sessions::receipts::{RECEIPT_BYTES, RECEIPT_LIFE_MS};
 pub(crate) use self::sessions::{
     Attempt, REPLY_BYTES, decode_reply, encode_reply, is_reply_of_collections,
 };
@@ -147,7 +148,7 @@ impl Store {
         self.change(bucket_index, |bucket| {
             if index > bucket.base.index {
                 bucket.sweep(clock, max);
-                bucket.change_tables(|tables| tables.sessions.expire(clock.log));
+                bucket.change_tables(|tables| tables.expire(clock.log));
             }
         });
     }
@@ -163,7 +164,7 @@ impl Store {
                     bucket.flush(drops);
                     bucket.note_removal(index);
                     // A bucket that waited for a value has skipped the clock entries in its line.
-                    bucket.change_tables(|tables| tables.sessions.expire(now));
+                    bucket.change_tables(|tables| tables.expire(now));
                 }
             });
         }
@@ -183,20 +184,19 @@ impl Store {
             if index > bucket.base.index {
                 bucket.flush_database(database, drops);
                 bucket.note_removal(index);
-                bucket.change_tables(|tables| tables.sessions.expire(clock.log));
+                bucket.change_tables(|tables| tables.expire(clock.log));
             }
         });
     }
 
-    /// The number of buckets with expired keys or sessions.
+    /// The number of buckets with expired keys, sessions or receipts.
     pub(crate) fn buckets_due(&self, now: LogClock) -> usize {
         // Leaders ask every few ticks, and each bucket that is looked at is a cache miss.
         if self.totals.expiring == 0 && self.totals.tables == 0 {
             return 0;
         }
-        let due = |bucket: &&Bucket| {
-            bucket.first_due(now).is_some() || bucket.sessions().are_due(now.log)
-        };
+        let due =
+            |bucket: &&Bucket| bucket.first_due(now).is_some() || bucket.tables().are_due(now.log);
         self.buckets.iter().filter(due).count()
     }
 

@@ -30,6 +30,7 @@ mod lost;
 mod mixed_runs;
 mod moves;
 mod nemesis;
+mod outcomes;
 mod pace;
 mod pipeline;
 #[cfg(feature = "planted")]

@@ -14,8 +14,8 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
     Nowhere, checkpoint, collections, divergence, faults, keyspace, large_collections, late_steps,
-    leases, moves, nemesis, pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase,
-    values, views,
+    leases, moves, nemesis, outcomes, pipeline, read_rounds, refetch, repair, sessions, soak_seed,
+    two_phase, values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -59,6 +59,23 @@ fn leases_find_planted_bugs() {
             "false promise",
         ),
         (Bug::PromisedForever, leases::a_group_whose_leader_steps_down_elects_another, "election"),
+    ]);
+}
+
+#[test]
+fn outcomes_find_planted_bugs() {
+    let link = outcomes::writes_get_their_replies_when_the_link_to_the_leader_breaks;
+    let late = outcomes::a_write_that_arrives_in_a_later_term_is_not_executed;
+    let resolved = outcomes::a_write_that_was_resolved_as_not_executed_never_is;
+    let expired = outcomes::a_write_whose_receipt_has_expired_stays_unknown;
+    let deposed = outcomes::a_deposed_leader_answers_before_a_snapshot_replaces_its_log;
+    check(&[
+        (Bug::LostForwardRetried, link as fn(), "untrue"),
+        (Bug::ReceiptsAcknowledgedEarly, link, "untrue"),
+        (Bug::ForwardOutlivesTerm, late, "twice"),
+        (Bug::ResolvedWriteAppended, resolved, "twice"),
+        (Bug::DroppedReceiptForgotten, expired, "twice"),
+        (Bug::TermEndLosesAll, deposed, "untrue"),
     ]);
 }
 

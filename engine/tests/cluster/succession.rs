@@ -3,7 +3,9 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::decode;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreAddr, Forward, Input, PeerMessage, Reply, Token};
+use coracle_engine::{
+    CoreAddr, FeatureLevel, Forward, Input, PROTOCOL_DYNAMIC, PeerMessage, Reply, Token,
+};
 use coracle_raft::{GroupId, Term};
 
 use crate::pipeline::together;
@@ -11,6 +13,8 @@ use crate::pipeline::together;
 /// Steps of a tick, and ticks for which a command may wait for an answer.
 const TICK: u64 = 10;
 const PATIENCE: u64 = 100;
+/// The first version of the protocol whose writes leave receipts, see [`crate::outcomes`].
+const RECEIPTS: u16 = PROTOCOL_DYNAMIC + FeatureLevel::V4.get() - 1;
 
 /// One group, its leader, and another node.
 fn one_group(version: u16) -> (Cluster, CoreAddr, CoreAddr) {
@@ -22,15 +26,19 @@ fn one_group(version: u16) -> (Cluster, CoreAddr, CoreAddr) {
     if version > 1 {
         cluster.wait_for_log_time();
     }
+    if version >= PROTOCOL_DYNAMIC {
+        cluster.configuration();
+        cluster.run(10 * TICK);
+    }
     (cluster, leader, addr(leader.node.get() % 3 + 1, 0))
 }
 
-/// Waits for a leader that is not `old`, and then a little longer: for the first entry of its term
-/// and an answer.
+/// Waits for a leader that is not `old`, and then a little longer: for the first entry of its term,
+/// a question and an answer.
 fn answers(cluster: &mut Cluster, old: CoreAddr, tokens: &[Token]) -> Vec<String> {
     let other = |cluster: &Cluster| cluster.leader(0).is_some_and(|at| at != old);
     assert!(cluster.run_until(2 * PATIENCE * TICK, other), "nobody else leads");
-    cluster.run(4 * TICK);
+    cluster.run(6 * TICK);
     let show = |token: &Token| cluster.answer(*token).map_or_else(String::new, show);
     tokens.iter().map(show).collect()
 }
@@ -39,7 +47,7 @@ fn answers(cluster: &mut Cluster, old: CoreAddr, tokens: &[Token]) -> Vec<String
 /// the old one, when it wakes up, does not do it again.
 #[test]
 fn commands_to_a_paused_leader_go_to_the_next_one() {
-    let (mut cluster, old, at) = one_group(2);
+    let (mut cluster, old, at) = one_group(RECEIPTS);
     cluster.pause(old.node.get(), true);
     let read = cluster.submit(at, &[b"GET", b"k"]);
     let write = cluster.submit(at, &[b"INCR", b"n"]);
@@ -63,7 +71,7 @@ fn commands_to_a_paused_leader_go_to_the_next_one() {
 /// understands: the command can still be told from one that the old leader has taken.
 #[test]
 fn a_lost_link_makes_no_node_older() {
-    let (mut cluster, old, at) = one_group(2);
+    let (mut cluster, old, at) = one_group(RECEIPTS);
     cluster.core_mut(at).handle(Input::PeerLost(old));
     cluster.run(PATIENCE);
     cluster.pause(old.node.get(), true);
@@ -74,7 +82,7 @@ fn a_lost_link_makes_no_node_older() {
 /// The same when it ends, and its links with it.
 #[test]
 fn commands_to_a_leader_that_ends_go_to_the_next_one() {
-    let (mut cluster, old, at) = one_group(2);
+    let (mut cluster, old, at) = one_group(RECEIPTS);
     cluster.pause(old.node.get(), true);
     let write = cluster.submit(at, &[b"INCR", b"n"]);
     cluster.run(TICK);
@@ -86,8 +94,8 @@ fn commands_to_a_leader_that_ends_go_to_the_next_one() {
     cluster.assert_replicas_agree();
 }
 
-/// What the old leader has told others is in the log of the next one. Nobody knows what it would
-/// have answered, and that is said as soon as nothing more is heard of it.
+/// What the old leader has told others is in the log of the next one. Without receipts nobody
+/// knows what it would have answered, and that is said as soon as nothing more is heard of it.
 #[test]
 fn a_write_that_the_next_leader_has_is_left_open_and_not_repeated() {
     for is_killed in [false, true] {
@@ -109,7 +117,7 @@ fn a_write_that_the_next_leader_has_is_left_open_and_not_repeated() {
     }
 }
 
-/// Nodes of the first version take a write in whatever term they lead: then only reads are certain.
+/// Without receipts only reads are certain.
 #[test]
 fn writes_to_older_nodes_are_left_open() {
     let (mut cluster, old, at) = one_group(1);
@@ -144,7 +152,11 @@ fn a_leader_takes_no_write_that_was_meant_for_an_earlier_term() {
 /// answers.
 #[test]
 fn nothing_is_left_open_when_leadership_is_handed_over() {
-    let (mut cluster, _, _) = one_group(2);
+    [2, RECEIPTS].into_iter().for_each(hand_over_under_load);
+}
+
+fn hand_over_under_load(version: u16) {
+    let (mut cluster, _, _) = one_group(version);
     let mut sum = 0;
     for round in 0..60u32 {
         let leader = cluster.leader(0).expect("it leads");

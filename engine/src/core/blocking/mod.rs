@@ -222,6 +222,11 @@ impl Core {
         true
     }
 
+    /// Whether the client of a try has left, so that the try is not to be sent again.
+    pub(super) fn is_try_abandoned(&self, id: u64) -> bool {
+        !self.blocking.waiters.contains_key(&id) || self.has_left(id)
+    }
+
     fn has_left(&self, id: u64) -> bool {
         self.pipelines.is_leaving(self.blocking.waiters[&id].client.client)
             && !planted(Bug::DepartedWaiterPops)

@@ -2,10 +2,11 @@
 //! JSON or the fields in their order, each a little-endian u64.
 
 use coracle_control::Obstacle;
-use coracle_raft::{GroupId, LogIndex, Payload};
+use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};
 
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
+use crate::group::outcomes::TermEnd;
 
 /// The obstacles to a new replica, indexed by their codes in messages.
 const OBSTACLES: [Option<Obstacle>; 4] =
@@ -29,6 +30,15 @@ pub(in crate::core) enum Control {
     },
     Poll(Poll),
     Fitness(Fitness),
+    /// A former leader asks where its term has ended. From feature level 4 on, like the answer.
+    TermEndWanted {
+        group: GroupId,
+        term: Term,
+    },
+    TermEnd {
+        group: GroupId,
+        end: TermEnd,
+    },
 }
 
 /// A leader asks a present or future member for its [`Fitness`].
@@ -70,6 +80,10 @@ impl Control {
                 let code = code.expect("a node that answers is reachable") as u64;
                 (4, vec![id(group), membership.get(), u64::from(*can_vote), code])
             }
+            Self::TermEndWanted { group, term } => (5, vec![id(group), term.get()]),
+            Self::TermEnd { group, end: TermEnd { last, next, known_in } } => {
+                (6, vec![id(group), last.term.get(), last.index.get(), next.get(), known_in.get()])
+            }
         };
         let mut bytes = vec![kind];
         bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
@@ -105,6 +119,14 @@ impl Control {
                 can_vote: can_vote != 0,
                 obstacle: *OBSTACLES.get(usize::try_from(code).ok()?)?,
             }),
+            (5, &[group, term]) => {
+                Self::TermEndWanted { group: id(&group)?, term: Term::new(term) }
+            }
+            (6, &[group, term, index, next, known_in]) => {
+                let last = LogPosition { term: Term::new(term), index: LogIndex::new(index) };
+                let end = TermEnd { last, next: Term::new(next), known_in: Term::new(known_in) };
+                Self::TermEnd { group: id(&group)?, end }
+            }
             _ => return None,
         })
     }
@@ -125,7 +147,11 @@ mod tests {
     fn messages_are_read_back_and_cut_ones_are_refused() {
         let (group, membership) = (GroupId::new(7), LogIndex::new(9));
         let fitness = |obstacle| Fitness { group, membership, can_vote: true, obstacle };
+        let last = LogPosition { term: Term::new(2), index: membership };
+        let end = TermEnd { last, next: Term::new(3), known_in: Term::new(4) };
         let messages = [
+            Control::TermEndWanted { group, term: Term::new(2) },
+            Control::TermEnd { group, end },
             Control::Status { number: 3, is_unborn: true },
             Control::Vacated { number: 4, groups: vec![group, GroupId::new(0)] },
             Control::Poll(Poll { group, membership, memory_bytes: u64::MAX }),

@@ -8,6 +8,7 @@ use crate::core::Core;
 use crate::core::cluster::controller;
 use crate::core::cluster::message::Control;
 use crate::core::reads::leases;
+use crate::core::requests::deposed;
 use crate::core::values::value_waiters;
 use crate::group::{Group, GroupState};
 use crate::planted::{Bug, planted};
@@ -84,6 +85,9 @@ impl Core {
             self.create_replica(id, raft);
         }
         self.ctx.groups.wake(id);
+        if deposed::must_wait(&self.ctx, id, &message) {
+            return;
+        }
         leases::guard_leases(&mut self.ctx, id, &message);
         let raft = &mut self.ctx.groups[id].raft;
         raft.step(message);
@@ -113,6 +117,10 @@ impl Core {
                 self.replica_admission.answer(ctx, from.node, poll);
             }
             Some(Control::Fitness(fitness)) => self.moves.answered(ctx, from.node, fitness),
+            Some(Control::TermEndWanted { group, term }) => {
+                self.retired_term_ends.answer(ctx, from, group, term);
+            }
+            Some(Control::TermEnd { group, end }) => deposed::on_term_end(ctx, group, end),
             _ => ctx.counters.ignored_messages += 1,
         }
     }
@@ -138,6 +146,7 @@ impl Core {
         if !ctx.ticks.is_multiple_of(u64::from(ctx.config.heartbeat_ticks)) {
             return;
         }
+        deposed::ask_for_term_end(ctx, id);
         let group = &ctx.groups[id];
         let is_in_doubt = group.raft.leader().is_none() || (!group.votes() && !ctx.is_desired(id));
         let leader = ctx.peers.hint(id).last;
@@ -190,6 +199,7 @@ impl Core {
         let group = ctx.groups.remove(id);
         ctx.promises.carry_over(id, group.seen_leadership().leader);
         self.keyspace.scans.replica_deleted(&group);
+        self.retired_term_ends.keep(&group);
         group.close(&mut ctx.out, &mut ctx.tally, &mut ctx.drops);
         self.absent.removed(id, term);
     }

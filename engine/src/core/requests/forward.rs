@@ -1,9 +1,10 @@
 //! Bookkeeping of forwarded commands, and of parked ones, whose group has no known leader.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use ahash::RandomState;
-use coracle_raft::{GroupId, LogIndex, Term};
+use coracle_raft::{GroupId, Term};
 use hashbrown::HashMap;
 
 use crate::CoreAddr;
@@ -18,11 +19,10 @@ pub(in crate::core) struct Sent {
     pub(in crate::core) group: GroupId,
     /// The newest term of the group in which a leader was known.
     pub(in crate::core) term: Term,
-    /// The receiver appends it in that term or never, and behind this entry. `None`: nobody here
-    /// can find out what has become of it.
-    pub(in crate::core) after: Option<LogIndex>,
-    /// The tick in which the link broke: no answer comes any more.
-    pub(super) lost_at: Option<u64>,
+    /// The numbers in its forward tag, if it has one.
+    pub(super) numbers: Option<Range<u64>>,
+    /// The tick from which no answer is waited for.
+    pub(super) deadline: u64,
     /// Bytes of the command, and an estimate of those of its reply.
     pub(in crate::core) bytes: usize,
 }
@@ -45,50 +45,45 @@ impl Forwards {
     }
 
     /// Registers a command that is about to be sent; returns its request id.
-    pub(in crate::core) fn send(&mut self, sent: Sent, deadline: u64) -> u64 {
+    pub(in crate::core) fn send(&mut self, sent: Sent) -> u64 {
         let id = self.next_id;
         self.next_id = self.next_id.wrapping_add(1);
         self.bytes += sent.bytes;
-        self.order.push_back((deadline, id));
+        self.order.push_back((sent.deadline, id));
         self.open.insert(id, sent);
         id
     }
 
     /// Takes out the command that `from` answers; `None` if it was never sent there or has been
     /// given up.
-    pub(in crate::core) fn answered(&mut self, from: CoreAddr, id: u64) -> Option<Task> {
+    pub(in crate::core) fn answered(&mut self, from: CoreAddr, id: u64) -> Option<Sent> {
         if self.open.get(&id).is_none_or(|sent| sent.to != from) {
             return None;
         }
-        let task = self.remove(id);
+        let sent = self.remove(id);
         while self.order.front().is_some_and(|(_, id)| !self.open.contains_key(id)) {
             self.order.pop_front();
         }
-        task
+        sent
     }
 
     /// Removes the commands that `meant` selects, in the order of sending.
-    pub(in crate::core) fn take(&mut self, mut meant: impl FnMut(&mut Sent) -> bool) -> Vec<Task> {
-        let found = self.open.iter_mut().filter_map(|(&id, sent)| meant(sent).then_some(id));
+    pub(in crate::core) fn take(&mut self, meant: impl Fn(&Sent) -> bool) -> Vec<Sent> {
+        let found = self.open.iter().filter_map(|(&id, sent)| meant(sent).then_some(id));
         let mut ids: Vec<u64> = found.collect();
         ids.sort_unstable_by_key(|&id| id.wrapping_sub(self.next_id));
         ids.into_iter().filter_map(|id| self.remove(id)).collect()
     }
 
-    /// The unanswered commands, in any order.
-    pub(in crate::core) fn iter(&self) -> impl Iterator<Item = &Sent> {
-        self.open.values()
-    }
-
     /// Takes out a command whose deadline has come.
-    pub(in crate::core) fn overdue(&mut self, now: u64) -> Option<Task> {
+    pub(in crate::core) fn overdue(&mut self, now: u64) -> Option<Sent> {
         while let Some(&(deadline, id)) = self.order.front() {
             if deadline > now && self.open.contains_key(&id) {
                 return None;
             }
             self.order.pop_front();
-            if let Some(task) = self.remove(id) {
-                return Some(task);
+            if let Some(sent) = self.remove(id) {
+                return Some(sent);
             }
         }
         None
@@ -102,10 +97,10 @@ impl Forwards {
         self.open.len()
     }
 
-    fn remove(&mut self, id: u64) -> Option<Task> {
+    fn remove(&mut self, id: u64) -> Option<Sent> {
         let sent = self.open.remove(&id)?;
         self.bytes -= sent.bytes;
-        Some(sent.task)
+        Some(sent)
     }
 }
 

@@ -9,6 +9,7 @@ use ahash::RandomState;
 use hashbrown::HashMap;
 
 use crate::Request;
+use crate::command::forward_tag::ForwardTag;
 use crate::command::{Access, Command, batch, mixed_run};
 use crate::core::context::Context;
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome, skipped};
@@ -145,5 +146,11 @@ fn steps(ctx: &Context, command: &Command) -> Vec<Command> {
         reply_bytes += 1 + ctx.reply_bytes(step);
         is_first || reply_bytes <= REPLY_BYTES_MAX
     };
-    command.parts().take_while(fits).collect()
+    let Some(tag) = command.view().forward_tag() else {
+        return command.parts().take_while(fits).collect();
+    };
+    // Each step is a log entry of its own, and gets a receipt of its own.
+    let parts = command.view().parts().zip(0..);
+    let tag_of = |step| ForwardTag { number: tag.number.wrapping_add(step), ..tag };
+    parts.map(|(part, step)| part.with_forward_tag(tag_of(step))).take_while(fits).collect()
 }

@@ -4,6 +4,7 @@
 //! Not here: what a command does (`execute`), and transactions across buckets (`coordinator`).
 
 pub(super) mod admission;
+pub(super) mod deposed;
 pub(super) mod forward;
 pub(super) mod forwarded_batch;
 mod held_commands;
@@ -13,5 +14,6 @@ pub(super) mod leader_change;
 mod mixed_run;
 mod pipeline;
 mod push_order;
+pub(super) mod resolution;
 mod route;
 mod scan_coverage;

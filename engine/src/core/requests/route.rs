@@ -73,6 +73,9 @@ impl Core {
         if task.deadline <= self.ctx.ticks {
             return self.refuse_late(&task);
         }
+        if matches!(task.origin, Origin::Waiter(id) if self.is_try_abandoned(id)) {
+            return self.ctx.refuse(&task, TaskOutcome::given_up());
+        }
         let group = self.ctx.config.map.group_of_slot(task.command.slot());
         task.hops += 1;
         if matches!(task.origin, Origin::Forwarded { .. }) {
@@ -111,7 +114,7 @@ impl Core {
     fn check(&self, task: &Task) -> Option<TaskOutcome> {
         let (command, map) = (&task.command, &self.ctx.config.map);
         let view = command.view();
-        if command.is_keyspace_wide() && view.op != Op::Keys {
+        if (command.is_keyspace_wide() && view.op != Op::Keys) || view.op == Op::Resolve {
             return None;
         }
         if view.op.is_two_phase() || view.op == Op::Fetch {
@@ -149,6 +152,9 @@ impl Core {
     }
 
     fn propose(&mut self, id: GroupId, task: Task) {
+        if self.ctx.groups[id].is_fenced(&task.command) {
+            return self.elsewhere(id, None, task);
+        }
         match self.ctx.groups[id].admit(&task, &self.ctx.clocks) {
             Admission::Free => {}
             Admission::Waits => return self.hold(id, task),
@@ -273,8 +279,9 @@ impl Core {
         // The core that answers has as many of them in memory as this one lets it.
         let reply_bytes = self.ctx.reply_bytes(&task.command);
         let (limit, bytes) = (self.ctx.config.inflight_bytes_max, task.size_bytes() + reply_bytes);
-        // One alone always fits, or it would be refused for ever.
-        if self.forwards.len() > 0 && self.forwards.bytes() + bytes > limit {
+        let open_bytes = self.forwards.bytes() + self.tagged.doubt_bytes();
+        // One alone always fits, or it would be refused for ever. So does what ends a doubt.
+        if open_bytes > 0 && open_bytes + bytes > limit && task.command.op() != Op::Resolve {
             self.ctx.counters.refused_overload += 1;
             let what = "bytes of forwarded commands and their replies";
             return self.ctx.refuse(&task, overloaded(what, limit));
@@ -301,11 +308,28 @@ impl Core {
 
     /// Handles the answer to a forwarded command.
     pub(in crate::core) fn forward_reply(&mut self, from: CoreAddr, id: u64, outcome: Outcome) {
-        let Some(task) = self.forwards.answered(from, id) else {
+        let Some(sent) = self.forwards.answered(from, id) else {
             self.ctx.counters.ignored_messages += 1;
             return;
         };
-        let outcome = TaskOutcome::from_wire(outcome, matches!(task.origin, Origin::Batch { .. }));
+        let is_batch = matches!(sent.task.origin, Origin::Batch { .. });
+        let outcome = TaskOutcome::from_wire(outcome, is_batch);
+        if let Some(numbers) = &sent.numbers {
+            match &outcome {
+                // The next leader may know more.
+                TaskOutcome::Unknown(why) => return self.resolve(sent, why),
+                _ if outcome.has_unknown() => {
+                    return self.resolve(sent, "the leader does not know the result of the write");
+                }
+                TaskOutcome::NotExecuted { .. } => {
+                    self.tagged.close(&self.ctx, sent.task.command.slot(), numbers, 0);
+                }
+                _ => {
+                    self.tagged.close(&self.ctx, sent.task.command.slot(), numbers, outcome.bytes())
+                }
+            }
+        }
+        let task = sent.task;
         let TaskOutcome::NotExecuted { hint } = outcome else {
             return self.ctx.refuse(&task, outcome);
         };

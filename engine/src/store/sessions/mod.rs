@@ -5,6 +5,7 @@
 //! replica with a damaged disk may lack: neither limits nor digests depend on those bytes.
 
 mod format;
+pub(super) mod receipts;
 mod saved;
 
 use std::cmp::Reverse;

@@ -55,6 +55,14 @@ impl SavedReply {
         }
     }
 
+    /// Bytes that it has allocated.
+    pub(super) fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Ok | Self::Null | Self::Integer(_) => 0,
+            Self::Encoded(payload) => size_of::<Payload>() + payload.len(),
+        }
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         write(&self.to_reply(), out);
     }

@@ -211,6 +211,7 @@ fn stats(w: &mut Writer<'_>) {
     w.sum("coracle_forwarded", |core| core.forwarded);
     w.sum("coracle_forwards_received", |core| core.forwards_received);
     w.sum("coracle_forwards_refused", |core| core.forwards_refused);
+    w.sum("coracle_forwards_resolved", |core| core.forwards_resolved);
     w.sum("coracle_moved", |core| core.moved);
     w.sum("coracle_refused_overload", |core| core.refused_overload);
     w.sum("coracle_refused_memory", |core| core.refused_memory);
@@ -224,6 +225,7 @@ fn stats(w: &mut Writer<'_>) {
     w.sum("coracle_values_scrubbed", |core| core.values_scrubbed);
     w.sum("coracle_sessions", |core| core.sessions);
     w.sum("coracle_session_bytes", |core| core.session_bytes);
+    w.sum("coracle_receipt_bytes", |core| core.receipt_bytes);
     w.sum("coracle_failed_reads", |core| core.failed_reads);
     w.sum("coracle_checks", |core| core.checks);
     w.sum("coracle_divergences", |core| core.divergences);

@@ -154,8 +154,10 @@ impl Visitor for Collect<'_> {
 
 /// The settings of the engine of a core.
 fn core_config(shared: &Shared, map: &ClusterMap, me: CoreAddr) -> CoreConfig {
-    let config = shared.config();
+    let (config, defaults) = (shared.config(), CoreConfig::new(me, map.clone()));
     CoreConfig {
+        // A command must outlast two elections, each of which may take twice the timeout.
+        forward_timeout_ticks: defaults.forward_timeout_ticks.max(5 * config.raft.election_ticks),
         election_timeout_ticks: config.raft.election_ticks,
         heartbeat_ticks: config.raft.heartbeat_ticks,
         has_leases: config.raft.has_leases,
@@ -167,7 +169,7 @@ fn core_config(shared: &Shared, map: &ClusterMap, me: CoreAddr) -> CoreConfig {
             .unwrap_or(usize::MAX),
         segment_bytes: config.wal.segment_bytes,
         seed: seed(),
-        ..CoreConfig::new(me, map.clone())
+        ..defaults
     }
 }
 

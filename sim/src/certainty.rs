@@ -1,0 +1,95 @@
+//! Checks that a client whose node stays up is told `UNCERTAIN` only if a shard had no leader in
+//! time (`docs/internals/forwarding.md`): never before the command's deadline, and not after it if
+//! its node has long been able to ask a leader of every shard.
+
+use std::collections::BTreeMap;
+
+use coracle_engine::{FeatureLevel, Reply};
+use coracle_raft::{GroupId, Raft, Role, Term};
+
+use crate::event::Step;
+use crate::host::Asker;
+use crate::plan::MS;
+use crate::queue::Micros;
+use crate::world::World;
+
+/// The deadline of a command is 100 ticks, and ticks may be 20 % short.
+const DEADLINE_TICKS_MIN: u64 = 75;
+/// Time to link up with a leader and to commit a question, several times over.
+const ANSWER_TIME: Micros = 2500 * MS;
+/// Parts of the errors whose cause is no failure of a node: damaged data, and a coordinator that
+/// was away for longer than decisions are kept.
+const OTHER_CAUSES: [&str; 4] =
+    ["cannot be read", "could not be read", "data differ", "not kept so long"];
+
+/// What the check has seen of each host, by samples.
+#[derive(Debug, Default)]
+pub(crate) struct Certainty {
+    /// Since when it has the feature level with receipts.
+    upgraded: BTreeMap<usize, Micros>,
+    /// Since when it reaches working leaders of all shards, and their terms.
+    served: BTreeMap<usize, (Micros, Vec<Term>)>,
+}
+
+impl World {
+    /// Takes a sample of all hosts.
+    pub(crate) fn sample_certainty(&mut self) {
+        let groups = (0..self.plan.groups).map(GroupId::new);
+        let leaders: Option<Vec<_>> = groups.map(|group| self.working_leader(group)).collect();
+        for host in 0..self.hosts.len() {
+            let (node, core) = (self.node_of(host), self.hosts[host].core.as_ref());
+            if core.is_some_and(|core| core.config().map.level() >= FeatureLevel::V4) {
+                self.certainty.upgraded.entry(host).or_insert(self.now);
+            }
+            let reaches = |&(leader, _): &(usize, Term)| self.is_joined(node, leader);
+            let reached = leaders.as_ref().filter(|all| all.iter().all(reaches));
+            let terms = reached.map(|all| all.iter().map(|&(_, term)| term).collect::<Vec<_>>());
+            let before = self.certainty.served.remove(&host);
+            if let Some(terms) = terms.filter(|_| self.is_undisturbed(node)) {
+                let same = before.filter(|(_, old)| *old == terms);
+                self.certainty.served.insert(host, same.unwrap_or((self.now, terms)));
+            }
+        }
+    }
+
+    /// Checks a reply that a core sends to a client.
+    pub(crate) fn check_certain(&self, host: usize, asker: &Asker, reply: &Reply) -> Step {
+        let (client, Reply::Error(text)) = (&self.clients[asker.client], reply) else {
+            return Ok(());
+        };
+        let is_promised = text.starts_with("UNCERTAIN")
+            && client.serial == asker.serial
+            && self.certainty.upgraded.get(&host).is_some_and(|&since| since < client.arrived)
+            && !OTHER_CAUSES.iter().any(|cause| text.contains(cause));
+        if !is_promised {
+            return Ok(());
+        }
+        let waited = self.now - client.arrived;
+        let served = self.certainty.served.get(&host).map_or(0, |(since, _)| self.now - since);
+        if waited >= DEADLINE_TICKS_MIN * self.plan.tick && served < ANSWER_TIME {
+            return Ok(());
+        }
+        let (addr, id, waited, served) =
+            (self.hosts[host].addr, client.id, waited / MS, served / MS);
+        let text = format!(
+            "{addr} answers client {id} after {waited} ms, and {served} ms with leaders: {text}"
+        );
+        Err(self.failure("certainty", text))
+    }
+
+    /// The node that leads a shard with an undisturbed quorum and has caught up, and its term.
+    fn working_leader(&self, group: GroupId) -> Option<(usize, Term)> {
+        let raft = |node| Some((node, self.core_with(node, group)?.raft(group)?));
+        let leads = |(_, raft): &(usize, &Raft)| raft.role() == Role::Leader;
+        let leaders = (0..self.nodes.len()).filter_map(raft).filter(leads);
+        let (leader, raft) = leaders.max_by_key(|(_, raft)| raft.term())?;
+        let works = |node| self.is_undisturbed(node) && self.is_joined(leader, node);
+        let has_caught_up = raft.term_of(raft.applied_index()) == Some(raft.term());
+        (works(leader) && crate::quorums::is_quorum(raft.membership(), works) && has_caught_up)
+            .then_some((leader, raft.term()))
+    }
+
+    fn is_joined(&self, a: usize, b: usize) -> bool {
+        a == b || self.net.is_joined(a, b)
+    }
+}
