@@ -11,7 +11,6 @@ from flask_limiter import Limiter
 from cases import PLAIN_PORTS, case, equal, run, true, wait_until
 
 URLS = [f"redis://127.0.0.1:{port}/0" for port in PLAIN_PORTS]
-# The third strategy, `moving-window`, needs lists.
 STRATEGIES = ("fixed-window", "moving-window", "sliding-window-counter")
 
 
