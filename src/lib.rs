@@ -13,6 +13,7 @@ mod cli;
 mod client;
 mod ctl;
 mod demo;
+mod interrupt;
 mod run_node;
 mod text;
 

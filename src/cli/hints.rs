@@ -3,12 +3,8 @@
 use coracle_engine::command::{CommandId, Spec, lookup};
 use coracle_setup::error_kind::ErrorKind;
 
-/// Common commands of Redis that Coracle lacks. A similar name, such as `lpop` for `blpop`, would
-/// hide the reason.
-const MISSING: [(&str, &str); 2] = [
-    ("blocking commands", "blpop brpop blmove blmpop brpoplpush bzpopmin bzpopmax bzmpop"),
-    ("functions", "fcall fcall_ro"),
-];
+/// Common commands of Redis that Coracle lacks. A hint at a similar name would hide the reason.
+const MISSING: [(&str, &str); 1] = [("functions", "fcall fcall_ro")];
 
 /// Advice for the error reply to `words`. `names` are the commands that the prompt knows.
 pub(super) fn hint(error: &str, words: &[Vec<u8>], names: &[String]) -> Option<String> {
@@ -96,7 +92,7 @@ mod tests {
             ("gte k", unknown, Some("did you mean `get`?")),
             ("HLEP", unknown, Some("did you mean `help`?")),
             ("delete k", unknown, Some("did you mean `del`?")),
-            ("blpop k 0", unknown, Some("has no blocking commands")),
+            ("fcall f 0", unknown, Some("has no functions")),
             ("frobnicate", unknown, Some("`help` lists")),
             ("set k two words", syntax, Some("`set k \"two words\"`")),
             ("set 'a b' c d", syntax, Some("`set \"a b\" \"c d\"`")),

@@ -18,9 +18,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
-use coracle_engine::command::SPECS;
+use coracle_engine::Reply;
+use coracle_engine::command::{CommandId, SPECS, lookup};
 
 use crate::client::{Client, ClientError, endpoint, password, refusal_fix};
+use crate::interrupt::{Wait, catch_ctrl_c};
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::output::print;
@@ -96,6 +98,7 @@ pub(crate) fn run(args: CliArgs) -> Result<ExitCode, Fatal> {
             Err(error) => Err(unreachable(&error)),
         };
     }
+    catch_ctrl_c()?;
     prompt(&mut client)
 }
 
@@ -169,11 +172,43 @@ struct Answer {
 fn execute(client: &mut Client, words: &[Vec<u8>]) -> Result<Answer, ClientError> {
     let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let reply = client.call(&args)?;
-    let text = match io::stdout().is_terminal() {
-        true => replies::for_terminal(&args, reply),
-        false => replies::for_pipe(&args, reply),
+    let text = match further_replies(&args, &reply) {
+        0 => format(&args, reply),
+        count => listen(client, &args, reply, count).map(|()| Vec::new()),
     };
     Ok(Answer { text })
+}
+
+fn format(args: &[&[u8]], reply: Reply) -> Result<Vec<u8>, String> {
+    match io::stdout().is_terminal() {
+        true => replies::for_terminal(args, reply),
+        false => replies::for_pipe(args, reply),
+    }
+}
+
+/// How many replies follow the first one of a command: no end of them after a subscription.
+fn further_replies(args: &[&[u8]], first: &Reply) -> usize {
+    use CommandId::{PSubscribe, PUnsubscribe, SSubscribe, SUnsubscribe, Subscribe, Unsubscribe};
+    match (lookup(args[0]).map(|spec| spec.id), first) {
+        (Some(Subscribe | PSubscribe | SSubscribe), Reply::Array(_)) => usize::MAX,
+        (Some(Unsubscribe | PUnsubscribe | SUnsubscribe), Reply::Array(_)) => {
+            args.len().saturating_sub(2)
+        }
+        _ => 0,
+    }
+}
+
+/// Prints `first` and `count` more replies as they come, until Ctrl-C or the end of stdout.
+fn listen(client: &mut Client, args: &[&[u8]], first: Reply, count: usize) -> Result<(), String> {
+    let wait = Wait::begin();
+    let show = |reply| format(args, reply).is_ok_and(|text| print(&text));
+    show(first);
+    if count == usize::MAX && io::stderr().is_terminal() {
+        style::say("Waiting for messages; Ctrl-C ends the subscription.");
+    }
+    client.listen(&wait, count, show).map_err(|why| {
+        format!("the subscription at {why} has ended, and messages may be missed; subscribe again")
+    })
 }
 
 /// What a prompt shows of the selected database: `[1]`, and nothing for database 0.

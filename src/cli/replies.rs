@@ -2,7 +2,7 @@
 //! `redis-cli`, sees what is missing or empty, and never gets a control character.
 
 use coracle_engine::Reply;
-use coracle_engine::command::{Scope, format_double, lookup};
+use coracle_engine::command::{Scope, Spec, format_double, lookup};
 use coracle_setup::output::printable;
 
 /// Formats a reply for a program, with a line end; `Err` for an error reply.
@@ -19,7 +19,8 @@ pub(super) fn for_terminal(args: &[&[u8]], reply: Reply) -> Result<Vec<u8>, Stri
     draw(&result(args, reply)?, 0, &mut text);
     // Text about the node itself, such as `INFO`, gets the line ends of a terminal. In stored
     // values a carriage return is a character like others.
-    if args.first().and_then(|name| lookup(name)).is_some_and(|spec| spec.scope == Scope::Node) {
+    let is_about_node = |spec: &Spec| spec.scope == Scope::Node && !spec.is_pubsub();
+    if args.first().and_then(|name| lookup(name)).is_some_and(is_about_node) {
         let kept = (0..text.len()).filter(|&at| !text[at..].starts_with(b"\r\n"));
         text = kept.map(|at| text[at]).collect();
     }
@@ -193,6 +194,7 @@ mod tests {
             ("EVAL", Reply::Verbatim(title()), shown),
             ("EXEC", Reply::Array(vec![Reply::Error(title())]), &format!("1) (error) {shown}")),
             ("MGET", Reply::Array(vec![Reply::Null, bulk("\r")]), "1) (nil)\n2) \\x0d\n"),
+            ("SUBSCRIBE", bulk("a\r\nb"), "a\\x0d\nb\n"),
             ("INFO", Reply::Verbatim("a\r\nb\r\n".to_owned()), "a\nb\n"),
         ];
         for (name, reply, want) in cases {

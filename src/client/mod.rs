@@ -4,6 +4,7 @@
 //! a time; a command is sent again only if it was certainly not applied, or changes nothing.
 
 mod selection;
+mod waiting;
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -21,6 +22,7 @@ use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::Fatal;
 
 use self::selection::Selection;
+use self::waiting::may_block;
 
 /// Redirects followed for one command.
 const REDIRECTS_MAX: usize = 5;
@@ -84,6 +86,8 @@ struct Link {
     stream: TcpStream,
     replies: ReplyReader,
     selection: Selection,
+    /// Its sending side is closed.
+    is_spent: bool,
 }
 
 impl Link {
@@ -95,7 +99,12 @@ impl Link {
                     stream.set_nodelay(true)?;
                     stream.set_write_timeout(Some(timeouts.reply))?;
                     let replies = ReplyReader::new(REPLY_BYTES_MAX);
-                    return Ok(Self { stream, replies, selection: Selection::default() });
+                    return Ok(Self {
+                        stream,
+                        replies,
+                        selection: Selection::default(),
+                        is_spent: false,
+                    });
                 }
                 Err(error) => last = error,
             }
@@ -103,13 +112,14 @@ impl Link {
         Err(last)
     }
 
-    /// Waits for the reply while the silence lasts no longer than `silence_max`.
+    /// Waits for the reply while the silence lasts no longer than `silence_max`, unless the command
+    /// blocks.
     fn call(&mut self, args: &[&[u8]], silence_max: Duration) -> io::Result<Reply> {
         let mut request = Vec::new();
         encode_request(args, &mut request);
         self.stream.set_read_timeout(Some(silence_max))?;
         self.stream.write_all(&request)?;
-        self.replies.read(&mut self.stream)
+        if may_block(args) { self.read_blocked() } else { self.replies.read(&mut self.stream) }
     }
 
     /// As [`Self::call`], in `database`, which the command may change. If that cannot be selected,
@@ -238,7 +248,11 @@ impl Client {
         let reply = self.timeouts.reply;
         let silence_max = if only_reads(args) { reply.min(READ_SILENCE_MAX) } else { reply };
         let mut database = self.database;
-        let reply = self.link(endpoint)?.call_in(&mut database, args, silence_max);
+        let link = self.link(endpoint)?;
+        let reply = link.call_in(&mut database, args, silence_max);
+        if link.is_spent {
+            self.links.remove(endpoint);
+        }
         self.database = database;
         reply.map_err(|error| {
             self.links.remove(endpoint);
@@ -349,10 +363,11 @@ fn moved_to(reply: &Reply) -> Option<String> {
     owner.map(str::to_owned)
 }
 
-/// Whether a command changes nothing, so that it may be sent twice.
+/// Whether a command changes nothing, so that it may be sent twice. A read that blocks would miss
+/// what was written in between.
 fn only_reads(args: &[&[u8]]) -> bool {
     let spec = args.first().and_then(|name| lookup(name));
-    spec.is_some_and(|spec| spec.has_flag("readonly"))
+    spec.is_some_and(|spec| spec.has_flag("readonly")) && !may_block(args)
 }
 
 /// Whether a reply says that the command was not executed, but may succeed later.
@@ -413,6 +428,26 @@ mod tests {
         let endpoint = scripted(&["-UNCERTAIN outcome unknown\r\n", ":9\r\n"]);
         let reply = quick(vec![endpoint]).call(&[b"INCR", b"a"]).expect("reply");
         assert_eq!(reply, Reply::error("UNCERTAIN outcome unknown"));
+    }
+
+    /// The timeout for replies does not hold for a command that waits for another client.
+    #[test]
+    fn a_blocking_command_has_no_timeout() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+        let mut client = quick(vec![listener.local_addr().expect("address").to_string()]);
+        client.timeouts.reply = Duration::from_millis(10);
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().expect("accept");
+            let mut piece = [0; 256];
+            assert!(stream.read(&mut piece).expect("a greeting") > 0);
+            stream.write_all(b"+PONG\r\n").expect("write");
+            assert!(stream.read(&mut piece).expect("the command") > 0);
+            stream.set_read_timeout(Some(Duration::from_millis(150))).expect("a timeout");
+            stream.read(&mut piece).expect_err("the client stays");
+            stream.write_all(b":1\r\n").expect("write");
+        });
+        let reply = client.call(&[b"XREAD", b"block", b"0", b"STREAMS", b"s", b"$"]);
+        assert_eq!(reply.expect("reply"), Reply::Integer(1));
     }
 
     /// A new connection selects the database first, and sends nothing else if that is refused.

@@ -35,7 +35,6 @@ pub(crate) use health::Health;
 use logs::{Log, Logs, Target, progress};
 pub(crate) use remote::Remote;
 pub(crate) use shell::Console;
-pub(crate) use watch::stop_watching;
 
 /// Runs `coracle ctl`.
 pub(crate) fn run(args: CtlArgs) -> Result<ExitCode, Fatal> {

@@ -1,18 +1,16 @@
 //! The commands of `coracle ctl` at a prompt.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use coracle_setup::fatal::Fatal;
-use signal_hook::consts::SIGINT;
-use signal_hook::iterator::Signals;
 
-use super::{CtlArgs, Remote, execute, stop_watching, with_lower_case};
+use super::{CtlArgs, Remote, execute, with_lower_case};
 use crate::cli::{Label, Shell, prompt, style};
+use crate::interrupt::catch_ctrl_c;
 
 /// The defaults that apply to each line of the prompt.
 pub(crate) struct Console {
@@ -22,15 +20,7 @@ pub(crate) struct Console {
 
 impl Console {
     pub(super) fn run(mut self) -> Result<ExitCode, Fatal> {
-        if io::stdin().is_terminal() {
-            let mut signals = Signals::new([SIGINT])
-                .map_err(|error| Fatal::failed("cannot handle signals", error.to_string(), ""))?;
-            std::thread::spawn(move || {
-                if signals.forever().any(|_| !stop_watching()) {
-                    std::process::exit(128 + SIGINT);
-                }
-            });
-        }
+        catch_ctrl_c()?;
         prompt(&mut self)
     }
 

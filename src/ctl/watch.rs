@@ -2,7 +2,6 @@
 
 use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,19 +15,12 @@ use super::remote::{PAUSE, PollError};
 use super::status::Status;
 use super::{Remote, print};
 use crate::cli::style::say;
+use crate::interrupt::Wait;
 
 /// Time between two frames of `--watch`, and between the two looks that a rate needs.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long `--wait` waits for a cluster that does not answer before it says so.
 const QUIET_MAX: Duration = Duration::from_secs(3);
-
-/// A view is open. It is global because signals are.
-static IS_WATCHING: AtomicBool = AtomicBool::new(false);
-
-/// Ends the open view, so that Ctrl-C leads back to a prompt. Returns whether there was one.
-pub(crate) fn stop_watching() -> bool {
-    IS_WATCHING.swap(false, Ordering::SeqCst)
-}
 
 pub(super) fn run(remote: &mut Remote, args: &StatusArgs, json: bool) -> Result<ExitCode, Fatal> {
     if args.watch {
@@ -115,17 +107,21 @@ pub(super) fn wait(remote: &mut Remote, seconds: Option<u64>, json: bool) -> Res
 struct View {
     is_live: bool,
     lines: usize,
+    wait: Wait,
 }
 
 impl View {
     fn open(json: bool) -> Self {
-        IS_WATCHING.store(true, Ordering::SeqCst);
         let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-        Self { is_live: !json && !is_dumb && io::stdout().is_terminal(), lines: 0 }
+        Self {
+            is_live: !json && !is_dumb && io::stdout().is_terminal(),
+            lines: 0,
+            wait: Wait::begin(),
+        }
     }
 
     fn is_open(&self) -> bool {
-        IS_WATCHING.load(Ordering::SeqCst)
+        self.wait.goes_on()
     }
 
     /// What does not fit is cut off: the cursor cannot return to a line that has scrolled away.
@@ -146,11 +142,5 @@ impl View {
         text.extend(lines.iter().map(|line| format!("{line:.columns$}\n")));
         self.lines = lines.len();
         output::print(text.as_bytes());
-    }
-}
-
-impl Drop for View {
-    fn drop(&mut self) {
-        stop_watching();
     }
 }

@@ -16,7 +16,11 @@ const FIRST: [Example; 10] = [
     ("exit", "stop all nodes; only --keep saves their data"),
 ];
 
-const MORE: [Example; 10] = [
+const MORE: [Example; 14] = [
+    ("subscribe news", "print the messages of a channel until Ctrl-C"),
+    ("publish news hi", "send one; use `coracle cli` in another terminal"),
+    ("blpop jobs 0", "wait for an element of a list, or until Ctrl-C"),
+    ("rpush jobs one", "add one; use `coracle cli` in another terminal"),
     ("nodes", "list the nodes and their processes"),
     ("add spare", "start another node, but give it no shards"),
     ("query", "show the set of each shard, and the nodes of each set"),

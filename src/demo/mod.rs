@@ -22,7 +22,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::cli::style::say;
-use crate::{cli, ctl, text};
+use crate::{cli, interrupt, text};
 use coracle_setup::config::CpuList;
 use coracle_setup::fatal::Fatal;
 
@@ -171,7 +171,7 @@ fn watch_signals(
     let terminal = rustix::termios::tcgetattr(io::stdin()).ok();
     let watch = move || {
         for signal in signals.forever() {
-            if signal == SIGINT && io::stdin().is_terminal() && ctl::stop_watching() {
+            if signal == SIGINT && io::stdin().is_terminal() && interrupt::end_wait() {
                 continue;
             }
             let first = seen.compare_exchange(0, signal, Ordering::SeqCst, Ordering::SeqCst);

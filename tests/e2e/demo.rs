@@ -9,6 +9,7 @@ use std::process::{Child, Command, Output, Stdio};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
 
+use crate::common::client::text;
 use crate::common::{CORACLE, Cluster, Options, wait_until};
 
 /// A directory on a real disk for temporary and kept data.
@@ -397,4 +398,34 @@ fn one_shot_commands_have_their_statuses() {
     assert_eq!(output.status.code(), Some(3), "{err}");
     assert!(err.starts_with("error: cannot connect to any node\ncause: "), "{err}");
     assert!(err.contains(&format!("127.0.0.1:{port}: nobody listens there")), "{err}");
+}
+
+/// Ctrl-C ends a subscription or a blocked command, and the prompt goes on.
+#[test]
+fn the_prompt_subscribes_and_blocks_until_ctrl_c() {
+    let (dir, cluster) = (scratch(), Cluster::start(&Options::single()));
+    let (mut terminal, mut child) = at_a_terminal(dir.path(), &cluster);
+    let (mut other, mut shown) = (cluster.nodes[0].client(), String::new());
+    let interrupt = || kill_process(Pid::from_child(&child), Signal::INT).expect("it runs");
+    let mut type_line = |line: &str, answer: &str| {
+        terminal.write_all(line.as_bytes()).expect("it reads");
+        read_until(&mut terminal, &mut shown, answer);
+    };
+    type_line("", "> ");
+    type_line("subscribe news\r", "Ctrl-C ends");
+    other.call(&["PUBLISH", "news", "a\x1b]0;title"]).expect("a reply");
+    type_line("", "3) a\\x1b]0;title");
+    interrupt();
+    type_line("", "> ");
+    type_line("unsubscribe a b\r", "2) b");
+    type_line("", "> ");
+    type_line("xread block 0 streams s $\r", "\n");
+    wait_until("it blocks", || text(&other.run("CLIENT LIST")).contains("cmd=xread"));
+    interrupt();
+    type_line("", "(nil)");
+    type_line("", "> ");
+    type_line("pubsub numsub news\r", "2) 0");
+    type_line("", "> ");
+    type_line("exit\r", "");
+    assert!(child.wait().expect("it ends").success());
 }
