@@ -10,6 +10,9 @@ import redis
 PASSING = {"TRYAGAIN", "CLUSTERDOWN", "SESSIONFULL", "UNCERTAIN"}
 # In a transaction, these would let its commands run outside the session.
 RESERVED = {"MULTI", "EXEC", "DISCARD", "WATCH", "UNWATCH", "RESET", "QUIT", "KV.ONCE"}
+# A retry could lose an element or repeat a message. In a transaction nothing blocks.
+BLOCKING = {"BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"}
+PUBSUB = ("PUBLISH", "SUBSCRIBE")  # How their names end.
 # These have a subcommand or a count of keys before their first key.
 WORD_BEFORE_KEY = {
     *("BITOP", "OBJECT", "MEMORY", "XGROUP", "XINFO"),
@@ -33,13 +36,27 @@ def _word(argument: Any) -> str:
     return os.fsdecode(argument).upper() if isinstance(argument, (str, bytes)) else ""
 
 
+def _stream_options(command: tuple[Any, ...]) -> tuple[int, bool]:
+    """The position of the first key of a read of streams, and whether it blocks."""
+    at, blocks = 1, False
+    while at < len(command) and _word(command[at]) != "STREAMS":
+        blocks |= _word(command[at]) == "BLOCK"
+        at += 3 if _word(command[at]) == "GROUP" else 1  # A group may be called "streams".
+    return at + 1, blocks
+
+
+def _check_alone(command: tuple[Any, ...]) -> None:
+    name = _word(command[0])
+    blocks = name in ("XREAD", "XREADGROUP") and _stream_options(command)[1]
+    if blocks or name in BLOCKING or name.endswith(PUBSUB):
+        raise redis.DataError(f"{name} cannot be retried safely; send it with `redis.Redis`")
+
+
 def _first_key(command: tuple[Any, ...]) -> Any:
     name = _word(command[0])
     at = 2 if name in WORD_BEFORE_KEY else 1
     if name in ("XREAD", "XREADGROUP"):
-        while at < len(command) and _word(command[at]) != "STREAMS":
-            at += 3 if _word(command[at]) == "GROUP" else 1  # A group may be called "streams".
-        at += 1
+        at = _stream_options(command)[0]
     if at >= len(command):
         raise redis.DataError(f"{name} lacks a key")
     return command[at]
@@ -54,15 +71,17 @@ class Client:
         self.pid = os.getpid()
 
     def read(self, *command: Any) -> Any:
+        _check_alone(command)
         self._check_fork()
         return self._send([command], time.monotonic() + self.timeout)
 
     def write(self, *command: Any) -> Any:
+        _check_alone(command)
         return self._once(_first_key(command), [], command)
 
     def transaction(self, *commands: tuple[Any, ...]) -> Any:
         for name, *_ in commands:
-            if _word(name) in RESERVED:
+            if _word(name) in RESERVED or _word(name).endswith(PUBSUB):
                 raise redis.DataError(f"{name!r} cannot be part of a transaction; leave it out")
         return self._once(_first_key(commands[0]), [("MULTI",), *commands], ("EXEC",))
 

@@ -78,7 +78,8 @@ impl Client {
     }
 
     /// Executes any command on keys, or a read such as `SCAN` or `INFO`. Refuses what cannot be
-    /// repeated (`FLUSHALL`, `CONFIG`) or belongs to a connection (`MULTI`, `CLIENT`).
+    /// repeated (`FLUSHALL`, `CONFIG`, `PUBLISH`), blocks (`BLPOP`) or belongs to a connection
+    /// (`MULTI`, `CLIENT`, `SUBSCRIBE`).
     ///
     /// ```no_run
     /// # async fn f(client: coracle_client::Client) -> Result<(), coracle_client::Error> {

@@ -9,10 +9,20 @@ use crate::session::Ticket;
 /// Commands of a node itself that only read. Any other command with an argument that is not in
 /// [`READS`] or [`KEYSPACE_READS`] goes into `KV.ONCE`, where the cluster refuses what it cannot
 /// deduplicate. So a gap in these lists never executes anything twice.
-const QUESTIONS: &str = "PING ECHO TIME INFO COMMAND CLUSTER KV.STATUS";
+const QUESTIONS: &str = "PING ECHO TIME INFO COMMAND CLUSTER KV.STATUS PUBSUB";
 
 /// Within `MULTI` these are not queued, and could let the rest run outside of the session.
 const RESERVED: &str = "MULTI EXEC DISCARD WATCH UNWATCH RESET QUIT KV.ONCE";
+
+/// These would hold up the other calls on their connection, and a retry after a timeout could lose
+/// an element. In a transaction they do not block.
+const BLOCKING: &str = "BLPOP BRPOP BLMOVE BRPOPLPUSH BLMPOP BZPOPMIN BZPOPMAX BZMPOP";
+
+const STREAM_READS: &str = "XREAD XREADGROUP";
+
+/// No session covers a message, and subscriptions belong to a connection.
+const PUBSUB: &str =
+    "PUBLISH SPUBLISH SUBSCRIBE PSUBSCRIBE SSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE";
 
 /// A node answers larger requests by closing the connection, which other calls share.
 const ARGUMENT_BYTES_MAX: usize = 8 << 20;
@@ -46,6 +56,9 @@ impl<'a> Request<'a> {
         if is_among(command, QUESTIONS) || is_among(command, KEYSPACE_READS) {
             return check_arguments(commands).map(|()| Self::question(command));
         }
+        if is_among(command, BLOCKING) || stream_options(command).1 {
+            return Err(needs_plain_client(command, "blocks"));
+        }
         Self::new(commands, Form::Single)
     }
 
@@ -59,6 +72,9 @@ impl<'a> Request<'a> {
 
     fn new(commands: &'a [Cmd], form: Form) -> Result<Self, Error> {
         check_arguments(commands)?;
+        if let Some(command) = commands.iter().find(|command| is_among(command, PUBSUB)) {
+            return Err(needs_plain_client(command, "belongs to pub/sub"));
+        }
         let is_unfit = |command: &&Cmd| words(command).len() < 2 || is_among(command, RESERVED);
         if let Some(command) = commands.iter().find(is_unfit) {
             return Err(unfit(command));
@@ -100,20 +116,38 @@ fn unfit(command: &Cmd) -> Error {
     ))
 }
 
+fn needs_plain_client(command: &Cmd, why: &str) -> Error {
+    let name = String::from_utf8_lossy(words(command).next().unwrap_or_default());
+    Error::Invalid(format!(
+        "'{name}' {why}, so it cannot be retried safely; send it with a plain Redis client, such \
+         as `coracle_client::redis`"
+    ))
+}
+
 /// The key by which a command is routed, and which `KV.ONCE` must name.
 fn first_key(command: &Cmd) -> Option<&[u8]> {
-    let mut rest = words(command).skip(1);
-    if !is_among(command, "XREAD XREADGROUP") {
-        return rest.nth(usize::from(is_among(command, WITH_SUBCOMMAND)));
+    if is_among(command, STREAM_READS) {
+        return stream_options(command).0;
     }
-    loop {
-        match &rest.next()?.to_ascii_uppercase()[..] {
-            b"STREAMS" => return rest.next(),
+    words(command).nth(1 + usize::from(is_among(command, WITH_SUBCOMMAND)))
+}
+
+/// The first key of a read of streams, and whether it has the option `BLOCK`.
+fn stream_options(command: &Cmd) -> (Option<&[u8]>, bool) {
+    if !is_among(command, STREAM_READS) {
+        return (None, false);
+    }
+    let (mut rest, mut blocks) = (words(command).skip(1), false);
+    while let Some(option) = rest.next() {
+        match &option.to_ascii_uppercase()[..] {
+            b"STREAMS" => break,
+            b"BLOCK" => blocks = true,
             // The group or the consumer may be called `streams`.
             b"GROUP" => _ = rest.nth(1),
             _ => {}
         }
     }
+    (rest.next(), blocks)
 }
 
 fn check_arguments(commands: &[Cmd]) -> Result<(), Error> {
@@ -144,4 +178,26 @@ fn is_among(command: &Cmd, names: &str) -> bool {
 
 fn words(command: &Cmd) -> impl ExactSizeIterator<Item = &[u8]> {
     command.args_iter().map(|argument| if let Arg::Simple(word) = argument { word } else { &[] })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_blocks_or_publishes_is_refused_before_it_is_sent() {
+        let cases = [
+            ("blpop k 0", false, true),
+            ("XREAD block 5 STREAMS k $", false, true),
+            ("XREADGROUP GROUP g c BLOCK 5 STREAMS k >", false, true),
+            ("XREADGROUP GROUP block block STREAMS block >", true, true),
+            ("PUBLISH c m", false, false),
+            ("SUBSCRIBE c", false, false),
+        ];
+        for (line, alone, in_transaction) in cases {
+            let commands = [line.split(' ').fold(&mut Cmd::new(), Cmd::arg).take()];
+            assert_eq!(Request::single(&commands[0]).is_ok(), alone, "{line}");
+            assert_eq!(Request::transaction(&commands).is_ok(), in_transaction, "{line}");
+        }
+    }
 }

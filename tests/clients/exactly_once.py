@@ -168,6 +168,15 @@ def _():
     equal(client.write("INCR", "forked"), 2)
 
 
+@case("what blocks or publishes is refused")
+def _():
+    client = proxied()
+    for line in ("blpop k 0", "XREAD BLOCK 5 STREAMS k $", "PUBLISH c m", "PSUBSCRIBE c"):
+        for call in (client.read, client.write):
+            raises(redis.DataError, partial(call, *line.split()), "cannot be retried safely")
+    raises(redis.DataError, lambda: client.transaction(("PUBLISH", "c", "m")), "leave it out")
+
+
 @case("a transaction cannot end early")
 def _():
     client = proxied()

@@ -76,6 +76,10 @@ async fn every_command_on_keys_can_be_sent() -> Result<(), Error> {
             _ => cmd(&name).arg(vec!["1"; words - 1]).take(),
         };
         let result = client.query::<Value>(&call).await;
+        if spec.has_flag("blocking") && spec.group != "stream" {
+            assert!(matches!(result, Err(Error::Invalid(_))), "{name}: {result:?}");
+            continue;
+        }
         // The proxy passes only text, which no payload of `DUMP` is.
         // Commands of other types meet a string, or want other arguments.
         let may_fail = ["restore", "sort", "sort_ro"].contains(&name.as_str())
