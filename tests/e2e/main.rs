@@ -33,6 +33,7 @@ mod old_peers;
 mod once;
 mod outage;
 mod pipelines;
+mod pubsub;
 mod readme;
 mod repair;
 mod scripts;

@@ -2,7 +2,7 @@
 
 use coracle_engine::{Core, CoreAddr, WallMillis};
 
-use super::PubSub;
+use super::pubsub::PubSub;
 use crate::peers::Peers;
 use crate::scripts::TaskQueue;
 use crate::shared::Shared;

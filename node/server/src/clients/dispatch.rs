@@ -10,9 +10,10 @@ use coracle_net::resp::Parsed;
 use super::connection::{Connection, slot_of};
 use super::context::Context;
 use super::memory::ClientMemory;
+use super::pubsub::commands as pubsub;
 use super::state::ClientState;
 use super::transaction::Step;
-use super::{blocked, keyless, pubsub, scripts};
+use super::{blocked, keyless, scripts};
 use crate::access::authorize;
 use crate::admin::{self, Outcome};
 
@@ -130,6 +131,13 @@ fn execute(
             }
         }
         Err(refusal) => connection.answer(refusal),
+    }
+}
+
+/// Goes on with the command of pub/sub that a connection holds, if it may.
+pub(super) fn take_held(connection: &mut Connection, context: &mut Context<'_>) {
+    if let Some(held) = pubsub::resume(connection, context) {
+        take_into_transaction(connection, held.spec, &held.args(), context);
     }
 }
 

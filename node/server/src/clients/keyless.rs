@@ -6,7 +6,7 @@ use coracle_script::Sha;
 
 use super::connection::Connection;
 use super::context::Context;
-use super::pubsub;
+use super::pubsub::commands as pubsub;
 use super::state::ClientState;
 use super::transaction::Keyless;
 use crate::access::authorize;

@@ -27,7 +27,7 @@ use coracle_ring::{Chunk, Ring, SocketId};
 use socket2::SockRef;
 
 use self::connection::{Connection, slot_of};
-use self::dispatch::{take_buffered, take_commands};
+use self::dispatch::{take_buffered, take_commands, take_held};
 use self::draining::Draining;
 use self::memory::ClientMemory;
 use self::state::ClientState;
@@ -305,11 +305,11 @@ impl Clients {
         for index in touched.drain(..) {
             let Some(connection) = self.slots[index].connection.as_mut() else { continue };
             connection.touched = false;
-            pubsub::resume(connection, context);
+            take_held(connection, context);
             if connection.paused && connection.may_resume(self.memory.is_short(), context.core) {
                 connection.paused = false;
                 take_buffered(connection, &mut ranges, &mut self.memory, context);
-                pubsub::resume(connection, context);
+                take_held(connection, context);
             }
             connection.closing |= connection.half_closed && !connection.paused;
             // The engine may begin its commands in the next turn, which makes room.

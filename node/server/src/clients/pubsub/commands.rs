@@ -6,30 +6,15 @@ use coracle_engine::{Reply, Token, Via};
 use coracle_net::resp::Protocol;
 
 use super::queries::{self, Merge};
-use super::{PubSub, QUERIES_MAX, Request, Waiter};
+use super::{Held, PubSub, QUERIES_MAX, Request, Waiter};
 use crate::admin;
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
-use crate::clients::dispatch::{refuse, take_into_transaction};
 use crate::clients::state::ClientState;
 use crate::clients::subscriptions::Space;
 
 const NOT_UPGRADED: &str = "TRYAGAIN pub/sub works once all nodes have started with this version; \
                             see 'coracle ctl status'";
-
-/// A command that cannot be executed yet. Its connection takes no other meanwhile.
-pub(in crate::clients) struct Held {
-    spec: &'static Spec,
-    args: Vec<Box<[u8]>>,
-    /// It is on the list of those that wait for the core.
-    pub(super) is_listed: bool,
-}
-
-impl Held {
-    pub(in crate::clients) fn bytes(&self) -> usize {
-        self.args.iter().map(|arg| arg.len() + size_of_val(arg)).sum()
-    }
-}
 
 /// What a pub/sub command results in.
 enum Outcome {
@@ -48,7 +33,8 @@ enum Obstacle {
     Core,
 }
 
-/// Executes, queues or holds an authorized command if it concerns pub/sub. Returns whether it did.
+/// Executes or holds an authorized command if it concerns pub/sub. Returns whether it did. One that
+/// belongs to a transaction is left to the caller once it may go on.
 #[inline]
 pub(in crate::clients) fn intercept(
     connection: &mut Connection,
@@ -73,26 +59,28 @@ pub(in crate::clients) fn intercept(
         return false;
     }
     if obstacle(connection, spec, context.pubsub).is_none() {
-        execute(connection, spec, args, context);
-    } else {
-        let args = args.iter().map(|&arg| arg.into()).collect();
-        connection.held = Some(Held { spec, args, is_listed: false });
+        return execute(connection, spec, args, context);
     }
+    let args = args.iter().map(|&arg| arg.into()).collect();
+    connection.held = Some(Held { spec, args, is_listed: false });
     true
 }
 
 /// Executes the held command of a connection, if it has one and may. Otherwise makes sure that the
-/// connection is looked at again.
-pub(in crate::clients) fn resume(connection: &mut Connection, context: &mut Context<'_>) {
-    let Some(mut held) = connection.held.take() else { return };
+/// connection is looked at again. Returns the command if it goes on to a transaction.
+pub(in crate::clients) fn resume(
+    connection: &mut Connection,
+    context: &mut Context<'_>,
+) -> Option<Held> {
+    let mut held = connection.held.take()?;
     let Some(obstacle) = obstacle(connection, held.spec, context.pubsub) else {
-        let args: Vec<&[u8]> = held.args.iter().map(|arg| &**arg).collect();
-        return execute(connection, held.spec, &args, context);
+        return (!execute(connection, held.spec, &held.args(), context)).then_some(held);
     };
     if obstacle == Obstacle::Core && !std::mem::replace(&mut held.is_listed, true) {
         context.pubsub.held.push(connection.slot());
     }
     connection.held = Some(held);
+    None
 }
 
 /// Handles what differs for a subscriber. Returns whether the command is answered.
@@ -146,19 +134,22 @@ fn obstacle(connection: &Connection, spec: &Spec, pubsub: &PubSub) -> Option<Obs
     (!has_room || pubsub.is_starting()).then_some(Obstacle::Core)
 }
 
+/// Returns `false` for a valid command of a transaction.
 fn execute(
     connection: &mut Connection,
     spec: &'static Spec,
     args: &[&[u8]],
     context: &mut Context<'_>,
-) {
+) -> bool {
     if spec.id != CommandId::Exec
         && let Err(refusal) = check(spec, args, context.pubsub)
     {
-        return refuse(connection, refusal);
+        connection.state.transaction.refused();
+        connection.answer(refusal);
+        return true;
     }
     if connection.state.transaction.takes(spec) {
-        return take_into_transaction(connection, spec, args, context);
+        return false;
     }
     match run(spec, args, connection.slot(), &mut connection.state, context.pubsub) {
         Outcome::Reply(reply) => connection.answer(reply),
@@ -175,6 +166,7 @@ fn execute(
             context.pubsub.send(request, |merge| Waiter::Command(token, merge));
         }
     }
+    true
 }
 
 /// The checks that do not depend on the state of the connection.

@@ -5,18 +5,17 @@
 //! then, so a busy core slows the publishers down instead of delaying its other work.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use coracle_engine::command::matches_pattern;
 use coracle_net::resp::{self, Protocol};
 use coracle_ring::Ring;
 
-use super::PubSub;
 use super::queries::{self, answer_of};
+use super::{Delivery, PubSub};
 use crate::admin;
 use crate::broadcast::{Event, Item, strings};
 use crate::clients::connection::Connection;
-use crate::clients::pushes::{Backlog, Piece};
+use crate::clients::pushes::Backlog;
 use crate::clients::subscriptions::{Name, Space};
 use crate::clients::{Clients, Context};
 
@@ -29,16 +28,6 @@ const EACH_STEPS: usize = 128;
 const MATCH_STEPS_PER_BYTE: usize = 64;
 /// A longer message is a piece of its own, so that it is not copied for each pattern.
 const JOINED_BYTES_MAX: usize = 512;
-
-/// A message whose delivery has begun.
-pub(super) struct Delivery {
-    item: Item,
-    /// The last pattern that was tried.
-    pattern: Option<Name>,
-    /// The encoded message, once a subscriber needs it, if it is long.
-    long: Option<Rc<Piece>>,
-    receivers: u64,
-}
 
 /// Why a subscriber is closed.
 #[derive(Clone, Copy)]

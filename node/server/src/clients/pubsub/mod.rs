@@ -4,24 +4,23 @@
 //! `commands` takes the commands of clients, `delivery` handles what cores have broadcast, and
 //! `queries` answers and merges queries.
 
-mod commands;
+pub(super) mod commands;
 mod delivery;
 mod queries;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
+use std::rc::Rc;
 
+use coracle_engine::command::Spec;
 use coracle_engine::{ClusterMap, CoreAddr, FeatureLevel, PeerMessage, Publication, Reply, Token};
 use coracle_setup::config::Config;
 
-use self::delivery::Delivery;
 use self::queries::Merge;
-use super::pushes::Backlog;
-use super::subscriptions::Index;
+use super::pushes::{Backlog, Piece};
+use super::subscriptions::{Index, Name, Space};
 use crate::admin::PubSubUse;
-use crate::broadcast::{Broadcast, Kind, Limits, push_string};
-
-pub(super) use self::commands::{Effects, Held, execute_part, intercept, resume};
+use crate::broadcast::{Broadcast, Item, Kind, Limits, push_string};
 
 /// Queries of one core that may be unanswered. Their answers may be long, so more have to wait.
 const QUERIES_MAX: usize = 16;
@@ -53,6 +52,34 @@ impl Request {
         [name.as_bytes()].iter().chain(args).for_each(|string| push_string(string, &mut body));
         Self { body, merge }
     }
+}
+
+/// A command that cannot be executed yet. Its connection takes no other meanwhile.
+pub(super) struct Held {
+    pub(super) spec: &'static Spec,
+    args: Vec<Box<[u8]>>,
+    /// It is on the list of those that wait for the core.
+    is_listed: bool,
+}
+
+impl Held {
+    pub(super) fn args(&self) -> Vec<&[u8]> {
+        self.args.iter().map(|arg| &**arg).collect()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.args.iter().map(|arg| arg.len() + size_of_val(arg)).sum()
+    }
+}
+
+/// A message whose delivery has begun.
+struct Delivery {
+    item: Item,
+    /// The last pattern that was tried.
+    pattern: Option<Name>,
+    /// The encoded message, once a subscriber needs it, if it is long.
+    long: Option<Rc<Piece>>,
+    receivers: u64,
 }
 
 /// The pub/sub state of one core.
@@ -140,7 +167,7 @@ impl PubSub {
 
     /// The numbers for `INFO` and the metrics.
     pub(crate) fn usage(&self) -> PubSubUse {
-        use super::subscriptions::Space::{Channels, Patterns, ShardChannels};
+        use Space::{Channels, Patterns, ShardChannels};
         let [channels, patterns, shard_channels] =
             [Channels, Patterns, ShardChannels].map(|space| self.index.of(space).len() as u64);
         PubSubUse {
