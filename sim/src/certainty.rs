@@ -2,8 +2,6 @@
 //! time (`docs/internals/forwarding.md`): never before the command's deadline, and not after it if
 //! its node has long been able to ask a leader of every shard.
 
-use std::collections::BTreeMap;
-
 use coracle_engine::{FeatureLevel, Reply};
 use coracle_raft::{GroupId, Raft, Role, Term};
 
@@ -21,15 +19,6 @@ const ANSWER_TIME: Micros = 2500 * MS;
 /// was away for longer than decisions are kept.
 const OTHER_CAUSES: [&str; 4] =
     ["cannot be read", "could not be read", "data differ", "not kept so long"];
-
-/// What the check has seen of each host, by samples.
-#[derive(Debug, Default)]
-pub(crate) struct Certainty {
-    /// Since when it has the feature level with receipts.
-    upgraded: BTreeMap<usize, Micros>,
-    /// Since when it reaches working leaders of all shards, and their terms.
-    served: BTreeMap<usize, (Micros, Vec<Term>)>,
-}
 
 impl World {
     /// Takes a sample of all hosts.

@@ -8,6 +8,7 @@
 mod acquaintances;
 mod arrival;
 mod certainty;
+mod certainty_samples;
 pub mod checker;
 mod client;
 mod confirmation;

@@ -8,7 +8,7 @@ use coracle_engine::{
 use coracle_raft::{GroupId, NodeId, Role};
 
 use crate::arrival::{Arrival, IoStep};
-use crate::certainty::Certainty;
+use crate::certainty_samples::Certainty;
 use crate::client::Client;
 use crate::event::{Event, Step};
 use crate::history::Op;

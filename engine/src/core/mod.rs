@@ -60,7 +60,7 @@ use crate::core::requests::forward::{Forwards, Parked};
 use crate::core::requests::forwarded_batch::{Answered, ForwardedBatches};
 use crate::core::requests::keyspace::{Keyspace, Step};
 use crate::core::requests::lanes::Pipelines;
-use crate::core::requests::resolution::TaggedWrites;
+use crate::core::requests::tagged_writes::TaggedWrites;
 use crate::core::values::pending_reads::PendingReads;
 use crate::core::values::value_writer;
 use crate::group::Group;

@@ -4,72 +4,18 @@
 //! As leader it fences off forwarded writes that their senders have asked about. As a replica it
 //! remembers where terms have ended, which tells an earlier leader which of its entries count.
 
-use std::collections::VecDeque;
-
-use coracle_raft::{LogPosition, Term};
+use coracle_raft::Term;
 
 use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::command::forward_tag::Resolve;
+use crate::group::fences::Fences;
+use crate::group::term_ends::{TermEnd, TermEnds};
 use crate::group::turn::Tally;
 use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
 use crate::request::Outbox;
 use crate::sorted::SortedMap;
-
-/// Ends of terms that a replica remembers.
-const TERM_ENDS_MAX: usize = 16;
-
-/// For each sender, the number below which this leader appends none of its writes any more.
-#[derive(Debug, Default)]
-pub(super) struct Fences {
-    /// Writes are bound to a term, so the fences of earlier terms are not needed.
-    term: Term,
-    below: SortedMap<u64, u64>,
-}
-
-/// Two neighbouring entries of the committed log have different terms.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TermEnd {
-    /// The first of them.
-    pub(crate) last: LogPosition,
-    /// The term of the second. No entry of a term in between is ever committed.
-    pub(crate) next: Term,
-    /// Both were committed in this term or before.
-    pub(crate) known_in: Term,
-}
-
-/// The latest ends of terms that a replica has seen committed since it started.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct TermEnds {
-    newest: Option<LogPosition>,
-    ends: VecDeque<TermEnd>,
-}
-
-impl TermEnds {
-    /// Goes on from an entry whose predecessors are not seen; `None` if its term is unknown.
-    pub(super) const fn skip_to(&mut self, position: Option<LogPosition>) {
-        self.newest = position;
-    }
-
-    /// Records the next committed entry, seen by a replica in the term `known_in`.
-    #[inline]
-    pub(super) fn committed(&mut self, position: LogPosition, known_in: Term) {
-        let is_end =
-            |last: &LogPosition| last.term != position.term && last.index.next() == position.index;
-        if let Some(last) = self.newest.replace(position).filter(is_end) {
-            if self.ends.len() == TERM_ENDS_MAX {
-                self.ends.pop_front();
-            }
-            self.ends.push_back(TermEnd { last, next: position.term, known_in });
-        }
-    }
-
-    /// The place at which the committed log goes beyond `term`.
-    pub(crate) fn after(&self, term: Term) -> Option<TermEnd> {
-        self.ends.iter().copied().find(|end| (end.last.term..end.next).contains(&term))
-    }
-}
 
 impl Group {
     /// As leader: whether a write must not be appended, because its sender may have concluded that

@@ -6,7 +6,7 @@ use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};
 
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
-use crate::group::outcomes::TermEnd;
+use crate::group::term_ends::TermEnd;
 
 /// The obstacles to a new replica, indexed by their codes in messages.
 const OBSTACLES: [Option<Obstacle>; 4] =

@@ -14,6 +14,7 @@ pub(super) mod leader_change;
 mod mixed_run;
 mod pipeline;
 mod push_order;
-pub(super) mod resolution;
+mod resolution;
 mod route;
 mod scan_coverage;
+pub(super) mod tagged_writes;

@@ -279,7 +279,7 @@ impl Core {
         // The core that answers has as many of them in memory as this one lets it.
         let reply_bytes = self.ctx.reply_bytes(&task.command);
         let (limit, bytes) = (self.ctx.config.inflight_bytes_max, task.size_bytes() + reply_bytes);
-        let open_bytes = self.forwards.bytes() + self.tagged.doubt_bytes();
+        let open_bytes = self.forwards.bytes() + self.tagged.doubt_bytes;
         // One alone always fits, or it would be refused for ever. So does what ends a doubt.
         if open_bytes > 0 && open_bytes + bytes > limit && task.command.op() != Op::Resolve {
             self.ctx.counters.refused_overload += 1;

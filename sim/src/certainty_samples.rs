@@ -1,0 +1,16 @@
+//! The state of the check in [`crate::certainty`].
+
+use std::collections::BTreeMap;
+
+use coracle_raft::Term;
+
+use crate::queue::Micros;
+
+/// What the check has seen of each host, by samples.
+#[derive(Debug, Default)]
+pub(crate) struct Certainty {
+    /// Since when it has the feature level with receipts.
+    pub(crate) upgraded: BTreeMap<usize, Micros>,
+    /// Since when it reaches working leaders of all shards, and their terms.
+    pub(crate) served: BTreeMap<usize, (Micros, Vec<Term>)>,
+}
