@@ -1,9 +1,12 @@
-//! A leader that stands still, without its knowledge (SIGSTOP): its connections stay open and take
-//! what is sent, but nothing comes back.
+//! What the clients of other nodes get when a leader is killed, or stands still without its
+//! knowledge (SIGSTOP): its connections then take what is sent, but nothing comes back.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use coracle_engine::Reply;
 
-use crate::common::client::bulk;
+use crate::common::client::{Client, bulk};
+use crate::common::stored::info;
 use crate::common::{Cluster, Options, alone, wait_until};
 
 /// Tries until an election is over before the commands that wait for it are given up.
@@ -77,4 +80,71 @@ fn stand_still(cluster: &Cluster, prefix: &str) -> Result<(), String> {
         assert_eq!(client.run(&format!("INCR {key}")), Reply::Integer(9), "{key}");
     }
     Ok(())
+}
+
+/// Every reply shows that all commands before it were executed once.
+fn count_and_pop(mut client: Client, key: &str, rounds: &AtomicUsize, stop: &AtomicBool) {
+    let (jobs, mut count) = (format!("{{{key}}}jobs"), 0);
+    while !stop.load(Ordering::Relaxed) {
+        count += 1;
+        let job = count.to_string();
+        for command in [&["INCR", key][..], &["RPUSH", &jobs, &job], &["LPOP", &jobs]] {
+            client.send(command).expect("sent");
+        }
+        let replies = [(); 3].map(|()| client.reply().expect("an answer"));
+        assert_eq!(replies, [Reply::Integer(count), Reply::Integer(1), bulk(&job)], "{key}");
+        rounds.fetch_add(1, Ordering::Relaxed);
+    }
+    assert_eq!(client.run(&format!("GET {key}")), bulk(&count.to_string()));
+}
+
+/// Ends the workers also when the test fails.
+struct StopOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn writers_see_no_error_when_another_node_is_paused_or_killed() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(&Options::default());
+    wait_until("writes leave receipts", || {
+        let mut client = cluster.nodes[0].client();
+        for key in Cluster::keys("probe", 8) {
+            client.run(&format!("DEL {key}"));
+        }
+        info(&mut client, "coracle_receipt_bytes") > 0
+    });
+    let keys = [led_keys(&cluster, "paused", 1, 0), led_keys(&cluster, "killed", 2, 0)].concat();
+    let rounds: Vec<_> = keys.iter().map(|_| AtomicUsize::new(0)).collect();
+    let stop = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let (stop, _guard) = (&stop, StopOnDrop(&stop));
+        let start = |(key, rounds): (_, _)| {
+            let client = cluster.nodes[0].client();
+            scope.spawn(move || count_and_pop(client, key, rounds, stop))
+        };
+        let workers: Vec<_> = keys.iter().map(String::as_str).zip(&rounds).map(start).collect();
+        let all_go_on = || {
+            for (rounds, worker) in rounds.iter().zip(&workers) {
+                let wanted = rounds.load(Ordering::Relaxed) + 3;
+                wait_until("a worker goes on", || {
+                    assert!(!worker.is_finished(), "a worker has failed");
+                    rounds.load(Ordering::Relaxed) >= wanted
+                });
+            }
+        };
+        all_go_on();
+        cluster.nodes[1].pause();
+        all_go_on();
+        cluster.nodes[1].resume();
+        cluster.wait_until_ready();
+        cluster.nodes[2].kill();
+        all_go_on();
+    });
+    let resolved = info(&mut cluster.nodes[0].client(), "coracle_forwards_resolved");
+    assert!(resolved > 0, "no write was under way");
 }
