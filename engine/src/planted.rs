@@ -216,6 +216,27 @@ coracle_raft::planted_bugs! {
         "A checkpoint leaves out prepared transactions and decisions (Raft paper §7).";
     SnapshotLacksTransactions "snapshot-lacks-transactions"
         "A snapshot for a follower leaves out prepared transactions and decisions (Raft paper §7).";
+    ExtensionDropped "extension-dropped"
+        "A bucket drops the second prepare of a transaction, because the first one had locked keys \
+         of other buckets only (docs/internals/transactions.md).";
+    FetchWaitsWithLocks "fetch-waits-with-locks"
+        "An attempt that holds locks lets its fetch wait for one that is still taking its own \
+         (Coffman et al. 1971, circular wait).";
+    LocksStarveReads "locks-starve-reads"
+        "A lock is applied right behind the end of another, although reads wait for that key \
+         (docs/internals/transactions.md).";
+    WatchFailsUncommitted "watch-fails-uncommitted"
+        "A transaction is told that a watched key has changed, by a command of its batch that is \
+         not committed (docs/internals/transactions.md).";
+    GuessNotChecked "guess-not-checked"
+        "A pass counts although a key that it took to be missing exists \
+         (docs/internals/transactions.md).";
+    UndeclaredKeyUnchecked "undeclared-key-unchecked"
+        "A key that a script reads without declaring it is no condition of the commit (Kung and \
+         Robinson 1981, the read set).";
+    ProbeIgnoresVersion "probe-ignores-version"
+        "A leader answers a probe from a newer collection than the one that was fetched \
+         (docs/internals/transactions.md).";
 
     // Collections.
     EditKeepsVersion "edit-keeps-version"

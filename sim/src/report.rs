@@ -93,8 +93,6 @@ counters! {
     totals_checked,
     /// Answered commands on collections.
     collection_commands,
-    /// Commands refused because a collection was too large for a node without its replica.
-    collections_remote,
     /// Times a script was run.
     scripts_run,
     /// Scripts that were killed after their calls.

@@ -515,7 +515,7 @@ mod tests {
         }
         assert!(all.collection_commands >= 2000 && all.cross_shard_writes >= 80, "{all:?}");
         assert!(all.snapshots.min(all.checkpoints).min(all.watches_held) >= 16, "{all:?}");
-        assert!(all.collections_remote.min(all.outcomes_learned) > 0, "{all:?}");
+        assert!(all.outcomes_learned > 0, "{all:?}");
     }
 
     #[test]

@@ -15,8 +15,7 @@ impl World {
         set_tree_limits(Some(TreeLimits {
             leaf_bytes: *rng.pick(&[4, 4, 20, 60, 200, 1024]),
             children: *rng.pick(&[3, 3, 4, 7]),
-            // The last reads name all keys of a set, at any node.
-            fetch_bytes: plan.fetch_bytes.filter(|_| self.clients_run).unwrap_or(usize::MAX),
+            fetch_bytes: plan.fetch_bytes.unwrap_or(usize::MAX),
         }));
     }
 }

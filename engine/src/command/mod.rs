@@ -149,6 +149,13 @@ impl Command {
         self.op.needs_coordinator() || (self.op == Op::Exec && self.view().needs_coordinator())
     }
 
+    /// Whether it is a script, or a transaction with one.
+    #[inline]
+    pub(crate) fn has_script(&self) -> bool {
+        self.op == Op::Script
+            || (self.op == Op::Exec && self.view().parts().any(|part| part.op == Op::Script))
+    }
+
     /// Whether the command is a write that returns a value, like `GETDEL` or `LPOP`.
     pub(crate) fn changes_and_shows(&self) -> bool {
         self.access() == Access::Write && matches!(self.view().old(), Old::Returned | Old::Elements)

@@ -6,6 +6,7 @@ use crate::command::flags::{ONE_DATABASE, TIMED, set, splice, stream};
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
+use crate::command::two_phase::EXTENDS;
 use crate::planted::{Bug, planted};
 use crate::{Database, FeatureLevel};
 
@@ -75,7 +76,8 @@ impl CommandView<'_> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
-        if self.op == Op::Resolve || self.has_forward_tag() {
+        let extends = self.op == Op::Prepare && self.flags & EXTENDS != 0;
+        if matches!(self.op, Op::Resolve | Op::Probe) || extends || self.has_forward_tag() {
             return FeatureLevel::V4;
         }
         if self.op == Op::Splice || self.leaves_first_database() {

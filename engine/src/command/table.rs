@@ -81,6 +81,8 @@ entries {
     /// Versions and expiries of keys of one shard. The expiry of the header says for how many of
     /// them the values are wanted too.
     Fetch = 34 [Read Internal Metadata] (holder: TransactionIdOrEmpty, key: Keys);
+    /// Executes commands on a clone of one version of a collection. From feature level 4 on.
+    Probe = 250 [Read Internal Metadata] (key: Key, version: Integer, seed: Integer, command: List);
     /// The change of a collection in an [`Op::Apply`] or [`Op::Prepare`]. From feature level 3 on.
     Splice = 63 [Write Shard Metadata] (key: Key, edits: Bytes);
     /// A whole transaction on one shard. It releases the locks of the holder.

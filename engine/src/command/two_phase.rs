@@ -20,10 +20,15 @@ pub(crate) const WITH_ROWS: u8 = 2;
 pub(crate) const HAS_REPLICA: u8 = 4;
 /// Flag of [`Op::Fetch`]: it goes to the replica on the sender's node, as a follower read.
 pub(crate) const LOCAL: u8 = 8;
+/// Flag of [`Op::Fetch`]: a large collection stays behind, and is probed. From feature level 4 on.
+pub(crate) const MAY_PROBE: u8 = 16;
 /// Flag of [`Op::Prepare`]: it waits for locked keys, instead of being refused.
 pub(crate) const WAITS: u8 = 1;
 /// Flag of [`Op::Prepare`]: it replaces the commands of an earlier one that still has its locks.
 pub(crate) const AGAIN: u8 = 2;
+/// Flag of [`Op::Prepare`], with [`AGAIN`]: it may have buckets that the earlier one had not. From
+/// feature level 4 on.
+pub(crate) const EXTENDS: u8 = 4;
 /// Flag of [`Op::Decide`] and [`Op::Finish`]; without it they abort.
 pub(crate) const COMMIT: u8 = 1;
 /// Flag of [`Op::Forget`]: the coordinator may not know the decisions yet.
@@ -91,6 +96,19 @@ pub(crate) fn fetch(
     let header = Header::new(Op::Fetch, SlotId::of_key(&keys[0]), WallMillis(0));
     let header = Header { flags, expires_at: with_values as i64, ..header };
     with_txn_id(header, holder, keys.iter().map(|key| &**key))
+}
+
+/// Has the leader execute commands at the Unix time `wall`, on a clone of this version of a key.
+pub(crate) fn probe(
+    key: &[u8],
+    version: i64,
+    (wall, seed): (u64, u64),
+    commands: &[Command],
+) -> Command {
+    let (version, seed) = (version.to_le_bytes(), seed.to_le_bytes());
+    let commands = commands.iter().map(|command| command.payload().bytes());
+    let args: Vec<_> = [key, &version, &seed].into_iter().chain(commands).collect();
+    Header::new(Op::Probe, SlotId::of_key(key), WallMillis(wall)).encode(&args)
 }
 
 /// Asks for the saved reply to a command of a session whose first key is `key`.

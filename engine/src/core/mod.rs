@@ -174,7 +174,7 @@ impl Core {
         Self {
             pipelines: Pipelines::new(hasher.clone()),
             forwarded_batches: ForwardedBatches::new(hasher.clone()),
-            coordinator: Coordinator::new(hasher.hash_one(addr)),
+            coordinator: Coordinator::new(hasher.hash_one(addr), addr.node),
             forwards: Forwards::new(ctx.config.random("forwards"), hasher),
             tagged: TaggedWrites::new(&ctx.config),
             retired_term_ends: RetiredTermEnds::default(),
@@ -271,6 +271,7 @@ impl Core {
     pub fn drain(&mut self, mode: Drain, log: &mut dyn LogWriter, effects: &mut Effects) {
         self.advance_clients();
         self.send_polls();
+        self.begin_batches();
         self.ctx.drop_flushed();
         if mode == Drain::All {
             value_writer::write_out(&mut self.ctx);
@@ -314,7 +315,7 @@ impl Core {
         leader::answer_polls(&mut self.ctx);
         self.send_outcomes(effects);
         effects.disconnects.append(&mut self.blocking.disconnects);
-        effects.jobs.append(&mut self.coordinator.jobs);
+        self.coordinator.hand_out(effects);
         effects.checkpoint.append(&mut self.checkpoints.work);
         effects.values_from = self.checkpoints.values_from.take().or(effects.values_from);
         effects.scan = self.gc.wanted.take().or(effects.scan);
@@ -327,7 +328,7 @@ impl Core {
         self.pipelines.are_ready()
             || self.blocking.has_polls_due()
             || self.ctx.has_effects()
-            || !self.coordinator.jobs.is_empty()
+            || self.coordinator.has_pending()
             || !self.checkpoints.work.is_empty()
             || self.checkpoints.values_from.is_some()
             || self.gc.wanted.is_some()
@@ -524,7 +525,7 @@ impl Core {
                 let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
                 self.go_on(step);
             }
-            Origin::Coordinated { id, shard } => self.shard_answered(id, shard, outcome),
+            Origin::Coordinated { id, request } => self.shard_answered(id, request, outcome),
             Origin::Delivery { id, shard } => self.delivery_answered(id, shard, outcome),
             Origin::Resolution { number } => self.resolution_answered(number, outcome),
             Origin::Batch { id, .. } => self.batch_answered(id, outcome),

@@ -10,6 +10,7 @@ use crate::command::flags::{TIMED, set, splice};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::execute::carried_expiry::{CarriedExpiries, ShardTime};
 use crate::execute::fetch::Found;
+use crate::execute::probe::Probed;
 use crate::store::collection::edit_from_nothing;
 use crate::store::{Collection, Editor, Garbage, Item, Key, Kind, LOG_TIME, Value};
 use crate::{Reply, SlotId, WallMillis};
@@ -20,7 +21,7 @@ pub(super) const WRITTEN: LogIndex = LogIndex::new(i64::MAX as u64);
 /// Most bytes of strings and edits in a workspace, and of the collections that it writes whole.
 pub(super) const BYTES_MAX: usize = 32 << 20;
 
-/// The copies of all keys of a command. Their values are in memory.
+/// The copies of the keys that a pass has touched. Their values are in memory.
 pub(super) struct Copies {
     keys: BTreeMap<Box<[u8]>, Copied>,
     /// Bytes of all strings and edits.
@@ -41,33 +42,76 @@ struct Copied {
     edits: Vec<u8>,
     /// Bytes of the collection that was fetched.
     old_bytes: usize,
+    /// Its edits have made that collection larger.
+    has_grown: bool,
     time: ShardTime,
 }
 
 impl Copies {
     /// All keys were read within `fetch_ms`.
-    pub(super) fn new(fetch_ms: u64, keys: impl Iterator<Item = (Box<[u8]>, Found)>) -> Self {
+    pub(super) fn new(fetch_ms: u64) -> Self {
         let carried = CarriedExpiries::new(fetch_ms);
-        let mut copies =
-            Self { keys: BTreeMap::new(), bytes: 0, carried, garbage: Garbage::default() };
-        for (key, Found { version, expires_at, value, collection, time }) in keys {
-            copies.carried.insert(expires_at, time);
-            copies.bytes += value.len();
-            let old_bytes = collection.as_ref().map_or(0, |it| it.bytes());
-            let item = (version > 0).then(|| Item {
-                key: Key::new(&key),
-                value: collection.map_or(Value::Memory(value), Value::Collection),
-                version: LogIndex::new(version.cast_unsigned()),
-                expires_at,
-                checksum: 0,
-            });
-            let old_expiry = item.is_some().then_some(expires_at);
-            let (has_new_value, edits) = (false, Vec::new());
-            copies
-                .keys
-                .insert(key, Copied { old_expiry, item, has_new_value, edits, old_bytes, time });
+        Self { keys: BTreeMap::new(), bytes: 0, carried, garbage: Garbage::default() }
+    }
+
+    /// Makes the copy of a key that has none yet.
+    pub(super) fn add(&mut self, key: &[u8], found: &Found) {
+        let Found { version, expires_at, time, .. } = *found;
+        self.carried.insert(expires_at, time);
+        self.bytes += found.value.len();
+        let old_bytes = found.collection.as_ref().map_or(0, |it| it.bytes());
+        let item = (version > 0).then(|| Item {
+            key: Key::new(key),
+            value: match &found.collection {
+                Some(collection) => Value::Collection(Arc::clone(collection)),
+                None => Value::Memory(found.value.clone()),
+            },
+            version: LogIndex::new(version.cast_unsigned()),
+            expires_at,
+            checksum: 0,
+        });
+        let old_expiry = item.is_some().then_some(expires_at);
+        let (has_new_value, edits, has_grown) = (false, Vec::new(), false);
+        let copied = Copied { old_expiry, item, has_new_value, edits, old_bytes, has_grown, time };
+        self.keys.insert(key.into(), copied);
+    }
+
+    /// The keys that have copies.
+    pub(super) fn into_keys(self) -> Vec<Box<[u8]>> {
+        self.keys.into_keys().collect()
+    }
+
+    /// The keys that commands have changed, and whether each exists.
+    pub(super) fn written(&self) -> impl Iterator<Item = (&[u8], bool)> {
+        self.keys.iter().filter_map(|(key, copied)| match &copied.item {
+            Some(item) => (item.version == WRITTEN).then_some((&**key, true)),
+            None => copied.old_expiry.map(|_| (&**key, false)),
+        })
+    }
+
+    /// The item of a key, if it still has the value that was fetched, or edits of that.
+    pub(super) fn original(&self, key: &[u8]) -> Option<&Item> {
+        self.keys.get(key).filter(|copied| !copied.has_new_value)?.item.as_ref()
+    }
+
+    /// Takes the edits that were made since the last call, and tells whether the collection is
+    /// larger than the fetched one.
+    pub(super) fn take_edits(&mut self, key: &[u8]) -> (Vec<u8>, bool) {
+        let copied = self.keys.get_mut(key).expect("it has a copy");
+        self.bytes -= copied.edits.len();
+        (std::mem::take(&mut copied.edits), copied.has_grown)
+    }
+
+    /// Records what a command has done to a remote collection at its leader.
+    pub(super) fn replay(&mut self, key: &[u8], probed: &Probed) {
+        let copied = self.keys.get_mut(key).expect("it has a copy");
+        if let Some(item) = copied.item.as_mut().filter(|_| !probed.edits.is_empty()) {
+            item.version = WRITTEN;
         }
-        copies
+        copied.edits.extend_from_slice(&probed.edits);
+        self.bytes += probed.edits.len();
+        copied.has_grown = probed.has_grown;
+        copied.item.take_if(|_| !probed.exists);
     }
 
     pub(super) fn key_count(&self) -> usize {
@@ -79,7 +123,7 @@ impl Copies {
         self.bytes
     }
 
-    /// Whether the key was fetched, whether it exists or not.
+    /// Whether the key has a copy, whether it exists or not.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         self.keys.contains_key(key)
     }
@@ -121,6 +165,7 @@ impl Copies {
         let before = copied.edits.len();
         let result = item.edit(WRITTEN, &mut self.garbage, Some(&mut copied.edits), edit);
         self.bytes += copied.edits.len() - before;
+        copied.has_grown = item.value.collection().is_some_and(|it| it.bytes() > copied.old_bytes);
         copied.item.take_if(|item| item.is_emptied());
         result
     }
@@ -172,7 +217,8 @@ impl Copies {
 impl Copied {
     /// Its collection, if that is logged whole: it is new, or shorter than its edits.
     fn whole(&self) -> Option<&Collection> {
-        let collection = self.item.as_ref()?.value.collection()?;
+        // Of a remote one there are only the edits.
+        let collection = self.item.as_ref()?.value.collection().filter(|it| !it.is_empty())?;
         (self.has_new_value || collection.packed_bytes() < self.edits.len()).then_some(collection)
     }
 
@@ -213,7 +259,8 @@ impl Copied {
             Value::Collection(collection) => collection,
             Value::Log(_) | Value::Missing(_) => unreachable!("copies are in memory"),
         };
-        let grows = u8::from(collection.bytes() > self.old_bytes) * splice::GROWS;
+        let grows = self.has_grown || collection.bytes() > self.old_bytes;
+        let grows = u8::from(grows) * splice::GROWS;
         let header = writing(Op::Splice).with_flags(collection.kind() as u8 | grows);
         Some(match self.whole() {
             Some(all) => {

@@ -2,7 +2,7 @@
 //!
 //! The answer to [`Op::Fetch`](crate::command::encoding::Op::Fetch) is a list: numbers, and then
 //! the values that were asked for. The numbers are one string of 8 bytes each, little-endian: the
-//! wall clock, whether a key is locked, and then version and expiry of each key. With the flag
+//! wall clock, the kinds of other transactions' locks, and then version and expiry of each key. With the flag
 //! [`WITH_LOG_TIME`] two more follow: whether the shard has log time, and what it is.
 //!
 //! After the values, each key that holds a collection has a list: the key's number, the kind, and
@@ -11,10 +11,11 @@
 
 use std::sync::Arc;
 
-use crate::command::encoding::CommandView;
-use crate::command::two_phase::{HAS_REPLICA, WITH_LOG_TIME, WITH_ROWS};
+use crate::command::encoding::{CommandView, Op};
+use crate::command::two_phase::{HAS_REPLICA, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
 use crate::execute::carried_expiry::ShardTime;
 use crate::execute::partial_reply::PartialReply;
+use crate::execute::probe::Probed;
 use crate::execute::stop::{ReadBlocked, readable};
 use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::execute::{REPLY_BYTES_MAX, version};
@@ -30,8 +31,39 @@ const COLLECTION_BYTES: usize = 32;
 /// Bytes of a collection that is sent to a node with a replica, where a second fetch gets any.
 const SENT_BYTES_MAX: usize = 16 << 10;
 
+/// A key has the lock of another transaction.
+const LOCKED: u64 = 1;
+/// The fetch holds locks itself, and the owner of such a lock may be waiting for them.
+const CONTESTED: u64 = 2;
+
+/// How much of a key is fetched. Each includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Need {
+    #[default]
+    Metadata,
+    Value,
+    /// The rows of a collection, unless they are many and on another node: then it is *remote*.
+    Rows,
+    /// The rows, wherever they are.
+    Whole,
+}
+
+impl Need {
+    /// What a command without parts needs of its keys.
+    pub(crate) fn of(step: &CommandView<'_>) -> Self {
+        match () {
+            () if step.needs_rows() && step.op.needs_coordinator() && step.op != Op::Script => {
+                Self::Whole
+            }
+            () if step.needs_rows() => Self::Rows,
+            () if step.needs_values() => Self::Value,
+            () => Self::Metadata,
+        }
+    }
+}
+
 /// The fetched state of one key.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Found {
     /// Positive if the key exists. A missing key has a version too, see `Bucket::removal`.
     pub(crate) version: i64,
@@ -43,6 +75,12 @@ pub(crate) struct Found {
     pub(crate) collection: Option<Arc<Collection>>,
     /// When its shard was read.
     pub(crate) time: ShardTime,
+    /// What was asked for.
+    pub(crate) need: Need,
+    /// The number of its fetch within the attempt, if that was a consistent snapshot.
+    pub(crate) snapshot: Option<usize>,
+    /// For a remote collection: what its leader has answered last.
+    pub(crate) probed: Vec<Probed>,
 }
 
 /// The fetched state of one shard.
@@ -52,6 +90,8 @@ pub(crate) struct ShardState {
     pub(crate) wall: u64,
     /// A key is locked, so it may lack a commit that the others show.
     pub(crate) has_locks: bool,
+    /// The fetch has not waited for a lock, to avoid a deadlock.
+    pub(crate) is_contested: bool,
     pub(crate) keys: Vec<Found>,
     /// Bytes of the strings and rows that were copied.
     pub(crate) bytes: usize,
@@ -72,8 +112,14 @@ pub(super) fn fetch(
             return Ok(Reply::error(FOREIGN_SLOT));
         };
         let item = readable(bucket.get(key, store.clock()), now)?;
-        let lock = bucket.transactions().lock(key);
-        numbers[1] |= u64::from(lock.is_some_and(|lock| Some(lock.txn_id) != holder));
+        numbers[1] |= match bucket.transactions().lock(key) {
+            Some(lock) if Some(lock.txn_id) == holder => 0,
+            Some(lock) if holder.is_some() && bucket.transactions().may_wait(lock) => {
+                LOCKED | CONTESTED
+            }
+            Some(_) => LOCKED,
+            None => 0,
+        };
         numbers.extend(match item {
             Some(item) if item.expires_at & LOG_TIME != 0 => {
                 [item.version.get(), LOG_TIME | now.left(item.expires_at)]
@@ -115,8 +161,13 @@ pub(super) fn fetch(
 
 /// The rows for a coordinator on another node; null if they are too large.
 fn encoded_rows(collection: &Collection, flags: u8) -> Reply {
-    let bytes_max = if flags & HAS_REPLICA != 0 { SENT_BYTES_MAX } else { usize::MAX };
-    if collection.packed_bytes() > bytes_max.min(TreeLimits::current().fetch_bytes) {
+    let small_bytes = TreeLimits::current().fetch_bytes;
+    let bytes_max = match flags {
+        _ if flags & HAS_REPLICA != 0 => SENT_BYTES_MAX.min(small_bytes),
+        _ if flags & MAY_PROBE != 0 => small_bytes,
+        _ => REPLY_BYTES_MAX,
+    };
+    if collection.packed_bytes() > bytes_max {
         return Reply::Null;
     }
     let mut rows = Vec::with_capacity(collection.packed_bytes());
@@ -126,10 +177,9 @@ fn encoded_rows(collection: &Collection, flags: u8) -> Reply {
 
 /// A collection is too large to be sent to a node without a replica.
 pub(crate) fn too_large_to_send() -> Reply {
-    let bytes_max = TreeLimits::current().fetch_bytes;
     Reply::Error(format!(
-        "ERR not executed: a collection of more than {bytes_max} bytes can be used in a script, or \
-         together with other keys, only on a node that has a replica of it; send the command there"
+        "ERR not executed: the command needs all of a collection of more than {REPLY_BYTES_MAX} \
+         bytes, of which this node has no replica; send it to a node that has one"
     ))
 }
 
@@ -142,15 +192,6 @@ pub(crate) fn too_long_to_fetch() -> Reply {
 }
 
 impl ShardState {
-    /// Prefers the keys that an earlier fetch has brought whole; only a planted bug does that.
-    pub(crate) fn mix_with(&mut self, earlier: &mut Vec<Found>) {
-        let is_whole = |found: &Found| found.collection.as_ref().is_none_or(|it| !it.is_empty());
-        for (new, old) in self.keys.iter_mut().zip(&*earlier).filter(|(_, old)| is_whole(old)) {
-            new.clone_from(old);
-        }
-        earlier.clone_from(&self.keys);
-    }
-
     /// Reads the answer for `count` keys. The error is the reply to the client.
     pub(crate) fn parse(reply: Reply, count: usize) -> Result<Self, Reply> {
         let Reply::Array(mut replies) = reply else { return Err(reply) };
@@ -167,18 +208,19 @@ impl ShardState {
         let numbers = next()?;
         let pairs = numbers.as_chunks::<8>().0.as_chunks::<2>().0;
         let mut pairs = pairs.iter().map(|pair| pair.map(u64::from_le_bytes));
-        let Some([wall, has_locks]) = pairs.next().filter(|_| pairs.len() >= count) else {
+        let Some([wall, locks]) = pairs.next().filter(|_| pairs.len() >= count) else {
             return Err(other_version());
         };
         let log = pairs.clone().nth(count).and_then(|[has_log, log]| (has_log != 0).then_some(log));
         let time = ShardTime { wall, log };
         let found = |[version, expires_at]: [u64; 2]| {
             let version = version.cast_signed();
-            Ok(Found { version, expires_at, value: next()?, collection: None, time })
+            Ok(Found { version, expires_at, value: next()?, time, ..Found::default() })
         };
         let keys: Vec<_> = pairs.take(count).map(found).collect::<Result<_, Reply>>()?;
         let bytes = keys.iter().map(|found| found.value.len()).sum();
-        let mut state = Self { wall, has_locks: has_locks != 0, keys, bytes };
+        let (has_locks, is_contested) = (locks != 0, locks & CONTESTED != 0);
+        let mut state = Self { wall, has_locks, is_contested, keys, bytes };
         let added = collections.into_iter().try_for_each(|it| state.add_collection(it));
         added.map(|()| state).ok_or_else(other_version)
     }

@@ -11,7 +11,7 @@ use crate::execute::partial_reply::{Pending, ReadSnapshot};
 pub(crate) use crate::execute::stop::ReadBlocked;
 use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::execute::work_budget::WorkBudget;
-use crate::execute::{dispatch, fetch};
+use crate::execute::{dispatch, fetch, probe};
 use crate::store::{LogClock, Store};
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
@@ -39,6 +39,9 @@ pub(crate) fn read(
     let Some(bucket) = store.bucket(view.slot) else {
         return Ok(Reply::error(FOREIGN_SLOT));
     };
+    if view.op == Op::Probe {
+        return Ok(probe::answer(bucket, values, view));
+    }
     if view.op == Op::Recall {
         let (tag, fingerprint) = view.recalled_tag();
         let saved = bucket.sessions().recall(tag, fingerprint);

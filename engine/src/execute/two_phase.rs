@@ -8,7 +8,7 @@ use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::flags::{set, splice};
 use crate::command::transaction_id::{TransactionId, decode_slots};
-use crate::command::two_phase::{AGAIN, COMMIT, UNACKNOWLEDGED, Verdict};
+use crate::command::two_phase::{AGAIN, COMMIT, EXTENDS, UNACKNOWLEDGED, Verdict};
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
@@ -52,10 +52,15 @@ impl Entry<'_, '_> {
     /// aborted the transaction, and will refuse the commit.
     fn prepare(&mut self, txn_id: TransactionId) {
         let LogCommand { view, payload, index, .. } = self.command;
-        let table = self.bucket.transactions();
-        let is_late = match view.flags & AGAIN {
-            0 => self.bucket.has_slot(txn_id.decider) && txn_id.number <= table.floor(),
-            _ => !table.prepared().contains_key(&txn_id),
+        let (table, decides) = (self.bucket.transactions(), self.bucket.has_slot(txn_id.decider));
+        let is_late = match view.flags & (AGAIN | EXTENDS) {
+            0 => decides && txn_id.number <= table.floor(),
+            AGAIN => !table.prepared().contains_key(&txn_id),
+            // Only the deciding bucket is sure to have had locks.
+            _ => {
+                (decides || planted(Bug::ExtensionDropped))
+                    && !table.prepared().contains_key(&txn_id)
+            }
         };
         if !is_late {
             let command = Command::parse(payload.clone()).expect("it was checked");

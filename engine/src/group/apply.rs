@@ -40,6 +40,7 @@ impl Group {
             && turn.tally.work < work_end
             && !turn.out.is_full()
             && self.can_apply()
+            && !self.serves_reads_first()
         {
             // The first ones were looked for with those of other groups.
             if count > 0 && count % PREFETCHED_KEYS == 0 {

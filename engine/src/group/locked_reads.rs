@@ -8,17 +8,17 @@ use coracle_raft::LogIndex;
 
 use crate::SlotId;
 use crate::command::encoding::Op;
-use crate::group::Group;
 use crate::group::turn::Turn;
+use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
 use crate::request::{Task, contended};
-use crate::store::{Bucket, LogClock};
+use crate::store::{Bucket, Lock, LogClock};
 
 impl Group {
     /// Whether a confirmed read has to wait for a transaction.
     pub(super) fn meets_lock(&self, task: &mut Task, now: LogClock) -> bool {
-        // Locks are on keys, not on saved replies.
-        if task.command.op() == Op::Recall || planted(Bug::ReadIgnoresLock) {
+        // Locks are not on saved replies, and a probe names the version that it reads.
+        if matches!(task.command.op(), Op::Recall | Op::Probe) || planted(Bug::ReadIgnoresLock) {
             return false;
         }
         if task.locks_up_to == LogIndex::ZERO {
@@ -43,8 +43,28 @@ impl Group {
         view.keys().any(|key| {
             let Some(bucket) = self.store.bucket(SlotId::of_key(key)) else { return false };
             let lock = bucket.transactions().lock(key).filter(|lock| Some(lock.txn_id) != holder);
+            // Its owner may be waiting for the locks of this fetch, which reports a conflict.
+            let may_deadlock = |lock: &Lock| {
+                holder.is_some()
+                    && bucket.transactions().may_wait(*lock)
+                    && !planted(Bug::FetchWaitsWithLocks)
+            };
+            let lock = lock.filter(|lock| !may_deadlock(lock));
             lock.is_some_and(|lock| lock.index <= up_to || is_expired(bucket, key, now))
         })
+    }
+
+    /// Whether held reads are to be served before the next entry is applied. If one lock followed
+    /// another within a turn, a read that has to wait for later locks would never see its keys free.
+    pub(super) fn serves_reads_first(&self) -> bool {
+        let is_prepare = |next: &Committed| {
+            next.command
+                .as_ref()
+                .is_ok_and(|it| it.as_ref().is_some_and(|it| it.op() == Op::Prepare))
+        };
+        self.locks.has_reads_to_recheck()
+            && self.queue.front().is_some_and(is_prepare)
+            && !planted(Bug::LocksStarveReads)
     }
 
     /// Keeps a confirmed read until the locks change, if it has time left.

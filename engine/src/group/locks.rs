@@ -89,6 +89,10 @@ impl Locks {
         self.reads.len()
     }
 
+    pub(super) const fn has_reads_to_recheck(&self) -> bool {
+        self.has_changed && !self.reads.is_empty()
+    }
+
     pub(super) const fn holds_any(&self) -> bool {
         !self.commands.is_empty() || !self.reads.is_empty()
     }

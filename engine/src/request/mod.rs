@@ -33,8 +33,8 @@ pub(crate) enum Origin {
     Poll(u64),
     /// This core itself, which reads or stores a configuration.
     Controller,
-    /// A command that this core coordinates, of which this is the part of its shard of this number.
-    Coordinated { id: u64, shard: usize },
+    /// An attempt that this core coordinates, of which this is the request of this number.
+    Coordinated { id: u64, request: usize },
     /// A transaction whose outcome this core passes on, to the shard of this number.
     Delivery { id: u64, shard: usize },
     /// This core, which asks what has become of its forwarded write with this number.

@@ -14,6 +14,7 @@ use crate::command::encoding::Op;
 use crate::command::transaction_id::{
     TRANSACTION_ID_BYTES, TransactionId, decode_slots, encode_slots,
 };
+use crate::command::two_phase::WAITS;
 use crate::store::hash::stable_hash;
 
 /// What a record costs beside its content.
@@ -70,6 +71,11 @@ pub(crate) struct Transactions {
 impl Transactions {
     pub(crate) fn lock(&self, key: &[u8]) -> Option<Lock> {
         self.locks.get(key).copied()
+    }
+
+    /// Whether the owner of a lock is taking its locks in order, and may wait for another one.
+    pub(crate) fn may_wait(&self, lock: Lock) -> bool {
+        self.prepared[&lock.txn_id].command.view().flags & WAITS != 0
     }
 
     pub(crate) fn locks(&self) -> impl Iterator<Item = (&[u8], Lock)> {

@@ -54,7 +54,8 @@ fn setting_what_is_left_keeps_the_end() {
     let end = end_of(&mut cluster, A);
     for (line, key) in [("PEXPIRE @ #", A), ("SET @ 2 PX #", A), ("SET @ 2 PX #", B)] {
         let left = (end - cluster.wall().0).to_string();
-        let script = eval(&cluster, &line.replace('@', key).replace('#', &left), &[A, B], false);
+        let body = format!("PTTL {A};{}", line.replace('@', key).replace('#', &left));
+        let script = eval(&cluster, &body, &[A, B], false);
         let token = submit(&mut cluster, 1, script);
         cluster.advance_wall(40);
         assert!(!show(&cluster.wait(token)).contains('-'), "{line}");

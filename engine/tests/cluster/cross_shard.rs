@@ -149,12 +149,13 @@ fn core_ports_refuse_and_redirect() {
 }
 
 #[test]
-fn one_shard_needs_one_entry() {
+fn one_bucket_needs_one_entry() {
     let mut cluster = cluster_of(3, 3);
-    let both = multi(&cluster, &[], &[format!("INCR {A}"), format!("DECR {A2}")]);
+    let both = eval(&cluster, &format!("INCR {A};DECR {{{A}}}2"), &[A], false);
     let mset = command(&cluster, &format!("MSET {A} 1 {A2} 2"));
     let mget = command(&cluster, &format!("MGET {A} {A2} {B}"));
-    for (command, want, entries) in [(mset, "+OK", 1), (both, "[:2 :1]", 1), (mget, "[$2 $1 _]", 0)]
+    for (command, want, entries) in
+        [(mset, "+OK", 4), (both, "[:2 :-1]", 1), (mget, "[$2 $2 _]", 0)]
     {
         let before = total(&cluster, |it| it.proposals);
         assert_eq!(run(&mut cluster, 2, command), want);
@@ -233,8 +234,8 @@ fn scripts_write_all_or_nothing() {
     for (body, is_read_only, want) in [
         (format!("{both};STOP"), false, "-ERR stopped"),
         (both.clone(), true, "[-ERR Write commands are not allowed from read-only scripts."),
-        (format!("GET {C}"), false, "[-ERR the script uses the key 'a', which is not among"),
-        ("DBSIZE".to_owned(), false, "[-ERR This Redis command is not allowed from script]"),
+        (format!("GET {C}"), false, "[_]"),
+        ("FLUSHALL".to_owned(), false, "[-ERR This Redis command is not allowed from script]"),
         (format!("MGET {A} {B}"), true, "[[_ _]]"),
         (both, false, "[:1 +OK]"),
     ] {

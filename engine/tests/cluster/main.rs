@@ -6,6 +6,7 @@
 // All of this is test code, also what is in no function marked as a test.
 #![allow(clippy::unwrap_used)]
 
+mod batches;
 mod bits;
 mod blocking;
 mod carried_expiry;
@@ -32,6 +33,7 @@ mod moves;
 mod nemesis;
 mod outcomes;
 mod pace;
+mod passes;
 mod pipeline;
 #[cfg(feature = "planted")]
 mod planted;

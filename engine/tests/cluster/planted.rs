@@ -13,9 +13,9 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
-    Nowhere, checkpoint, collections, divergence, faults, keyspace, large_collections, late_steps,
-    leases, moves, nemesis, outcomes, pipeline, read_rounds, refetch, repair, sessions, soak_seed,
-    two_phase, values, views,
+    Nowhere, batches, checkpoint, collections, divergence, faults, keyspace, large_collections,
+    late_steps, leases, moves, nemesis, outcomes, passes, pipeline, read_rounds, refetch, repair,
+    sessions, soak_seed, two_phase, values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -92,6 +92,22 @@ fn transactions_find_planted_bugs() {
             two_phase::locked_keys_do_not_expire_and_new_times_to_live_begin_with_the_outcome,
             "[$1 $0 _]",
         ),
+    ]);
+}
+
+#[test]
+fn batches_and_passes_find_planted_bugs() {
+    let extends = batches::a_batch_writes_other_buckets_of_a_shard_that_it_has_locked;
+    let between = passes::a_write_between_two_passes_is_seen_whole_or_not_at_all;
+    check(&[
+        (Bug::ExtensionDropped, extends as fn(), "lost"),
+        (Bug::FetchWaitsWithLocks, batches::crossed_lock_sets_and_a_flush_do_not_deadlock, "slow"),
+        (Bug::LocksStarveReads, batches::busy_queues_do_not_starve_a_read, "starved"),
+        (Bug::WatchFailsUncommitted, batches::a_watch_fails_only_by_a_commit, "uncommitted"),
+        (Bug::FetchesMixed, between, "half"),
+        (Bug::UndeclaredKeyUnchecked, between, "stale"),
+        (Bug::GuessNotChecked, passes::scripts_use_keys_that_they_do_not_declare, "wrong"),
+        (Bug::ProbeIgnoresVersion, passes::a_probe_reads_the_version_that_was_fetched, "half"),
     ]);
 }
 

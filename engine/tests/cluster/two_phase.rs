@@ -2,11 +2,11 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{PROTOCOL_DYNAMIC, ReadMode, Via};
+use coracle_engine::{FeatureLevel, PROTOCOL_DYNAMIC, ReadMode, Via};
 
 use crate::cross_shard::{
-    A, A2, B, C, assert_nothing_is_left, call, cluster_of, command, multi, run, shard_of, submit,
-    total,
+    A, A2, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, command, multi, run,
+    shard_of, submit, total,
 };
 use crate::moves::{checkpoint, move_to, restart};
 
@@ -14,9 +14,10 @@ pub(super) fn leader_of(cluster: &Cluster, key: &str) -> u32 {
     cluster.leader(shard_of(cluster, key)).unwrap().node.get()
 }
 
-/// A cluster whose node 4 holds nothing, so that it can be lost with its transactions alone.
+/// A cluster whose node 4 holds nothing, so that it can be lost with its transactions alone. At
+/// level 3 their locks stay until a timer resolves them, as those of a node that restarts at once.
 fn cluster_with_spare(seed: u64) -> Cluster {
-    let mut cluster = cluster_of(3, seed);
+    let mut cluster = cluster_at(FeatureLevel::V3, 3, seed);
     cluster.add_spare(1);
     assert_eq!(call(&mut cluster, 4, &format!("MSET {A} 0 {A2} 0 {B} 0")), "+OK");
     assert_nothing_is_left(&mut cluster);

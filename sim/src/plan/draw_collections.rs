@@ -15,9 +15,4 @@ impl Plan {
         self.collections = Some(CollectionPlan { fetch_bytes });
         self
     }
-
-    /// Whether a node without a replica of a collection may refuse to coordinate a command on it.
-    pub(crate) fn has_remote_collections(&self) -> bool {
-        self.collections.is_some_and(|plan| plan.fetch_bytes.is_some())
-    }
 }

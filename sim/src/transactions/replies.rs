@@ -16,8 +16,6 @@ use crate::world::World;
 
 /// Answered requests that a client leaves unacknowledged, to repeat them later.
 const KEPT_MAX: usize = 6;
-/// The refusal of a coordinator that can get a collection neither sent nor from its own node.
-const TOO_LARGE: &str = "ERR not executed: a collection of more than";
 /// Commands that create a collection, which older nodes would not do.
 const CREATING: &[&str] = &["HSET", "LPUSH", "RPUSH", "SADD", "ZADD", "XADD"];
 
@@ -79,9 +77,6 @@ impl World {
             let teller = self.transactions.of(client);
             teller.session.take_if(|id| request.once.is_some_and(|once| once.0 == *id));
             self.give_up_on(request);
-        } else if error.starts_with(TOO_LARGE) && self.plan.has_remote_collections() {
-            // A session saves this refusal, so no earlier attempt was executed either.
-            self.counters.collections_remote += 1;
         } else if error.is_empty() || wire::is_result(error) {
             self.take_transaction_result(client, request, reply)?;
         } else {

@@ -69,7 +69,7 @@ pub(crate) fn run(script: &Script<'_>, keys: &mut Workspace) -> Result<Reply, Re
                 let command;
                 (command, rest) = more.split_at(length(count));
                 match keys.call(command) {
-                    // Collections wait for the end of an upgrade.
+                    // Collections and undeclared keys wait for the end of an upgrade.
                     Reply::Error(text) if text.starts_with("TRYAGAIN") => {
                         return Err(Reply::Error(text));
                     }

@@ -35,7 +35,13 @@ impl Request {
         let is_killed = self.shape == Shape::KilledScript;
         if is_killed || self.shape == Shape::Script {
             let is_read_only = !self.transaction.writes();
-            commands = vec![scripts::calling(&commands, &names, is_read_only, is_killed)];
+            // Pipelines are ordered by declared keys. Other scripts leave out some, or all.
+            let declared = match self.transaction.pipeline {
+                Some(_) => names.len(),
+                None => [names.len(), 1, 1, 0][(self.transaction.call_ns / 1000 % 4) as usize],
+            };
+            commands =
+                vec![scripts::calling(&commands, &names[..declared], is_read_only, is_killed)];
         }
         let guard = |&(key, version): &(Key, i64)| Watched { key: set.names[key].clone(), version };
         let mut watched: Vec<_> = self.watched.iter().map(guard).collect();

@@ -167,7 +167,7 @@ impl Core {
         self.blocking.set_state(id, State::Trying(kind));
         let task = self.blocking.waiter(id).task(&self.ctx, id, kind);
         match self.ctx.spans_buckets(&task.command) {
-            true => self.coordinate(task),
+            true => self.coordinate(&task),
             false => self.route(task),
         }
     }
@@ -268,8 +268,10 @@ impl Core {
         self.blocking.remove(id);
     }
 
-    /// Drops a try that waits for a leader. Returns whether there was one.
+    /// Drops a try that waits for a leader. Returns whether there was one. A coordinator answers
+    /// its try, but begins no further attempt at it.
     fn withdraw_try(&mut self, id: u64) -> bool {
+        self.coordinator.withdraw(Origin::Waiter(id));
         let before = self.parked.len();
         self.parked.forget(|origin| origin == Origin::Waiter(id));
         self.parked.len() < before

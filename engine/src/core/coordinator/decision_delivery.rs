@@ -5,7 +5,7 @@
 //! leaders do: a participant asks the deciding bucket, which aborts what it has not committed, and
 //! much later that bucket tells the participants of its commits once more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use coracle_raft::{GroupId, LogIndex};
@@ -14,16 +14,20 @@ use crate::command::Command;
 use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase::{self, UNACKNOWLEDGED, Verdict};
 use crate::core::context::Context;
+use crate::core::coordinator::NODE_BITS;
+use crate::core::peer_table::Link;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::{Reply, SlotId, WallMillis};
+use crate::{FeatureLevel, Reply, SlotId, WallMillis};
 
 /// Interval at which a leader looks at prepared transactions, and asks about those that it saw last
 /// time. That is well within the time for which commands wait. Quiescent leaders get these ticks
 /// too.
 const PREPARED_TICKS: u64 = 32;
-/// The same for decisions. Their coordinators have given up asking by then.
+/// Interval at which it looks for those of nodes that it does not hear.
+const ORPHANED_TICKS: u64 = 4;
+/// The same as [`PREPARED_TICKS`] for decisions. Their coordinators have given up asking by then.
 const DECIDED_TICKS: u64 = 256;
 /// Transactions that are recovered at once; the others follow with the next look.
 const RECOVERED_MAX: usize = 4096;
@@ -134,8 +138,11 @@ impl DecisionDelivery {
 
     /// As leader: resolves the transactions of a group that have been in doubt since the last look.
     pub(super) fn recover(&mut self, ctx: &mut Context, id: GroupId) {
-        if !ctx.ticks.is_multiple_of(PREPARED_TICKS) || id == ctx.config.map.controller() {
+        if !ctx.ticks.is_multiple_of(ORPHANED_TICKS) || id == ctx.config.map.controller() {
             return;
+        }
+        if !ctx.ticks.is_multiple_of(PREPARED_TICKS) {
+            return self.recover_orphans(ctx, id);
         }
         let group = &ctx.groups[id];
         // Followers keep count as well, so that a new leader need not begin again.
@@ -161,6 +168,40 @@ impl DecisionDelivery {
             self.begin(ctx, txn_id, Some(true), it.participants.clone(), Some(UNACKNOWLEDGED));
         }
         ctx.counters.transactions_recovered += (self.open.len() - before) as u64;
+        self.recover_orphans(ctx, id);
+    }
+
+    /// As leader: resolves at once the transactions of nodes that seem to have failed. Otherwise
+    /// each of their attempts that waited in line would keep the lock for two looks, and commands
+    /// behind them would time out. A wrong suspicion costs one attempt.
+    fn recover_orphans(&mut self, ctx: &mut Context, id: GroupId) {
+        let (group, config) = (&ctx.groups[id], &ctx.config);
+        if group.store.totals().prepared == 0
+            || !group.leads()
+            || config.map.level() < FeatureLevel::V4
+        {
+            return;
+        }
+        let patience = u64::from(config.leads_interval_ticks + config.heartbeat_ticks);
+        let is_heard = |link: &Link| link.up && ctx.ticks - link.heard <= patience;
+        let silent =
+            ctx.peer_cores().into_iter().filter(|&it| !ctx.peers.link(it).is_some_and(is_heard));
+        let silent: Vec<_> = silent.map(|it| u64::from(it.node.get()) & NODE_BITS).collect();
+        if silent.is_empty() {
+            return;
+        }
+        let prepared =
+            group.store.buckets().iter().flat_map(|it| it.transactions().prepared().keys());
+        let mut orphans: BTreeSet<_> =
+            prepared.filter(|it| silent.contains(&(it.coordinator & NODE_BITS))).copied().collect();
+        let slot = SlotId::new(config.map.slots_of(id).start);
+        for asked in self.open.values().filter(|it| it.shards.first() == slot.as_ref()) {
+            orphans.remove(&asked.txn_id);
+        }
+        for txn_id in orphans.into_iter().take(RECOVERED_MAX.saturating_sub(self.open.len())) {
+            self.begin(ctx, txn_id, None, slot.into_iter().collect(), None);
+            ctx.counters.transactions_recovered += 1;
+        }
     }
 }
 

@@ -3,84 +3,163 @@
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `plan` | which keys a command needs of each shard |
-//! | `transaction` | one command, from its first fetch to its reply |
+//! | `queues` | the commands that wait, and how they form batches |
+//! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
+//! | `reading` | its fetches and passes |
+//! | `commit` | its prepares and its decision |
+//! | `plan` | keys by shard |
 //! | `decision_delivery` | outcomes on their way to participants, also those of lost coordinators |
 //!
 //! Nothing here is durable, and what it asks of shards finds its way like any other command.
 
+mod attempt;
+mod commit;
 mod decision_delivery;
 mod plan;
-mod transaction;
+mod queues;
+mod reading;
 
 use std::collections::BTreeMap;
-use std::mem;
 
-use coracle_raft::GroupId;
+use coracle_raft::{GroupId, NodeId};
 
+use self::attempt::{Attempt, Work};
 use self::decision_delivery::DecisionDelivery;
-use self::plan::Plan;
-use self::transaction::{Transaction, Work};
+pub(super) use self::queues::{BATCH_MAX, QueueId};
+use self::queues::{Queued, Queues};
+use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Cost;
 use crate::core::Core;
+use crate::core::context::Context;
 use crate::core::requests::admission;
-use crate::request::{Task, TaskOutcome, cross_slot, overloaded, refused};
-use crate::{CoreAddr, FeatureLevel, Job, JobDone, ReadMode, Via};
+use crate::request::{Origin, Task, TaskOutcome, cross_slot, not_upgraded, overloaded, refused};
+use crate::store::mix;
+use crate::{CoreAddr, Effects, FeatureLevel, Job, JobDone, Publication, ReadMode, Token, Via};
 
-/// The transactions that one core coordinates.
+/// The bits of a coordinator's name that are those of its node's id.
+const NODE_BITS: u64 = 0xFFF;
+
+/// The commands that one core coordinates.
 #[derive(Debug)]
 pub(super) struct Coordinator {
+    queues: Queues,
+    last_id: u64,
+    attempts: BTreeMap<u64, Attempt>,
+    shared: Shared,
+}
+
+/// The state that all attempts of a core share.
+#[derive(Debug, Default)]
+struct Shared {
     /// Distinguishes its transaction ids from those of other cores, and from those before a
     /// restart.
     name: u64,
     /// The highest number of a transaction id that it has used, or knows to be refused.
     txn_number: u64,
-    next_id: u64,
-    transactions: BTreeMap<u64, Transaction>,
-    /// Bytes of all transactions.
-    bytes: usize,
-    /// Transactions that wait for the next tick.
-    resting: Vec<u64>,
+    /// The next microsecond that no script has been told.
+    next_time_us: u64,
+    /// Bytes that the other attempts have fetched.
+    fetched_bytes: usize,
     decisions: DecisionDelivery,
-    pub(super) jobs: Vec<Job>,
+    jobs: Vec<Job>,
+    publications: Vec<(Token, Publication)>,
+}
+
+impl Shared {
+    /// The first of `count` microseconds for `TIME`. Scripts use them as unique names, so a core
+    /// repeats none, and begins at a random place in each millisecond.
+    fn time_us(&mut self, wall: u64, count: u64) -> u64 {
+        let now = wall * 1000 + mix(self.name, !self.txn_number) % 500;
+        let was_set_back = self.next_time_us > now + 1_000_000;
+        let first = if was_set_back { now } else { now.max(self.next_time_us) };
+        self.next_time_us = first + count;
+        first
+    }
 }
 
 impl Coordinator {
-    pub(super) fn new(name: u64) -> Self {
-        Self {
-            name,
-            txn_number: 0,
-            next_id: 0,
-            transactions: BTreeMap::new(),
-            bytes: 0,
-            resting: Vec::new(),
-            decisions: DecisionDelivery::default(),
-            jobs: Vec::new(),
+    /// `random` must differ between cores, and between their starts.
+    pub(super) fn new(random: u64, node: NodeId) -> Self {
+        let name = (random & !NODE_BITS) | (u64::from(node.get()) & NODE_BITS);
+        let shared = Shared { name, ..Shared::default() };
+        Self { queues: Queues::default(), last_id: 0, attempts: BTreeMap::new(), shared }
+    }
+
+    /// Whether the next drain has something to begin or to hand out.
+    pub(super) fn has_pending(&self) -> bool {
+        self.queues.are_due()
+            || !self.shared.jobs.is_empty()
+            || !self.shared.publications.is_empty()
+    }
+
+    /// Refuses a command, unless the attempt that is under way executes it.
+    pub(super) fn withdraw(&mut self, origin: Origin) {
+        let begun = self.attempts.values_mut().flat_map(|attempt| &mut attempt.batch);
+        let mut all = begun.chain(self.queues.waiting());
+        if let Some(command) = all.find(|command| command.task.origin == origin) {
+            command.is_withdrawn = true;
         }
     }
+
+    pub(super) fn hand_out(&mut self, effects: &mut Effects) {
+        effects.jobs.append(&mut self.shared.jobs);
+        effects.publications.append(&mut self.shared.publications);
+    }
+}
+
+/// Whether a coordinated command may be in a queue with others. A decision saves one reply of a
+/// session, and reads have no commit to share.
+pub(super) fn may_share_queue(command: &Command, ctx: &Context) -> bool {
+    ctx.config.map.level() >= FeatureLevel::V4 && !command.has_tag() && command.view().may_write()
+}
+
+/// Whether a shard has a leader that this core can reach, and has heard of lately.
+fn has_leader(ctx: &Context, group: GroupId) -> bool {
+    let Some(node) = ctx.current_leader(group) else { return false };
+    let at = CoreAddr { node, core: ctx.config.map.core_of(group) };
+    let age = ctx.ticks - ctx.peers.hint(group).told_at;
+    at == ctx.config.addr
+        || (ctx.peers.is_linked(at) && age <= 2 * u64::from(ctx.config.leads_interval_ticks))
 }
 
 impl Core {
     /// Takes a client's command that no bucket can execute alone.
-    pub(super) fn coordinate(&mut self, task: Task) {
-        if let Some(refusal) = self.coordination_refusal(&task) {
-            return self.ctx.refuse(&task, refusal);
-        }
-        let plan = match Plan::of(&task.command, &self.ctx.config.map) {
-            Ok(plan) => plan,
-            Err(refusal) => return self.ctx.refuse(&task, refusal),
+    pub(super) fn coordinate(&mut self, task: &Task) {
+        self.coordinate_behind(task, None);
+    }
+
+    /// As [`Core::coordinate`], behind the commands of a queue, if one is given. Returns the queue
+    /// of the command, unless it is refused.
+    pub(super) fn coordinate_behind(
+        &mut self,
+        task: &Task,
+        queue: Option<QueueId>,
+    ) -> Option<QueueId> {
+        let command = match self.coordination_refusal(task) {
+            Some(refusal) => Err(refusal),
+            None => Queued::new(task, &self.ctx).map_err(TaskOutcome::from),
         };
-        if let Some(to) = plan.shards.first().and_then(|it| self.redirection(it.group, &task)) {
-            return self.redirect(to, &task);
+        let command = command.map_err(|refusal| self.ctx.refuse(task, refusal)).ok()?;
+        if let Some(to) = command.groups.iter().next().and_then(|&it| self.redirection(it, task)) {
+            self.redirect(to, task);
+            return None;
         }
-        let coordinator = &mut self.coordinator;
-        coordinator.next_id += 1;
-        let id = coordinator.next_id;
-        let transaction = Transaction::new(id, task, plan);
-        coordinator.bytes += transaction.bytes();
-        coordinator.transactions.insert(id, transaction);
-        self.advance_transaction(id, Transaction::resume);
+        Some(self.coordinator.queues.push(command, queue))
+    }
+
+    /// Begins the next batch of each queue that is due.
+    pub(super) fn begin_batches(&mut self) {
+        for queue in self.coordinator.queues.take_due() {
+            let Coordinator { queues, last_id, attempts, shared } = &mut self.coordinator;
+            let batch = queues.begin(queue, &mut self.ctx);
+            if !batch.is_empty() {
+                *last_id += 1;
+                let id = *last_id;
+                attempts.insert(id, Attempt::new(id, queue, batch, shared));
+                self.advance_attempt(id, Attempt::begin);
+            }
+        }
     }
 
     fn coordination_refusal(&mut self, task: &Task) -> Option<TaskOutcome> {
@@ -91,13 +170,13 @@ impl Core {
         // A new cluster is about to have its configuration, and the command waits for that.
         if ctx.config.map.level() < FeatureLevel::V1 && ctx.peers.has_node_below(FeatureLevel::V1) {
             return Some(if command.needs_coordinator() {
-                transaction::not_upgraded()
+                not_upgraded("scripts and commands on several shards begin")
             } else {
                 cross_slot()
             });
         }
         let limit = ctx.config.inflight_bytes_max;
-        if self.coordinator.bytes > limit {
+        if self.coordinator.queues.bytes() > limit {
             ctx.counters.refused_overload += 1;
             return Some(overloaded("bytes of transactions and scripts", limit));
         }
@@ -130,53 +209,60 @@ impl Core {
         Some(CoreAddr { node, core }).filter(|&to| to != self.ctx.config.addr)
     }
 
-    pub(super) fn shard_answered(&mut self, id: u64, shard: usize, outcome: TaskOutcome) {
-        self.advance_transaction(id, |transaction, work| {
-            transaction.answered(shard, outcome, work);
-        });
+    pub(super) fn shard_answered(&mut self, id: u64, request: usize, outcome: TaskOutcome) {
+        self.advance_attempt(id, |attempt, work| attempt.answered(request, outcome, work));
     }
 
-    pub(super) fn job_done(&mut self, JobDone { id, evaluation }: JobDone) {
-        self.advance_transaction(id, |transaction, work| transaction.evaluated(evaluation, work));
+    pub(super) fn job_done(&mut self, JobDone { id, evaluation, known }: JobDone) {
+        self.advance_attempt(id, |attempt, work| attempt.evaluated(*evaluation, known, work));
     }
 
     pub(super) fn delivery_answered(&mut self, id: u64, shard: usize, outcome: TaskOutcome) {
-        self.coordinator.decisions.answered(&self.ctx, id, shard, outcome);
+        self.coordinator.shared.decisions.answered(&self.ctx, id, shard, outcome);
         self.send_decisions();
     }
 
     /// Resolves the in-doubt transactions of a group here, whose coordinators may have failed.
     pub(super) fn recover_transactions(&mut self, id: GroupId) {
-        self.coordinator.decisions.recover(&mut self.ctx, id);
+        self.coordinator.shared.decisions.recover(&mut self.ctx, id);
     }
 
     pub(super) fn tick_coordinator(&mut self) {
-        for id in mem::take(&mut self.coordinator.resting) {
-            self.advance_transaction(id, Transaction::resume);
-        }
-        self.coordinator.decisions.tick(&self.ctx);
+        let attempts = self.coordinator.attempts.values();
+        let due: Vec<_> = attempts.filter(|it| it.is_due(&self.ctx)).map(|it| it.id).collect();
+        due.into_iter().for_each(|id| self.advance_attempt(id, Attempt::tick));
+        self.coordinator.queues.tick();
+        self.coordinator.shared.decisions.tick(&self.ctx);
         self.send_decisions();
     }
 
-    /// Lets a transaction take its next step, and sends what it asks of shards.
-    fn advance_transaction(&mut self, id: u64, step: impl FnOnce(&mut Transaction, &mut Work<'_>)) {
-        let Some(mut transaction) = self.coordinator.transactions.remove(&id) else { return };
-        self.coordinator.bytes -= transaction.bytes();
-        let mut work =
-            Work { ctx: &mut self.ctx, shared: &mut self.coordinator, tasks: Vec::new() };
-        step(&mut transaction, &mut work);
+    /// Lets an attempt take its next step, and sends what it asks of shards.
+    fn advance_attempt(&mut self, id: u64, step: impl FnOnce(&mut Attempt, &mut Work<'_>)) {
+        let Coordinator { queues, attempts, shared, .. } = &mut self.coordinator;
+        let Some(attempt) = attempts.get_mut(&id) else { return };
+        shared.fetched_bytes -= attempt.reading.bytes;
+        let mut work = Work { ctx: &mut self.ctx, shared, queues, tasks: Vec::new() };
+        step(attempt, &mut work);
         let tasks = work.tasks;
-        if !transaction.is_over() {
-            self.coordinator.bytes += transaction.bytes();
-            self.coordinator.transactions.insert(id, transaction);
+        shared.fetched_bytes += attempt.reading.bytes;
+        if attempt.is_over() {
+            attempts.remove(&id);
         }
-        // The next attempt is to find the locks of the last one released.
+        // What follows is to find the locks released.
         self.send_decisions();
-        tasks.into_iter().for_each(|task| self.route(task));
+        for task in tasks {
+            if task.command.is_keyspace_wide() {
+                let Task { origin, via, at, command, .. } = task;
+                let step = self.keyspace.take(&mut self.ctx, origin, via, at, &command);
+                self.go_on(step);
+            } else {
+                self.route(task);
+            }
+        }
     }
 
     fn send_decisions(&mut self) {
-        for task in self.coordinator.decisions.take_tasks() {
+        for task in self.coordinator.shared.decisions.take_tasks() {
             self.route(task);
         }
     }

@@ -1,11 +1,12 @@
 //! Per-client pipeline state: the unanswered commands of each client, in one *lane* per bucket.
 //!
-//! Lanes do not wait for each other. A command on several buckets has no lane: it waits until they
-//! are idle, and *claims* them until it is answered. While it waits, all later commands do.
+//! Lanes do not wait for each other. A script or a command on several buckets has no lane: it waits
+//! until they are idle, and *claims* them until it is answered. While it waits, all later commands
+//! do.
 //!
 //! Not here: how commands begin (`pipeline`).
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use ahash::RandomState;
 use coracle_raft::Term;
@@ -16,13 +17,12 @@ use crate::command::properties::Growth::{
     Appends, AtFields, AtOffset, Never, Replaces, ToRegisters,
 };
 use crate::command::{Access, Command, HYPERLOGLOG_BYTES, VALUE_BYTES_MAX};
+use crate::core::requests::claims::{Claim, Claims, Turn};
 use crate::core::requests::keyspace::Written;
 use crate::core::requests::push_order::{self, Deferred, NO_EPOCH, PushOrder};
 use crate::request::{ClientCommand, TaskOutcome};
-use crate::{BucketId, ClientId, Request, Token, Unblock};
+use crate::{BucketId, ClientId, Request, Unblock};
 
-/// Commands on several buckets that one client may have in flight.
-const CLAIMS_MAX: usize = 32;
 /// Bytes of refused commands that all clients may have waiting for the next tick. They count as
 /// their clients' memory, and a driver can stop only what has not arrived yet.
 const RETURNED_BYTES_MAX: usize = 16 << 20;
@@ -157,13 +157,6 @@ impl Lane {
     }
 }
 
-/// The buckets of a command without a lane.
-#[derive(Debug)]
-pub(in crate::core) enum Claim {
-    All,
-    Buckets(BTreeSet<BucketId>),
-}
-
 /// The unanswered commands of one client.
 #[derive(Debug)]
 pub(in crate::core) struct Pipeline {
@@ -176,9 +169,7 @@ pub(in crate::core) struct Pipeline {
     /// Only those with commands.
     pub(in crate::core) lanes: HashMap<BucketId, Lane, RandomState>,
     /// Of the commands without a lane that are in flight.
-    claims: Vec<(Token, Claim)>,
-    /// Those among them that pushes wait for.
-    awaited_claims: Vec<Token>,
+    pub(super) claims: Claims,
     pushes: PushOrder,
     /// The first of `behind` has come back, and waits for the next tick.
     is_delayed: bool,
@@ -197,14 +188,14 @@ pub(in crate::core) struct Pipeline {
 impl Pipeline {
     fn new(generation: u32, hasher: RandomState) -> Self {
         let lanes = HashMap::with_hasher(hasher);
-        let (behind, claims, is_delayed, is_listed) = (VecDeque::new(), Vec::new(), false, false);
+        let (behind, claims, is_delayed, is_listed) =
+            (VecDeque::new(), Claims::default(), false, false);
         Self {
             generation,
             behind,
             waiting_bytes: 0,
             lanes,
             claims,
-            awaited_claims: Vec::new(),
             pushes: PushOrder::default(),
             is_delayed,
             retries_until: None,
@@ -223,8 +214,7 @@ impl Pipeline {
     /// Whether a command may leave `behind` for its lane.
     #[inline]
     pub(super) fn may_enter(&self, bucket: BucketId, request: &Request) -> bool {
-        !self.is_claimed(bucket)
-            && (self.awaited_claims.is_empty() || !push_order::is_push(request))
+        !self.claims.covers(bucket) && !(self.claims.are_awaited() && push_order::is_push(request))
     }
 
     /// Whether a command must wait outside its lane: it is a push, or behind one that does.
@@ -233,11 +223,6 @@ impl Pipeline {
         self.pushes.holds_back(bucket, request)
             || (self.pushes.has_deferred()
                 && self.lanes.get(&bucket).is_some_and(|it| it.deferred > 0))
-    }
-
-    /// Whether a command without a lane is a push that has to wait for earlier writes.
-    pub(super) fn holds_back_push(&self, request: &Request) -> bool {
-        !(self.pushes.is_idle() && self.awaited_claims.is_empty()) && push_order::is_push(request)
     }
 
     /// A command is in flight from now on, without having waited in its lane.
@@ -255,34 +240,22 @@ impl Pipeline {
         }
     }
 
-    fn end_claim(&mut self, token: Token) {
-        self.claims.retain(|(other, _)| *other != token);
-        self.awaited_claims.retain(|other| *other != token);
-    }
-
-    fn is_claimed(&self, bucket: BucketId) -> bool {
-        self.claims.iter().any(|(_, claim)| match claim {
-            Claim::All => true,
-            Claim::Buckets(buckets) => buckets.contains(&bucket),
-        })
-    }
-
-    /// Whether no unanswered command before it concerns these buckets.
-    pub(super) fn may_claim(&self, claim: &Claim) -> bool {
-        let is_idle =
-            |bucket: &BucketId| !self.lanes.contains_key(bucket) && !self.is_claimed(*bucket);
-        match claim {
-            Claim::All => self.lanes.is_empty() && self.claims.is_empty(),
-            Claim::Buckets(buckets) => {
-                self.claims.len() < CLAIMS_MAX && buckets.iter().all(is_idle)
-            }
+    /// When a command without a lane may begin. With `may_follow`, it can share a queue.
+    pub(super) fn turn(&self, request: &Request, claim: &Claim, may_follow: bool) -> Turn {
+        let is_push = push_order::is_push(request);
+        let are_idle = match claim {
+            Claim::All => self.lanes.is_empty(),
+            Claim::Buckets(buckets) => !buckets.iter().any(|it| self.lanes.contains_key(it)),
+        };
+        match are_idle && (!is_push || self.pushes.is_idle()) {
+            true => self.claims.turn(claim, is_push, may_follow),
+            false => Turn::Later,
         }
     }
 
     /// A command that was taken out of `behind` is in flight from now on.
     pub(super) fn claim(&mut self, request: &Request, claim: Claim) -> ClientCommand {
-        self.claims.push((request.token, claim));
-        self.awaited_claims.extend(push_order::is_awaited(request).then_some(request.token));
+        self.claims.add(request.token, claim, push_order::is_awaited(request));
         self.waiting_bytes -= request.command.payload().len();
         ClientCommand::new(request, self.generation, None, 0)
     }
@@ -431,7 +404,7 @@ impl Pipelines {
                 self.ready.push((command.client, Some(bucket)));
             }
         } else {
-            pipeline.end_claim(command.token);
+            pipeline.claims.end(command.token);
             pipeline.retries_until.take_if(|_| !outcome.is_transient());
         }
         if !pipeline.behind.is_empty() && !std::mem::replace(&mut pipeline.is_listed, true) {
@@ -481,7 +454,7 @@ impl Pipelines {
         pipeline.waiting_bytes += bytes;
         let Some(bucket) = command.bucket else {
             // Nothing on its buckets has passed its claim.
-            pipeline.end_claim(command.token);
+            pipeline.claims.end(command.token);
             pipeline.behind.push_front(request);
             pipeline.is_delayed = true;
             self.delayed.push((command.client, None));

@@ -4,6 +4,7 @@
 //! Not here: what a command does (`execute`), and transactions across buckets (`coordinator`).
 
 pub(super) mod admission;
+mod claims;
 pub(super) mod deposed;
 pub(super) mod forward;
 pub(super) mod forwarded_batch;

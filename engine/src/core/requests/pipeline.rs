@@ -14,8 +14,10 @@ use coracle_raft::{GroupId, Term};
 use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::core::Core;
+use crate::core::coordinator::may_share_queue;
+use crate::core::requests::claims::{Claim, Turn};
 use crate::core::requests::forwarded_batch::Sent;
-use crate::core::requests::lanes::{Claim, Lane, Order, Retry, Waiting};
+use crate::core::requests::lanes::{Lane, Order, Retry, Waiting};
 use crate::core::requests::{admission, mixed_run};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
@@ -125,22 +127,42 @@ impl Core {
     /// Lets commands enter their lanes, or begin if they have none, until one must wait.
     fn advance_behind(&mut self, client: ClientId) {
         while let Some(request) = self.pipelines.of(client).next_behind() {
-            let bucket = self.bucket_of(&request);
-            let claim = bucket.is_none().then(|| self.claim_of(&request.command));
+            let Some(bucket) = self.bucket_of(&request) else {
+                match self.begin_claimed(request) {
+                    Ok(()) => continue,
+                    Err(request) => return self.pipelines.of(client).behind.push_front(request),
+                }
+            };
             let pipeline = self.pipelines.of(client);
-            match (bucket, claim) {
-                (Some(bucket), _) if pipeline.may_enter(bucket, &request) => {
-                    self.pipelines.push(bucket, request);
-                }
-                (_, Some(claim))
-                    if pipeline.may_claim(&claim) && !pipeline.holds_back_push(&request) =>
-                {
-                    let id = pipeline.claim(&request, claim);
-                    self.begin(request, id, Order::Free);
-                }
-                _ => return pipeline.behind.push_front(request),
+            if !pipeline.may_enter(bucket, &request) {
+                return pipeline.behind.push_front(request);
             }
+            self.pipelines.push(bucket, request);
         }
+    }
+
+    /// Begins a command without a lane, or gives it back if it must wait.
+    fn begin_claimed(&mut self, request: Request) -> Result<(), Request> {
+        let (claim, command) = (self.claim_of(&request.command), &request.command);
+        let may_follow =
+            !command.is_keyspace_wide() && !command.blocks() && may_share_queue(command, &self.ctx);
+        let pipeline = self.pipelines.of(request.client);
+        let behind = match pipeline.turn(&request, &claim, may_follow) {
+            Turn::Now => None,
+            Turn::Behind(queue) => Some(queue),
+            Turn::Later => return Err(request),
+        };
+        let id = pipeline.claim(&request, claim);
+        if !may_follow {
+            self.begin(request, id, Order::Free);
+            return Ok(());
+        }
+        match self.coordinate_behind(&self.task_of(request, id), behind) {
+            Some(queue) => self.pipelines.of(id.client).claims.set_queue(queue),
+            // The next one must not pass it.
+            None => self.take_back_returned(),
+        }
+        Ok(())
     }
 
     fn advance_lane(&mut self, client: ClientId, bucket: BucketId) {
@@ -228,10 +250,14 @@ impl Core {
         lane.queue.iter().take(TOGETHER_MAX).take_while(joins).count()
     }
 
-    fn begin(&mut self, request: Request, id: ClientCommand, order: Order) {
-        let origin = Origin::Client(id);
+    fn task_of(&self, request: Request, id: ClientCommand) -> Task {
         let Request { via, read_mode, at, command, .. } = request;
-        if command.is_keyspace_wide() {
+        Task { via, read_mode, ..Task::new(Origin::Client(id), command, at, self.ctx.deadline()) }
+    }
+
+    fn begin(&mut self, request: Request, id: ClientCommand, order: Order) {
+        if request.command.is_keyspace_wide() {
+            let (Request { via, at, command, .. }, origin) = (request, Origin::Client(id));
             let written = &self.pipelines.of(id.client).written;
             let step = match command.op() {
                 Op::Wait => self.keyspace.wait(&self.ctx, origin, &command, written),
@@ -239,12 +265,12 @@ impl Core {
             };
             return self.go_on(step);
         }
-        let mut task = Task::new(origin, command, at, self.ctx.deadline());
-        (task.via, task.read_mode, task.follows) = (via, read_mode, order == Order::Follows);
+        let mut task = self.task_of(request, id);
+        task.follows = order == Order::Follows;
         if task.command.blocks() {
             self.block(id, &task);
         } else if id.bucket.is_none() || task.command.needs_coordinator() {
-            self.coordinate(task);
+            self.coordinate(&task);
         } else {
             self.route(task);
         }
@@ -314,18 +340,22 @@ impl Core {
         }
     }
 
-    /// `None` for a command that concerns several buckets, or all, or that blocks.
+    /// `None` for a command that concerns several buckets, or all, that blocks, or that has a
+    /// script, which may use any.
     fn bucket_of(&self, request: &Request) -> Option<BucketId> {
         let command = &request.command;
-        let is_in_one =
-            !command.is_keyspace_wide() && !command.blocks() && !self.ctx.spans_buckets(command);
+        let is_in_one = !command.is_keyspace_wide()
+            && !command.blocks()
+            && !command.has_script()
+            && !self.ctx.spans_buckets(command);
         is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
     }
 
     /// The buckets of such a command.
     fn claim_of(&self, command: &Command) -> Claim {
         let bucket_of = |key| self.ctx.config.map.bucket_of(SlotId::of_key(key));
-        match command.is_keyspace_wide() || command.blocks() {
+        // A script that declares no key has given no hint.
+        match command.is_keyspace_wide() || command.blocks() || command.keys().next().is_none() {
             true => Claim::All,
             false => Claim::Buckets(command.view().keys().map(bucket_of).collect()),
         }

@@ -12,12 +12,13 @@ pub struct TreeLimits {
     pub leaf_bytes: usize,
     /// Children of a branch. Range: from 3.
     pub children: usize,
-    /// Bytes of a collection that a leader sends to a coordinator whose node has no replica.
+    /// Bytes of a collection that a leader sends to a coordinator whose node has no replica,
+    /// unless a command needs all of it.
     pub fetch_bytes: usize,
 }
 
 impl TreeLimits {
-    const USUAL: Self = Self { leaf_bytes: 1024, children: 32, fetch_bytes: 1 << 20 };
+    const USUAL: Self = Self { leaf_bytes: 1024, children: 32, fetch_bytes: 64 << 10 };
 
     /// Bytes of a collection after which a snapshot or a checkpoint cuts it: usually 256 KiB.
     pub(crate) const fn part_bytes(self) -> usize {

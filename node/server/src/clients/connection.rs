@@ -424,10 +424,18 @@ impl Connection {
     pub(super) fn release_buffers(&mut self) {
         self.input.shrink();
         self.calls.shrink();
+        self.release_scripts();
         for buffer in [&mut self.output, &mut self.spare] {
             if buffer.is_empty() {
                 *buffer = Vec::new();
             }
+        }
+    }
+
+    /// Unpins its scripts, if no command can refer to them.
+    pub(super) fn release_scripts(&mut self) {
+        if self.pending.is_empty() && self.state.transaction.queued().is_none() {
+            self.state.scripts.release();
         }
     }
 
@@ -440,6 +448,7 @@ impl Connection {
             + commands
             + self.held.as_ref().map_or(0, Held::bytes)
             + self.calls.bytes()
+            + self.state.scripts.bytes()
     }
 
     /// The least size of the command that the client is in the middle of sending; 0 without one.

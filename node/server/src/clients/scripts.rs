@@ -34,13 +34,14 @@ pub(super) fn execute(
             }
         };
     }
-    let cached = match context.shared.scripts().resolve(spec, args) {
+    let (sha, body) = match context.shared.scripts().resolve(spec, args) {
         Ok(cached) => cached,
         Err(refusal) => return refuse(connection, refusal),
     };
-    // A queued script keeps its text, so nothing that happens to the cache can fail its `EXEC`.
+    connection.release_scripts();
+    let reference = connection.state.scripts.reference(sha, &body);
     let mut args = args.to_vec();
-    args[1] = cached.as_deref().unwrap_or(args[1]);
+    args[1] = reference.as_deref().unwrap_or(&body);
     if is_queued {
         return take_into_transaction(connection, spec, &args, context);
     }

@@ -17,6 +17,7 @@ use socket2::{SockAddr, SockRef};
 use super::subscriptions::{Space, Subscriptions};
 use super::transaction::Transaction;
 use crate::access::{Caller, User};
+use crate::scripts::Pins;
 
 /// Longest name a client may give itself or its library.
 const NAME_BYTES_MAX: usize = 256;
@@ -56,6 +57,8 @@ pub(crate) struct ClientState {
     pub(crate) last_command: &'static str,
     /// Number of commands taken.
     pub(crate) commands: u64,
+    /// The scripts that its commands refer to.
+    pub(crate) scripts: Pins,
     /// `CLIENT NO-EVICT`.
     pub(crate) no_evict: bool,
     /// `CLIENT NO-TOUCH`.
@@ -108,6 +111,7 @@ impl ClientState {
             active: now,
             last_command: "NULL",
             commands: 0,
+            scripts: Pins::default(),
             no_evict: false,
             no_touch: false,
             is_blocked: false,

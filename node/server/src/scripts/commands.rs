@@ -32,7 +32,8 @@ pub(crate) enum Action {
     Load(Box<[u8]>),
 }
 
-/// Builds the command that runs a script for `caller`. `args[1]` is its source, also for `EVALSHA`.
+/// Builds the command that runs a script for `caller`. `args[1]` is its source or a reference to
+/// it, also for `EVALSHA`.
 pub(crate) fn decode(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Command, Reply> {
     let (keys, rest) = args[3..].split_at(key_count(args)?);
     let flags = Flags::of(args[1])?;
@@ -49,6 +50,10 @@ pub(crate) fn decode(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Comm
         .command_in(caller.selection, caller.user.id())
 }
 
+pub(super) fn no_script() -> Reply {
+    Reply::error("NOSCRIPT No matching script. Please use EVAL.")
+}
+
 fn key_count(args: &[&[u8]]) -> Result<usize, Reply> {
     let refusal = match command::parse_integer(args[2]).map(usize::try_from) {
         Some(Ok(count)) if count <= args.len() - 3 => return Ok(count),
@@ -60,26 +65,29 @@ fn key_count(args: &[&[u8]]) -> Result<usize, Reply> {
 }
 
 impl Scripts {
-    /// The cached text for `EVALSHA`. `EVAL` has its own, which is cached here and now: the next
-    /// command of the pipeline may name it.
-    pub(crate) fn resolve(&self, spec: &Spec, args: &[&[u8]]) -> Result<Option<Arc<[u8]>>, Reply> {
+    /// The digest and the cached text for `EVALSHA`. `EVAL` has its own, which is cached here and
+    /// now: the next command of the pipeline may name it.
+    pub(crate) fn resolve(&self, spec: &Spec, args: &[&[u8]]) -> Result<(Sha, Arc<[u8]>), Reply> {
         if !spec.accepts(args.len()) {
             return Err(command::wrong_arity(spec));
         }
         key_count(args)?;
         if matches!(spec.id, CommandId::Eval | CommandId::EvalRo) {
-            return self.keep(args[1]).map(|_| None);
+            return self.cache(args[1]);
         }
-        let body = Sha::parse(args[1]).and_then(|sha| lock(&self.cache).get(sha));
-        body.map(Some).ok_or_else(|| Reply::error("NOSCRIPT No matching script. Please use EVAL."))
+        let cached = |sha| Some((sha, lock(&self.cache).get(sha)?));
+        Sha::parse(args[1]).and_then(cached).ok_or_else(no_script)
     }
 
     /// Caches a script without compiling it.
     pub(crate) fn keep(&self, body: &[u8]) -> Result<Sha, Reply> {
+        self.cache(body).map(|(sha, _)| sha)
+    }
+
+    fn cache(&self, body: &[u8]) -> Result<(Sha, Arc<[u8]>), Reply> {
         Flags::of(body)?;
         let sha = Sha::of(body);
-        lock(&self.cache).insert(sha, body, Origin::Eval);
-        Ok(sha)
+        Ok((sha, lock(&self.cache).insert(sha, body, Origin::Eval)))
     }
 
     /// Executes `SCRIPT`; `args[0]` is that name.

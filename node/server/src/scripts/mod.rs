@@ -5,6 +5,7 @@
 
 mod cache;
 mod commands;
+mod references;
 mod task_queue;
 mod worker;
 
@@ -21,6 +22,7 @@ use self::cache::Cache;
 use self::task_queue::{Order, TASKS_AWAY_MAX};
 
 pub(crate) use self::commands::{Action, decode};
+pub(crate) use self::references::Pins;
 pub(crate) use self::task_queue::{Done, Task, TaskQueue};
 pub(crate) use self::worker::STACK_BYTES;
 

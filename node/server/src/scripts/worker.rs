@@ -1,14 +1,17 @@
 //! A worker thread: runs scripts and the engine's other slow jobs.
 
+use std::cell::Cell;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use coracle_engine::command::lookup;
+use coracle_engine::command::{Script, lookup};
 use coracle_engine::{Job, JobDone, Reply, Workspace};
 use coracle_script::{Call, Host, Interpreter, LogLevel, Sha, Stopped};
 use coracle_setup::fatal::contain_panic;
 
 use super::cache::Origin;
+use super::commands::no_script;
+use super::references::referenced;
 use super::task_queue::{Done, Order, Task};
 use super::{Scripts, WorkerState, lock};
 use crate::access::{User, authorize};
@@ -17,6 +20,8 @@ use crate::access::{User, authorize};
 pub(crate) const STACK_BYTES: usize = 16 << 20;
 /// The nice value of workers: an event loop on the same CPU runs first.
 const NICE: i32 = 5;
+/// A pass begins no further command after this time: its batch may hold locks.
+const BATCH_TIME: Duration = Duration::from_millis(20);
 
 impl Scripts {
     /// Serves as worker `number` until the process ends. Nobody waits for that: a script that is
@@ -45,26 +50,51 @@ struct Worker<'a> {
 
 impl Worker<'_> {
     fn run(&mut self, job: Job) -> JobDone {
-        let mut started = None;
-        let done = job.run(&mut |script, workspace| {
-            let started = *started.get_or_insert_with(|| {
-                self.state.set_running(true);
-                Instant::now()
-            });
-            let call = Call { body: script.body, keys: &script.keys, args: &script.args, started };
-            let result = self.interpret(|lua| lua.run(call, &mut Keys(workspace)));
-            match result {
-                // As in Redis, the other commands of a transaction are executed all the same.
-                Err(why @ Stopped::Syntax(_)) => {
-                    let sha = Sha::of(script.body);
-                    lock(&self.scripts.cache).remove(sha);
-                    Ok(why.reply())
-                }
-                _ => result.map_err(|why| why.reply()),
+        // The scripts of one command share their time limit.
+        let (began, started) = (Instant::now(), Cell::new(None));
+        let state = self.state;
+        let mut run = |script: Script<'_>, workspace: &mut Workspace| {
+            if started.get().is_none() {
+                state.set_running(true);
+                started.set(Some(Instant::now()));
             }
+            self.run_script(&script, started.get().unwrap_or(began), workspace)
+        };
+        let done = job.run_until(&mut run, &mut || {
+            started.set(None);
+            began.elapsed() >= BATCH_TIME
         });
-        self.state.set_running(false);
+        state.set_running(false);
         done
+    }
+
+    fn run_script(
+        &mut self,
+        script: &Script<'_>,
+        started: Instant,
+        workspace: &mut Workspace,
+    ) -> Result<Reply, Reply> {
+        let (sha, source) = match referenced(script.body) {
+            // It is missing only if the client has left, or has made the reference up.
+            Some(sha) => {
+                (sha, Some(lock(&self.scripts.cache).referenced(sha).ok_or_else(no_script)?))
+            }
+            None => (Sha::of(script.body), None),
+        };
+        let body = source.as_deref().unwrap_or(script.body);
+        let call = Call { body, keys: &script.keys, args: &script.args, started };
+        match self.interpret(|lua| lua.run_by_digest(sha, call, &mut Keys(workspace))) {
+            // As in Redis, the other commands of a transaction are executed all the same.
+            Err(why @ Stopped::Syntax(_)) => {
+                lock(&self.scripts.cache).remove(sha);
+                Ok(why.reply())
+            }
+            Err(why @ Stopped::Killed) => {
+                workspace.cancel();
+                Err(why.reply())
+            }
+            result => result.map_err(|why| why.reply()),
+        }
     }
 
     fn load(&mut self, body: &[u8]) -> Reply {
@@ -87,8 +117,7 @@ impl Worker<'_> {
     }
 }
 
-/// The host of a script: authorizes its calls, executes them on its declared keys, and takes its
-/// log lines.
+/// The host of a script: authorizes its calls, executes them, and takes its log lines.
 struct Keys<'a>(&'a mut Workspace);
 
 impl Host for Keys<'_> {
@@ -100,6 +129,10 @@ impl Host for Keys<'_> {
             Some(Err(refusal)) => refusal,
             _ => self.0.call(args),
         }
+    }
+
+    fn seed(&self) -> u64 {
+        self.0.seed()
     }
 
     fn log(&mut self, level: LogLevel, line: &str) {
@@ -164,8 +197,8 @@ mod tests {
     fn the_calls_of_a_script_are_authorized_for_its_sender() {
         let cases = [
             (User::Anonymous, "GET", "NOAUTH "),
-            (User::Default, "GET", "ERR the script uses the key 'k'"),
-            (User::Anonymous, "NOSUCH", "ERR unknown command"),
+            (User::Default, "GET", "TRYAGAIN scripts can use keys that they do not declare"),
+            (User::Anonymous, "NOSUCH", "ERR Unknown Redis command"),
         ];
         for (user, name, want) in cases {
             let reply = eval(user, &format!("return redis.pcall('{name}', 'k')"));

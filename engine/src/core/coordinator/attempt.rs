@@ -1,0 +1,430 @@
+//! One attempt at a batch, from its first lock to its replies.
+//!
+//! ```text
+//!                  ┌─ questions ─┐   ┌► Verifying               nothing changes, and no locks
+//!  [Locking] ─► Fetching ─► Evaluating ─► Applying               one bucket
+//!                  Listing ◄─────┘   └► Preparing ─► Deciding   several, or a session
+//! ```
+//!
+//! An attempt that fails puts its commands back into their queue. It waits only for the locks that
+//! it takes first, shard by shard in ascending order. Those are not needed for safety, because the
+//! conditions are checked again with the changes.
+//!
+//! The reads are in `reading`, and the writes in `commit`.
+
+use std::mem;
+
+use coracle_raft::GroupId;
+
+use crate::command::Command;
+use crate::command::encoding::Op;
+use crate::command::transaction_id::TransactionId;
+use crate::command::two_phase;
+use crate::core::context::Context;
+use crate::core::coordinator::plan::{Plan, ShardKeys};
+use crate::core::coordinator::queues::{QueueId, Queued, Queues};
+use crate::core::coordinator::reading::Reading;
+use crate::core::coordinator::{Shared, has_leader};
+use crate::execute::passes::{Evaluation, Executed};
+use crate::planted::{Bug, planted};
+use crate::reply::ErrorKind;
+use crate::request::{Origin, Task, TaskOutcome, not_served};
+use crate::sorted::SortedMap;
+use crate::{FeatureLevel, ReadMode, Reply, SlotId};
+
+/// Conflicts after which a command locks all keys that it knows.
+const UNLOCKED_ATTEMPTS: u32 = 3;
+
+/// The state that an attempt borrows for one step.
+pub(super) struct Work<'a> {
+    pub(super) ctx: &'a mut Context,
+    pub(super) shared: &'a mut Shared,
+    pub(super) queues: &'a mut Queues,
+    /// The commands to send to shards, or to the whole keyspace.
+    pub(super) tasks: Vec<Task>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Locking,
+    Fetching,
+    Evaluating,
+    Listing,
+    Verifying,
+    Applying,
+    Preparing,
+    Deciding,
+    /// The decision was not answered, and the deciding bucket is asked.
+    Inquiring,
+    /// Its command is refused, unless its session has a reply.
+    Recalling,
+    /// It has no commands any more. Answers may still come.
+    Over,
+}
+
+/// A request that is not answered yet.
+#[derive(Debug)]
+pub(super) enum Ask {
+    Fetch {
+        shard: ShardKeys,
+        is_local: bool,
+    },
+    Probe {
+        key: Box<[u8]>,
+        commands: Vec<Command>,
+    },
+    /// A read of the keyspace for the command at this position.
+    Listing {
+        position: usize,
+        command: Command,
+    },
+    /// A prepare, or an apply. `was_locked`: the shard has earlier locks of the attempt.
+    Vote {
+        slot: SlotId,
+        was_locked: bool,
+    },
+    /// A decision, an inquiry or a recall.
+    Outcome,
+}
+
+/// The reason why an attempt fails. Nothing is executed.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// Other commands have changed or locked keys of this shard.
+    Conflict(GroupId),
+    /// An answer was lost, or the locks were.
+    Aborted,
+    /// With the error for the client.
+    Refused(TaskOutcome),
+}
+
+#[derive(Debug)]
+pub(super) struct Attempt {
+    pub(super) id: u64,
+    pub(super) queue: QueueId,
+    pub(super) batch: Vec<Queued>,
+    pub(super) stage: Stage,
+    pub(super) txn_id: TransactionId,
+    /// The keys that it locks before it fetches.
+    pub(super) locks: Vec<ShardKeys>,
+    /// The shards that may have locks of it.
+    pub(super) involved: SortedMap<GroupId, SlotId>,
+    /// The shards that the decision itself does not reach in full.
+    pub(super) participants: Vec<SlotId>,
+    /// The requests of this stage, each with its shard.
+    asks: Vec<Option<(GroupId, Ask)>>,
+    unanswered: usize,
+    failure: Option<Failure>,
+    pub(super) reading: Reading,
+    /// The last pass.
+    pub(super) evaluation: Option<Evaluation>,
+}
+
+impl Attempt {
+    pub(super) fn new(id: u64, queue: QueueId, batch: Vec<Queued>, shared: &mut Shared) -> Self {
+        shared.txn_number += 1;
+        let (number, coordinator) = (shared.txn_number, shared.name);
+        let txn_id = TransactionId { number, coordinator, decider: batch[0].task.command.slot() };
+        Self {
+            id,
+            queue,
+            batch,
+            stage: Stage::Locking,
+            txn_id,
+            locks: Vec::new(),
+            involved: SortedMap::new(),
+            participants: Vec::new(),
+            asks: Vec::new(),
+            unanswered: 0,
+            failure: None,
+            reading: Reading::default(),
+            evaluation: None,
+        }
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.stage == Stage::Over && self.unanswered == 0
+    }
+
+    /// The transaction id, if it has locks.
+    pub(super) fn holder(&self) -> Option<TransactionId> {
+        (!self.involved.is_empty()).then_some(self.txn_id)
+    }
+
+    /// Whether its command belongs to a session. Then it is the only one.
+    pub(super) fn has_tag(&self) -> bool {
+        self.batch[0].task.command.has_tag()
+    }
+
+    pub(super) fn declared(&self) -> Plan<'_> {
+        let mut plan = Plan::default();
+        self.batch.iter().for_each(|it| plan.add_declared(&it.task.command));
+        plan
+    }
+
+    pub(super) fn begin(&mut self, work: &mut Work<'_>) {
+        let (queue, first) = (work.queues.get(self.queue), &self.batch[0]);
+        let mut plan = Plan::default();
+        match &first.ending {
+            Some(TaskOutcome::Done(Reply::Error(_))) if !first.locks_all => {}
+            Some(TaskOutcome::Done(Reply::Error(_))) => {
+                first.task.command.keys().take(1).for_each(|key| plan.add(key, Default::default()));
+            }
+            Some(_) => return self.recall(work),
+            None if self.locks_all() => {
+                plan = self.declared();
+                plan.add_all(&queue.known);
+                plan.add_all(queue.lock_set.keys());
+            }
+            None => plan.add_all(queue.lock_set.keys()),
+        }
+        let mut locks = plan.into_shards(&work.ctx.config.map);
+        // The batch can do without those, unless its session is there.
+        locks.retain(|shard| first.ending.is_some() || has_leader(work.ctx, shard.group));
+        if let Some(shard) = locks.first().filter(|_| !self.has_tag()) {
+            self.txn_id.decider = shard.slot();
+        }
+        self.locks = locks;
+        self.lock_next(work);
+    }
+
+    fn locks_all(&self) -> bool {
+        self.batch.iter().any(|command| command.locks_all)
+    }
+
+    /// Locks the keys of the next shard, or begins to read. Once it has a lock, an attempt goes on
+    /// whatever the deadlines of its commands: under overload, most locks would be taken in vain.
+    fn lock_next(&mut self, work: &mut Work<'_>) {
+        if let Some(shard) = self.locks.get(self.involved.len()) {
+            let parts: Vec<_> = shard.keys.iter().map(|key| two_phase::lock(key)).collect();
+            return self.prepare(two_phase::WAITS, &parts, work);
+        }
+        if let Some(TaskOutcome::Done(error)) = self.batch[0].ending.clone() {
+            self.evaluation = Some(Evaluation::of_reply(error));
+            return self.commit(work);
+        }
+        // Many commands have come while it waited. Their keys must not fail one that locks all.
+        if !self.locks.is_empty() && !self.locks_all() {
+            work.queues.fill(self.queue, &mut self.batch, work.ctx);
+        }
+        self.fetch_declared(work);
+    }
+
+    pub(super) fn ask(&mut self, ask: Ask, command: Command, work: &mut Work<'_>) {
+        let origin = Origin::Coordinated { id: self.id, request: self.asks.len() };
+        self.asks.push(Some((work.ctx.config.map.group_of_slot(command.slot()), ask)));
+        self.unanswered += 1;
+        let read_mode =
+            if command.is_local_fetch() { ReadMode::AnyReplica } else { ReadMode::Leader };
+        let at = self.batch[self.batch.len() - 1].task.at;
+        work.tasks.push(Task { read_mode, ..Task::new(origin, command, at, work.ctx.deadline()) });
+    }
+
+    /// Handles the answer to a request.
+    pub(super) fn answered(&mut self, request: usize, outcome: TaskOutcome, work: &mut Work<'_>) {
+        let (group, ask) = self.asks[request].take().expect("a request has one answer");
+        self.unanswered -= 1;
+        let result = match (ask, self.stage) {
+            // The prepare may have come behind the abort.
+            (Ask::Vote { slot, .. }, Stage::Over) => {
+                return work.shared.decisions.abort(work.ctx, self.txn_id, vec![slot]);
+            }
+            (_, Stage::Over) => return,
+            (Ask::Outcome, Stage::Recalling) => return self.recalled(outcome, work),
+            (Ask::Outcome, _) => return self.decided(outcome, work),
+            (Ask::Vote { .. }, Stage::Applying) if outcome.is_unknown() => {
+                return self.fail(&outcome, work);
+            }
+            (Ask::Vote { was_locked, .. }, _) => self.take_vote(group, was_locked, outcome, work),
+            (Ask::Fetch { shard, .. }, Stage::Verifying) => self.take_versions(&shard, outcome),
+            (Ask::Fetch { shard, is_local }, _) => self.take_keys(shard, is_local, outcome, work),
+            (Ask::Probe { key, commands }, _) => self.take_probed(group, &key, commands, outcome),
+            (Ask::Listing { position, command }, _) => {
+                self.take_listing(position, command, outcome, work)
+            }
+        };
+        self.failure = match (self.failure.take(), result.err()) {
+            (Some(Failure::Conflict(a)), Some(Failure::Conflict(b))) => {
+                Some(Failure::Conflict(a.min(b)))
+            }
+            (old @ Some(Failure::Refused(_)), _)
+            | (old @ Some(Failure::Conflict(_)), Some(Failure::Aborted))
+            | (old, None) => old,
+            (_, new) => new,
+        };
+        if self.unanswered == 0 {
+            self.asks.clear();
+            self.end_stage(work);
+        }
+    }
+
+    fn end_stage(&mut self, work: &mut Work<'_>) {
+        match (self.failure.take(), self.stage) {
+            (Some(Failure::Refused(refusal)), _) => self.refuse(refusal, work),
+            (Some(Failure::Conflict(group)), _) => self.retry(Some(group), work),
+            (Some(Failure::Aborted), _) => self.retry(None, work),
+            (None, Stage::Locking) => self.lock_next(work),
+            (None, Stage::Fetching) => self.fetched(work),
+            (None, Stage::Listing) => self.give_back(false, work),
+            (None, Stage::Preparing) => self.decide(work),
+            (None, Stage::Applying) => self.committed(work),
+            (None, _) => self.succeed(work),
+        }
+    }
+
+    /// Whether a tick has something to do: an inquiry is to be repeated, or a shard has lost its
+    /// leader. The locks and the queue of the attempt are not to wait for the election.
+    pub(super) fn is_due(&self, ctx: &Context) -> bool {
+        match self.stage {
+            Stage::Inquiring => self.unanswered == 0,
+            Stage::Locking | Stage::Fetching | Stage::Verifying | Stage::Preparing => {
+                self.asks.iter().flatten().any(|(group, _)| !has_leader(ctx, *group))
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn tick(&mut self, work: &mut Work<'_>) {
+        match self.stage {
+            Stage::Inquiring => self.inquire(work),
+            _ => self.refuse(not_served(), work),
+        }
+    }
+
+    /// Prepares the next attempt after a conflict, which `group` was the lowest shard to report.
+    pub(super) fn retry(&mut self, group: Option<GroupId>, work: &mut Work<'_>) {
+        work.ctx.counters.transaction_conflicts += 1;
+        if planted(Bug::WatchFailsUncommitted) {
+            self.answer_failed_watches(work);
+        }
+        // Reads conflict rarely, and need no log while they take no locks.
+        let wants_locks = self.stage != Stage::Verifying && group.is_some();
+        let mut locks_all = wants_locks && self.batch.first().is_some_and(|it| it.is_alone);
+        let known: Vec<_> = mem::take(&mut self.reading.known).into_keys().collect();
+        if wants_locks && !locks_all {
+            let mut plan = self.declared();
+            plan.add_all(&known);
+            let shards = plan.into_shards(&work.ctx.config.map);
+            let keys = shards.iter().find(|shard| Some(shard.group) == group).map(|it| &it.keys);
+            let queue = work.queues.get(self.queue);
+            locks_all = keys.is_some_and(|keys| !queue.lock_first(keys, work.ctx.ticks));
+        }
+        if !known.is_empty() {
+            work.queues.get(self.queue).known = known;
+        }
+        for command in &mut self.batch {
+            (command.conflicts, command.refusal) = (command.conflicts + 1, None);
+            command.locks_all |= locks_all || command.conflicts >= UNLOCKED_ATTEMPTS;
+        }
+        self.give_back(false, work);
+    }
+
+    /// Only a planted bug does this.
+    fn answer_failed_watches(&mut self, work: &mut Work<'_>) {
+        let Some(pass) = self.evaluation.take() else { return };
+        let results = pass.results.into_iter().enumerate().rev();
+        for (position, _) in results.filter(|(_, it)| it.reply == Reply::Null) {
+            if self.batch[position].task.command.op() == Op::Exec && self.batch.len() > 1 {
+                work.queues.answer(self.queue, self.batch.remove(position), Reply::Null, work.ctx);
+            }
+        }
+    }
+
+    /// Handles a refusal. One that may pass is tried again until the deadline. Any other may be
+    /// due to one command, or to their sum, so the commands are tried one by one.
+    ///
+    /// A command of a session may be a retry, whose earlier attempt was executed. An error without
+    /// a kind (`ERR`) is final. So it is committed like any other result, which returns the saved
+    /// reply if there is one, and otherwise keeps a late attempt from being executed. Other
+    /// refusals are not saved: the session is only read, which needs no room.
+    pub(super) fn refuse(&mut self, refusal: TaskOutcome, work: &mut Work<'_>) {
+        let may_pass =
+            matches!(refusal.kind(), Some(ErrorKind::Transient | ErrorKind::Unavailable));
+        if may_pass {
+            self.batch.iter_mut().for_each(|command| command.refusal = Some(refusal.clone()));
+        } else if self.batch.len() > 1 {
+            for command in &mut self.batch {
+                (command.is_alone, command.is_begun) = (true, false);
+            }
+        } else if !self.has_tag() {
+            return self.fail(&refusal, work);
+        } else if self.batch[0].ending.replace(refusal).is_some() {
+            return self.recall(work);
+        }
+        self.give_back(may_pass, work);
+    }
+
+    fn recall(&mut self, work: &mut Work<'_>) {
+        self.release(work);
+        let command = self.batch[0].task.command.clone();
+        match (command.view().tag(), command.view().first_key()) {
+            (Some((tag, sum)), Some(key)) if work.ctx.config.map.level() >= FeatureLevel::V2 => {
+                self.stage = Stage::Recalling;
+                self.ask(Ask::Outcome, two_phase::recall(key, tag, sum), work);
+            }
+            _ => self.recalled(Reply::Null.into(), work),
+        }
+    }
+
+    fn recalled(&mut self, outcome: TaskOutcome, work: &mut Work<'_>) {
+        let outcome = match outcome {
+            TaskOutcome::Done(Reply::Array(mut saved)) if saved.len() == 1 => {
+                saved.remove(0).into()
+            }
+            TaskOutcome::Done(Reply::Null) => self.batch[0].ending.take().expect("it is refused"),
+            failure => failure,
+        };
+        self.fail(&outcome, work);
+    }
+
+    /// Answers all commands with the results of the last pass.
+    pub(super) fn succeed(&mut self, work: &mut Work<'_>) {
+        let evaluation = self.evaluation.take().expect("a pass has counted");
+        work.ctx.tally.lookups += evaluation.lookups;
+        for (command, Executed { reply, publications }) in
+            mem::take(&mut self.batch).into_iter().zip(evaluation.results)
+        {
+            if let Origin::Client(client) = command.task.origin {
+                work.shared
+                    .publications
+                    .extend(publications.into_iter().map(|it| (client.token, it)));
+            }
+            work.queues.answer(self.queue, command, reply, work.ctx);
+        }
+        self.made_progress(work);
+        self.give_back(false, work);
+    }
+
+    /// Gives all commands the same answer.
+    pub(super) fn fail(&mut self, outcome: &TaskOutcome, work: &mut Work<'_>) {
+        for command in mem::take(&mut self.batch) {
+            work.queues.answer(self.queue, command, outcome.clone(), work.ctx);
+        }
+        if !outcome.is_unknown() {
+            self.made_progress(work);
+        }
+        self.give_back(false, work);
+    }
+
+    /// The commands that wait in the queue need not fear for their deadlines.
+    pub(super) fn made_progress(&self, work: &mut Work<'_>) {
+        work.queues.get(self.queue).deadline = work.ctx.deadline();
+    }
+
+    /// Ends the attempt, and returns its unanswered commands to their queue.
+    pub(super) fn give_back(&mut self, rests: bool, work: &mut Work<'_>) {
+        self.release(work);
+        if self.batch.is_empty() {
+            work.queues.get(self.queue).known.clear();
+        }
+        work.queues.put_back(self.queue, mem::take(&mut self.batch));
+        work.queues.end(self.queue, rests);
+        (self.stage, self.reading, self.evaluation) = (Stage::Over, Reading::default(), None);
+    }
+
+    /// Aborts what it has prepared, which it certainly has not committed.
+    pub(super) fn release(&mut self, work: &mut Work<'_>) {
+        let involved = mem::take(&mut self.involved).values().copied().collect();
+        work.shared.decisions.abort(work.ctx, self.txn_id, involved);
+    }
+}

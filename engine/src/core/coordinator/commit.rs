@@ -1,0 +1,197 @@
+//! The writes of an attempt: one entry on one bucket, or two-phase commit.
+
+use std::mem;
+
+use coracle_raft::GroupId;
+
+use crate::command::two_phase::{self, AGAIN, EXTENDS, Verdict, Vote};
+use crate::command::{COMMAND_BYTES_MAX, Command};
+use crate::core::context::Context;
+use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
+use crate::planted::{Bug, planted};
+use crate::request::TaskOutcome;
+use crate::sorted::SortedMap;
+use crate::store::encode_reply;
+use crate::{FeatureLevel, Reply, SlotId};
+
+impl Attempt {
+    /// Logs the changes of the last pass, on condition of the versions that it has read.
+    pub(super) fn commit(&mut self, work: &mut Work<'_>) {
+        let shards = match self.distribute(work.ctx) {
+            Ok(shards) => shards,
+            Err(refusal) => return self.refuse(refusal.into(), work),
+        };
+        let (map, level) = (&work.ctx.config.map, work.ctx.config.map.level());
+        let first = shards.values().next().expect("a key was touched")[0].slot();
+        if self.holder().is_none() && !self.has_tag() {
+            // Some scripts use no key that they declare.
+            self.txn_id.decider = first;
+        }
+        let decider = map.bucket_of(self.txn_id.decider);
+        let locked = self.locks.iter().flat_map(|it| &it.keys).map(|key| SlotId::of_key(key));
+        let slots = shards.values().flatten().map(Command::slot).chain(locked);
+        let others = slots.filter(|&slot| map.bucket_of(slot) != decider);
+        let mut participants = SortedMap::new();
+        for slot in others {
+            participants.insert(map.group_of_slot(slot), slot);
+        }
+        self.participants = participants.values().copied().collect();
+        // A session of the core tells the outcome of an entry on one bucket. Below level 4 nothing
+        // does, so an entry on several is as good.
+        let is_one_entry = match level >= FeatureLevel::V4 {
+            true => participants.is_empty(),
+            false => self.locks.iter().all(|shard| shard.group == map.group_of_slot(first)),
+        };
+        if is_one_entry && shards.len() == 1 && !self.has_tag() {
+            self.stage = Stage::Applying;
+            let apply = two_phase::apply(self.holder(), shards.values().next().expect("one"));
+            let was_locked = self.holder().is_some();
+            return self.ask(Ask::Vote { slot: first, was_locked }, apply, work);
+        }
+        self.stage = Stage::Preparing;
+        let again = if level >= FeatureLevel::V4 { AGAIN | EXTENDS } else { AGAIN };
+        for (group, parts) in shards.iter() {
+            self.prepare(if self.involved.contains_key(group) { again } else { 0 }, parts, work);
+        }
+    }
+
+    /// The conditions and changes of each shard. The error is the reply to the client.
+    fn distribute(&mut self, ctx: &Context) -> Result<SortedMap<GroupId, Vec<Command>>, Reply> {
+        let pass = self.evaluation.as_mut().expect("a pass counts");
+        let changes = mem::replace(&mut pass.changes, Ok(Vec::new()))?;
+        let first = &self.batch[0].task.command;
+        let mut shards: SortedMap<_, Vec<_>> = SortedMap::new();
+        let group_of = |part: &Command| ctx.config.map.group_of_slot(part.slot());
+        let is_checked = |key: &[u8]| {
+            !planted(Bug::UndeclaredKeyUnchecked)
+                || changes.is_empty()
+                || self.batch.iter().any(|it| it.task.command.keys().any(|own| own == key))
+        };
+        let conditions = pass.touched.iter().filter(|key| is_checked(key)).filter_map(|key| {
+            Some(two_phase::condition(key, self.reading.known.get(key)?.version.max(0)))
+        });
+        let conditions: Vec<_> = conditions.collect();
+        // The bucket of a session decides, so it must be prepared.
+        let session = first.keys().take(first.has_tag().into()).map(two_phase::lock);
+        for part in conditions.into_iter().chain(session).chain(changes) {
+            shards.get_or_default(group_of(&part)).push(part);
+        }
+        // An entry replaces or releases the earlier locks only of the buckets that it names.
+        for shard in &self.locks {
+            let untouched =
+                shard.keys.iter().filter(|key| pass.touched.binary_search(key).is_err());
+            if let Some(parts) = shards.get_mut(&shard.group) {
+                parts.extend(untouched.map(|key| two_phase::lock(key)));
+            }
+        }
+        // Replicas would otherwise copy the nodes of the trees that they change.
+        for found in self.reading.known.values_mut() {
+            (found.value, found.collection, found.probed) = Default::default();
+        }
+        let bytes = |parts: &Vec<Command>| parts.iter().map(|part| 4 + part.payload().len()).sum();
+        if shards.values().map(bytes).any(|bytes: usize| bytes > COMMAND_BYTES_MAX) {
+            return Err(Reply::Error(format!(
+                "ERR the transaction would write more than {COMMAND_BYTES_MAX} bytes to one shard, \
+                 counting whole values, each key twice and up to 80 more for it, and was not \
+                 executed; use fewer keys at once"
+            )));
+        }
+        if first.has_tag() && pass.results[0].reply.bytes() > COMMAND_BYTES_MAX {
+            return Err(Reply::Error(format!(
+                "ERR the transaction would answer with more than the {COMMAND_BYTES_MAX} bytes \
+                 that a session saves, and was not executed; ask for fewer values at once"
+            )));
+        }
+        Ok(shards)
+    }
+
+    /// Has the shard of these parts lock their keys.
+    pub(super) fn prepare(&mut self, flags: u8, parts: &[Command], work: &mut Work<'_>) {
+        let slot = parts[0].slot();
+        let was_locked =
+            self.involved.insert(work.ctx.config.map.group_of_slot(slot), slot).is_some();
+        self.ask(
+            Ask::Vote { slot, was_locked },
+            two_phase::prepare(self.txn_id, flags, parts),
+            work,
+        );
+    }
+
+    pub(super) fn take_vote(
+        &mut self,
+        group: GroupId,
+        was_locked: bool,
+        outcome: TaskOutcome,
+        work: &mut Work<'_>,
+    ) -> Result<(), Failure> {
+        // A prepare without an answer does no harm: no commit will follow it.
+        if outcome.is_unknown() {
+            return Err(Failure::Aborted);
+        }
+        let failure = match outcome.parse(Vote::parse) {
+            Ok(Vote::Yes) => return Ok(()),
+            Ok(Vote::No { floor }) => {
+                work.shared.txn_number = work.shared.txn_number.max(floor);
+                Failure::Conflict(group)
+            }
+            Err(refusal) => Failure::Refused(refusal),
+        };
+        if !was_locked {
+            self.involved.remove(&group);
+        }
+        Err(failure)
+    }
+
+    pub(super) fn decide(&mut self, work: &mut Work<'_>) {
+        self.stage = Stage::Deciding;
+        let reply = &self.evaluation.as_ref().expect("a pass counts").results[0].reply;
+        let tag = self.batch[0].task.command.view().tag();
+        let saved = tag.map(|(tag, sum)| (tag, sum, encode_reply(reply)));
+        let saved = saved.as_ref().map(|(tag, sum, reply)| (*tag, *sum, &reply[..]));
+        self.ask(Ask::Outcome, two_phase::commit(self.txn_id, &self.participants, saved), work);
+    }
+
+    pub(super) fn decided(&mut self, outcome: TaskOutcome, work: &mut Work<'_>) {
+        let is_unknown = outcome.is_unknown();
+        match (outcome.parse(Verdict::parse), self.stage) {
+            (Ok(Verdict::Committed), _) => {
+                let participants = mem::take(&mut self.participants);
+                work.shared.decisions.commit(work.ctx, self.txn_id, participants);
+                self.committed(work);
+            }
+            (Ok(Verdict::Aborted), _) => self.retry(None, work),
+            (Ok(Verdict::Answered(reply)), _) => self.fail(&reply.into(), work),
+            (Ok(Verdict::Forgotten), _) => {
+                self.leave_open("the decision is not kept so long", work);
+            }
+            (Err(_), _) if planted(Bug::UnknownDecisionRetried) => self.retry(None, work),
+            (Err(refusal), Stage::Deciding) if !is_unknown => self.refuse(refusal, work),
+            (Err(_), Stage::Deciding) => {
+                self.stage = Stage::Inquiring;
+                self.batch.iter_mut().for_each(|it| it.task.deadline = work.ctx.deadline());
+            }
+            // The next tick asks again.
+            (Err(_), _) => {}
+        }
+    }
+
+    pub(super) fn inquire(&mut self, work: &mut Work<'_>) {
+        match self.batch[0].task.deadline <= work.ctx.ticks {
+            true => self.leave_open("the shard that decides did not answer in time", work),
+            false => self.ask(Ask::Outcome, two_phase::inquire(self.txn_id), work),
+        }
+    }
+
+    pub(super) fn committed(&mut self, work: &mut Work<'_>) {
+        work.ctx.counters.transactions_committed += 1;
+        self.involved.clear();
+        self.succeed(work);
+    }
+
+    /// Nobody here knows the outcome: the participants will ask for it themselves.
+    fn leave_open(&mut self, why: &str, work: &mut Work<'_>) {
+        self.involved.clear();
+        work.ctx.tally.uncertain += self.batch.len() as u64;
+        self.fail(&TaskOutcome::unknown(why), work);
+    }
+}

@@ -1,0 +1,352 @@
+//! The reads of an attempt: it fetches the declared keys, and then answers the questions of one pass
+//! after the other, until a pass counts.
+
+use std::mem;
+
+use coracle_raft::GroupId;
+
+use crate::command::two_phase::{self, HAS_REPLICA, LOCAL, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
+use crate::command::{COMMAND_BYTES_MAX, Command};
+use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
+use crate::core::coordinator::plan::{Plan, ShardKeys};
+use crate::execute::REPLY_BYTES_MAX;
+use crate::execute::fetch::{Need, ShardState, too_large_to_send, too_long_to_fetch};
+use crate::execute::passes::{Evaluation, Listing, Member, Question};
+use crate::execute::probe::{self, Probed};
+use crate::execute::workspace::{KEYS_MAX, Known, Setting, Workspace, too_many_keys};
+use crate::planted::{Bug, planted};
+use crate::request::{TaskOutcome, overloaded};
+use crate::{FeatureLevel, Job, Reply, SlotId};
+
+/// Passes after which a batch is cut before the first command that still raises questions.
+const SHARED_PASSES_MAX: u32 = 8;
+/// Passes of one attempt at one command.
+const PASSES_MAX: u32 = 100;
+/// Different reads of the whole keyspace by one command.
+const LISTINGS_MAX: usize = 256;
+
+/// What an attempt has read.
+#[derive(Debug, Default)]
+pub(super) struct Reading {
+    /// A job has it while a pass runs.
+    pub(super) known: Known,
+    /// Neither replies nor changes depend on what the keys hold, so nothing is fetched.
+    pub(super) is_blind: bool,
+    /// Bytes of the values and rows that were copied.
+    pub(super) bytes: usize,
+    fetches: usize,
+    passes: u32,
+    /// The earliest Unix time of all fetches: every fetched key lives then.
+    wall: Option<u64>,
+    /// What `TIME` says in all passes.
+    time_us: Option<u64>,
+    /// The boot clock at the start of the first fetch.
+    began_ms: u64,
+    /// The tick in which the last pass was handed out.
+    evaluating_since: u64,
+}
+
+impl Attempt {
+    pub(super) fn fetch_declared(&mut self, work: &mut Work<'_>) {
+        let mut steps = self.batch.iter().flat_map(|it| it.task.command.view().steps());
+        self.reading.is_blind = steps.all(|step| step.is_blind());
+        drop(steps);
+        self.reading.began_ms = work.ctx.clocks.boot_ms();
+        let shards = match self.reading.is_blind {
+            true => Vec::new(),
+            false => self.declared().into_shards(&work.ctx.config.map),
+        };
+        if shards.is_empty() {
+            return self.evaluate(work);
+        }
+        self.stage = Stage::Fetching;
+        shards.into_iter().for_each(|shard| self.fetch(shard, work));
+    }
+
+    fn fetch(&mut self, shard: ShardKeys, work: &mut Work<'_>) {
+        let (level, with_rows) = (work.ctx.config.map.level(), shard.need >= Need::Rows);
+        // Without log time, a carried time to live begins again with the outcome.
+        let may_carry_expiry = |command: &Command| {
+            command.needs_coordinator() && command.view().may_write() && level >= FeatureLevel::V2
+        };
+        let is_timed = self.batch.iter().any(|it| may_carry_expiry(&it.task.command));
+        let has_replica = with_rows && work.ctx.is_desired(shard.group);
+        let is_local = has_replica && work.queues.get(self.queue).local.contains(&shard.group);
+        let flags = (u8::from(is_timed) * WITH_LOG_TIME)
+            | (u8::from(with_rows) * WITH_ROWS)
+            | (u8::from(has_replica && !is_local) * HAS_REPLICA)
+            | (u8::from(is_local) * LOCAL)
+            | (u8::from(shard.need == Need::Rows && level >= FeatureLevel::V4) * MAY_PROBE);
+        let fetch = two_phase::fetch(self.holder(), flags, &shard.keys, shard.with_values);
+        self.ask(Ask::Fetch { shard, is_local }, fetch, work);
+    }
+
+    pub(super) fn take_keys(
+        &mut self,
+        shard: ShardKeys,
+        is_local: bool,
+        outcome: TaskOutcome,
+        work: &mut Work<'_>,
+    ) -> Result<(), Failure> {
+        let state = outcome.parse(|reply| ShardState::parse(reply, shard.keys.len()));
+        let state = state.map_err(Failure::Refused)?;
+        if shard.need >= Need::Rows && state.lacks_rows(shard.with_values) {
+            if !is_local && work.ctx.is_desired(shard.group) {
+                // Nothing of this answer is used: the two reads are no consistent snapshot.
+                work.queues.get(self.queue).local.insert(shard.group);
+                self.fetch(shard, work);
+                return Ok(());
+            }
+            if shard.need == Need::Whole || work.ctx.config.map.level() < FeatureLevel::V4 {
+                // A replica that is behind has passed the read on to its leader.
+                let refusal = Failure::Refused(too_large_to_send().into());
+                return Err(if is_local { Failure::Aborted } else { refusal });
+            }
+        }
+        let (reading, limit) = (&mut self.reading, work.ctx.config.inflight_bytes_max);
+        if reading.bytes + state.bytes > REPLY_BYTES_MAX {
+            return Err(Failure::Refused(too_long_to_fetch().into()));
+        } else if state.bytes > 0 && work.shared.fetched_bytes > limit {
+            return Err(Failure::Refused(overloaded("bytes of transactions and scripts", limit)));
+        }
+        reading.bytes += state.bytes;
+        reading.wall = Some(reading.wall.map_or(state.wall, |other| other.min(state.wall)));
+        reading.fetches += 1;
+        let number =
+            if planted(Bug::FetchesMixed) { shard.group.get() as usize } else { reading.fetches };
+        for (position, (key, mut found)) in shard.keys.into_iter().zip(state.keys).enumerate() {
+            found.need = if position < shard.with_values { shard.need } else { Need::Metadata };
+            found.snapshot = (!state.has_locks).then_some(number);
+            reading.known.insert(key, found);
+        }
+        if state.is_contested { Err(Failure::Conflict(shard.group)) } else { Ok(()) }
+    }
+
+    pub(super) fn take_probed(
+        &mut self,
+        group: GroupId,
+        key: &[u8],
+        commands: Vec<Command>,
+        outcome: TaskOutcome,
+    ) -> Result<(), Failure> {
+        let probed = outcome.parse(|reply| Probed::parse(reply, commands));
+        let probed = probed.map_err(Failure::Refused)?.ok_or(Failure::Conflict(group))?;
+        let found = self.reading.known.get_mut(key).expect("it was fetched");
+        let bytes = |all: &[Probed]| all.iter().map(Probed::bytes).sum::<usize>();
+        self.reading.bytes = self.reading.bytes + bytes(&probed) - bytes(&found.probed);
+        found.probed = probed;
+        match self.reading.bytes <= 2 * REPLY_BYTES_MAX {
+            true => Ok(()),
+            false => Err(Failure::Refused(probe::too_much().into())),
+        }
+    }
+
+    /// All answers are there. If the last pass has guessed them, it counts.
+    pub(super) fn fetched(&mut self, work: &mut Work<'_>) {
+        let is_missing = |(_, question): &(usize, Question)| {
+            matches!(question, Question::Key(key, _) if self.reading.known[key].version <= 0)
+                || planted(Bug::GuessNotChecked)
+        };
+        match &self.evaluation {
+            Some(pass) if pass.is_guess && pass.questions.iter().all(is_missing) => {
+                self.conclude(work);
+            }
+            _ => self.evaluate(work),
+        }
+    }
+
+    fn evaluate(&mut self, work: &mut Work<'_>) {
+        (self.stage, self.evaluation) = (Stage::Evaluating, None);
+        let (reading, ctx) = (&mut self.reading, &*work.ctx);
+        (reading.passes, reading.evaluating_since) = (reading.passes + 1, ctx.ticks);
+        let wall = *reading.wall.get_or_insert(self.batch[self.batch.len() - 1].task.at.0);
+        let count = self.batch.len() as u64;
+        let setting = Setting {
+            wall,
+            time_us: *reading.time_us.get_or_insert_with(|| work.shared.time_us(wall, count)),
+            // Either reading of the clock may be almost a millisecond behind.
+            fetch_ms: ctx.clocks.boot_ms() - reading.began_ms + 1,
+            seed: self.txn_id.coordinator ^ self.txn_id.number,
+            level: ctx.config.map.level(),
+            is_blind: reading.is_blind,
+        };
+        let workspace = Workspace::new(setting, mem::take(&mut reading.known));
+        let batch: Vec<_> = (self.batch.iter())
+            .map(|it| Member { command: it.task.command.clone(), listings: it.listings.clone() })
+            .collect();
+        let is_slow = |it: &Member| it.command.view().steps().any(|step| step.op.is_slow());
+        let job = Job { id: self.id, batch, workspace };
+        if job.batch.iter().any(is_slow) {
+            return work.shared.jobs.push(job);
+        }
+        let done = job.run(&mut |_, _| unreachable!("scripts are slow"));
+        self.evaluated(*done.evaluation, done.known, work);
+    }
+
+    pub(super) fn evaluated(&mut self, mut pass: Evaluation, known: Known, work: &mut Work<'_>) {
+        self.reading.known = known;
+        // Scripts have a time limit of their own.
+        let ticks = work.ctx.ticks - self.reading.evaluating_since;
+        if self.reading.passes <= SHARED_PASSES_MAX {
+            self.batch.iter_mut().for_each(|command| command.task.deadline += ticks);
+        }
+        self.made_progress(work);
+        self.cut(pass.results.len(), work);
+        if pass.is_cancelled {
+            let (command, result) = self.batch.pop().zip(pass.results.pop()).expect("it has run");
+            work.queues.answer(self.queue, command, result.reply, work.ctx);
+            return self.give_back(false, work);
+        }
+        let Some(first) = pass.questions.iter().map(|(position, _)| *position).min() else {
+            self.evaluation = Some(pass);
+            return self.conclude(work);
+        };
+        if self.reading.passes >= SHARED_PASSES_MAX && self.batch.len() > 1 {
+            self.cut(first.max(1), work);
+            return self.evaluate(work);
+        }
+        let is_late = self.reading.passes > SHARED_PASSES_MAX
+            && self.batch[0].task.deadline <= work.ctx.ticks;
+        if self.reading.passes >= PASSES_MAX || is_late {
+            return self.refuse(too_many_passes(self.reading.passes).into(), work);
+        }
+        if let Err(refusal) = self.ask_questions(&mut pass.questions, work) {
+            return self.refuse(refusal.into(), work);
+        }
+        self.evaluation = Some(pass).filter(|pass| pass.is_guess);
+    }
+
+    /// Returns the commands from this position on to the queue.
+    fn cut(&mut self, position: usize, work: &mut Work<'_>) {
+        let mut rest = self.batch.split_off(position);
+        rest.iter_mut().for_each(|command| command.is_begun = false);
+        work.queues.put_back(self.queue, rest);
+    }
+
+    /// Leaves the questions that are keys in their list. With an error, nothing was asked.
+    fn ask_questions(
+        &mut self,
+        questions: &mut Vec<(usize, Question)>,
+        work: &mut Work<'_>,
+    ) -> Result<(), Reply> {
+        let (map, mut plan, mut probes) =
+            (work.ctx.config.map.clone(), Plan::default(), Vec::new());
+        let others: Vec<_> =
+            questions.extract_if(.., |(_, it)| !matches!(it, Question::Key(..))).collect();
+        for (position, question) in &*questions {
+            let Question::Key(key, need) = question else { continue };
+            self.batch[*position].groups.insert(map.group_of_slot(SlotId::of_key(key)));
+            plan.add(key, *need);
+        }
+        if self.reading.known.len() + plan.len() > KEYS_MAX {
+            return Err(too_many_keys());
+        }
+        for (position, question) in others {
+            match question {
+                Question::Listing(command) => return self.list(position, command, work),
+                // The fetch may bring another version.
+                Question::Probe(key, commands) if !plan.has(&key) => {
+                    let bytes = commands.iter().map(|it| 4 + it.payload().len()).sum::<usize>();
+                    if bytes > COMMAND_BYTES_MAX {
+                        return Err(probe::too_much());
+                    }
+                    probes.push((key, commands));
+                }
+                _ => {}
+            }
+        }
+        self.stage = Stage::Fetching;
+        let dice = (self.reading.wall.unwrap_or_default(), self.txn_id.number << 32);
+        for (key, commands) in probes {
+            let probe = two_phase::probe(&key, self.reading.known[&key].version, dice, &commands);
+            self.ask(Ask::Probe { key, commands }, probe, work);
+        }
+        plan.into_shards(&map).into_iter().for_each(|shard| self.fetch(shard, work));
+        Ok(())
+    }
+
+    /// Reads the whole keyspace for the next attempt. That waits for all locks, so it keeps none.
+    fn list(
+        &mut self,
+        position: usize,
+        command: Command,
+        work: &mut Work<'_>,
+    ) -> Result<(), Reply> {
+        if self.batch[position].listings.len() >= LISTINGS_MAX {
+            return Err(Reply::Error(format!(
+                "ERR not executed: a script may make {LISTINGS_MAX} different calls of KEYS and \
+                 SCAN; use a larger COUNT, or scan in the client"
+            )));
+        }
+        self.release(work);
+        self.stage = Stage::Listing;
+        self.ask(Ask::Listing { position, command: command.clone() }, command, work);
+        Ok(())
+    }
+
+    pub(super) fn take_listing(
+        &mut self,
+        position: usize,
+        command: Command,
+        outcome: TaskOutcome,
+        work: &mut Work<'_>,
+    ) -> Result<(), Failure> {
+        let no_error = |reply| if let Reply::Error(_) = reply { Err(reply) } else { Ok(reply) };
+        let reply = outcome.parse(no_error).map_err(Failure::Refused)?;
+        let listings = self.batch[position].listings.iter();
+        if listings.map(|it| it.reply.bytes()).sum::<usize>() + reply.bytes() > REPLY_BYTES_MAX {
+            return Err(Failure::Refused(too_long_to_fetch().into()));
+        }
+        work.queues.add_listing(&mut self.batch[position], Listing { command, reply });
+        // That is progress, and the number of listings is limited.
+        self.batch.iter_mut().for_each(|command| command.is_begun = false);
+        self.made_progress(work);
+        Ok(())
+    }
+
+    /// A pass counts. Finds the cheapest way to show that its keys held what it has read.
+    fn conclude(&mut self, work: &mut Work<'_>) {
+        let pass = self.evaluation.as_ref().expect("a pass counts");
+        // A session must save its reply, whatever that is.
+        if self.has_tag() || !pass.changes.as_ref().is_ok_and(Vec::is_empty) {
+            return self.commit(work);
+        }
+        let mut snapshots = pass.touched.iter().map(|key| self.reading.known.get(key)?.snapshot);
+        let is_consistent = snapshots
+            .next()
+            .is_none_or(|first| first.is_some() && snapshots.all(|other| other == first));
+        let is_final = pass.is_certain || is_consistent || self.reading.is_blind;
+        if is_final || planted(Bug::ReadsNotVerified) {
+            return self.succeed(work);
+        }
+        // The version of a missing key changes with deletions elsewhere, which no lock prevents.
+        if self.holder().is_some() {
+            return self.commit(work);
+        }
+        let mut plan = Plan::default();
+        plan.add_all(&pass.touched);
+        self.stage = Stage::Verifying;
+        for shard in plan.into_shards(&work.ctx.config.map) {
+            let fetch = two_phase::fetch(None, 0, &shard.keys, 0);
+            self.ask(Ask::Fetch { shard, is_local: false }, fetch, work);
+        }
+    }
+
+    pub(super) fn take_versions(
+        &self,
+        shard: &ShardKeys,
+        outcome: TaskOutcome,
+    ) -> Result<(), Failure> {
+        let state = outcome.parse(|reply| ShardState::parse(reply, shard.keys.len()));
+        let mut both = shard.keys.iter().zip(state.map_err(Failure::Refused)?.keys);
+        let is_same = both.all(|(key, new)| new.version == self.reading.known[key].version);
+        is_same.then_some(()).ok_or(Failure::Conflict(shard.group))
+    }
+}
+
+fn too_many_passes(passes: u32) -> Reply {
+    Reply::Error(format!(
+        "ERR not executed: after {passes} runs the script still uses keys that it has not declared, \
+         each found through the one before; pass them as KEYS, or split the script"
+    ))
+}

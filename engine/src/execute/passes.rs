@@ -1,0 +1,243 @@
+//! A *pass* executes the commands of a batch in order, on fresh copies of what has been fetched.
+//!
+//! Where it needs something unknown it notes a *question*, assumes that the answer is empty, and
+//! goes on. So the coordinator can ask all questions at once, and no script waits for a shard.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+
+use crate::command::Command;
+use crate::command::encoding::{CommandView, Op};
+use crate::execute::copies::Copies;
+use crate::execute::fetch::Need;
+use crate::execute::lookups::KeyLookups;
+use crate::execute::remote::RemoteCalls;
+use crate::execute::script_calls::Running;
+use crate::execute::work_budget::WorkBudget;
+use crate::execute::workspace::{Known, ScriptRunner, Workspace};
+use crate::execute::{REPLY_BYTES_MAX, version};
+use crate::store::mix;
+use crate::{Publication, Reply};
+
+/// Bytes of copies and replies from which a pass begins no further command.
+const FULL_BYTES: usize = 4 << 20;
+/// The same for work, in elements that are looked at. Replicas apply the edits in one turn.
+const FULL_WORK: u64 = 200_000;
+
+/// A command of a batch.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    pub(crate) command: Command,
+    pub(crate) listings: Vec<Arc<Listing>>,
+}
+
+/// A read of the whole keyspace that a script has asked for in an earlier attempt.
+#[derive(Debug)]
+pub(crate) struct Listing {
+    pub(crate) command: Command,
+    pub(crate) reply: Reply,
+}
+
+/// Something that a pass needs, and has not got.
+#[derive(Debug)]
+pub(crate) enum Question {
+    /// A key, or more of it.
+    Key(Box<[u8]>, Need),
+    /// The results of these commands on a remote collection.
+    Probe(Box<[u8]>, Vec<Command>),
+    /// The reply to a command on the whole keyspace.
+    Listing(Command),
+}
+
+/// The state of a pass, beside its copies.
+#[derive(Debug, Default)]
+pub(super) struct Pass {
+    /// The position in the batch of the command that runs.
+    pub(super) position: usize,
+    pub(super) questions: Vec<(usize, Question)>,
+    pub(super) remote: BTreeMap<Box<[u8]>, RemoteCalls>,
+    /// The messages of the command that runs.
+    pub(super) publications: Vec<Publication>,
+    /// Bytes of all messages, and of the calls without an answer.
+    pub(super) bytes: usize,
+    pub(super) is_cancelled: bool,
+    /// A watched key has changed.
+    is_watch_broken: bool,
+}
+
+/// What a command answers and publishes once its batch is committed.
+#[derive(Debug)]
+pub(crate) struct Executed {
+    pub(crate) reply: Reply,
+    pub(crate) publications: Vec<Publication>,
+}
+
+/// The result of a pass. Without questions, it is valid if the touched keys are still as they were
+/// fetched.
+#[derive(Debug)]
+pub(crate) struct Evaluation {
+    /// For the first commands of the batch, and at least one. The batch ends with them.
+    pub(crate) results: Vec<Executed>,
+    /// At most one for each key, see [`crate::command::two_phase`]. The error is the reply to the
+    /// client.
+    pub(crate) changes: Result<Vec<Command>, Reply>,
+    pub(crate) touched: Vec<Box<[u8]>>,
+    /// Each with the position of the command that has raised it.
+    pub(crate) questions: Vec<(usize, Question)>,
+    /// All questions are keys, and the pass counts if they turn out to be missing.
+    pub(crate) is_guess: bool,
+    /// The replies hold even if the keys were never all as fetched at the same time.
+    pub(crate) is_certain: bool,
+    /// The last command was cancelled. Its reply is final, and nothing else counts.
+    pub(crate) is_cancelled: bool,
+    pub(crate) lookups: KeyLookups,
+}
+
+impl Evaluation {
+    /// The result of one command that changes nothing, whatever its keys hold.
+    pub(crate) fn of_reply(reply: Reply) -> Self {
+        Self {
+            results: vec![Executed { reply, publications: Vec::new() }],
+            changes: Ok(Vec::new()),
+            touched: Vec::new(),
+            questions: Vec::new(),
+            is_guess: false,
+            is_certain: true,
+            is_cancelled: false,
+            lookups: KeyLookups::default(),
+        }
+    }
+}
+
+impl Pass {
+    pub(super) fn has_unanswered_calls(&self) -> bool {
+        self.remote.values().any(|calls| calls.unanswered_from.is_some())
+    }
+}
+
+impl Workspace {
+    /// Makes a pass, and gives back what was fetched. No further command begins once `is_late`.
+    pub(crate) fn evaluate(
+        mut self,
+        batch: &[Member],
+        run: &mut ScriptRunner<'_>,
+        is_late: &mut dyn FnMut() -> bool,
+    ) -> (Evaluation, Known) {
+        let (mut results, mut has_failed) = self.execute_batch(batch, run, is_late);
+        // Nothing is ever undone: the batch is cut before a command that must write nothing.
+        while has_failed && results.len() > 1 && !self.has_questions() && !self.pass.is_cancelled {
+            self = Self::new(self.setting, mem::take(&mut self.known));
+            (results, has_failed) =
+                self.execute_batch(&batch[..results.len() - 1], run, &mut || false);
+        }
+        let is_guess = !has_failed
+            && !self.pass.has_unanswered_calls()
+            && self.pass.questions.iter().all(|(_, question)| match question {
+                // A carried expiry is translated by the clocks of its shard.
+                Question::Key(key, _) => {
+                    !self.known.contains_key(key) && self.copies.expiry_source(key).is_none()
+                }
+                Question::Probe(..) | Question::Listing(_) => false,
+            });
+        let changes = match self.has_questions() {
+            _ if has_failed => Ok(Vec::new()),
+            true if !is_guess => Ok(Vec::new()),
+            _ => self.copies.changes(),
+        };
+        let Pass { mut questions, remote, is_cancelled, is_watch_broken, .. } = self.pass;
+        questions.extend(remote.into_iter().filter_map(|(key, calls)| {
+            Some((calls.unanswered_from?, Question::Probe(key, calls.commands)))
+        }));
+        // `WATCH` needs each version on its own. In a batch, an earlier command may have changed it.
+        let is_certain =
+            (is_watch_broken || batch[0].command.op() == Op::Version) && results.len() == 1;
+        let touched = mem::replace(&mut self.copies, Copies::new(0)).into_keys();
+        let lookups = self.executor.lookups;
+        let evaluation = Evaluation {
+            results,
+            changes,
+            touched,
+            questions,
+            is_guess,
+            is_certain,
+            is_cancelled,
+            lookups,
+        };
+        (evaluation, self.known)
+    }
+
+    fn has_questions(&self) -> bool {
+        !self.pass.questions.is_empty() || self.pass.has_unanswered_calls()
+    }
+
+    /// Returns the results, and whether the last command has failed, so that it must write nothing.
+    fn execute_batch(
+        &mut self,
+        batch: &[Member],
+        run: &mut ScriptRunner<'_>,
+        is_late: &mut dyn FnMut() -> bool,
+    ) -> (Vec<Executed>, bool) {
+        let (mut results, mut reply_bytes, mut work) = (Vec::with_capacity(batch.len()), 0, 0);
+        for (position, member) in batch.iter().enumerate() {
+            let is_full = self.copies.bytes() + self.pass.bytes + reply_bytes >= FULL_BYTES;
+            if position > 0 && (is_full || work >= FULL_WORK || is_late()) {
+                break;
+            }
+            self.pass.position = position;
+            let seed = mix(self.setting.seed ^ 0x9E37_79B9_7F4A_7C15, !(position as u64));
+            self.budget = WorkBudget::new(seed);
+            self.script = Running::new(seed, member.listings.clone());
+            let result = self.execute_command(&member.command.view(), run);
+            let publications = mem::take(&mut self.pass.publications);
+            match result {
+                Ok(reply) => {
+                    (reply_bytes, work) = (reply_bytes + reply.bytes(), work + self.budget.work());
+                    results.push(Executed { reply, publications });
+                }
+                Err(reply) => {
+                    results.push(Executed { reply, publications: Vec::new() });
+                    return (results, true);
+                }
+            }
+        }
+        (results, false)
+    }
+
+    fn execute_command(
+        &mut self,
+        view: &CommandView<'_>,
+        run: &mut ScriptRunner<'_>,
+    ) -> Result<Reply, Reply> {
+        for watched in view.parts().filter(|part| part.op == Op::Unchanged) {
+            self.touch(watched.key(), Need::Metadata);
+            if watched.number(1) != version(self.copies.get(watched.key())) {
+                self.pass.is_watch_broken = true;
+                return Ok(Reply::Null);
+            }
+        }
+        let (mut replies, mut bytes) = (Vec::new(), 0);
+        for step in view.steps().filter(|step| step.op != Op::Unchanged) {
+            let reply = match step.op {
+                Op::Script => {
+                    self.script.begin(&step);
+                    run(step.script(), self)?
+                }
+                _ => self.execute(&step),
+            };
+            self.check_size()?;
+            if view.op != Op::Exec {
+                return Ok(reply);
+            }
+            bytes += reply.bytes();
+            if bytes > REPLY_BYTES_MAX {
+                return Err(Reply::Error(format!(
+                    "ERR the transaction would answer with more than {REPLY_BYTES_MAX} bytes, and \
+                     was not executed; ask for fewer values at once"
+                )));
+            }
+            replies.push(reply);
+        }
+        Ok(Reply::Array(replies))
+    }
+}

@@ -1,0 +1,122 @@
+//! A *probe* has a leader execute commands on a clone of a remote collection, for a coordinator.
+//! It changes nothing.
+//!
+//! The answer to [`Op::Probe`](crate::command::encoding::Op::Probe) is null if the key has another
+//! version by now. Otherwise it has two strings for each command, up to one that removes the key:
+//! the reply as a session would save it, and a byte of flags followed by the edits.
+
+use std::sync::Arc;
+
+use crate::Reply;
+use crate::command::Command;
+use crate::command::encoding::CommandView;
+use crate::command::properties::Role;
+use crate::execute::copies::Copies;
+use crate::execute::fetch::Found;
+use crate::execute::values::Values;
+use crate::execute::work_budget::WorkBudget;
+use crate::execute::workspace::Executor;
+use crate::execute::{REPLY_BYTES_MAX, version};
+use crate::planted::{Bug, planted};
+use crate::store::{Bucket, decode_reply, encode_reply};
+
+/// The key exists after the command.
+const EXISTS: u8 = 1;
+/// Its collection is larger than the fetched one.
+const GROWN: u8 = 2;
+/// Work after which a probe begins no further command, in elements that are looked at.
+const WORK_MAX: u64 = 4_000_000;
+
+/// A command on a remote collection, and what it has done there.
+#[derive(Debug)]
+pub(crate) struct Probed {
+    pub(super) command: Command,
+    pub(super) reply: Reply,
+    pub(super) edits: Vec<u8>,
+    pub(super) exists: bool,
+    pub(super) has_grown: bool,
+}
+
+/// Whether a leader can execute a command on the collection of this key.
+pub(super) fn accepts(view: &CommandView<'_>, key: &[u8]) -> bool {
+    view.op.properties().on == Role::Shard
+        && view.needs_rows()
+        && view.keys().all(|other| other == key)
+}
+
+/// Answers a probe. The key's expiry does not matter: the coordinator has seen it alive.
+pub(super) fn answer(bucket: &Bucket, values: &mut Values<'_>, probe: &CommandView<'_>) -> Reply {
+    let (key, item) = (probe.key(), bucket.peek(probe.key()));
+    let is_meant = version(item) == probe.number(1) || planted(Bug::ProbeIgnoresVersion);
+    let Some(collection) = item.and_then(|item| item.value.collection()).filter(|_| is_meant)
+    else {
+        return Reply::Null;
+    };
+    let (mut copies, mut executor) = (Copies::new(0), Executor::new(probe.at.0));
+    let collection = Some(Arc::clone(collection));
+    copies.add(key, &Found { version: version(item), collection, ..Found::default() });
+    let (mut answers, mut bytes) = (Vec::new(), 0);
+    for (command, seed) in probe.args().skip(3).zip(0..) {
+        let Some(view) = CommandView::parse(command).filter(|view| accepts(view, key)) else {
+            return Reply::error("ERR malformed command");
+        };
+        if values.work > WORK_MAX {
+            return too_much();
+        }
+        let budget = WorkBudget::new(probe.number(2).cast_unsigned() ^ seed);
+        let reply = encode_reply(&executor.execute(&mut copies, &view, &budget));
+        values.work += budget.work();
+        let (exists, (edits, has_grown)) = (copies.get(key).is_some(), copies.take_edits(key));
+        let flags = (u8::from(exists) * EXISTS) | (u8::from(has_grown) * GROWN);
+        let answer = [Reply::Bulk(reply), Reply::Bulk([&[flags], &edits[..]].concat())];
+        bytes += answer.iter().map(Reply::bytes).sum::<usize>();
+        if bytes > REPLY_BYTES_MAX {
+            return too_much();
+        }
+        answers.extend(answer);
+        if !exists {
+            break;
+        }
+    }
+    Reply::Array(answers)
+}
+
+/// The commands on one remote collection, or their results, exceed what a probe may have.
+pub(crate) fn too_much() -> Reply {
+    Reply::error(
+        "ERR not executed: the script or transaction reads or writes too much of one collection of \
+         which this node has no replica; split it, or send it to a node that has one",
+    )
+}
+
+impl Probed {
+    /// Reads the answer to a probe with these commands; `None` if the key has changed. The error is
+    /// the reply to the client.
+    pub(crate) fn parse(reply: Reply, commands: Vec<Command>) -> Result<Option<Vec<Self>>, Reply> {
+        let answers = match reply {
+            Reply::Null => return Ok(None),
+            Reply::Array(answers) => answers,
+            other => return Err(other),
+        };
+        fn bytes(reply: &Reply) -> &[u8] {
+            match reply {
+                Reply::Bulk(bytes) => bytes,
+                Reply::Value(slice) => slice.bytes(),
+                _ => &[],
+            }
+        }
+        let probed = |(command, [reply, change]): (Command, &[Reply; 2])| {
+            let (reply, (flags, edits)) =
+                (decode_reply(bytes(reply))?, bytes(change).split_first()?);
+            let (exists, has_grown) = (flags & EXISTS != 0, flags & GROWN != 0);
+            Some(Self { command, reply, edits: edits.to_vec(), exists, has_grown })
+        };
+        let all: Option<_> = commands.into_iter().zip(answers.as_chunks().0).map(probed).collect();
+        all.map(Some).ok_or_else(|| Reply::error("ERR a node of another version answers"))
+    }
+
+    /// Its memory, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.command.payload().len() + self.reply.bytes() + self.edits.len()
+    }
+}

@@ -1,0 +1,139 @@
+//! Commands on remote collections, whose rows have stayed at their leader.
+//!
+//! A pass replays the answers to the last probe as far as it repeats its commands. From the first
+//! other command on, it collects them for the next probe. A leader sees one key, so a command that
+//! takes from one collection and gives to another is taken apart.
+
+use coracle_raft::Payload;
+
+use crate::command::Command;
+use crate::command::encoding::{CommandView, Header, Op};
+use crate::command::error::CommandError;
+use crate::command::flags::list::{FROM_TAIL, TO_TAIL};
+use crate::execute::fetch::Need;
+use crate::execute::passes::Question;
+use crate::execute::probe;
+use crate::execute::workspace::Workspace;
+use crate::store::Kind;
+use crate::{Reply, SlotId};
+
+/// The commands of one pass on one remote collection.
+#[derive(Debug, Default)]
+pub(super) struct RemoteCalls {
+    pub(super) commands: Vec<Command>,
+    /// The position in the batch of the command that made the first call without an answer.
+    pub(super) unanswered_from: Option<usize>,
+}
+
+impl Workspace {
+    /// Whether a key has a collection without its rows.
+    pub(super) fn is_remote(&self, key: &[u8]) -> bool {
+        self.copies.original(key).is_some_and(|item| item.is_emptied())
+    }
+
+    /// Executes a command that needs the rows of a remote collection.
+    pub(super) fn execute_remotely(&mut self, view: &CommandView<'_>) -> Reply {
+        let remote: Vec<_> = view.keys().filter(|key| self.is_remote(key)).collect();
+        let reply = match view.op {
+            _ if probe::accepts(view, remote[0]) => Some(self.replay(view, remote[0])),
+            Op::LMove => self.move_element(view),
+            Op::SMove => self.move_member(view),
+            Op::LMPop | Op::ZMPop => {
+                let first = view.keys().find(|key| self.copies.get(key).is_some());
+                first.map(|key| self.part(view, view.op, view.flags, key, &[view.arg(0), key]))
+            }
+            Op::XRead | Op::XReadGroup => self.read_streams(view),
+            _ => None,
+        };
+        reply.unwrap_or_else(|| {
+            remote.into_iter().for_each(|key| self.ask(Question::Key(key.into(), Need::Whole)));
+            self.assume_empty(view)
+        })
+    }
+
+    fn replay(&mut self, view: &CommandView<'_>, key: &[u8]) -> Reply {
+        let calls = self.pass.remote.entry(key.into()).or_default();
+        let probed = self.known[key].probed.get(calls.commands.len());
+        let is_same = |command: &Command| command.payload().bytes() == view.bytes();
+        match probed.filter(|it| calls.unanswered_from.is_none() && is_same(&it.command)) {
+            Some(probed) => {
+                calls.commands.push(probed.command.clone());
+                self.copies.replay(key, probed);
+                probed.reply.clone()
+            }
+            None => {
+                let payload = Payload::new(view.bytes(), crc32c::crc32c(view.bytes()));
+                self.pass.bytes += payload.len();
+                calls.commands.push(Command::parse(payload).expect("it was checked"));
+                calls.unanswered_from.get_or_insert(self.pass.position);
+                self.assume_empty(view)
+            }
+        }
+    }
+
+    /// Executes a command on one key as a part of `whole`.
+    fn part(
+        &mut self,
+        whole: &CommandView<'_>,
+        op: Op,
+        flags: u8,
+        key: &[u8],
+        args: &[&[u8]],
+    ) -> Reply {
+        let header = Header::new(op, SlotId::of_key(key), whole.at).with_flags(flags);
+        self.execute(&header.encode(args).view())
+    }
+
+    /// The reply of a move whose source is missing, or one of whose keys has another type.
+    fn refuse_move(&self, view: &CommandView<'_>, kind: Kind, nothing: Reply) -> Option<Reply> {
+        let is_other = |key| {
+            let item = self.copies.get(key);
+            item.is_some_and(|item| item.value.collection().is_none_or(|it| it.kind() != kind))
+        };
+        match self.copies.get(view.key()) {
+            None => Some(nothing),
+            Some(_) => view.keys().any(is_other).then(|| CommandError::WrongType.into()),
+        }
+    }
+
+    /// Here and below, `None` means that a later part has failed. The command must then change
+    /// nothing, which the next pass sees to with all rows.
+    fn move_element(&mut self, view: &CommandView<'_>) -> Option<Reply> {
+        if let Some(reply) = self.refuse_move(view, Kind::List, Reply::Null) {
+            return Some(reply);
+        }
+        let (from, to, one) = (view.arg(0), view.arg(1), 1i64.to_le_bytes());
+        let popped = self.part(view, Op::LPop, view.flags & FROM_TAIL, from, &[from, &one]);
+        let Reply::Bulk(element) = &popped else { return Some(popped) };
+        let pushed = self.part(view, Op::LPush, view.flags & TO_TAIL, to, &[to, element]);
+        matches!(pushed, Reply::Integer(_)).then_some(popped)
+    }
+
+    fn move_member(&mut self, view: &CommandView<'_>) -> Option<Reply> {
+        if let Some(reply) = self.refuse_move(view, Kind::Set, Reply::Integer(0)) {
+            return Some(reply);
+        }
+        let (from, to, member) = (view.arg(0), view.arg(1), view.arg(2));
+        let removed = self.part(view, Op::SRem, 0, from, &[from, member]);
+        let is_whole = removed != Reply::Integer(1)
+            || matches!(self.part(view, Op::SAdd, 0, to, &[to, member]), Reply::Integer(_));
+        is_whole.then_some(removed)
+    }
+
+    fn read_streams(&mut self, view: &CommandView<'_>) -> Option<Reply> {
+        let args: Vec<_> = view.args().collect();
+        let (shared, streams) = args.split_at(args.len() - 2 * view.keys().count());
+        let (mut found, mut has_failed) = (Vec::new(), false);
+        for (position, stream) in streams.chunks(2).enumerate() {
+            match self.part(view, view.op, view.flags, stream[0], &[shared, stream].concat()) {
+                Reply::Map(entries) => found.extend(entries),
+                Reply::Null => {}
+                // An assumed error hides nothing: the other streams are probed in the same round.
+                _ if self.pass.has_unanswered_calls() => {}
+                error if position == 0 || !view.may_write() => return Some(error),
+                _ => has_failed = true,
+            }
+        }
+        (!has_failed).then(|| if found.is_empty() { Reply::Null } else { Reply::Map(found) })
+    }
+}

@@ -1,0 +1,205 @@
+//! The calls of a script: commands on keys, and the few others that scripts may use.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::command::encoding::{CommandView, Op};
+use crate::command::{
+    Command, CommandId, Scope, Selection, Spec, decode_in, glob, lookup, wrong_arity,
+};
+use crate::execute::passes::{Listing, Question};
+use crate::execute::workspace::Workspace;
+use crate::store::mix;
+use crate::{Database, FeatureLevel, Publication, Reply, WallMillis};
+
+/// Steps for matching a pattern of `KEYS` with all keys that a batch has written.
+const PATTERN_FUEL: u32 = 100_000_000;
+/// Bytes accounted for a message, beside its content.
+const PUBLICATION_BYTES: usize = 64;
+
+/// The script that runs, and what its command knows.
+#[derive(Debug)]
+pub(super) struct Running {
+    is_read_only: bool,
+    /// On whose behalf it runs.
+    caller: u64,
+    /// Its database. Its `SELECT` ends with it.
+    selection: Selection,
+    seed: u64,
+    listings: Vec<Arc<Listing>>,
+}
+
+impl Default for Running {
+    fn default() -> Self {
+        Self::new(0, Vec::new())
+    }
+}
+
+impl Running {
+    pub(super) const fn new(seed: u64, listings: Vec<Arc<Listing>>) -> Self {
+        Self { is_read_only: false, caller: 0, selection: Selection::CLUSTER, seed, listings }
+    }
+
+    /// A script of the command begins.
+    pub(super) fn begin(&mut self, step: &CommandView<'_>) {
+        (self.is_read_only, self.caller) = (!step.may_write(), step.at.0);
+        self.selection = step.script_selection();
+        self.seed = mix(self.seed ^ 0xA076_1D64_78BD_642F, 0xE703_7ED1_A0B4_28DB);
+    }
+}
+
+impl Workspace {
+    /// The number that the running script was given by
+    /// [`Script::command_of`](crate::command::Script::command_of).
+    pub const fn caller(&self) -> u64 {
+        self.script.caller
+    }
+
+    /// The seed for the random numbers of the running script. A script is run again until all keys
+    /// that it uses are fetched, so it must make the same choices each time.
+    pub const fn seed(&self) -> u64 {
+        self.script.seed
+    }
+
+    /// Makes the error with which the running script is about to end final: it is not run again.
+    pub const fn cancel(&mut self) {
+        self.pass.is_cancelled = true;
+    }
+
+    /// Executes a command of a script. `args[0]` is its name.
+    pub fn call(&mut self, args: &[&[u8]]) -> Reply {
+        let Some(spec) = args.first().and_then(|name| lookup(name)) else {
+            return Reply::error("ERR Unknown Redis command called from script");
+        };
+        if !spec.accepts(args.len()) {
+            return Reply::error("ERR Wrong number of args calling Redis command from script");
+        }
+        let reply = self.check_size().and_then(|()| match spec.scope {
+            Scope::Data if !spec.has_flag("noscript") => self.call_on_keys(spec, args),
+            _ => self.call_without_keys(spec, args),
+        });
+        reply.unwrap_or_else(|refusal| refusal)
+    }
+
+    fn call_on_keys(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<Reply, Reply> {
+        let mut command =
+            decode_in(self.script.selection, spec, args, WallMillis(self.setting.wall))?;
+        if command.has_tag() {
+            return Err(not_allowed());
+        }
+        // Only the result is logged, so this needs no feature level.
+        command.round_decimals();
+        let view = command.view();
+        if self.setting.level < FeatureLevel::NEWEST {
+            self.check_level(view.level(), "this command works")?;
+            if view.keys().any(|key| !self.known.contains_key(key)) {
+                self.check_level(
+                    FeatureLevel::V4,
+                    "scripts can use keys that they do not declare",
+                )?;
+            }
+        }
+        self.check_write(view.may_write())?;
+        Ok(self.execute(&view))
+    }
+
+    fn call_without_keys(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<Reply, Reply> {
+        Ok(match (spec.id, args) {
+            (CommandId::Select, [_, index]) => {
+                self.script.selection = self.script.selection.select(index)?;
+                Reply::OK
+            }
+            (CommandId::Ping, [_]) => Reply::Status("PONG"),
+            (CommandId::Ping | CommandId::Echo, [_, text]) => Reply::Bulk(text.to_vec()),
+            (CommandId::Ping, _) => wrong_arity(spec),
+            (CommandId::Time, _) => {
+                let now = self.setting.time_us + self.pass.position as u64;
+                let text = |number: u64| Reply::Bulk(number.to_string().into_bytes());
+                Reply::Array(vec![text(now / 1_000_000), text(now % 1_000_000)])
+            }
+            // No replica has the writes of a script that has not ended.
+            (CommandId::Wait, _) => Reply::Integer(0),
+            (CommandId::Keys | CommandId::Scan | CommandId::DbSize | CommandId::RandomKey, _) => {
+                self.check_level(FeatureLevel::V4, "scripts can list keys")?;
+                self.list(decode_in(self.script.selection, spec, args, WallMillis(0))?)?
+            }
+            (CommandId::Publish | CommandId::SPublish, [_, channel, message]) => {
+                self.check_level(FeatureLevel::V4, "this command works")?;
+                self.check_write(true)?;
+                self.pass.bytes += PUBLICATION_BYTES + channel.len() + message.len();
+                let (channel, message) = ((*channel).into(), (*message).into());
+                let is_sharded = spec.id == CommandId::SPublish;
+                self.pass.publications.push(Publication { channel, message, is_sharded });
+                // It is sent after the commit, so nobody has received it.
+                Reply::Integer(0)
+            }
+            _ => not_allowed(),
+        })
+    }
+
+    /// A read of the whole keyspace. It is made between two attempts, so it is not atomic with them.
+    fn list(&mut self, command: Command) -> Result<Reply, Reply> {
+        let listing = self.script.listings.iter().find(|listing| listing.command == command);
+        let view = command.view();
+        let Some(reply) = listing.map(|listing| listing.reply.clone()) else {
+            let nothing = match view.op {
+                Op::Keys => Reply::Array(Vec::new()),
+                Op::Scan => Reply::Array(vec![Reply::Bulk(b"0".into()), Reply::Array(Vec::new())]),
+                Op::Size => Reply::Integer(0),
+                _ => Reply::Null,
+            };
+            self.ask(Question::Listing(command));
+            return Ok(nothing);
+        };
+        match reply {
+            Reply::Array(names) if view.op == Op::Keys => self.with_own_changes(&view, names),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Corrects the reply of `KEYS` by what the pass has written so far.
+    fn with_own_changes(&self, view: &CommandView<'_>, listed: Vec<Reply>) -> Result<Reply, Reply> {
+        let name = |reply| match reply {
+            Reply::Bulk(name) => Some(name),
+            Reply::Value(name) => Some(name.bytes().to_vec()),
+            _ => None,
+        };
+        let mut names: BTreeSet<_> = listed.into_iter().filter_map(name).collect();
+        let mut fuel = PATTERN_FUEL;
+        for (key, exists) in self.copies.written() {
+            let (database, name) = Database::split(key);
+            let too_complex =
+                || Reply::error("ERR the pattern takes too long to match; simplify it");
+            if database != view.database() {
+                continue;
+            } else if !exists {
+                names.remove(name);
+            } else if glob::matches(view.arg(0), name, &mut fuel).ok_or_else(too_complex)? {
+                names.insert(name.to_vec());
+            }
+        }
+        Ok(Reply::Array(names.into_iter().map(Reply::Bulk).collect()))
+    }
+
+    /// `what` is a subject with its verb.
+    fn check_level(&self, needed: FeatureLevel, what: &str) -> Result<(), Reply> {
+        match needed <= self.setting.level.max(FeatureLevel::V2) {
+            true => Ok(()),
+            false => Err(Reply::Error(format!(
+                "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl \
+                 status'"
+            ))),
+        }
+    }
+
+    fn check_write(&self, writes: bool) -> Result<(), Reply> {
+        match writes && self.script.is_read_only {
+            true => Err(Reply::error("ERR Write commands are not allowed from read-only scripts.")),
+            false => Ok(()),
+        }
+    }
+}
+
+fn not_allowed() -> Reply {
+    Reply::error("ERR This Redis command is not allowed from script")
+}

@@ -1,0 +1,157 @@
+//! Scripts that use keys which they do not declare, and collections on other nodes.
+
+use coracle_driver::testing::Cluster;
+use coracle_engine::testing::{TreeLimits, set_tree_limits, show};
+use coracle_engine::{FeatureLevel, Token};
+
+use crate::cross_shard::{
+    A, A2, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, eval, run, submit, total,
+};
+
+pub(super) fn begin(cluster: &mut Cluster, node: u32, body: &str, keys: &[&str]) -> Token {
+    let script = eval(cluster, body, keys, false);
+    submit(cluster, node, script)
+}
+
+pub(super) fn script(cluster: &mut Cluster, node: u32, body: &str, keys: &[&str]) -> String {
+    let token = begin(cluster, node, body, keys);
+    show(&cluster.wait(token))
+}
+
+/// Node 4 has no replica, and is sent no collection that it can do without.
+fn cluster_with_remote_collections() -> Cluster {
+    set_tree_limits(Some(TreeLimits { leaf_bytes: 64, children: 3, fetch_bytes: 0 }));
+    let mut cluster = cluster_of(3, 1);
+    cluster.add_spare(1);
+    cluster
+}
+
+#[test]
+pub(super) fn scripts_use_keys_that_they_do_not_declare() {
+    let mut cluster = cluster_of(3, 1);
+    call(&mut cluster, 1, &format!("MSET {A} {B} {B} {C} {C} 5"));
+    for (body, keys, want) in [
+        (format!("GET {A};GET $;INCR $"), &[A][..], format!("[${B} ${C} :6]")),
+        (format!("INCR {C};SET {A2} new"), &["unused"], "[:7 +OK]".to_owned()),
+        (format!("GET {A2};DEL {A2} {C};EXISTS {A} {C}"), &[], "[$new :2 :1]".to_owned()),
+        (format!("SELECT 0;RENAME {A} {C};GET {C}"), &[], format!("[+OK +OK ${B}]")),
+    ] {
+        assert_eq!(script(&mut cluster, 2, &body, keys), want, "wrong: {body}");
+    }
+    assert_eq!(call(&mut cluster, 3, &format!("MGET {A} {A2} {C}")), format!("[_ _ ${B}]"));
+    assert_nothing_is_left(&mut cluster);
+}
+
+#[test]
+fn undeclared_keys_wait_for_their_feature_level() {
+    let mut cluster = cluster_at(FeatureLevel::V3, 3, 1);
+    let reply = script(&mut cluster, 1, &format!("INCR {A};INCR {B}"), &[A]);
+    assert!(reply.starts_with("[:1 -TRYAGAIN scripts can use keys that they do not"), "{reply}");
+}
+
+#[test]
+fn a_script_that_needs_too_many_passes_writes_nothing() {
+    let mut cluster = cluster_of(1, 1);
+    let chain: String = (0..120).map(|link| format!(" k{link} k{}", link + 1)).collect();
+    call(&mut cluster, 1, &format!("MSET{chain}"));
+    let walk = |links| format!("INCR {A};GET k0{}", ";GET $".repeat(links));
+    let (long, short) = (walk(110), walk(20));
+    // They share a batch, which is cut.
+    let tokens = [&short, &long, &short].map(|body| begin(&mut cluster, 1, body, &[A]));
+    let [first, failed, last] = tokens.map(|token| show(&cluster.wait(token)));
+    assert!(first.starts_with("[:1 ") && first.ends_with(" $k21]"), "{first}");
+    assert!(failed.starts_with("-ERR not executed: after 100 runs"), "{failed}");
+    assert!(last.starts_with("[:2 "), "{last}");
+}
+
+#[test]
+fn scripts_list_keys_and_tell_the_time() {
+    let mut cluster = cluster_of(3, 1);
+    call(&mut cluster, 1, "MSET job:1 a job:2 b other c");
+    let body = "DEL job:1;SET job:3 c;SET more d;KEYS job:*;DBSIZE;PING;ECHO hi;PUBLISH news x";
+    let want = "[:1 +OK +OK [$job:2 $job:3] :3 +PONG $hi :0]";
+    assert_eq!(script(&mut cluster, 2, body, &[A]), want);
+    // The time names a key, so it must be the same in all passes.
+    let tokens = [0; 3].map(|_| begin(&mut cluster, 2, "TIME;GET other;TIME", &[A]));
+    let mut replies = tokens.map(|token| show(&cluster.wait(token))).to_vec();
+    for reply in &replies {
+        let (before, after) = reply[1..reply.len() - 1].split_once(" $c ").unwrap();
+        assert_eq!(before, after);
+        assert!(before.starts_with(&format!("[${} ", cluster.wall().0 / 1000)), "{before}");
+    }
+    replies.dedup();
+    assert_eq!(replies.len(), 3, "each script has its own microsecond");
+}
+
+/// The second pass fetches another key of the first one's shard.
+#[test]
+pub(super) fn a_write_between_two_passes_is_seen_whole_or_not_at_all() {
+    let mut cluster = cluster_of(3, 1);
+    cluster.add_spare(1);
+    let (pair, other) = (format!("{{{A}}}pair"), format!("{{{A}}}other"));
+    for delay in 0..12 {
+        call(&mut cluster, 1, &format!("MSET {A} 0 {pair} 0 {other} 0"));
+        let read = begin(&mut cluster, 4, &format!("GET {A};GET {pair}"), &[A]);
+        let copy = begin(&mut cluster, 4, &format!("GET {other};SET {B} $"), &[B]);
+        cluster.run(delay);
+        cluster.pause(4, true);
+        call(&mut cluster, 1, &format!("MSET {A} 1 {pair} 1"));
+        let is_early = call(&mut cluster, 1, &format!("GETSET {B} later")) == "$0";
+        call(&mut cluster, 1, &format!("SET {other} 1"));
+        cluster.pause(4, false);
+        let reply = show(&cluster.wait(read));
+        assert!(reply == "[$0 $0]" || reply == "[$1 $1]", "half: {reply}");
+        let reply = show(&cluster.wait(copy));
+        assert_eq!(reply, if is_early { "[$0 +OK]" } else { "[$1 +OK]" }, "stale after {delay}");
+        call(&mut cluster, 1, &format!("DEL {B}"));
+    }
+}
+
+/// Node 1 has all rows, so its replies are the right ones.
+#[test]
+fn commands_on_remote_collections_do_what_they_do_on_local_ones() {
+    let fill = "RPUSH l1 a b c;RPUSH l2 x;SADD s1 a b;SADD s2 c;ZADD z 1 a 2 b;HSET h a 1;SET t 1;\
+        XADD x1 1 a 1;XADD x2 1 b 2;XGROUP CREATE x1 g 0;XGROUP CREATE x2 g 0;EXPIRE l1 500";
+    let look = "LRANGE l1 0 -1;LRANGE l2 0 -1;SMEMBERS s1;SMEMBERS s2;ZRANGE z 0 -1;HGETALL h;\
+        XPENDING x1 g;XPENDING x2 g;PERSIST l1;TYPE new";
+    let mut cluster = cluster_with_remote_collections();
+    for body in [
+        "LPOP l1;HSET h $ 2;HINCRBY h a 5;HGET h a;ZADD z 0 $;LLEN l1",
+        "RPOPLPUSH l1 l2;LMOVE l2 l1 RIGHT LEFT;LMOVE l1 l1 LEFT RIGHT;LMOVE l1 new LEFT LEFT",
+        "LMOVE l1 t LEFT LEFT;LMOVE h l1 LEFT LEFT;LMOVE new l1 LEFT LEFT;LPUSH h a;GET l1",
+        "LPOP l2;EXISTS l2;RPUSH l2 y;DEL l1;RPUSH l1 z;EXPIRE h 9;HDEL h a;TTL h",
+        "SMOVE s1 s2 a;SMOVE s1 s2 nothing;SMOVE s2 new c;SMOVE s1 z b",
+        "LMPOP 3 new l2 l1 LEFT COUNT 2;LMPOP 2 l2 l1 RIGHT;ZMPOP 2 new z MAX",
+        "XREAD STREAMS x1 new x2 0 0 0;XREADGROUP GROUP g c STREAMS x1 x2 > >",
+        "XREADGROUP GROUP g c STREAMS x1 new > >",
+        "SADD s1 c;SINTERSTORE new s1 s2;RENAME l1 l2;ZUNIONSTORE z 2 z s1",
+    ] {
+        let [local, remote] = [1, 4].map(|node| {
+            call(&mut cluster, 1, "FLUSHALL");
+            script(&mut cluster, 1, fill, &[]);
+            (script(&mut cluster, node, body, &["l1"]), script(&mut cluster, 1, look, &[]))
+        });
+        assert_eq!(remote, local, "{body}");
+    }
+    let moved = crate::cross_shard::command(&cluster, "LMOVE l2 other LEFT LEFT");
+    assert_eq!(run(&mut cluster, 4, moved), "$a");
+    assert_eq!(total(&cluster, |it| it.transaction_conflicts), 0);
+    assert_nothing_is_left(&mut cluster);
+}
+
+#[test]
+pub(super) fn a_probe_reads_the_version_that_was_fetched() {
+    let mut cluster = cluster_with_remote_collections();
+    let (list, length) = (format!("{{{A}}}list"), format!("{{{A}}}length"));
+    let grow = format!("RPUSH {list} x;INCR {length}");
+    script(&mut cluster, 1, &grow, &[&list, &length]);
+    for delay in 0..8 {
+        let read = begin(&mut cluster, 4, &format!("LLEN {list};GET {length}"), &[&list, &length]);
+        cluster.run(delay);
+        cluster.pause(4, true);
+        script(&mut cluster, 1, &grow, &[&list, &length]);
+        cluster.pause(4, false);
+        let reply = show(&cluster.wait(read));
+        assert!([1, 2].iter().any(|n| reply == format!("[:{0} ${0}]", delay + n)), "half: {reply}");
+    }
+}
