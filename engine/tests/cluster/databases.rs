@@ -110,7 +110,9 @@ fn each_database_sees_only_its_own_keys() {
     cluster.assert_replicas_agree();
     check(&mut cluster, &[(7, "FLUSHALL", "+OK"), (1, "DBSIZE", ":0"), (15, "DBSIZE", ":0")]);
     cluster.assert_replicas_agree();
-    assert_eq!(cluster.core(addr(1, 0)).index_bytes(), cluster_bytes_when_empty());
+    // The receipts of forwarded writes outlast a flush.
+    let core = cluster.core(addr(1, 0));
+    assert_eq!(core.index_bytes() - core.stats().receipt_bytes, cluster_bytes_when_empty());
 }
 
 fn cluster_bytes_when_empty() -> u64 {
