@@ -71,7 +71,7 @@ pub use api::signal::Signal;
 pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus};
 pub use api::{
     CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,
-    Publication, ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock, Via,
+    ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock, Via,
 };
 pub use cluster_map::{ClusterMap, MapError, NodeInfo};
 pub use command::glob::matches_name;
@@ -86,6 +86,6 @@ pub use execute::workspace::{ScriptRunner, Workspace};
 pub use group::clocks::WallClocks;
 pub use ids::{BucketId, CoreAddr, CoreId, Database, SLOT_COUNT, SlotId, WallMillis};
 pub use recovery::{Recovery, inspect};
-pub use reply::{Outcome, Reply, Slice};
+pub use reply::{Outcome, Publication, Reply, Slice};
 pub use snapshot::consistency_state::Standing;
 pub use snapshot::section::SectionDraft;

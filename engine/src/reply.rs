@@ -9,6 +9,17 @@ use coracle_raft::{NodeId, Payload};
 
 use crate::planted::{Bug, planted};
 
+/// A message that a script has published. Its transaction is committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Publication {
+    /// The channel.
+    pub channel: Box<[u8]>,
+    /// The message.
+    pub message: Box<[u8]>,
+    /// It is of `SPUBLISH`.
+    pub is_sharded: bool,
+}
+
 /// A range of a shared payload, by which a stored value leaves the engine without a copy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Slice(Content);

@@ -3,8 +3,8 @@
 use coracle_engine::command::Script;
 use coracle_engine::{Reply, Workspace};
 
-/// The command `STOP` ends a script as a limit would. The word `$` is the last string that a command
-/// has answered, or `nil`.
+/// The command `STOP` ends a script as a limit would. The word `$` is the last string that a
+/// command has answered, or `nil`.
 pub(super) fn run(script: Script<'_>, keys: &mut Workspace) -> Result<Reply, Reply> {
     let (mut replies, mut last) = (Vec::new(), Vec::new());
     for line in script.body.split(|&byte| byte == b';') {

@@ -14,7 +14,7 @@ use crate::api::peer::PeerMessage;
 use crate::command::Command;
 use crate::snapshot::consistency_state::Standing;
 use crate::snapshot::section::SectionDraft;
-use crate::{BucketId, ClusterMap, CoreAddr, Reply, WallMillis};
+use crate::{BucketId, ClusterMap, CoreAddr, Publication, Reply, WallMillis};
 
 /// The driver's id for a client connection. Numbers should be small: the core keeps a list that is
 /// as long as the largest one. They may be used again after [`Input::ClientGone`].
@@ -293,17 +293,6 @@ pub struct NewLeader {
     pub term: Term,
     /// The node with the leader.
     pub leader: NodeId,
-}
-
-/// A message that a script has published. Its transaction is committed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Publication {
-    /// The channel.
-    pub channel: Box<[u8]>,
-    /// The message.
-    pub message: Box<[u8]>,
-    /// It is of `SPUBLISH`.
-    pub is_sharded: bool,
 }
 
 /// The append side of a core's write-ahead log.

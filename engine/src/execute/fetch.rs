@@ -2,8 +2,9 @@
 //!
 //! The answer to [`Op::Fetch`](crate::command::encoding::Op::Fetch) is a list: numbers, and then
 //! the values that were asked for. The numbers are one string of 8 bytes each, little-endian: the
-//! wall clock, the kinds of other transactions' locks, and then version and expiry of each key. With the flag
-//! [`WITH_LOG_TIME`] two more follow: whether the shard has log time, and what it is.
+//! wall clock, the kinds of other transactions' locks, and then version and expiry of each key.
+//! With the flag [`WITH_LOG_TIME`] two more follow: whether the shard has log time, and what it
+//! is.
 //!
 //! After the values, each key that holds a collection has a list: the key's number, the kind, and
 //! the rows. They are encoded, or a handle if the answer stays on the node, or null if they are not
@@ -11,11 +12,11 @@
 
 use std::sync::Arc;
 
+use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::two_phase::{HAS_REPLICA, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
 use crate::execute::carried_expiry::ShardTime;
 use crate::execute::partial_reply::PartialReply;
-use crate::execute::probe::Probed;
 use crate::execute::stop::{ReadBlocked, readable};
 use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::execute::{REPLY_BYTES_MAX, version};
@@ -81,6 +82,16 @@ pub(crate) struct Found {
     pub(crate) snapshot: Option<usize>,
     /// For a remote collection: what its leader has answered last.
     pub(crate) probed: Vec<Probed>,
+}
+
+/// A command on a remote collection, and what it has done there.
+#[derive(Debug)]
+pub(crate) struct Probed {
+    pub(super) command: Command,
+    pub(super) reply: Reply,
+    pub(super) edits: Vec<u8>,
+    pub(super) exists: bool,
+    pub(super) has_grown: bool,
 }
 
 /// The fetched state of one shard.

@@ -9,6 +9,7 @@ mod carried_expiry;
 mod collections;
 mod copies;
 mod dispatch;
+mod executor;
 pub(crate) mod fetch;
 mod generic;
 mod keys;

@@ -12,7 +12,6 @@ use crate::command::encoding::{CommandView, Op};
 use crate::execute::copies::Copies;
 use crate::execute::fetch::Need;
 use crate::execute::lookups::KeyLookups;
-use crate::execute::remote::RemoteCalls;
 use crate::execute::script_calls::Running;
 use crate::execute::work_budget::WorkBudget;
 use crate::execute::workspace::{Known, ScriptRunner, Workspace};
@@ -64,6 +63,14 @@ pub(super) struct Pass {
     pub(super) is_cancelled: bool,
     /// A watched key has changed.
     is_watch_broken: bool,
+}
+
+/// The commands of one pass on one remote collection.
+#[derive(Debug, Default)]
+pub(super) struct RemoteCalls {
+    pub(super) commands: Vec<Command>,
+    /// The position in the batch of the command that made the first call without an answer.
+    pub(super) unanswered_from: Option<usize>,
 }
 
 /// What a command answers and publishes once its batch is committed.
@@ -149,7 +156,7 @@ impl Workspace {
         questions.extend(remote.into_iter().filter_map(|(key, calls)| {
             Some((calls.unanswered_from?, Question::Probe(key, calls.commands)))
         }));
-        // `WATCH` needs each version on its own. In a batch, an earlier command may have changed it.
+        // `WATCH` needs each version on its own. An earlier command of a batch may have changed it.
         let is_certain =
             (is_watch_broken || batch[0].command.op() == Op::Version) && results.len() == 1;
         let touched = mem::replace(&mut self.copies, Copies::new(0)).into_keys();

@@ -12,10 +12,10 @@ use crate::command::Command;
 use crate::command::encoding::CommandView;
 use crate::command::properties::Role;
 use crate::execute::copies::Copies;
-use crate::execute::fetch::Found;
+use crate::execute::executor::Executor;
+use crate::execute::fetch::{Found, Probed};
 use crate::execute::values::Values;
 use crate::execute::work_budget::WorkBudget;
-use crate::execute::workspace::Executor;
 use crate::execute::{REPLY_BYTES_MAX, version};
 use crate::planted::{Bug, planted};
 use crate::store::{Bucket, decode_reply, encode_reply};
@@ -26,16 +26,6 @@ const EXISTS: u8 = 1;
 const GROWN: u8 = 2;
 /// Work after which a probe begins no further command, in elements that are looked at.
 const WORK_MAX: u64 = 4_000_000;
-
-/// A command on a remote collection, and what it has done there.
-#[derive(Debug)]
-pub(crate) struct Probed {
-    pub(super) command: Command,
-    pub(super) reply: Reply,
-    pub(super) edits: Vec<u8>,
-    pub(super) exists: bool,
-    pub(super) has_grown: bool,
-}
 
 /// Whether a leader can execute a command on the collection of this key.
 pub(super) fn accepts(view: &CommandView<'_>, key: &[u8]) -> bool {

@@ -17,14 +17,6 @@ use crate::execute::workspace::Workspace;
 use crate::store::Kind;
 use crate::{Reply, SlotId};
 
-/// The commands of one pass on one remote collection.
-#[derive(Debug, Default)]
-pub(super) struct RemoteCalls {
-    pub(super) commands: Vec<Command>,
-    /// The position in the batch of the command that made the first call without an answer.
-    pub(super) unanswered_from: Option<usize>,
-}
-
 impl Workspace {
     /// Whether a key has a collection without its rows.
     pub(super) fn is_remote(&self, key: &[u8]) -> bool {

@@ -137,7 +137,7 @@ impl Workspace {
         })
     }
 
-    /// A read of the whole keyspace. It is made between two attempts, so it is not atomic with them.
+    /// A read of the whole keyspace. It is made between two attempts, and is not atomic with them.
     fn list(&mut self, command: Command) -> Result<Reply, Reply> {
         let listing = self.script.listings.iter().find(|listing| listing.command == command);
         let view = command.view();

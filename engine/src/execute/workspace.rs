@@ -6,24 +6,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use ahash::RandomState;
-use coracle_raft::Payload;
-
-use crate::command::encoding::{CommandView, Op};
-use crate::command::{Access, Script};
-use crate::execute::copies::{BYTES_MAX, Copies, WRITTEN};
-use crate::execute::dispatch;
+use crate::command::Script;
+use crate::command::encoding::CommandView;
+use crate::execute::copies::{BYTES_MAX, Copies};
+use crate::execute::executor::Executor;
 use crate::execute::fetch::{Found, Need};
-use crate::execute::keys::Items;
-use crate::execute::log_command::LogCommand;
-use crate::execute::lookups::KeyLookups;
 use crate::execute::passes::{Pass, Question};
 use crate::execute::script_calls::Running;
-use crate::execute::values::Values;
 use crate::execute::work_budget::WorkBudget;
-use crate::store::LogClock;
-use crate::values::cache::Cache;
-use crate::values::located::Fetched;
 use crate::{FeatureLevel, Reply};
 
 /// Keys of one command, or of one batch: a core goes through them in one turn.
@@ -65,14 +55,6 @@ pub(crate) struct Setting {
     pub(crate) level: FeatureLevel,
     /// Neither replies nor changes depend on what the keys hold, so nothing was fetched.
     pub(crate) is_blind: bool,
-}
-
-/// Calls handlers on copies.
-pub(super) struct Executor {
-    clock: LogClock,
-    /// Keeps nothing: all values are in memory.
-    cache: Cache,
-    pub(super) lookups: KeyLookups,
 }
 
 impl fmt::Debug for Workspace {
@@ -163,43 +145,4 @@ pub(crate) fn too_many_keys() -> Reply {
         "ERR a script, or a command or transaction on several buckets, may have {KEYS_MAX} keys; \
          split it"
     ))
-}
-
-impl Executor {
-    pub(super) fn new(wall: u64) -> Self {
-        let cache = Cache::new(0, RandomState::with_seeds(1, 2, 3, 4));
-        Self { clock: clock_at(wall), cache, lookups: KeyLookups::default() }
-    }
-
-    /// All keys of the command have copies, with as much as it needs of them.
-    pub(super) fn execute(
-        &mut self,
-        copies: &mut Copies,
-        view: &CommandView<'_>,
-        budget: &WorkBudget,
-    ) -> Reply {
-        // `PEXPIRETIME` is to say what the shard that had the expiry says.
-        let source = (view.op == Op::Ttl).then(|| copies.expiry_source(view.key())).flatten();
-        let (items, clock) = (Items::Copies(copies), self.clock);
-        if let Err(refusal) = dispatch::count_strings(&items, clock, view, budget) {
-            return refusal.into();
-        }
-        budget.begin_reply(0);
-        let fetched = Fetched::new();
-        let mut values = Values::new(&mut self.cache, None, &fetched);
-        if view.op.access() == Access::Read {
-            let now = source.map_or(clock, clock_at);
-            let reply = dispatch::read(items, &mut values, view, (clock, now), budget);
-            self.lookups += values.lookups;
-            return reply.expect("all values are in memory, and time stands still");
-        }
-        let (view, payload) = (*view, &Payload::new(view.bytes(), 0));
-        let command =
-            LogCommand { view, payload, location: None, index: WRITTEN, clock, needs_reply: true };
-        dispatch::write(items, &mut values, &command, budget)
-    }
-}
-
-const fn clock_at(wall: u64) -> LogClock {
-    LogClock { log: 0, ahead: Some(wall.cast_signed()) }
 }

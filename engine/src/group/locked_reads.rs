@@ -55,7 +55,7 @@ impl Group {
     }
 
     /// Whether held reads are to be served before the next entry is applied. If one lock followed
-    /// another within a turn, a read that has to wait for later locks would never see its keys free.
+    /// another within a turn, a read that has to wait for later locks would never see free keys.
     pub(super) fn serves_reads_first(&self) -> bool {
         let is_prepare = |next: &Committed| {
             next.command

@@ -96,8 +96,8 @@ pub(super) fn a_write_between_two_passes_is_seen_whole_or_not_at_all() {
         cluster.run(delay);
         cluster.pause(4, true);
         call(&mut cluster, 1, &format!("MSET {A} 1 {pair} 1"));
-        let is_early = call(&mut cluster, 1, &format!("GETSET {B} later")) == "$0";
         call(&mut cluster, 1, &format!("SET {other} 1"));
+        let is_early = call(&mut cluster, 1, &format!("GET {B}")) == "$0";
         cluster.pause(4, false);
         let reply = show(&cluster.wait(read));
         assert!(reply == "[$0 $0]" || reply == "[$1 $1]", "half: {reply}");

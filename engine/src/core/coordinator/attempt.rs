@@ -21,19 +21,49 @@ use crate::command::encoding::Op;
 use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase;
 use crate::core::context::Context;
+use crate::core::coordinator::decision_delivery::DecisionDelivery;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
-use crate::core::coordinator::queues::{QueueId, Queued, Queues};
+use crate::core::coordinator::queues::{QueueId, Queued, Queues, has_leader};
 use crate::core::coordinator::reading::Reading;
-use crate::core::coordinator::{Shared, has_leader};
 use crate::execute::passes::{Evaluation, Executed};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{Origin, Task, TaskOutcome, not_served};
 use crate::sorted::SortedMap;
-use crate::{FeatureLevel, ReadMode, Reply, SlotId};
+use crate::store::mix;
+use crate::{FeatureLevel, Job, Publication, ReadMode, Reply, SlotId, Token};
 
 /// Conflicts after which a command locks all keys that it knows.
 const UNLOCKED_ATTEMPTS: u32 = 3;
+
+/// The state that all attempts of a core share.
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    /// Distinguishes its transaction ids from those of other cores, and from those before a
+    /// restart.
+    pub(super) name: u64,
+    /// The highest number of a transaction id that it has used, or knows to be refused.
+    pub(super) txn_number: u64,
+    /// The next microsecond that no script has been told.
+    pub(super) next_time_us: u64,
+    /// Bytes that the other attempts have fetched.
+    pub(super) fetched_bytes: usize,
+    pub(super) decisions: DecisionDelivery,
+    pub(super) jobs: Vec<Job>,
+    pub(super) publications: Vec<(Token, Publication)>,
+}
+
+impl Shared {
+    /// The first of `count` microseconds for `TIME`. Scripts use them as unique names, so a core
+    /// repeats none, and begins at a random place in each millisecond.
+    pub(super) fn time_us(&mut self, wall: u64, count: u64) -> u64 {
+        let now = wall * 1000 + mix(self.name, !self.txn_number) % 500;
+        let was_set_back = self.next_time_us > now + 1_000_000;
+        let first = if was_set_back { now } else { now.max(self.next_time_us) };
+        self.next_time_us = first + count;
+        first
+    }
+}
 
 /// The state that an attempt borrows for one step.
 pub(super) struct Work<'a> {

@@ -14,7 +14,6 @@ use crate::command::Command;
 use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase::{self, UNACKNOWLEDGED, Verdict};
 use crate::core::context::Context;
-use crate::core::coordinator::NODE_BITS;
 use crate::core::peer_table::Link;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome};
@@ -33,6 +32,9 @@ const DECIDED_TICKS: u64 = 256;
 const RECOVERED_MAX: usize = 4096;
 /// Decisions that one entry drops.
 const FORGOTTEN_MAX: usize = 1024;
+
+/// The bits of a coordinator's name that are those of its node's id.
+pub(super) const NODE_BITS: u64 = 0xFFF;
 
 /// The id of commands whose answers do not matter.
 const UNANSWERED: u64 = 0;

@@ -16,29 +16,22 @@ mod attempt;
 mod commit;
 mod decision_delivery;
 mod plan;
-mod queues;
+pub(super) mod queues;
 mod reading;
 
 use std::collections::BTreeMap;
 
 use coracle_raft::{GroupId, NodeId};
 
-use self::attempt::{Attempt, Work};
-use self::decision_delivery::DecisionDelivery;
-pub(super) use self::queues::{BATCH_MAX, QueueId};
-use self::queues::{Queued, Queues};
-use crate::command::Command;
+use self::attempt::{Attempt, Shared, Work};
+use self::decision_delivery::NODE_BITS;
+use self::queues::{QueueId, Queued, Queues};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Cost;
 use crate::core::Core;
-use crate::core::context::Context;
 use crate::core::requests::admission;
 use crate::request::{Origin, Task, TaskOutcome, cross_slot, not_upgraded, overloaded, refused};
-use crate::store::mix;
-use crate::{CoreAddr, Effects, FeatureLevel, Job, JobDone, Publication, ReadMode, Token, Via};
-
-/// The bits of a coordinator's name that are those of its node's id.
-const NODE_BITS: u64 = 0xFFF;
+use crate::{CoreAddr, Effects, FeatureLevel, JobDone, ReadMode, Via};
 
 /// The commands that one core coordinates.
 #[derive(Debug)]
@@ -47,35 +40,6 @@ pub(super) struct Coordinator {
     last_id: u64,
     attempts: BTreeMap<u64, Attempt>,
     shared: Shared,
-}
-
-/// The state that all attempts of a core share.
-#[derive(Debug, Default)]
-struct Shared {
-    /// Distinguishes its transaction ids from those of other cores, and from those before a
-    /// restart.
-    name: u64,
-    /// The highest number of a transaction id that it has used, or knows to be refused.
-    txn_number: u64,
-    /// The next microsecond that no script has been told.
-    next_time_us: u64,
-    /// Bytes that the other attempts have fetched.
-    fetched_bytes: usize,
-    decisions: DecisionDelivery,
-    jobs: Vec<Job>,
-    publications: Vec<(Token, Publication)>,
-}
-
-impl Shared {
-    /// The first of `count` microseconds for `TIME`. Scripts use them as unique names, so a core
-    /// repeats none, and begins at a random place in each millisecond.
-    fn time_us(&mut self, wall: u64, count: u64) -> u64 {
-        let now = wall * 1000 + mix(self.name, !self.txn_number) % 500;
-        let was_set_back = self.next_time_us > now + 1_000_000;
-        let first = if was_set_back { now } else { now.max(self.next_time_us) };
-        self.next_time_us = first + count;
-        first
-    }
 }
 
 impl Coordinator {
@@ -106,21 +70,6 @@ impl Coordinator {
         effects.jobs.append(&mut self.shared.jobs);
         effects.publications.append(&mut self.shared.publications);
     }
-}
-
-/// Whether a coordinated command may be in a queue with others. A decision saves one reply of a
-/// session, and reads have no commit to share.
-pub(super) fn may_share_queue(command: &Command, ctx: &Context) -> bool {
-    ctx.config.map.level() >= FeatureLevel::V4 && !command.has_tag() && command.view().may_write()
-}
-
-/// Whether a shard has a leader that this core can reach, and has heard of lately.
-fn has_leader(ctx: &Context, group: GroupId) -> bool {
-    let Some(node) = ctx.current_leader(group) else { return false };
-    let at = CoreAddr { node, core: ctx.config.map.core_of(group) };
-    let age = ctx.ticks - ctx.peers.hint(group).told_at;
-    at == ctx.config.addr
-        || (ctx.peers.is_linked(at) && age <= 2 * u64::from(ctx.config.leads_interval_ticks))
 }
 
 impl Core {

@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use coracle_raft::GroupId;
 
+use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::core::context::Context;
-use crate::core::coordinator::{has_leader, may_share_queue};
 use crate::execute::passes::Listing;
 use crate::execute::workspace::{KEYS_MAX, too_many_keys};
 use crate::request::{Origin, Task, TaskOutcome, contended, not_served, not_upgraded};
 use crate::sorted::SortedSet;
-use crate::{ClientId, FeatureLevel, Reply, SlotId};
+use crate::{ClientId, CoreAddr, FeatureLevel, Reply, SlotId};
 
 /// Commands of a batch.
 pub(in crate::core) const BATCH_MAX: usize = 128;
@@ -58,7 +58,7 @@ pub(super) struct Queued {
     pub(super) listings: Vec<Arc<Listing>>,
     /// Why its last attempt was refused, if another one may pass.
     pub(super) refusal: Option<TaskOutcome>,
-    /// It belongs to a session and is refused for good, with this answer unless the session has one.
+    /// It belongs to a session and is refused for good: the answer, unless the session has one.
     pub(super) ending: Option<TaskOutcome>,
     bytes: usize,
 }
@@ -320,4 +320,19 @@ impl Queues {
             }
         }
     }
+}
+
+/// Whether a coordinated command may be in a queue with others. A decision saves one reply of a
+/// session, and reads have no commit to share.
+pub(in crate::core) fn may_share_queue(command: &Command, ctx: &Context) -> bool {
+    ctx.config.map.level() >= FeatureLevel::V4 && !command.has_tag() && command.view().may_write()
+}
+
+/// Whether a shard has a leader that this core can reach, and has heard of lately.
+pub(super) fn has_leader(ctx: &Context, group: GroupId) -> bool {
+    let Some(node) = ctx.current_leader(group) else { return false };
+    let at = CoreAddr { node, core: ctx.config.map.core_of(group) };
+    let age = ctx.ticks - ctx.peers.hint(group).told_at;
+    at == ctx.config.addr
+        || (ctx.peers.is_linked(at) && age <= 2 * u64::from(ctx.config.leads_interval_ticks))
 }

@@ -1,5 +1,5 @@
-//! The reads of an attempt: it fetches the declared keys, and then answers the questions of one pass
-//! after the other, until a pass counts.
+//! The reads of an attempt: it fetches the declared keys, and then answers the questions of one
+//! pass after the other, until a pass counts.
 
 use std::mem;
 
@@ -10,9 +10,9 @@ use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
 use crate::core::coordinator::plan::{Plan, ShardKeys};
 use crate::execute::REPLY_BYTES_MAX;
-use crate::execute::fetch::{Need, ShardState, too_large_to_send, too_long_to_fetch};
+use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
 use crate::execute::passes::{Evaluation, Listing, Member, Question};
-use crate::execute::probe::{self, Probed};
+use crate::execute::probe;
 use crate::execute::workspace::{KEYS_MAX, Known, Setting, Workspace, too_many_keys};
 use crate::planted::{Bug, planted};
 use crate::request::{TaskOutcome, overloaded};
@@ -346,7 +346,7 @@ impl Attempt {
 
 fn too_many_passes(passes: u32) -> Reply {
     Reply::Error(format!(
-        "ERR not executed: after {passes} runs the script still uses keys that it has not declared, \
-         each found through the one before; pass them as KEYS, or split the script"
+        "ERR not executed: after {passes} runs the script still uses keys that it has not \
+         declared, each found through the one before; pass them as KEYS, or split the script"
     ))
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::coordinator::{BATCH_MAX, QueueId};
+use crate::core::coordinator::queues::{BATCH_MAX, QueueId};
 use crate::{BucketId, Token};
 
 /// Claims of one client, beyond which a command can only join a queue.

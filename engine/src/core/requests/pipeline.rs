@@ -14,7 +14,7 @@ use coracle_raft::{GroupId, Term};
 use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::core::Core;
-use crate::core::coordinator::may_share_queue;
+use crate::core::coordinator::queues::may_share_queue;
 use crate::core::requests::claims::{Claim, Turn};
 use crate::core::requests::forwarded_batch::Sent;
 use crate::core::requests::lanes::{Lane, Order, Retry, Waiting};
