@@ -142,7 +142,7 @@ fn a_script_runs_in_the_database_of_its_caller() {
         &mut client,
         &[
             (incr, "[$k :1]"),
-            (away, "-ERR the script uses the key '[db2]k'"),
+            (away, "_"),
             (back, "$1"),
             ("EVAL return(redis.pcall('select',16)) 0", "-ERR DB index is out of range"),
             ("EVAL return(redis.call('select',9)) 0", "+OK"),

@@ -2,6 +2,7 @@
 
 use std::thread;
 
+use coracle_control::Change;
 use coracle_engine::{FeatureLevel, Reply, SlotId};
 
 use crate::common::client::{Client, bulk, text};
@@ -164,10 +165,10 @@ fn the_cache_keeps_the_order_of_a_pipeline_and_its_limit() {
 }
 
 #[test]
-fn a_script_reaches_its_keys_only_and_keeps_its_writes_after_an_error() {
+fn a_script_calls_what_it_may_and_keeps_its_writes_after_an_error() {
     let cluster = single("--log info");
     let client = &mut cluster.nodes[0].client();
-    for call in ["'GET', 'other'", "'FLUSHALL'", "'EVAL', 'return 1', 0", "'MULTI'", "'TIME'"] {
+    for call in ["'GET'", "'FLUSHALL'", "'EVAL', 'return 1', 0", "'MULTI'", "'SUBSCRIBE', 'c'"] {
         assert_error(&eval(client, &format!("redis.call({call})"), &["k"], &[]), "user_script:1");
     }
     let declared = |flags: &str| format!("#!lua flags={flags}\n{SET_THEN}");
@@ -190,6 +191,38 @@ fn a_script_reaches_its_keys_only_and_keeps_its_writes_after_an_error() {
         client.send(&["EVAL", typed, "0"]).expect("the node reads");
         assert_eq!(client.read_exact(want.len()).expect("a reply"), want.as_bytes());
     }
+}
+
+/// Two sets of three nodes, so that every node lacks one of the two large collections. The script
+/// is long enough to be referred to, and names a key by chance, which all passes must agree on.
+#[test]
+fn a_script_of_a_job_queue_works_on_all_of_six_nodes_and_publishes_once() {
+    let mut cluster = start(&Options::default());
+    cluster.join(3);
+    cluster.change(&Change::Join([(2, vec![4, 5, 6])].into()));
+    for (shard, set) in [(0, 1), (3, 2)] {
+        cluster.change(&Change::Move { shard, set });
+    }
+    cluster.settle();
+    let (keys, ids) = (key_per_shard(), Cluster::keys("a job with a long name", 5000));
+    let (mut client, mut subscriber) = (cluster.nodes[0].client(), cluster.nodes[5].client());
+    for list in [&keys[0], &keys[3]] {
+        let words = ["RPUSH", list].into_iter().chain(ids.iter().map(String::as_str));
+        assert_eq!(client.call(&words.collect::<Vec<_>>()).expect("a reply"), Reply::Integer(5000));
+    }
+    subscriber.run("SUBSCRIBE taken");
+    let body = "local id = redis.call('LMOVE', KEYS[1], KEYS[2], 'LEFT', 'RIGHT') \
+                redis.call('INCR', 'chance:' .. math.random(1000000) .. redis.call('TIME')[2]) \
+                redis.call('PUBLISH', 'taken', id) \
+                return {redis.call('GET', id), redis.call('LLEN', KEYS[2])}";
+    for ((node, id), length) in cluster.nodes.iter().zip(&ids).zip(5001..) {
+        client.call(&["SET", id, "data"]).expect("a reply");
+        let reply = eval(&mut node.client(), &format!("{body:1000}"), &[&keys[0], &keys[3]], &[]);
+        assert_eq!(reply, Reply::Array(vec![bulk("data"), Reply::Integer(length)]));
+        let message = Reply::Array(vec![bulk("message"), bulk("taken"), bulk(id)]);
+        assert_eq!(subscriber.reply().expect("a message"), message);
+    }
+    assert_eq!(client.run("DBSIZE"), Reply::Integer(2 + 6 + 6));
 }
 
 #[test]
