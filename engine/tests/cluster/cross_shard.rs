@@ -149,13 +149,12 @@ fn core_ports_refuse_and_redirect() {
 }
 
 #[test]
-fn one_bucket_needs_one_entry() {
+fn one_shard_needs_one_entry() {
     let mut cluster = cluster_of(3, 3);
-    let both = eval(&cluster, &format!("INCR {A};DECR {{{A}}}2"), &[A], false);
+    let both = multi(&cluster, &[], &[format!("INCR {A}"), format!("DECR {A2}")]);
     let mset = command(&cluster, &format!("MSET {A} 1 {A2} 2"));
     let mget = command(&cluster, &format!("MGET {A} {A2} {B}"));
-    for (command, want, entries) in
-        [(mset, "+OK", 4), (both, "[:2 :-1]", 1), (mget, "[$2 $2 _]", 0)]
+    for (command, want, entries) in [(mset, "+OK", 1), (both, "[:2 :1]", 1), (mget, "[$2 $1 _]", 0)]
     {
         let before = total(&cluster, |it| it.proposals);
         assert_eq!(run(&mut cluster, 2, command), want);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!                  ┌─ questions ─┐   ┌► Verifying               nothing changes, and no locks
-//!  [Locking] ─► Fetching ─► Evaluating ─► Applying               one bucket
+//!  [Locking] ─► Fetching ─► Evaluating ─► Applying               one shard
 //!                  Listing ◄─────┘   └► Preparing ─► Deciding   several, or a session
 //! ```
 //!

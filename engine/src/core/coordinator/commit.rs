@@ -1,4 +1,4 @@
-//! The writes of an attempt: one entry on one bucket, or two-phase commit.
+//! The writes of an attempt: one entry on one shard, or two-phase commit.
 
 use std::mem;
 
@@ -8,6 +8,7 @@ use crate::command::two_phase::{self, AGAIN, EXTENDS, Verdict, Vote};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
+use crate::core::coordinator::plan::ShardKeys;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
 use crate::sorted::SortedMap;
@@ -36,13 +37,8 @@ impl Attempt {
             participants.insert(map.group_of_slot(slot), slot);
         }
         self.participants = participants.values().copied().collect();
-        // A session of the core tells the outcome of an entry on one bucket. Below level 4 nothing
-        // does, so an entry on several is as good.
-        let is_one_entry = match level >= FeatureLevel::V4 {
-            true => participants.is_empty(),
-            false => self.locks.iter().all(|shard| shard.group == map.group_of_slot(first)),
-        };
-        if is_one_entry && shards.len() == 1 && !self.has_tag() {
+        let is_there = |shard: &ShardKeys| shards.contains_key(&shard.group);
+        if shards.len() == 1 && self.locks.iter().all(is_there) && !self.has_tag() {
             self.stage = Stage::Applying;
             let apply = two_phase::apply(self.holder(), shards.values().next().expect("one"));
             let was_locked = self.holder().is_some();
