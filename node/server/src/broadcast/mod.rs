@@ -399,7 +399,7 @@ impl<W> Broadcast<W> {
         match frame {
             Frame::Item { position, .. } if position != sender.next => {}
             Frame::Item { body: [], .. } => {
-                (sender.next, sender.owes_ack) = (sender.next + 1, true)
+                (sender.next, sender.owes_ack) = (sender.next + 1, true);
             }
             Frame::Item { body, .. } => {
                 let body_bytes = body.len();

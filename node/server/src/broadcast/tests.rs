@@ -248,12 +248,15 @@ fn messages_arrive_in_order_and_once_or_their_loss_is_told() {
     let (first, count) = soak.map_or((0, 50), |seed| (seed, 2000));
     let mut with_losses = 0;
     for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
-        println!("seed {seed}");
-        let (mut world, mut rng) = (World::new(), Rng::with_seed(seed));
-        let faults = rng.u32(..25);
-        (0..1500).for_each(|_| world.random_step(&mut rng, faults));
-        world.heal();
-        with_losses += u64::from(world.losses > 0);
+        let run = || {
+            let (mut world, mut rng) = (World::new(), Rng::with_seed(seed));
+            let faults = rng.u32(..25);
+            (0..1500).for_each(|_| world.random_step(&mut rng, faults));
+            world.heal();
+            world.losses > 0
+        };
+        let has_losses = std::panic::catch_unwind(run).unwrap_or_else(|_| panic!("seed {seed}"));
+        with_losses += u64::from(has_losses);
     }
     assert!((count / 10..count).contains(&with_losses), "{with_losses} of {count} had losses");
 }
