@@ -132,7 +132,8 @@ impl World {
             let has_counter = core.version_of(map.controller(), b"{config}/clients").is_some();
             Some(core.content(map.controller())?.1.keys - u64::from(has_counter))
         });
-        let is_ordered = self.hosts.iter().any(|host| !host.askers.is_empty());
+        let is_ordered =
+            self.hosts.iter().any(|host| host.askers.values().any(|asker| !asker.blocks));
         self.groups()
             .find_map(|group| self.misplacement(group, &map))
             .or_else(|| self.unsettled_node(newest))

@@ -21,6 +21,9 @@ use crate::orders::OPERATOR;
 use crate::queue::Micros;
 use crate::storage::Storage;
 
+/// In place of the index of a client, for a command that may block for ever.
+pub(crate) const SLEEPER: usize = usize::MAX - 1;
+
 /// Ticks of a core after which it must have answered a command: the time until it gives up finding
 /// a leader, that until it gives up waiting for the leader's answer, and a little more.
 const ANSWER_TICKS_MAX: u64 = 220;
@@ -39,6 +42,8 @@ pub(crate) struct Connection {
     /// The pipeline that it has sent last.
     serial: u64,
     unanswered: usize,
+    /// The client has closed its side.
+    is_half_closed: bool,
 }
 
 /// The client that waits for the reply to a token.
@@ -51,6 +56,7 @@ pub(crate) struct Asker {
     pub(crate) protocol: Protocol,
     /// The tick of its core by which it must have been answered.
     pub(crate) due: u64,
+    pub(crate) blocks: bool,
 }
 
 /// The state of a replica at its last trace event.
@@ -174,6 +180,12 @@ impl Host {
         self.submit((OPERATOR, serial), manner, vec![command], 1, at);
     }
 
+    /// Takes a command that may block for ever.
+    pub(crate) fn take_sleeper(&mut self, serial: u64, command: Command, at: WallMillis) {
+        let manner = (Via::Plain, ReadMode::Leader, Protocol::default());
+        self.submit((SLEEPER, serial), manner, vec![command], u32::MAX.into(), at);
+    }
+
     /// The layout that its running core follows.
     pub(crate) fn layout(&self) -> &Arc<ClusterMap> {
         &self.core.as_ref().expect("only running cores are asked").config().map
@@ -197,7 +209,9 @@ impl Host {
             // each with a deadline of its own.
             parts += if command.is_keyspace_wide() { ANSWER_PARTS } else { parts_each };
             let due = self.ticks + parts * ANSWER_TICKS_MAX;
-            self.askers.insert(token, Asker { connection, client, serial, step, protocol, due });
+            let blocks = command.blocks();
+            self.askers
+                .insert(token, Asker { connection, client, serial, step, protocol, due, blocks });
             self.connections[connection.0 as usize].unanswered += 1;
             let request = Request { client: connection, token, via, read_mode, at, command };
             core.handle(Input::Request(request));
@@ -208,8 +222,10 @@ impl Host {
     /// give that the client does not wait for any more.
     fn connect(&mut self, client: usize, serial: u64) -> ClientId {
         let is_free = |connection: &Connection| connection.unanswered == 0;
-        let own = |connection: &Connection| is_free(connection) && connection.client == client;
-        let new = Connection { client, serial, unanswered: 0 };
+        let own = |connection: &Connection| {
+            is_free(connection) && connection.client == client && !connection.is_half_closed
+        };
+        let new = Connection { client, serial, unanswered: 0, is_half_closed: false };
         let index = self.connections.iter().position(own).unwrap_or_else(|| {
             let index = self.connections.iter().position(is_free).unwrap_or_else(|| {
                 self.connections.push(new);
@@ -233,10 +249,27 @@ impl Host {
 
     /// Closes the connection by which a client sent this pipeline.
     pub(crate) fn client_gone(&mut self, client: usize, serial: u64) {
-        let sent = |open: &Connection| (open.client, open.serial) == (client, serial);
-        if let Some(index) = self.connections.iter().position(sent) {
+        if let Some(index) = self.connection_of(client, serial) {
             self.close(index);
         }
+    }
+
+    /// As [`Host::client_gone`], but only the client's side is closed.
+    pub(crate) fn client_leaves(&mut self, client: usize, serial: u64) {
+        if let (Some(index), Some(core)) = (self.connection_of(client, serial), &mut self.core) {
+            self.connections[index].is_half_closed = true;
+            core.client_leaves(ClientId(index as u32));
+        }
+    }
+
+    /// Whether this pipeline is a blocked command without a try under way.
+    pub(crate) fn sleeps(&self, client: usize, serial: u64) -> bool {
+        let found = self.connection_of(client, serial).zip(self.core.as_ref());
+        found.is_some_and(|(index, core)| core.is_asleep(ClientId(index as u32)))
+    }
+
+    fn connection_of(&self, client: usize, serial: u64) -> Option<usize> {
+        self.connections.iter().position(|open| (open.client, open.serial) == (client, serial))
     }
 
     /// Counts a tick. Returns a command whose reply is overdue, if any.

@@ -40,7 +40,10 @@ impl Plan {
     #[must_use]
     pub fn with_leases(mut self, profile: Profile) -> Self {
         let mut rng = Rng::new(self.seed, "leases");
-        let is_optional = matches!(profile, Profile::TransactionMoves | Profile::CollectionMoves);
+        let is_optional = matches!(
+            profile,
+            Profile::TransactionMoves | Profile::CollectionMoves | Profile::QueueMoves
+        );
         if profile != Profile::Leases && !(is_optional && rng.chance(0.2)) {
             return self;
         }

@@ -93,6 +93,12 @@ counters! {
     totals_checked,
     /// Answered commands on collections.
     collection_commands,
+    /// Answered commands that could block.
+    blocking_commands,
+    /// Clients that left while their blocking command slept.
+    waiters_left,
+    /// Commands that blocked until the faults were over, and got their elements.
+    sleepers_woken,
     /// Times a script was run.
     scripts_run,
     /// Scripts that were killed after their calls.

@@ -157,6 +157,7 @@ fn phases(world: &mut World) -> Step {
     heal_everything(world);
     world.expect_refusals()?;
     world.settle()?;
+    world.wake_sleepers()?;
     world.repeat_everything()?;
     world.read_all_sets()?;
     world.expect_no_leftovers()?;
@@ -516,6 +517,18 @@ mod tests {
         assert!(all.collection_commands >= 2000 && all.cross_shard_writes >= 80, "{all:?}");
         assert!(all.snapshots.min(all.checkpoints).min(all.watches_held) >= 16, "{all:?}");
         assert!(all.outcomes_learned > 0, "{all:?}");
+    }
+
+    #[test]
+    fn waiters_are_served_leave_and_sleep_through_faults() {
+        let options = Options { profile: Profile::QueueMoves, ..MOVES };
+        let mut all = Counters::default();
+        for outcome in (0..6).map(|seed| run(seed, &options, None)) {
+            assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+            all.merge(&outcome.counters);
+        }
+        assert!(all.blocking_commands >= 100 && all.sleepers_woken >= 18, "{all:?}");
+        assert!(all.waiters_left > 0, "{all:?}");
     }
 
     #[test]

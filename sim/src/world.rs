@@ -12,7 +12,7 @@ use crate::certainty_samples::Certainty;
 use crate::client::Client;
 use crate::event::{Event, Step};
 use crate::history::Op;
-use crate::host::{Host, Node, Seen, Service};
+use crate::host::{Host, Node, SLEEPER, Seen, Service};
 use crate::invariants::{DIGESTS, Invariants};
 use crate::keyspace_ops::KeyspaceOp;
 use crate::locks::{self, Locks};
@@ -344,6 +344,7 @@ impl World {
                     self.outage_measured();
                 }
                 self.dial_all(host);
+                self.keep_sleepers(host);
                 if let Some(late) = self.hosts[host].tick() {
                     let text = format!("{} never answers {late:?}", self.hosts[host].addr);
                     return Err(self.failure("answers", text));
@@ -357,7 +358,7 @@ impl World {
                 let taken = state.take(&commands, self.transactions.has(commands.client), wall);
                 taken.map_err(|text| self.failure("codec", text))?;
             }
-            Arrival::ClientGone { client, serial } => state.client_gone(client, serial),
+            Arrival::ClientGone { client, serial } => self.client_gone(host, client, serial),
             Arrival::Job(job) => {
                 core.handle(Input::JobDone(
                     job.run(&mut |script, keys| scripts::run(&script, keys)),
@@ -445,9 +446,14 @@ impl World {
         self.start_io(host);
         self.send(host, effects.sends.drain(..));
         // The reply tells a client as much as the end of its connection would, or more.
-        effects.disconnects.clear();
+        let disconnects = std::mem::take(&mut effects.disconnects);
         for (token, reply) in effects.replies.drain(..) {
             let Some((asker, bytes)) = self.hosts[host].answer(token, &reply) else { continue };
+            self.check_blocking(&asker, &reply, disconnects.contains(&token))?;
+            if asker.client == SLEEPER {
+                self.sleeper_answered(asker.serial, &self.parse(&bytes)?)?;
+                continue;
+            }
             if asker.client == OPERATOR {
                 self.order_answered(host, asker.serial, &self.parse(&bytes)?)?;
                 continue;

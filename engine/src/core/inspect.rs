@@ -140,6 +140,11 @@ impl Core {
         self.pipelines.waiting_commands(client)
     }
 
+    /// Whether a client has a blocked command without a try under way.
+    pub fn is_asleep(&self, client: ClientId) -> bool {
+        self.blocking.is_asleep(client)
+    }
+
     /// Groups here that are not quiescent.
     pub fn groups_awake(&self) -> usize {
         self.ctx.groups.iter().filter(|group| self.ctx.groups.is_awake(group.id)).count()

@@ -7,11 +7,13 @@ use std::fmt;
 pub struct CollectionPlan {
     /// Size above which a leader does not send a collection to a coordinator on another node.
     pub fetch_bytes: Option<usize>,
+    /// The collections are job queues, on which clients block.
+    pub are_queues: bool,
 }
 
 impl fmt::Display for CollectionPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("collections")?;
+        f.write_str(if self.are_queues { "queues" } else { "collections" })?;
         self.fetch_bytes.iter().try_for_each(|bytes| write!(f, ", sent up to {bytes} bytes"))
     }
 }

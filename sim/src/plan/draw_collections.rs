@@ -12,7 +12,7 @@ impl Plan {
         }
         let mut rng = Rng::new(self.seed, "collections");
         let fetch_bytes = *rng.pick(&[None, None, Some(0), Some(150)]);
-        self.collections = Some(CollectionPlan { fetch_bytes });
+        self.collections = Some(CollectionPlan { fetch_bytes, are_queues: profile.has_queues() });
         self
     }
 }

@@ -318,7 +318,9 @@ impl Plan {
             | Profile::Transactions
             | Profile::TransactionMoves
             | Profile::Collections
-            | Profile::CollectionMoves => *rng.pick(&[
+            | Profile::CollectionMoves
+            | Profile::Queues
+            | Profile::QueueMoves => *rng.pick(&[
                 Profile::Mix,
                 Profile::Mix,
                 Profile::Mix,

@@ -37,6 +37,10 @@ pub enum Profile {
     Collections,
     /// As `transaction-moves`, on such collections.
     CollectionMoves,
+    /// As `collections`, but they are job queues, on which clients block.
+    Queues,
+    /// As `collection-moves`, on such queues.
+    QueueMoves,
 }
 
 impl Profile {
@@ -49,7 +53,11 @@ impl Profile {
     }
 
     pub(super) const fn has_collections(self) -> bool {
-        matches!(self, Self::Collections | Self::CollectionMoves)
+        matches!(self, Self::Collections | Self::CollectionMoves) || self.has_queues()
+    }
+
+    pub(super) const fn has_queues(self) -> bool {
+        matches!(self, Self::Queues | Self::QueueMoves)
     }
 
     pub(super) const fn is_condensed(self) -> bool {
@@ -60,6 +68,7 @@ impl Profile {
                 | Self::Leases
                 | Self::TransactionMoves
                 | Self::CollectionMoves
+                | Self::QueueMoves
         )
     }
 }

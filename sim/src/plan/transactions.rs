@@ -56,7 +56,8 @@ impl Plan {
             (Fault::Pause, 0.03),
             (Fault::Cut, 0.05),
         ]);
-        let clients = rng.between(2, 6) as u32;
+        // Most clients of queues are blocked at any time.
+        let clients = rng.between(2, 6) as u32 + 2 * u32::from(profile.has_queues());
         self.transactions = Some(TransactionPlan {
             clients,
             sessions: *rng.pick(&[0, clients / 2, clients - 1]),

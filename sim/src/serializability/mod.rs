@@ -27,7 +27,8 @@ pub(crate) struct Transaction {
     pub(crate) guards: Vec<(Command, Answer)>,
     pub(crate) commands: Vec<Command>,
     pub(crate) call_ns: u64,
-    /// Those of one pipeline that share a key take effect in the order of their calls.
+    /// Those of one pipeline that share a key take effect in the order of their calls. So do a
+    /// write of another kind and a push behind it.
     pub(crate) pipeline: Option<u64>,
     /// Return time and answers; `None` if the outcome is unknown.
     pub(crate) result: Option<(u64, Vec<Answer>)>,
@@ -62,7 +63,9 @@ impl Transaction {
         self.pipeline.is_some()
             && self.pipeline == other.pipeline
             && self.call_ns < other.call_ns
-            && self.keys().any(|key| other.keys().any(|it| it == key))
+            && (self.keys().any(|key| other.keys().any(|it| it == key))
+                || (self.commands.iter().any(|it| it.writes() && !it.pushes())
+                    && other.commands.iter().any(Command::pushes)))
     }
 }
 

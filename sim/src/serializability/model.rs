@@ -106,6 +106,10 @@ impl Command {
         }
     }
 
+    pub(super) fn pushes(&self) -> bool {
+        matches!(self, Self::Call(call) if call.pushes())
+    }
+
     pub(crate) const fn is_script(&self) -> bool {
         matches!(self, Self::Transfer { .. } | Self::Mirror { .. })
     }

@@ -138,6 +138,9 @@ impl Collections {
 impl Workload<'_> {
     /// One write, or several commands of which most write.
     pub(super) fn collection_writes(&mut self, set: Collections) -> Vec<Command> {
+        if set.are_queues {
+            return self.queue_writes(set);
+        }
         let count = if self.rng.chance(0.5) { 1 } else { self.rng.between(2, 4) };
         let mut commands = Vec::new();
         for _ in 0..count {
@@ -201,7 +204,7 @@ impl Workload<'_> {
     }
 
     /// Draws the words of a template. `A|B` is either of the two.
-    fn fill(&mut self, set: Collections, key: Key, of: Type, template: &str) -> Command {
+    pub(super) fn fill(&mut self, set: Collections, key: Key, of: Type, template: &str) -> Command {
         let mut text = String::new();
         for word in template.split(' ') {
             let word = match word {
@@ -272,7 +275,7 @@ impl Workload<'_> {
     }
 }
 
-fn call(text: &str) -> Command {
+pub(super) fn call(text: &str) -> Command {
     Command::Call(Call::new(text))
 }
 

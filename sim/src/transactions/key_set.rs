@@ -37,6 +37,8 @@ pub(super) struct Collections {
     pub(super) expires: bool,
     /// `XADD` leaves the ids to the server.
     pub(super) has_clock_ids: bool,
+    /// The keys are job queues, and the last one is a hash with the data of jobs.
+    pub(super) are_queues: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +67,17 @@ impl Kind {
         let types =
             std::array::from_fn(|_| if rng.chance(others) { *rng.pick(Type::ALL) } else { usual });
         let (expires, has_clock_ids) = (rng.chance(0.3), rng.chance(0.4));
-        Self::Collections(Collections { types, expires, has_clock_ids })
+        Self::Collections(Collections { types, expires, has_clock_ids, are_queues: false })
+    }
+
+    pub(super) const fn of_queues(of: Type) -> Self {
+        let types = [of; KEYS_MAX];
+        Self::Collections(Collections {
+            types,
+            expires: false,
+            has_clock_ids: false,
+            are_queues: true,
+        })
     }
 }
 
@@ -81,7 +93,7 @@ pub(super) struct KeySet {
 
 impl KeySet {
     /// Draws the set of this number: over all shards, in one shard or in one bucket.
-    pub(super) fn draw(number: usize, kind: Kind, map: &ClusterMap, rng: &mut Rng) -> Self {
+    pub(super) fn draw(number: usize, mut kind: Kind, map: &ClusterMap, rng: &mut Rng) -> Self {
         let bucket_of = |name: &[u8]| map.bucket_of(SlotId::of_key(name));
         let first = bucket_of(&rng.next().to_le_bytes());
         let spread = rng.below(if matches!(kind, Kind::Collections(_)) { 6 } else { 10 });
@@ -94,6 +106,9 @@ impl KeySet {
         let mut next = |_| candidates.find(|name| fits(bucket_of(name))).expect("they never end");
         let names: Vec<_> = (0..rng.between(2, KEYS_MAX as u64)).map(&mut next).collect();
         let groups = names.iter().map(|name| map.group_of(bucket_of(name))).collect();
+        if let Kind::Collections(Collections { types, are_queues: true, .. }) = &mut kind {
+            types[names.len() - 1] = Type::Hash;
+        }
         Self { kind, names, groups, history: Vec::new(), is_open: false }
     }
 

@@ -2,10 +2,12 @@
 
 mod collection_workload;
 mod key_set;
+mod queue_workload;
 mod replies;
 pub(crate) mod scripts;
 mod traffic;
 mod verdict;
+mod waiters;
 mod wire;
 mod workload;
 
@@ -30,6 +32,7 @@ pub(crate) struct Transactions {
     in_use: Vec<usize>,
     /// Values made so far: each is written by one command only.
     values: u32,
+    waiters: Waiters,
 }
 
 impl Transactions {
@@ -44,6 +47,18 @@ impl Transactions {
     fn of(&mut self, client: usize) -> &mut Teller {
         self.clients.entry(client).or_default()
     }
+}
+
+/// The blocked commands that the checks of queues follow.
+#[derive(Default)]
+struct Waiters {
+    /// The set of the sleepers.
+    set: Option<usize>,
+    last_serial: u64,
+    /// By their serial: the host, its generation, the position in `SLEEPS`, and the command.
+    sleepers: BTreeMap<u64, (usize, u64, usize, Transaction)>,
+    /// By client: the serial, the set and the call time of its latest blocking command.
+    latest: BTreeMap<usize, (u64, usize, u64)>,
 }
 
 /// One client.
@@ -97,6 +112,8 @@ struct Request {
     set: usize,
     shape: Shape,
     transaction: Transaction,
+    /// It is a single command that may block.
+    blocks: bool,
     /// Keys, and the versions that they must have.
     watched: Vec<(Key, i64)>,
     /// Its session, and its number there.
@@ -117,6 +134,7 @@ impl Request {
             set,
             shape,
             transaction,
+            blocks: false,
             watched: Vec::new(),
             once: None,
             attempts: 0,

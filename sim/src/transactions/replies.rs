@@ -57,6 +57,9 @@ impl World {
         teller.watch = None;
         for awaited in std::mem::take(&mut teller.awaited).into_values() {
             if let Awaited::Request(request) = awaited {
+                if request.blocks {
+                    self.blocking_lost(client, &request);
+                }
                 self.without_result(client, Request { is_uncertain: true, ..*request });
             }
         }
@@ -145,6 +148,9 @@ impl World {
                 };
                 self.check_answers(&request, &answers)?;
                 self.record_transaction(client, &request, answers);
+                if request.blocks {
+                    self.blocking_answered(client, &request);
+                }
             }
         }
         let teller = self.transactions.of(client);

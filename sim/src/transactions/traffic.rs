@@ -3,7 +3,7 @@
 use coracle_engine::command::{SessionLimits, SessionTag};
 use coracle_engine::{Job, Via};
 
-use super::key_set::{KeySet, Kind};
+use super::key_set::{KeySet, Kind, Type};
 use super::workload::Workload;
 use super::{Awaited, Request, Shape, Watch};
 use crate::arrival::Arrival;
@@ -72,6 +72,9 @@ impl World {
 
     fn begin_something(&mut self, client: usize) {
         let set = self.set_in_use();
+        if self.use_queues(client, set) {
+            return;
+        }
         let KeySet { kind, is_open, .. } = self.transactions.sets[set];
         let may_watch = kind != Kind::Locks && (is_open || kind != Kind::Bank);
         match self.rng.below(20) {
@@ -184,6 +187,10 @@ impl World {
     fn new_set(&mut self) -> usize {
         let number = self.transactions.sets.len();
         let kind = match self.plan.collections {
+            Some(plan) if plan.are_queues => {
+                let types = [Type::List, Type::List, Type::SortedSet, Type::Stream];
+                Kind::of_queues(*self.rng.pick(&types))
+            }
             Some(_) => Kind::of_collections(&mut self.rng),
             None => Kind::of_strings(&mut self.rng),
         };
@@ -191,7 +198,7 @@ impl World {
         number
     }
 
-    fn workload(&mut self, at: usize) -> Workload<'_> {
+    pub(super) fn workload(&mut self, at: usize) -> Workload<'_> {
         let (set, values) = (&self.transactions.sets[at], &mut self.transactions.values);
         Workload { at, set, load: &self.plan.load, values, rng: &mut self.rng }
     }

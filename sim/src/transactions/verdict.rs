@@ -81,6 +81,7 @@ impl World {
         for request in dues.collect::<Vec<_>>() {
             self.give_up_on(request);
         }
+        self.end_sleepers();
         let mut verdict = Ok(());
         for (at, set) in self.transactions.sets.iter().enumerate() {
             let mut history = set.history.clone();
@@ -123,7 +124,7 @@ impl World {
     }
 
     /// Sends commands as one request until it has a result.
-    fn insist(&mut self, client: usize, set: usize, commands: &[Command]) -> Step {
+    pub(super) fn insist(&mut self, client: usize, set: usize, commands: &[Command]) -> Step {
         let shape = if commands.len() == 1 { Shape::Alone } else { Shape::Multi };
         let end = self.now + 2 * self.plan.recovery_max;
         let results = self.transactions.of(client).results;

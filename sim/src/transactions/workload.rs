@@ -87,7 +87,7 @@ impl Workload<'_> {
         keys
     }
 
-    fn shaped(&mut self, commands: Vec<Command>) -> Request {
+    pub(super) fn shaped(&mut self, commands: Vec<Command>) -> Request {
         let is_plain = !commands.iter().any(Command::is_script);
         let shape = match self.rng.below(50) {
             0 if is_plain => Shape::KilledScript,

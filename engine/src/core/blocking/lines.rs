@@ -12,6 +12,8 @@ use crate::command::poll::Want;
 use crate::planted::{Bug, planted};
 use crate::{ClusterMap, SlotId};
 
+/// Bytes accounted for a place in a line or in a poll, beside the key.
+pub(super) const LINE_BYTES: usize = 192;
 /// Keys of one poll. An element for one of them ends the poll for all.
 const POLL_KEYS_MAX: usize = 64;
 /// Bytes of them, unless one alone has more.
@@ -91,7 +93,7 @@ impl Lines {
                 (*id, *keys, *bytes) = (self.last_poll, 0, 0);
             }
             (*keys, *bytes) = (*keys + 1, *bytes + want.size_bytes());
-            self.polled_bytes += super::want_bytes(&want);
+            self.polled_bytes += want_bytes(&want);
             self.polls.entry(*id).or_default().push(want);
         }
         (first..=self.last_poll).collect()
@@ -105,7 +107,7 @@ impl Lines {
     pub(super) fn close_poll(&mut self, poll: u64, has_failed: bool) -> Vec<Want> {
         let wants = self.polls.remove(&poll).expect("a poll is answered once");
         for want in &wants {
-            self.polled_bytes -= super::want_bytes(want);
+            self.polled_bytes -= want_bytes(want);
             self.change(want, |line| line.is_polled = false);
         }
         let next = if has_failed { &mut self.delayed } else { &mut self.due };
@@ -133,4 +135,8 @@ impl Lines {
             self.lines.remove(want);
         }
     }
+}
+
+pub(super) fn want_bytes(want: &Want) -> usize {
+    LINE_BYTES + want.size_bytes()
 }

@@ -6,11 +6,13 @@
 //!
 //! | file | what it holds |
 //! |---|---|
+//! | `lifecycle` | a waiter from its arrival to its reply |
 //! | `waiter` | the tries of one command |
 //! | `lines` | who sleeps for which key, and the polls for them |
 //! | `leader` | the other end of a poll |
 
 pub(super) mod leader;
+mod lifecycle;
 mod lines;
 mod waiter;
 
@@ -18,21 +20,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
 use self::lines::Lines;
-use self::waiter::{State, Try, Verdict, Waiter};
-use crate::command::poll::{Want, poll};
-use crate::core::Core;
-use crate::core::context::Context;
-use crate::planted::{Bug, planted};
-use crate::request::{
-    ClientCommand, Origin, Task, TaskOutcome, cross_slot, not_configured, not_upgraded, refused,
-};
-use crate::{ClientId, FeatureLevel, Reply, SlotId, Token, Unblock, Via, WallMillis};
-
-/// Bytes accounted for a place in a line or in a poll, beside the key.
-const LINE_BYTES: usize = 192;
-/// Ticks for which a line waits for the try of a waiter that it has woken. That try may be stuck on
-/// another shard, and must not hold up the waiters behind it.
-const PATIENCE_TICKS: u64 = 2;
+use self::waiter::{State, Waiter};
+use crate::request::ClientCommand;
+use crate::{ClientId, Token};
 
 /// The blocked commands of one core.
 #[derive(Debug, Default)]
@@ -63,6 +53,11 @@ impl Blocking {
 
     pub(super) const fn has_polls_due(&self) -> bool {
         self.lines.has_due()
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) fn is_asleep(&self, client: ClientId) -> bool {
+        self.by_client.get(&client).is_some_and(|id| self.waiters[id].state == State::Sleeping)
     }
 
     fn waiter(&mut self, id: u64) -> &mut Waiter {
@@ -97,258 +92,4 @@ impl Blocking {
         self.bytes -= waiter.bytes;
         waiter.client
     }
-}
-
-impl Core {
-    /// Keeps the unanswered blocking command of a client from waiting any longer. If a try of it is
-    /// under way and finds an element, that is its reply.
-    pub fn unblock(&mut self, client: ClientId, how: Unblock) {
-        self.pipelines.of(client).unblock = Some(how);
-        self.review_waiter(client);
-    }
-
-    /// Takes a blocking command, whose client has no other command in flight.
-    pub(super) fn block(&mut self, client: ClientCommand, task: &Task) {
-        let waiter = Waiter::new(&self.ctx, client, task);
-        if let Some(refusal) = self.blocking_refusal(task, waiter.bytes) {
-            return self.ctx.refuse(task, refusal);
-        }
-        let blocking = &mut self.blocking;
-        let has_elders = waiter.command.is_pop()
-            && waiter.wants.iter().any(|want| blocking.lines.oldest(want).is_some());
-        blocking.last_id += 1;
-        let id = blocking.last_id;
-        blocking.bytes += waiter.bytes;
-        blocking.timeouts.extend(waiter.until_ms.map(|until| (until, id)));
-        blocking.by_client.insert(client.client, id);
-        blocking.waiters.insert(id, waiter);
-        if self.pipelines.is_leaving(client.client) {
-            // It gets one try, like any command that arrives before the end of its connection.
-            self.try_waiter(id, Try::Whole);
-        } else if has_elders {
-            // A try now could take an element that is on its way to an older waiter.
-            self.sleep(id);
-        } else {
-            self.start_trying(id);
-        }
-    }
-
-    fn blocking_refusal(&mut self, task: &Task, bytes: usize) -> Option<TaskOutcome> {
-        let ctx = &mut self.ctx;
-        if ctx.config.map.level() < FeatureLevel::V4 {
-            let is_upgrading = ctx.peers.has_node_below(FeatureLevel::V4);
-            return Some(if is_upgrading {
-                not_upgraded("commands block")
-            } else {
-                not_configured()
-            });
-        }
-        if task.via == Via::Core && ctx.spans_buckets(&task.command) {
-            return Some(cross_slot());
-        }
-        let limit = ctx.config.inflight_bytes_max;
-        (self.blocking.bytes + self.blocking.lines.polled_bytes() + bytes > limit).then(|| {
-            ctx.counters.refused_overload += 1;
-            refused(format!(
-                "OOM the blocked commands of this core would take more than {limit} bytes; block \
-                 on fewer keys, or use more nodes"
-            ))
-        })
-    }
-
-    /// Makes the first try, or repeats it.
-    fn start_trying(&mut self, id: u64) {
-        let Blocking { waiters, lines, .. } = &self.blocking;
-        let looks_empty = |want: &Want| lines.is_polled(want) || is_missing_here(&self.ctx, want);
-        self.try_waiter(id, waiters[&id].first_try(looks_empty));
-    }
-
-    fn try_waiter(&mut self, id: u64, kind: Try) {
-        self.blocking.set_state(id, State::Trying(kind));
-        let task = self.blocking.waiter(id).task(&self.ctx, id, kind);
-        match self.ctx.spans_buckets(&task.command) {
-            true => self.coordinate(&task),
-            false => self.route(task),
-        }
-    }
-
-    pub(super) fn try_answered(&mut self, id: u64, outcome: TaskOutcome) {
-        let Some(waiter) = self.blocking.waiters.get_mut(&id) else { return };
-        let was_blocked = waiter.has_found_nothing;
-        let verdict = waiter.judge(outcome);
-        self.blocking.blocked += usize::from(waiter.has_found_nothing && !was_blocked);
-        let is_late = waiter.deadline <= self.ctx.ticks && !waiter.has_found_nothing;
-        self.blocking.release_line(id);
-        match verdict {
-            Verdict::Answer(outcome) => self.end_waiter(id, outcome),
-            Verdict::Unknown(outcome) => self.disconnect_waiter(id, outcome),
-            Verdict::Next(kind) if !self.has_left(id) => self.try_waiter(id, kind),
-            Verdict::Next(_) | Verdict::Sleep => self.sleep(id),
-            Verdict::Rest(refusal) if is_late && self.is_timed_out(id) => {
-                self.disconnect_waiter(id, refusal);
-            }
-            Verdict::Rest(_) => self.pause(id, State::Resting),
-        }
-    }
-
-    fn sleep(&mut self, id: u64) {
-        self.pause(id, State::Sleeping);
-    }
-
-    /// Lets a waiter without a try under way wait, unless it is to end.
-    fn pause(&mut self, id: u64, state: State) {
-        if self.end_if_due(id) {
-            return;
-        }
-        self.blocking.set_state(id, state);
-        if state == State::Resting || !self.blocking.waiter(id).has_found_nothing {
-            self.blocking.unsettled.push(id);
-        }
-    }
-
-    /// Ends a waiter without a try under way, if it may wait no longer. Returns whether it did.
-    fn end_if_due(&mut self, id: u64) -> bool {
-        let Waiter { client, has_found_nothing, .. } = *self.blocking.waiter(id);
-        let unblock = self.pipelines.of(client.client).unblock;
-        if self.has_left(id) || unblock == Some(Unblock::Disconnect) {
-            self.disconnect_waiter(id, TaskOutcome::given_up());
-        } else if unblock == Some(Unblock::Error) {
-            self.end_waiter(id, refused("UNBLOCKED client unblocked via CLIENT UNBLOCK"));
-        } else if has_found_nothing && self.is_timed_out(id) {
-            self.end_waiter(id, Reply::Null.into());
-        } else {
-            return false;
-        }
-        true
-    }
-
-    /// Whether the client of a try has left, so that the try is not to be sent again.
-    pub(super) fn is_try_abandoned(&self, id: u64) -> bool {
-        !self.blocking.waiters.contains_key(&id) || self.has_left(id)
-    }
-
-    fn has_left(&self, id: u64) -> bool {
-        self.pipelines.is_leaving(self.blocking.waiters[&id].client.client)
-            && !planted(Bug::DepartedWaiterPops)
-    }
-
-    fn is_timed_out(&mut self, id: u64) -> bool {
-        let Waiter { client, until_ms, .. } = *self.blocking.waiter(id);
-        until_ms.is_some_and(|until| until <= self.ctx.clocks.boot_ms())
-            || self.pipelines.of(client.client).unblock == Some(Unblock::Timeout)
-    }
-
-    fn end_waiter(&mut self, id: u64, outcome: TaskOutcome) {
-        let client = self.blocking.remove(id);
-        self.ctx.out.reply(Origin::Client(client), outcome);
-    }
-
-    /// Libraries reconnect, where an error may end their worker.
-    fn disconnect_waiter(&mut self, id: u64, outcome: TaskOutcome) {
-        let token = self.blocking.waiter(id).client.token;
-        self.blocking.disconnects.push(token);
-        self.end_waiter(id, outcome);
-    }
-
-    /// Looks at the waiter of a client that has left or was unblocked, if it has one.
-    pub(super) fn review_waiter(&mut self, client: ClientId) {
-        let Some(&id) = self.blocking.by_client.get(&client) else { return };
-        let is_trying = matches!(self.blocking.waiter(id).state, State::Trying(_));
-        if !is_trying || (self.has_left(id) && self.withdraw_try(id)) {
-            self.end_if_due(id);
-        }
-    }
-
-    /// Drops the waiter of a closed connection.
-    pub(super) fn forget_waiter(&mut self, client: ClientId) {
-        let Some(&id) = self.blocking.by_client.get(&client) else { return };
-        if matches!(self.blocking.waiter(id).state, State::Trying(_)) {
-            self.withdraw_try(id);
-        }
-        self.blocking.remove(id);
-    }
-
-    /// Drops a try that waits for a leader. Returns whether there was one. A coordinator answers
-    /// its try, but begins no further attempt at it.
-    fn withdraw_try(&mut self, id: u64) -> bool {
-        self.coordinator.withdraw(Origin::Waiter(id));
-        let before = self.parked.len();
-        self.parked.forget(|origin| origin == Origin::Waiter(id));
-        self.parked.len() < before
-    }
-
-    /// Sends the polls that lines need.
-    pub(super) fn send_polls(&mut self) {
-        if !self.blocking.lines.has_due() {
-            return;
-        }
-        let at = WallMillis(self.ctx.clocks.own());
-        for id in self.blocking.lines.open_polls(&self.ctx.config.map) {
-            let command = poll(self.blocking.lines.wants_of(id), at);
-            self.route(Task::new(Origin::Poll(id), command, at, self.ctx.deadline()));
-        }
-    }
-
-    pub(super) fn poll_answered(&mut self, id: u64, outcome: TaskOutcome) {
-        let TaskOutcome::Done(Reply::Array(counts)) = outcome else {
-            self.blocking.lines.close_poll(id, true);
-            return;
-        };
-        for (want, count) in self.blocking.lines.close_poll(id, false).into_iter().zip(counts) {
-            if let Reply::Integer(count) = count {
-                self.wake(&want, count);
-            }
-        }
-    }
-
-    /// Lets as many of the oldest waiters of a line try as there are elements for.
-    fn wake(&mut self, want: &Want, mut elements: i64) {
-        while elements > 0
-            && let Some(id) = self.blocking.lines.oldest(want)
-        {
-            self.blocking.lines.try_begins(want);
-            self.blocking.woken.push_back((self.ctx.ticks + PATIENCE_TICKS, id));
-            let waiter = self.blocking.waiter(id);
-            waiter.woken_by = Some(want.clone());
-            elements -= waiter.command.appetite();
-            let position = waiter.wants.iter().position(|other| other == want);
-            let kind = waiter.try_for(position.expect("it sleeps in the lines of its keys"));
-            self.try_waiter(id, kind);
-        }
-    }
-
-    pub(super) fn tick_blocking(&mut self) {
-        leader::expire_polls(&mut self.ctx);
-        self.blocking.lines.tick();
-        let (tick, now_ms) = (self.ctx.ticks, self.ctx.clocks.boot_ms());
-        while let Some((_, id)) = self.blocking.woken.pop_front_if(|it| it.0 <= tick) {
-            self.blocking.release_line(id);
-        }
-        while let Some(&(until_ms, id)) = self.blocking.timeouts.first()
-            && until_ms <= now_ms
-        {
-            self.blocking.timeouts.pop_first();
-            if !matches!(self.blocking.waiter(id).state, State::Trying(_)) {
-                self.end_if_due(id);
-            }
-        }
-        for id in mem::take(&mut self.blocking.unsettled) {
-            match self.blocking.waiters.get(&id).map(|it| (it.state, it.has_found_nothing)) {
-                None | Some((State::Trying(_), _) | (State::Sleeping, true)) => {}
-                Some((State::Resting, true)) => self.sleep(id),
-                Some((_, false)) => self.start_trying(id),
-            }
-        }
-    }
-}
-
-/// Whether a replica on this core lacks the key. It may be behind.
-fn is_missing_here(ctx: &Context, want: &Want) -> bool {
-    let (key, slot) = (want.key(), SlotId::of_key(want.key()));
-    let group = ctx.groups.get(ctx.config.map.group_of_slot(slot));
-    group.and_then(|it| it.store.bucket(slot)).is_some_and(|bucket| bucket.peek(key).is_none())
-}
-
-fn want_bytes(want: &Want) -> usize {
-    LINE_BYTES + want.size_bytes()
 }

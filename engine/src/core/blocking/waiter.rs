@@ -3,6 +3,7 @@
 use crate::command::Command;
 use crate::command::blocking::BlockingCommand;
 use crate::command::poll::Want;
+use crate::core::blocking::lines::{LINE_BYTES, want_bytes};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
@@ -71,8 +72,8 @@ impl Waiter {
         let timeout_ms = task.command.timeout().and_then(|timeout| timeout.ms());
         let wants = command.wants();
         // A stream with `$` has no want yet.
-        let line_bytes = wants.iter().map(super::want_bytes).sum::<usize>()
-            + super::LINE_BYTES * task.command.keys().count().saturating_sub(wants.len());
+        let line_bytes = wants.iter().map(want_bytes).sum::<usize>()
+            + LINE_BYTES * task.command.keys().count().saturating_sub(wants.len());
         Self {
             client,
             is_scattered: command.has_choice() && ctx.spans_buckets(&task.command),

@@ -3,6 +3,7 @@
 //! It shares no code with the engine. A reply is a flat list of words, which is the same in RESP2
 //! and RESP3; `tests/e2e/like_redis` compares the exact shapes.
 
+mod blocking;
 mod hash;
 mod list;
 mod set;
@@ -26,8 +27,11 @@ const ERROR: &str = "-ERR";
 const READS: &[&str] = &[
     "TYPE", "HGET", "HMGET", "HLEN", "HGETALL", "LLEN", "LINDEX", "LRANGE", "SISMEMBER", "SCARD",
     "SMEMBERS", "SRANDMEMBER", "SINTER", "SUNION", "SDIFF", "ZSCORE", "ZRANK", "ZCARD", "ZCOUNT",
-    "ZRANGE", "XLEN", "XRANGE", "XREVRANGE", "XPENDING",
+    "ZRANGE", "XLEN", "XRANGE", "XREVRANGE", "XPENDING", "XREAD",
 ];
+
+const PUSHES: &[&str] =
+    &["LPUSH", "RPUSH", "LINSERT", "LMOVE", "BLMOVE", "ZADD", "ZINCRBY", "XADD"];
 
 /// The words of a reply, or the word for an error, after which nothing has changed.
 type Reply = Result<Vec<String>, &'static str>;
@@ -59,6 +63,11 @@ impl Call {
 
     pub(crate) const fn writes(&self) -> bool {
         self.writes
+    }
+
+    /// Whether it may add elements to a list, a sorted set or a stream.
+    pub(crate) fn pushes(&self) -> bool {
+        PUSHES.contains(&self.name())
     }
 
     /// Sorts a reply whose order Redis leaves open.
@@ -148,6 +157,7 @@ impl State {
                 let choices = set::choices(&self, &words).into_iter();
                 return choices.map(|(reply, state)| (answer(reply), state)).collect();
             }
+            _ if blocking::takes(&words) => blocking::execute(&mut self, &words),
             b'H' => hash::execute(&mut self, &words),
             b'S' => set::execute(&mut self, &words),
             b'Z' => sorted_set::execute(&mut self, &words),

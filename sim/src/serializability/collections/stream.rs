@@ -56,6 +56,11 @@ impl Stream {
             ["XREVRANGE", _, "+", "-", "COUNT", count] => {
                 self.show(self.entries.keys().rev().take(number(count)))
             }
+            ["XREAD", "COUNT", count, "STREAMS", key, seen] => {
+                let new = self.entries.keys().filter(|&&id| id > Id::of(seen));
+                let shown = self.show(new.take(number(count)))?;
+                if shown.is_empty() { one(NIL) } else { Ok([vec![key.to_owned()], shown].concat()) }
+            }
             ["XGROUP", "CREATE", ..] if self.group.is_some() => Err("-BUSYGROUP"),
             ["XGROUP", "CREATE", _, _, start, "MKSTREAM"] => {
                 let delivered = if start == "$" { self.last } else { Id::default() };

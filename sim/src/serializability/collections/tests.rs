@@ -17,6 +17,23 @@ fn is_accepted(steps: &str) -> bool {
 }
 
 #[test]
+fn blocking_commands_keep_the_priority_of_keys_and_deliver_once() {
+    let (lists, streams) = ("RPUSH @1 x = 1; RPUSH @2 y = 1", "XADD @1 1-1 f x = 1-1");
+    let cases = [
+        (true, lists, "BLPOP @0 @1 @2 1 = @1 x; BRPOP @1 @2 1 = @2 y; BLPOP @1 @2 1 = nil"),
+        (false, lists, "BLPOP @0 @1 @2 1 = @2 y"),
+        (false, lists, "BLPOP @0 @1 1 = nil"),
+        (false, lists, "BLPOP @1 1 = @1 x; BLPOP @1 1 = @1 x"),
+        (true, lists, "BLMOVE @1 @2 LEFT LEFT 1; BLMPOP 1 1 @2 LEFT COUNT 3 = @2 x y"),
+        (true, streams, "XREAD COUNT 1 BLOCK 5 STREAMS @0 @1 0-0 0-0 = @1 1-1 f x"),
+        (false, streams, "XREAD COUNT 1 BLOCK 5 STREAMS @1 1-1 = @1 1-1 f x"),
+    ];
+    for (is_good, start, steps) in cases {
+        assert_eq!(is_accepted(&format!("{start}; {steps}")), is_good, "{steps}");
+    }
+}
+
+#[test]
 fn any_legal_choice_is_accepted_and_no_other() {
     let (set, stream) = ("SADD @0 a b c = 3", "XADD @0 * f x = 7-0");
     let cases = [
