@@ -73,6 +73,11 @@ const COLLECTIONS: &str = "
     LMOVE @l @m LEFT RIGHT => a; RPOPLPUSH @l @m => g; LRANGE @m 0 -1 => g b c a; LREM @l 0 c => 1
     LPOP @l => b; RPOP @l 5 => e d; LMPOP 2 @l @m LEFT COUNT 9 => @m g b c a
 
+    RPUSH @l a b c => 3; BLMOVE @l @m LEFT LEFT 0 => a; BRPOPLPUSH @l @m 0 => c
+    BLPOP @l @m 0 => @l b; BRPOP @l @m 0 => @m a; BLMPOP 0 2 @l @m LEFT => @m c
+    ZADD @z 1 a 2 b 3 c => 3; BZPOPMIN @y @z 0 => @z a 1; BZPOPMAX @z 0 => @z c 3
+    BZMPOP 0 1 @z MIN => @z b 2
+
     SADD @s a b => 2; SMOVE @s @t b => 1; SCARD @s => 1; SISMEMBER @s a => 1; SMEMBERS @t => b
     SMISMEMBER @s a b => 1 0; SRANDMEMBER @s -2 => a a; SSCAN @s 0 => 0 a; SDIFF @s @t => a
     SUNIONSTORE @u @s @t => 2; SINTER @u @t => b; SUNION @s @none => a; SINTERCARD 2 @s @u => 1

@@ -2,6 +2,7 @@
 
 mod amnesia;
 mod bad_input;
+mod blocking;
 mod clocks;
 mod collections;
 mod commands;

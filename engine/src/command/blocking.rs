@@ -1,5 +1,5 @@
 //! Blocking commands. One is encoded as its non-blocking form, and its timeout is beside the
-//! encoding. So it does not block as a part of a transaction or script, and no log knows of waiting.
+//! encoding. So it does not block as a part of a transaction or script, and waiting is not logged.
 
 use std::num::NonZeroU32;
 

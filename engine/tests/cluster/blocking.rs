@@ -87,7 +87,7 @@ fn the_oldest_waiters_are_served_and_only_they_take_log_entries() {
 }
 
 #[test]
-fn the_order_of_keys_is_their_priority_after_a_transaction_on_several_shards() {
+fn the_order_of_keys_is_their_priority_across_shards() {
     let mut cluster = cluster_of(3, 3);
     for keys in [[A, B, C], [C, B, A], [B, C, A]] {
         let token = block(&mut cluster, 1, &format!("BLPOP {} 0", keys.join(" ")));
@@ -213,6 +213,32 @@ fn without_a_majority_a_waiter_times_out_or_is_disconnected() {
     cluster.wait_for_leaders();
     call(&mut cluster, 1, "RPUSH c x");
     assert_eq!(show(&cluster.wait(patient)), "[$c $x]");
+}
+
+/// The leader appends the pop, and is alone until the deadline has passed.
+#[test]
+fn a_pop_with_an_unknown_outcome_closes_the_connection() {
+    let mut cluster = cluster_of(3, 13);
+    let leader = leader_of(&cluster, A);
+    call(&mut cluster, leader, "RPUSH b x y");
+    cluster.isolate(leader);
+    let token = send(&mut cluster, leader, "BLPOP b 0");
+    assert!(cluster.run_until(2500, |it| it.is_disconnected(token)));
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn planted_bugs_of_queues_are_found() {
+    use coracle_engine::planted::{Bug, plant};
+    let cases: [(Bug, fn()); 3] = [
+        (Bug::UnknownPopRepeated, a_pop_with_an_unknown_outcome_closes_the_connection),
+        (Bug::KeyPriorityIgnored, the_order_of_keys_is_their_priority_across_shards),
+        (Bug::PushOvertakes, crate::push_order::a_push_does_not_overtake_the_data_of_its_job),
+    ];
+    for (bug, test) in cases {
+        plant(Some(bug));
+        assert!(std::panic::catch_unwind(test).is_err(), "{bug:?}");
+    }
 }
 
 #[test]

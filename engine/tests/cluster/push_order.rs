@@ -10,7 +10,7 @@ use crate::two_phase::leader_of;
 
 /// The shard of the data is without a leader for a while, and that of the queue is not.
 #[test]
-fn a_push_does_not_overtake_the_data_of_its_job() {
+pub(super) fn a_push_does_not_overtake_the_data_of_its_job() {
     let writes = [format!("HSET {A} f v"), format!("MSET {A} 1 other 1")];
     let pushes = [
         vec![format!("LPUSH {B} job")],

@@ -29,6 +29,12 @@ const SEEDS: Range<u64> = 0..102;
 /// Commands on keys that Redis 7 lacks, and that no form stands for.
 const NOT_IN_REDIS: &[CommandId] = &[];
 
+/// Each call on an empty key would wait for a timeout. `blocking.rs` has their replies.
+const BLOCKING: &[CommandId] = {
+    use CommandId::*;
+    &[BLPop, BRPop, BLMPop, BLMove, BRPopLPush, BZPopMin, BZPopMax, BZMPop]
+};
+
 /// One node, so that no election can leave the outcome of a command open. Its shards are on two
 /// cores.
 fn servers(test: &str) -> Option<(Cluster, Redis)> {
@@ -75,7 +81,7 @@ fn random_commands_are_answered_as_by_redis() {
     }
     assert!(differences.is_empty(), "Redis {:?}\n{}", redis.version, differences.join("\n"));
     assert!(parted <= count / 4, "{parted} of {count} seeds ended before the final comparison");
-    compared.extend(NOT_IN_REDIS);
+    compared.extend(NOT_IN_REDIS.iter().chain(BLOCKING));
     let on_keys = SPECS
         .iter()
         .filter(|it| matches!(it.scope, Scope::Data | Scope::Transaction | Scope::Script));
@@ -92,7 +98,7 @@ fn every_data_command_is_generated() {
         let names = (0..2000).map(|_| generator.call().remove(0));
         generated.extend(names.map(|name| lookup(&name).expect("known").id));
     }
-    generated.extend(NOT_IN_REDIS.iter().chain([&CommandId::KvOnce]));
+    generated.extend(NOT_IN_REDIS.iter().chain(BLOCKING).chain([&CommandId::KvOnce]));
     for spec in SPECS.iter().filter(|spec| spec.scope == Scope::Data) {
         assert!(generated.contains(&spec.id), "add {} to forms.rs", spec.name);
     }

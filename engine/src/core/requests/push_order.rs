@@ -2,8 +2,8 @@
 //! writes of other kinds: whoever pops a job must find the data that was sent before it.
 //!
 //! Those writes are counted by *epoch*, and each push that waits ends one. A push waits outside its
-//! lane, with the later commands of that lane. Other lanes go on, so a pipeline of many jobs has all
-//! their data in flight at once.
+//! lane, with the later commands of that lane. Other lanes go on, so a pipeline of many jobs has
+//! all their data in flight at once.
 
 use std::collections::VecDeque;
 

@@ -1,13 +1,12 @@
 //! Connections with a blocking command, such as `BLPOP`. The engine does the waiting.
 //!
 //! Such a connection takes no further command, but its input is still received: only so its end is
-//! noticed. One that cannot be received from any more must not wait, because its client may be gone.
+//! noticed. One that cannot be received from any more must not wait, as its client may be gone.
 
 use coracle_engine::command::{Command, ReplyShape};
-use coracle_engine::{Core, Token, Unblock};
+use coracle_engine::{Core, Unblock};
 
-use super::Clients;
-use super::connection::{Connection, slot_of};
+use super::connection::Connection;
 
 /// Prepares a connection for a command that is about to be submitted, and returns the shape of its
 /// reply.
@@ -25,24 +24,5 @@ pub(super) fn begin(
 pub(super) fn check(connection: &Connection, core: &mut Core) {
     if connection.state.is_blocked && (connection.closing || !connection.is_receiving()) {
         core.unblock(connection.client(), Unblock::Disconnect);
-    }
-}
-
-impl Clients {
-    /// Closes a connection in place of the reply to its blocking command, once the earlier replies
-    /// are sent.
-    pub(crate) fn disconnect(&mut self, token: Token) {
-        let index = slot_of(token);
-        if let Some(connection) = self.slots[index].connection.as_mut() {
-            connection.abandon(token);
-            self.touch(index);
-        }
-    }
-
-    /// `CLIENT UNBLOCK`. Returns whether the client of this id is here, and was blocked.
-    pub(super) fn unblock(&self, id: u64, how: Unblock, core: &mut Core) -> bool {
-        let mut open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-        let blocked = open.find(|it| it.state.id == id && it.state.is_blocked);
-        blocked.map(|connection| core.unblock(connection.client(), how)).is_some()
     }
 }

@@ -297,9 +297,8 @@ impl Connection {
     /// Drops the blocking command of this token, and takes no further one.
     pub(super) fn abandon(&mut self, token: Token) {
         if self.state.is_blocked && token == self.token(self.next_sequence() - 1) {
-            // The engine has answered all earlier commands.
-            self.first += self.pending.drain(..).len() as u64;
-            (self.awaited_bytes, self.state.is_blocked, self.closing) = (0, false, true);
+            self.awaited_bytes -= self.pending.pop_back().map_or(0, |last| last.bytes);
+            (self.state.is_blocked, self.closing) = (false, true);
         }
     }
 

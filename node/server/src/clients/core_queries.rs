@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use coracle_engine::Unblock;
 use coracle_ring::Ring;
 
 use super::connection::Connection;
@@ -25,7 +26,7 @@ impl Clients {
                     CoreAnswer::Killed(self.kill(&filter, ring, context))
                 }
                 CoreQuery::Unblock(id, how) => {
-                    CoreAnswer::Killed(self.unblock(id, how, context.core).into())
+                    CoreAnswer::Killed(self.unblock(id, how, context).into())
                 }
                 CoreQuery::Digests { now } => CoreAnswer::Digests(digest_rows(context.core, now)),
             };
@@ -34,6 +35,13 @@ impl Clients {
         for (token, reply) in queries.take_finished(here, Instant::now()) {
             self.reply(token, reply, context);
         }
+    }
+
+    /// `CLIENT UNBLOCK`. Returns whether the client of this id is here, and was blocked.
+    fn unblock(&self, id: u64, how: Unblock, context: &mut Context<'_>) -> bool {
+        let mut open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        let blocked = open.find(|it| it.state.id == id && it.state.is_blocked);
+        blocked.map(|connection| context.core.unblock(connection.client(), how)).is_some()
     }
 
     /// Closes connections, and returns their number. A connection that waits for the reply of a

@@ -233,6 +233,16 @@ impl Clients {
         }
     }
 
+    /// Closes a connection in place of the reply to its blocking command, once the earlier replies
+    /// are sent.
+    pub(crate) fn disconnect(&mut self, token: Token) {
+        let index = slot_of(token);
+        if let Some(connection) = self.slots[index].connection.as_mut() {
+            connection.abandon(token);
+            self.touch(index);
+        }
+    }
+
     /// Handles a completed send.
     pub(crate) fn sent(&mut self, index: usize, chunks: Vec<Chunk>) {
         if let Some(connection) = self.slots[index].connection.as_mut() {

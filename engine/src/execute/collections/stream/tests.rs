@@ -87,13 +87,13 @@ fn a_stream_that_is_named_twice_is_read_twice() {
 }
 
 #[test]
-fn only_a_read_that_would_block_is_refused() {
+fn a_handler_never_blocks() {
     with_entries(1).check(&[
         ("XREAD BLOCK 0 STREAMS s 0", "{s [[1-0 [f 1]]]}"),
-        ("XREAD BLOCK 0 STREAMS s $", "-ERR there are no new entries"),
+        ("XREAD BLOCK 0 STREAMS s $", "nil"),
         ("XREADGROUP GROUP g c BLOCK 9 STREAMS s 0", "{s []}"),
         ("XREADGROUP GROUP g c BLOCK 9 STREAMS s >", "{s [[1-0 [f 1]]]}"),
-        ("XREADGROUP GROUP g c BLOCK 9 STREAMS s >", "-ERR there are no new entries"),
+        ("XREADGROUP GROUP g c BLOCK 9 STREAMS s >", "nil"),
     ]);
 }
 
