@@ -16,7 +16,7 @@ use crate::execute::script_calls::Running;
 use crate::execute::work_budget::WorkBudget;
 use crate::execute::workspace::{Known, ScriptRunner, Workspace};
 use crate::execute::{REPLY_BYTES_MAX, version};
-use crate::store::mix;
+use crate::store::stable_hash;
 use crate::{Publication, Reply};
 
 /// Bytes of copies and replies from which a pass begins no further command.
@@ -192,7 +192,7 @@ impl Workspace {
                 break;
             }
             self.pass.position = position;
-            let seed = mix(self.setting.seed ^ 0x9E37_79B9_7F4A_7C15, !(position as u64));
+            let seed = stable_hash(&(position as u64).to_le_bytes(), self.setting.seed);
             self.budget = WorkBudget::new(seed);
             self.script = Running::new(seed, member.listings.clone());
             let result = self.execute_command(&member.command.view(), run);

@@ -115,10 +115,12 @@ impl Workspace {
     fn read_streams(&mut self, view: &CommandView<'_>) -> Option<Reply> {
         let args: Vec<_> = view.args().collect();
         let (shared, streams) = args.split_at(args.len() - 2 * view.keys().count());
-        let (mut found, mut has_failed) = (Vec::new(), false);
+        let (mut found, mut last_ids, mut has_failed) = (Vec::new(), Vec::new(), false);
         for (position, stream) in streams.chunks(2).enumerate() {
             match self.part(view, view.op, view.flags, stream[0], &[shared, stream].concat()) {
                 Reply::Map(entries) => found.extend(entries),
+                // The try of a blocking read that has found nothing.
+                Reply::Array(id) => last_ids.extend(id),
                 Reply::Null => {}
                 // An assumed error hides nothing: the other streams are probed in the same round.
                 _ if self.pass.has_unanswered_calls() => {}
@@ -126,6 +128,10 @@ impl Workspace {
                 _ => has_failed = true,
             }
         }
-        (!has_failed).then(|| if found.is_empty() { Reply::Null } else { Reply::Map(found) })
+        (!has_failed).then_some(match (found.is_empty(), last_ids.is_empty()) {
+            (false, _) => Reply::Map(found),
+            (true, false) => Reply::Array(last_ids),
+            (true, true) => Reply::Null,
+        })
     }
 }

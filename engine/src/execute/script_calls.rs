@@ -9,7 +9,7 @@ use crate::command::{
 };
 use crate::execute::passes::{Listing, Question};
 use crate::execute::workspace::Workspace;
-use crate::store::mix;
+use crate::store::stable_hash;
 use crate::{Database, FeatureLevel, Publication, Reply, WallMillis};
 
 /// Steps for matching a pattern of `KEYS` with all keys that a batch has written.
@@ -44,7 +44,7 @@ impl Running {
     pub(super) fn begin(&mut self, step: &CommandView<'_>) {
         (self.is_read_only, self.caller) = (!step.may_write(), step.at.0);
         self.selection = step.script_selection();
-        self.seed = mix(self.seed ^ 0xA076_1D64_78BD_642F, 0xE703_7ED1_A0B4_28DB);
+        self.seed = stable_hash(b"next script", self.seed);
     }
 }
 

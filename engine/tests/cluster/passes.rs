@@ -1,11 +1,14 @@
 //! Scripts that use keys which they do not declare, and collections on other nodes.
 
+use std::collections::BTreeSet;
+
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{TreeLimits, set_tree_limits, show};
 use coracle_engine::{FeatureLevel, Token};
 
 use crate::cross_shard::{
-    A, A2, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, eval, run, submit, total,
+    A, A2, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, command, eval, run, submit,
+    total,
 };
 
 pub(super) fn begin(cluster: &mut Cluster, node: u32, body: &str, keys: &[&str]) -> Token {
@@ -83,6 +86,28 @@ fn scripts_list_keys_and_tell_the_time() {
     assert_eq!(replies.len(), 3, "each script has its own microsecond");
 }
 
+/// The seed of the first command of a batch once came out the same in all attempts.
+#[test]
+fn random_choices_differ_between_scripts() {
+    let mut cluster = cluster_of(1, 1);
+    let members: String = (0..100).map(|member| format!(" {member}")).collect();
+    call(&mut cluster, 1, &format!("SADD {A}{members}"));
+    let draw = |_| script(&mut cluster, 1, &format!("SRANDMEMBER {A}"), &[A]);
+    assert!((0..20).map(draw).collect::<BTreeSet<_>>().len() > 10);
+}
+
+#[test]
+fn a_blocked_read_of_remote_streams_gets_the_next_entry() {
+    let mut cluster = cluster_with_remote_collections();
+    script(&mut cluster, 1, &format!("XADD {A} 1 a 1;XADD {B} 1 b 1"), &[]);
+    let read = command(&cluster, &format!("XREAD BLOCK 0 STREAMS {A} {B} $ $"));
+    let token = submit(&mut cluster, 4, read);
+    cluster.run(100);
+    call(&mut cluster, 1, &format!("XADD {B} 2 b 2"));
+    let reply = show(&cluster.wait(token));
+    assert!(reply.contains("2-0") && !reply.contains("1-0"), "{reply}");
+}
+
 /// The second pass fetches another key of the first one's shard.
 #[test]
 pub(super) fn a_write_between_two_passes_is_seen_whole_or_not_at_all() {
@@ -133,7 +158,7 @@ fn commands_on_remote_collections_do_what_they_do_on_local_ones() {
         });
         assert_eq!(remote, local, "{body}");
     }
-    let moved = crate::cross_shard::command(&cluster, "LMOVE l2 other LEFT LEFT");
+    let moved = command(&cluster, "LMOVE l2 other LEFT LEFT");
     assert_eq!(run(&mut cluster, 4, moved), "$a");
     assert_eq!(total(&cluster, |it| it.transaction_conflicts), 0);
     assert_nothing_is_left(&mut cluster);

@@ -30,7 +30,7 @@ use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{Origin, Task, TaskOutcome, not_served};
 use crate::sorted::SortedMap;
-use crate::store::mix;
+use crate::store::stable_hash;
 use crate::{FeatureLevel, Job, Publication, ReadMode, Reply, SlotId, Token};
 
 /// Conflicts after which a command locks all keys that it knows.
@@ -57,7 +57,7 @@ impl Shared {
     /// The first of `count` microseconds for `TIME`. Scripts use them as unique names, so a core
     /// repeats none, and begins at a random place in each millisecond.
     pub(super) fn time_us(&mut self, wall: u64, count: u64) -> u64 {
-        let now = wall * 1000 + mix(self.name, !self.txn_number) % 500;
+        let now = wall * 1000 + stable_hash(&self.txn_number.to_le_bytes(), self.name) % 500;
         let was_set_back = self.next_time_us > now + 1_000_000;
         let first = if was_set_back { now } else { now.max(self.next_time_us) };
         self.next_time_us = first + count;
