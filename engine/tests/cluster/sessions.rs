@@ -181,6 +181,8 @@ fn every_write_answers_as_without_a_session_and_its_retry_changes_nothing() {
         let name = format!("{} ", spec.name.to_uppercase());
         // `RESTORE` takes no text, and `MOVE` a database; `like_redis` sends both in sessions.
         let is_apart = ["KV.ONCE ", "RESTORE ", "MOVE "].contains(&name.as_str());
+        // Sessions refuse commands that block.
+        let is_apart = is_apart || spec.has_flag("blocking");
         let all = COLLECTIONS.iter().map(|it| it.2).chain([writes]);
         let has_case = all.flat_map(|it| it.split(',')).any(|it| it.starts_with(&name));
         assert!(is_apart || has_case, "{name}");
