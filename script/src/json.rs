@@ -72,7 +72,7 @@ impl Encoder<'_> {
         let number = number(value).unwrap_or(f64::NAN);
         match self.settings.invalid_numbers {
             _ if number.is_finite() => {
-                write_number(&mut self.out, number, self.settings.precision)?
+                write_number(&mut self.out, number, self.settings.precision)?;
             }
             InvalidNumbers::Refuse => {
                 return Err(cannot_serialise("number", "must not be NaN or Inf"));

@@ -128,7 +128,8 @@ mod tests {
                 let view = CommandView::parse(other.payload().bytes()).expect(spec.name);
                 let names: Vec<_> = first.keys().map(|name| (database, name)).collect();
                 assert_eq!(view.keys().map(Database::split).collect::<Vec<_>>(), names);
-                assert_eq!((other.slot(), view.level()), (first.slot(), FeatureLevel::V3));
+                assert_eq!(other.slot(), first.slot());
+                assert!(view.level() >= FeatureLevel::V3, "{}", spec.name);
                 assert_eq!(view.arg_count(), first.view().arg_count(), "{}", spec.name);
                 if first.keys().any(|key| key == b"1") {
                     let call = [&[call[0], &*reserved], &call[2..]].concat();

@@ -102,7 +102,8 @@ pub(super) fn a_batch_writes_other_buckets_of_a_shard_that_it_has_locked() {
     let mut cluster = cluster_of(3, 3);
     let mut load = on_all_nodes(&format!("INCR {A}"), &[A]);
     load.run(&mut cluster, 60);
-    assert!(script(&mut cluster, 1, &format!("GET {A};SET {A2} 1"), &[A]).ends_with("+OK]"));
+    let body = format!("GET {A};SET {A2} 1;SET {B} 1");
+    assert!(script(&mut cluster, 1, &body, &[A]).ends_with("+OK]"));
     load.finish(&mut cluster);
     assert_eq!(call(&mut cluster, 2, &format!("GET {A2}")), "$1", "lost");
 }
@@ -209,9 +210,9 @@ fn the_others_see_no_error_when_a_node_fails_in_the_middle_of_its_batches() {
         load.run(&mut cluster, 100 + 7 * seed);
         load.clients.retain(|client| client.0 != victim);
         if seed < 3 {
-            cluster.kill(victim)
+            cluster.kill(victim);
         } else {
-            cluster.pause(victim, true)
+            cluster.pause(victim, true);
         }
         let plain = command(&cluster, &format!("INCRBY {A} 0"));
         let plain = submit(&mut cluster, victim % 3 + 1, plain);

@@ -189,9 +189,9 @@ fn waiters_outlast_their_leader() {
         let nodes = [other_than(leader), other_than(other_than(leader))];
         let tokens = nodes.map(|node| block(&mut cluster, node, "BRPOP b 0"));
         if is_paused {
-            cluster.pause(leader, true)
+            cluster.pause(leader, true);
         } else {
-            cluster.kill(leader)
+            cluster.kill(leader);
         }
         assert_eq!(call(&mut cluster, nodes[0], "LLEN b"), ":0");
         call(&mut cluster, nodes[0], "RPUSH b x x");

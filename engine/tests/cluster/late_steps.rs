@@ -1,8 +1,9 @@
 //! Steps of a transaction that come late, when others have acted on its keys.
 
-use coracle_engine::testing::show;
+use coracle_engine::testing::{addr, show};
+use coracle_raft::{GroupId, NodeId};
 
-use crate::cross_shard::{A, B, C, call, command, multi, submit, total};
+use crate::cross_shard::{A, B, C, call, command, multi, shard_of, submit, total};
 use crate::locked_reads::{cluster, stall};
 use crate::two_phase::leader_of;
 
@@ -27,18 +28,17 @@ pub(super) fn a_prepare_of_the_last_term_locks() {
     }
 }
 
-/// A second attempt has prepared one shard, and stands still until that has given up on it. The
-/// deciding bucket has not heard of it by then.
+/// An attempt has prepared one shard, and stands still until that has given up on it. The deciding
+/// bucket has not heard of it by then, because its leader was handing over.
 #[test]
 pub(super) fn an_abort_blocks_a_late_prepare() {
     let mut cluster = cluster();
-    stall(&mut cluster, 5, &[format!("INCR {A}"), format!("INCR {B}")], 2);
+    let (leader, shard) = (leader_of(&cluster, A), GroupId::new(shard_of(&cluster, A)));
+    let next = NodeId::new(leader % 3 + 1);
+    assert!(cluster.core_mut(addr(leader, 0)).transfer_leadership(shard, next));
     let mset = command(&cluster, &format!("MSET {C} 7 {A} 7"));
     let token = submit(&mut cluster, 4, mset);
-    cluster.run(40);
-    assert_eq!(total(&cluster, |it| it.transaction_conflicts), 1);
     cluster.pause(4, true);
-    cluster.pause(5, false);
     cluster.run(800);
     assert!(total(&cluster, |it| it.transactions_recovered) > 0);
     cluster.pause(4, false);

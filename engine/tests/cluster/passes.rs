@@ -99,7 +99,7 @@ fn random_choices_differ_between_scripts() {
 #[test]
 fn a_blocked_read_of_remote_streams_gets_the_next_entry() {
     let mut cluster = cluster_with_remote_collections();
-    script(&mut cluster, 1, &format!("XADD {A} 1 a 1;XADD {B} 1 b 1"), &[]);
+    script(&mut cluster, 4, &format!("XADD {A} 1 a 1;XADD {B} 1 b 1"), &[]);
     let read = command(&cluster, &format!("XREAD BLOCK 0 STREAMS {A} {B} $ $"));
     let token = submit(&mut cluster, 4, read);
     cluster.run(100);

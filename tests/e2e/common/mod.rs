@@ -292,6 +292,8 @@ impl Cluster {
             format!("cluster-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::SeqCst));
         // Below the build directory: a real disk, where /tmp may be memory without direct I/O.
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        // A failed test leaves its directory, and process ids are used again.
+        let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).expect("create the cluster's directory");
         let (reserved, ports) = reserve(options);
         let mut cluster = Self { nodes: Vec::new(), dir, options: options.clone(), reserved };

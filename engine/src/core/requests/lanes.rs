@@ -214,7 +214,8 @@ impl Pipeline {
     /// Whether a command may leave `behind` for its lane.
     #[inline]
     pub(super) fn may_enter(&self, bucket: BucketId, request: &Request) -> bool {
-        !self.claims.covers(bucket) && !(self.claims.are_awaited() && push_order::is_push(request))
+        let is_held_back = self.claims.are_awaited() && push_order::is_push(request);
+        !is_held_back && !self.claims.covers(bucket)
     }
 
     /// Whether a command must wait outside its lane: it is a push, or behind one that does.

@@ -325,7 +325,12 @@ impl Core {
                     self.tagged.close(&self.ctx, sent.task.command.slot(), numbers, 0);
                 }
                 _ => {
-                    self.tagged.close(&self.ctx, sent.task.command.slot(), numbers, outcome.bytes())
+                    self.tagged.close(
+                        &self.ctx,
+                        sent.task.command.slot(),
+                        numbers,
+                        outcome.bytes(),
+                    );
                 }
             }
         }
