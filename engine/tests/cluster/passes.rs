@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{TreeLimits, set_tree_limits, show};
-use coracle_engine::{FeatureLevel, Token};
+use coracle_engine::{FeatureLevel, Reply, Token};
 
 use crate::cross_shard::{
     A, A2, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, command, eval, run, submit,
@@ -104,8 +104,9 @@ fn a_blocked_read_of_remote_streams_gets_the_next_entry() {
     let token = submit(&mut cluster, 4, read);
     cluster.run(100);
     call(&mut cluster, 1, &format!("XADD {B} 2 b 2"));
-    let reply = show(&cluster.wait(token));
-    assert!(reply.contains("2-0") && !reply.contains("1-0"), "{reply}");
+    let Reply::Map(streams) = cluster.wait(token) else { panic!("it has found nothing") };
+    let streams: Vec<_> = streams.iter().map(|(key, entries)| show(key) + &show(entries)).collect();
+    assert_eq!(streams, [format!("${B}[[$2-0 [$b $2]]]")]);
 }
 
 /// The second pass fetches another key of the first one's shard.

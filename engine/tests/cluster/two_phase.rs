@@ -121,14 +121,13 @@ fn a_flush_waits_for_prepared_transactions() {
 #[test]
 pub(super) fn locked_keys_do_not_expire_and_new_times_to_live_begin_with_the_outcome() {
     let mut cluster = cluster_with_spare(5);
-    // Both prepares must come between the same two looks of their leaders, to end together.
-    cluster.run(40);
     call(&mut cluster, 1, &format!("PEXPIRE {B} 500"));
-    let lines = [format!("INCR {A}"), format!("PERSIST {B}"), format!("PEXPIRE {A2} 1000")];
+    // The bucket of `A2` decides.
+    let lines = [format!("INCR {A2}"), format!("PERSIST {B}"), format!("PEXPIRE {A} 1000")];
     orphan(&mut cluster, &lines, true);
-    assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {A2} {B}")), "[$1 $0 $0]");
+    assert_eq!(call(&mut cluster, 1, &format!("MGET {A2} {A} {B}")), "[$1 $0 $0]");
     assert_eq!(call(&mut cluster, 1, &format!("TTL {B}")), ":-1");
-    assert_eq!(call(&mut cluster, 1, &format!("TTL {A2}")), ":1");
+    assert_eq!(call(&mut cluster, 1, &format!("TTL {A}")), ":1");
 }
 
 #[test]
