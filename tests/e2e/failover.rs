@@ -30,7 +30,9 @@ fn led_keys(cluster: &Cluster, prefix: &str, leader: usize, seen_from: usize) ->
 #[test]
 fn the_next_leader_answers_for_one_that_stands_still() {
     let _alone = alone();
-    let cluster = Cluster::start(&Options::default());
+    let mut cluster = Cluster::start(&Options::default());
+    // Before that, a forwarded write leaves no receipt.
+    cluster.nodes.iter_mut().for_each(|node| node.wait_for_configuration(1));
     let mut refused = Vec::new();
     while let Err(how) = stand_still(&cluster, &format!("key{}", refused.len())) {
         refused.push(how);

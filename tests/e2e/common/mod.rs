@@ -358,14 +358,15 @@ impl Cluster {
         }
     }
 
-    /// Waits until leaderships are where they will stay, as far as all nodes know. Not for ever: on
-    /// a busy machine they may always move.
+    /// Waits until leaderships are where they will stay, as far as all nodes know, and they have
+    /// the first configuration, which brings the feature level. Not for ever: on a busy machine
+    /// leaderships may always move.
     fn wait_until_balanced(&self) {
         let groups = self.options.groups.to_string();
         let settled = |node: &Node| {
             let line = "coracle_groups_with_preferred_leader";
             let led = node.client().info_line(line);
-            led.is_ok_and(|led| led == groups)
+            led.is_ok_and(|led| led == groups) && node.configuration().number > 0
         };
         let start = Instant::now();
         while start.elapsed() < BALANCE_MAX && !self.nodes.iter().all(settled) {
