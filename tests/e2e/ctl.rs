@@ -354,7 +354,7 @@ fn foreign_and_unknown_directories_have_their_own_status() {
     let identity = dir.join("identity.json");
     let written = fs::read_to_string(&identity).expect("it is there");
     for (from, to, code) in [
-        ("\"format\": 1", "\"format\": 99", 6),
+        ("\"format\": ", "\"format\": 99", 6),
         ("\"node\": 1", "\"node\": 2", 5),
         ("\"cluster_id\": \"", "\"cluster_id\": \"x", 3),
         ("{", "[", 3),
