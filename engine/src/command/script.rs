@@ -14,7 +14,7 @@ const SELECTION_SHIFT: u32 = 1;
 pub struct Script<'a> {
     /// The source, or a name by which the script's runner finds it.
     pub body: &'a [u8],
-    /// The keys that it may use.
+    /// The keys that it declares.
     pub keys: Vec<&'a [u8]>,
     /// Its other arguments.
     pub args: Vec<&'a [u8]>,
