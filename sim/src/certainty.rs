@@ -78,7 +78,8 @@ impl World {
             .then_some((leader, raft.term()))
     }
 
+    /// After a power loss, a connection swallows messages for seconds, as a partition does.
     fn is_joined(&self, a: usize, b: usize) -> bool {
-        a == b || self.net.is_joined(a, b)
+        a == b || (self.net.is_joined(a, b) && !self.net.is_half_open(a, b))
     }
 }

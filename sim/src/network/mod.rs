@@ -197,6 +197,13 @@ impl Network {
         !self.is_cut(a, b) && !self.is_cut(b, a)
     }
 
+    /// Whether a connection between two nodes has ended without its sender knowing it yet.
+    pub(crate) fn is_half_open(&self, a: usize, b: usize) -> bool {
+        let hosts = |node: usize| node * self.cores..(node + 1) * self.cores;
+        let is_broken = |from, to| self.links[self.link(from, to)].state == State::Broken;
+        hosts(a).any(|a| hosts(b).any(|b| is_broken(a, b) || is_broken(b, a)))
+    }
+
     /// All cuts; a direction that is cut several times is there several times.
     pub(crate) fn cuts(&self) -> Vec<(usize, usize)> {
         let cuts = self.cut.iter();

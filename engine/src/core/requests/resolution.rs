@@ -2,7 +2,7 @@
 //! (`docs/internals/forwarding.md`).
 //!
 //! Each such write has a forward tag, and leaves a receipt in its bucket if it is executed. When
-//! the answer is in doubt, an `Resolve` through the log returns the receipt, or makes sure
+//! the answer is in doubt, a `Resolve` through the log returns the receipt, or makes sure
 //! that the write is never executed. Only then is it sent again, with a new number. Its task stays
 //! unanswered meanwhile, so nothing of its pipeline passes it.
 
@@ -44,7 +44,7 @@ impl Core {
         self.route(self.tagged.question(&self.ctx, slot, numbers, doubt.deadline));
     }
 
-    /// Handles the outcome of an `Resolve`.
+    /// Handles the outcome of a `Resolve`.
     pub(in crate::core) fn resolution_answered(&mut self, number: u64, outcome: TaskOutcome) {
         // One that only acknowledges has no doubt. If it fails, the receipts expire.
         let Some(doubt) = self.tagged.doubts.get(&number) else { return };
