@@ -14,6 +14,9 @@ use crate::planted::{Bug, planted};
 use crate::request::{Task, contended};
 use crate::store::{Bucket, Lock, LogClock};
 
+/// Times in a tick that a follower asks for the commit index on behalf of held reads.
+const COMMIT_REQUESTS_MAX: u8 = 8;
+
 impl Group {
     /// Whether a confirmed read has to wait for a transaction.
     pub(super) fn meets_lock(&self, task: &mut Task, now: LogClock) -> bool {
@@ -65,6 +68,18 @@ impl Group {
         self.locks.has_reads_to_recheck()
             && self.queue.front().is_some_and(is_prepare)
             && !planted(Bug::LocksStarveReads)
+    }
+
+    /// Whether this follower should ask for a read index only to learn the commit index. It may
+    /// have the outcome that its reads wait for, and would hear of that with the next heartbeat.
+    #[inline]
+    pub(super) fn wants_commit_index(&self) -> bool {
+        self.locks.held_reads() > 0
+            && self.locks.commit_requests < COMMIT_REQUESTS_MAX
+            && self.raft.durable_index() > self.raft.commit()
+            && self.raft.leader().is_some()
+            && !self.leads()
+            && !self.reads.awaits_index()
     }
 
     /// Keeps a confirmed read until the locks change, if it has time left.

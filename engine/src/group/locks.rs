@@ -49,6 +49,8 @@ pub(crate) struct Locks {
     bytes: usize,
     /// Confirmed reads, in the order in which they were to be served.
     pub(super) reads: Vec<Task>,
+    /// Times that the leader was asked for its commit index in this tick, for their sake.
+    pub(super) commit_requests: u8,
     /// The store's locks have changed since the last turn.
     has_changed: bool,
     /// `commands` are to be looked at again.
@@ -261,6 +263,7 @@ impl Group {
     /// Has the next turn look at all that waits, if anything does. Returns whether it does.
     pub(crate) const fn recheck_held(&mut self) -> bool {
         self.locks.has_changed |= self.locks.holds_any();
+        self.locks.commit_requests = 0;
         self.locks.holds_any()
     }
 

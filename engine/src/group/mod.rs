@@ -319,6 +319,7 @@ impl Group {
         self.raft.needs_drain(mode)
             || self.can_apply()
             || self.has_reads_for_turn()
+            || self.wants_commit_index()
             || !self.unblocked_buckets.is_empty()
             || !self.resumable_snapshots.is_empty()
     }
@@ -410,7 +411,9 @@ impl Group {
     /// One turn: submits reads, drains Raft, applies committed entries, and replies.
     pub(crate) fn turn(&mut self, turn: &mut Turn<'_, '_>) {
         self.give_up_followers(turn);
-        if self.reads.is_open() {
+        let wants_commit_index = self.wants_commit_index();
+        self.locks.commit_requests += u8::from(wants_commit_index);
+        if self.reads.is_open() || wants_commit_index {
             *turn.contexts += u64::from(!planted(Bug::ReadContextReused));
             self.reads.submit(*turn.contexts);
             self.raft.read_index(*turn.contexts);

@@ -43,7 +43,12 @@ impl Reads {
 
     /// Whether a read in a round of the core would overtake none.
     pub(crate) fn may_share(&self) -> bool {
-        self.waiting.is_empty() && !self.is_open()
+        !self.awaits_index() && !self.is_open()
+    }
+
+    /// Whether a context is not answered yet.
+    pub(crate) fn awaits_index(&self) -> bool {
+        !self.waiting.is_empty()
     }
 
     /// Adds a read that is served at `index`, once a round of the core is confirmed.

@@ -91,6 +91,26 @@ fn locked_keys_wait_for_the_outcome_of_a_lost_coordinator() {
     }
 }
 
+/// No later message of the leader would tell the follower that the outcome is committed.
+#[test]
+fn a_read_of_a_locked_key_on_a_follower_waits_for_no_heartbeat() {
+    let mut cluster = cluster_of(3, 1);
+    for delay in 0..30 {
+        let write = command(&cluster, &format!("MSET {A} {delay} {B} {delay}"));
+        let write = submit(&mut cluster, 1, write);
+        cluster.run(delay);
+        let read = |node| {
+            let get = vec![command(&cluster, &format!("GET {B}"))];
+            cluster.submit_all(addr(node, 0), Via::Core, ReadMode::AnyReplica, None, get)[0]
+        };
+        let reads = [1, 2, 3].map(read);
+        cluster.wait(write);
+        let are_answered = |it: &Cluster| reads.iter().all(|&read| it.answer(read).is_some());
+        assert!(cluster.run_until(24, are_answered), "begun after {delay} steps");
+        cluster.run(20);
+    }
+}
+
 #[test]
 fn commands_behind_one_that_waits_keep_their_order() {
     for node in 1..=3 {

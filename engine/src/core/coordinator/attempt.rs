@@ -48,6 +48,9 @@ pub(super) struct Shared {
     pub(super) next_time_us: u64,
     /// Bytes that the other attempts have fetched.
     pub(super) fetched_bytes: usize,
+    /// Shards that are fetched from this node's replica, as a collection was too large to be sent.
+    /// Each with the tick at which its leader is tried again.
+    pub(super) local_until: SortedMap<GroupId, u64>,
     pub(super) decisions: DecisionDelivery,
     pub(super) jobs: Vec<Job>,
     pub(super) publications: Vec<(Token, Publication)>,

@@ -125,8 +125,6 @@ pub(super) struct Queue {
     pub(super) lock_set: BTreeMap<Box<[u8]>, u64>,
     /// The keys that the last attempt had fetched when it met a conflict.
     pub(super) known: Vec<Box<[u8]>>,
-    /// Shards that are fetched from this node's replica, as a collection was too large to be sent.
-    pub(super) local: SortedSet<GroupId>,
     /// The names of the last batch. They lead to the lock set while the queue is empty.
     kept_names: Vec<u64>,
     /// An attempt is under way.

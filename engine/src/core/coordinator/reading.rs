@@ -24,6 +24,8 @@ const SHARED_PASSES_MAX: u32 = 8;
 const PASSES_MAX: u32 = 100;
 /// Different reads of the whole keyspace by one command.
 const LISTINGS_MAX: usize = 256;
+/// How long a shard is fetched from this node's replica: a second, with the default tick.
+const LOCAL_TICKS: u64 = 40;
 
 /// What an attempt has read.
 #[derive(Debug, Default)]
@@ -71,7 +73,8 @@ impl Attempt {
         };
         let is_timed = self.batch.iter().any(|it| may_carry_expiry(&it.task.command));
         let has_replica = with_rows && work.ctx.is_desired(shard.group);
-        let is_local = has_replica && work.queues.get(self.queue).local.contains(&shard.group);
+        let until = work.shared.local_until.get(&shard.group);
+        let is_local = has_replica && until.is_some_and(|&until| work.ctx.ticks < until);
         let flags = (u8::from(is_timed) * WITH_LOG_TIME)
             | (u8::from(with_rows) * WITH_ROWS)
             | (u8::from(has_replica && !is_local) * HAS_REPLICA)
@@ -93,7 +96,7 @@ impl Attempt {
         if shard.need >= Need::Rows && state.lacks_rows(shard.with_values) {
             if !is_local && work.ctx.is_desired(shard.group) {
                 // Nothing of this answer is used: the two reads are no consistent snapshot.
-                work.queues.get(self.queue).local.insert(shard.group);
+                work.shared.local_until.insert(shard.group, work.ctx.ticks + LOCAL_TICKS);
                 self.fetch(shard, work);
                 return Ok(());
             }
