@@ -60,26 +60,19 @@ impl Header {
         Self { slot: SlotId::of_key(first_key), ..self }
     }
 
-    /// Encodes a command, straight into the allocation of its payload.
+    /// Encodes a command with these arguments.
     pub(crate) fn encode(self, args: &[&[u8]]) -> Command {
         let tag_bytes = if self.tag.is_some() { TAG_BYTES } else { 0 };
         let size = HEADER_BYTES + tag_bytes + args.iter().map(|arg| 4 + arg.len()).sum::<usize>();
-        let mut shared: Arc<[u8]> = std::iter::repeat_n(0, size).collect();
-        let bytes = Arc::make_mut(&mut shared);
-        let (command, end) = bytes.split_at_mut(size - tag_bytes);
-        self.write(args, command);
-        if let Some(tag) = self.tag {
-            let fingerprint = CommandView::of_checked(command, self.op, self.slot).fingerprint(0);
-            end.copy_from_slice(&tag.encode(fingerprint));
-            command[1] |= TAGGED;
-        }
-        let checksum = crc32c::crc32c(bytes);
-        Command {
-            payload: Payload::new(shared, checksum),
-            slot: self.slot,
-            op: self.op,
-            timeout: None,
-        }
+        Command::filled(self.op, self.slot, size, |bytes| {
+            let (command, end) = bytes.split_at_mut(size - tag_bytes);
+            self.write(args, command);
+            if let Some(tag) = self.tag {
+                let view = CommandView::of_checked(command, self.op, self.slot);
+                end.copy_from_slice(&tag.encode(view.fingerprint(0)));
+                command[1] |= TAGGED;
+            }
+        })
     }
 
     /// Fills `bytes`, which has exactly the right length.
@@ -99,6 +92,23 @@ impl Header {
             put(arg);
         }
         assert!(bytes.is_empty(), "{} bytes too many were made room for", bytes.len());
+    }
+}
+
+impl Command {
+    /// A command of `size` bytes, which `fill` writes straight into the allocation of its payload.
+    #[inline]
+    pub(in crate::command) fn filled(
+        op: Op,
+        slot: SlotId,
+        size: usize,
+        fill: impl FnOnce(&mut [u8]),
+    ) -> Self {
+        let mut shared: Arc<[u8]> = std::iter::repeat_n(0, size).collect();
+        let bytes = Arc::make_mut(&mut shared);
+        fill(bytes);
+        let checksum = crc32c::crc32c(bytes);
+        Self { payload: Payload::new(shared, checksum), slot, op, timeout: None }
     }
 }
 

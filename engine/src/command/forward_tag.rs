@@ -5,9 +5,8 @@
 //! little-endian u64. The top bit of the header's argument count says that it is there.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-use coracle_raft::{Payload, Term};
+use coracle_raft::Term;
 
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Header, Op};
@@ -51,19 +50,12 @@ impl CommandView<'_> {
     pub(crate) fn with_forward_tag(&self, tag: ForwardTag) -> Command {
         let words = [tag.sender, tag.number, tag.acknowledged, tag.term.get()];
         let size = self.bytes().len() + FORWARD_TAG_BYTES;
-        let mut shared: Arc<[u8]> = std::iter::repeat_n(0, size).collect();
-        let bytes = Arc::make_mut(&mut shared);
-        let (command, end) = bytes.split_at_mut(size - FORWARD_TAG_BYTES);
-        command.copy_from_slice(self.bytes());
-        command[FLAG_BYTE] |= FLAG;
-        end.copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
-        let checksum = crc32c::crc32c(bytes);
-        Command {
-            payload: Payload::new(shared, checksum),
-            slot: self.slot,
-            op: self.op,
-            timeout: None,
-        }
+        Command::filled(self.op, self.slot, size, |bytes| {
+            let (command, end) = bytes.split_at_mut(size - FORWARD_TAG_BYTES);
+            command.copy_from_slice(self.bytes());
+            command[FLAG_BYTE] |= FLAG;
+            end.copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
+        })
     }
 }
 
