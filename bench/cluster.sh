@@ -106,6 +106,17 @@ start() {
   until_led
 }
 
+# start_redis FLAGS…: the program in `redis`, as node 0.
+start_redis() {
+  local deadline=$((SECONDS + 10))
+  "${redis:?}" --bind 127.0.0.1 --port "$port" --dir "$data" --save '' "$@" >"$data/redis.log" &
+  pids[0]=$!
+  until [ "$(ask 0 process_id INFO)" = "${pids[0]}" ]; do
+    [ "$SECONDS" -lt "$deadline" ] || { cat "$data/redis.log" >&2; die "Redis is not ready after 10 s"; }
+    sleep 0.1
+  done
+}
+
 # Ticks of 10 ms that the nodes have used so far.
 ticks() {
   local pid sum=0

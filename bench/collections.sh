@@ -62,16 +62,6 @@ growth() {
   echo $(($(resident_kib "$pid") - before))
 }
 
-start_redis() {
-  local deadline=$((SECONDS + 10))
-  "$redis" --bind 127.0.0.1 --port "$port" --dir "$data" --save '' >"$data/redis.log" &
-  pids[0]=$!
-  until [ "$(ask 0 process_id INFO)" = "${pids[0]}" ]; do
-    [ "$SECONDS" -lt "$deadline" ] || { cat "$data/redis.log" >&2; die "Redis is not ready after 10 s"; }
-    sleep 0.1
-  done
-}
-
 # against_redis TITLE FLAGS…
 against_redis() {
   local title=$1 nodes=1 leaders=1 ours theirs

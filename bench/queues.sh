@@ -80,34 +80,30 @@ overload() {
   done
 }
 
-start_redis() {
-  local deadline=$((SECONDS + 10))
-  "$redis" --bind 127.0.0.1 --port "$port" --dir "$data" --save '' \
-    --appendonly yes --appendfsync always >"$data/redis.log" &
-  pids[0]=$!
-  until [ "$(ask 0 process_id INFO)" = "${pids[0]}" ]; do
-    [ "$SECONDS" -lt "$deadline" ] || { cat "$data/redis.log" >&2; die "Redis is not ready after 10 s"; }
-    sleep 0.1
-  done
-}
-
-# job_rate LIBRARY PORT: one worker process, or two for Celery, and 50 jobs in flight.
+# job_rate LIBRARY PORT: from producer to result, with one worker process, or two for Celery.
 job_rate() {
   "$coracle" cli --endpoints "127.0.0.1:$2" FLUSHALL >/dev/null
-  "$python" tests/clients/queues.py "$1" "$2" 2 || die "the jobs of $1 failed on port $2"
+  "$python" tests/clients/queues.py "$1" "$2" 4 || die "the jobs of $1 failed on port $2"
 }
 
 # library NAME CHECK…: the command CHECK succeeds if the library is installed.
 library() {
-  local title="$1 from producer to result: Coracle, Redis"
+  local title="$1, ${QUEUE_IN_FLIGHT:-50} jobs in flight: Coracle, Redis"
   if ! command -v "$redis" >/dev/null; then
     skipped "$title" "$redis is missing: set REDIS"
   elif ! { command -v "$python" && "${@:2}"; } >/dev/null 2>&1; then
     skipped "$title" "it is not installed; see the top of this script"
   else
-    [ -n "${pids[0]:-}" ] || start_redis
+    [ -n "${pids[0]:-}" ] || start_redis --appendonly yes --appendfsync always
     in_turn "$title" jobs/s job_rate "$1" "$port" -- job_rate "$1" "${ports[0]}"
   fi
+}
+
+# Its worker does 50 jobs at once. While it has fewer and more are waiting, it takes them one by one,
+# so only with a backlog do its scripts share commits.
+bullmq() {
+  library BullMQ test -d "$NODE_PATH/bullmq"
+  QUEUE_IN_FLIGHT=500 library BullMQ test -d "$NODE_PATH/bullmq"
 }
 
 wake() {
@@ -185,8 +181,7 @@ for name in "${chosen[@]}"; do
     celery) library Celery "$python" -c "import celery" ;;
     sidekiq) library Sidekiq command -v sidekiq ;;
     rq) library RQ "$python" -c "import rq" ;;
-    bullmq) library BullMQ test -d "$NODE_PATH/bullmq" ;;
-    overload | wake | idle) "$name" ;;
+    bullmq | overload | wake | idle) "$name" ;;
   esac
 done
 # Last, because it has clusters of its own.

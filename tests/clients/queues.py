@@ -2,7 +2,7 @@
 
 The programs in jobs/ find the server in QUEUE_URL. A job doubles its number, and appends the number
 to the file QUEUE_LEDGER. For each line `FIRST END` of its input, a producer sends those jobs, 50 at
-a time, checks their results, and prints `done`.
+a time, checks their results, and prints `done`. For BullMQ, QUEUE_IN_FLIGHT replaces the 50.
 
 `queues.py LIBRARY PORT SECONDS` prints the jobs per second of an empty server, for bench/queues.sh.
 """
@@ -128,7 +128,9 @@ def jobs_per_second(queue, seconds):
         return count / (time.monotonic() - began)
 
     timed(10)  # Waits for the worker to start.
-    rate = timed(max(100, int(seconds * timed(100))))
+    # Enough for the number in flight to be reached, and kept for most of the time.
+    least = 2 * int(os.environ.get("QUEUE_IN_FLIGHT", 50))
+    rate = timed(max(least, int(seconds * timed(least))))
     queue.check()
     return rate
 

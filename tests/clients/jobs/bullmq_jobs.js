@@ -5,7 +5,8 @@ const { appendFileSync } = require('node:fs');
 const readline = require('node:readline');
 const { Queue, QueueEvents, Worker } = require('bullmq');
 
-const IN_FLIGHT = 50;
+const CONCURRENCY = 50;
+const IN_FLIGHT = Number(process.env.QUEUE_IN_FLIGHT ?? 50);
 const { hostname: host, port } = new URL(process.env.QUEUE_URL);
 const options = { connection: { host, port: Number(port) } };
 
@@ -14,7 +15,7 @@ function work() {
     appendFileSync(process.env.QUEUE_LEDGER, `${data.number}\n`);
     return 2 * data.number;
   };
-  new Worker('numbers', double, { ...options, concurrency: IN_FLIGHT })
+  new Worker('numbers', double, { ...options, concurrency: CONCURRENCY })
     .on('error', (error) => console.error('Error:', error))
     .on('stalled', (id) => console.error(`Error: job ${id} has stalled`));
 }
