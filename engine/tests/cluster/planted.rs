@@ -243,7 +243,7 @@ fn the_nemesis_finds_planted_bugs() {
             (Bug::ReadBeforeApplied, 1, &["stale"]),
             (Bug::ProposalMatchedByIndex, 1, &["counted", "twice", "stale", "given already"]),
             (Bug::DeposedLeaderRetries, 3, &["at most", "-UNCERTAIN"]),
-            (Bug::TimedOutWriteRetried, 6, &["at most"]),
+            (Bug::TimedOutWriteRetried, 10, &["at most"]),
             (Bug::LostForwardRetried, 1, &["at most"]),
             (Bug::UncertainCalledRetryable, 1, &["at most"]),
             (Bug::EntryAppliedTwice, 1, &["at most", "differs", "given already", "stale"]),

@@ -144,7 +144,7 @@ mod tests {
     /// tried, and a soak run fails with the one to store.
     #[test]
     fn stored_seeds_find_planted_bugs() {
-        let is_soak = std::env::var_os("SOAK_SEED").is_some();
+        let (is_soak, mut stale) = (std::env::var_os("SOAK_SEED").is_some(), Vec::new());
         for line in
             include_str!("../../seeds/planted.txt").lines().filter(|it| !it.starts_with('#'))
         {
@@ -152,8 +152,9 @@ mod tests {
             let (bug, job) = (named(bug).expect(line), &parse_line(run).expect(line)[0]);
             let found = first_finding(bug, [job.seed].into_iter().chain(0..400), &job.options);
             let (seed, _) = found.unwrap_or_else(|| panic!("{bug} is not found"));
-            assert!(seed == job.seed || !is_soak, "store the seed {seed} for {bug}");
+            stale.extend((seed != job.seed).then(|| format!("store the seed {seed} for {bug}")));
         }
+        assert!(stale.is_empty() || !is_soak, "{stale:#?}");
     }
 
     /// Two bugs with one name would be planted together, and one could hide that the other is
