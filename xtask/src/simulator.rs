@@ -14,6 +14,9 @@ const SIM_LIMIT: Duration = Duration::from_secs(15 * 60);
 /// Seeds for every profile.
 const PROFILES: &str = "sim/seeds/profiles.txt";
 
+/// Regressions that the test command runs. Older seeds no longer lead to the runs that failed, so
+/// their tests stand for them until a soak run.
+const NEWEST_REGRESSIONS: usize = 20;
 /// Most fresh seeds per profile. Few machines get through them in the time below.
 const FRESH_SEEDS: u64 = 2000;
 /// Seconds for the fresh seeds of `mix`, which draws from the faults of most other profiles.
@@ -25,7 +28,7 @@ const TWICE_SEEDS: u64 = 30;
 
 pub(crate) fn stored_seeds(context: &Context) -> Result<Outcome> {
     let runs = [
-        "regressions".to_owned(),
+        format!("regressions --last {NEWEST_REGRESSIONS}"),
         format!("regressions {PROFILES}"),
         "--seeds 0..4 --seconds 10 --doublecheck".to_owned(),
         "--seeds 0..4 --seconds 4 --doublecheck --profile transaction-moves".to_owned(),
@@ -37,7 +40,7 @@ pub(crate) fn stored_seeds(context: &Context) -> Result<Outcome> {
 
 pub(crate) fn fresh_seeds(context: &Context) -> Result<Outcome> {
     let first = context.soak_seed().context("only a soak run has fresh seeds")?;
-    let mut runs = Vec::new();
+    let mut runs = vec!["regressions".to_owned()];
     for line in read(&context.root().join(PROFILES))?.lines().filter(|it| !it.starts_with('#')) {
         let [profile, seconds, _] = line.split_whitespace().collect::<Vec<_>>()[..] else {
             continue;

@@ -4,6 +4,7 @@ mod mutants;
 mod replay;
 mod sweep;
 
+use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -97,6 +98,9 @@ enum Sub {
         /// One seed, or a range A..B, per line: `profile seconds seed [fixed]  # cause and fix`
         #[arg(default_value = "sim/seeds/regressions.txt")]
         file: PathBuf,
+        /// Run only this many seeds from the end of the file
+        #[arg(long, value_name = "COUNT")]
+        last: Option<NonZeroUsize>,
         /// Threads
         #[arg(long, default_value_t = 2, value_parser = threads())]
         jobs: u16,
@@ -128,7 +132,9 @@ pub(crate) fn main() -> ExitCode {
             let options = Options { profile, seconds, fixed, bug: None };
             mutants::run_all(seeds, &bug, &options, usize::from(jobs))
         }
-        Some(Sub::Regressions { file, jobs }) => sweep::regressions(&file, usize::from(jobs)),
+        Some(Sub::Regressions { file, last, jobs }) => {
+            sweep::regressions(&file, last.map(NonZeroUsize::get), usize::from(jobs))
+        }
         None => run(&args.run),
     };
     match clean {

@@ -44,8 +44,8 @@ pub(crate) fn sweep(seeds: Range<u64>, options: &Options, plan: &Plan) -> Result
     Ok(run_all(jobs, plan))
 }
 
-/// Runs every seed of a file of regressions; whether all were clean.
-pub(crate) fn regressions(file: &Path, threads: usize) -> Result<bool> {
+/// Runs the seeds of a file of regressions, or the `last` ones; whether all were clean.
+pub(crate) fn regressions(file: &Path, last: Option<usize>, threads: usize) -> Result<bool> {
     let text = fs::read_to_string(file)
         .with_context(|| format!("cannot read the seeds of {}", file.display()))?;
     let mut jobs = VecDeque::new();
@@ -54,6 +54,7 @@ pub(crate) fn regressions(file: &Path, threads: usize) -> Result<bool> {
             || format!("{}:{}: not `profile seconds seed [fixed]`", file.display(), number + 1);
         jobs.extend(parse_line(line).with_context(wrong)?);
     }
+    jobs.drain(..last.map_or(0, |last| jobs.len().saturating_sub(last)));
     if jobs.is_empty() {
         bail!("{} holds no seed", file.display());
     }
