@@ -61,6 +61,11 @@ impl Cluster {
         }
     }
 
+    /// Drops all messages from one node to another, and neither notices.
+    pub fn mute(&mut self, from: u32, to: u32) {
+        self.cut.insert((NodeId::new(from), NodeId::new(to)));
+    }
+
     /// Partitions a node from all others.
     pub fn isolate(&mut self, node: u32) {
         for other in (1..=self.options.nodes).filter(|&other| other != node) {

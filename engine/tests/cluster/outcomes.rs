@@ -299,6 +299,24 @@ pub(crate) fn a_write_that_was_resolved_as_not_executed_never_is() {
     assert_eq!((&*reply, sums), (":2", ["$2", "$1"].map(String::from)), "executed twice");
 }
 
+/// The two directions of a broken link come back one after the other (`queues 3 4287258`).
+#[test]
+fn a_question_whose_answer_is_lost_is_asked_again() {
+    let mut cluster = one_shard(1);
+    let leader = leader(&cluster);
+    let token = replicate(&mut cluster, SPARE, "INCR n");
+    cluster.cut(leader, SPARE);
+    cluster.heal();
+    let (written, sent) = (last_index(&cluster, leader), Rc::<RefCell<Vec<_>>>::default());
+    cluster.watch(Box::new(Tap(Rc::clone(&sent))));
+    assert!(cluster.run_until(25 * TICK, |_| !sent.borrow().is_empty()));
+    cluster.mute(leader, SPARE);
+    cluster.run(2 * TICK);
+    assert!(last_index(&cluster, leader) > written && cluster.answer(token).is_none());
+    cluster.heal();
+    assert_eq!(show(&cluster.wait(token)), ":1");
+}
+
 /// Keeps the commands that cores forward.
 struct Tap(Rc<RefCell<Vec<PeerMessage>>>);
 

@@ -6,8 +6,6 @@
 //! that the write is never executed. Only then is it sent again, with a new number. Its task stays
 //! unanswered meanwhile, so nothing of its pipeline passes it.
 
-use std::mem;
-
 use crate::command::forward_tag::Resolution;
 use crate::core::Core;
 use crate::core::context::Context;
@@ -31,23 +29,31 @@ impl Core {
         let Some(numbers) = numbers else { return leave_open(&mut self.ctx, &task, why) };
         let number = numbers.start;
         self.tagged.doubt_bytes += task.size_bytes();
-        self.tagged.doubts.insert(number, Doubt { task, numbers, deadline, why: why.to_owned() });
+        let doubt = Doubt { task, numbers, deadline, ask_at: 0, why: why.to_owned() };
+        self.tagged.doubts.insert(number, doubt);
         self.ask_about(number);
     }
 
     fn ask_about(&mut self, number: u64) {
-        let Some(doubt) = self.tagged.doubts.get(&number) else { return };
-        if doubt.deadline <= self.ctx.ticks {
+        let Some(doubt) = self.tagged.doubts.get_mut(&number) else { return };
+        let (now, deadline, slot) = (self.ctx.ticks, doubt.deadline, doubt.task.command.slot());
+        if deadline <= now {
             return self.conclude(number, None);
         }
-        let (slot, numbers) = (doubt.task.command.slot(), doubt.numbers.clone());
-        self.route(self.tagged.question(&self.ctx, slot, numbers, doubt.deadline));
+        // Questions are not to pile up among the commands that wait for a leader.
+        if self.parked.holds(self.ctx.config.map.group_of_slot(slot)) && doubt.ask_at > 0 {
+            return;
+        }
+        // The answer is lost unnoticed if the link back is still down. A slow one counts too.
+        doubt.ask_at = deadline.min(now + u64::from(self.ctx.config.forward_timeout_ticks) / 5);
+        let numbers = doubt.numbers.clone();
+        self.route(self.tagged.question(&self.ctx, slot, numbers, deadline));
     }
 
     /// Handles the outcome of a `Resolve`.
     pub(in crate::core) fn resolution_answered(&mut self, number: u64, outcome: TaskOutcome) {
         // One that only acknowledges has no doubt. If it fails, the receipts expire.
-        let Some(doubt) = self.tagged.doubts.get(&number) else { return };
+        let Some(doubt) = self.tagged.doubts.get_mut(&number) else { return };
         let count = (doubt.numbers.end - doubt.numbers.start) as usize;
         match Resolution::parse(outcome.into_reply()) {
             Some(Resolution::Known(replies)) if replies.len() == count => {
@@ -57,7 +63,7 @@ impl Core {
                 self.tagged.observe_floor(floor);
                 self.conclude(number, None);
             }
-            _ => self.tagged.resting.push(number),
+            _ => doubt.ask_at = self.ctx.ticks + 1,
         }
     }
 
@@ -83,10 +89,11 @@ impl Core {
         self.ctx.refuse(&task, TaskOutcome::from_wire(Outcome::Done(reply), is_batch));
     }
 
-    /// Repeats the questions that failed, and frees large receipts.
+    /// Repeats the questions that failed or got no answer, and frees large receipts.
     pub(super) fn tick_resolutions(&mut self) {
         self.tagged.advance_clock(&self.ctx);
-        for number in mem::take(&mut self.tagged.resting) {
+        let due = self.tagged.doubts.iter().filter(|(_, doubt)| doubt.ask_at <= self.ctx.ticks);
+        for number in due.map(|(&number, _)| number).collect::<Vec<_>>() {
             self.ask_about(number);
         }
         self.tagged.take_releases(&self.ctx).into_iter().for_each(|task| self.route(task));

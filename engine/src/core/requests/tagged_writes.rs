@@ -43,8 +43,6 @@ pub(in crate::core) struct TaggedWrites {
     pub(super) doubts: SortedMap<u64, Doubt>,
     /// Bytes of their commands.
     pub(super) doubt_bytes: usize,
-    /// Those that are asked about again in the next tick.
-    pub(super) resting: Vec<u64>,
     /// The buckets with large receipts that no write has acknowledged.
     unreleased: SortedMap<BucketId, Unreleased>,
 }
@@ -55,6 +53,8 @@ pub(super) struct Doubt {
     pub(super) task: Task,
     pub(super) numbers: Range<u64>,
     pub(super) deadline: u64,
+    /// The tick in which it is asked about again, unless an answer has ended the doubt.
+    pub(super) ask_at: u64,
     /// The reason for the client, if the outcome stays unknown.
     pub(super) why: String,
 }
@@ -77,7 +77,6 @@ impl TaggedWrites {
             open: vec![VecDeque::new(); config.map.group_count() as usize],
             doubts: SortedMap::new(),
             doubt_bytes: 0,
-            resting: Vec::new(),
             unreleased: SortedMap::new(),
         }
     }
