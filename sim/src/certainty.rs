@@ -15,10 +15,10 @@ use crate::world::World;
 const DEADLINE_TICKS_MIN: u64 = 75;
 /// Time to link up with a leader and to commit a question, several times over.
 const ANSWER_TIME: Micros = 2500 * MS;
-/// Parts of the errors whose cause is no failure of a node: damaged data, a coordinator that was
-/// away for longer than decisions are kept, and a flush that a full disk has left incomplete.
+/// Parts of the errors whose cause is no lost reply: damaged data, a coordinator that was away for
+/// longer than decisions are kept, and a flush that some shards are known to have refused.
 const OTHER_CAUSES: [&str; 5] =
-    ["cannot be read", "could not be read", "data differ", "not kept so long", "none (OOM"];
+    ["cannot be read", "could not be read", "data differ", "not kept so long", "perhaps: none"];
 
 impl World {
     /// Takes a sample of all hosts.

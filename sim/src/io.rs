@@ -94,7 +94,10 @@ impl World {
         let (Some(core), Some(storage)) = (&mut state.core, &mut state.storage) else { return };
         if state.disk.is_unreadable() {
             let leaders = core.rafts().filter(|(_, raft)| raft.leader() == Some(raft.node()));
-            let alone = leaders.filter(|(_, raft)| raft.progress().count() == 0);
+            // A learner may have no data yet.
+            let alone = leaders.filter(|(_, raft)| {
+                raft.progress().all(|(node, _)| raft.membership().learners.contains(&node))
+            });
             self.lone_read_errors.extend(alone.map(|(group, _)| (group, self.now)));
         }
         let refused = core.stats().failed_reads;

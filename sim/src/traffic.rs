@@ -330,7 +330,7 @@ impl World {
         self.client_later(client);
     }
 
-    /// Whether this is the error of a group's only replica, whose disk has failed a read since the
+    /// Whether this is the error of a group's only voter, whose disk has failed a read since the
     /// command was sent.
     pub(crate) fn is_excused(&self, reply: &Reply, group: GroupId, sent: Micros) -> bool {
         matches!(reply, Reply::Error(text) if text.starts_with("UNREADABLE"))
