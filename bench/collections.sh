@@ -67,7 +67,7 @@ against_redis() {
   local title=$1 nodes=1 leaders=1 ours theirs
   shift
   start
-  start_redis
+  start_redis --appendonly no
   ours=$(growth "${pids[1]}" $((port + 1)) "$@")
   theirs=$(growth "${pids[0]}" "$port" "$@")
   awk -v title="$title" '{
