@@ -25,8 +25,10 @@ impl FeatureLevel {
     pub const V3: Self = Self(3);
     /// Blocking commands, pub/sub, sessions of cores, and batches of coordinated commands.
     pub const V4: Self = Self(4);
+    /// A follower confirms its reads in one exchange with its leader.
+    pub const V5: Self = Self(5);
     /// The level of this version.
-    pub const NEWEST: Self = Self::V4;
+    pub const NEWEST: Self = Self::V5;
 
     /// The level with this number, which may be one of a later version.
     pub const fn new(number: u16) -> Self {

@@ -14,6 +14,30 @@ coracle_raft::planted_bugs! {
     SharedRoundReused "shared-round-reused"
         "A read is confirmed by a round that its core sent before the read arrived (thesis §6.4, \
          step 3).";
+    FollowerAsksOldLeader "follower-asks-old-leader"
+        "A follower takes its read index from the leader of an earlier term than its own \
+         (docs/internals/reads.md).";
+    DeposedLeaderAnswers "deposed-leader-answers"
+        "A replica that does not lead any more tells a follower its commit index \
+         (docs/internals/reads.md).";
+    AnswerBeforeOwnCommit "answer-before-own-commit"
+        "A leader tells a follower its commit index before it has committed in its term (thesis \
+         §6.4, step 1).";
+    AnyPairIsQuorum "any-pair-is-quorum"
+        "A leader and one other replica confirm a read although they are no quorum \
+         (docs/internals/reads.md).";
+    FollowerKeepsOwnTime "follower-keeps-own-time"
+        "A follower shows a key that has expired by its leader's log time \
+         (docs/internals/reads.md).";
+    SpanningReadUnconfirmed "spanning-read-unconfirmed"
+        "A read of several shards trusts the leaders on its core without a round (thesis §6.4, \
+         step 3).";
+    SpanningReadUnchecked "spanning-read-unchecked"
+        "A read of several shards ignores the entries that were committed and not applied when it \
+         read (docs/internals/reads.md).";
+    SpanningReadIgnoresLock "spanning-read-ignores-lock"
+        "A read of several shards shows a locked key, whose transaction may be committed \
+         (docs/internals/reads.md).";
     PipelinedReadUnordered "pipelined-read-unordered"
         "A read overtakes writes that the same connection has sent before it (Redis, \
          \"Pipelining\").";

@@ -3,7 +3,7 @@
 use coracle_raft::{GroupId, LogIndex, LogPosition, NodeId};
 
 use crate::snapshot::section::{About, SectionDraft};
-use crate::store::{Collection, Item, Key, Kind, LogClock, Value};
+use crate::store::{Collection, Item, Kind, LogClock, Pair, Value};
 use crate::{BucketId, ClusterMap, CoreAddr, CoreId, NodeInfo, Reply};
 
 pub use crate::core::inspect::{Content, Levels, Stored, View};
@@ -21,8 +21,8 @@ pub fn section_of(bytes: usize) -> SectionDraft {
     let (group, bucket, at) = (GroupId::new(0), BucketId(0), LogPosition::default());
     let mut draft =
         SectionDraft::new(About { group, bucket, at, clock: LogClock::default(), values_from: 0 });
-    let (key, value) = (Key::new(b"k"), Value::Memory(vec![7; bytes]));
-    draft.push(&Item { key, value, version: LogIndex::ZERO, expires_at: 0, checksum: 0 }, 0);
+    let pair = Pair::new(b"k", Value::Memory(vec![7; bytes]));
+    draft.push(&Item { pair, version: LogIndex::ZERO, expires_at: 0, checksum: 0 }, 0);
     draft
 }
 

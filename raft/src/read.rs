@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use crate::catch_up::CatchUp;
 use crate::planted::{Bug, planted};
 use crate::raft::{Raft, Role};
-use crate::{Body, LogIndex, NodeId, ReadPolicy, ReadState};
+use crate::{Body, LogIndex, NodeId, ReadPolicy, ReadState, Term};
 
 /// The origin of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +94,14 @@ impl Raft {
                 self.send(leader, Body::ReadIndex { context });
             }
             _ => self.answer(asker, None),
+        }
+    }
+
+    /// Takes a commit index that `from` has reported as leader of `term`, outside of a
+    /// [`crate::Message`]. It is ignored unless this replica follows that leader.
+    pub fn take_commit_index(&mut self, from: NodeId, term: Term, commit: LogIndex) {
+        if self.role != Role::Leader && (self.leader, self.term) == (Some(from), term) {
+            self.follow_commit(commit);
         }
     }
 

@@ -37,10 +37,67 @@ pub enum Signal {
     Promise(u64, u64, u64),
 }
 
-impl Signal {
+/// A signal for the reads of followers, from feature level 5 on. These are no variants of
+/// [`Signal`], because programs may match on all of those.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadSignal {
+    /// The sender follows the receiver in this group and term. Has the number of its read round.
+    Ask(GroupId, Term, u64),
+    /// The answer to an `Ask`, with its fields, the commit index, and log time (0 without one).
+    /// An index of 0 is a refusal.
+    Index(GroupId, Term, u64, LogIndex, u64),
+}
+
+/// A signal of either type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AnySignal {
+    Public(Signal),
+    Read(ReadSignal),
+}
+
+impl AnySignal {
     /// The signals in `bytes`, up to the first that is malformed.
-    pub fn all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
-        std::iter::from_fn(move || Self::read(&mut bytes))
+    pub(crate) fn all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
+        std::iter::from_fn(move || match bytes.first()? {
+            13 | 14 => ReadSignal::read(&mut bytes).map(Self::Read),
+            _ => Signal::read(&mut bytes).map(Self::Public),
+        })
+    }
+
+    pub(crate) const fn public(self) -> Option<Signal> {
+        match self {
+            Self::Public(signal) => Some(signal),
+            Self::Read(_) => None,
+        }
+    }
+}
+
+impl ReadSignal {
+    pub(crate) fn write(self, out: &mut Vec<u8>) {
+        match self {
+            Self::Ask(group, term, round) => put_group(out, 13, group, &[term.get(), round]),
+            Self::Index(group, term, round, index, time) => {
+                put_group(out, 14, group, &[term.get(), round, index.get(), time]);
+            }
+        }
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let [kind] = take(bytes)?;
+        let group = GroupId::new(u32::from_le_bytes(take(bytes)?));
+        let (term, round) = (Term::new(word(bytes)?), word(bytes)?);
+        Some(match kind {
+            13 => Self::Ask(group, term, round),
+            _ => Self::Index(group, term, round, LogIndex::new(word(bytes)?), word(bytes)?),
+        })
+    }
+}
+
+impl Signal {
+    /// The signals in `bytes`, up to the first that is malformed. Those for the reads of followers
+    /// are left out.
+    pub fn all(bytes: &[u8]) -> impl Iterator<Item = Self> {
+        AnySignal::all(bytes).filter_map(AnySignal::public)
     }
 
     /// The Raft message that the signal stands for, if any.
@@ -83,11 +140,7 @@ impl Signal {
     }
 
     pub(crate) fn write(self, out: &mut Vec<u8>) {
-        let mut put = |kind: u8, group: GroupId, words: &[u64]| {
-            out.push(kind);
-            out.extend_from_slice(&group.get().to_le_bytes());
-            words.iter().for_each(|word| out.extend_from_slice(&word.to_le_bytes()));
-        };
+        let mut put = |kind, group, words: &[u64]| put_group(out, kind, group, words);
         match self {
             Self::Heartbeat(group, term, index, round) => {
                 put(1, group, &[term.get(), index.get(), round]);
@@ -130,6 +183,12 @@ impl Signal {
             _ => return None,
         })
     }
+}
+
+fn put_group(out: &mut Vec<u8>, kind: u8, group: GroupId, words: &[u64]) {
+    out.push(kind);
+    out.extend_from_slice(&group.get().to_le_bytes());
+    words.iter().for_each(|word| out.extend_from_slice(&word.to_le_bytes()));
 }
 
 fn put_words(out: &mut Vec<u8>, kind: u8, words: &[u64]) {

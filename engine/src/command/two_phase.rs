@@ -54,6 +54,11 @@ impl<'a> CommandView<'a> {
 }
 
 impl Command {
+    /// Whether the reply is a list with the string of each key, or null.
+    pub(crate) fn lists_strings(&self) -> bool {
+        self.op() == Op::MGet && !self.has_tag()
+    }
+
     /// Whether the command is a fetch that asks the leader for log time. Only a leader that can
     /// stamp commands answers it.
     pub(crate) fn asks_for_log_time(&self) -> bool {

@@ -166,20 +166,21 @@ impl Context {
 
     /// See [`crate::Core::reply_bytes`].
     pub(super) fn reply_bytes(&self, command: &Command) -> usize {
-        /// Values up to this length are not counted.
-        const SHORT: usize = 8 << 10;
         /// How many elements a reply has is not known before it is made. This much for each keeps
         /// a pipeline from asking for thousands of long replies at once.
         const ELEMENTS_BYTES: usize = 64 << 10;
         if command.op().properties().old == Old::Elements {
             let (slot, key) = (command.slot(), command.view().first_key().unwrap_or_default());
             let group = self.groups.get(self.config.map.group_of_slot(slot));
-            let rows = group.and_then(|it| it.store.bucket(slot)?.peek(key)?.value.collection());
+            let rows = group.and_then(|it| it.store.bucket(slot)?.peek(key)?.value().collection());
             return rows.map_or(0, |it| it.bytes().min(ELEMENTS_BYTES.max(it.bytes() / it.len())));
+        }
+        if self.groups.totals().long == 0 {
+            return 0;
         }
         let with_long_values = |slot| {
             let group = self.groups.get(self.config.map.group_of_slot(slot))?;
-            group.store.bucket(slot).filter(|bucket| bucket.longest_value() > SHORT)
+            group.store.bucket(slot).filter(|bucket| bucket.totals().long > 0)
         };
         if !command.op().is_multi_key() && with_long_values(command.slot()).is_none() {
             return 0;
@@ -188,7 +189,7 @@ impl Context {
         if !view.returns_values() {
             return 0;
         }
-        let len = |key| Some(with_long_values(SlotId::of_key(key))?.peek(key)?.value.len());
+        let len = |key| Some(with_long_values(SlotId::of_key(key))?.peek(key)?.value().len());
         // What would be longer is answered with an error.
         view.keys().filter_map(len).sum::<usize>().min(REPLY_BYTES_MAX)
     }
@@ -219,7 +220,7 @@ impl Context {
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
         self.reads.issue(effects);
         let now = self.lease_clock();
-        self.read_rounds.send(now, self.outgoing.signals());
+        self.read_rounds.send(now, &self.groups, self.outgoing.signals());
         self.outgoing.hand_out(effects);
         let map = &self.config.map;
 
@@ -247,7 +248,7 @@ impl Context {
         }
         let cache = &mut self.cache;
         self.drops.drop_some(DROPPED_PER_TURN, |item| {
-            if let Some(located) = item.value.located() {
+            if let Some(located) = item.value().located() {
                 cache.remove(located.location);
             }
         });

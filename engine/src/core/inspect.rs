@@ -3,7 +3,7 @@
 use crate::core::Core;
 use crate::group::Group;
 use crate::group::missing_values::MissingValue;
-use crate::store::{Item, Key, Part, Value, ViewId};
+use crate::store::{Item, Pair, Part, Value, ViewId};
 use crate::values::located::Located;
 use crate::{ClientId, SlotId};
 use coracle_raft::{BatchSeq, GroupId, LogIndex, LogLocation, NodeId, Raft};
@@ -89,7 +89,7 @@ impl Core {
             })
         });
         all.filter_map(|(group, item)| {
-            let (located, key) = (item.value.located()?, item.key.bytes());
+            let (located, key) = (item.value().located()?, item.key());
             Some(Stored {
                 group,
                 key: key.to_vec(),
@@ -122,7 +122,7 @@ impl Core {
     pub fn version_of(&self, group: GroupId, key: &[u8]) -> Option<LogIndex> {
         let group = self.ctx.groups.get(group)?;
         let item = group.store.bucket(SlotId::of_key(key))?.peek(key)?;
-        (!item.value.is_missing()).then_some(item.version)
+        (!item.value().is_missing()).then_some(item.version)
     }
 
     /// The Raft state of one group; `None` if it has no replica here.
@@ -194,7 +194,7 @@ impl Core {
         let id = self.ctx.config.map.group_of_slot(slot);
         let version = self.ctx.groups.get(id)?.applied();
         let value = Value::Memory(b"stray".to_vec());
-        let item = Item { key: Key::new(key), value, version, expires_at: 0, checksum: 0 };
+        let item = Item { pair: Pair::new(key, value), version, expires_at: 0, checksum: 0 };
         self.ctx.groups.change(id, |group| {
             let bucket = group.store.index_of_slot(slot)?;
             group.store.change(bucket, |bucket| bucket.insert(item))

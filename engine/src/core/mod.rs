@@ -51,14 +51,15 @@ use crate::core::outgoing::Outgoing;
 use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;
 use crate::core::reads::read_rounds::ReadRounds;
+use crate::core::reads::spanning_reads::SpanningReads;
 use crate::core::repair::entry_repair::EntryRepairs;
 use crate::core::repair::scrub::Scrub;
 use crate::core::repair::value_lending::ValueLending;
 use crate::core::repair::value_repair::ValueRepairs;
 use crate::core::requests::deposed::RetiredTermEnds;
 use crate::core::requests::forward::{Forwards, Parked};
-use crate::core::requests::forwarded_batch::{Answered, ForwardedBatches};
-use crate::core::requests::keyspace::{Keyspace, Step};
+use crate::core::requests::forwarded_batch::ForwardedBatches;
+use crate::core::requests::keyspace::Keyspace;
 use crate::core::requests::lanes::Pipelines;
 use crate::core::requests::tagged_writes::TaggedWrites;
 use crate::core::values::pending_reads::PendingReads;
@@ -68,7 +69,7 @@ use crate::group::clocks::Clocks;
 use crate::group::polls::HeldPolls;
 use crate::group::turn::{OpenBatch, Tally, Turn, ValueWait};
 use crate::recovery::Recovery;
-use crate::request::{Origin, Outbox, Task, TaskOutcome};
+use crate::request::{Origin, Outbox, Task};
 use crate::snapshot::pace::SnapshotPace;
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::{DropQueue, prefetch};
@@ -89,6 +90,7 @@ pub struct Core {
     retired_term_ends: RetiredTermEnds,
     parked: Parked,
     keyspace: Keyspace,
+    spanning_reads: SpanningReads,
     coordinator: Coordinator,
     blocking: Blocking,
     leaderships: Leaderships,
@@ -180,6 +182,7 @@ impl Core {
             retired_term_ends: RetiredTermEnds::default(),
             parked: Parked::default(),
             keyspace: Keyspace::new(seed),
+            spanning_reads: SpanningReads::default(),
             blocking: Blocking::default(),
             leaderships: Leaderships::new(count),
             controller: Controller::default(),
@@ -313,6 +316,7 @@ impl Core {
             self.ctx.counters.batches += 1;
         }
         leader::answer_polls(&mut self.ctx);
+        self.advance_spanning_reads();
         self.send_outcomes(effects);
         effects.disconnects.append(&mut self.blocking.disconnects);
         self.coordinator.hand_out(effects);
@@ -417,6 +421,7 @@ impl Core {
         if let Some((before, leadership)) = group.take_leadership_change() {
             self.ctx.read_rounds.next_epoch();
             leader::release_polls(&mut self.ctx, id);
+            self.ctx.groups.change_reads(id, |it| it.give_up_follower_reads(&mut self.ctx.out));
             self.leadership_changed(id, before, leadership, effects);
         }
         let could_stamp = self.ctx.groups[id].can_stamp();
@@ -490,74 +495,6 @@ impl Core {
         }
         if !writes && self.writing.is_empty() {
             log_release::state_persisted(&mut self.ctx, last);
-        }
-    }
-
-    /// Turns collected outcomes into effects and sends commands on their next way.
-    fn send_outcomes(&mut self, effects: &mut Effects) {
-        self.ctx.out.sent();
-        self.send_again();
-        // What one part answers can be the end of a command, or call for another part that is
-        // refused at once.
-        while !self.ctx.out.outcomes.is_empty() {
-            let mut outcomes = mem::take(&mut self.ctx.out.outcomes);
-            for (origin, outcome) in outcomes.drain(..) {
-                self.send_outcome(origin, outcome, effects);
-            }
-            if self.ctx.out.outcomes.is_empty() {
-                self.ctx.out.outcomes = outcomes;
-                return;
-            }
-        }
-    }
-
-    fn send_outcome(&mut self, origin: Origin, outcome: TaskOutcome, effects: &mut Effects) {
-        match origin {
-            Origin::Client(command) => {
-                if self.pipelines.answered(&command, &outcome) {
-                    effects.replies.push((command.token, outcome.into_reply()));
-                }
-            }
-            Origin::Waiter(id) => self.try_answered(id, outcome),
-            Origin::Poll(id) => self.poll_answered(id, outcome),
-            Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
-            Origin::Part { id, group } => {
-                let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
-                self.go_on(step);
-            }
-            Origin::Coordinated { id, request } => self.shard_answered(id, request, outcome),
-            Origin::Delivery { id, shard } => self.delivery_answered(id, shard, outcome),
-            Origin::Resolution { number } => self.resolution_answered(number, outcome),
-            Origin::Batch { id, .. } => self.batch_answered(id, outcome),
-            Origin::Step { batch, step } => {
-                match self.forwarded_batches.step_answered(batch, step, outcome) {
-                    Some(Answered::Replies(task, replies)) => {
-                        self.ctx.refuse(&task, TaskOutcome::Parts(replies));
-                    }
-                    Some(Answered::Nothing(task)) => self.again(task, None),
-                    None => {}
-                }
-            }
-            Origin::Forwarded { from, id, link } => {
-                if self.ctx.peers.link(from).is_some_and(|state| state.losses == link) {
-                    let outcome = outcome.into_wire();
-                    self.ctx.outgoing.send(from, PeerMessage::ForwardReply { id, outcome });
-                }
-            }
-        }
-    }
-
-    /// The next step of a command on the whole keyspace.
-    fn go_on(&mut self, step: Step) {
-        match step {
-            Step::Wait => {}
-            Step::Ask { id, at, parts } => {
-                for (group, command) in parts {
-                    let (origin, deadline) = (Origin::Part { id, group }, self.ctx.deadline());
-                    self.route(Task::new(origin, command, at, deadline));
-                }
-            }
-            Step::Done(origin, outcome) => self.ctx.out.reply(origin, outcome),
         }
     }
 

@@ -175,7 +175,7 @@ impl Core {
         let refers = |key: &[u8]| {
             let bucket = group.store.bucket(SlotId::of_key(key));
             let item = bucket.and_then(|bucket| bucket.peek(key));
-            let located = item.and_then(|item| item.value.located());
+            let located = item.and_then(|item| item.value().located());
             located.is_some_and(|located| located.location == location)
         };
         if is_command {

@@ -24,6 +24,7 @@ impl Core {
         self.ctx.ticks += 1;
         self.ctx.clocks.read(self.ctx.config.addr.node, at);
         self.pace.tick();
+        self.ctx.read_rounds.tick();
         let due = self.ctx.groups.tick(self.ctx.ticks.is_multiple_of(QUIESCENT_TICKS));
         // Ahead of their ticks, which may have a heartbeat to send.
         if self.ctx.ticks.is_multiple_of(u64::from(self.ctx.config.heartbeat_ticks)) {
@@ -63,6 +64,7 @@ impl Core {
         }
         self.tick_blocking();
         self.expire_forwards();
+        self.tick_spanning_reads();
         self.tick_coordinator();
         self.tick_controller();
     }

@@ -11,7 +11,7 @@ use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::execute::carried_expiry::{CarriedExpiries, ShardTime};
 use crate::execute::fetch::{Found, Probed};
 use crate::store::collection::edit_from_nothing;
-use crate::store::{Collection, Editor, Garbage, Item, Key, Kind, LOG_TIME, Value};
+use crate::store::{Collection, Editor, Garbage, Item, Kind, LOG_TIME, Pair, Value, ValueRef};
 use crate::{Reply, SlotId, WallMillis};
 
 /// The version of a copy that a command has changed. No log entry has this index.
@@ -60,10 +60,9 @@ impl Copies {
         self.bytes += found.value.len();
         let old_bytes = found.collection.as_ref().map_or(0, |it| it.bytes());
         let item = (version > 0).then(|| Item {
-            key: Key::new(key),
-            value: match &found.collection {
-                Some(collection) => Value::Collection(Arc::clone(collection)),
-                None => Value::Memory(found.value.clone()),
+            pair: match &found.collection {
+                Some(collection) => Pair::new(key, Value::Collection(Arc::clone(collection))),
+                None => Pair::of_string(key, &found.value),
             },
             version: LogIndex::new(version.cast_unsigned()),
             expires_at,
@@ -132,18 +131,18 @@ impl Copies {
     }
 
     pub(super) fn insert(&mut self, item: Item) -> Option<Item> {
-        let old = self.remove(item.key.bytes());
-        let copied = self.keys.get_mut(item.key.bytes()).expect("all keys were fetched");
-        self.bytes += item.value.len();
+        let old = self.remove(item.key());
+        let copied = self.keys.get_mut(item.key()).expect("all keys were fetched");
+        self.bytes += item.value().len();
         (copied.item, copied.has_new_value) = (Some(item), true);
         old
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Item> {
         let old = self.keys.get_mut(key)?.item.take()?;
-        self.bytes -= old.value.len();
+        self.bytes -= old.value().len();
         // The workspace's own collections are freed at once, however many it makes.
-        if let Some(shared) = old.value.collection().filter(|it| Arc::strong_count(it) > 1) {
+        if let Some(shared) = old.value().collection().filter(|it| Arc::strong_count(it) > 1) {
             self.garbage.removed(shared);
         }
         Some(old)
@@ -164,7 +163,8 @@ impl Copies {
         let before = copied.edits.len();
         let result = item.edit(WRITTEN, &mut self.garbage, Some(&mut copied.edits), edit);
         self.bytes += copied.edits.len() - before;
-        copied.has_grown = item.value.collection().is_some_and(|it| it.bytes() > copied.old_bytes);
+        copied.has_grown =
+            item.value().collection().is_some_and(|it| it.bytes() > copied.old_bytes);
         copied.item.take_if(|item| item.is_emptied());
         result
     }
@@ -177,9 +177,9 @@ impl Copies {
     ) -> Option<R> {
         let copied = self.keys.get_mut(key)?;
         let item = copied.item.as_mut()?;
-        self.bytes -= item.value.len();
+        self.bytes -= item.value().len();
         let result = change(item);
-        self.bytes += item.value.len();
+        self.bytes += item.value().len();
         copied.has_new_value = true;
         Some(result)
     }
@@ -217,7 +217,7 @@ impl Copied {
     /// Its collection, if that is logged whole: it is new, or shorter than its edits.
     fn whole(&self) -> Option<&Collection> {
         // Of a remote one there are only the edits.
-        let collection = self.item.as_ref()?.value.collection().filter(|it| !it.is_empty())?;
+        let collection = self.item.as_ref()?.value().collection().filter(|it| !it.is_empty())?;
         (self.has_new_value || collection.packed_bytes() < self.edits.len()).then_some(collection)
     }
 
@@ -253,10 +253,10 @@ impl Copied {
             true => header(op).with_flags(set::KEEP_TTL),
             false => expiring(op),
         };
-        let collection = match &item.value {
-            Value::Memory(value) => return Some(writing(Op::Set).encode(&[key, value])),
-            Value::Collection(collection) => collection,
-            Value::Log(_) | Value::Missing(_) => unreachable!("copies are in memory"),
+        let collection = match item.value() {
+            ValueRef::Memory(value) => return Some(writing(Op::Set).encode(&[key, value])),
+            ValueRef::Collection(collection) => collection,
+            ValueRef::Log(_) | ValueRef::Missing(_) => unreachable!("copies are in memory"),
         };
         let grows = self.has_grown || collection.bytes() > self.old_bytes;
         let grows = u8::from(grows) * splice::GROWS;

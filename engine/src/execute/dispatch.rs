@@ -80,7 +80,7 @@ pub(super) fn count_strings(
     view: &CommandView<'_>,
     budget: &WorkBudget,
 ) -> Result<(), CommandError> {
-    let lengths = view.keys().map(|key| items.get(key, clock).map_or(0, |it| it.value.len()));
+    let lengths = view.keys().map(|key| items.get(key, clock).map_or(0, |it| it.value().len()));
     match view.op.properties().cost {
         Cost::Constant | Cost::Heavy => Ok(()),
         Cost::Linear => budget.scan_strings(lengths.sum()),

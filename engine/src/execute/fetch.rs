@@ -141,14 +141,14 @@ pub(super) fn fetch(
         });
         bytes += KEY_BYTES;
         if number < view.counted_keys() {
-            bytes += item.map_or(0, |item| item.value.len());
+            bytes += item.map_or(0, |item| item.value().len());
             let reply = item.map_or(Ok(Reply::Null), |item| values.reply(item));
             replies.push(reply.unwrap_or_else(|wanted| {
                 missing.push((replies.len(), wanted));
                 Reply::Null
             }));
         }
-        if let Some(collection) = item.and_then(|item| item.value.collection()) {
+        if let Some(collection) = item.and_then(|item| item.value().collection()) {
             let rows = match number < view.counted_keys() && view.flags & WITH_ROWS != 0 {
                 true if is_local => Reply::Value(Slice::of_object(Arc::clone(collection))),
                 true => encoded_rows(collection, view.flags),

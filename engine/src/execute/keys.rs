@@ -20,7 +20,7 @@ use crate::execute::value::{Bytes, Entry, StringValue};
 use crate::execute::values::{Values, not_there, unknown_here};
 use crate::execute::work_budget::WorkBudget;
 use crate::store::{
-    Bucket, Collection, Editor, Item, Key, Kind, LogClock, SMALL_VALUE_BYTES, Value,
+    Bucket, Collection, Editor, Item, Kind, LogClock, Pair, SMALL_VALUE_BYTES, Value, ValueRef,
 };
 use crate::values::located::Located;
 use crate::{Database, Reply};
@@ -45,7 +45,7 @@ impl Items<'_> {
             Self::Bucket(bucket) => bucket.get(key, clock),
             Self::Copies(copies) => copies.get(key),
             Self::Snapshot(items) => {
-                items.binary_search_by_key(&key, |item| item.key.bytes()).ok().map(|at| &items[at])
+                items.binary_search_by_key(&key, |item| item.key()).ok().map(|at| &items[at])
             }
         }
     }
@@ -211,11 +211,11 @@ impl<'a> Keys<'a> {
     pub(super) fn bytes<'v>(&self, value: Option<StringValue<'v>>) -> Result<Bytes<'v>, Stop> {
         self.has_read_bytes.set(true);
         let Some(StringValue(item)) = value else { return Ok(Bytes::Borrowed(&[])) };
-        let slice = match &item.value {
-            Value::Memory(bytes) => return Ok(Bytes::Borrowed(bytes)),
-            Value::Missing(_) => return Err(Stop::Reply(unknown_here())),
-            Value::Collection(_) => unreachable!("it is a string"),
-            Value::Log(located) => self.values.borrow_mut().slice(item, located),
+        let slice = match item.value() {
+            ValueRef::Memory(bytes) => return Ok(Bytes::Borrowed(bytes)),
+            ValueRef::Missing(_) => return Err(Stop::Reply(unknown_here())),
+            ValueRef::Collection(_) => unreachable!("it is a string"),
+            ValueRef::Log(located) => self.values.borrow_mut().slice(item, located),
         };
         match slice {
             Ok(Some(slice)) => Ok(Bytes::Shared(slice)),
@@ -234,9 +234,9 @@ impl<'a> Keys<'a> {
         for key in keys {
             let Some(Entry(item)) = self.entry(key)? else { continue };
             let mut copy = item.clone();
-            if let Some(located) = item.value.located() {
+            if let Some(located) = item.value().located() {
                 match self.values.borrow_mut().slice(item, &located) {
-                    Ok(Some(slice)) => copy.value = Value::Memory(slice.bytes().to_vec()),
+                    Ok(Some(slice)) => copy.pair.set_value(Value::Memory(slice.bytes().to_vec())),
                     Ok(None) => return Err(Stop::Reply(not_there())),
                     Err(wanted) => missing.push((items.len(), wanted)),
                 }
@@ -265,17 +265,16 @@ impl<'a> Keys<'a> {
         let Argument { position, bytes } = value;
         let in_log =
             location.filter(|_| bytes.len() > SMALL_VALUE_BYTES && position <= Located::ARG_MAX);
-        let value = if let Some(location) = in_log {
+        let pair = if let Some(location) = in_log {
             let len = u32::try_from(bytes.len()).expect("values are bounded");
-            Value::Log(Located { location, len, arg: position as u16 })
+            Pair::new(key, Value::Log(Located { location, len, arg: position as u16 }))
         } else {
-            Value::Memory(bytes.to_vec())
+            Pair::of_string(key, bytes)
         };
         let checksum = payload.checksum();
-        let old =
-            self.insert(Item { key: Key::new(key), value, version: index, expires_at, checksum });
+        let old = self.insert(Item { pair, version: index, expires_at, checksum });
         let values = self.values.get_mut();
-        match (in_log, old.as_ref().and_then(|old| old.value.located())) {
+        match (in_log, old.as_ref().and_then(|old| old.value().located())) {
             (Some(new), Some(old)) => values.cache.replace(old.location, new, payload),
             _ => values.forget(old.as_ref()),
         }
@@ -288,7 +287,7 @@ impl<'a> Keys<'a> {
         let (checksum, expires_at) = old.map_or((0, 0), |old| (old.checksum, old.expires_at));
         let (value, checksum) = (Value::Memory(bytes), fold_checksum(checksum, payload));
         let old =
-            self.insert(Item { key: Key::new(key), value, version: index, expires_at, checksum });
+            self.insert(Item { pair: Pair::new(key, value), version: index, expires_at, checksum });
         self.values.get_mut().forget(old.as_ref());
     }
 
@@ -319,7 +318,7 @@ impl<'a> Keys<'a> {
         };
         let mut bytes = match self.items.get(key, self.clock) {
             None => Vec::with_capacity(len),
-            Some(old @ Item { value: Value::Log(_), .. }) => self.values.get_mut().copy(old, len),
+            Some(old) if old.value().located().is_some() => self.values.get_mut().copy(old, len),
             Some(_) => {
                 return self.update_value(key, |value| match value {
                     Value::Memory(bytes) => Some(edit(bytes)),
@@ -401,9 +400,10 @@ impl<'a> Keys<'a> {
             unreachable!("the row of this command must say `on: Coordinator`")
         };
         let item = if keeps_source { copies.get(source).cloned() } else { copies.remove(source) };
-        let item = item.expect("the handler has looked the source up");
+        let mut item = item.expect("the handler has looked the source up");
         assert!(!item.is_emptied(), "the row of this command must say `old: Rows`");
-        copies.insert(Item { key: Key::new(destination), version, ..item });
+        let pair = Pair::new(destination, item.pair.take_value());
+        copies.insert(Item { pair, version, ..item });
     }
 
     fn update_value<R>(
@@ -414,7 +414,10 @@ impl<'a> Keys<'a> {
         let Origin { payload, index, .. } = self.origin();
         let change = |item: &mut Item| {
             (item.version, item.checksum) = (index, fold_checksum(item.checksum, payload));
-            change(&mut item.value)
+            let mut value = item.pair.take_value();
+            let result = change(&mut value);
+            item.pair.set_value(value);
+            result
         };
         match self.items_mut() {
             ItemsMut::Bucket(bucket) => bucket.update(key, change)?,

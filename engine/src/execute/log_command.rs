@@ -47,7 +47,7 @@ impl LogCommand<'_> {
         }
         let items = self.view.keys().filter_map(|key| bucket.get(key, self.clock));
         let missing: Vec<_> =
-            items.filter_map(|item| values.slice(item, &item.value.located()?).err()).collect();
+            items.filter_map(|item| values.slice(item, &item.value().located()?).err()).collect();
         if missing.is_empty() { Ok(()) } else { Err(missing) }
     }
 }

@@ -50,7 +50,7 @@ fn element_bytes(view: &CommandView<'_>, reply: &Reply) -> usize {
 /// every replica knows.
 fn reply_bytes_max(bucket: &Bucket, command: &LogCommand<'_>) -> usize {
     let view = &command.view;
-    let old = |key| bucket.get(key, command.clock).map_or(0, |item| item.value.len());
+    let old = |key| bucket.get(key, command.clock).map_or(0, |item| item.value().len());
     if view.op != Op::Exec {
         return REPLY_BYTES
             + field_bytes(view)

@@ -75,7 +75,9 @@ impl PartialReply {
         match &mut self.pending {
             Pending::Reply(Reply::Array(replies)) => replies[at] = Reply::Value(value),
             Pending::Reply(reply) => *reply = Reply::Value(value),
-            Pending::Items(read) => read.items[at].value = Value::Memory(value.bytes().to_vec()),
+            Pending::Items(read) => {
+                read.items[at].pair.set_value(Value::Memory(value.bytes().to_vec()))
+            }
         }
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn accepts(view: &CommandView<'_>, key: &[u8]) -> bool {
 pub(super) fn answer(bucket: &Bucket, values: &mut Values<'_>, probe: &CommandView<'_>) -> Reply {
     let (key, item) = (probe.key(), bucket.peek(probe.key()));
     let is_meant = version(item) == probe.number(1) || planted(Bug::ProbeIgnoresVersion);
-    let Some(collection) = item.and_then(|item| item.value.collection()).filter(|_| is_meant)
+    let Some(collection) = item.and_then(|item| item.value().collection()).filter(|_| is_meant)
     else {
         return Reply::Null;
     };

@@ -8,7 +8,7 @@ use crate::command::encoding::{CommandView, Op};
 use crate::execute::keys::Items;
 pub(crate) use crate::execute::partial_reply::PartialReply;
 use crate::execute::partial_reply::{Pending, ReadSnapshot};
-pub(crate) use crate::execute::stop::ReadBlocked;
+pub(crate) use crate::execute::stop::{ReadBlocked, readable};
 use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::execute::work_budget::WorkBudget;
 use crate::execute::{dispatch, fetch, probe};

@@ -80,7 +80,7 @@ impl Workspace {
     fn refuse_move(&self, view: &CommandView<'_>, kind: Kind, nothing: Reply) -> Option<Reply> {
         let is_other = |key| {
             let item = self.copies.get(key);
-            item.is_some_and(|item| item.value.collection().is_none_or(|it| it.kind() != kind))
+            item.is_some_and(|item| item.value().collection().is_none_or(|it| it.kind() != kind))
         };
         match self.copies.get(view.key()) {
             None => Some(nothing),

@@ -88,7 +88,7 @@ fn shown(item: &Item, store: &Store, now: LogClock) -> Result<bool, ReadBlocked>
 
 /// The key of an item as clients know it.
 fn name(item: &Item) -> &[u8] {
-    Database::split(item.key.bytes()).1
+    Database::split(item.key()).1
 }
 
 /// Each key is as likely as any other, as long as few have expired and are not removed.

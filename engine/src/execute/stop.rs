@@ -42,10 +42,10 @@ impl From<ReadBlocked> for Stop {
 
 /// Passes on an item that exists by the log clock, if a read may show it `now`.
 #[inline]
-pub(super) fn readable(item: Option<&Item>, now: LogClock) -> Result<Option<&Item>, ReadBlocked> {
+pub(crate) fn readable(item: Option<&Item>, now: LogClock) -> Result<Option<&Item>, ReadBlocked> {
     match item {
         Some(item) if item.is_expired(now) => Err(ReadBlocked::ClockBehind),
-        Some(item) if item.value.is_missing() => Err(ReadBlocked::ValueMissing),
+        Some(item) if item.value().is_missing() => Err(ReadBlocked::ValueMissing),
         found => Ok(found),
     }
 }

@@ -216,7 +216,7 @@ impl Replica {
         self.store.flush(self.index, &mut self.drops);
         let cache = &mut self.cache;
         self.drops.drop_some(usize::MAX, |item| {
-            if let Some(located) = item.value.located() {
+            if let Some(located) = item.value().located() {
                 cache.remove(located.location);
             }
         });
@@ -342,7 +342,7 @@ proptest! {
         prop_assert_eq!(store.store.totals(), twin.store.totals());
         for (key, (value, _)) in &model {
             let item = store.store.buckets()[0].get(key.as_bytes(), clock.at(now));
-            prop_assert_eq!(item.map(|item| item.value.len()), Some(value.len()));
+            prop_assert_eq!(item.map(|item| item.value().len()), Some(value.len()));
         }
         for key in (0..6).map(|k| format!("k{k}")) {
             let del = decode(&[b"DEL", key.as_bytes()], WallMillis(now)).unwrap();

@@ -154,7 +154,7 @@ fn gather(
         let changes = part.old() == Old::Bytes && part.op.access() == Access::Write;
         for key in part.keys() {
             let item = bucket.get(key, command.clock);
-            let old_len = item.map_or(0, |item| item.value.len());
+            let old_len = item.map_or(0, |item| item.value().len());
             let len = lengths.entry(key).or_insert_with(|| {
                 bytes += old_len;
                 old_len
@@ -163,7 +163,7 @@ fn gather(
             bytes += grown - *len;
             *len = grown;
             let Some(item) = item else { continue };
-            let located = item.value.located().filter(|_| changes || command.needs_reply);
+            let located = item.value().located().filter(|_| changes || command.needs_reply);
             let Some(located) = located else { continue };
             match values.slice(item, &located) {
                 Ok(Some(slice)) => drop(old.insert(located.location, slice.payload().clone())),

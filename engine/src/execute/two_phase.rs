@@ -12,7 +12,7 @@ use crate::command::two_phase::{AGAIN, COMMIT, EXTENDS, UNACKNOWLEDGED, Verdict}
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
-use crate::store::{Attempt, Bucket, Item, Key, Kind, REPLY_BYTES, Value, decode_reply};
+use crate::store::{Attempt, Bucket, Item, Kind, Pair, REPLY_BYTES, decode_reply};
 
 /// Executes an entry, or the share that this bucket has in it.
 pub(super) fn execute(
@@ -138,9 +138,9 @@ impl Entry<'_, '_> {
             let old = match (part.op, expiry) {
                 (Op::Del, _) | (_, None) => self.bucket.remove(key),
                 (Op::Set, Some(expires_at)) => {
-                    let value = Value::Memory(part.arg(1).to_vec());
-                    let (key, checksum) = (Key::new(key), crc32c::crc32c(part.bytes()));
-                    self.bucket.insert(Item { key, value, version, expires_at, checksum })
+                    let pair = Pair::of_string(key, part.arg(1));
+                    let checksum = crc32c::crc32c(part.bytes());
+                    self.bucket.insert(Item { pair, version, expires_at, checksum })
                 }
                 (op, Some(at)) => {
                     let old = (op == Op::Splice).then(|| self.splice(&part)).flatten();
@@ -168,7 +168,7 @@ impl Entry<'_, '_> {
         }
         let removes = replaces && !(planted(Bug::EditsOnExpiredRows) && has_expired());
         let old = removes.then(|| self.bucket.remove(key)).flatten();
-        let current = self.bucket.peek(key).and_then(|item| item.value.collection());
+        let current = self.bucket.peek(key).and_then(|item| item.value().collection());
         if replaces || current.is_some_and(|it| it.kind() == kind) {
             self.bucket.edit(key, (kind, self.command.index), |rows| rows.replay(part.arg(1)));
         }

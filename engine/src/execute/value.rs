@@ -4,7 +4,7 @@ use std::ops::{Deref, Range};
 
 use crate::command::error::CommandError;
 use crate::command::parse_integer;
-use crate::store::{Collection, Item, SMALL_VALUE_BYTES, Totals, Value};
+use crate::store::{Collection, Item, SMALL_VALUE_BYTES, Totals, ValueRef};
 use crate::{Reply, Slice};
 
 /// An existing key of any type.
@@ -24,7 +24,7 @@ impl<'a> Entry<'a> {
 
     #[inline]
     pub(super) fn collection(self) -> Option<&'a Collection> {
-        self.0.value.collection().map(|it| &**it)
+        self.0.value().collection().map(|it| &**it)
     }
 
     /// Its expiry by the log clock; 0 if it has none.
@@ -40,7 +40,7 @@ impl<'a> Entry<'a> {
     /// Its bytes in the index plus those of its value, wherever this replica has that.
     pub(super) fn bytes_used(self) -> usize {
         Totals::index_bytes(self.0)
-            + self.collection().map_or(self.0.value.len(), Collection::memory_bytes)
+            + self.collection().map_or(self.0.value().len(), Collection::memory_bytes)
     }
 }
 
@@ -49,14 +49,14 @@ impl<'a> Entry<'a> {
 pub(super) struct StringValue<'a>(pub(super) &'a Item);
 
 impl<'a> StringValue<'a> {
-    pub(super) const fn len(self) -> usize {
-        self.0.value.len()
+    pub(super) fn len(self) -> usize {
+        self.0.value().len()
     }
 
     /// Its bytes, if it is so short that every replica keeps it in the index.
     pub(super) fn short(self) -> Option<&'a [u8]> {
-        match &self.0.value {
-            Value::Memory(bytes) if bytes.len() <= SMALL_VALUE_BYTES => Some(bytes),
+        match self.0.value() {
+            ValueRef::Memory(bytes) if bytes.len() <= SMALL_VALUE_BYTES => Some(bytes),
             _ => None,
         }
     }

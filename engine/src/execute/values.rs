@@ -4,7 +4,7 @@ use coracle_raft::Raft;
 
 use crate::command::encoding::{Op, op_of};
 use crate::execute::lookups::KeyLookups;
-use crate::store::{Item, Value};
+use crate::store::{Item, ValueRef};
 use crate::values::cache::Cache;
 use crate::values::located::{Fetched, Located, Wanted};
 use crate::{Reply, Slice};
@@ -37,7 +37,7 @@ impl<'a> Values<'a> {
         item: &Item,
         located: &Located,
     ) -> Result<Option<Slice>, Wanted> {
-        let (key, location) = (item.key.bytes(), located.location);
+        let (key, location) = (item.key(), located.location);
         if let Some(slice) = self.recent(item, located) {
             return Ok(Some(slice));
         }
@@ -54,40 +54,42 @@ impl<'a> Values<'a> {
         let raft = self.raft.filter(|_| located.arg != Located::MOVED)?;
         let entry = raft.recent_entry(item.version)?;
         let is_one = op_of(entry.payload.bytes()).is_some_and(Op::is_part);
-        is_one.then(|| located.slice(item.key.bytes(), &entry.payload)).flatten()
+        is_one.then(|| located.slice(item.key(), &entry.payload)).flatten()
     }
 
     /// A string as a reply; null for a collection.
     pub(crate) fn reply(&mut self, item: &Item) -> Result<Reply, Wanted> {
-        Ok(match &item.value {
-            Value::Memory(bytes) => Reply::Bulk(bytes.clone()),
-            Value::Log(located) => match self.slice(item, located)? {
+        Ok(match item.value() {
+            ValueRef::Memory(bytes) => Reply::Bulk(bytes.to_vec()),
+            ValueRef::Log(located) => match self.slice(item, located)? {
                 Some(slice) => Reply::Value(slice),
                 None => not_there(),
             },
-            Value::Missing(_) => unknown_here(),
-            Value::Collection(_) => Reply::Null,
+            ValueRef::Missing(_) => unknown_here(),
+            ValueRef::Collection(_) => Reply::Null,
         })
     }
 
     /// A copy of the value's bytes, which are in memory, with room for `len`.
     pub(super) fn copy(&mut self, item: &Item, len: usize) -> Vec<u8> {
         let mut copy = Vec::with_capacity(len);
-        match &item.value {
-            Value::Memory(bytes) => copy.extend_from_slice(bytes),
-            Value::Log(located) => {
+        match item.value() {
+            ValueRef::Memory(bytes) => copy.extend_from_slice(bytes),
+            ValueRef::Log(located) => {
                 let slice = self.slice(item, located).ok().flatten();
                 let slice = slice.expect("values are read and checked before the command");
                 copy.extend_from_slice(slice.bytes());
             }
-            Value::Missing(_) | Value::Collection(_) => unreachable!("only known bytes are copied"),
+            ValueRef::Missing(_) | ValueRef::Collection(_) => {
+                unreachable!("only known bytes are copied")
+            }
         }
         copy
     }
 
     /// Evicts the value of a replaced or removed item from the cache.
     pub(super) fn forget(&mut self, old: Option<&Item>) {
-        if let Some(located) = old.and_then(|old| old.value.located()) {
+        if let Some(located) = old.and_then(|old| old.value().located()) {
             self.cache.remove(located.location);
         }
     }

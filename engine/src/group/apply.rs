@@ -436,7 +436,10 @@ impl Group {
                 continue;
             }
             if let Some(bucket) = self.blocked_bucket(&task.command).filter(|_| !reads_all) {
-                self.blocked.push(bucket, BlockedStep::Read(task));
+                match task.follower_ticks {
+                    0 => self.blocked.push(bucket, BlockedStep::Read(task)),
+                    _ => turn.out.again.push(task),
+                }
                 continue;
             }
             // One ahead of it in its pipeline may wait for the log clock, and see what is then.

@@ -84,6 +84,10 @@ impl Group {
 
     /// Keeps a confirmed read until the locks change, if it has time left.
     pub(super) fn hold_read(&mut self, task: Task, turn: &mut Turn<'_, '_>) {
+        // The leader learns of the outcome first.
+        if task.follower_ticks > 0 {
+            return turn.out.again.push(task);
+        }
         // One before it that looks at its bucket again would get behind it.
         self.followed += u64::from(task.follows);
         if task.deadline <= turn.tick {

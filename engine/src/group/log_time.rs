@@ -133,7 +133,9 @@ impl Group {
             let age = now.log.saturating_sub(coming.log);
             let is_stale = (has_tag && age > SESSION_CLOCK_MS)
                 || (age > RECEIPT_CLOCK_MS && task.command.view().has_forward_tag());
-            if ends_now || is_stale || bucket.has_due_between(coming, now) {
+            // The look at the bucket is a cache miss.
+            let has_due = self.store.totals().expiring > 0 && bucket.has_due_between(coming, now);
+            if ends_now || is_stale || has_due {
                 self.propose_clock(now);
             }
         }

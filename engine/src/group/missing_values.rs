@@ -52,8 +52,8 @@ impl MissingValues {
     pub(crate) fn add(&mut self, missing: MissingValue, store: &mut Store) {
         store.change(missing.bucket, |bucket| {
             bucket.update(&missing.key, |item| {
-                let len = u32::try_from(item.value.len()).expect("values are bounded");
-                item.value = Value::Missing(len);
+                let len = u32::try_from(item.value().len()).expect("values are bounded");
+                item.pair.set_value(Value::Missing(len));
             });
         });
         self.list.push(missing);
@@ -73,17 +73,17 @@ impl MissingValues {
                 return true;
             }
             let item = store.buckets()[bucket].peek(&missing.key);
-            let Some(item) = item.filter(|item| item.value.is_missing()) else {
+            let Some(item) = item.filter(|item| item.value().is_missing()) else {
                 // Removed, or replaced as a whole.
                 return false;
             };
             let fits = |(checksum, bytes): &mut (u32, Vec<u8>)| {
                 item.version == missing.known_at
-                    && (*checksum, bytes.len()) == (item.checksum, item.value.len())
+                    && (*checksum, bytes.len()) == (item.checksum, item.value().len())
             };
             let Some((_, bytes)) = missing.value.take_if(fits) else { return true };
             store.change(bucket, |bucket| {
-                bucket.update(&missing.key, |item| item.value = Value::Memory(bytes));
+                bucket.update(&missing.key, |item| item.pair.set_value(Value::Memory(bytes)));
             });
             false
         });
@@ -112,10 +112,10 @@ impl MissingValues {
                     bucket.end_views_from(version, drops);
                 }
                 bucket.update(&missing.key, |item| {
-                    let len = u32::try_from(item.value.len()).expect("values are bounded");
+                    let len = u32::try_from(item.value().len()).expect("values are bounded");
                     let location = LogLocation::NOWHERE;
                     let located = Located { location, len, arg: Located::MOVED };
-                    item.value = Value::Log(located);
+                    item.pair.set_value(Value::Log(located));
                     nowhere = Some(located);
                 });
             });

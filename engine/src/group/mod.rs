@@ -9,6 +9,8 @@ mod compaction;
 pub(crate) mod consistency;
 pub(crate) mod entry_locations;
 mod fences;
+mod follower_reads;
+pub(crate) mod glance;
 pub(crate) mod leadership;
 mod lifecycle;
 mod locked_reads;
@@ -123,6 +125,8 @@ pub(crate) struct Group {
     retention: LogRetention,
     /// Reads that have looked at their keys and were sent behind others of their connection.
     followed: u64,
+    /// The tick before which this follower leaves reads to its leader, because it was too slow.
+    forwards_reads_until: u64,
     /// The newest clock entry that a read waits for, or has waited for.
     clock_read: LogIndex,
     /// The log locations of the entries that are not applied.
@@ -209,6 +213,7 @@ impl Group {
             ready_reads: Vec::new(),
             deferred_reads: VecDeque::new(),
             clock_read: LogIndex::ZERO,
+            forwards_reads_until: 0,
             retention: LogRetention::default(),
             followed: 0,
             purged: LogIndex::ZERO,
@@ -391,6 +396,7 @@ impl Group {
             for task in self.reads.overdue(now) {
                 out.reply(task.origin, TaskOutcome::given_up());
             }
+            self.time_out_follower_reads(now, out);
         }
     }
 

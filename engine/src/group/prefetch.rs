@@ -7,8 +7,7 @@
 use coracle_raft::queue_ends;
 
 use crate::group::{Committed, Group};
-
-const CACHE_LINE_BYTES: usize = 64;
+use crate::store::{prefetch_line, prefetch_value};
 
 impl Group {
     /// The first stage before consensus takes a message, or the end of a write.
@@ -22,7 +21,7 @@ impl Group {
     /// The second stage before a step.
     #[inline]
     pub(crate) fn prefetch_raft_queues(&self) {
-        self.raft.prefetch(prefetch);
+        self.raft.prefetch(prefetch_line);
     }
 
     /// The first stage before a turn.
@@ -40,23 +39,11 @@ impl Group {
             self.pending.front().into_iter().for_each(|oldest| prefetch_value(oldest));
             prefetch_value(queue_ends(&self.queue)[1].cast::<Committed>());
         }
-        self.entry_locations.ends().into_iter().for_each(prefetch);
+        self.entry_locations.ends().into_iter().for_each(prefetch_line);
     }
 
     /// The third stage before a turn.
     pub(crate) fn prefetch_payloads(&self) {
-        self.raft.prefetch_payloads(prefetch);
+        self.raft.prefetch_payloads(prefetch_line);
     }
-}
-
-fn prefetch_value<T>(value: *const T) {
-    let start = value.cast::<u8>();
-    for line in 0..size_of::<T>().div_ceil(CACHE_LINE_BYTES) {
-        prefetch(start.wrapping_add(line * CACHE_LINE_BYTES));
-    }
-    prefetch(start.wrapping_add(size_of::<T>() - 1));
-}
-
-fn prefetch(address: *const u8) {
-    branches::prefetch_read_data::<_, 0>(address);
 }

@@ -70,14 +70,17 @@ impl Reads {
     /// As [`Self::confirmed`], for all rounds of the core up to `round`.
     pub(crate) fn round_confirmed(
         &mut self,
-        round: u64,
+        (round, index): (u64, LogIndex),
         applied: LogIndex,
         serve: &mut VecDeque<Task>,
     ) {
+        if !self.are_shared {
+            return;
+        }
         let mut open = mem::take(&mut self.open);
         let count = open.partition_point(|read| read.round <= round);
         for Read { task, floor, .. } in open.drain(..count) {
-            self.serve_at(task, floor, applied, |task| serve.push_back(task));
+            self.serve_at(task, floor.max(index), applied, |task| serve.push_back(task));
         }
         self.open = open;
     }
@@ -166,11 +169,25 @@ impl Reads {
         self.extract(|task| task.follows)
     }
 
-    fn extract(&mut self, wanted: impl Fn(&Task) -> bool) -> Vec<Task> {
+    /// Takes out the reads of a follower that have waited for too long; called once per tick.
+    pub(crate) fn stalled_at_follower(&mut self) -> Vec<Task> {
+        self.extract(|task| {
+            let left = task.follower_ticks;
+            task.follower_ticks = left.saturating_sub(1);
+            left == 1
+        })
+    }
+
+    /// Takes out all reads that a follower was to confirm in one exchange.
+    pub(crate) fn of_follower(&mut self) -> Vec<Task> {
+        self.extract(|task| task.follower_ticks > 0)
+    }
+
+    fn extract(&mut self, wanted: impl Fn(&mut Task) -> bool) -> Vec<Task> {
         let mut found = Vec::new();
         let contexts = self.waiting.iter_mut().map(|(_, reads)| reads);
         for reads in std::iter::once(&mut self.open).chain(contexts) {
-            found.extend(reads.extract_if(.., |read| wanted(&read.task)).map(|read| read.task));
+            found.extend(reads.extract_if(.., |read| wanted(&mut read.task)).map(|read| read.task));
         }
         for held in [&mut self.blocked, &mut self.settling] {
             held.retain(|_, tasks| {

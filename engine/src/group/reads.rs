@@ -21,12 +21,8 @@ impl Group {
 
     /// As [`Self::read`]. Returns true if the read waits for `round` of the core instead.
     pub(crate) fn read_in_round(&mut self, mut task: Task, round: u64) -> bool {
-        // A leader that is alone confirms its reads at once.
-        let shares = self.is_leader_since_last_turn()
-            && self.seen.is_settled
-            && self.raft.membership().voters.len() > 1
-            && self.reads.may_share()
-            && !is_unconfirmed_read(&task.command);
+        let shares =
+            self.shares_rounds() && self.reads.may_share() && !is_unconfirmed_read(&task.command);
         if shares {
             task.settled = false;
             let index = self.read_floor(&task).max(self.raft.commit());
@@ -35,6 +31,17 @@ impl Group {
             self.read(task);
         }
         shares
+    }
+
+    /// Whether this replica leads, has committed in its term, and can use the rounds of its core.
+    pub(crate) fn shares_rounds(&self) -> bool {
+        self.is_leader_since_last_turn() && self.seen.is_settled
+    }
+
+    /// Whether this replica alone is a quorum.
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        let membership = self.raft.membership();
+        membership.voters == [self.raft.node()] && membership.outgoing.is_empty()
     }
 
     pub(crate) fn has_reads_for_turn(&self) -> bool {
@@ -48,7 +55,7 @@ impl Group {
 
     /// Releases the reads for which a quorum has confirmed `round` of the core.
     pub(crate) fn round_confirmed(&mut self, round: u64) {
-        self.reads.round_confirmed(round, self.applied, &mut self.deferred_reads);
+        self.reads.round_confirmed((round, LogIndex::ZERO), self.applied, &mut self.deferred_reads);
     }
 
     /// The answer to a confirmed [`Op::Holders`](crate::command::encoding::Op::Holders).

@@ -3,7 +3,7 @@
 use coracle_raft::{GroupId, Message, NodeId, Payload};
 
 use crate::api::peer::PeerMessage;
-use crate::api::signal::Signal;
+use crate::api::signal::{ReadSignal, Signal};
 use crate::sorted::SortedMap;
 use crate::{CoreAddr, CoreId};
 
@@ -46,9 +46,17 @@ impl SignalQueue {
 
     /// Returns false if the node does not read signals.
     pub(crate) fn push(&mut self, to: NodeId, signal: Signal) -> bool {
+        self.write(to, |bytes| signal.write(bytes))
+    }
+
+    pub(crate) fn push_read(&mut self, to: NodeId, signal: ReadSignal) {
+        self.write(to, |bytes| signal.write(bytes));
+    }
+
+    fn write(&mut self, to: NodeId, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         let Some(bytes) = self.by_node.get_mut(&to) else { return false };
         if bytes.len() < BYTES_MAX {
-            signal.write(bytes);
+            write(bytes);
         }
         self.has_any = true;
         true

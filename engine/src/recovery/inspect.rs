@@ -8,7 +8,6 @@ use coracle_raft::{GroupId, LogLocation, LogPosition, Payload, Record};
 use crate::command::encoding::CommandView;
 use crate::snapshot::pieces::Piece;
 use crate::snapshot::section;
-use crate::store::Value;
 use crate::values::located::Located;
 use crate::values::record::ValueRecord;
 use crate::{BucketId, SlotId};
@@ -103,7 +102,7 @@ pub fn section(
     let about = section::about(bytes).ok()?;
     let mut items = 0;
     let take = &mut |item: crate::store::Item| {
-        let key = item.key.bytes();
+        let key = item.key();
         if ![SlotId::of_key(key), SlotId::CONTROLLER]
             .iter()
             .any(|slot| slot.bucket(buckets) == about.bucket)
@@ -111,7 +110,7 @@ pub fn section(
             return Err(section::Malformed);
         }
         items += 1;
-        if let Value::Log(located) = item.value {
+        if let Some(located) = item.value().located() {
             let payload_len = located.payload_len(key);
             each(key, StoredAt { location: located.location, payload_len, located });
         }

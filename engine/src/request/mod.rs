@@ -86,6 +86,9 @@ pub(crate) struct Task {
     pub(crate) command: Command,
     /// How often it was sent on or started again.
     pub(crate) hops: u8,
+    /// For a read that a follower confirms in one exchange: the ticks until it goes another way.
+    /// 0 for any other command.
+    pub(crate) follower_ticks: u8,
     /// It reads all buckets, and everything that it must see is done in all of them.
     pub(crate) settled: bool,
     /// A read that has met locks waits for those up to this entry, not for later ones.
@@ -104,7 +107,19 @@ impl Task {
     ) -> Self {
         let (via, read_mode, follows) = (Via::Plain, ReadMode::Leader, false);
         let (hops, settled, locks_up_to) = (0, false, LogIndex::ZERO);
-        Self { origin, via, read_mode, follows, at, command, hops, settled, locks_up_to, deadline }
+        Self {
+            origin,
+            via,
+            read_mode,
+            follows,
+            at,
+            command,
+            hops,
+            follower_ticks: 0,
+            settled,
+            locks_up_to,
+            deadline,
+        }
     }
 
     /// Bytes it holds while it waits.

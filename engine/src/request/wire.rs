@@ -183,7 +183,8 @@ mod tests {
         let kinds = apply(&mut store, 1, &run(&[&set, &incr, &get, &get, &get, &incr]));
         assert_eq!(kinds, [None, None, None, None, long, long]);
 
-        store.change(0, |bucket| bucket.update(b"k", |item| item.value = Value::Missing(1)));
+        store
+            .change(0, |bucket| bucket.update(b"k", |item| item.pair.set_value(Value::Missing(1))));
         assert_eq!(apply(&mut store, 2, &run(&[&get, &set])), [uncertain, None]);
 
         store.change(0, |bucket| bucket.base.index = LogIndex::new(9));

@@ -5,7 +5,7 @@
 use coracle_raft::LogIndex;
 
 use crate::store::collection::{TreeLimits, decode_rows, encode_rows};
-use crate::store::{Collection, Editor, Garbage, Item, Key, Kind, Value};
+use crate::store::{Collection, Editor, Garbage, Item, Kind, Pair, Value};
 
 /// Stands for the length of a value that is a record of its own.
 const APART: u32 = u32::MAX;
@@ -76,7 +76,7 @@ impl<'a> PieceItem<'a> {
     /// An item with an empty value so far.
     pub(super) fn of(item: &'a Item, expires_at: u64) -> Self {
         let Item { version, checksum, .. } = *item;
-        Self { key: item.key.bytes(), value: PieceValue::Here(&[]), version, expires_at, checksum }
+        Self { key: item.key(), value: PieceValue::Here(&[]), version, expires_at, checksum }
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>) {
@@ -117,7 +117,7 @@ impl<'a> PieceItem<'a> {
     /// The item with its value from where it is.
     pub(crate) fn with(&self, value: Value) -> Item {
         let Self { key, version, expires_at, checksum, .. } = *self;
-        Item { key: Key::new(key), value, version, expires_at, checksum }
+        Item { pair: Pair::new(key, value), version, expires_at, checksum }
     }
 
     /// The item with these first rows.
@@ -128,8 +128,8 @@ impl<'a> PieceItem<'a> {
 
     /// Adds these further rows to the item that the earlier ones have made.
     pub(super) fn append(&self, kind: Kind, rows: &[u8], to: &mut Item) -> Result<(), Malformed> {
-        let is_same = (to.key.bytes(), to.version) == (self.key, self.version)
-            && to.value.collection().is_some_and(|it| it.kind() == kind);
+        let is_same = (to.key(), to.version) == (self.key, self.version)
+            && to.value().collection().is_some_and(|it| it.kind() == kind);
         let rows = decode_rows(rows).filter(|_| is_same).ok_or(Malformed)?;
         let append = |editor: &mut Editor<'_>| editor.insert_all(editor.len(), &rows);
         to.edit(self.version, &mut Garbage::default(), None, append);

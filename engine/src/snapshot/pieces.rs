@@ -15,7 +15,8 @@ use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::items::{Cursor, write_rows};
 pub(crate) use crate::snapshot::items::{Items, Malformed, PieceItem, PieceValue};
 use crate::store::{
-    Bucket, DropQueue, Item, LogClock, Part, SMALL_VALUE_BYTES, Tables, Value, ViewId, item_digest,
+    Bucket, DropQueue, Item, LogClock, Part, SMALL_VALUE_BYTES, Tables, Value, ValueRef, ViewId,
+    item_digest,
 };
 use crate::values::cache::Cache;
 use crate::values::located::{Located, Wanted};
@@ -311,10 +312,10 @@ impl SnapshotReader {
     pub(crate) fn wanted(&self, bytes_max: usize, cache: &Cache) -> Vec<Wanted> {
         let mut wanted = Vec::new();
         for item in self.next_items(bytes_max) {
-            if let Some(located) = item.value.located() {
+            if let Some(located) = item.value().located() {
                 let location = located.location;
                 if !self.fetched.contains_key(&location) && cache.peek(location).is_none() {
-                    wanted.push(Wanted { key: item.key.bytes().into(), located });
+                    wanted.push(Wanted { key: item.key().into(), located });
                 }
             }
         }
@@ -328,9 +329,9 @@ impl SnapshotReader {
 
     /// Takes a wanted value that came from another replica.
     pub(crate) fn repaired(&mut self, key: &[u8], old: Located, value: &[u8]) {
-        let item = self.items.iter_mut().find(|item| item.key.bytes() == key);
-        if let Some(item) = item.filter(|item| item.value.located() == Some(old)) {
-            item.value = Value::Memory(value.to_vec());
+        let item = self.items.iter_mut().find(|item| item.key() == key);
+        if let Some(item) = item.filter(|item| item.value().located() == Some(old)) {
+            item.pair.set_value(Value::Memory(value.to_vec()));
         }
     }
 
@@ -347,7 +348,7 @@ impl SnapshotReader {
         if self.items.is_empty() {
             return Some((encode_end(bucket, at.index, self.digest), true));
         }
-        let size = |it: &Item| it.key.bytes().len() + value_bytes(it).min(bytes_max) + ITEM_BYTES;
+        let size = |it: &Item| it.key().len() + value_bytes(it).min(bytes_max) + ITEM_BYTES;
         let capacity = self.next_items(bytes_max).map(size).sum();
         let mut writer = PieceWriter::new(ITEMS, bucket, at.index, capacity);
         let (mut digest, mut rows_sent, mut count) = (self.digest, self.rows_sent, 0);
@@ -355,18 +356,18 @@ impl SnapshotReader {
             let lacks_expiries = planted(Bug::SnapshotLacksExpiries);
             let head = PieceItem::of(item, if lacks_expiries { 0 } else { item.expires_at });
             let out = &mut writer.bytes;
-            match &item.value {
-                Value::Memory(bytes) => {
+            match item.value() {
+                ValueRef::Memory(bytes) => {
                     PieceItem { value: PieceValue::Here(bytes), ..head }.write(out);
                 }
-                Value::Log(located) => {
+                ValueRef::Log(located) => {
                     let payload = self.fetched.get(&located.location);
                     let payload = payload.or_else(|| cache.peek(located.location))?;
                     let slice = located.slice(head.key, payload)?;
                     PieceItem { value: PieceValue::Here(slice.bytes()), ..head }.write(out);
                 }
-                Value::Missing(_) => return None,
-                Value::Collection(collection) => {
+                ValueRef::Missing(_) => return None,
+                ValueRef::Collection(collection) => {
                     rows_sent = write_rows(head, (collection, rows_sent), bytes_max, out);
                     if rows_sent < collection.len() && !planted(Bug::SnapshotLosesRows) {
                         break;
@@ -388,14 +389,14 @@ impl SnapshotReader {
         let mut bytes = 11;
         self.items.iter().take_while(move |item| {
             let before = bytes;
-            bytes += 28 + item.key.bytes().len() + value_bytes(item);
+            bytes += 28 + item.key().len() + value_bytes(item);
             before < bytes_max.max(12)
         })
     }
 }
 
 fn value_bytes(item: &Item) -> usize {
-    item.value.collection().map_or_else(|| item.value.len(), |it| it.packed_bytes())
+    item.value().collection().map_or_else(|| item.value().len(), |it| it.packed_bytes())
 }
 
 /// Builds a bucket from the pieces of a snapshot.
@@ -414,7 +415,7 @@ impl SnapshotBuilder {
     }
 
     pub(crate) fn add(&mut self, item: Item) -> Result<(), Malformed> {
-        let fits = self.bucket.takes(item.key.bytes()) && self.bucket.insert(item).is_none();
+        let fits = self.bucket.takes(item.key()) && self.bucket.insert(item).is_none();
         if fits { Ok(()) } else { Err(Malformed) }
     }
 
@@ -518,7 +519,7 @@ impl Apart {
 
 #[cfg(test)]
 mod tests {
-    use crate::store::Key;
+    use crate::store::Pair;
     use ahash::RandomState;
     use proptest::prelude::*;
 
@@ -533,8 +534,8 @@ mod tests {
         let mut bucket = blank();
         for (key, value, expires_at) in items {
             let version = LogIndex::new(value.len() as u64 % 99 + 1);
-            let (key, value) = (Key::new(key), Value::Memory(value.clone()));
-            bucket.insert(Item { key, value, version, expires_at: *expires_at, checksum: 9 });
+            let pair = Pair::of_string(key, value);
+            bucket.insert(Item { pair, version, expires_at: *expires_at, checksum: 9 });
         }
         bucket
     }

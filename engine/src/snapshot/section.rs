@@ -26,7 +26,7 @@ use crate::planted::{Bug, planted};
 pub(crate) use crate::snapshot::items::Malformed;
 use crate::snapshot::items::{Items, PieceItem, PieceValue, write_rows};
 use crate::store::chunked_vec::Chunks;
-use crate::store::{Bucket, Item, Key, LogClock, Tables, Value, item_digest};
+use crate::store::{Bucket, Item, LogClock, Pair, Tables, Value, ValueRef, item_digest};
 use crate::values::located::Located;
 use crate::{BucketId, Database};
 
@@ -142,8 +142,8 @@ impl SectionDraft {
 
     /// Adds an item, whose value must not be lost.
     pub(crate) fn push(&mut self, item: &Item, expires_at: u64) {
-        if let Some(collection) = item.value.collection() {
-            let key_bytes = item.key.bytes().len();
+        if let Some(collection) = item.value().collection() {
+            let key_bytes = item.key().len();
             self.collection_bytes += COLLECTION_BYTES + key_bytes + collection.packed_bytes();
             return self.collections.push(Cloned(item.clone(), expires_at));
         }
@@ -151,23 +151,23 @@ impl SectionDraft {
             self.full_bytes += self.last.archive_bytes();
             self.full.push(mem::take(&mut self.last));
         }
-        let key = item.key.bytes();
+        let key = item.key();
         self.last.bytes.extend_from_slice(key);
-        let (location, arg) = match &item.value {
-            Value::Memory(value) => {
+        let (location, arg) = match item.value() {
+            ValueRef::Memory(value) => {
                 self.last.bytes.extend_from_slice(value);
                 (IN_SECTION, 0)
             }
-            Value::Log(located) => (located.location.get(), located.arg),
-            Value::Missing(_) => unreachable!("a bucket that lacks bytes is in no checkpoint"),
-            Value::Collection(_) => unreachable!("it was cloned"),
+            ValueRef::Log(located) => (located.location.get(), located.arg),
+            ValueRef::Missing(_) => unreachable!("a bucket that lacks bytes is in no checkpoint"),
+            ValueRef::Collection(_) => unreachable!("it was cloned"),
         };
         let narrow = |len: usize| u32::try_from(len).expect("keys and values are bounded");
         self.last.items.push(Entry {
             version: item.version.get(),
             expires_at,
             location,
-            value_len: narrow(item.value.len()),
+            value_len: narrow(item.value().len()),
             key_len: narrow(key.len()),
             checksum: item.checksum,
             arg,
@@ -206,7 +206,7 @@ impl SectionDraft {
             while let Some(Cloned(item, expires_at)) = &current
                 && piece.len() < PIECE_BYTES
             {
-                let rows = item.value.collection().expect("only collections are cloned");
+                let rows = item.value().collection().expect("only collections are cloned");
                 let head = PieceItem::of(item, *expires_at);
                 rank = write_rows(head, (rows, rank), PIECE_BYTES, &mut piece);
                 if rank == rows.len() || planted(Bug::CheckpointLosesRows) {
@@ -295,7 +295,7 @@ pub(crate) fn decode(bytes: &[u8], bucket: &mut Bucket) -> Result<(), Malformed>
     let found = tables(bytes)?;
     bucket.change_tables(|tables| *tables = found);
     let insert = |bucket: &mut Bucket, item: Item| {
-        let fits = bucket.takes(item.key.bytes()) && bucket.insert(item).is_none();
+        let fits = bucket.takes(item.key()) && bucket.insert(item).is_none();
         if fits { Ok(()) } else { Err(Malformed) }
     };
     for archive in archives(bytes)? {
@@ -304,7 +304,7 @@ pub(crate) fn decode(bytes: &[u8], bucket: &mut Bucket) -> Result<(), Malformed>
             let mut count = Some(section.items.len());
             section.each(&mut |item| {
                 if let Some(count) = count.take() {
-                    bucket.reserve(Database::of_key(item.key.bytes()), count);
+                    bucket.reserve(Database::of_key(item.key()), count);
                 }
                 insert(bucket, item)
             })
@@ -432,16 +432,16 @@ impl ArchivedSection {
             };
             let key = take(entry.key_len.to_native()).ok_or(Malformed)?;
             let len = entry.value_len.to_native();
-            let value = match entry.location.to_native() {
-                IN_SECTION => Value::Memory(take(len).ok_or(Malformed)?.to_vec()),
+            let pair = match entry.location.to_native() {
+                IN_SECTION => Pair::of_string(key, take(len).ok_or(Malformed)?),
                 location => {
                     let location = LogLocation::from_raw(location).ok_or(Malformed)?;
-                    Value::Log(Located { location, len, arg: entry.arg.to_native() })
+                    let located = Located { location, len, arg: entry.arg.to_native() };
+                    Pair::new(key, Value::Log(located))
                 }
             };
             take_item(Item {
-                key: Key::new(key),
-                value,
+                pair,
                 version: LogIndex::new(entry.version.to_native()),
                 expires_at: entry.expires_at.to_native(),
                 checksum: entry.checksum.to_native(),
@@ -497,8 +497,8 @@ mod tests {
                 }),
             };
             let version = LogIndex::new(key.len() as u64 + 1);
-            let (key, expires_at, checksum) = (Key::new(key), *expires_at, 77);
-            bucket.insert(Item { key, value, version, expires_at, checksum });
+            let (pair, expires_at, checksum) = (Pair::new(key, value), *expires_at, 77);
+            bucket.insert(Item { pair, version, expires_at, checksum });
         }
         bucket
     }
@@ -521,8 +521,8 @@ mod tests {
             prop_assert_eq!(back.digest(), bucket.digest());
             prop_assert_eq!(back.totals(), bucket.totals());
             for item in bucket.items() {
-                let other = back.peek(item.key.bytes()).unwrap();
-                prop_assert_eq!(other.value.located(), item.value.located());
+                let other = back.peek(item.key()).unwrap();
+                prop_assert_eq!(other.value().located(), item.value().located());
             }
         }
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 use std::hint::black_box;
-use std::mem;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::{mem, ptr};
 
 use ahash::RandomState;
 use coracle_raft::{LogIndex, LogPosition};
@@ -57,8 +57,6 @@ pub(crate) struct Bucket {
     totals: Totals,
     /// Sum of [`item_digest`] over all items.
     digest: u64,
-    /// Bytes of the longest value that has ever been here.
-    longest_value: usize,
     /// Views of what was here, few at any time and none most of the time.
     views: Vec<View>,
     tables: Tables,
@@ -85,7 +83,6 @@ impl Bucket {
             written: Box::default(),
             totals: Totals::default(),
             digest: 0,
-            longest_value: 0,
             views: Vec::new(),
             tables: Tables::default(),
             garbage: Garbage::default(),
@@ -124,8 +121,13 @@ impl Bucket {
     }
 
     /// Prefetches the state that every write to the bucket changes, for [`super::prefetch()`].
-    pub(super) fn touch(&self) {
-        black_box((self.totals.memory, self.digest, self.live.newest()));
+    pub(super) fn prefetch_sums(&self, has_receipt: bool) {
+        let receipts = has_receipt.then(|| self.tables.receipts.address());
+        let lines = [ptr::from_ref(&self.digest).cast(), ptr::from_ref(&self.views).cast()];
+        for line in lines.into_iter().chain(receipts) {
+            branches::prefetch_read_data::<u8, 0>(line);
+        }
+        black_box((self.totals.memory, self.totals.expired, self.base.index));
     }
 
     /// The table and the hash with which to prefetch a key of a slot.
@@ -150,20 +152,19 @@ impl Bucket {
     /// Inserts an item, and returns the one that it replaces. Panics if the key is not of this
     /// bucket.
     pub(crate) fn insert(&mut self, item: Item) -> Option<Item> {
-        let (key, to) = (item.key.bytes(), item.expires_at);
+        let (key, to) = (item.key(), item.expires_at);
         let place = self.place(key).expect("a key is put into the bucket of its slot");
         let keys = self.databases.get_or_create(place.0);
         if let Some(share) = &mut keys.share {
             share.add(&item);
         }
         self.totals.add(&item);
-        self.longest_value = self.longest_value.max(item.value.len());
         self.digest = self.digest.wrapping_add(item_digest(&item, to));
-        if let Some(located) = item.value.located() {
+        if let Some(located) = item.value().located() {
             self.live.add(key.len(), &located);
         }
         let expiring = (to != 0).then(|| Box::from(key));
-        let is_dirty = item.value.is_dirty();
+        let is_dirty = item.value().is_dirty();
         if is_dirty {
             self.dirty.insert(key.into());
         }
@@ -173,8 +174,8 @@ impl Bucket {
                 keys.forget(old, to);
                 self.save(place, old);
                 self.forget(old);
-                if old.value.is_dirty() && !is_dirty {
-                    self.dirty.remove(old.key.bytes());
+                if old.value().is_dirty() && !is_dirty {
+                    self.dirty.remove(old.key());
                 }
             }
             None => {
@@ -195,7 +196,7 @@ impl Bucket {
         keys.forget(&item, 0);
         self.save(place, &item);
         self.forget(&item);
-        if item.value.is_dirty() {
+        if item.value().is_dirty() {
             self.dirty.remove(key);
         }
         self.note_removal(item.version);
@@ -227,10 +228,10 @@ impl Bucket {
     fn forget(&mut self, item: &Item) {
         self.totals.subtract(item);
         self.digest = self.digest.wrapping_sub(item_digest(item, item.expires_at));
-        if let Some(located) = item.value.located() {
-            self.live.subtract(item.key.bytes().len(), &located);
+        if let Some(located) = item.value().located() {
+            self.live.subtract(item.key().len(), &located);
         }
-        if let Some(collection) = item.value.collection() {
+        if let Some(collection) = item.value().collection() {
             self.garbage.removed(collection);
         }
     }
@@ -268,10 +269,10 @@ impl Bucket {
         let item = slots[place.1].find_mut(self.hasher.hash_one(key), key)?;
         let seen = self.views.iter().any(|view| view.lacks(item, place)).then(|| item.clone());
         let (totals, live) = (&mut self.totals, &mut self.live);
-        let (from, was_dirty) = (item.expires_at, item.value.is_dirty());
+        let (from, was_dirty) = (item.expires_at, item.value().is_dirty());
         totals.subtract(item);
         let before = item_digest(item, from);
-        if let Some(located) = item.value.located() {
+        if let Some(located) = item.value().located() {
             live.subtract(key.len(), &located);
         }
         if let Some(share) = share {
@@ -282,11 +283,10 @@ impl Bucket {
             share.add(item);
         }
         totals.add(item);
-        self.longest_value = self.longest_value.max(item.value.len());
-        if let Some(located) = item.value.located() {
+        if let Some(located) = item.value().located() {
             live.add(key.len(), &located);
         }
-        match (was_dirty, item.value.is_dirty()) {
+        match (was_dirty, item.value().is_dirty()) {
             (false, true) => drop(self.dirty.insert(key.into())),
             (true, false) => drop(self.dirty.remove(key)),
             _ => {}
@@ -296,7 +296,7 @@ impl Bucket {
         expiry.change(key, from, to);
         if let Some(old) = seen {
             // Where its value is may change without a new version, and any location will do.
-            let is_other = item.version != old.version || item.value.is_missing();
+            let is_other = item.version != old.version || item.value().is_missing();
             if is_other {
                 self.save(place, &old);
             }
@@ -322,7 +322,7 @@ impl Bucket {
 
     /// Marks a value as dirty again, because it changed while it was being written to the log.
     pub(crate) fn write_out_again(&mut self, key: &[u8]) {
-        if self.peek(key).is_some_and(|item| item.value.is_dirty()) {
+        if self.peek(key).is_some_and(|item| item.value().is_dirty()) {
             self.dirty.insert(key.into());
         }
     }
@@ -358,7 +358,7 @@ impl Bucket {
     /// Adds what `other` holds beyond this: only a planted bug does that.
     pub(crate) fn keep_keys_of(&mut self, other: &Self) {
         for item in other.items() {
-            if self.peek(item.key.bytes()).is_none() {
+            if self.peek(item.key()).is_none() {
                 self.insert(item.clone());
             }
         }
@@ -366,12 +366,6 @@ impl Bucket {
 
     pub(crate) const fn totals(&self) -> Totals {
         self.totals
-    }
-
-    /// Bytes of the longest value that has ever been here: no look at a key is needed to know
-    /// that its value is short.
-    pub(crate) const fn longest_value(&self) -> usize {
-        self.longest_value
     }
 
     pub(crate) const fn tables(&self) -> &Tables {

@@ -23,16 +23,16 @@ impl Share {
     pub(super) fn add(&mut self, item: &Item) {
         self.totals.add(item);
         self.digest = self.digest.wrapping_add(item_digest(item, item.expires_at));
-        if let Some(located) = item.value.located() {
-            self.live.add(item.key.bytes().len(), &located);
+        if let Some(located) = item.value().located() {
+            self.live.add(item.key().len(), &located);
         }
     }
 
     pub(super) fn subtract(&mut self, item: &Item) {
         self.totals.subtract(item);
         self.digest = self.digest.wrapping_sub(item_digest(item, item.expires_at));
-        if let Some(located) = item.value.located() {
-            self.live.subtract(item.key.bytes().len(), &located);
+        if let Some(located) = item.value().located() {
+            self.live.subtract(item.key().len(), &located);
         }
     }
 
@@ -63,7 +63,7 @@ impl DatabaseKeys {
     /// Accounts for an item that has left its table. Its key now expires at `expires_at`.
     #[inline]
     pub(super) fn forget(&mut self, old: &Item, expires_at: u64) {
-        self.expiry.change(old.key.bytes(), old.expires_at, expires_at);
+        self.expiry.change(old.key(), old.expires_at, expires_at);
         if let Some(share) = &mut self.share {
             share.subtract(old);
         }

@@ -67,7 +67,7 @@ impl DropQueue {
                 count += 1;
                 self.bytes -= Totals::of(&item).memory;
                 last(&item);
-                item.value.collection().inspect(|it| self.garbage.removed(it));
+                item.value().collection().inspect(|it| self.garbage.removed(it));
             }
         }
         while count < max

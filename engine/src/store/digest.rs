@@ -1,7 +1,8 @@
 //! Digests of the data that replicas must agree on, the same in every build and on every machine.
 
 use crate::store::hash::{KEY_SEED, mix, stable_hash};
-use crate::store::item::{Item, SMALL_VALUE_BYTES, Value};
+use crate::store::item::{Item, SMALL_VALUE_BYTES};
+use crate::store::pair::ValueRef;
 
 /// A hash of an item: of its key, version, expiry, length, the commands that made it, and of the
 /// value itself where every replica has it in memory. The expiry is given as whoever counts it
@@ -9,14 +10,14 @@ use crate::store::item::{Item, SMALL_VALUE_BYTES, Value};
 pub(crate) fn item_digest(item: &Item, expires_at: u64) -> u64 {
     let numbers = mix(item.version.get() ^ 0x9E37_79B9_7F4A_7C15, expires_at ^ KEY_SEED);
     let made =
-        mix(u64::from(item.checksum) ^ numbers, item.value.len() as u64 ^ 0xA076_1D64_78BD_642F);
-    let small = match &item.value {
-        Value::Memory(bytes) if bytes.len() <= SMALL_VALUE_BYTES => stable_hash(bytes, made),
-        Value::Collection(it) => {
+        mix(u64::from(item.checksum) ^ numbers, item.value().len() as u64 ^ 0xA076_1D64_78BD_642F);
+    let small = match item.value() {
+        ValueRef::Memory(bytes) if bytes.len() <= SMALL_VALUE_BYTES => stable_hash(bytes, made),
+        ValueRef::Collection(it) => {
             let words = [it.kind() as u64, it.len() as u64, it.checksum()];
             stable_hash(words.map(u64::to_le_bytes).as_flattened(), made)
         }
         _ => made,
     };
-    mix(stable_hash(item.key.bytes(), KEY_SEED), small | 1)
+    mix(stable_hash(item.key(), KEY_SEED), small | 1)
 }

@@ -16,6 +16,7 @@ mod expiry;
 mod hash;
 mod item;
 mod live_bytes;
+mod pair;
 mod prefetch;
 mod sessions;
 mod table;
@@ -33,8 +34,11 @@ pub(crate) use self::collection::{Collection, Editor, Garbage, Kind};
 pub(crate) use self::deferred_drop::DropQueue;
 pub(crate) use self::digest::item_digest;
 pub(crate) use self::hash::{mix, stable_hash};
-pub(crate) use self::item::{Item, Key, SMALL_VALUE_BYTES, Value};
-pub(crate) use self::prefetch::{PREFETCHED_KEYS, prefetch};
+pub(crate) use self::item::{Item, SMALL_VALUE_BYTES};
+pub(crate) use self::pair::{Pair, Value, ValueRef};
+pub(crate) use self::prefetch::{
+    PREFETCHED_KEYS, prefetch, prefetch_keys, prefetch_line, prefetch_value,
+};
 pub(crate) use self::sessions::receipts::{RECEIPT_BYTES, RECEIPT_LIFE_MS};
 pub(crate) use self::sessions::{
     Attempt, REPLY_BYTES, decode_reply, encode_reply, is_reply_of_collections,
@@ -216,7 +220,7 @@ impl Store {
     pub(crate) fn keys_of_slot(&self, slot: SlotId, max: usize) -> Vec<Vec<u8>> {
         let Some(table) = self.first_table(slot) else { return Vec::new() };
         let live = table.iter().filter(|item| !item.is_expired(self.clock));
-        live.take(max).map(|item| item.key.bytes().to_vec()).collect()
+        live.take(max).map(|item| item.key().to_vec()).collect()
     }
 
     pub(crate) const fn totals(&self) -> Totals {
@@ -308,11 +312,11 @@ mod tests {
 
     fn item(key: &[u8], value: &[u8], expires_at: u64) -> Item {
         let (value, version) = (Value::Memory(value.to_vec()), LogIndex::new(3));
-        Item { key: Key::new(key), value, version, expires_at, checksum: 5 }
+        Item { pair: Pair::new(key, value), version, expires_at, checksum: 5 }
     }
 
     fn put(store: &mut Store, item: Item) {
-        let bucket_index = store.index_of_slot(SlotId::of_key(item.key.bytes())).unwrap();
+        let bucket_index = store.index_of_slot(SlotId::of_key(item.key())).unwrap();
         store.change(bucket_index, |bucket| bucket.insert(item));
     }
 
@@ -341,7 +345,7 @@ mod tests {
         assert_eq!(store.totals().expiring, 1);
         let located = Located { location: coracle_raft::LogLocation::new(4, 64), len: 100, arg: 1 };
         store.change(bucket_index, |bucket| {
-            bucket.update(b"k", |item| item.value = Value::Log(located));
+            bucket.update(b"k", |item| item.pair.set_value(Value::Log(located)));
         });
         assert_eq!((store.totals().dirty, store.totals().data), (0, 101), "only moved");
         assert_eq!((store.oldest_live(), store.live_bytes() > 100), (Some(4), true));
@@ -400,9 +404,9 @@ mod tests {
         for other in others.into_iter().chain([newer, made, item(b"A", b"1", 0)]) {
             assert_ne!(base, of(&[other, b.clone()]));
         }
-        let long = |first: u8| Item { key: Key::new(b"a"), ..item(b"a", &[first; 99], 0) };
+        let long = |first: u8| item(b"a", &[first; 99], 0);
         let located = Located { location: coracle_raft::LogLocation::new(4, 64), len: 99, arg: 1 };
-        let moved = Item { value: Value::Log(located), ..long(1) };
+        let moved = Item { pair: Pair::new(b"a", Value::Log(located)), ..long(1) };
         assert_eq!(of(&[long(1)]), of(&[moved]), "wherever the value is");
     }
 }

@@ -105,7 +105,7 @@ impl SlotTable {
     /// Makes room for as many more keys as one table takes, or fewer.
     pub(crate) fn reserve(&mut self, more: usize, hasher: &RandomState) {
         let more = more.min(TABLE_KEYS_MAX);
-        self.first.reserve(more, |held| hasher.hash_one(held.key.bytes()));
+        self.first.reserve(more, |held| hasher.hash_one(held.key()));
     }
 
     /// The table that a key is in, if it is there.
@@ -120,24 +120,21 @@ impl SlotTable {
 
     pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Option<&Item> {
         let table = self.table(key);
-        table.find(hash, |item| item.key.bytes() == key).map(|item| &**item)
+        table.find(hash, |item| item.key() == key).map(|item| &**item)
     }
 
     pub(crate) fn find_mut(&mut self, hash: u64, key: &[u8]) -> Option<&mut Item> {
         let (_, table) = self.table_mut(key);
-        table.find_mut(hash, |item| item.key.bytes() == key).map(|item| &mut **item)
+        table.find_mut(hash, |item| item.key() == key).map(|item| &mut **item)
     }
 
     /// Inserts an item, and returns the one that it replaces.
     pub(crate) fn insert(&mut self, item: Item, hasher: &RandomState) -> Option<Item> {
-        let key = item.key.bytes();
+        let key = item.key();
         let hash = hasher.hash_one(key);
         let (start, table) = self.table_mut(key);
-        let entry = table.entry(
-            hash,
-            |held| held.key.bytes() == item.key.bytes(),
-            |held| hasher.hash_one(held.key.bytes()),
-        );
+        let entry =
+            table.entry(hash, |held| held.key() == item.key(), |held| hasher.hash_one(held.key()));
         match entry {
             Entry::Occupied(mut entry) => Some(std::mem::replace(&mut **entry.get_mut(), item)),
             Entry::Vacant(entry) => {
@@ -154,7 +151,7 @@ impl SlotTable {
     pub(crate) fn remove(&mut self, key: &[u8], hasher: &RandomState) -> Option<Box<Item>> {
         let hash = hasher.hash_one(key);
         let (start, table) = self.table_mut(key);
-        let found = table.find_entry(hash, |item| item.key.bytes() == key).ok()?;
+        let found = table.find_entry(hash, |item| item.key() == key).ok()?;
         let (item, _) = found.remove();
         if start > 0 && table.len() < TABLE_KEYS_FEW {
             self.join(start, hasher);
@@ -201,7 +198,7 @@ impl SlotTable {
         // Most reads begin where a table does; tables may have been joined since.
         let is_whole = start == from;
         let items = table.iter().map(|item| &**item);
-        (items.filter(move |item| is_whole || position(item.key.bytes()) >= from), next)
+        (items.filter(move |item| is_whole || position(item.key()) >= from), next)
     }
 
     /// The item of this number, in any order that lasts until something changes.
@@ -253,7 +250,7 @@ impl SlotTable {
     /// Cuts a table at the median of its positions, unless they are all the same.
     fn split(&mut self, start: u64, hasher: &RandomState) {
         let table = self.starting_mut(start);
-        let mut positions: Vec<u64> = table.iter().map(|i| position(i.key.bytes())).collect();
+        let mut positions: Vec<u64> = table.iter().map(|i| position(i.key())).collect();
         positions.sort_unstable();
         let median = positions[positions.len() / 2];
         let cut = if median > positions[0] {
@@ -265,9 +262,9 @@ impl SlotTable {
             }
         };
         let mut upper = Table::with_capacity(TABLE_KEYS_MAX / 2);
-        for item in table.extract_if(|item| position(item.key.bytes()) >= cut) {
-            let hash = hasher.hash_one(item.key.bytes());
-            upper.insert_unique(hash, item, |held| hasher.hash_one(held.key.bytes()));
+        for item in table.extract_if(|item| position(item.key()) >= cut) {
+            let hash = hasher.hash_one(item.key());
+            upper.insert_unique(hash, item, |held| hasher.hash_one(held.key()));
         }
         self.rest.get_or_insert_default().insert(cut, upper);
     }
@@ -287,8 +284,8 @@ impl SlotTable {
         }
         let table = self.starting_mut(before);
         for item in few {
-            let hash = hasher.hash_one(item.key.bytes());
-            table.insert_unique(hash, item, |held| hasher.hash_one(held.key.bytes()));
+            let hash = hasher.hash_one(item.key());
+            table.insert_unique(hash, item, |held| hasher.hash_one(held.key()));
         }
     }
 }
@@ -296,7 +293,7 @@ impl SlotTable {
 /// The items of a table from a position on, sorted.
 fn in_order(table: &Table, from: u64) -> impl Iterator<Item = (u64, &Item)> {
     let mut items: Vec<(u64, &Item)> =
-        table.iter().map(|item| (position(item.key.bytes()), &**item)).collect();
+        table.iter().map(|item| (position(item.key()), &**item)).collect();
     if planted(Bug::ScanInTableOrder) {
         // The number in the table's own order, which another size of the table changes.
         for (number, item) in items.iter_mut().enumerate() {
@@ -323,7 +320,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::store::item::{Key, Value};
+    use crate::store::{Pair, Value};
 
     fn hasher() -> RandomState {
         RandomState::with_seeds(1, 2, 3, 4)
@@ -331,7 +328,7 @@ mod tests {
 
     fn item(key: &[u8]) -> Item {
         let value = Value::Memory(key.to_vec());
-        Item { key: Key::new(key), value, version: LogIndex::new(1), expires_at: 0, checksum: 0 }
+        Item { pair: Pair::new(key, value), version: LogIndex::new(1), expires_at: 0, checksum: 0 }
     }
 
     fn key(n: u32) -> Vec<u8> {
@@ -346,7 +343,7 @@ mod tests {
             let end = starts.get(n + 1).copied().unwrap_or(1 << POSITION_BITS);
             assert!(n == 0 || !part.is_empty(), "an empty table is kept");
             for item in part {
-                let at = position(item.key.bytes());
+                let at = position(item.key());
                 assert!((starts[n]..end).contains(&at), "{at} is outside {}..{end}", starts[n]);
             }
         }
@@ -371,7 +368,7 @@ mod tests {
             let (mut seen, mut from, mut changes) = (Vec::new(), 0, parts.iter().cycle());
             loop {
                 let items: Vec<_> = table.walk(from).take(part).collect();
-                seen.extend(items.iter().map(|(_, item)| item.key.bytes().to_vec()));
+                seen.extend(items.iter().map(|(_, item)| item.key().to_vec()));
                 let Some((last, _)) = items.last() else { break };
                 from = last + 1;
                 let &(adds, start, count) = changes.next().unwrap();
@@ -405,13 +402,13 @@ mod tests {
         assert!(table.tables().count() < 20_000 / TABLE_KEYS_MAX * 3);
         assert_eq!(table.len(), keys.len());
         assert_eq!(table.iter().count(), keys.len());
-        let numbered = (0..keys.len()).map(|n| table.nth(n).unwrap().key.bytes().to_vec());
+        let numbered = (0..keys.len()).map(|n| table.nth(n).unwrap().key().to_vec());
         assert_eq!(numbered.collect::<BTreeSet<_>>(), keys);
         assert!(table.nth(keys.len()).is_none());
         for n in (0..20_000).filter(|n| n % 50 != 0) {
             assert!(table.insert(item(&key(n)), &hasher).is_some(), "replaced");
             let removed = table.remove(&key(n), &hasher).unwrap();
-            assert_eq!(removed.key.bytes(), key(n));
+            assert_eq!(removed.key(), key(n));
             assert!(table.remove(&key(n), &hasher).is_none());
             assert!(table.find(hasher.hash_one(&key(n)[..]), &key(n)).is_none());
             keys.remove(&key(n));
@@ -422,13 +419,13 @@ mod tests {
             assert!(table.find(hasher.hash_one(&key[..]), key).is_some());
             assert!(table.find_mut(hasher.hash_one(&key[..]), key).is_some());
         }
-        let walked = table.walk(0).map(|(_, item)| item.key.bytes().to_vec());
+        let walked = table.walk(0).map(|(_, item)| item.key().to_vec());
         assert_eq!(walked.collect::<BTreeSet<_>>(), keys);
         let mut taken = BTreeSet::new();
         while let Some(some) = table.take_some() {
             let some: Vec<_> = some.collect();
             assert!((1..TABLE_KEYS_MAX).contains(&some.len()));
-            taken.extend(some.iter().map(|item| item.key.bytes().to_vec()));
+            taken.extend(some.iter().map(|item| item.key().to_vec()));
         }
         assert_eq!((taken, table.len()), (keys, 0));
     }

@@ -1,15 +1,18 @@
 //! Memory accounting and key counts.
 
 use crate::planted::{Bug, planted};
-use crate::store::item::{Item, Key};
+use crate::store::item::Item;
 
-/// What an item costs beside a long key and a value in memory: its allocation and its entry in
+/// What an item costs beside a key and a value that do not fit into it: its allocation and its entry in
 /// the table.
 const ITEM_BYTES: usize = 96;
 /// What an expiry costs beside a second copy of the key.
 const EXPIRY_BYTES: usize = 48;
 /// What a value that is to be written out costs beside a second copy of the key.
 const DIRTY_BYTES: usize = 32;
+/// Strings up to this length are not counted among the replies that a client has asked for.
+const SHORT_BYTES: usize = 8 << 10;
+
 /// The sizes and counts of a bucket, or their sums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
@@ -24,6 +27,8 @@ pub(crate) struct Totals {
     pub(crate) keys: usize,
     /// Keys with an expiry.
     pub(crate) expiring: usize,
+    /// Keys with a long string. Without any, no key is looked at to foresee the size of a reply.
+    pub(crate) long: usize,
     /// Bytes of sessions and transactions; they are a part of `memory`.
     pub(crate) tables: usize,
     /// Prepared transactions; one counts in each bucket that it has locks in.
@@ -43,6 +48,7 @@ impl Totals {
         self.collections += cost.collections;
         self.keys += 1;
         self.expiring += cost.expiring;
+        self.long += cost.long;
     }
 
     pub(super) fn subtract(&mut self, item: &Item) {
@@ -53,6 +59,7 @@ impl Totals {
         self.collections -= cost.collections;
         self.keys -= 1;
         self.expiring -= cost.expiring;
+        self.long -= cost.long;
     }
 
     /// Updates a sum for a bucket whose totals changed from `before` to `after`.
@@ -63,6 +70,7 @@ impl Totals {
         self.collections = self.collections - before.collections + after.collections;
         self.keys = self.keys - before.keys + after.keys;
         self.expiring = self.expiring - before.expiring + after.expiring;
+        self.long = self.long - before.long + after.long;
         self.tables = self.tables - before.tables + after.tables;
         self.prepared = self.prepared - before.prepared + after.prepared;
         self.databases = self.databases - before.databases + after.databases;
@@ -72,23 +80,24 @@ impl Totals {
 
     #[inline]
     pub(crate) fn of(item: &Item) -> Self {
-        let (key, value) = (item.key.bytes().len(), &item.value);
+        let (key, value) = (item.key().len(), item.value());
         let (dirty, listed) =
-            if value.is_dirty() { (value.memory_bytes(), DIRTY_BYTES + key) } else { (0, 0) };
+            if value.is_dirty() { (value.len(), DIRTY_BYTES + key) } else { (0, 0) };
         let (held, collections) = match value.collection() {
             Some(collection) => (collection.memory_bytes(), collection.packed_bytes()),
-            None => (value.memory_bytes(), 0),
+            None => (item.pair.string_heap_bytes(), 0),
         };
         let (memory, data) =
             (Self::index_bytes(item) + held + listed, key + value.len() + collections);
         let expiring = usize::from(item.expires_at != 0);
-        Self { memory, dirty, data, collections, keys: 1, expiring, ..Self::default() }
+        let long = usize::from(value.len() > SHORT_BYTES);
+        Self { memory, dirty, data, collections, keys: 1, expiring, long, ..Self::default() }
     }
 
     /// Bytes of memory that a view's copy of an item takes. The rows of a large collection are
     /// shared with the bucket, or count as [`Garbage`](crate::store::Garbage).
     pub(super) fn saved_bytes(item: &Item) -> usize {
-        match item.value.collection() {
+        match item.value().collection() {
             Some(collection) if collection.is_large() && !planted(Bug::CloneCountedTwice) => {
                 Self::index_bytes(item)
             }
@@ -98,8 +107,8 @@ impl Totals {
 
     /// Bytes of memory that an item takes without its value.
     pub(crate) fn index_bytes(item: &Item) -> usize {
-        let key = item.key.bytes().len();
+        let key = item.key().len();
         let expiry = if item.expires_at == 0 { 0 } else { EXPIRY_BYTES + key };
-        ITEM_BYTES + Key::heap_bytes(key) + expiry
+        ITEM_BYTES + item.pair.key_heap_bytes() + expiry
     }
 }

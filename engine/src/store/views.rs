@@ -78,13 +78,13 @@ impl View {
     /// Whether an item is as it was then. One whose bytes have been lost since keeps its version,
     /// and was saved.
     fn shows(&self, item: &Item) -> bool {
-        self.has(item.version) && !item.value.is_missing()
+        self.has(item.version) && !item.value().is_missing()
     }
 
     /// Whether an item is to be saved before it changes: it is a part of the view, and
     /// has not been read.
     pub(super) fn lacks(&self, item: &Item, place: Place) -> bool {
-        self.walk.is_before(place, item.key.bytes())
+        self.walk.is_before(place, item.key())
             && self.shows(item)
             && !planted(Bug::ViewMissesChanges)
     }
@@ -162,9 +162,9 @@ mod tests {
 
     use super::*;
     use crate::BucketId;
-    use crate::store::item::{Key, Value};
     use crate::store::live_bytes::LiveBytes;
     use crate::store::{Bucket, DropQueue};
+    use crate::store::{Pair, Value, ValueRef};
     use crate::testing::map_of;
     use crate::values::located::Located;
 
@@ -181,13 +181,13 @@ mod tests {
     }
 
     fn add(content: &mut Content, item: &Item) {
-        let bytes = match &item.value {
-            Value::Memory(bytes) => Some(bytes.clone()),
-            Value::Log(_) | Value::Collection(_) => None,
-            Value::Missing(_) => panic!("a view shows what is lost"),
+        let bytes = match item.value() {
+            ValueRef::Memory(bytes) => Some(bytes.to_vec()),
+            ValueRef::Log(_) | ValueRef::Collection(_) => None,
+            ValueRef::Missing(_) => panic!("a view shows what is lost"),
         };
         let about = (bytes, item.version.get(), item.expires_at);
-        assert!(content.insert(item.key.bytes().to_vec(), about).is_none(), "seen twice");
+        assert!(content.insert(item.key().to_vec(), about).is_none(), "seen twice");
     }
 
     fn content(bucket: &Bucket) -> Content {
@@ -197,7 +197,7 @@ mod tests {
     }
 
     fn keys_of(bucket: &Bucket) -> BTreeSet<Vec<u8>> {
-        bucket.items().map(|item| item.key.bytes().to_vec()).collect()
+        bucket.items().map(|item| item.key().to_vec()).collect()
     }
 
     /// A view on its way, and what it must come to.
@@ -256,9 +256,9 @@ mod tests {
     }
 
     fn item(n: u32, index: u64) -> Item {
-        let (key, value) = (Key::new(&key(n)), Value::Memory(index.to_le_bytes().to_vec()));
+        let pair = Pair::of_string(&key(n), &index.to_le_bytes());
         let expires_at = if n.is_multiple_of(5) { u64::from(n % 100) + 1 } else { 0 };
-        Item { key, value, version: LogIndex::new(index), expires_at, checksum: 0 }
+        Item { pair, version: LogIndex::new(index), expires_at, checksum: 0 }
     }
 
     /// What an entry of the log does, or what happens beside the log.
@@ -276,12 +276,14 @@ mod tests {
             Change::Move(from, count) => (from..from + count).for_each(|n| {
                 let location = LogLocation::new(index, u64::from(n) * 8);
                 bucket.update(&key(n), |held| {
-                    if !held.value.is_missing() {
-                        held.value = Value::Log(Located { location, len: 8, arg: 1 });
+                    if !held.value().is_missing() {
+                        held.pair.set_value(Value::Log(Located { location, len: 8, arg: 1 }));
                     }
                 });
             }),
-            Change::Lose(n) => drop(bucket.update(&key(n), |held| held.value = Value::Missing(8))),
+            Change::Lose(n) => {
+                drop(bucket.update(&key(n), |held| held.pair.set_value(Value::Missing(8))))
+            }
             Change::Sweep(clock) => bucket.sweep(clock.into(), 300),
             Change::Flush(n) => {
                 let mut wanted = keys_of(bucket);
@@ -314,7 +316,7 @@ mod tests {
                 change(&mut bucket, step, index, &mut drops);
                 drops.drop_some(500, |_| {});
                 if matches!(step, Change::Begin) && readers.len() < 3 {
-                    let lacks_values = bucket.items().any(|item| item.value.is_missing());
+                    let lacks_values = bucket.items().any(|item| item.value().is_missing());
                     readers.extend((!lacks_values).then(|| Reader::new(&mut bucket, index)));
                 }
                 if let Change::Read(keys_max) = step {
@@ -339,7 +341,7 @@ mod tests {
             prop_assert_eq!(bucket.digest(), bucket.digest_of_items());
             let mut live = LiveBytes::default();
             for item in bucket.items() {
-                item.value.located().inspect(|it| live.add(item.key.bytes().len(), it));
+                item.value().located().inspect(|it| live.add(item.key().len(), it));
             }
             prop_assert_eq!(bucket.live().oldest(), live.oldest());
             prop_assert_eq!(bucket.live().total(), live.total());

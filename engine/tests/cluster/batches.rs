@@ -111,7 +111,11 @@ pub(super) fn a_batch_writes_other_buckets_of_a_shard_that_it_has_locked() {
 /// Each node first learns to lock one key, and then wants the other node's too.
 #[test]
 pub(super) fn crossed_lock_sets_and_a_flush_do_not_deadlock() {
-    let mut cluster = cluster_of(3, 4);
+    (0..16).for_each(cross_lock_sets_and_flush);
+}
+
+fn cross_lock_sets_and_flush(seed: u64) {
+    let mut cluster = cluster_of(3, seed);
     let alone = |node, key| (node, format!("INCR {key}"), vec![key]);
     let mut load = Load::new([alone(1, A), alone(3, A), alone(2, B), alone(3, B)]);
     load.run(&mut cluster, 100);

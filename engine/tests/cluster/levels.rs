@@ -18,6 +18,7 @@ fn a_new_cluster_begins_with_the_level_of_its_nodes() {
         (1, FeatureLevel::V2),
         (2, FeatureLevel::V3),
         (3, FeatureLevel::V4),
+        (4, FeatureLevel::V5),
         (9, FeatureLevel::NEWEST),
     ];
     for (later, level) in cases {

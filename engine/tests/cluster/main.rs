@@ -19,6 +19,8 @@ mod divergence;
 mod divergent_moves;
 mod expiry;
 mod faults;
+mod follower_reads;
+mod joint_attempts;
 mod keyspace;
 mod large_collections;
 mod late_steps;

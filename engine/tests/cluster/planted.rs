@@ -13,9 +13,9 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
-    Nowhere, batches, checkpoint, collections, divergence, faults, keyspace, large_collections,
-    late_steps, leases, moves, nemesis, outcomes, passes, pipeline, read_rounds, refetch, repair,
-    sessions, soak_seed, two_phase, values, views,
+    Nowhere, batches, checkpoint, collections, divergence, faults, follower_reads, keyspace,
+    large_collections, late_steps, leases, moves, nemesis, outcomes, passes, pipeline, read_rounds,
+    refetch, repair, sessions, soak_seed, two_phase, values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -39,6 +39,29 @@ fn check<B: Copy + Into<&'static str>>(cases: &[(B, fn(), &str)]) {
         Some(_) => None,
     });
     assert_eq!(missed.collect::<Vec<_>>(), [] as [String; 0]);
+}
+
+/// One for each step of the proofs in `docs/internals/reads.md`.
+#[test]
+fn follower_reads_find_planted_bugs() {
+    use follower_reads::*;
+    let later_term = a_follower_of_a_later_term_trusts_no_earlier_leader;
+    let uncommitted = a_new_leader_confirms_no_read_before_it_has_committed;
+    let no_quorum = a_leader_answers_only_those_that_are_a_quorum_with_it;
+    let old_answer = an_answer_serves_no_read_that_arrived_after_its_question;
+    let unapplied = a_spanning_read_sees_a_write_that_its_replica_had_not_applied;
+    let locked = a_spanning_read_waits_for_a_transaction_that_is_decided;
+    check(&[
+        (Bug::FollowerAsksOldLeader, later_term as fn(), "stale"),
+        (Bug::DeposedLeaderAnswers, a_replica_that_does_not_lead_confirms_no_read, "stale"),
+        (Bug::AnswerBeforeOwnCommit, uncommitted, "stale"),
+        (Bug::AnyPairIsQuorum, no_quorum, "no quorum"),
+        (Bug::SharedRoundReused, old_answer, "old answer"),
+        (Bug::FollowerKeepsOwnTime, a_follower_goes_by_the_log_time_in_the_answer, "expired"),
+        (Bug::SpanningReadUnconfirmed, a_deposed_leader_serves_no_spanning_read, "stale"),
+        (Bug::SpanningReadUnchecked, unapplied, "stale"),
+        (Bug::SpanningReadIgnoresLock, locked, "half"),
+    ]);
 }
 
 #[test]

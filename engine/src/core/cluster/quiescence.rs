@@ -10,13 +10,13 @@ use coracle_raft::{GroupId, LogIndex, NodeId, Term};
 
 use crate::CoreAddr;
 use crate::FeatureLevel;
-use crate::api::signal::Signal;
+use crate::api::signal::{AnySignal, Signal};
 use crate::core::Core;
 use crate::core::cluster::moves;
 use crate::core::context::Context;
 use crate::core::groups::Activity;
 use crate::core::lookahead::Lookahead;
-use crate::core::reads::leases;
+use crate::core::reads::{follower_reads, leases};
 use crate::group::Group;
 
 impl Core {
@@ -27,11 +27,18 @@ impl Core {
             self.ctx.counters.ignored_messages += 1;
             return;
         }
-        let mut coming = Signal::all(bytes).map(Signal::stepped_group);
+        let mut coming = AnySignal::all(bytes).map(|it| it.public()?.stepped_group());
         let first = [coming.next().flatten(), coming.next().flatten()];
         let mut ahead = Lookahead::new(&self.ctx.groups, first);
-        for signal in Signal::all(bytes) {
+        for signal in AnySignal::all(bytes) {
             ahead.advance(&self.ctx.groups, coming.next().flatten());
+            let signal = match signal {
+                AnySignal::Public(signal) => signal,
+                AnySignal::Read(signal) => {
+                    follower_reads::take_signal(&mut self.ctx, from.node, signal);
+                    continue;
+                }
+            };
             if !take_signal(&mut self.ctx, from, signal)
                 && let Some((group, message)) = signal.to_message(from.node, me.node)
             {
@@ -39,6 +46,7 @@ impl Core {
             }
         }
         self.ctx.read_rounds.confirm(&mut self.ctx.groups);
+        self.advance_spanning_reads();
     }
 }
 

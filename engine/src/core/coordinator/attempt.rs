@@ -22,6 +22,7 @@ use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase;
 use crate::core::context::Context;
 use crate::core::coordinator::decision_delivery::DecisionDelivery;
+use crate::core::coordinator::joining::{self, Gathered, Joining};
 use crate::core::coordinator::plan::{Plan, ShardKeys};
 use crate::core::coordinator::queues::{QueueId, Queued, Queues, has_leader};
 use crate::core::coordinator::reading::Reading;
@@ -51,6 +52,7 @@ pub(super) struct Shared {
     /// Shards that are fetched from this node's replica, as a collection was too large to be sent.
     /// Each with the tick at which its leader is tried again.
     pub(super) local_until: SortedMap<GroupId, u64>,
+    pub(super) joining: Joining,
     pub(super) decisions: DecisionDelivery,
     pub(super) jobs: Vec<Job>,
     pub(super) publications: Vec<(Token, Publication)>,
@@ -134,7 +136,13 @@ pub(super) enum Failure {
 #[derive(Debug)]
 pub(super) struct Attempt {
     pub(super) id: u64,
-    pub(super) queue: QueueId,
+    queue: QueueId,
+    /// The other queues of a joint attempt.
+    joined: Vec<QueueId>,
+    /// Others could have joined it, or have.
+    is_open: bool,
+    /// The tick in which it began.
+    began: u64,
     pub(super) batch: Vec<Queued>,
     pub(super) stage: Stage,
     pub(super) txn_id: TransactionId,
@@ -154,13 +162,18 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) fn new(id: u64, queue: QueueId, batch: Vec<Queued>, shared: &mut Shared) -> Self {
+    pub(super) fn new(id: u64, gathered: Gathered, began: u64, shared: &mut Shared) -> Self {
+        let Gathered { queues: mut joined, batch, is_open, .. } = gathered;
+        let queue = joined.swap_remove(0);
         shared.txn_number += 1;
         let (number, coordinator) = (shared.txn_number, shared.name);
         let txn_id = TransactionId { number, coordinator, decider: batch[0].task.command.slot() };
         Self {
             id,
             queue,
+            joined,
+            is_open,
+            began,
             batch,
             stage: Stage::Locking,
             txn_id,
@@ -311,7 +324,8 @@ impl Attempt {
         match self.stage {
             Stage::Inquiring => self.unanswered == 0,
             Stage::Locking | Stage::Fetching | Stage::Verifying | Stage::Preparing => {
-                self.asks.iter().flatten().any(|(group, _)| !has_leader(ctx, *group))
+                self.is_stalled(ctx.ticks)
+                    || self.asks.iter().flatten().any(|(group, _)| !has_leader(ctx, *group))
             }
             _ => false,
         }
@@ -320,8 +334,25 @@ impl Attempt {
     pub(super) fn tick(&mut self, work: &mut Work<'_>) {
         match self.stage {
             Stage::Inquiring => self.inquire(work),
+            _ if self.is_stalled(work.ctx.ticks) => {
+                for (group, _) in self.asks.iter().flatten() {
+                    work.shared.joining.note_slow(*group, work.ctx.ticks);
+                }
+                self.separate(work);
+            }
             _ => self.refuse(not_served(), work),
         }
+    }
+
+    /// Whether a joint attempt has waited for too long.
+    fn is_stalled(&self, now: u64) -> bool {
+        !self.joined.is_empty() && now > self.began + joining::PATIENCE_TICKS
+    }
+
+    /// Ends a joint attempt that has failed. It counts against none of its commands.
+    fn separate(&mut self, work: &mut Work<'_>) {
+        self.batch.iter_mut().for_each(|command| command.may_join = false);
+        self.give_back(false, work);
     }
 
     /// Prepares the next attempt after a conflict, which `group` was the lowest shard to report.
@@ -329,6 +360,10 @@ impl Attempt {
         work.ctx.counters.transaction_conflicts += 1;
         if planted(Bug::WatchFailsUncommitted) {
             self.answer_failed_watches(work);
+        }
+        if !self.joined.is_empty() {
+            work.shared.joining.note_conflict(self.batch.len());
+            return self.separate(work);
         }
         // Reads conflict rarely, and need no log while they take no locks.
         let wants_locks = self.stage != Stage::Verifying && group.is_some();
@@ -358,7 +393,7 @@ impl Attempt {
         let results = pass.results.into_iter().enumerate().rev();
         for (position, _) in results.filter(|(_, it)| it.reply == Reply::Null) {
             if self.batch[position].task.command.op() == Op::Exec && self.batch.len() > 1 {
-                work.queues.answer(self.queue, self.batch.remove(position), Reply::Null, work.ctx);
+                work.queues.answer(self.batch.remove(position), Reply::Null, work.ctx);
             }
         }
     }
@@ -371,6 +406,9 @@ impl Attempt {
     /// reply if there is one, and otherwise keeps a late attempt from being executed. Other
     /// refusals are not saved: the session is only read, which needs no room.
     pub(super) fn refuse(&mut self, refusal: TaskOutcome, work: &mut Work<'_>) {
+        if !self.joined.is_empty() {
+            return self.separate(work);
+        }
         let may_pass =
             matches!(refusal.kind(), Some(ErrorKind::Transient | ErrorKind::Unavailable));
         if may_pass {
@@ -414,6 +452,9 @@ impl Attempt {
     pub(super) fn succeed(&mut self, work: &mut Work<'_>) {
         let evaluation = self.evaluation.take().expect("a pass has counted");
         work.ctx.tally.lookups += evaluation.lookups;
+        if self.is_open {
+            work.shared.joining.note_success();
+        }
         for (command, Executed { reply, publications }) in
             mem::take(&mut self.batch).into_iter().zip(evaluation.results)
         {
@@ -422,7 +463,7 @@ impl Attempt {
                     .publications
                     .extend(publications.into_iter().map(|it| (client.token, it)));
             }
-            work.queues.answer(self.queue, command, reply, work.ctx);
+            work.queues.answer(command, reply, work.ctx);
         }
         self.made_progress(work);
         self.give_back(false, work);
@@ -431,7 +472,7 @@ impl Attempt {
     /// Gives all commands the same answer.
     pub(super) fn fail(&mut self, outcome: &TaskOutcome, work: &mut Work<'_>) {
         for command in mem::take(&mut self.batch) {
-            work.queues.answer(self.queue, command, outcome.clone(), work.ctx);
+            work.queues.answer(command, outcome.clone(), work.ctx);
         }
         if !outcome.is_unknown() {
             self.made_progress(work);
@@ -441,7 +482,9 @@ impl Attempt {
 
     /// The commands that wait in the queue need not fear for their deadlines.
     pub(super) fn made_progress(&self, work: &mut Work<'_>) {
-        work.queues.get(self.queue).deadline = work.ctx.deadline();
+        for &queue in self.joined.iter().chain([&self.queue]) {
+            work.queues.get(queue).deadline = work.ctx.deadline();
+        }
     }
 
     /// Ends the attempt, and returns its unanswered commands to their queue.
@@ -450,8 +493,8 @@ impl Attempt {
         if self.batch.is_empty() {
             work.queues.get(self.queue).known.clear();
         }
-        work.queues.put_back(self.queue, mem::take(&mut self.batch));
-        work.queues.end(self.queue, rests);
+        work.queues.put_back(mem::take(&mut self.batch));
+        self.joined.iter().chain([&self.queue]).for_each(|&queue| work.queues.end(queue, rests));
         (self.stage, self.reading, self.evaluation) = (Stage::Over, Reading::default(), None);
     }
 

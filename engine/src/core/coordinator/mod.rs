@@ -4,6 +4,7 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `queues` | the commands that wait, and how they form batches |
+//! | `joining` | which batches of different queues share an attempt |
 //! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
 //! | `reading` | its fetches and passes |
 //! | `commit` | its prepares and its decision |
@@ -15,6 +16,7 @@
 mod attempt;
 mod commit;
 mod decision_delivery;
+mod joining;
 mod plan;
 pub(super) mod queues;
 mod reading;
@@ -23,7 +25,7 @@ use std::collections::BTreeMap;
 
 use coracle_raft::{GroupId, NodeId};
 
-use self::attempt::{Attempt, Shared, Work};
+use self::attempt::{Attempt, Shared, Stage, Work};
 use self::decision_delivery::NODE_BITS;
 use self::queues::{QueueId, Queued, Queues};
 use crate::command::encoding::{CommandView, Op};
@@ -99,15 +101,19 @@ impl Core {
 
     /// Begins the next batch of each queue that is due.
     pub(super) fn begin_batches(&mut self) {
-        for queue in self.coordinator.queues.take_due() {
-            let Coordinator { queues, last_id, attempts, shared } = &mut self.coordinator;
-            let batch = queues.begin(queue, &mut self.ctx);
-            if !batch.is_empty() {
-                *last_id += 1;
-                let id = *last_id;
-                attempts.insert(id, Attempt::new(id, queue, batch, shared));
-                self.advance_attempt(id, Attempt::begin);
+        let Coordinator { queues, shared, .. } = &mut self.coordinator;
+        if !queues.are_due() {
+            return;
+        }
+        for gathered in shared.joining.gather(queues, &mut self.ctx) {
+            let Coordinator { last_id, attempts, shared, .. } = &mut self.coordinator;
+            *last_id += 1;
+            let id = *last_id;
+            if gathered.is_open {
+                shared.joining.hold_behind(id);
             }
+            attempts.insert(id, Attempt::new(id, gathered, self.ctx.ticks, shared));
+            self.advance_attempt(id, Attempt::begin);
         }
     }
 
@@ -181,6 +187,7 @@ impl Core {
         let due: Vec<_> = attempts.filter(|it| it.is_due(&self.ctx)).map(|it| it.id).collect();
         due.into_iter().for_each(|id| self.advance_attempt(id, Attempt::tick));
         self.coordinator.queues.tick();
+        self.coordinator.shared.joining.tick(self.ctx.ticks, &mut self.coordinator.queues);
         self.coordinator.shared.decisions.tick(&self.ctx);
         self.send_decisions();
     }
@@ -194,6 +201,9 @@ impl Core {
         step(attempt, &mut work);
         let tasks = work.tasks;
         shared.fetched_bytes += attempt.reading.bytes;
+        if matches!(attempt.stage, Stage::Deciding | Stage::Over) {
+            shared.joining.release_behind(id, queues);
+        }
         if attempt.is_over() {
             attempts.remove(&id);
         }

@@ -9,6 +9,8 @@ use std::mem;
 use std::sync::Arc;
 
 use coracle_raft::GroupId;
+use hashbrown::HashTable;
+use smallvec::SmallVec;
 
 use crate::command::Command;
 use crate::command::encoding::Op;
@@ -41,13 +43,16 @@ pub(in crate::core) struct QueueId(u64);
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) task: Task,
+    pub(super) queue: QueueId,
     /// Hashes of its declared keys, by which later commands find its queue.
     names: Vec<u64>,
-    key_count: usize,
+    pub(super) key_count: usize,
     /// The shards that it is known to need.
     pub(super) groups: SortedSet<GroupId>,
     /// It shares its batch with no other.
     pub(super) is_alone: bool,
+    /// Its batch may share an attempt with those of other queues, see [`super::joining`].
+    pub(super) may_join: bool,
     /// Its deadline counts. While it waits in a queue that makes progress, it does not.
     pub(super) is_begun: bool,
     /// Nobody wants it to be executed any more.
@@ -81,11 +86,20 @@ impl Queued {
             // Calls of one script are likely to compute the same keys.
             names.push(hasher.hash_one(view.script().body));
         }
+        let groups: SortedSet<_> =
+            view.keys().map(|key| map.group_of_slot(SlotId::of_key(key))).collect();
+        // One shard needs only one entry, and a script holds up whatever runs with it.
+        let may_join = !is_alone
+            && groups.len() > 1
+            && matches!(task.origin, Origin::Client(_))
+            && !view.steps().any(|step| step.op.is_slow());
         Ok(Self {
             task: task.clone(),
+            queue: QueueId(0),
+            may_join,
             names,
             key_count,
-            groups: view.keys().map(|key| map.group_of_slot(SlotId::of_key(key))).collect(),
+            groups,
             is_alone,
             is_begun: false,
             is_withdrawn: false,
@@ -149,8 +163,8 @@ impl Queue {
 pub(super) struct Queues {
     last_id: u64,
     queues: BTreeMap<QueueId, Queue>,
-    /// How many commands of a queue have a name.
-    names: BTreeMap<(u64, QueueId), u32>,
+    /// By name: the queues that have it, and how many of their commands. Nearly always one.
+    names: HashTable<(u64, SmallVec<[(QueueId, u32); 1]>)>,
     /// Queues to look at with the next drain, so that the commands of a turn share a batch.
     due: BTreeSet<QueueId>,
     /// Those to look at with the next tick.
@@ -170,10 +184,10 @@ impl Queues {
 
     /// Puts a command at the end of the queue `behind` if that still exists, or else of the oldest
     /// one that has one of its keys, or of a new one.
-    pub(super) fn push(&mut self, command: Queued, behind: Option<QueueId>) -> QueueId {
+    pub(super) fn push(&mut self, mut command: Queued, behind: Option<QueueId>) -> QueueId {
         let oldest = |&name: &u64| {
-            let (&(found, id), _) = self.names.range((name, QueueId(0))..).next()?;
-            (found == name).then_some(id)
+            let (_, queues) = self.names.find(name, |it| it.0 == name)?;
+            queues.iter().map(|&(id, _)| id).min()
         };
         let behind = behind.filter(|id| self.queues.contains_key(id));
         let id = behind.or_else(|| command.names.iter().filter_map(oldest).min());
@@ -181,8 +195,16 @@ impl Queues {
             self.last_id += 1;
             QueueId(self.last_id)
         });
-        command.names.iter().for_each(|&name| *self.names.entry((name, id)).or_default() += 1);
+        for &name in &command.names {
+            let entry = self.names.entry(name, |it| it.0 == name, |it| it.0);
+            let (_, queues) = entry.or_insert_with(|| (name, SmallVec::new())).into_mut();
+            match queues.iter_mut().find(|it| it.0 == id) {
+                Some((_, count)) => *count += 1,
+                None => queues.push((id, 1)),
+            }
+        }
         self.bytes += command.bytes;
+        command.queue = id;
         let queue = self.queues.entry(id).or_default();
         queue.commands.push_back(command);
         if !queue.is_busy {
@@ -194,6 +216,17 @@ impl Queues {
     /// The commands that are in no batch.
     pub(super) fn waiting(&mut self) -> impl Iterator<Item = &mut Queued> {
         self.queues.values_mut().flat_map(|queue| &mut queue.commands)
+    }
+
+    /// The first command of a queue that has no attempt and takes no locks.
+    pub(super) fn first_without_locks(&self, id: QueueId) -> Option<&Queued> {
+        let queue = self.queues.get(&id).filter(|it| !it.is_busy && it.lock_set.is_empty())?;
+        queue.commands.front()
+    }
+
+    /// Has the next drain look at these queues again.
+    pub(super) fn make_due(&mut self, queues: impl IntoIterator<Item = QueueId>) {
+        self.due.extend(queues);
     }
 
     pub(super) fn are_due(&self) -> bool {
@@ -260,7 +293,7 @@ impl Queues {
                     next.ending = Some(refusal);
                     batch.push(next);
                 } else {
-                    self.answer(id, next, refusal, ctx);
+                    self.answer(next, refusal, ctx);
                 }
             } else if obstacle.is_some() || next.client().is_some_and(|it| clients.contains(&it)) {
                 clients.extend(next.client());
@@ -270,13 +303,12 @@ impl Queues {
                 batch.push(next);
             }
         }
-        self.put_back(id, passed);
+        self.put_back(passed);
     }
 
-    /// Returns commands to the front of their queue.
-    pub(super) fn put_back(&mut self, id: QueueId, commands: Vec<Queued>) {
-        let queue = self.get(id);
-        commands.into_iter().rev().for_each(|command| queue.commands.push_front(command));
+    /// Returns commands to the front of their queues.
+    pub(super) fn put_back(&mut self, commands: Vec<Queued>) {
+        commands.into_iter().rev().for_each(|it| self.get(it.queue).commands.push_front(it));
     }
 
     /// Ends the attempt of a queue. The next one begins at once, or with the next tick.
@@ -289,13 +321,13 @@ impl Queues {
     /// commands of that may be in the queue already.
     pub(super) fn answer(
         &mut self,
-        id: QueueId,
         mut command: Queued,
         outcome: impl Into<TaskOutcome>,
         ctx: &mut Context,
     ) {
         ctx.out.reply(command.task.origin, outcome);
         self.bytes -= command.bytes;
+        let id = command.queue;
         match self.get(id) {
             queue if queue.lock_set.is_empty() => self.forget(id, &command.names),
             queue => queue.kept_names.append(&mut command.names),
@@ -311,11 +343,18 @@ impl Queues {
 
     fn forget(&mut self, id: QueueId, names: &[u64]) {
         for &name in names {
-            let count = self.names.get_mut(&(name, id)).expect("it was counted");
-            *count -= 1;
-            if *count == 0 {
-                self.names.remove(&(name, id));
+            let mut entry = self.names.find_entry(name, |it| it.0 == name).expect("it was counted");
+            let (_, queues) = entry.get_mut();
+            queues.retain(|(queue, count)| {
+                *count -= u32::from(*queue == id);
+                *count > 0
+            });
+            if queues.is_empty() {
+                entry.remove();
             }
+        }
+        if self.names.is_empty() {
+            self.names.shrink_to(BATCH_KEYS_MAX, |it| it.0);
         }
     }
 }

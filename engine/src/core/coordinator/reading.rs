@@ -197,7 +197,7 @@ impl Attempt {
         self.cut(pass.results.len(), work);
         if pass.is_cancelled {
             let (command, result) = self.batch.pop().zip(pass.results.pop()).expect("it has run");
-            work.queues.answer(self.queue, command, result.reply, work.ctx);
+            work.queues.answer(command, result.reply, work.ctx);
             return self.give_back(false, work);
         }
         let Some(first) = pass.questions.iter().map(|(position, _)| *position).min() else {
@@ -223,7 +223,7 @@ impl Attempt {
     fn cut(&mut self, position: usize, work: &mut Work<'_>) {
         let mut rest = self.batch.split_off(position);
         rest.iter_mut().for_each(|command| command.is_begun = false);
-        work.queues.put_back(self.queue, rest);
+        work.queues.put_back(rest);
     }
 
     /// Leaves the questions that are keys in their list. With an error, nothing was asked.

@@ -80,9 +80,9 @@ impl Search {
             let Some(items) = bucket.next_part(&mut next) else { return true };
             for item in items {
                 found.keys_left = found.keys_left.saturating_sub(1);
-                let located = item.value.located();
+                let located = item.value().located();
                 let located = located.filter(|at| at.location.segment() == self.segment);
-                let (Some(located), key) = (located, item.key.bytes()) else { continue };
+                let (Some(located), key) = (located, item.key()) else { continue };
                 if repairs.unrecoverable.is_retry_pending(ctx.ticks, located.location) {
                     self.has_retry_pending = true;
                 } else if !repairs.waits(group, key, Waiter::Gc) {

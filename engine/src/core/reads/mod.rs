@@ -1,5 +1,8 @@
-//! Linearizable reads: one ReadIndex round for all leaders of a core, and leader leases, which
-//! make the round unnecessary (thesis §6.4).
+//! Linearizable reads (`docs/internals/reads.md`): one ReadIndex round for all leaders of a core,
+//! leases that make it unnecessary (thesis §6.4), one exchange for all followers, and reads that
+//! span the shards of a core.
 
+pub(super) mod follower_reads;
 pub(super) mod leases;
 pub(super) mod read_rounds;
+pub(super) mod spanning_reads;

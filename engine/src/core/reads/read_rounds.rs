@@ -8,12 +8,15 @@
 //! The epoch changes before a new term is written to the log, and so before a vote or an
 //! acknowledgement of that term can leave the core.
 //!
+//! One round is in flight at a time, so the reads that arrive meanwhile share the next.
+//!
 //! With [leases](super::leases) a round also asks for a promise, which stands in for later answers.
 
 use coracle_raft::{GroupId, NodeId, Term, quorum_value};
 
 use crate::api::signal::Signal;
 use crate::core::groups::Groups;
+use crate::core::reads::follower_reads::Asks;
 use crate::core::reads::leases::Lease;
 use crate::group::Group;
 use crate::group::signal_queue::SignalQueue;
@@ -52,6 +55,8 @@ pub(in crate::core) struct ReadRounds {
     /// The newest round that was sent.
     sent: u64,
     is_due: bool,
+    /// That round has no answer yet, and was sent in this tick.
+    is_in_flight: bool,
     /// An answer has come since the waiting groups were looked at.
     has_news: bool,
     followers: SortedMap<NodeId, Follower>,
@@ -59,6 +64,8 @@ pub(in crate::core) struct ReadRounds {
     waiting: Vec<GroupId>,
     /// By the number of the group: the newest round that it waits for, if it is in `waiting`.
     wanted: Vec<Option<u64>>,
+    /// What followers here ask their leaders with each round.
+    pub(super) asks: Asks,
 }
 
 impl ReadRounds {
@@ -70,10 +77,12 @@ impl ReadRounds {
             first,
             sent: first,
             is_due: false,
+            is_in_flight: false,
             has_news: false,
             followers: SortedMap::new(),
             waiting: Vec::new(),
             wanted: vec![None; group_count as usize],
+            asks: Asks::new(group_count),
         }
     }
 
@@ -94,18 +103,15 @@ impl ReadRounds {
         task: Task,
         now: Option<u64>,
     ) -> bool {
-        let round = self.sent + u64::from(!planted(Bug::SharedRoundReused));
+        let round = self.next_round();
         if !group.read_in_round(task, round) {
             return false;
         }
-        if let Some(now) = now {
-            other_voters(group)
-                .for_each(|node| self.followers.get_or_default(node).lease.need(now));
-            if self.has_lease(group, now) {
-                // Earlier reads too, so none is overtaken.
-                group.round_confirmed(round);
-                return true;
-            }
+        let is_alone = group.is_sole_voter();
+        if is_alone || self.use_lease(group, now) {
+            // Earlier reads too, so none is overtaken.
+            group.round_confirmed(round);
+            return !is_alone;
         }
         let before = self.wanted[group.id.get() as usize].replace(round);
         if before.is_none() {
@@ -115,6 +121,30 @@ impl ReadRounds {
             self.ask_voters(group);
         }
         false
+    }
+
+    /// The round that confirms the reads which arrive now.
+    pub(super) fn next_round(&self) -> u64 {
+        self.sent + u64::from(!planted(Bug::SharedRoundReused))
+    }
+
+    /// Whether this process has sent a round.
+    pub(super) const fn is_sent(&self, round: u64) -> bool {
+        self.first < round && round <= self.sent
+    }
+
+    /// Has the next round ask the leader of a group for its commit index, and returns its number.
+    pub(super) fn ask_leader(&mut self, id: GroupId) -> u64 {
+        self.asks.add(id);
+        self.is_due = true;
+        self.next_round()
+    }
+
+    /// Whether a lease confirms a read of this leader. `now` is given if leases are on.
+    pub(super) fn use_lease(&mut self, group: &Group, now: Option<u64>) -> bool {
+        let Some(now) = now else { return false };
+        other_voters(group).for_each(|node| self.followers.get_or_default(node).lease.need(now));
+        self.has_lease(group, now)
     }
 
     /// Whether this core holds the leader lease of a group.
@@ -145,7 +175,7 @@ impl ReadRounds {
         }
     }
 
-    fn ask_voters(&mut self, group: &Group) {
+    pub(super) fn ask_voters(&mut self, group: &Group) {
         for node in other_voters(group) {
             self.followers.get_or_default(node).is_needed = true;
         }
@@ -153,26 +183,43 @@ impl ReadRounds {
     }
 
     pub(in crate::core) const fn is_due(&self) -> bool {
-        self.is_due
+        self.is_due && !self.is_in_flight
     }
 
-    /// Sends the next round. `now` is given if leases are on.
-    pub(in crate::core) fn send(&mut self, now: Option<u64>, signals: &mut SignalQueue) {
-        self.send_with(now, signals, |follower| follower.epoch);
+    /// Lets the next round go: the last one may have gone only to nodes that are down or far away.
+    pub(in crate::core) const fn tick(&mut self) {
+        self.is_in_flight = false;
+    }
+
+    /// Some node has answered a round.
+    pub(super) const fn note_answer(&mut self, round: u64) {
+        self.is_in_flight &= round != self.sent;
+    }
+
+    /// Sends the next round, if it is due. `now` is given if leases are on.
+    pub(in crate::core) fn send(
+        &mut self,
+        now: Option<u64>,
+        groups: &Groups,
+        signals: &mut SignalQueue,
+    ) {
+        self.send_with(now, groups, signals, |follower| follower.epoch);
     }
 
     fn send_with(
         &mut self,
         now: Option<u64>,
+        groups: &Groups,
         signals: &mut SignalQueue,
         known: fn(&Follower) -> u64,
     ) {
-        if !std::mem::take(&mut self.is_due) {
+        if !self.is_due() {
             return;
         }
-        self.sent += 1;
+        (self.sent, self.is_due) = (self.sent + 1, false);
+        self.is_in_flight = self.asks.send(self.sent, groups, signals);
         for (&node, follower) in self.followers.iter_mut().filter(|(_, it)| it.is_needed) {
-            follower.is_needed = false;
+            (follower.is_needed, self.is_in_flight) = (false, true);
             signals.push(node, Signal::Round(self.sent, known(follower)));
             if let Some(now) = now.filter(|&now| follower.lease.is_due(now)) {
                 follower.lease.asked(now);
@@ -189,7 +236,7 @@ impl ReadRounds {
         for id in self.waiting.clone() {
             self.ask_voters(&groups[id]);
         }
-        self.send_with(None, signals, |_| UNKNOWN_EPOCH);
+        self.send_with(None, groups, signals, |_| UNKNOWN_EPOCH);
     }
 
     /// Answers the round of another node, which has the list of epoch `known`.
@@ -210,6 +257,7 @@ impl ReadRounds {
     }
 
     pub(in crate::core) fn on_epoch(&mut self, from: NodeId, round: u64, epoch: u64) {
+        self.note_answer(round);
         let Some(follower) = self.followers.get_mut(&from) else { return };
         if round <= follower.round.max(self.first) || round > self.sent {
             return;
@@ -268,18 +316,22 @@ impl ReadRounds {
     /// Returns whether reads of the group still wait.
     fn confirm_group(&self, id: GroupId, groups: &mut Groups) -> bool {
         let Some(oldest) = groups.get(id).and_then(Group::awaited_round) else { return false };
-        let raft = &groups[id].raft;
-        let reached = quorum_value(raft.membership(), |node| match self.followers.get(&node) {
-            _ if node == raft.node() => self.sent,
-            Some(it) if it.follows(&groups[id]) => it.round,
-            _ => 0,
-        });
+        let reached = self.reached(&groups[id]);
         if reached < oldest {
             return true;
         }
         groups.mark(id);
         groups.change_reads(id, |group| group.round_confirmed(reached));
         groups[id].awaited_round().is_some()
+    }
+
+    /// The newest round that a quorum of a leader has answered in its term.
+    pub(super) fn reached(&self, group: &Group) -> u64 {
+        quorum_value(group.raft.membership(), |node| match self.followers.get(&node) {
+            _ if node == group.raft.node() => self.sent,
+            Some(it) if it.follows(group) => it.round,
+            _ => 0,
+        })
     }
 
     /// Forgets nodes that have left the cluster.

@@ -64,7 +64,7 @@ impl Scrub {
         let slot = SlotId::of_key(&key);
         let Some(here) = ctx.groups.get(group) else { return };
         let item = here.store.bucket(slot).and_then(|bucket| bucket.peek(&key));
-        if let Some(located) = item.and_then(|item| item.value.located()) {
+        if let Some(located) = item.and_then(|item| item.value().located()) {
             ctx.reads.want(group, Wanted { key, located }, Waiter::Check);
             ctx.counters.values_scrubbed += 1;
         }
@@ -84,7 +84,7 @@ impl Scrub {
         for _ in 0..=buckets.len() {
             let (group, content) = buckets[*bucket];
             while let Some(items) = content.next_part(walk) {
-                keys.extend(items.map(|item| (group, Box::from(item.key.bytes()))));
+                keys.extend(items.map(|item| (group, Box::from(item.key()))));
                 if let Some(key) = keys.pop_front() {
                     return Some(key);
                 }

@@ -112,7 +112,9 @@ pub(super) fn forget_location(ctx: &mut Context, group: GroupId, wanted: &Wanted
     let store = &mut ctx.groups[group].store;
     let Some(index) = store.index_of_slot(SlotId::of_key(key)) else { return };
     let nowhere = Located { location: LogLocation::NOWHERE, ..*located };
-    store.change(index, |bucket| bucket.update(key, |item| item.value = Value::Log(nowhere)));
+    store.change(index, |bucket| {
+        bucket.update(key, |item| item.pair.set_value(Value::Log(nowhere)))
+    });
     let (location, key) = (located.location, key.clone());
     ctx.outgoing.report_repair(RepairNews::GivenUp { group, location, key });
 }

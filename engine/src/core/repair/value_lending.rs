@@ -7,7 +7,7 @@ use crate::core::context::Context;
 use crate::core::values::pending_reads::Open;
 use crate::core::values::value_waiters;
 use crate::group::turn::Waiter;
-use crate::store::Value;
+use crate::store::ValueRef;
 use crate::values::located::Wanted;
 use crate::{CoreAddr, SlotId};
 
@@ -100,16 +100,16 @@ fn value_of(
     };
     // A replica that differs from the others gives what proves itself: this very version, from
     // the disk.
-    let is_proven = item.version == version && item.value.located().is_some();
+    let is_proven = item.version == version && item.value().located().is_some();
     if item.version < version || (is_diverged && !is_proven) {
         return Ok(UNKNOWN);
     }
-    match &item.value {
-        Value::Memory(bytes) => Ok((item.version, Some(item.to_record(bucket.id, bytes)))),
-        Value::Missing(_) => Ok(UNKNOWN),
+    match item.value() {
+        ValueRef::Memory(bytes) => Ok((item.version, Some(item.to_record(bucket.id, bytes)))),
+        ValueRef::Missing(_) => Ok(UNKNOWN),
         // The string that was asked for has been replaced.
-        Value::Collection(_) => Ok((item.version, None)),
-        Value::Log(located) => {
+        ValueRef::Collection(_) => Ok((item.version, None)),
+        ValueRef::Log(located) => {
             let wanted = || Wanted { key: key.into(), located: *located };
             let payload = ctx.cache.peek(located.location).ok_or_else(wanted)?;
             let slice = located.slice(key, payload).ok_or_else(wanted)?;

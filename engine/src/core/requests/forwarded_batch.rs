@@ -33,7 +33,7 @@ pub(in crate::core) struct Sent {
     pub(in crate::core) deadline: u64,
 }
 
-/// A batch for whose bucket this core leads.
+/// A batch that is executed here: by the leader of its bucket, or reads by a follower.
 #[derive(Debug)]
 struct Begun {
     task: Task,
@@ -42,6 +42,7 @@ struct Begun {
     /// Bytes of the replies.
     bytes: usize,
     missing: usize,
+    is_at_leader: bool,
 }
 
 /// The result of a batch that was executed here.
@@ -83,15 +84,16 @@ impl ForwardedBatches {
         self.sent.remove(&id)
     }
 
-    /// Executes a batch: this core leads its group. Returns its steps, to be executed in their
-    /// order.
+    /// Executes a batch. Returns its steps, to be executed in their order.
     pub(in crate::core) fn begin(&mut self, ctx: &Context, task: Task) -> Vec<Task> {
         // The sender gives up at about the end of the whole time.
         let time = u64::from(ctx.config.forward_timeout_ticks);
         let (at, deadline) = (task.at, ctx.ticks + (time * 3 / 4).max(1));
         let steps = steps(ctx, &task.command);
         let (batch, missing) = (self.number(), steps.len());
-        self.begun.insert(batch, Begun { task, replies: vec![None; missing], bytes: 0, missing });
+        let is_at_leader = ctx.groups.are_led(ctx.config.map.group_of_slot(task.command.slot()));
+        let replies = vec![None; missing];
+        self.begun.insert(batch, Begun { task, replies, bytes: 0, missing, is_at_leader });
         let step = |(step, command)| {
             let task = Task::new(Origin::Step { batch, step }, command, at, deadline);
             Task { follows: true, ..task }
@@ -120,12 +122,12 @@ impl ForwardedBatches {
         if begun.missing > 0 {
             return None;
         }
-        let Begun { task, replies, .. } = self.begun.remove(&batch)?;
+        let Begun { task, replies, is_at_leader, .. } = self.begun.remove(&batch)?;
         let count = match access {
             // Those behind one that was sent back may have seen what is older than it will see.
             Access::Read => match replies.iter().position(Option::is_none) {
                 // This leader answers others: what keeps it from the first one must not keep them.
-                Some(0) if replies.iter().any(Option::is_some) => 1,
+                Some(0) if is_at_leader && replies.iter().any(Option::is_some) => 1,
                 count => count.unwrap_or(replies.len()),
             },
             Access::Write => replies.iter().rposition(Option::is_some).map_or(0, |last| last + 1),

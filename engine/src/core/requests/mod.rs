@@ -13,6 +13,7 @@ pub(super) mod keyspace;
 pub(super) mod lanes;
 pub(super) mod leader_change;
 mod mixed_run;
+mod outcomes;
 mod pipeline;
 mod push_order;
 mod resolution;

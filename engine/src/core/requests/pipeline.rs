@@ -269,6 +269,8 @@ impl Core {
         task.follows = order == Order::Follows;
         if task.command.blocks() {
             self.block(id, &task);
+        } else if id.bucket.is_none() && task.command.lists_strings() {
+            self.read_spanning(task);
         } else if id.bucket.is_none() || task.command.needs_coordinator() {
             self.coordinate(&task);
         } else {

@@ -10,6 +10,7 @@ use crate::core::blocking::leader;
 use crate::core::cluster::time;
 use crate::core::context::Context;
 use crate::core::maintenance::disk_space;
+use crate::core::reads::follower_reads;
 use crate::core::requests::{admission, mixed_run};
 use crate::group::Group;
 use crate::group::locks::Admission;
@@ -47,7 +48,11 @@ impl Core {
             return self.elsewhere(group, None, task);
         };
         let leads = here.leads() && here.may_serve();
-        if leads && is_batch {
+        let reads_as_follower = !leads
+            && access == Access::Read
+            && follower_reads::is_wanted(&task)
+            && follower_reads::is_possible(&self.ctx, group);
+        if (leads || reads_as_follower) && is_batch {
             // Its parts are not to wait one by one: they would change places.
             return match here.can_stamp() || access == Access::Read {
                 true => {
@@ -59,6 +64,10 @@ impl Core {
         }
         match access {
             Access::Write if leads => self.propose(group, task),
+            Access::Read if reads_as_follower => match admission::admit_read(&mut self.ctx) {
+                Some(refusal) => self.ctx.refuse(&task, refusal),
+                None => follower_reads::read(&mut self.ctx, group, task),
+            },
             Access::Read if leads || self.reads_here(group, &task) => self.read(group, task),
             _ => self.elsewhere(group, None, task),
         }
@@ -77,7 +86,7 @@ impl Core {
             return self.ctx.refuse(&task, TaskOutcome::given_up());
         }
         let group = self.ctx.config.map.group_of_slot(task.command.slot());
-        task.hops += 1;
+        (task.hops, task.follower_ticks) = (task.hops + 1, 0);
         if matches!(task.origin, Origin::Forwarded { .. }) {
             self.elsewhere(group, None, task);
         } else if task.hops >= HOPS_AT_ONCE_MAX || self.parked.holds(group) {

@@ -5,7 +5,7 @@ use coracle_raft::{GroupId, LogLocation};
 
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
-use crate::store::{Bucket, Value};
+use crate::store::{Bucket, Value, ValueRef};
 use crate::values::located::{Located, OldValue, Relocation};
 use crate::{DiskSpace, SlotId};
 
@@ -32,7 +32,7 @@ pub(in crate::core) fn move_value(
 ) {
     let Some(bucket) = ctx.groups[id].store.bucket(SlotId::of_key(key)) else { return };
     let Some(item) = bucket.peek(key) else { return };
-    let Some(located) = item.value.located().filter(|located| located.location == at) else {
+    let Some(located) = item.value().located().filter(|located| located.location == at) else {
         return;
     };
     let Some(value) = value(&located, key) else { return };
@@ -63,9 +63,9 @@ pub(in crate::core) fn write_out(ctx: &mut Context) {
             while over > 0
                 && let Some(item) = bucket.next_dirty()
             {
-                let Value::Memory(bytes) = &item.value else { continue };
+                let ValueRef::Memory(bytes) = item.value() else { continue };
                 over = over.saturating_sub(bytes.len());
-                let (from, key) = (OldValue::Memory(item.version), item.key.bytes().into());
+                let (from, key) = (OldValue::Memory(item.version), item.key().into());
                 let relocation = Relocation { group: id, bucket: bucket_id, key, from };
                 ctx.state.push_value(relocation, item.to_record(bucket_id, bytes));
             }
@@ -109,9 +109,9 @@ pub(in crate::core) fn relocated(
 /// written.
 fn relocate(bucket: &mut Bucket, key: &[u8], from: OldValue, location: LogLocation) -> bool {
     let Some(item) = bucket.peek(key) else { return false };
-    let same = match (&item.value, from) {
-        (Value::Log(located), OldValue::Log(old)) => located.location == old,
-        (Value::Memory(_), OldValue::Memory(version)) => item.version == version,
+    let same = match (item.value(), from) {
+        (ValueRef::Log(located), OldValue::Log(old)) => located.location == old,
+        (ValueRef::Memory(_), OldValue::Memory(version)) => item.version == version,
         _ => false,
     };
     if !same && !planted(Bug::MovedOverNewer) {
@@ -119,8 +119,8 @@ fn relocate(bucket: &mut Bucket, key: &[u8], from: OldValue, location: LogLocati
         return false;
     }
     let changed = bucket.update(key, |item| {
-        let len = u32::try_from(item.value.len()).expect("values are bounded");
-        item.value = Value::Log(Located { location, len, arg: Located::MOVED });
+        let len = u32::try_from(item.value().len()).expect("values are bounded");
+        item.pair.set_value(Value::Log(Located { location, len, arg: Located::MOVED }));
     });
     changed.is_some()
 }

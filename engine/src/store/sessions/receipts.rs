@@ -141,6 +141,11 @@ impl Receipts {
         self.bytes
     }
 
+    /// Where the senders are, for a prefetch.
+    pub(crate) const fn address(&self) -> *const u8 {
+        self.senders.as_ptr().cast()
+    }
+
     /// Whether the bucket has nothing to store about receipts.
     pub(crate) const fn is_unused(&self) -> bool {
         self.senders.is_empty() && self.floor == 0

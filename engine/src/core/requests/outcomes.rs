@@ -1,0 +1,80 @@
+//! The end of a task: its outcome goes to whoever has asked.
+
+use std::mem;
+
+use crate::Effects;
+use crate::api::peer::PeerMessage;
+use crate::core::Core;
+use crate::core::requests::forwarded_batch::Answered;
+use crate::core::requests::keyspace::Step;
+use crate::request::{Origin, Task, TaskOutcome};
+
+impl Core {
+    /// Turns collected outcomes into effects and sends commands on their next way.
+    pub(in crate::core) fn send_outcomes(&mut self, effects: &mut Effects) {
+        self.ctx.out.sent();
+        self.send_again();
+        // What one part answers can be the end of a command, or call for another part that is
+        // refused at once.
+        while !self.ctx.out.outcomes.is_empty() {
+            let mut outcomes = mem::take(&mut self.ctx.out.outcomes);
+            for (origin, outcome) in outcomes.drain(..) {
+                self.send_outcome(origin, outcome, effects);
+            }
+            if self.ctx.out.outcomes.is_empty() {
+                self.ctx.out.outcomes = outcomes;
+                return;
+            }
+        }
+    }
+
+    fn send_outcome(&mut self, origin: Origin, outcome: TaskOutcome, effects: &mut Effects) {
+        match origin {
+            Origin::Client(command) => {
+                if self.pipelines.answered(&command, &outcome) {
+                    effects.replies.push((command.token, outcome.into_reply()));
+                }
+            }
+            Origin::Waiter(id) => self.try_answered(id, outcome),
+            Origin::Poll(id) => self.poll_answered(id, outcome),
+            Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
+            Origin::Part { id, group } => {
+                let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
+                self.go_on(step);
+            }
+            Origin::Coordinated { id, request } => self.shard_answered(id, request, outcome),
+            Origin::Delivery { id, shard } => self.delivery_answered(id, shard, outcome),
+            Origin::Resolution { number } => self.resolution_answered(number, outcome),
+            Origin::Batch { id, .. } => self.batch_answered(id, outcome),
+            Origin::Step { batch, step } => {
+                match self.forwarded_batches.step_answered(batch, step, outcome) {
+                    Some(Answered::Replies(task, replies)) => {
+                        self.ctx.refuse(&task, TaskOutcome::Parts(replies));
+                    }
+                    Some(Answered::Nothing(task)) => self.again(task, None),
+                    None => {}
+                }
+            }
+            Origin::Forwarded { from, id, link } => {
+                if self.ctx.peers.link(from).is_some_and(|state| state.losses == link) {
+                    let outcome = outcome.into_wire();
+                    self.ctx.outgoing.send(from, PeerMessage::ForwardReply { id, outcome });
+                }
+            }
+        }
+    }
+
+    /// The next step of a command on the whole keyspace.
+    pub(in crate::core) fn go_on(&mut self, step: Step) {
+        match step {
+            Step::Wait => {}
+            Step::Ask { id, at, parts } => {
+                for (group, command) in parts {
+                    let (origin, deadline) = (Origin::Part { id, group }, self.ctx.deadline());
+                    self.route(Task::new(origin, command, at, deadline));
+                }
+            }
+            Step::Done(origin, outcome) => self.ctx.out.reply(origin, outcome),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Reads that a follower confirms in one exchange with its leader (`docs/internals/reads.md`).
+//!
+//! They only save work. Whatever keeps one from being served soon sends it the usual way.
+
+use coracle_raft::{LogIndex, NodeId, Term, quorum_value};
+
+use crate::group::Group;
+use crate::group::clocks::Clocks;
+use crate::planted::{Bug, planted};
+use crate::request::{Outbox, Task};
+use crate::store::LOG_TIME;
+
+/// How long a follower that was too slow leaves reads to its leader: half a second, with the
+/// default tick.
+const FORWARDING_TICKS: u64 = 20;
+
+impl Group {
+    /// As follower: the leader that can confirm reads here in one exchange.
+    pub(crate) fn leader_to_ask(&self) -> Option<NodeId> {
+        let leader = self.raft.leader().filter(|&leader| leader != self.raft.node())?;
+        (self.raft.remembers() && self.is_quorum_with(leader)).then_some(leader)
+    }
+
+    /// As [`Self::leader_to_ask`], for a read that begins at this tick.
+    pub(crate) fn leader_for_read(&self, tick: u64) -> Option<NodeId> {
+        // A leader's reads may still wait for the same rounds until the next turn.
+        let is_ready = self.led.is_none()
+            && self.forwards_reads_until <= tick
+            && self.reads.may_share()
+            && self.may_serve();
+        self.leader_to_ask().filter(|_| is_ready)
+    }
+
+    /// Lets a read wait for the leader's answer to `round` of the core, for `ticks` at most.
+    pub(crate) fn read_as_follower(&mut self, task: Task, round: u64, ticks: u8) {
+        let task = Task { follower_ticks: ticks, settled: false, ..task };
+        self.reads.push_shared(task, LogIndex::ZERO, round);
+    }
+
+    /// As leader: the read index and the log time for a follower that is in `term`.
+    pub(crate) fn read_index_for(
+        &self,
+        follower: NodeId,
+        term: Term,
+        clocks: &Clocks,
+    ) -> Option<(LogIndex, u64)> {
+        let (raft, commit) = (&self.raft, self.raft.commit());
+        let is_same_term = raft.term() == term || planted(Bug::FollowerAsksOldLeader);
+        let leads = (self.leads() && is_same_term) || planted(Bug::DeposedLeaderAnswers);
+        let has_committed = self.leadership().is_settled || planted(Bug::AnswerBeforeOwnCommit);
+        // Only a settled leader shares its time, which would hide these two bugs.
+        let is_unguarded =
+            planted(Bug::DeposedLeaderAnswers) || planted(Bug::AnswerBeforeOwnCommit);
+        let has_log_time = self.store.clock().ahead.is_some() && !is_unguarded;
+        let time = if has_log_time { self.shared_time(clocks) } else { Some(0) };
+        let is_sound = leads && has_committed && self.is_quorum_with(follower);
+        time.filter(|_| is_sound).map(|time| (commit, time))
+    }
+
+    /// Takes the leader's answer to `round` of the core. Returns whether this replica has all
+    /// entries up to `index`, and so serves the reads.
+    pub(crate) fn read_index_arrived(
+        &mut self,
+        (leader, term): (NodeId, Term),
+        (round, index, time): (u64, LogIndex, u64),
+        clocks: &Clocks,
+    ) -> bool {
+        self.raft.take_commit_index(leader, term, index);
+        if index == LogIndex::ZERO || self.raft.commit() < index || self.led.is_some() {
+            return false;
+        }
+        if (1..LOG_TIME).contains(&time) && !planted(Bug::FollowerKeepsOwnTime) {
+            self.on_peer_time(term, time, clocks);
+        }
+        self.reads.round_confirmed((round, index), self.applied, &mut self.deferred_reads);
+        true
+    }
+
+    /// Sends the reads that wait here the usual way.
+    pub(crate) fn give_up_follower_reads(&mut self, out: &mut Outbox) {
+        if self.reads.len() > 0 {
+            out.again.extend(self.reads.of_follower());
+        }
+    }
+
+    /// Leaves reads to the leader for a while.
+    pub(crate) const fn pause_follower_reads(&mut self, now: u64) {
+        self.forwards_reads_until = now + FORWARDING_TICKS;
+    }
+
+    pub(super) fn time_out_follower_reads(&mut self, now: u64, out: &mut Outbox) {
+        let stalled = self.reads.stalled_at_follower();
+        if !stalled.is_empty() {
+            self.pause_follower_reads(now);
+            out.again.extend(stalled);
+        }
+    }
+
+    /// Whether this replica and another are a quorum.
+    fn is_quorum_with(&self, other: NodeId) -> bool {
+        let is_there = |node| u64::from(node == other || node == self.raft.node());
+        quorum_value(self.raft.membership(), is_there) > 0 || planted(Bug::AnyPairIsQuorum)
+    }
+}

@@ -1,0 +1,45 @@
+//! Unconfirmed looks at single keys, for reads that span the shards of a core.
+
+use crate::Reply;
+use crate::SlotId;
+use crate::execute::read::readable;
+use crate::execute::values::Values;
+use crate::group::Group;
+use crate::group::clocks::Clocks;
+use crate::planted::{Bug, planted};
+use crate::store::Item;
+use crate::values::cache::Cache;
+use crate::values::located::Fetched;
+
+/// A key as the entries that are applied here have left it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Glance<'a> {
+    pub(crate) item: Option<&'a Item>,
+    /// It is the same later only if the key has not changed. That of a missing key is not positive.
+    pub(crate) version: i64,
+}
+
+impl Group {
+    /// `None` if a read of the key would have to wait: for a lock, a value or the log clock.
+    pub(crate) fn glance(&self, slot: SlotId, key: &[u8], clocks: &Clocks) -> Option<Glance<'_>> {
+        let index = self.store.index_of_slot(slot)?;
+        let bucket = &self.store.buckets()[index];
+        let is_locked = self.store.totals().prepared > 0
+            && bucket.transactions().lock(key).is_some()
+            && !planted(Bug::SpanningReadIgnoresLock);
+        if is_locked || self.blocked.holds(index) || !self.may_serve() {
+            return None;
+        }
+        let item = readable(bucket.get(key, self.store.clock()), self.now(clocks)).ok()?;
+        let version =
+            item.map_or_else(|| bucket.removal(key).get().wrapping_neg(), |it| it.version.get());
+        Some(Glance { item, version: version.cast_signed() })
+    }
+
+    /// The string of an item here as a reply, if it is in memory; null for a collection.
+    pub(crate) fn string_reply(&self, item: &Item, cache: &mut Cache) -> Option<Reply> {
+        let (raft, fetched) = (cache.is_on().then_some(&self.raft), Fetched::new());
+        let reply = Values::new(cache, raft, &fetched).reply(item).ok()?;
+        Some(reply).filter(|reply| !matches!(reply, Reply::Error(_)))
+    }
+}
