@@ -76,7 +76,7 @@ impl PartialReply {
             Pending::Reply(Reply::Array(replies)) => replies[at] = Reply::Value(value),
             Pending::Reply(reply) => *reply = Reply::Value(value),
             Pending::Items(read) => {
-                read.items[at].pair.set_value(Value::Memory(value.bytes().to_vec()))
+                read.items[at].pair.set_value(Value::Memory(value.bytes().to_vec()));
             }
         }
     }

@@ -282,7 +282,7 @@ mod tests {
                 });
             }),
             Change::Lose(n) => {
-                drop(bucket.update(&key(n), |held| held.pair.set_value(Value::Missing(8))))
+                bucket.update(&key(n), |held| held.pair.set_value(Value::Missing(8)));
             }
             Change::Sweep(clock) => bucket.sweep(clock.into(), 300),
             Change::Flush(n) => {

@@ -475,6 +475,25 @@ fn a_write_stays_unknown_if_no_leader_comes_in_time() {
     assert_eq!(total(&cluster, |it| it.forwards_open + it.parked), 0);
 }
 
+/// Such a batch has no tag, so its sender cannot ask again once the leader has given up.
+#[test]
+fn a_batch_for_another_core_of_the_node_waits_for_a_majority_until_its_deadline() {
+    let mut cluster = Cluster::new(ClusterOptions { cores: 2, groups: 1, ..Default::default() });
+    cluster.wait_for_leaders();
+    cluster.wait_for_log_time();
+    cluster.run(10 * TICK);
+    let leader = leader(&cluster);
+    let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    followers.into_iter().for_each(|node| cluster.freeze_disk(node, true));
+    let commands = ["INCR n", "INCR n"].map(|line| command(&cluster, line));
+    let tokens = together(&mut cluster, addr(leader, 1), commands.into());
+    cluster.run(85 * TICK);
+    assert!(tokens.iter().all(|&token| cluster.answer(token).is_none()));
+    followers.into_iter().for_each(|node| cluster.freeze_disk(node, false));
+    let replies: Vec<_> = tokens.into_iter().map(|token| show(&cluster.wait(token))).collect();
+    assert_eq!(replies, [":1", ":2"]);
+}
+
 #[test]
 fn writes_at_their_leader_leave_no_receipts() {
     let mut cluster = one_shard(0);

@@ -158,13 +158,15 @@ impl Queue {
     }
 }
 
+/// The queues that have a name, and how many of their commands have it. Nearly always one queue.
+type Holders = SmallVec<[(QueueId, u32); 1]>;
+
 /// All queues of a core.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     last_id: u64,
     queues: BTreeMap<QueueId, Queue>,
-    /// By name: the queues that have it, and how many of their commands. Nearly always one.
-    names: HashTable<(u64, SmallVec<[(QueueId, u32); 1]>)>,
+    names: HashTable<(u64, Holders)>,
     /// Queues to look at with the next drain, so that the commands of a turn share a batch.
     due: BTreeSet<QueueId>,
     /// Those to look at with the next tick.

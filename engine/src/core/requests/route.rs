@@ -201,11 +201,8 @@ impl Core {
         if planted(Bug::ReplySavedBeforeCommit) && has_appended(ctx, id, &task.command) {
             return ctx.refuse(&task, Reply::OK);
         }
-        let deadline = match task.origin {
-            // The others of its batch are not to wait for longer.
-            Origin::Step { .. } => task.deadline,
-            _ => ctx.deadline(),
-        };
+        // Also for a step of a batch: a sender on this node has no tag to ask with later.
+        let deadline = ctx.deadline();
         time::ready_time(ctx, id);
         let task = match ctx.groups[id].stamp(task, &ctx.clocks) {
             Ok(task) => task,
