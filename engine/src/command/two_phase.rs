@@ -59,8 +59,8 @@ impl Command {
         self.op() == Op::MGet && !self.has_tag()
     }
 
-    /// Whether the command is a fetch that asks the leader for log time. Only a leader that can
-    /// stamp commands answers it.
+    /// Whether the command is a fetch that asks for the leader's log time. Only a leader that can
+    /// stamp commands answers it, or a follower that has its read index from one.
     pub(crate) fn asks_for_log_time(&self) -> bool {
         self.op() == Op::Fetch && self.view().flags & (WITH_LOG_TIME | LOCAL) == WITH_LOG_TIME
     }

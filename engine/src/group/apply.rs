@@ -418,7 +418,9 @@ impl Group {
             && turn.tally.work < work_end
             && let Some(mut task) = self.deferred_reads.pop_front()
         {
-            if !may_serve || (task.command.asks_for_log_time() && !self.can_stamp()) {
+            // A follower has heard the time with its read index.
+            let knows_time = || task.follower_ticks > 0 || self.can_stamp();
+            if !may_serve || (task.command.asks_for_log_time() && !knows_time()) {
                 turn.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
                 continue;
             }

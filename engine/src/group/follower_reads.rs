@@ -45,14 +45,14 @@ impl Group {
         clocks: &Clocks,
     ) -> Option<(LogIndex, u64)> {
         let (raft, commit) = (&self.raft, self.raft.commit());
-        let is_same_term = raft.term() == term || planted(Bug::FollowerAsksOldLeader);
-        let leads = (self.leads() && is_same_term) || planted(Bug::DeposedLeaderAnswers);
-        let has_committed = self.leadership().is_settled || planted(Bug::AnswerBeforeOwnCommit);
-        // Only a settled leader shares its time, which would hide these two bugs.
-        let is_unguarded =
-            planted(Bug::DeposedLeaderAnswers) || planted(Bug::AnswerBeforeOwnCommit);
-        let has_log_time = self.store.clock().ahead.is_some() && !is_unguarded;
-        let time = if has_log_time { self.shared_time(clocks) } else { Some(0) };
+        let skips_role = planted(Bug::DeposedLeaderAnswers);
+        let skips_commit = planted(Bug::AnswerBeforeOwnCommit);
+        let leads = (self.leads() && raft.term() == term) || skips_role;
+        let has_committed = self.leadership().is_settled || skips_commit;
+        // Only a settled leader shares its time, which would hide these two bugs. It has no time to
+        // share only if no entry, applied or not, has started log time.
+        let is_timeless = skips_role || skips_commit || self.may_start_time();
+        let time = if is_timeless { Some(0) } else { self.shared_time(clocks) };
         let is_sound = leads && has_committed && self.is_quorum_with(follower);
         time.filter(|_| is_sound).map(|time| (commit, time))
     }

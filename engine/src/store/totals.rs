@@ -3,8 +3,8 @@
 use crate::planted::{Bug, planted};
 use crate::store::item::Item;
 
-/// What an item costs beside a key and a value that do not fit into it: its allocation and its entry in
-/// the table.
+/// What an item costs beside a key and a value that do not fit into it: its allocation and its
+/// entry in the table.
 const ITEM_BYTES: usize = 96;
 /// What an expiry costs beside a second copy of the key.
 const EXPIRY_BYTES: usize = 48;

@@ -131,6 +131,18 @@ fn a_follower_reads_after_one_round_trip_to_its_leader() {
 }
 
 #[test]
+fn a_transaction_fetches_at_a_follower_and_carries_a_time_to_live() {
+    let mut cluster = newest();
+    assert_eq!(call(&mut cluster, 1, &format!("PEXPIRE {A} 60000")), ":1");
+    cluster.run(10 * TICK);
+    let before = forwarded(&cluster);
+    assert_eq!(call(&mut cluster, 2, &format!("COPY {A} {B}")), ":1");
+    assert_eq!(forwarded(&cluster) - before, 1, "only the write goes to the leader");
+    let [source, copy] = [A, B].map(|key| call(&mut cluster, 1, &format!("PEXPIRETIME {key}")));
+    assert_eq!(source, copy);
+}
+
+#[test]
 pub(crate) fn a_follower_of_a_later_term_trusts_no_earlier_leader() {
     let mut cluster = newest();
     let (leader, follower) = replace_the_leader(&mut cluster);

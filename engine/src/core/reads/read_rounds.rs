@@ -16,7 +16,7 @@ use coracle_raft::{GroupId, NodeId, Term, quorum_value};
 
 use crate::api::signal::Signal;
 use crate::core::groups::Groups;
-use crate::core::reads::follower_reads::Asks;
+use crate::core::reads::asks::Asks;
 use crate::core::reads::leases::Lease;
 use crate::group::Group;
 use crate::group::signal_queue::SignalQueue;
