@@ -14,7 +14,7 @@ runs=(closed single reads open)
 . bench/pair.sh
 
 pair=(old new) pair_words="before; now"
-set_up() { if [ "$1" = old ]; then server=$OLD/coracle; else server=$bin/coracle; fi; }
+set_up() { if [ "$1" = old ]; then server=$OLD/coracle; else server=$coracle; fi; }
 
 [ -x "${OLD:-}/coracle" ] || die "set OLD to the directory that has the other build of coracle"
 choose "$@"

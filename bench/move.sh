@@ -13,7 +13,7 @@ runs=(speed loaded)
 groups=64 keys=262144 LEADERS=
 . bench/cluster.sh
 
-ctl() { "$bin/coracle" ctl "$@" --endpoints "127.0.0.1:$((port + 1))"; }
+ctl() { "$coracle" ctl "$@" --endpoints "127.0.0.1:$((port + 1))"; }
 
 now_ms() { date +%s%3N; }
 
