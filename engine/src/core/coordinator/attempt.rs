@@ -102,7 +102,8 @@ pub(super) enum Stage {
 pub(super) enum Ask {
     Fetch {
         shard: ShardKeys,
-        is_local: bool,
+        /// Those of the command.
+        flags: u8,
     },
     Probe {
         key: Box<[u8]>,
@@ -283,7 +284,7 @@ impl Attempt {
             }
             (Ask::Vote { was_locked, .. }, _) => self.take_vote(group, was_locked, outcome, work),
             (Ask::Fetch { shard, .. }, Stage::Verifying) => self.take_versions(&shard, outcome),
-            (Ask::Fetch { shard, is_local }, _) => self.take_keys(shard, is_local, outcome, work),
+            (Ask::Fetch { shard, flags }, _) => self.take_keys(shard, flags, outcome, work),
             (Ask::Probe { key, commands }, _) => self.take_probed(group, &key, commands, outcome),
             (Ask::Listing { position, command }, _) => {
                 self.take_listing(position, command, outcome, work)

@@ -81,20 +81,22 @@ impl Attempt {
             | (u8::from(is_local) * LOCAL)
             | (u8::from(shard.need == Need::Rows && level >= FeatureLevel::V4) * MAY_PROBE);
         let fetch = two_phase::fetch(self.holder(), flags, &shard.keys, shard.with_values);
-        self.ask(Ask::Fetch { shard, is_local }, fetch, work);
+        self.ask(Ask::Fetch { shard, flags }, fetch, work);
     }
 
     pub(super) fn take_keys(
         &mut self,
         shard: ShardKeys,
-        is_local: bool,
+        flags: u8,
         outcome: TaskOutcome,
         work: &mut Work<'_>,
     ) -> Result<(), Failure> {
         let state = outcome.parse(|reply| ShardState::parse(reply, shard.keys.len()));
         let state = state.map_err(Failure::Refused)?;
         if shard.need >= Need::Rows && state.lacks_rows(shard.with_values) {
-            if !is_local && work.ctx.is_desired(shard.group) {
+            // The rows were left to a replica here, which the layout may have taken away since.
+            let (is_local, were_spared) = (flags & LOCAL != 0, flags & HAS_REPLICA != 0);
+            if were_spared || (!is_local && work.ctx.is_desired(shard.group)) {
                 // Nothing of this answer is used: the two reads are no consistent snapshot.
                 work.shared.local_until.insert(shard.group, work.ctx.ticks + LOCAL_TICKS);
                 self.fetch(shard, work);
@@ -331,7 +333,7 @@ impl Attempt {
         self.stage = Stage::Verifying;
         for shard in plan.into_shards(&work.ctx.config.map) {
             let fetch = two_phase::fetch(None, 0, &shard.keys, 0);
-            self.ask(Ask::Fetch { shard, is_local: false }, fetch, work);
+            self.ask(Ask::Fetch { shard, flags: 0 }, fetch, work);
         }
     }
 
