@@ -159,14 +159,14 @@ impl Queue {
 }
 
 /// The queues that have a name, and how many of their commands have it. Nearly always one queue.
-type Holders = SmallVec<[(QueueId, u32); 1]>;
+type QueueCounts = SmallVec<[(QueueId, u32); 1]>;
 
 /// All queues of a core.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     last_id: u64,
     queues: BTreeMap<QueueId, Queue>,
-    names: HashTable<(u64, Holders)>,
+    names: HashTable<(u64, QueueCounts)>,
     /// Queues to look at with the next drain, so that the commands of a turn share a batch.
     due: BTreeSet<QueueId>,
     /// Those to look at with the next tick.

@@ -95,8 +95,8 @@ impl Attempt {
         let state = state.map_err(Failure::Refused)?;
         if shard.need >= Need::Rows && state.lacks_rows(shard.with_values) {
             // The rows were left to a replica here, which the layout may have taken away since.
-            let (is_local, were_spared) = (flags & LOCAL != 0, flags & HAS_REPLICA != 0);
-            if were_spared || (!is_local && work.ctx.is_desired(shard.group)) {
+            let (is_local, had_replica) = (flags & LOCAL != 0, flags & HAS_REPLICA != 0);
+            if had_replica || (!is_local && work.ctx.is_desired(shard.group)) {
                 // Nothing of this answer is used: the two reads are no consistent snapshot.
                 work.shared.local_until.insert(shard.group, work.ctx.ticks + LOCAL_TICKS);
                 self.fetch(shard, work);
