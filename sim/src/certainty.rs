@@ -29,6 +29,9 @@ impl World {
             let (node, core) = (self.node_of(host), self.hosts[host].core.as_ref());
             if core.is_some_and(|core| core.config().map.level() >= FeatureLevel::V4) {
                 self.certainty.upgraded.entry(host).or_insert(self.now);
+            } else if core.is_some() {
+                // With an empty disk, a node has forgotten the feature level, and sends no tags.
+                self.certainty.upgraded.remove(&host);
             }
             let reaches = |&(leader, _): &(usize, Term)| self.is_joined(node, leader);
             let reached = leaders.as_ref().filter(|all| all.iter().all(reaches));
