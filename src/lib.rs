@@ -9,6 +9,8 @@
 //!
 //! Not here: consensus (`raft`), data (`engine`), bytes on disk (`wal`) and on the wire (`net`).
 
+#[expect(dead_code, reason = "its commands follow")]
+mod backup;
 mod cli;
 mod client;
 mod ctl;

@@ -30,7 +30,7 @@ use coracle_setup::output;
 use coracle_text::printable_json;
 
 use args::{Command, WalCommand};
-pub(crate) use args::{CtlArgs, with_lower_case};
+pub(crate) use args::{CtlArgs, Format, with_lower_case};
 pub(crate) use health::Health;
 use logs::{Log, Logs, Target, progress};
 pub(crate) use remote::Remote;
@@ -62,7 +62,7 @@ fn execute(command: Command, remote: &mut Remote, json: bool) -> Result<ExitCode
 }
 
 /// As [`output::print`], for text or JSON that quotes settings, files and nodes.
-fn print(text: &str) -> bool {
+pub(crate) fn print(text: &str) -> bool {
     output::print(printable_json(text).as_bytes())
 }
 

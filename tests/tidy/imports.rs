@@ -14,6 +14,8 @@ const CRATES: &[&str] = &[
     "driver/src",
     "net/src",
     "text/src",
+    "rdb/src",
+    "backup/src",
     "loadgen/src",
     "ring/src",
     "replica/src",

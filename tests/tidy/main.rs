@@ -15,7 +15,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("raft", &[]),
     ("ring", &[]),
     ("control", &[]),
-    ("engine", &["raft", "control"]),
+    ("rdb", &[]),
+    ("engine", &["raft", "control", "rdb"]),
     ("wal", &["raft", "ring"]),
     ("driver", &["raft", "control", "engine", "wal"]),
     ("net", &["raft", "control", "engine"]),
@@ -28,15 +29,22 @@ const LAYERS: &[(&str, &[&str])] = &[
         "node/server",
         &["raft", "control", "ring", "engine", "wal", "driver", "net", "script", "setup"],
     ),
+    ("backup", &["raft", "control", "rdb", "engine", "wal", "net", "text", "setup"]),
     ("loadgen", &["ring", "engine", "net", "text"]),
-    ("sim", &["raft", "control", "engine", "wal", "driver", "net", "text"]),
+    ("sim", &["raft", "control", "rdb", "engine", "wal", "driver", "net", "text"]),
     ("bench", &["raft", "ring", "engine", "wal", "net"]),
     ("xtask", &[]),
-    (".", &["raft", "control", "engine", "wal", "net", "text", "setup", "server", "loadgen"]),
+    (
+        ".",
+        &[
+            "raft", "control", "rdb", "engine", "wal", "net", "text", "setup", "server", "backup",
+            "loadgen",
+        ],
+    ),
 ];
 
 /// Crates that know no clock, thread, file, socket or global randomness.
-const PURE: &[&str] = &["raft", "control", "engine", "driver"];
+const PURE: &[&str] = &["raft", "control", "rdb", "engine", "driver"];
 
 /// What pure crates must not name. Their `clippy.toml` forbids some of it by type; this also
 /// finds it in macros and behind aliases of a module.
@@ -61,7 +69,7 @@ const IMPURE: &[&str] = &[
 /// Crates that forbid unsafe code as a whole.
 const SAFE: &[&str] = &[
     "raft", "control", "engine", "driver", "net", "text", "replica", "client", "loadgen", "bench",
-    "script", "xtask",
+    "script", "xtask", "rdb", "backup",
 ];
 
 /// A file holds one idea. Tests may be longer.

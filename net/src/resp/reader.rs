@@ -30,7 +30,7 @@ impl ReplyReader {
     /// The stream's errors; `UnexpectedEof` at its end, `InvalidData` for an invalid reply.
     pub fn read(&mut self, stream: &mut impl Read) -> io::Result<Reply> {
         let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut piece = Vec::new();
         loop {
             let parsed = self.parser.parse_reply(&self.input);
             if let Some((reply, consumed)) = parsed.map_err(|error| invalid(error.to_string()))? {
@@ -40,6 +40,7 @@ impl ReplyReader {
             if self.input.len() > self.reply_bytes_max {
                 return Err(invalid(format!("the reply exceeds {} bytes", self.reply_bytes_max)));
             }
+            piece.resize(PIECE_BYTES, 0);
             match stream.read(&mut piece) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(count) => self.input.extend_from_slice(piece.get(..count).unwrap_or_default()),

@@ -1,0 +1,15 @@
+//! Backups of a cluster, and moving data from and to Redis.
+//!
+//! In: a running cluster, data directories, a backup or an RDB file. Out: a backup, an RDB file or
+//! a filled cluster. Everything here is a client: nodes need no credentials of a store.
+//!
+//! Not here: the command line (`src/backup`), the RDB format (`rdb`), and how a leader serves a
+//! backup (`engine`).
+
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod progress;
+
+pub use cluster::{Cluster, Connection};
+pub use progress::Progress;
