@@ -9,7 +9,9 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod load;
 mod progress;
 
 pub use cluster::{Cluster, Connection};
+pub use load::{LoadOptions, Loaded, Source};
 pub use progress::Progress;
