@@ -11,7 +11,9 @@
 mod cluster;
 mod load;
 mod progress;
+mod target;
 
 pub use cluster::{Cluster, Connection};
 pub use load::{LoadOptions, Loaded, Source};
 pub use progress::Progress;
+pub use target::{Lock, Target};
