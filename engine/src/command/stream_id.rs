@@ -26,6 +26,18 @@ pub(crate) enum NewId {
     Exact(StreamId),
 }
 
+impl From<coracle_rdb::StreamId> for StreamId {
+    fn from(id: coracle_rdb::StreamId) -> Self {
+        Self::new(id.ms, id.sequence)
+    }
+}
+
+impl From<StreamId> for coracle_rdb::StreamId {
+    fn from(id: StreamId) -> Self {
+        Self { ms: id.ms(), sequence: id.0 as u64 }
+    }
+}
+
 impl StreamId {
     /// `0-0`, which no entry has.
     pub(crate) const ZERO: Self = Self(0);

@@ -35,6 +35,9 @@ pub(crate) mod values;
 mod work_budget;
 pub(crate) mod workspace;
 
+#[expect(unused_imports, reason = "backups are its first user")]
+pub(crate) use self::collections::pieces::piece;
+
 use crate::Reply;
 use crate::command::encoding::Op;
 use crate::command::forward_tag::Resolve;

@@ -9,6 +9,7 @@ mod entries;
 mod groups;
 mod info;
 mod lag;
+mod pieces;
 mod read;
 mod rows;
 mod view;
@@ -20,6 +21,7 @@ pub(in crate::execute) use claim::{auto_claim, claim};
 pub(in crate::execute) use entries::{add, del, len, range, set_id, trim};
 pub(in crate::execute) use groups::{ack, group, pending};
 pub(in crate::execute) use info::info;
+pub(super) use pieces::cut;
 pub(in crate::execute) use read::{count_after, count_undelivered, read, read_group};
 
 use crate::Reply;

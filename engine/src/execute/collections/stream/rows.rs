@@ -151,6 +151,12 @@ fn leading_name(mut bytes: &[u8]) -> Vec<u8> {
     name
 }
 
+/// The consumer and the name in a row with [`Tag::ConsumerName`].
+pub(super) fn named_consumer(row: &[u8]) -> (Serial, &[u8]) {
+    let (prefix, name) = row.split_at(1 + 2 * size_of::<Serial>());
+    (Backwards(prefix).serial(), name)
+}
+
 /// The id in a row with [`Tag::Owner`].
 pub(super) fn owned_id(row: &[u8]) -> StreamId {
     Backwards(row).id()
@@ -308,11 +314,15 @@ impl<'a> Entry<'a> {
         Self { id: StreamId::from_bytes(*id), strings }
     }
 
+    /// Fields and values in turn.
+    pub(super) fn strings(self) -> impl Iterator<Item = &'a [u8]> {
+        let mut rest = self.strings;
+        std::iter::from_fn(move || take_row(&mut rest))
+    }
+
     /// Its id, and the list of its fields and values.
     pub(super) fn reply(self) -> Reply {
-        let mut rest = self.strings;
-        let strings = std::iter::from_fn(|| take_row(&mut rest));
-        let strings = strings.map(|bytes| Reply::Bulk(bytes.to_vec())).collect();
+        let strings = self.strings().map(|bytes| Reply::Bulk(bytes.to_vec())).collect();
         Reply::Array(vec![self.id.into(), Reply::Array(strings)])
     }
 }
