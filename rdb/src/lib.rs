@@ -7,8 +7,18 @@
 
 #![forbid(unsafe_code)]
 
+mod decode;
+mod encode;
+mod error;
+mod format;
+pub mod payload;
+mod reader;
 mod value;
+mod writer;
 
+pub use error::{Error, Unsupported};
+pub use reader::{Event, Reader};
 pub use value::{
     Consumer, Group, Pending, Record, Stream, StreamEntry, StreamHead, StreamId, Value,
 };
+pub use writer::{Dropped, Version, Writer};

@@ -1,0 +1,111 @@
+//! The payloads of `DUMP` and `RESTORE`.
+//!
+//! Layout: the body, which is a type and a value as in a file; the RDB version, u16; and a CRC-64
+//! of all before it. The last two are little-endian.
+//!
+//! A decoded collection may be empty, and may repeat a member or field. The counters of a stream
+//! are not compared with each other.
+
+use crate::decode::{Cursor, Input, Start, pass_key_metadata};
+use crate::format::{CHECKSUM, Dialect, kind, opcode};
+use crate::{Error, Unsupported, Value, encode};
+
+/// Bytes that the payload of a string has at most beside the string.
+pub const STRING_OVERHEAD_BYTES: usize = 1 + 5 + 2 + 8;
+
+/// The payload for a value. It is not compressed: that would hold up a core.
+pub fn encode(value: &Value) -> Vec<u8> {
+    // A server refuses versions above its own, so each type gets the oldest that has its encoding.
+    let version = match value {
+        Value::String(string) => return encode_string(string),
+        Value::List(_) | Value::Set(_) | Value::Hash(_) => 6,
+        Value::SortedSet(_) => 8,
+        Value::Stream(_) => 11,
+    };
+    let mut out = Vec::new();
+    encode_body(value, &mut out);
+    seal(out, version)
+}
+
+/// As [`encode()`], for a string that is borrowed.
+pub fn encode_string(string: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(string.len() + STRING_OVERHEAD_BYTES);
+    out.push(kind::STRING);
+    encode::string(string, &mut out);
+    seal(out, 6)
+}
+
+/// Appends a payload without version and checksum. Backups store these bytes.
+pub fn encode_body(value: &Value, out: &mut Vec<u8>) {
+    out.push(encode::kind_of(value, kind::STREAM_3));
+    encode::value(value, kind::STREAM_3, out);
+}
+
+/// The value in a payload of Redis or Valkey, which may be any bytes.
+///
+/// `bytes_max` bounds the size of the value, and with it time and memory. A string counts its
+/// length. In a collection each string counts 4 bytes more, a score 8, and an entry, group,
+/// consumer or pending entry of a stream 16.
+///
+/// # Errors
+/// [`Error::Checksum`], [`Error::Version`], [`Error::TooLarge`] and [`Error::Unsupported`]; all
+/// others mean bad data.
+pub fn decode(payload: &[u8], bytes_max: usize) -> Result<Value, Error> {
+    let (body, version) = payload
+        .split_last_chunk()
+        .filter(|(summed, sum)| CHECKSUM.checksum(summed) == u64::from_le_bytes(**sum))
+        .and_then(|(summed, _)| summed.split_last_chunk())
+        .ok_or(Error::Checksum)?;
+    let version = u16::from_le_bytes(*version);
+    match Dialect::of(version) {
+        Some(dialect) => decode_in(dialect, body, bytes_max),
+        // Strings are the same in all versions.
+        None if body.first() == Some(&kind::STRING) => decode_body(body, bytes_max),
+        None => Err(Error::Version(version)),
+    }
+}
+
+/// The value that [`encode_body`] has written. The bytes may be any.
+///
+/// # Errors
+/// As [`decode()`], without the first two.
+pub fn decode_body(body: &[u8], bytes_max: usize) -> Result<Value, Error> {
+    decode_in(Dialect::Redis, body, bytes_max)
+}
+
+fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
+    body.extend(version.to_le_bytes());
+    body.extend(CHECKSUM.checksum(&body).to_le_bytes());
+    body
+}
+
+fn decode_in(dialect: Dialect, body: &[u8], bytes_max: usize) -> Result<Value, Error> {
+    // Packed encodings have their own overhead, and streams keep deleted entries in them.
+    let inflated_bytes_max = (bytes_max as u64).saturating_mul(2).saturating_add(8192);
+    let mut input = Input::new(body, body.len() as u64, inflated_bytes_max);
+    let kind = input.byte()?;
+    if (dialect, kind) == (Dialect::Redis, opcode::KEY_METADATA) {
+        pass_key_metadata(&mut input)?;
+        return Err(Error::Unsupported(Unsupported::KeyMetadata));
+    }
+    let value = match Cursor::start(&mut input, dialect, kind, 0)? {
+        Start::String(string) if string.len() > bytes_max => return Err(Error::TooLarge),
+        Start::String(string) => Value::String(string),
+        Start::Unsupported(what) => return Err(Error::Unsupported(what)),
+        Start::Collection(mut cursor) => {
+            let (mut value, mut room) = (cursor.empty_value(), bytes_max);
+            while let Some(item) = cursor.next(&mut input)? {
+                room = room.checked_sub(item.bytes()).ok_or(Error::TooLarge)?;
+                item.add_to(&mut value);
+            }
+            if let Some(what) = cursor.take_losses().pop_first() {
+                return Err(Error::Unsupported(what));
+            }
+            value
+        }
+    };
+    match input.left_bytes() {
+        0 => Ok(value),
+        _ => Err(Error::Malformed("bytes follow the value")),
+    }
+}
