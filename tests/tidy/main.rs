@@ -121,7 +121,8 @@ fn all_files(dir: &Path, extension: &str) -> Vec<PathBuf> {
             let entry = entry.expect("a directory can be listed to its end");
             let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
             let kind = entry.file_type().expect("every entry has a type");
-            if kind.is_dir() && !name.starts_with('.') && !name.starts_with("target") {
+            let is_built = name.starts_with("target") && !dir.ends_with("src");
+            if kind.is_dir() && !name.starts_with('.') && !is_built {
                 open.push(path);
             } else if kind.is_file() && path.extension().is_some_and(|e| e == extension) {
                 found.push(path);

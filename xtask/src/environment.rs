@@ -2,6 +2,7 @@
 //!
 //! As root, Debian packages are installed. Python and Node packages go below the target
 //! directory, pinned by `tests/clients/requirements.txt` and `tests/clients/package-lock.json`.
+//! So do programs from conda-forge, if `micromamba` is there.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -21,6 +22,12 @@ const INSTALL_LIMIT: Duration = Duration::from_secs(10 * 60);
 
 /// File that says for which list of packages a directory was filled.
 const STAMP: &str = "installed.txt";
+
+/// Programs that Debian lacks or has in too old a version, and the versions that tests accept.
+/// Each is named like its package, and has a prefix of its own, because Valkey's and Redis's files
+/// collide. `tests/e2e/common/conda.rs` finds them.
+const CONDA_PROGRAMS: [(&str, &str); 3] =
+    [("rclone", ">=1.70,<2"), ("valkey-server", ">=9,<10"), ("redis-server", ">=8,<9")];
 
 /// The Python of the client tests, if it was set up.
 pub(crate) fn python(context: &Context) -> PathBuf {
@@ -56,6 +63,9 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     part("shellcheck", shellcheck(context));
     part("Python packages", python_packages(context));
     part("Node packages", node_packages(context));
+    for (name, versions) in CONDA_PROGRAMS {
+        part(&format!("{name} from conda-forge"), conda_program(context, name, versions));
+    }
     Ok(outcome)
 }
 
@@ -177,9 +187,28 @@ fn node_packages(context: &Context) -> Result<()> {
     })
 }
 
+fn conda_program(context: &Context, name: &str, versions: &str) -> Result<()> {
+    let prefix = context.target().join("conda").join(name);
+    let package = format!("{name}{versions}");
+    once_for(&prefix, &package, || {
+        anyhow::ensure!(process::exists("micromamba"), "no micromamba here");
+        // Micromamba refuses a directory that an interrupted run has left.
+        let _ = fs::remove_dir_all(&prefix);
+        let mut command = context.command("micromamba");
+        command.args(["create", "--quiet", "--yes", "--override-channels"]);
+        command.args(["--channel", "conda-forge", "--prefix"]).arg(&prefix).arg(&package);
+        process::run(&mut command, INSTALL_LIMIT)
+    })
+}
+
 /// Does `work`, which fills `dir`, unless it was done before for the same content of `inputs`.
 fn once(dir: &Path, inputs: &[&Path], work: impl FnOnce() -> Result<()>) -> Result<()> {
     let wanted = inputs.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?.concat();
+    once_for(dir, &wanted, work)
+}
+
+/// The same for a description of what is `wanted`.
+fn once_for(dir: &Path, wanted: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
     let stamp = dir.join(STAMP);
     if fs::read_to_string(&stamp).is_ok_and(|done| done == wanted) {
         return Ok(());

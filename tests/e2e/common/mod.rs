@@ -11,6 +11,7 @@
 pub mod cgroup;
 pub mod client;
 pub mod clock;
+pub mod conda;
 pub mod control;
 pub mod http;
 pub mod ledger;
