@@ -33,6 +33,7 @@
 //! | `store` | the index of keys | know consensus |
 //! | `execute` | what a command does to a bucket | know the caller |
 //! | `snapshot` | a bucket as bytes | know a group |
+//! | `backup` | a bucket as pages, and the client that reads them | know a group |
 //! | `api`, `request` | inputs and effects; commands in flight, and their typed errors | |
 //! | `group` | one Raft group | name `Core` |
 //! | `recovery` | from records to groups | name `Core` |
@@ -43,6 +44,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+pub mod backup;
 mod cluster_map;
 pub mod command;
 mod config;

@@ -309,6 +309,17 @@ coracle_raft::planted_bugs! {
     UnknownPopRepeated "unknown-pop-repeated"
         "A waiter tries again after a try whose outcome is unknown (docs/blocking.md).";
 
+    // Backups.
+    BackupWithoutSeal "backup-without-seal"
+        "A backup takes each shard as it is when it is asked, without a pause or a second look \
+         (docs/internals/backups.md).";
+    SealIgnoresWrites "seal-ignores-writes"
+        "A seal trusts that its shard is still paused, and does not compare the last write \
+         (Afek et al., JACM 1993, double collect).";
+    BackupIgnoresPrepares "backup-ignores-prepares"
+        "A backup leaves out the changes of transactions that are decided and not finished \
+         (docs/internals/backups.md).";
+
     // Moves.
     MembershipForgotten "membership-forgotten"
         "A checkpoint releases the record of the membership at the log's base (Raft paper §7).";

@@ -4,6 +4,7 @@
 //! Not here: what a command does to keys, which is in `execute`.
 
 mod arguments;
+pub(crate) mod backup;
 pub(crate) mod blocking;
 mod controller;
 pub(crate) mod cursor;

@@ -76,6 +76,9 @@ impl CommandView<'_> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
+        if self.op == Op::Backup {
+            return FeatureLevel::V5;
+        }
         let extends = self.op == Op::Prepare && self.flags & EXTENDS != 0;
         if matches!(self.op, Op::Resolve | Op::Probe) || extends || self.has_forward_tag() {
             return FeatureLevel::V4;

@@ -98,6 +98,9 @@ entries {
     /// The reply that the session table of the key's bucket has for a command, in a list; null if
     /// it has none. From feature level 2 on.
     Recall = 60 [Read Internal Metadata] (key: Key, tag: Tag);
+    /// A step of `KV.BACKUP`, see `backup`. From feature level 5 on.
+    Backup = 230 [Read Internal Metadata]
+        (first: Integer, second: Integer, page: Integer, since: Integer, committed: Bytes);
 }
 
 commands {
@@ -317,6 +320,10 @@ commands {
     KvStatus "kv.status" "0.1.0" V0 Cluster Slow [Admin NoScript]
         "Returns the shards that this core holds, and how far their moves are."
         () scope(Node);
+    KvBackup "kv.backup" "0.1.0" V5 Cluster Slow [Admin NoScript]
+        "Reads a shard for coracle backup."
+        (step: Bytes, slot: Integer) "MARK | SEAL | OPEN | READ | KEEP | END slot [argument ...]"
+        scope(Keyspace) parse(keyspace::backup) like(Backup);
     Wait "wait" "3.0.0" V0 Delivery Slow [Blocking AclConnection]
         "Blocks until the given number of replicas have the earlier writes of the connection."
         (numreplicas: Integer, timeout: Integer)

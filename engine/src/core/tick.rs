@@ -4,7 +4,7 @@ use coracle_raft::{Drain, GroupId};
 
 use crate::core::Core;
 use crate::core::cluster::{quiescence, time};
-use crate::core::maintenance::disk_space;
+use crate::core::maintenance::{backups, disk_space};
 use crate::core::reads::leases;
 use crate::core::repair::consistency_check;
 use crate::core::requests::leader_change;
@@ -32,6 +32,7 @@ impl Core {
             self.ctx.read_rounds.repeat(&mut self.ctx.groups, self.ctx.outgoing.signals());
         }
         leases::tick_leases(&mut self.ctx);
+        backups::tick_backups(&mut self.ctx, &due);
         for (i, &id) in due.iter().enumerate() {
             if let Some(&later) = due.get(i + 2) {
                 self.ctx.groups[later].prefetch_for_turn();

@@ -29,13 +29,12 @@ mod script_calls;
 mod stop;
 mod string;
 pub(crate) mod transaction;
-mod two_phase;
+pub(crate) mod two_phase;
 mod value;
 pub(crate) mod values;
 mod work_budget;
 pub(crate) mod workspace;
 
-#[expect(unused_imports, reason = "backups are its first user")]
 pub(crate) use self::collections::pieces::piece;
 
 use crate::Reply;

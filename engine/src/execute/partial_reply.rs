@@ -42,7 +42,7 @@ impl PartialReply {
     }
 
     /// The reply is a list. It is complete if nothing is `missing`.
-    pub(super) fn of_list(
+    pub(crate) fn of_list(
         replies: Vec<Reply>,
         missing: Vec<(usize, Wanted)>,
     ) -> Result<Reply, Self> {

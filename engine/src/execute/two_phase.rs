@@ -3,6 +3,8 @@
 //! The leader has checked locks and conditions, and the changes are final. So nothing here depends
 //! on another bucket, which a checkpoint may hold at another index, and no value is read.
 
+use coracle_raft::LogIndex;
+
 use crate::Reply;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
@@ -12,7 +14,7 @@ use crate::command::two_phase::{AGAIN, COMMIT, EXTENDS, UNACKNOWLEDGED, Verdict}
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
-use crate::store::{Attempt, Bucket, Item, Kind, Pair, REPLY_BYTES, decode_reply};
+use crate::store::{Attempt, Bucket, Item, Kind, LogClock, Pair, REPLY_BYTES, decode_reply};
 
 /// Executes an entry, or the share that this bucket has in it.
 pub(super) fn execute(
@@ -39,6 +41,19 @@ pub(super) fn execute(
         _ => {}
     }
     Reply::OK
+}
+
+/// Makes the changes of a prepare as its outcome would at this entry and time, on a backup's copies
+/// of its keys.
+pub(crate) fn commit_ahead(
+    bucket: &mut Bucket,
+    values: &mut Values<'_>,
+    prepare: &Command,
+    (index, clock): (LogIndex, LogClock),
+) {
+    let (view, payload) = (prepare.view(), prepare.payload());
+    let command = LogCommand { view, payload, location: None, index, clock, needs_reply: false };
+    Entry { bucket, values, command }.change(&view);
 }
 
 struct Entry<'a, 'b> {

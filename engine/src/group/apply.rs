@@ -102,6 +102,9 @@ impl Group {
         if is_stamped(&view) {
             self.stamped_in = term;
         }
+        if !matches!(view.op, Op::Clock | Op::Time | Op::Check) {
+            self.backups.last_write = index;
+        }
         match view.op {
             Op::Clock => {
                 let max = usize::try_from(view.expires_at).unwrap_or(0);
@@ -426,6 +429,10 @@ impl Group {
             }
             if task.command.op() == Op::Holders {
                 turn.out.reply(task.origin, self.holders(task.command.view().number(0)));
+                continue;
+            }
+            if task.command.op() == Op::Backup {
+                self.serve_backup(task, settled, turn);
                 continue;
             }
             if self.locks.has_read_before(&task) {

@@ -102,9 +102,10 @@ impl Group {
         entries.map(LogLocation::segment).chain(arriving).min()
     }
 
-    /// The oldest segment that a snapshot on its way out refers to.
+    /// The oldest segment that a snapshot on its way out or a backup refers to.
     pub(crate) fn oldest_sent(&self) -> Option<u64> {
-        self.outgoing.values().filter_map(Outgoing::oldest_segment).min()
+        let sent = self.outgoing.values().filter_map(Outgoing::oldest_segment);
+        sent.chain(self.backups.oldest_segment()).min()
     }
 
     /// The index up to which the log can be compacted. With `config`, it is kept for followers that

@@ -28,7 +28,7 @@ const TABLE_BYTES_MAX: usize = 64 << 20;
 /// The leader's decision on a write.
 pub(crate) enum Admission {
     Free,
-    /// It is to be held, until the locks change.
+    /// It is to be held, until the locks change or the pause of a backup ends.
     Waits,
     /// A coordinator gets this vote.
     Refused(Reply),
@@ -68,10 +68,15 @@ impl Locks {
             }
             (Op::Apply | Op::Finish, Some(txn_id)) => {
                 self.releases.insert(txn_id, index);
-                self.is_release_due = !self.commands.is_empty();
+                self.release_commands();
             }
             _ => {}
         }
+    }
+
+    /// Has the commands that wait looked at again.
+    pub(super) const fn release_commands(&mut self) {
+        self.is_release_due = !self.commands.is_empty();
     }
 
     pub(super) const fn note_change(&mut self) {
@@ -122,7 +127,7 @@ impl Group {
     #[inline]
     pub(crate) fn admit(&self, task: &Task, clocks: &Clocks) -> Admission {
         let is_known = self.knows_locks() || planted(Bug::NewLeaderWritesAtOnce);
-        if !is_known || self.holds_command_before(task) {
+        if !is_known || self.backups.is_paused() || self.holds_command_before(task) {
             return Admission::Waits;
         }
         let is_locked = match task.command.op() {

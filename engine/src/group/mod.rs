@@ -2,6 +2,7 @@
 //! reads.
 
 pub(crate) mod apply;
+mod backups;
 pub(crate) mod blocked_buckets;
 mod check;
 pub(crate) mod clocks;
@@ -42,6 +43,7 @@ use coracle_raft::{
 
 use crate::command::Command;
 use crate::command::encoding::Op;
+use crate::group::backups::Backups;
 use crate::group::blocked_buckets::BlockedBuckets;
 use crate::group::consistency::Checks;
 use crate::group::entry_locations::EntryLocations;
@@ -113,6 +115,7 @@ pub(crate) struct Group {
     pub(crate) store: Store,
     reads: Reads,
     locks: Locks,
+    pub(crate) backups: Backups,
     fences: Fences,
     term_ends: TermEnds,
     /// The consistency checks.
@@ -228,6 +231,7 @@ impl Group {
             store,
             reads: Reads::default(),
             locks: Locks::default(),
+            backups: Backups::default(),
             fences: Fences::default(),
             term_ends,
             pending: VecDeque::new(),

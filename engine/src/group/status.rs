@@ -21,6 +21,7 @@ impl Group {
             && self.pending.is_empty()
             && self.reads.len() == 0
             && !self.locks.holds_any()
+            && self.backups.is_idle()
             && self.blocked.is_empty()
             && self.missing.iter().next().is_none()
             && self.outgoing.is_empty()

@@ -19,13 +19,20 @@ pub(crate) struct SnapshotPace {
     left_bytes: isize,
     /// What clients wanted since the last tick.
     client_bytes: usize,
+    /// The same in the tick before.
+    last_bytes: usize,
     /// Ticks since the last command.
     unused_ticks: u32,
 }
 
 impl Default for SnapshotPace {
     fn default() -> Self {
-        Self { left_bytes: IDLE_BYTES.cast_signed(), client_bytes: 0, unused_ticks: 0 }
+        Self {
+            left_bytes: IDLE_BYTES.cast_signed(),
+            client_bytes: 0,
+            last_bytes: 0,
+            unused_ticks: 0,
+        }
     }
 }
 
@@ -39,9 +46,15 @@ impl SnapshotPace {
     /// Refills the budget. Unused budget does not accumulate into a burst.
     pub(crate) fn tick(&mut self) {
         self.unused_ticks = self.unused_ticks.saturating_add(1);
-        let taken = std::mem::take(&mut self.client_bytes).saturating_mul(PER_CLIENT_BYTE);
+        self.last_bytes = std::mem::take(&mut self.client_bytes);
+        let taken = self.last_bytes.saturating_mul(PER_CLIENT_BYTE);
         let allowed = IDLE_BYTES.saturating_sub(taken).max(LEAST_BYTES).cast_signed();
         self.left_bytes = self.left_bytes.min(0) + allowed;
+    }
+
+    /// The commands of the last tick, where long ones count as several. Backups slow down by it.
+    pub(crate) const fn load(&self) -> u64 {
+        (self.last_bytes / COMMAND_BYTES) as u64
     }
 
     /// Whether the budget allows another piece.

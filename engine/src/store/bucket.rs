@@ -415,6 +415,10 @@ impl Bucket {
         walk.next_part(&|database| self.databases.slots(database))
     }
 
+    pub(crate) fn first_slot(&self) -> SlotId {
+        SlotId::new(self.first_slot).expect("a bucket has a slot")
+    }
+
     /// Whether a slot belongs to this bucket.
     pub(crate) fn has_slot(&self, slot: SlotId) -> bool {
         self.slot(Database::FIRST, slot).is_some()
@@ -490,6 +494,11 @@ impl Bucket {
         part
     }
 
+    /// Bytes of the items that are saved for a view.
+    pub(crate) fn saved_for_view(&self, id: &ViewId) -> usize {
+        self.views.iter().find(|view| view.is(id)).map_or(0, View::saved_bytes)
+    }
+
     /// Ends a view that is not wanted any more.
     pub(crate) fn end_view(&mut self, id: &ViewId, drops: &mut DropQueue) {
         self.end_views(|view| view.is(id), drops);
@@ -506,6 +515,11 @@ impl Bucket {
             self.totals.memory -= bytes;
             drops.defer_saved(saved, bytes);
         }
+    }
+
+    /// The sum of [`item_digest`] over all items.
+    pub(crate) const fn items_digest(&self) -> u64 {
+        self.digest
     }
 
     /// A hash of everything that replicas must agree on. Takes time in proportion to the tables.

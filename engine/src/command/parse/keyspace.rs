@@ -1,11 +1,14 @@
 //! Parsers of the commands that name no key.
 
+use crate::SlotId;
 use crate::command::arguments::Arguments;
+use crate::command::backup::Step;
 use crate::command::controller;
 use crate::command::cursor::Cursor;
 use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::flags::scan;
+use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::parse::Parsed;
 
 /// Longest pattern in bytes.
@@ -16,6 +19,25 @@ const SCAN_COUNT: i64 = 10;
 /// `KV.SESSION`.
 pub(super) fn session(_: Arguments<'_>, header: Header) -> Parsed {
     Ok(controller::new_client(header.at))
+}
+
+/// `KV.BACKUP step slot [argument ...]`.
+pub(super) fn backup(mut args: Arguments<'_>, header: Header) -> Parsed {
+    let (step, count) = args.choice(&Step::ALL).ok_or(CommandError::Syntax)?;
+    let slot = u16::try_from(args.integer()?).ok().and_then(SlotId::new);
+    let slot = slot.ok_or_else(|| CommandError::other("Invalid or out of range slot"))?;
+    let mut numbers = [[0; 8]; 4];
+    for number in &mut numbers[..count] {
+        *number = args.integer()?.to_le_bytes();
+    }
+    let committed = if step == Step::Read { args.bytes()? } else { &[] };
+    args.finish()?;
+    if committed.len() > VALUE_BYTES_MAX {
+        return Err(CommandError::ValueTooLong);
+    }
+    let [first, second, page, since] = &numbers;
+    let header = Header { slot, flags: step as u8, ..header };
+    Ok(header.encode(&[first, second, page, since, committed]))
 }
 
 /// `RANDOMKEY`. The core chooses the random number.

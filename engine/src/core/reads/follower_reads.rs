@@ -31,7 +31,7 @@ pub(in crate::core) fn is_wanted(task: &Task) -> bool {
         Origin::Coordinated { .. } => op == Op::Fetch && !command.is_local_fetch(),
         _ => false,
     };
-    is_for_here && task.hops == 0 && command.slot() != SlotId::CONTROLLER
+    is_for_here && task.hops == 0 && command.slot() != SlotId::CONTROLLER && op != Op::Backup
 }
 
 /// Starts such a read.

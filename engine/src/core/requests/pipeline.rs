@@ -242,6 +242,7 @@ impl Core {
             let is_for_leader =
                 *via == Via::Plain && (access == Access::Write || *read_mode == ReadMode::Leader);
             let is_single = command.is_transaction()
+                || command.op() == Op::Backup
                 || command.needs_coordinator()
                 || command.changes_and_shows()
                 || admission::version_refusal(&self.ctx, command).is_some();

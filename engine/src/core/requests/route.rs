@@ -28,7 +28,7 @@ impl Core {
     /// Routes a command that has just arrived.
     pub(in crate::core) fn route(&mut self, task: Task) {
         let command = &task.command;
-        if command.slot() != SlotId::CONTROLLER {
+        if command.slot() != SlotId::CONTROLLER && command.op() != Op::Backup {
             self.pace.command(command.payload().len());
         }
         if let Some(reply) = self.check(&task) {
@@ -126,6 +126,9 @@ impl Core {
         if (command.is_keyspace_wide() && view.op != Op::Keys) || view.op == Op::Resolve {
             return None;
         }
+        if view.op == Op::Backup {
+            return admission::version_refusal(&self.ctx, command);
+        }
         if view.op.is_two_phase() || view.op == Op::Fetch {
             let group = map.group_of_slot(view.slot);
             let fits = |key| map.group_of_slot(SlotId::of_key(key)) == group;
@@ -155,6 +158,7 @@ impl Core {
         let group = &self.ctx.groups[id];
         task.read_mode == ReadMode::AnyReplica
             && !task.follows
+            && task.command.op() != Op::Backup
             && group.votes()
             && group.raft.leader().is_some()
             && group.may_serve()

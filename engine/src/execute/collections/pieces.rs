@@ -43,7 +43,6 @@ impl Room {
 ///
 /// The first position is 0, and later ones are greater. They have a meaning only for the same rows,
 /// but no position panics. A piece has about `bytes_max` at most, unless it has only one element.
-#[expect(dead_code, reason = "backups are its first user")]
 pub(crate) fn piece(
     collection: &Collection,
     from: usize,

@@ -1,0 +1,202 @@
+//! The leader's side of one bucket of a view: it turns the bucket, as it was, into pages.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use coracle_raft::LogIndex;
+
+use crate::Reply;
+use crate::backup::integer;
+use crate::backup::page::{
+    FIRST, LAST, PIECE, STRING, STRING_IN_LOG, UNCHANGED, put_bytes, put_entry,
+};
+use crate::command::Command;
+use crate::command::transaction_id::TransactionId;
+use crate::execute::piece;
+use crate::execute::read::PartialReply;
+use crate::execute::two_phase::commit_ahead;
+use crate::execute::values::Values;
+use crate::store::collection::TreeLimits;
+use crate::store::{Bucket, DropQueue, Item, LogClock, Part, ValueRef, ViewId, item_digest};
+
+/// What an item counts as in a page beside its key and value: small ones cost time, not bytes.
+const ITEM_BYTES: usize = 128;
+
+/// A bucket as of one entry.
+#[derive(Debug)]
+pub(crate) struct BucketView {
+    /// `None` once all items were taken.
+    id: Option<ViewId>,
+    /// Sum of the digests of the items that were not taken yet.
+    digest_left: u64,
+    prepares: Vec<(TransactionId, Command)>,
+}
+
+/// A bucket that is being read.
+#[derive(Debug)]
+pub(crate) struct Reading {
+    pub(crate) bucket_index: usize,
+    /// Pages that were made.
+    pub(crate) count: u64,
+    view: BucketView,
+    since: LogIndex,
+    /// The prepares that count as committed, their keys, and the items of those keys.
+    commits: Vec<Command>,
+    locked_keys: BTreeSet<Box<[u8]>>,
+    locked: Bucket,
+    /// What comes next, and the position of the next piece in the first of them.
+    items: VecDeque<Item>,
+    position: usize,
+    /// The newest page, which a read that is executed again asks for once more.
+    entries: Vec<u8>,
+    in_log: Vec<Item>,
+}
+
+impl BucketView {
+    /// Begins with what is in `bucket` now, which has the effect of `at`.
+    pub(crate) fn new(bucket: &mut Bucket, at: LogIndex) -> Self {
+        let prepared = bucket.transactions().prepared().iter();
+        let prepares = prepared.map(|(id, it)| (*id, it.command.clone())).collect();
+        Self { id: Some(bucket.begin_view(at)), digest_left: bucket.items_digest(), prepares }
+    }
+
+    /// Bytes of the old items that it keeps.
+    pub(crate) fn saved_bytes(&self, bucket: &Bucket) -> usize {
+        self.id.as_ref().map_or(0, |id| bucket.saved_for_view(id))
+    }
+
+    pub(crate) fn end(&self, bucket: &mut Bucket, drops: &mut DropQueue) {
+        if let Some(id) = &self.id {
+            bucket.end_view(id, drops);
+        }
+    }
+
+    /// Begins to read it. `blank` is an empty bucket for the same slots.
+    pub(crate) fn read(
+        mut self,
+        (bucket_index, blank): (usize, Bucket),
+        since: LogIndex,
+        committed: &[TransactionId],
+    ) -> Reading {
+        let committed = BTreeSet::from_iter(committed);
+        let commits = self.prepares.drain(..).filter(|(id, _)| committed.contains(id));
+        let commits: Vec<_> = commits.map(|(_, prepare)| prepare).collect();
+        Reading {
+            bucket_index,
+            count: 0,
+            view: self,
+            since,
+            locked_keys: commits.iter().flat_map(Command::keys).map(Box::from).collect(),
+            commits,
+            locked: blank,
+            items: VecDeque::new(),
+            position: 0,
+            entries: Vec::new(),
+            in_log: Vec::new(),
+        }
+    }
+}
+
+impl Reading {
+    pub(crate) const fn view(&self) -> &BucketView {
+        &self.view
+    }
+
+    /// Makes the next page of a view that was opened at this entry and time.
+    ///
+    /// Returns false if some of the bucket is gone: it was flushed, or has lost a value.
+    pub(crate) fn advance(
+        &mut self,
+        bucket: &mut Bucket,
+        (index, clock): (LogIndex, LogClock),
+        values: &mut Values<'_>,
+    ) -> bool {
+        let piece_bytes = TreeLimits::current().part_bytes();
+        self.count += 1;
+        self.entries.clear();
+        self.in_log.clear();
+        let mut bytes = 0;
+        while bytes < 2 * piece_bytes && !self.is_over() {
+            if let Some(item) = self.items.pop_front() {
+                bytes += ITEM_BYTES + self.put(item, piece_bytes, &mut values.work);
+                continue;
+            }
+            // Of a bucket that has changed much since, many parts give nothing.
+            bytes += 32 * ITEM_BYTES;
+            match self.take_items(bucket) {
+                Part::More => {}
+                Part::Last if self.view.digest_left == 0 => {
+                    self.view.id = None;
+                    for prepare in &self.commits {
+                        commit_ahead(&mut self.locked, values, prepare, (index.next(), clock));
+                    }
+                    self.items.extend(self.locked.items().cloned());
+                }
+                Part::Last | Part::Lost => return false,
+            }
+        }
+        true
+    }
+
+    /// The newest page as a reply, or what is there of it.
+    pub(crate) fn page(&self, load: u64, values: &mut Values<'_>) -> Result<Reply, PartialReply> {
+        let is_last = integer(self.is_over().into());
+        let mut replies = vec![is_last, integer(load), Reply::Bulk(self.entries.clone())];
+        let mut missing = Vec::new();
+        for item in &self.in_log {
+            let at = replies.len();
+            replies.push(values.reply(item).unwrap_or_else(|wanted| {
+                missing.push((at, wanted));
+                Reply::Null
+            }));
+        }
+        PartialReply::of_list(replies, missing)
+    }
+
+    fn is_over(&self) -> bool {
+        self.view.id.is_none() && self.items.is_empty()
+    }
+
+    fn take_items(&mut self, bucket: &mut Bucket) -> Part {
+        let Self { view, locked_keys, locked, items, .. } = self;
+        let Some(id) = &view.id else { return Part::Lost };
+        bucket.read_view(id, usize::MAX, &mut |item| {
+            view.digest_left = view.digest_left.wrapping_sub(item_digest(item, item.expires_at));
+            match locked_keys.contains(item.key()) {
+                true => drop(locked.insert(item.clone())),
+                false => items.push_back(item.clone()),
+            }
+        })
+    }
+
+    /// Adds an item to the page, or its next piece. Returns the bytes of key and value.
+    fn put(&mut self, item: Item, piece_bytes: usize, work: &mut u64) -> usize {
+        let (before, out) = (self.entries.len(), &mut self.entries);
+        match item.value() {
+            _ if item.version <= self.since => put_entry(UNCHANGED, &item, out),
+            ValueRef::Memory(bytes) => {
+                put_entry(STRING, &item, out);
+                put_bytes(bytes, out);
+            }
+            value @ (ValueRef::Log(_) | ValueRef::Missing(_)) => {
+                put_entry(STRING_IN_LOG, &item, out);
+                let bytes = item.key().len() + value.len();
+                self.in_log.push(item);
+                return bytes;
+            }
+            ValueRef::Collection(collection) => {
+                let (value, next) = piece(collection, self.position, piece_bytes);
+                let mut body = Vec::new();
+                coracle_rdb::payload::encode_body(&value, &mut body);
+                let first = if self.position == 0 { FIRST } else { 0 };
+                put_entry(PIECE | first | next.map_or(LAST, |_| 0), &item, out);
+                put_bytes(&body, out);
+                *work += body.len() as u64 / 16;
+                self.position = next.unwrap_or(0);
+                if next.is_some() {
+                    self.items.push_front(item);
+                }
+            }
+        }
+        self.entries.len() - before
+    }
+}

@@ -1,0 +1,98 @@
+//! The client's side of a cut: two reads of every shard, between which none has committed a write.
+
+use std::collections::BTreeSet;
+
+use coracle_raft::GroupId;
+
+use crate::backup::view_head::ViewHead;
+use crate::backup::{Lost, Words, list_of, number_of, words};
+use crate::planted::{Bug, planted};
+use crate::{ClusterMap, Reply, SLOT_COUNT, SlotId};
+
+/// The commands of a cut, in three rounds. Each has one command for each shard, and begins when
+/// all replies to the round before have come.
+#[derive(Clone, Debug)]
+pub struct Cut {
+    /// A slot of each shard.
+    slots: Vec<u64>,
+}
+
+impl Cut {
+    /// A cut of all shards.
+    pub fn new(map: &ClusterMap) -> Self {
+        let slots = (0..map.group_count()).map(|shard| map.slots_of(GroupId::new(shard)));
+        Self { slots: slots.filter(|it| !it.is_empty()).map(|it| it.start.into()).collect() }
+    }
+
+    /// Reads that change nothing. If one fails, the marks would pause the other shards in vain.
+    pub fn probes(&self) -> Vec<Words> {
+        self.slots.iter().map(|&slot| words("KEEP", &[slot, 0, 0])).collect()
+    }
+
+    /// The bytes of all keys and values, from the replies to the probes.
+    ///
+    /// # Errors
+    /// If one has failed.
+    pub fn size(probes: &[Reply]) -> Result<u64, Lost> {
+        probes.iter().try_fold(0, |sum: u64, reply| {
+            Ok(sum.saturating_add(number_of(reply).ok_or_else(|| Lost::of(reply))?))
+        })
+    }
+
+    /// Each pauses the writes of its shard until the seal, but for `pause_ms` at most.
+    pub fn marks(&self, pause_ms: u64) -> Vec<Words> {
+        self.slots.iter().map(|&slot| words("MARK", &[slot, pause_ms])).collect()
+    }
+
+    /// Each ends a pause, and opens a view if the shard is as it was at its mark. If a mark has
+    /// failed, they only end the pauses.
+    pub fn seals(&self, marks: &[Reply]) -> Vec<Words> {
+        let position = |reply| match list_of(reply)? {
+            [term, index] => number_of(term).zip(number_of(index)),
+            _ => None,
+        };
+        let positions: Option<Vec<_>> = marks.iter().map(position).collect();
+        let seal = |(shard, &slot)| {
+            // Nobody leads in term 0.
+            let found = positions.as_ref().and_then(|all| all.get(shard).copied());
+            let (term, index) = found.unwrap_or_default();
+            words("SEAL", &[slot, term, index])
+        };
+        self.slots.iter().enumerate().map(seal).collect()
+    }
+
+    /// The views of all shards, which know the transactions that count as committed.
+    ///
+    /// # Errors
+    /// If a shard has no view. The commands end the views of the others.
+    pub fn views(marks: &[Reply], seals: &[Reply]) -> Result<Vec<ViewHead>, (Lost, Vec<Words>)> {
+        let parsed: Vec<_> = seals.iter().map(ViewHead::parse).collect();
+        let refused = marks.iter().find(|reply| list_of(reply).is_none()).map(Lost::of);
+        if let Some(lost) = refused.or_else(|| parsed.iter().find_map(|it| it.clone().err())) {
+            return Err((lost, parsed.iter().flatten().map(ViewHead::end).collect()));
+        }
+        let mut views: Vec<_> = parsed.into_iter().flatten().collect();
+        // A decision is forgotten only after all participants have committed the outcome.
+        let decided: BTreeSet<_> = views.iter().flat_map(|view| view.decided.clone()).collect();
+        for bucket in views.iter_mut().flat_map(|view| &mut view.buckets) {
+            let committed = bucket.prepared.iter().filter(|id| decided.contains(id));
+            bucket.committed = committed.copied().collect();
+            if planted(Bug::BackupIgnoresPrepares) {
+                bucket.committed.clear();
+            }
+        }
+        Ok(views)
+    }
+}
+
+/// The first slot of each bucket, in ascending order.
+pub fn first_slots(map: &ClusterMap) -> Vec<SlotId> {
+    let mut slots: Vec<_> = (0..SLOT_COUNT).filter_map(SlotId::new).collect();
+    slots.dedup_by_key(|slot| map.bucket_of(*slot));
+    slots
+}
+
+/// Opens a view of the bucket of `slot`, without a cut. The reply is for [`ViewHead::parse`].
+pub fn open(slot: SlotId) -> Words {
+    words("OPEN", &[slot.get().into()])
+}
