@@ -9,7 +9,6 @@
 //!
 //! Not here: consensus (`raft`), data (`engine`), bytes on disk (`wal`) and on the wire (`net`).
 
-#[expect(dead_code, reason = "its commands follow")]
 mod backup;
 mod cli;
 mod client;
@@ -47,6 +46,8 @@ enum Command {
     Cli(cli::CliArgs),
     /// Show and change a cluster, or examine data directories
     Ctl(ctl::CtlArgs),
+    /// Make, list and verify backups
+    Backup(backup::BackupArgs),
     /// Start a cluster on this machine to try things out; thrown away at the end
     Demo(demo::DemoArgs),
     /// Measure a cluster under load, check that it loses no write, or compare two runs
@@ -137,6 +138,7 @@ pub fn run() -> ExitCode {
         }
         Command::Cli(args) => cli::run(args),
         Command::Ctl(args) => ctl::run(args),
+        Command::Backup(args) => backup::run(args),
         Command::Demo(args) => demo::run(args),
         Command::Load => Ok(run_load(Vec::new())),
     };

@@ -8,12 +8,21 @@
 
 #![forbid(unsafe_code)]
 
+mod catalog;
 mod cluster;
+mod create;
+mod format;
 mod load;
 mod progress;
+mod read;
+mod shards;
 mod target;
 
+pub use catalog::{Keep, Name, choose, list, time_text};
 pub use cluster::{Cluster, Connection};
+pub use create::{CreateOptions, Created, create};
+pub use format::manifest::Summary;
 pub use load::{LoadOptions, Loaded, Source};
 pub use progress::Progress;
+pub use read::Backup;
 pub use target::{Lock, Target};

@@ -37,3 +37,36 @@ impl Common {
         };
     }
 }
+
+/// Reads the value of `--at` as Unix time in milliseconds.
+pub(super) fn parse_time(text: &str) -> Result<u64, String> {
+    let text = text.trim();
+    let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok()?).ok();
+    let time = text.parse::<jiff::Timestamp>().ok().or_else(in_utc);
+    time.and_then(|time| time.as_millisecond().try_into().ok()).ok_or_else(|| {
+        "write a time as `coracle backup list` shows it, or like 2030-01-31T09:30:00+01:00; without \
+         an offset it is UTC"
+            .to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        let cases = [
+            ("2001-09-09T01:46:40.123Z", Some(1_000_000_000_123)),
+            ("2001-09-09 01:46:40", Some(1_000_000_000_000)),
+            ("2001-09-09T03:46:40+02:00", Some(1_000_000_000_000)),
+            (" 2001-09-09 01:46 ", Some(999_999_960_000)),
+            ("2001-09-09", Some(999_993_600_000)),
+            ("1969-12-31", None),
+            ("yesterday", None),
+        ];
+        for (text, want) in cases {
+            assert_eq!(parse_time(text).ok(), want, "{text}");
+        }
+    }
+}

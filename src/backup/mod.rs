@@ -4,5 +4,41 @@
 //!
 //! Not here: the work itself, which is in the crate `backup`.
 
+mod create;
 mod flags;
+mod list;
 mod screen;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use coracle_setup::fatal::Fatal;
+
+use self::flags::Common;
+
+#[derive(Args, Debug)]
+pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Subcommand, Debug)]
+enum Command {
+    /// Copy the cluster as it is at one moment; later backups store only what has changed
+    Create(create::CreateArgs),
+    /// Show the backups of a target
+    List(list::ListArgs),
+    /// Read a backup, and check all of it
+    Verify(list::VerifyArgs),
+}
+
+/// Runs `coracle backup`.
+pub(crate) fn run(BackupArgs { command, common }: BackupArgs) -> Result<ExitCode, Fatal> {
+    match command {
+        Command::Create(args) => create::run(&common, &args).map(|()| ExitCode::SUCCESS),
+        Command::List(args) => list::list(&common, &args),
+        Command::Verify(args) => list::verify(&common, &args),
+    }
+}

@@ -13,6 +13,13 @@ pub struct ByteSize(pub(crate) u64);
 const UNITS: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
+impl ByteSize {
+    /// The number.
+    pub const fn bytes(self) -> u64 {
+        self.0
+    }
+}
+
 impl FromStr for ByteSize {
     type Err = String;
 

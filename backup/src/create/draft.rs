@@ -1,0 +1,157 @@
+//! A backup that is being written: it holds the lock, and exists only once it is published.
+
+use std::hash::{BuildHasher as _, RandomState};
+
+use coracle_engine::backup::EntryId;
+use coracle_rdb::Record;
+use coracle_setup::fatal::{Exit, Fatal};
+
+use crate::catalog::{self, Name};
+use crate::format::frames::{FrameWriter, objects_of};
+use crate::format::layer::{LayerWriter, Stored, Writers};
+use crate::format::manifest::{Manifest, Objects, Summary};
+use crate::format::part::Part;
+use crate::{Lock, Target};
+
+/// The next backup of a target. If it is dropped unpublished, its objects are removed.
+pub(crate) struct Draft<'a> {
+    pub(super) target: &'a Target,
+    pub(super) lock: Lock<'a>,
+    /// The newest backup.
+    pub(super) previous: Option<Name>,
+    pub(crate) writers: Writers<'a>,
+    number: u64,
+    prefix: String,
+    /// A manifest may refer to its objects.
+    is_published: bool,
+}
+
+impl<'a> Draft<'a> {
+    pub(crate) fn new(target: &'a Target) -> Result<Self, Fatal> {
+        Self::of_run(target, RandomState::new().hash_one(()) as u32)
+    }
+
+    /// `run` goes into the names of its objects.
+    pub(crate) fn of_run(target: &'a Target, run: u32) -> Result<Self, Fatal> {
+        let lock = target.lock()?;
+        let previous = catalog::names(target)?.pop();
+        let number = previous.map_or(1, |previous| previous.number.saturating_add(1));
+        let prefix = catalog::object_prefix(number, run);
+        let writer = |series| FrameWriter::new(target, format!("{prefix}{series}"));
+        let writers = Writers { records: writer('r'), lists: writer('l') };
+        Ok(Self { target, lock, previous, writers, number, prefix, is_published: false })
+    }
+
+    /// Refuses a target that another cluster or a newer version has written to. Otherwise a new,
+    /// empty cluster with an old schedule would prune the backups that are to fill it.
+    pub(crate) fn check_owner(&self, cluster_id: u32) -> Result<(), Fatal> {
+        for name in catalog::names(self.target)?.into_iter().rev() {
+            match name.summary(self.target) {
+                Ok(summary) if summary.cluster_id == cluster_id => break,
+                Ok(summary) => {
+                    return Err(Fatal::new(
+                        Exit::WrongIdentity,
+                        format!("{} holds the backups of another cluster", self.target),
+                        format!("they are of cluster {}, not {cluster_id}", summary.cluster_id),
+                        "give each cluster a folder or prefix of its own, also a restored one",
+                    ));
+                }
+                Err(error) if error.exit == Exit::DataDamaged => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes what an interrupted backup has left. It had the number that this one has now.
+    pub(crate) fn remove_leftovers(&self) -> Result<(), Fatal> {
+        self.lock.check()?;
+        let is_leftover = |of, object: &str| of == self.number && !object.starts_with(&self.prefix);
+        catalog::remove_objects(self.target, is_leftover)
+    }
+
+    /// Stores the open objects, and returns all that it has stored.
+    pub(super) fn flush(&mut self) -> Result<Objects, Fatal> {
+        let Writers { records, lists } = &mut self.writers;
+        records.flush()?;
+        lists.flush()?;
+        Ok(records.stored.clone().into_iter().chain(lists.stored.clone()).collect())
+    }
+
+    /// Writes index and manifest. `summary` has cluster, time and report; `older` has the objects
+    /// of the previous backup.
+    pub(crate) fn publish(
+        &mut self,
+        summary: Summary,
+        (buckets, parts): (u16, &[Part]),
+        older: &Objects,
+    ) -> Result<Summary, Fatal> {
+        let json = serde_json::to_vec(parts).expect("it has no maps");
+        let index = self.writers.lists.append_all(&json)?;
+        let own = self.flush()?;
+        let summary = Summary {
+            number: self.number,
+            keys: parts.iter().map(|part| part.keys).sum(),
+            bytes: parts.iter().map(|part| part.bytes).sum(),
+            written_bytes: own.values().sum(),
+            ..summary
+        };
+        let used = objects_of(parts.iter().flat_map(Part::extents).chain(&index));
+        let mut objects: Objects = older.clone().into_iter().chain(own).collect();
+        objects.retain(|object, _| used.contains(object.as_str()));
+        let name = Name { number: self.number, time_ms: summary.time_ms };
+        let manifest = Manifest { summary, buckets, index, objects };
+        self.lock.check()?;
+        // Also if storing it seems to fail.
+        self.is_published = true;
+        self.target.put(&name.manifest(), &manifest.encode())?;
+        Ok(manifest.summary)
+    }
+}
+
+impl Drop for Draft<'_> {
+    fn drop(&mut self) {
+        let Writers { records, lists } = &self.writers;
+        if !self.is_published && records.stored.len() + lists.stored.len() > 0 {
+            // Otherwise the next backup removes them.
+            let _ = catalog::remove_objects(self.target, |_, it| it.starts_with(&self.prefix));
+        }
+    }
+}
+
+/// Writes a full backup from records in any order.
+pub(crate) struct RecordWriter<'a> {
+    draft: Draft<'a>,
+    cluster_id: u32,
+    layer: LayerWriter,
+    body: Vec<u8>,
+}
+
+#[expect(dead_code, reason = "its user follows")]
+impl<'a> RecordWriter<'a> {
+    /// Takes the lock of the target, which must have no backups of another cluster.
+    pub(crate) fn new(target: &'a Target, cluster_id: u32) -> Result<Self, Fatal> {
+        let draft = Draft::new(target)?;
+        draft.check_owner(cluster_id)?;
+        draft.remove_leftovers()?;
+        Ok(Self { draft, cluster_id, layer: LayerWriter::default(), body: Vec::new() })
+    }
+
+    pub(crate) fn add(&mut self, record: &Record) -> Result<(), Fatal> {
+        let stored = Stored::of_record(record, &mut self.body);
+        self.layer.add(EntryId::default(), &stored, &mut self.draft.writers)
+    }
+
+    pub(crate) fn finish(
+        mut self,
+        time_ms: u64,
+        report: serde_json::Value,
+    ) -> Result<Summary, Fatal> {
+        let cluster_id = self.cluster_id;
+        let layer = self.layer.finish(0, &mut self.draft.writers)?;
+        let (keys, bytes) = (layer.keys, layer.bytes);
+        let part = Part { keys, bytes, layers: vec![layer], ..Part::default() };
+        let summary = Summary { cluster_id, time_ms, report: Some(report), ..Summary::default() };
+        self.draft.publish(summary, (0, &[part]), &Objects::new())
+    }
+}

@@ -1,0 +1,109 @@
+//! Manifests: the small JSON files that are written last, and make backups exist.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use coracle_setup::fatal::{Exit, Fatal};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use sha2::{Digest as _, Sha256};
+
+use crate::Target;
+use crate::format::damaged;
+use crate::format::frames::{Extent, FrameReader};
+use crate::format::part::Part;
+
+/// The version of the format that is written.
+const FORMAT: u32 = 1;
+
+/// Room for the objects of a backup of 10 TiB.
+const MANIFEST_BYTES_MAX: u64 = 64 << 20;
+
+/// The sizes of objects, by their names in the folder of objects.
+pub(crate) type Objects = BTreeMap<String, u64>;
+
+/// What `coracle backup list` shows of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// Counts the backups of a target, from 1.
+    pub number: u64,
+    /// Unix time of the moment that it shows, by the cluster's clocks.
+    pub time_ms: u64,
+    /// The cluster that it is of.
+    pub cluster_id: u32,
+    /// Keys, with those that had expired and were not removed yet.
+    pub keys: u64,
+    /// Bytes of their names and values.
+    pub bytes: u64,
+    /// Bytes of the objects that it has added to the target.
+    pub written_bytes: u64,
+    /// If it was made from data directories, what may be missing.
+    pub report: Option<serde_json::Value>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub(crate) summary: Summary,
+    /// The buckets of the cluster, if the index has one part for each; otherwise 0.
+    pub(crate) buckets: u16,
+    pub(crate) index: Vec<Extent>,
+    /// All that it needs, also of earlier backups.
+    pub(crate) objects: Objects,
+}
+
+/// Every version has `format`.
+#[derive(Deserialize)]
+struct Versioned {
+    format: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Sealed<'a> {
+    format: u32,
+    /// Of the bytes of `backup`.
+    sha256: String,
+    #[serde(borrow)]
+    backup: &'a RawValue,
+}
+
+impl Manifest {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let backup = serde_json::value::to_raw_value(self).expect("all keys are strings");
+        let sealed = Sealed { format: FORMAT, sha256: sha256(&backup), backup: &backup };
+        let mut bytes = serde_json::to_vec(&sealed).expect("all keys are strings");
+        bytes.push(b'\n');
+        bytes
+    }
+
+    pub(crate) fn read(target: &Target, name: &str) -> Result<Self, Fatal> {
+        let bytes = target.get(name, MANIFEST_BYTES_MAX)?;
+        let bytes = bytes.ok_or_else(|| damaged(target, name, "it has just been removed"))?;
+        let invalid = |error| damaged(target, name, format!("it is no manifest: {error}"));
+        let Versioned { format } = serde_json::from_slice(&bytes).map_err(invalid)?;
+        if format > FORMAT {
+            return Err(Fatal::new(
+                Exit::UnknownFormat,
+                format!("{name} in {target} was written by a newer version"),
+                format!("it has format {format}, and this version reads format {FORMAT}"),
+                "use the version of coracle that wrote it, or a later one",
+            ));
+        }
+        let sealed: Sealed<'_> = serde_json::from_slice(&bytes).map_err(invalid)?;
+        if format != FORMAT || sealed.sha256 != sha256(sealed.backup) {
+            return Err(damaged(target, name, "it fails its checksum"));
+        }
+        serde_json::from_str(sealed.backup.get()).map_err(invalid)
+    }
+
+    pub(crate) fn parts(&self, frames: &mut FrameReader<'_>) -> Result<Vec<Part>, Fatal> {
+        let index = frames.read_all(&self.index)?;
+        serde_json::from_slice(&index).map_err(|_| frames.misfit(&self.index, "is no index"))
+    }
+}
+
+fn sha256(json: &RawValue) -> String {
+    Sha256::digest(json.get()).iter().fold(String::new(), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}

@@ -1,0 +1,100 @@
+//! Reads one backup, to restore, export or verify it.
+
+use std::collections::BTreeMap;
+
+use coracle_rdb::Record;
+use coracle_setup::fatal::Fatal;
+
+use crate::catalog::{self, Name};
+use crate::format::damaged;
+use crate::format::frames::{DATA, FrameReader};
+use crate::format::manifest::{Manifest, Summary};
+use crate::format::part::Part;
+use crate::{Progress, Source, Target};
+
+/// A backup whose objects are all there. Their content is checked as it is read.
+pub struct Backup<'a> {
+    target: &'a Target,
+    pub(crate) manifest: Manifest,
+    pub(crate) parts: Vec<Part>,
+}
+
+impl<'a> Backup<'a> {
+    /// Opens the newest backup, or the newest one that is not after `at_ms`.
+    ///
+    /// # Errors
+    /// If there is none, and as [`Self::named`].
+    pub fn open(target: &'a Target, at_ms: Option<u64>) -> Result<Self, Fatal> {
+        Self::named(target, catalog::choose(target, at_ms)?)
+    }
+
+    /// Opens this backup.
+    ///
+    /// # Errors
+    /// If its manifest or index is damaged or of a newer format, or an object is missing or cut.
+    pub fn named(target: &'a Target, name: Name) -> Result<Self, Fatal> {
+        let manifest = name.read(target)?;
+        let found: BTreeMap<_, _> = target.list(DATA)?.into_iter().collect();
+        for (object, &size) in &manifest.objects {
+            let name = format!("{DATA}/{object}");
+            match found.get(&name) {
+                Some(&found) if found == size => {}
+                Some(found) => {
+                    let cause = format!("it has {found} bytes, and was written with {size}");
+                    return Err(damaged(target, &name, cause));
+                }
+                None => return Err(damaged(target, &name, "it is missing")),
+            }
+        }
+        let parts = manifest.parts(&mut FrameReader::new(target, manifest.objects.clone()))?;
+        Ok(Self { target, manifest, parts })
+    }
+
+    /// Its time, size and origin.
+    pub const fn summary(&self) -> &Summary {
+        &self.manifest.summary
+    }
+
+    /// Unix time of the moment that it shows.
+    pub const fn time_ms(&self) -> u64 {
+        self.manifest.summary.time_ms
+    }
+
+    /// Reads, checks and decodes all of it.
+    ///
+    /// # Errors
+    /// The first damage.
+    pub fn verify(&self, progress: &dyn Progress) -> Result<(), Fatal> {
+        progress.begin("verifying", self.total_bytes());
+        let mut frames = self.frames();
+        for part in &self.parts {
+            part.layers.iter().try_for_each(|layer| layer.read_ids(&mut frames, &mut |_, _| {}))?;
+            part.read(&mut frames, progress, &mut |_| Ok(()))?;
+        }
+        Ok(())
+    }
+
+    fn frames(&self) -> FrameReader<'a> {
+        FrameReader::new(self.target, self.manifest.objects.clone())
+    }
+}
+
+impl Source for Backup<'_> {
+    fn id(&self) -> String {
+        let Summary { number, time_ms, cluster_id, .. } = self.manifest.summary;
+        format!("backup {number} of cluster {cluster_id} from {}", catalog::time_text(time_ms))
+    }
+
+    fn total_bytes(&self) -> u64 {
+        self.parts.iter().fold(0, |sum, part| part.record_bytes().saturating_add(sum))
+    }
+
+    fn read(
+        &self,
+        progress: &dyn Progress,
+        take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
+    ) -> Result<(), Fatal> {
+        let mut frames = self.frames();
+        self.parts.iter().try_for_each(|part| part.read(&mut frames, progress, take))
+    }
+}

@@ -1,0 +1,102 @@
+//! `coracle backup create`.
+
+use std::ffi::OsString;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use coracle_backup::{CreateOptions, Created, Keep, Target, time_text};
+use coracle_setup::config::ByteSize;
+use coracle_setup::fatal::Fatal;
+use serde_json::json;
+
+use super::flags::Common;
+use super::list::summary_json;
+use super::screen::Screen;
+use crate::cli::style::report;
+use crate::text::{counted, line, size};
+
+#[derive(Args, Debug)]
+pub(super) struct CreateArgs {
+    /// A folder, or s3://BUCKET/PREFIX
+    #[arg(value_name = "TARGET")]
+    target: OsString,
+    /// Repeat it at this interval, such as 60s or 1h, until the process is stopped
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    every: Option<Duration>,
+    /// Afterwards, remove all but so many backups (24), or those older than this (7d)
+    #[arg(long, value_name = "COUNT|TIME", value_parser = keep)]
+    keep: Option<Keep>,
+    /// Copy everything, although the target has earlier backups
+    #[arg(long)]
+    full: bool,
+    /// Bytes per second, such as 50MiB [default: slower while the cluster has clients]
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    rate: Option<u64>,
+    /// The longest time for which one cut lets writes wait
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "250ms")]
+    max_pause: Duration,
+}
+
+pub(super) fn run(common: &Common, args: &CreateArgs) -> Result<(), Fatal> {
+    let target = Target::parse(&args.target)?;
+    let CreateArgs { full: is_full, rate, max_pause: pause_max, keep, .. } = *args;
+    let options = CreateOptions { is_full, rate, pause_max, keep, is_noted: true };
+    let once = || {
+        let (began, cluster) = (Instant::now(), common.cluster()?);
+        let created = coracle_backup::create(&cluster, &target, &options, &Screen::new())?;
+        print(common, &target, &created, began.elapsed());
+        Ok(())
+    };
+    let mut began = Instant::now();
+    // A mistake in the command ends it. Later failures may pass, and the alert tells if they do not.
+    once()?;
+    while let Some(every) = args.every {
+        thread::sleep(every.saturating_sub(began.elapsed()));
+        began = Instant::now();
+        if let Err(error) = once() {
+            report(&error);
+        }
+    }
+    Ok(())
+}
+
+fn print(common: &Common, target: &Target, created: &Created, took: Duration) {
+    let Created { summary, pruned } = created;
+    let mut text = line(&format!(
+        "backup {} in {target} shows the cluster at {}",
+        summary.number,
+        time_text(summary.time_ms)
+    ));
+    text += &line(&format!(
+        "{} with {}; wrote {} in {:.1} s",
+        counted(summary.keys as usize, "key"),
+        size(summary.bytes),
+        size(summary.written_bytes),
+        took.as_secs_f64(),
+    ));
+    if *pruned > 0 {
+        text += &line(&format!("removed {}", counted(*pruned, "older backup")));
+    }
+    let mut json = summary_json(summary);
+    (json["pruned"], json["seconds"]) = (json!(pruned), json!(took.as_secs_f64()));
+    common.print(&text, &json);
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    let parsed = humantime::parse_duration(text).ok().filter(|it| !it.is_zero());
+    parsed.ok_or_else(|| "write a number above 0 with a unit: 250ms, 60s, 15m, 1h, 7d".to_owned())
+}
+
+fn keep(text: &str) -> Result<Keep, String> {
+    match text.parse() {
+        Ok(0) => Err("the new backup is always kept; write 1 or more".to_owned()),
+        Ok(count) => Ok(Keep::Count(count)),
+        Err(_) => duration(text).map(Keep::Age),
+    }
+}
+
+fn rate(text: &str) -> Result<u64, String> {
+    let size: ByteSize = text.strip_suffix("/s").unwrap_or(text).parse()?;
+    Some(size.bytes()).filter(|&it| it >= 1024).ok_or_else(|| "write 1KiB or more".to_owned())
+}
