@@ -230,6 +230,7 @@ fn script() -> Vec<(&'static str, Want)> {
         ("LCS {t}b {t}k", is(bulk("A"))),
         ("DUMP {t}b", Want::Like(is_text)),
         ("RESTORE {t}a 0 junk", is(Reply::error("ERR DUMP payload version or checksum are wrong"))),
+        ("KV.APPEND {t}a 0 junk", Want::Like(|reply| text(reply).contains("checksum are wrong"))),
         ("OBJECT ENCODING {t}b", is(bulk("embstr"))),
         ("OBJECT HELP", Want::Like(is_list)),
         ("MEMORY USAGE {t}b", Want::Like(|reply| matches!(reply, Reply::Integer(1..)))),

@@ -1,8 +1,6 @@
 //! Decimal numbers as `INCRBYFLOAT` adds them: exactly, so that every replica on every machine gets
 //! the same, and 0.1 + 0.2 is 0.3.
 
-use coracle_raft::Payload;
-
 use crate::command::Command;
 use crate::command::error::CommandError;
 use crate::command::flags::ROUNDS;
@@ -119,22 +117,7 @@ impl Command {
     /// The fingerprint in a session's tag stays, so a retry matches an attempt without the flag.
     /// Rounding the argument itself would make it another command for the session.
     pub(crate) fn round_decimals(&mut self) {
-        let starts: Vec<usize> = match self.op {
-            Op::IncrByFloat => vec![0],
-            Op::Exec => {
-                let view = self.view();
-                let floats = view.parts().zip(view.ranges());
-                floats.filter(|(part, _)| part.op == Op::IncrByFloat).map(|(_, at)| at.0).collect()
-            }
-            _ => return,
-        };
-        if !starts.is_empty() {
-            let mut bytes = self.payload.bytes().to_vec();
-            // The flags are the second byte of a command.
-            starts.into_iter().for_each(|start| bytes[start + 1] |= ROUNDS);
-            let checksum = crc32c::crc32c(&bytes);
-            self.payload = Payload::new(bytes, checksum);
-        }
+        self.set_flag(Op::IncrByFloat, ROUNDS);
     }
 }
 

@@ -8,7 +8,7 @@ use crate::command::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::command::row::Mark;
 use crate::command::selection::Selection;
 use crate::command::tag::{SessionTag, TAG_BYTES};
-use crate::command::{Command, CommandId, Once, Scope, Spec, dump, lookup, parse};
+use crate::command::{Command, CommandId, Once, Scope, Spec, lookup, parse};
 use crate::{Database, Reply, SlotId, WallMillis};
 
 /// Decodes a command on keys. `args[0]` is its name; `at` is the time it arrived.
@@ -151,12 +151,13 @@ fn check_sizes(spec: &Spec, args: &[&[u8]], tag_bytes: usize) -> Result<(), Comm
         return Ok(());
     }
     let mut keys = spec.key_positions(args.len()).peekable();
-    let slack = if spec.row().signature.has_dump { dump::OVERHEAD_BYTES } else { 0 };
+    // The parser checks the strings inside a payload.
+    let has_dump = spec.row().signature.has_dump;
     for (i, arg) in args.iter().enumerate().skip(1) {
         if keys.next_if_eq(&i).is_some() && arg.len() > KEY_BYTES_MAX {
             return Err(CommandError::KeyTooLong);
         }
-        if arg.len() > VALUE_BYTES_MAX + slack {
+        if arg.len() > VALUE_BYTES_MAX && !has_dump {
             return Err(CommandError::ValueTooLong);
         }
     }

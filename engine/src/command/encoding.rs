@@ -11,7 +11,7 @@ use coracle_raft::Payload;
 
 use crate::command::Command;
 use crate::command::field;
-use crate::command::flags::{TAGGED, TIMED};
+use crate::command::flags::{ANY_TYPE, TAGGED, TIMED};
 use crate::command::forward_tag::{FORWARD_TAG_BYTES, HAS_FORWARD_TAG};
 use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
@@ -109,6 +109,32 @@ impl Command {
         fill(bytes);
         let checksum = crc32c::crc32c(bytes);
         Self { payload: Payload::new(shared, checksum), slot, op, timeout: None }
+    }
+
+    /// Sets [`ANY_TYPE`] in a `DUMP`, or in those of a transaction.
+    pub(crate) fn dump_any_type(&mut self) {
+        self.set_flag(Op::Dump, ANY_TYPE);
+    }
+
+    /// Sets a flag if it has this operation, or in those parts of a transaction that have it.
+    #[inline]
+    pub(super) fn set_flag(&mut self, op: Op, flag: u8) {
+        let starts: Vec<usize> = match self.op {
+            own if own == op => vec![0],
+            Op::Exec => {
+                let view = self.view();
+                let starts = view.part_ranges().map(|(start, _)| start);
+                starts.filter(|&start| op_of(&view.bytes[start..]) == Some(op)).collect()
+            }
+            _ => return,
+        };
+        if !starts.is_empty() {
+            let mut bytes = self.payload.bytes().to_vec();
+            // The flags are the second byte of a command.
+            starts.into_iter().for_each(|start| bytes[start + 1] |= flag);
+            let checksum = crc32c::crc32c(&bytes);
+            self.payload = Payload::new(bytes, checksum);
+        }
     }
 }
 

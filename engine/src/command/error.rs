@@ -25,6 +25,8 @@ pub(crate) enum CommandError {
     CommandTooLong(usize),
     NoSuchKey,
     BusyKey,
+    /// The payload of `RESTORE` has the right checksum, but holds no possible value.
+    BadPayload,
     WrongType,
     /// An error with a code of its own, such as `NOGROUP`: its whole text.
     Coded(Cow<'static, str>),
@@ -77,6 +79,7 @@ impl fmt::Display for CommandError {
             }
             Self::NoSuchKey => f.write_str("ERR no such key"),
             Self::BusyKey => f.write_str("BUSYKEY Target key name already exists."),
+            Self::BadPayload => f.write_str("ERR Bad data format"),
             Self::WrongType => {
                 f.write_str("WRONGTYPE Operation against a key holding the wrong kind of value")
             }

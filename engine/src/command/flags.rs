@@ -83,6 +83,19 @@ pub(crate) mod splice {
     pub(crate) const GROWS: u8 = 32;
 }
 
+/// Flags of `Op::Restore` and `Op::AppendPiece`.
+pub(crate) mod restore {
+    /// The bits with the kind of the collection, which is one of the next five.
+    pub(crate) const KIND: u8 = 7;
+    pub(crate) const HASH: u8 = 1;
+    pub(crate) const LIST: u8 = 2;
+    pub(crate) const SET: u8 = 3;
+    pub(crate) const SORTED_SET: u8 = 4;
+    pub(crate) const STREAM: u8 = 5;
+    /// `Op::Restore`: also if the key exists.
+    pub(crate) const REPLACE: u8 = 8;
+}
+
 /// Flags of the operations that pick random elements.
 pub(crate) mod random {
     /// The client has given a count, and gets a list.
@@ -144,6 +157,10 @@ pub(crate) mod ttl {
 /// Flag of `Op::IncrByFloat`: both numbers are rounded to 17 decimal places. Without it they are
 /// truncated, as nodes below feature level 2 do with or without it.
 pub(crate) const ROUNDS: u8 = 1;
+
+/// Flag of `Op::Dump`: a collection is dumped too. Without it that is an error, as on nodes below
+/// feature level 5. Each replica computes the reply that a session saves, so they must agree.
+pub(crate) const ANY_TYPE: u8 = 1;
 
 /// Flag of `Op::BitField` and `Op::BitFieldRead`: reply with the only field, not with a list.
 pub(crate) const SINGLE: u8 = 1;

@@ -13,7 +13,7 @@ mod declare;
 mod decode;
 pub mod docs;
 pub(crate) mod double;
-pub(crate) mod dump;
+pub(crate) mod elements;
 pub(crate) mod encoding;
 pub(crate) mod error;
 pub(crate) mod field;

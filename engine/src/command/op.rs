@@ -2,7 +2,7 @@
 
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
-use crate::command::flags::{ONE_DATABASE, TIMED, set, splice, stream};
+use crate::command::flags::{ANY_TYPE, ONE_DATABASE, TIMED, set, splice, stream};
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
@@ -52,6 +52,11 @@ impl Op {
             || matches!(self.properties().cost, Cost::Quadratic | Cost::Heavy)
     }
 
+    /// Whether its reply is about as long as the collection of its key, if the key has one.
+    pub(crate) const fn returns_whole_collection(self) -> bool {
+        matches!(self, Self::Dump)
+    }
+
     /// Whether it may have more than one key.
     pub(crate) const fn is_multi_key(self) -> bool {
         let signature = &self.definition().signature;
@@ -76,7 +81,7 @@ impl CommandView<'_> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
-        if self.op == Op::Backup {
+        if self.op == Op::Backup || self.dumps_any_type() {
             return FeatureLevel::V5;
         }
         let extends = self.op == Op::Prepare && self.flags & EXTENDS != 0;
@@ -116,12 +121,17 @@ impl CommandView<'_> {
 
     /// For a command without parts: whether the rows of its keys' collections matter.
     pub(crate) const fn needs_rows(&self) -> bool {
-        matches!(self.old(), Old::Rows | Old::Elements)
+        matches!(self.old(), Old::Rows | Old::Elements) || self.dumps_any_type()
+    }
+
+    /// Whether it is a `DUMP` that returns the elements of a collection as well as a string.
+    const fn dumps_any_type(&self) -> bool {
+        matches!(self.op, Op::Dump) && self.flags & ANY_TYPE != 0
     }
 
     /// Whether the reply contains elements of its keys' collections.
     pub(crate) fn returns_elements(&self) -> bool {
-        self.steps().any(|step| step.old() == Old::Elements)
+        self.steps().any(|step| step.old() == Old::Elements || step.dumps_any_type())
     }
 
     /// Whether it, or one of its parts, can change a key.

@@ -22,7 +22,7 @@ pub(crate) enum Arg {
     // Only from clients.
     /// A key that some subcommands have.
     OptionalKey,
-    /// The payload of `DUMP`, which is a little longer than its value.
+    /// The payload of `DUMP`, which may be longer than any one string in it.
     Dump,
 
     // Only in encoded commands.

@@ -1174,13 +1174,23 @@ commands {
         { access: Read, on: Coordinator, old: Elements, growth: Never, cost: Heavy, joins: false };
     Dump "dump" "2.6.0" V1 Generic Slow []
         "Returns a value in the format that RESTORE takes, here or in Redis."
-        (key: Key) tips["nondeterministic_output"] op(Dump = 54) => generic::dump
+        (key: Key) tips["nondeterministic_output"]
+        op(Dump = 54, (key: Key, flags: Flags)) => generic::dump
         { access: Read, on: Shard, old: Returned, growth: Never, cost: Linear, joins: false };
-    Restore "restore" "2.6.0" V1 Generic Slow [AclDangerous]
-        "Creates a key from what DUMP returned for a string, here or in Redis."
+    Restore "restore" "2.6.0" V5 Generic Slow [AclDangerous]
+        "Creates a key from what DUMP returned, here or in Redis."
         (key: Key, ttl: Integer, payload: Dump)
         "key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"
-        parse(generic::restore) like(Set);
+        parse(restore::restore)
+        op(Restore = 197, (key: Key, flags: Flags, expiry: Expiry, element: Rest))
+        => restore::restore
+        { access: Write, on: Shard, old: Metadata, growth: Replaces, cost: Constant, joins: false };
+    KvAppend "kv.append" "0.1.0" V5 Generic Slow [NoScript]
+        "Adds a further piece to a collection that RESTORE has begun."
+        (key: Key, position: Integer, payload: Dump) parse(restore::append)
+        op(AppendPiece = 198, (key: Key, flags: Flags, position: Integer, element: Rest))
+        => restore::append
+        { access: Write, on: Shard, old: Rows, growth: Appends, cost: Constant, joins: false };
     Object "object" "2.2.3" V1 Generic Slow []
         "Describes the value of a key."
         (subcommand: Bytes, key: OptionalKey) "ENCODING key | REFCOUNT key | HELP"

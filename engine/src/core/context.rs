@@ -169,11 +169,19 @@ impl Context {
         /// How many elements a reply has is not known before it is made. This much for each keeps
         /// a pipeline from asking for thousands of long replies at once.
         const ELEMENTS_BYTES: usize = 64 << 10;
-        if command.op().properties().old == Old::Elements {
+        let rows = || {
             let (slot, key) = (command.slot(), command.view().first_key().unwrap_or_default());
             let group = self.groups.get(self.config.map.group_of_slot(slot));
-            let rows = group.and_then(|it| it.store.bucket(slot)?.peek(key)?.value().collection());
-            return rows.map_or(0, |it| it.bytes().min(ELEMENTS_BYTES.max(it.bytes() / it.len())));
+            group.and_then(|it| it.store.bucket(slot)?.peek(key)?.value().collection())
+        };
+        if command.op().properties().old == Old::Elements {
+            return rows()
+                .map_or(0, |it| it.bytes().min(ELEMENTS_BYTES.max(it.bytes() / it.len())));
+        }
+        if command.op().returns_whole_collection()
+            && let Some(rows) = rows()
+        {
+            return rows.bytes().min(REPLY_BYTES_MAX);
         }
         if self.groups.totals().long == 0 {
             return 0;

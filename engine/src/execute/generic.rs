@@ -1,9 +1,11 @@
 //! Handlers of the commands on keys of any type.
 
+use coracle_rdb::payload;
+
 use crate::Reply;
-use crate::command::dump;
 use crate::command::error::CommandError;
-use crate::command::flags::{IF_ABSENT, describe, expire, ttl};
+use crate::command::flags::{ANY_TYPE, IF_ABSENT, describe, expire, ttl};
+use crate::execute::collections::restore;
 use crate::execute::keys::Keys;
 use crate::execute::operands::{Expiry, KeyList};
 use crate::execute::stop::{CommandResult, Stop};
@@ -106,14 +108,17 @@ fn transfer(
     Ok(!is_refused)
 }
 
-pub(super) fn dump(keys: &Keys<'_>, key: &[u8]) -> CommandResult {
+pub(super) fn dump(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult {
     if let Some(collection) = keys.entry(key)?.and_then(Entry::collection) {
+        if flags & ANY_TYPE != 0 {
+            return Ok(restore::dump(collection, keys.budget())?);
+        }
         let name = collection.kind().name();
         Err(CommandError::other(format!("DUMP of a {name} is not supported; only strings are")))?;
     }
     match keys.string(key)? {
         None => Ok(Reply::Null),
-        value => Ok(Reply::Bulk(dump::serialize(&keys.bytes(value)?))),
+        value => Ok(Reply::Bulk(payload::encode_string(&keys.bytes(value)?))),
     }
 }
 

@@ -89,6 +89,9 @@ impl Workspace {
         }
         // Only the result is logged, so this needs no feature level.
         command.round_decimals();
+        if self.setting.level >= FeatureLevel::V5 {
+            command.dump_any_type();
+        }
         let view = command.view();
         if self.setting.level < FeatureLevel::NEWEST {
             self.check_level(view.level(), "this command works")?;

@@ -15,7 +15,7 @@ use crate::store::mix;
 /// Bytes of strings that may be gone through.
 const STRING_BYTES_MAX: usize = 512 << 20;
 /// Elements that may be changed one by one.
-const CHANGED_MAX: usize = 250_000;
+pub(super) const CHANGED_MAX: usize = 250_000;
 /// Elements that may be looked at or returned.
 const SEARCHED_MAX: usize = 4_000_000;
 /// So many bytes of an element count as one more element.
@@ -94,7 +94,13 @@ impl WorkBudget {
     /// As [`WorkBudget::search`], for one element that takes as long as so many bytes.
     #[inline]
     pub(super) fn search_bytes(&self, bytes: usize) -> Result<(), CommandError> {
-        self.searched.update(|before| before + 1 + bytes / ELEMENT_BYTES);
+        self.search_many(1, bytes)
+    }
+
+    /// As [`WorkBudget::search`], for `count` elements that have so many bytes together.
+    #[inline]
+    pub(super) fn search_many(&self, count: usize, bytes: usize) -> Result<(), CommandError> {
+        self.searched.update(|before| before + count + bytes / ELEMENT_BYTES);
         if self.searched.get() <= SEARCHED_MAX {
             return Ok(());
         }

@@ -101,8 +101,9 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
             version < (7, 2) && a.starts_with("ERR Unbalanced") && b.starts_with("ERR Unbalanced")
         }
         // The version in the payload, and so its checksum.
-        ("DUMP", Bulk(a), Bulk(b)) => a[..a.len() - 10] == b[..b.len() - 10],
-        ("DUMP", Error(error), Bulk(payload)) => payload[0] != 0 && !error.starts_with("WRONGTYPE"),
+        ("DUMP", Bulk(a), Bulk(b)) if a[0] == 0 => a[..a.len() - 10] == b[..b.len() - 10],
+        // The encodings of collections differ. `payloads.rs` compares what they hold.
+        ("DUMP", Bulk(_), Bulk(payload)) => payload[0] != 0,
         ("MEMORY", Integer(a), Integer(b)) => *a > 0 && *b > 0,
         // Redis also measures a key that has expired and is not removed yet.
         ("MEMORY", Null, Integer(_)) => true,

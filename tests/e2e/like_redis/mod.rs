@@ -27,7 +27,7 @@ use crate::common::{Cluster, Options, wait_until};
 const SEEDS: Range<u64> = 0..102;
 
 /// Commands on keys that Redis 7 lacks, and that no form stands for.
-const NOT_IN_REDIS: &[CommandId] = &[];
+const NOT_IN_REDIS: &[CommandId] = &[CommandId::KvAppend];
 
 /// Each call on an empty key would wait for a timeout. `blocking.rs` has their replies.
 const BLOCKING: &[CommandId] = {

@@ -2,10 +2,9 @@
 
 use crate::Database;
 use crate::command::arguments::{Arguments, integer};
-use crate::command::dump;
 use crate::command::encoding::Header;
 use crate::command::error::{CommandError, excerpt};
-use crate::command::flags::{IF_ABSENT, describe, expire, set};
+use crate::command::flags::{IF_ABSENT, describe, expire};
 use crate::command::parse::Parsed;
 use crate::command::parse::expiry::Unit;
 use crate::command::selection::{Selection, stored_key};
@@ -101,39 +100,6 @@ fn transfer(header: Header, source: (Database, &[u8]), target: (Database, &[u8])
         return Err(CommandError::other("source and destination objects are the same"));
     }
     Ok(header.encode(&[&stored_key(source.0, source.1)?, &stored_key(target.0, target.1)?]))
-}
-
-/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, as a `SET`.
-pub(super) fn restore(mut args: Arguments<'_>, mut header: Header) -> Parsed {
-    let [key, ttl, payload] = args.array()?;
-    header.flags = set::NX | set::BUSY;
-    let (mut unit, mut has_idle, mut has_freq) = (Unit::PX, false, false);
-    loop {
-        if args.keyword("replace") {
-            header.flags = 0;
-        } else if args.keyword("absttl") {
-            unit = Unit::PXAT;
-        } else if !has_freq && args.keyword("idletime") {
-            // Both are only checked: they guide eviction, and no key is ever evicted.
-            has_idle = true;
-            if args.integer()? < 0 {
-                return Err(CommandError::other("Invalid IDLETIME value, must be >= 0"));
-            }
-        } else if !has_idle && args.keyword("freq") {
-            has_freq = true;
-            if !(0..=255).contains(&args.integer()?) {
-                return Err(CommandError::other("Invalid FREQ value, must be >= 0 and <= 255"));
-            }
-        } else {
-            break args.finish()?;
-        }
-    }
-    match integer(ttl)? {
-        ..0 => return Err(CommandError::other("Invalid TTL value, must be >= 0")),
-        0 => {}
-        number => header = unit.apply(number, args.spec.name, header)?,
-    }
-    Ok(header.encode(&[key, &dump::deserialize(payload)?]))
 }
 
 /// `OBJECT ENCODING | REFCOUNT | IDLETIME | FREQ key`, and `OBJECT HELP`.

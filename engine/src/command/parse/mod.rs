@@ -13,6 +13,7 @@ mod geo;
 mod hash;
 mod keyspace;
 mod list;
+mod restore;
 mod set;
 mod sort;
 mod sorted_set;

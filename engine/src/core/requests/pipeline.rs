@@ -49,6 +49,9 @@ impl Core {
         if self.ctx.config.map.level() >= FeatureLevel::V2 {
             request.command.round_decimals();
         }
+        if self.ctx.config.map.level() >= FeatureLevel::V5 {
+            request.command.dump_any_type();
+        }
         if request.command.slot() == SlotId::CONTROLLER {
             // It has no slot that a client could be redirected to.
             request.via = Via::Plain;

@@ -9,6 +9,7 @@ pub(super) mod hash;
 pub(super) mod hyperloglog;
 pub(super) mod list;
 pub(super) mod pieces;
+pub(super) mod restore;
 pub(super) mod set;
 pub(super) mod set_algebra;
 mod shared;

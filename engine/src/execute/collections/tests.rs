@@ -10,11 +10,11 @@ use crate::execute::log_command::LogCommand;
 use crate::execute::read::{self, Occasion};
 use crate::execute::values::Values;
 use crate::reply::ErrorKinds;
-use crate::store::Store;
+use crate::store::{Collection, Store};
 use crate::testing::map_of;
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
-use crate::{Reply, WallMillis, execute};
+use crate::{Reply, SlotId, WallMillis, execute};
 
 /// One replica of a shard with one bucket.
 pub(super) struct Shard {
@@ -32,7 +32,7 @@ impl Shard {
 
     pub(super) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> Reply {
         let args: Vec<_> = args.iter().map(AsRef::as_ref).collect();
-        decode(&args, WallMillis(self.now_ms)).map_or_else(|error| error, |it| self.execute(&it))
+        decode(&args, WallMillis(self.now_ms)).map_or_else(|error| error, |it| self.execute(it))
     }
 
     /// The reply to a line of words, as [`show`] has it.
@@ -55,12 +55,18 @@ impl Shard {
         let at = WallMillis(self.now_ms);
         let part = |line: &&str| decode(&Vec::from_iter(line.split(' ').map(str::as_bytes)), at);
         let parts: Vec<_> = lines.iter().map(|line| part(line).expect(line)).collect();
-        let Reply::Array(replies) = self.execute(&transaction(&[], &parts, at)) else { panic!() };
+        let Reply::Array(replies) = self.execute(transaction(&[], &parts, at)) else { panic!() };
         replies
     }
 
+    /// The collection of a key, if it has one.
+    pub(super) fn collection(&self, key: &[u8]) -> Option<&Collection> {
+        Some(self.store.bucket(SlotId::of_key(key))?.peek(key)?.value().collection()?)
+    }
+
     /// Operations for a coordinator run in the bucket too.
-    fn execute(&mut self, command: &Command) -> Reply {
+    fn execute(&mut self, mut command: Command) -> Reply {
+        command.dump_any_type();
         let clock = self.store.clock().at(self.now_ms);
         self.store.set_clock(clock);
         self.index = self.index.next();
@@ -152,7 +158,7 @@ fn commands_on_strings_and_on_collections_refuse_each_others_keys() {
                  HGET s a,HSET s a 1,HLEN s,HSCAN s 0";
     shard.check(&[("SET s x", "OK"), ("MGET h s", "[nil x]"), ("SETNX h x", "0")]);
     wrong.split(',').for_each(|line| shard.check(&[(line, "-WRONGTYPE")]));
-    shard.check(&[("HGETALL h", "{0 v0}"), ("DUMP h", "-ERR DUMP of a hash"), ("SET h x", "OK")]);
+    shard.check(&[("HGETALL h", "{0 v0}"), ("SET h x", "OK")]);
     shard.check(&[("TYPE h", "string")]);
 }
 

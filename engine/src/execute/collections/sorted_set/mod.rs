@@ -8,7 +8,7 @@ mod tests;
 use std::ops::Range;
 
 pub(in crate::execute) use algebra::{combine, combine_store, count_common};
-pub(in crate::execute) use rows::{Entry, SortedSet, build};
+pub(in crate::execute) use rows::{Entry, SortedSet, build, put_all};
 
 use crate::Reply;
 use crate::command::encoding::EncodedArgs;

@@ -102,12 +102,26 @@ pub(in crate::execute) fn build<'a>(
     let mut rows = Vec::with_capacity(2 * entries.len());
     for (member, score) in entries {
         budget.search(member)?;
-        let score = Score::new(score);
-        rows.push(MEMBERS.row(member, &score.to_bytes()).to_vec());
-        rows.push(score_row(score, member).to_vec());
+        rows.extend(both_rows(member, Score::new(score)));
     }
     rows.sort_unstable();
     Ok(Collection::from_rows(Kind::SortedSet, rows))
+}
+
+/// Adds distinct members, or gives them these scores.
+pub(in crate::execute) fn put_all(rows: &mut Editor<'_>, entries: &[(&[u8], Score)]) {
+    if rows.is_empty() {
+        let mut all = Vec::from_iter(entries.iter().flat_map(|&(it, score)| both_rows(it, score)));
+        all.sort_unstable();
+        return rows.insert_all(0, &Vec::from_iter(all.iter().map(Vec::as_slice)));
+    }
+    for &(member, score) in entries {
+        match SortedSet(rows).find(member) {
+            Ok((_, old)) if old == score => {}
+            Ok(found) => update(rows, found, member, score),
+            Err(place) => insert(rows, place, member, score),
+        }
+    }
 }
 
 /// Adds a member at the place that [`SortedSet::find`] gave.
@@ -167,6 +181,10 @@ pub(super) fn remove_ranks(
 /// The score at the start of these bytes.
 pub(super) fn score_of(bytes: &[u8]) -> Score {
     Score::from_bytes(*bytes.first_chunk().expect("each row has a score"))
+}
+
+fn both_rows(member: &[u8], score: Score) -> [Vec<u8>; 2] {
+    [MEMBERS.row(member, &score.to_bytes()).to_vec(), score_row(score, member).to_vec()]
 }
 
 fn score_row(score: Score, member: &[u8]) -> RowBuffer {

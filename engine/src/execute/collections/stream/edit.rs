@@ -18,7 +18,7 @@ pub(super) fn edit<R>(
     keys.edit(key, Kind::Stream, |rows| Ok(change(&mut StreamEditor(rows))))
 }
 
-pub(super) struct StreamEditor<'a, 'b>(&'a mut Editor<'b>);
+pub(super) struct StreamEditor<'a, 'b>(pub(super) &'a mut Editor<'b>);
 
 impl StreamEditor<'_, '_> {
     pub(super) fn view(&self) -> Stream<'_> {
@@ -37,6 +37,18 @@ impl StreamEditor<'_, '_> {
         let entries_added = head.entries_added.saturating_add(1);
         self.put_head(Head { last_id: id, entries_added, ..head });
         self.0.insert(self.0.len(), Entry::encode(id, strings).as_bytes());
+    }
+
+    /// Adds entries with ascending ids after all others. The caller then puts a head for them.
+    pub(super) fn append_all<'s>(
+        &mut self,
+        entries: impl Iterator<Item = (StreamId, impl Iterator<Item = &'s [u8]>)>,
+    ) {
+        if !self.view().exists() {
+            self.put_head(Head::default());
+        }
+        let rows = Vec::from_iter(entries.map(|(id, strings)| Entry::encode(id, strings)));
+        self.0.insert_all(self.0.len(), &Vec::from_iter(rows.iter().map(Row::as_bytes)));
     }
 
     /// Returns whether there was such an entry.
@@ -77,13 +89,24 @@ impl StreamEditor<'_, '_> {
         now_ms: i64,
         is_active: bool,
     ) -> Serial {
+        self.put_consumer(group, name, now_ms, |old| if is_active { Some(now_ms) } else { old })
+    }
+
+    /// Sets the times of a consumer, and creates it if it is new. `active_ms` gets the old time.
+    pub(super) fn put_consumer(
+        &mut self,
+        group: Serial,
+        name: &[u8],
+        seen_ms: i64,
+        active_ms: impl FnOnce(Option<i64>) -> Option<i64>,
+    ) -> Serial {
         let old = self.view().consumer(group, name);
         let serial = old.map_or_else(|| self.new_serial(), |old| old.serial);
         if old.is_none() {
             self.put(Row::of_consumer(Tag::ConsumerName, group, serial), |row| row.bytes(name));
         }
-        let active_ms = if is_active { Some(now_ms) } else { old.and_then(|old| old.active_ms) };
-        let consumer = Consumer { serial, seen_ms: now_ms, active_ms };
+        let active_ms = active_ms(old.and_then(|old| old.active_ms));
+        let consumer = Consumer { serial, seen_ms, active_ms };
         self.put(Consumer::prefix(group, name), |prefix| consumer.encode(prefix));
         serial
     }

@@ -11,6 +11,7 @@ mod info;
 mod lag;
 mod pieces;
 mod read;
+mod restore;
 mod rows;
 mod view;
 
@@ -23,6 +24,7 @@ pub(in crate::execute) use groups::{ack, group, pending};
 pub(in crate::execute) use info::info;
 pub(super) use pieces::cut;
 pub(in crate::execute) use read::{count_after, count_undelivered, read, read_group};
+pub(super) use restore::restore;
 
 use crate::Reply;
 use crate::command::error::{CommandError, excerpt};

@@ -13,8 +13,10 @@ use super::view::Stream;
 use crate::execute::collections::pieces::Room;
 use crate::store::Collection;
 
-/// Stands for the id and the numbers of an element in the size of a piece.
-const NUMBERS: &[u8] = &[0; 16];
+/// Stand for the ids and numbers of an element in the size of a piece. They are no shorter than in
+/// an encoded `RESTORE`.
+const NUMBERS: &[u8] = &[0; 21];
+const PENDING: &[u8] = &[0; 33];
 
 /// See [`crate::execute::collections::pieces::cut`].
 pub(in crate::execute::collections) fn cut(
@@ -94,7 +96,7 @@ fn consumers(
             return (consumers, Some(start));
         }
         let rest = skip(&owned, from.saturating_sub(start + 1));
-        let pending = stream.0.range(rest.clone()).take_while(|_| room.take([NUMBERS; 2]));
+        let pending = stream.0.range(rest.clone()).take_while(|_| room.take([PENDING]));
         let pending = Vec::from_iter(pending.map(|row| {
             let it = stream.pending(group, owned_id(row)).expect("an owned entry is pending");
             let (delivered_at_ms, deliveries) = (it.delivery.at_ms, it.delivery.count);

@@ -1,0 +1,155 @@
+//! `DUMP` and `RESTORE` of collections, and `KV.APPEND`, which adds further pieces.
+//!
+//! The elements come from a payload that anybody may have made. All that the other handlers assume
+//! about rows is checked here, before the first change.
+
+use std::sync::Arc;
+
+use crate::Reply;
+use crate::command::encoding::EncodedArgs;
+use crate::command::error::CommandError;
+use crate::command::flags::restore::{KIND, REPLACE};
+use crate::command::span::Score;
+use crate::command::{COMMAND_BYTES_MAX, KEY_BYTES_MAX};
+use crate::execute::collections::pieces::{Room, cut};
+use crate::execute::collections::shared::{FieldRows, to_count};
+use crate::execute::collections::{sorted_set, stream};
+use crate::execute::keys::Keys;
+use crate::execute::operands::Expiry;
+use crate::execute::stop::CommandResult;
+use crate::execute::work_budget::{CHANGED_MAX, WorkBudget};
+use crate::store::{Collection, Editor, Garbage, Kind};
+
+/// Bytes of a payload, and of its elements, that leave a `RESTORE` room for any key and options.
+const DUMP_BYTES_MAX: usize = COMMAND_BYTES_MAX - 2 * KEY_BYTES_MAX;
+
+/// The reply of `DUMP`, if `RESTORE` can take it.
+pub(in crate::execute) fn dump(
+    collection: &Collection,
+    budget: &WorkBudget,
+) -> Result<Reply, CommandError> {
+    budget.search_bytes(0)?;
+    let mut room = Room::new(CHANGED_MAX, DUMP_BYTES_MAX);
+    let (value, next) = cut(collection, 0, &mut room);
+    budget.search_many(room.elements, room.bytes)?;
+    let is_whole = next.is_none() && room.bytes <= DUMP_BYTES_MAX;
+    match is_whole.then(|| coracle_rdb::payload::encode(&value)) {
+        Some(payload) if payload.len() <= DUMP_BYTES_MAX => budget.element(Reply::Bulk(payload)),
+        _ => Err(CommandError::other(format!(
+            "the {} is too large for DUMP, which returns at most {CHANGED_MAX} elements and \
+             {DUMP_BYTES_MAX} bytes; use 'coracle export'",
+            collection.kind().name()
+        ))),
+    }
+}
+
+/// `RESTORE` of a collection.
+pub(in crate::execute) fn restore(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    flags: u8,
+    expiry: Expiry,
+    elements: EncodedArgs<'_>,
+) -> CommandResult {
+    if flags & REPLACE == 0 && keys.entry(key)?.is_some() {
+        return Err(CommandError::BusyKey.into());
+    }
+    let mut collection = Arc::new(Collection::new(kind(flags)?));
+    let garbage = &mut Garbage::default();
+    add(&mut Editor::new(&mut collection, garbage, None), 0, elements, keys.budget())?;
+    if collection.is_empty() {
+        return Err(CommandError::BadPayload.into());
+    }
+    keys.store(key, Arc::unwrap_or_clone(collection));
+    if expiry.unix_ms != 0 {
+        keys.set_expiry(key, keys.deadline(expiry));
+    }
+    Ok(Reply::OK)
+}
+
+/// `KV.APPEND`.
+pub(in crate::execute) fn append(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    flags: u8,
+    position: i64,
+    elements: EncodedArgs<'_>,
+) -> CommandResult {
+    if keys.entry(key)?.is_none() {
+        return Ok(Reply::Integer(0));
+    }
+    let budget = keys.budget();
+    keys.edit(key, kind(flags)?, |rows| add(rows, to_count(position), elements, budget))?;
+    Ok(Reply::Integer(1))
+}
+
+/// How many elements of a piece at `position` are among the `len` that its list or stream has.
+pub(super) fn repeated(len: usize, position: usize) -> Result<usize, CommandError> {
+    len.checked_sub(position).ok_or_else(|| {
+        CommandError::other(format!(
+            "an earlier piece is missing: this one begins at element {position}, but the key has \
+             only {len}; send the pieces in their order"
+        ))
+    })
+}
+
+fn kind(flags: u8) -> Result<Kind, CommandError> {
+    Kind::from_code(flags & KIND).ok_or(CommandError::BadPayload)
+}
+
+/// Adds a piece that follows `position` elements.
+fn add(
+    rows: &mut Editor<'_>,
+    position: usize,
+    mut args: EncodedArgs<'_>,
+    budget: &WorkBudget,
+) -> Result<(), CommandError> {
+    budget.search_many(args.len(), args.clone().map(<[u8]>::len).sum())?;
+    let kind = rows.kind();
+    match kind {
+        Kind::Stream => return stream::restore(rows, position, args, budget),
+        Kind::List | Kind::Set => budget.change(args.len())?,
+        _ if args.len().is_multiple_of(2) => budget.change(args.len() / 2)?,
+        _ => return Err(CommandError::BadPayload),
+    }
+    if kind == Kind::List {
+        let new = Vec::from_iter(args.skip(repeated(rows.len(), position)?));
+        rows.insert_all(rows.len(), &new);
+        return Ok(());
+    }
+    let pair = || args.next().zip(if kind == Kind::Set { Some(&[][..]) } else { args.next() });
+    let mut pairs = Vec::from_iter(std::iter::from_fn(pair));
+    pairs.sort_unstable_by_key(|&(field, _)| field);
+    if pairs.windows(2).any(|two| two[0].0 == two[1].0) {
+        return Err(CommandError::BadPayload);
+    }
+    if kind == Kind::SortedSet {
+        let entry = |(member, score)| Some((member, Score::decode(score)?));
+        let entries: Option<Vec<_>> = pairs.into_iter().map(entry).collect();
+        sorted_set::put_all(rows, &entries.ok_or(CommandError::BadPayload)?);
+    } else {
+        put_fields(rows, &pairs);
+    }
+    Ok(())
+}
+
+/// Adds distinct fields with their payloads to a hash or set, in place of those that it has.
+fn put_fields(rows: &mut Editor<'_>, pairs: &[(&[u8], &[u8])]) {
+    let row =
+        |&(field, payload): &(_, &[u8])| (FieldRows::UNTAGGED.row(field, payload), payload.len());
+    if rows.is_empty() {
+        let mut all = Vec::from_iter(pairs.iter().map(|pair| row(pair).0.to_vec()));
+        all.sort_unstable();
+        return rows.insert_all(0, &Vec::from_iter(all.iter().map(Vec::as_slice)));
+    }
+    for (row, payload_len) in pairs.iter().map(row) {
+        match rows.find(&row[..row.len() - payload_len]) {
+            Ok((_, old)) if old == &row[..] => {}
+            Ok((rank, _)) => rows.replace(rank, &row),
+            Err(rank) => rows.insert(rank, &row),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
