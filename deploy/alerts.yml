@@ -62,3 +62,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from those of other nodes. Start a time service."
+
+      # Silent until the first backup. The limit fits a daily one.
+      - alert: CoracleBackupTooOld
+        expr: time() - max by (job) (coracle_last_backup_time_seconds != 0) > 26 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is {{ $value | humanizeDuration }} old. Check what runs coracle backup create."

@@ -21,7 +21,7 @@ pub(crate) const READS: &str = "\
 
 /// Read-only commands on all keys.
 pub(crate) const KEYSPACE_READS: &str = "\
-    DBSIZE KEYS RANDOMKEY SCAN";
+    DBSIZE KEYS RANDOMKEY SCAN KV.BACKUP";
 
 /// Commands with a word before their first key.
 pub(crate) const WITH_SUBCOMMAND: &str = "\

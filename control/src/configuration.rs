@@ -49,6 +49,22 @@ pub struct Configuration {
     /// The feature level that all nodes support. Only the cluster itself raises it.
     #[serde(default, skip_serializing_if = "FeatureLevel::is_implied")]
     pub level: FeatureLevel,
+    /// The restore or import that is under way, during which other clients reach no keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loading: Option<Loading>,
+}
+
+/// An unfinished restore or import.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Loading {
+    /// Names the content that is loaded.
+    pub source: String,
+    /// Unix time at which the first attempt began.
+    pub started_ms: u64,
+    /// Expiries move later by the time from this Unix time to `started_ms`.
+    pub paused_at_ms: Option<u64>,
+    /// The random id of the newest attempt. Only its connections reach keys.
+    pub loader: u64,
 }
 
 /// The nodes of the first start. They are the members of each group before its first entry.
@@ -193,6 +209,12 @@ impl Configuration {
         set.map_or(&[], Vec::as_slice)
     }
 
+    /// The id of the loader, while the cluster is loading.
+    #[inline]
+    pub fn loader(&self) -> Option<u64> {
+        self.loading.as_ref().map(|loading| loading.loader)
+    }
+
     /// The nodes that are about to be removed.
     pub fn leaving(&self) -> impl Iterator<Item = u32> {
         self.nodes.iter().filter(|(_, node)| node.state == NodeState::Leaving).map(|(&id, _)| id)
@@ -227,6 +249,8 @@ impl Configuration {
         }
         let shards = self.shards.len();
         require(self.level >= FeatureLevel::V1, "its feature level is 0")?;
+        let may_load = self.loading.is_none() || self.level >= FeatureLevel::V5;
+        require(may_load, "a load needs feature level 5")?;
         require((1..=256).contains(&self.cores), "it needs 1 to 256 cores")?;
         require((1..=16384).contains(&self.buckets), "it needs 1 to 16384 buckets")?;
         require((1..=self.buckets.into()).contains(&shards), "each shard needs a bucket")?;

@@ -33,8 +33,8 @@ mod sets;
 
 pub use change::{Change, ChangeError};
 pub use configuration::{
-    ALIVE_SECONDS, Configuration, Founders, InvalidConfiguration, Node, NodeState, Policy, Role,
-    Start,
+    ALIVE_SECONDS, Configuration, Founders, InvalidConfiguration, Loading, Node, NodeState, Policy,
+    Role, Start,
 };
 pub use level::FeatureLevel;
 pub use report::{CoreReport, Obstacle, Resources, ShardReport};

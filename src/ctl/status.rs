@@ -1,9 +1,9 @@
 //! The state of a cluster as text or JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use coracle_control::{NodeState, Resources};
+use coracle_control::{Loading, NodeState, Resources};
 use serde::Serialize;
 
 use super::cluster_report::{ClusterReport, Condition, Shard};
@@ -25,6 +25,8 @@ pub(super) struct Status {
     pub(super) remaining_bytes: u64,
     #[serde(flatten)]
     speed: Speed,
+    loading: Option<Loading>,
+    last_backup_ms: Option<u64>,
     nodes: BTreeMap<u32, NodeStatus>,
     broken_links: BTreeSet<[u32; 2]>,
     shards: Vec<ShardStatus>,
@@ -83,6 +85,8 @@ impl Status {
             unhealthy,
             remaining_bytes,
             speed: rates.speed(None),
+            loading: cluster.configuration.loading.clone(),
+            last_backup_ms: cluster.conditions.values().filter_map(|it| it.last_backup_ms).max(),
             nodes,
             broken_links: cluster.broken_links(),
             shards,
@@ -131,6 +135,26 @@ impl Status {
         let ails = if problems.is_empty() { "" } else { ", unhealthy" };
         line(&format!("configuration {config}: {counts}"))
             + &line(&format!("controller: {controller}{moves}{ails}"))
+            + &self.backups()
+    }
+
+    fn backups(&self) -> String {
+        let age = |unix_ms| {
+            let since = UNIX_EPOCH.elapsed().unwrap_or_default();
+            duration(since.saturating_sub(Duration::from_millis(unix_ms)).as_secs())
+        };
+        let mut text = String::new();
+        if let Some(unix_ms) = self.last_backup_ms {
+            text += &line(&format!("last backup: {} ago", age(unix_ms)));
+        }
+        if let Some(Loading { source, started_ms, .. }) = &self.loading {
+            text += &line(&format!("loading: {source}, begun {} ago", age(*started_ms)));
+            text += &line(
+                "clients are refused until that restore or import ends. If it was interrupted, run \
+                 it again, or send KV.LOAD ABANDON",
+            );
+        }
+        text
     }
 
     fn nodes(&self) -> String {
@@ -147,7 +171,8 @@ impl Status {
         let mut text = String::new();
         for (id, node) in &self.nodes {
             text.extend(node.error.iter().map(|why| line(&format!("node {id} is down: {why}"))));
-            let health = node.condition.health.iter().filter(|&health| health != "ok");
+            // The summary tells of a load.
+            let health = node.condition.health.iter().filter(|&it| it != "ok" && it != "loading");
             text.extend(health.map(|health| line(&format!("node {id} is not ready: {health}"))));
         }
         for [a, b] in &self.broken_links {

@@ -8,8 +8,14 @@ use crate::command::encoding::{Header, Op};
 use crate::command::flags::set;
 use crate::{SlotId, WallMillis};
 
-/// The controller's only other key: the counter of client ids for sessions.
-pub(crate) const CLIENTS_KEY: &[u8] = b"{config}/clients";
+/// The counter of client ids for sessions.
+const CLIENTS_KEY: &[u8] = b"{config}/clients";
+/// What a loader has stored about its progress.
+const PROGRESS_KEY: &[u8] = b"{config}/load";
+/// The Unix time of the last backup in milliseconds, as a little-endian u64.
+pub(crate) const BACKUP_KEY: &[u8] = b"{config}/backup";
+/// All keys of the controller that are no configurations.
+pub(crate) const OTHER_KEYS: [&[u8]; 3] = [CLIENTS_KEY, PROGRESS_KEY, BACKUP_KEY];
 
 /// The command that reads a configuration. Its answer is JSON, or null if there is none yet.
 pub fn read_configuration(number: u64, at: WallMillis) -> Command {
@@ -25,6 +31,26 @@ pub(crate) fn store_configuration(configuration: &Configuration, at: WallMillis)
 /// The command that counts one more client.
 pub(super) fn new_client(at: WallMillis) -> Command {
     Header::new(Op::NewClient, SlotId::CONTROLLER, at).encode(&[CLIENTS_KEY, &1i64.to_le_bytes()])
+}
+
+/// The command that reads how many client ids were handed out. Its answer is null if none was.
+pub fn read_client_count(at: WallMillis) -> Command {
+    Header::new(Op::Get, SlotId::CONTROLLER, at).encode(&[CLIENTS_KEY])
+}
+
+/// The command that reads what [`store_load_progress`] has stored last, or null.
+pub fn read_load_progress(at: WallMillis) -> Command {
+    Header::new(Op::Get, SlotId::CONTROLLER, at).encode(&[PROGRESS_KEY])
+}
+
+/// The command that stores the progress of a loader. The cluster must have feature level 5.
+pub fn store_load_progress(progress: &[u8], at: WallMillis) -> Command {
+    Header::new(Op::Set, SlotId::CONTROLLER, at).encode(&[PROGRESS_KEY, progress])
+}
+
+/// The command that stores the time of the last backup. The cluster must have feature level 5.
+pub fn store_last_backup(unix_ms: u64, at: WallMillis) -> Command {
+    Header::new(Op::Set, SlotId::CONTROLLER, at).encode(&[BACKUP_KEY, &unix_ms.to_le_bytes()])
 }
 
 fn key(number: u64) -> String {

@@ -47,8 +47,11 @@ mod wait;
 use coracle_raft::Payload;
 
 pub use arguments::parse_integer;
-pub use controller::read_configuration;
-pub(crate) use controller::{CLIENTS_KEY, store_configuration};
+pub(crate) use controller::{BACKUP_KEY, OTHER_KEYS, store_configuration};
+pub use controller::{
+    read_client_count, read_configuration, read_load_progress, store_last_backup,
+    store_load_progress,
+};
 pub use decode::{decode, decode_in, decode_once, decode_spec, unknown_command, wrong_arity};
 pub use double::format_double;
 pub use glob::matches as matches_pattern;

@@ -324,6 +324,20 @@ commands {
         "Reads a shard for coracle backup."
         (step: Bytes, slot: Integer) "MARK | SEAL | OPEN | READ | KEEP | END slot [argument ...]"
         scope(Keyspace) parse(keyspace::backup) like(Backup);
+    KvLoad "kv.load" "0.1.0" V5 Cluster Slow [Admin NoScript Loading]
+        "Serves a restore or an import, or abandons one."
+        (subcommand: Bytes) "subcommand [argument]" scope(Node)
+        subcommands {
+            "abandon" [] () => "Ends an unfinished restore or import, and keeps its keys.";
+            "attach" [] (loader: Integer) => "Makes the connection one of a loader.";
+            "followed" [] () => "Returns the newest configuration that all reachable nodes follow.";
+            "progress" [] () "[text]" => "Returns or stores the progress of a loader.";
+            "sessions" [] () => "Returns how many client ids the cluster has handed out.";
+            "help" [] () => "Describes the subcommands.";
+        };
+    KvNoteBackup "kv.notebackup" "0.1.0" V5 Cluster Slow [Admin NoScript Loading]
+        "Stores the Unix time of the last backup, for monitoring."
+        (milliseconds: Integer) scope(Node);
     Wait "wait" "3.0.0" V0 Delivery Slow [Blocking AclConnection]
         "Blocks until the given number of replicas have the earlier writes of the connection."
         (numreplicas: Integer, timeout: Integer)

@@ -6,7 +6,7 @@
 //! Not here: authentication (`AUTH` and `HELLO`, in `admin`).
 
 use coracle_engine::Reply;
-use coracle_engine::command::{Selection, Spec};
+use coracle_engine::command::{CommandId, Scope, Selection, Spec};
 
 /// The identity of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +52,27 @@ pub(crate) fn authorize(client: User, spec: &Spec, _args: &[&[u8]]) -> Result<()
     }
 }
 
+/// Whether a command is closed to all but the loader while the cluster is loading.
+pub(crate) fn is_closed_by_load(spec: &Spec) -> bool {
+    match spec.scope {
+        Scope::Node => false,
+        Scope::Transaction => matches!(spec.id, CommandId::Exec | CommandId::Watch),
+        Scope::Script => spec.id != CommandId::Script,
+        Scope::Data | Scope::Keyspace => !spec.has_flag("admin"),
+    }
+}
+
+/// The reply to such a command on a connection whose `loader` is not that of the cluster.
+pub(crate) fn refusal_by_load(loader: Option<u64>) -> Reply {
+    Reply::error(match loader {
+        Some(_) => "LOADING this connection belongs to a loader that does not hold the cluster",
+        None => {
+            "LOADING a restore or import is filling the cluster. If it was interrupted, run it \
+             again to finish it, or abandon it with KV.LOAD ABANDON"
+        }
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use coracle_engine::command::SPECS;
@@ -66,6 +87,14 @@ mod tests {
             let refusal = (!is_open).then(|| Reply::error("NOAUTH Authentication required."));
             assert_eq!(authorize(User::Anonymous, spec, &args).err(), refusal, "{}", spec.name);
             assert_eq!(authorize(User::Default, spec, &args), Ok(()), "{}", spec.name);
+        }
+    }
+
+    #[test]
+    fn a_load_closes_every_way_to_a_key() {
+        for spec in SPECS.iter().filter(|spec| !spec.has_flag("admin")) {
+            let has_keys = spec.has_flag("write") || spec.has_flag("readonly");
+            assert!(is_closed_by_load(spec) || !has_keys, "{}", spec.name);
         }
     }
 

@@ -23,6 +23,10 @@ pub enum ErrorKind<'a> {
     CrossSlot,
     /// `OOM`: the memory or disk budget is used up.
     OutOfMemory,
+    /// `LOADING`: a restore or an import holds the cluster, and this client is not its loader.
+    Loading,
+    /// `BUSYKEY`: the key of a `RESTORE` exists.
+    BusyKey,
     /// `NOAUTH`: the node needs a password.
     NoAuth,
     /// `WRONGPASS`: the password is wrong.
@@ -57,6 +61,8 @@ impl<'a> ErrorKind<'a> {
             "OUTDATED" => Self::Outdated,
             "CROSSSLOT" => Self::CrossSlot,
             "OOM" => Self::OutOfMemory,
+            "LOADING" => Self::Loading,
+            "BUSYKEY" => Self::BusyKey,
             "NOAUTH" => Self::NoAuth,
             "WRONGPASS" => Self::WrongPass,
             "ERR" if message == "syntax error" => Self::Syntax,
@@ -100,6 +106,8 @@ mod tests {
             ("OUTDATED", Outdated),
             ("CROSSSLOT Keys in request", CrossSlot),
             ("OOM command not allowed", OutOfMemory),
+            ("LOADING a restore or import is filling the cluster", Loading),
+            ("BUSYKEY Target key name already exists.", BusyKey),
             ("NOAUTH Authentication required.", NoAuth),
             ("WRONGPASS invalid username-password pair", WrongPass),
             ("ERR AUTH <password> called without any password", UnexpectedPassword),

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
+use std::time::{Duration, UNIX_EPOCH};
 
 use coracle_control::Change;
 use coracle_engine::Reply;
@@ -88,6 +89,17 @@ fn a_full_disk() {
     let Some((cluster, prometheus)) = watched("a_full_disk", 1, "--maxdisk 192MiB") else { return };
     fill(&cluster.nodes[0], 8, 512 << 10);
     prometheus.expect(&["CoracleDiskFull"]);
+}
+
+#[test]
+fn an_old_backup() {
+    let Some((cluster, prometheus)) = watched("an_old_backup", 1, "") else { return };
+    for (hours, alerts) in [(27, &["CoracleBackupTooOld"][..]), (25, &[])] {
+        let at = UNIX_EPOCH.elapsed().expect("after 1970") - Duration::from_hours(hours);
+        let note = format!("KV.NOTEBACKUP {}", at.as_millis());
+        wait_until("it is stored", || cluster.nodes[0].client().run(&note) == Reply::OK);
+        prometheus.expect(alerts);
+    }
 }
 
 fn position(bytes: &[u8], part: &[u8]) -> Option<usize> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Instant, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
@@ -99,8 +99,15 @@ fn scrape(ports: &[u16]) -> Scrape {
                 Some((name, labels)) => format!("{name}{{{target},{labels}"),
                 None => format!("{series}{{{target}}}"),
             };
-            all.insert(series, value.to_owned());
+            let is_time = series.starts_with("coracle_last_backup_time_seconds") && value != "0";
+            all.insert(series, if is_time { in_test_time(value) } else { value.to_owned() });
         }
     }
     all
+}
+
+/// The clock of `promtool` begins at 0, so a Unix time becomes its distance from now.
+fn in_test_time(unix_seconds: &str) -> String {
+    let now = UNIX_EPOCH.elapsed().expect("after 1970").as_secs_f64();
+    (unix_seconds.parse::<f64>().expect(unix_seconds) - now).to_string()
 }

@@ -14,14 +14,14 @@ use coracle_control::{ALIVE_SECONDS, Configuration, FeatureLevel, Start};
 use coracle_raft::{GroupId, NodeId, Term};
 
 use crate::command::{
-    CLIENTS_KEY, Command, VALUE_BYTES_MAX, read_configuration, store_configuration,
+    BACKUP_KEY, Command, OTHER_KEYS, VALUE_BYTES_MAX, read_configuration, store_configuration,
 };
 use crate::core::cluster::message::{self, Control};
 use crate::core::cluster::moves;
 use crate::core::context::Context;
 use crate::request::TaskOutcome;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::Store;
+use crate::store::{Store, ValueRef};
 use crate::{ClusterMap, CoreAddr, Reply, WallMillis, feature_level};
 
 /// Ticks between two reports that groups have left the leaving nodes.
@@ -48,6 +48,10 @@ pub(in crate::core) struct Controller {
     vacated: SortedSet<GroupId>,
     /// Leader only: when each node was last known to run, by the boot clock.
     alive_at: SortedMap<NodeId, u64>,
+    /// The configuration that each other node follows, as it said last.
+    followed: SortedMap<NodeId, u64>,
+    /// The Unix time of the last backup in milliseconds, once the controller's leader has told it.
+    pub(in crate::core) last_backup_ms: Option<u64>,
 }
 
 /// Whether no known node has led the controller lately, counted from the start of this core.
@@ -72,6 +76,7 @@ impl Controller {
         if is_interval {
             self.tell_status(ctx);
             tell_silent_nodes(ctx);
+            self.tell_last_backup(ctx);
             // The driver may have failed to save it.
             self.is_due = self.learned.is_some();
         }
@@ -162,6 +167,7 @@ impl Controller {
         self.vacated = SortedSet::new();
         self.starts.retain(|node, _| !map.configuration().removed.contains(&node.get()));
         self.alive_at.retain(|&node, _| map.node(node).is_some());
+        self.followed.retain(|&node, _| map.node(node).is_some());
         if ctx.is_controller_core() {
             self.tell_status(ctx);
         }
@@ -187,6 +193,7 @@ impl Controller {
         number: u64,
         is_unborn: bool,
     ) {
+        self.followed.insert(from.node, number);
         if ctx.config.map.number() == 0 {
             self.unborn.insert(from.node, is_unborn);
         }
@@ -220,6 +227,11 @@ impl Controller {
         map.first_members(map.controller()).iter().all(has_told).then_some(true)
     }
 
+    /// The configuration that another node follows; 0 until it has said so.
+    pub(in crate::core) fn followed_by(&self, node: NodeId) -> u64 {
+        self.followed.get(&node).copied().unwrap_or(0)
+    }
+
     fn newest(&self, ctx: &Context) -> u64 {
         self.learned.as_ref().map_or(ctx.config.map.number(), |learned| learned.number)
     }
@@ -235,6 +247,14 @@ impl Controller {
     fn tell_status(&self, ctx: &mut Context) {
         let status = self.status(ctx);
         ctx.peer_cores().into_iter().for_each(|to| message::send_control(ctx, to, &status));
+    }
+
+    fn tell_last_backup(&mut self, ctx: &mut Context) {
+        let group = ctx.groups.get(ctx.config.map.controller()).filter(|it| it.raft.can_read());
+        let Some(unix_ms) = group.and_then(|group| last_backup_ms(&group.store)) else { return };
+        self.last_backup_ms = Some(unix_ms);
+        let message = Control::LastBackup { unix_ms };
+        ctx.peer_cores().into_iter().for_each(|to| message::send_control(ctx, to, &message));
     }
 
     fn tell_vacated(&mut self, ctx: &mut Context) {
@@ -333,7 +353,14 @@ fn configuration(ctx: &Context) -> Control {
     Control::Configuration(ctx.config.map.configuration().encode())
 }
 
-/// All keys of the controller are configurations, but for the counter of clients.
+/// Configurations are numbered from 1 without a gap, so their count is the newest number.
 fn newest_stored(store: &Store) -> u64 {
-    store.keys() - u64::from(store.buckets()[0].peek(CLIENTS_KEY).is_some())
+    let others = OTHER_KEYS.iter().filter(|key| store.buckets()[0].peek(key).is_some());
+    store.keys() - others.count() as u64
+}
+
+/// A value this short is kept in the index.
+fn last_backup_ms(store: &Store) -> Option<u64> {
+    let ValueRef::Memory(bytes) = store.buckets()[0].peek(BACKUP_KEY)?.value() else { return None };
+    bytes.try_into().ok().map(u64::from_le_bytes)
 }

@@ -39,6 +39,10 @@ pub(in crate::core) enum Control {
         group: GroupId,
         end: TermEnd,
     },
+    /// The controller's leader tells the Unix time of the last backup. From feature level 5 on.
+    LastBackup {
+        unix_ms: u64,
+    },
 }
 
 /// A leader asks a present or future member for its [`Fitness`].
@@ -84,6 +88,7 @@ impl Control {
             Self::TermEnd { group, end: TermEnd { last, next, known_in } } => {
                 (6, vec![id(group), last.term.get(), last.index.get(), next.get(), known_in.get()])
             }
+            Self::LastBackup { unix_ms } => (7, vec![*unix_ms]),
         };
         let mut bytes = vec![kind];
         bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
@@ -127,6 +132,7 @@ impl Control {
                 let end = TermEnd { last, next: Term::new(next), known_in: Term::new(known_in) };
                 Self::TermEnd { group: id(&group)?, end }
             }
+            (7, &[unix_ms]) => Self::LastBackup { unix_ms },
             _ => return None,
         })
     }
@@ -152,6 +158,7 @@ mod tests {
         let messages = [
             Control::TermEndWanted { group, term: Term::new(2) },
             Control::TermEnd { group, end },
+            Control::LastBackup { unix_ms: 5 },
             Control::Status { number: 3, is_unborn: true },
             Control::Vacated { number: 4, groups: vec![group, GroupId::new(0)] },
             Control::Poll(Poll { group, membership, memory_bytes: u64::MAX }),

@@ -61,6 +61,20 @@ impl Core {
         controller::has_lost_controller(&self.ctx)
     }
 
+    /// The newest configuration that this node and all that it reaches follow. Only the core that
+    /// would hold the controller knows it.
+    pub fn configuration_of_all(&self) -> u64 {
+        let reached = self.ctx.peer_cores().into_iter().filter(|&to| self.is_reachable(to));
+        let numbers = reached.map(|to| self.controller.followed_by(to.node));
+        numbers.fold(self.ctx.config.map.number(), u64::min)
+    }
+
+    /// The Unix time of the cluster's last backup in milliseconds, if it has had one. Only the core
+    /// that would hold the controller knows it.
+    pub const fn last_backup_ms(&self) -> Option<u64> {
+        self.controller.last_backup_ms
+    }
+
     /// Whether shards are being copied to this core.
     pub fn is_filling_replicas(&self) -> bool {
         self.replica_admission.is_busy(self.ctx.ticks)
@@ -121,6 +135,7 @@ impl Core {
                 self.retired_term_ends.answer(ctx, from, group, term);
             }
             Some(Control::TermEnd { group, end }) => deposed::on_term_end(ctx, group, end),
+            Some(Control::LastBackup { unix_ms }) => self.controller.last_backup_ms = Some(unix_ms),
             _ => ctx.counters.ignored_messages += 1,
         }
     }

@@ -11,7 +11,7 @@ use coracle_net::resp::Protocol;
 use super::core_queries::CoreQuery;
 use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
-use super::{client, cluster, config, control, function, info};
+use super::{client, cluster, config, control, function, info, load};
 use crate::access::User;
 use crate::clients::state::{ClientState, first_read_mode, valid_name};
 
@@ -43,6 +43,12 @@ pub(crate) fn execute(
     }
     if spec.id == CommandId::KvConfig {
         return control::config(&args[1..], view).map_or_else(Outcome::Reply, Outcome::Engine);
+    }
+    if spec.id == CommandId::KvLoad {
+        return load::load(&args[1..], state, view).map_or_else(Outcome::Reply, Outcome::Engine);
+    }
+    if spec.id == CommandId::KvNoteBackup {
+        return load::note_backup(args[1], view).map_or_else(Outcome::Reply, Outcome::Engine);
     }
     if spec.id == CommandId::Wait {
         let command = Wait::parse(args[1], args[2]).map(|wait| wait.command(view.now));

@@ -147,10 +147,10 @@ fn memory(w: &mut Writer<'_>) {
     w.sum("coracle_value_cache_bytes", |core| core.value_cache_bytes);
 }
 
-/// Serving begins after recovery, so nothing is ever loading here.
+/// Serving begins after recovery, so only a restore or an import counts as loading.
 fn persistence(w: &mut Writer<'_>) {
     let checkpoint_bytes: u64 = w.stats.disks.iter().map(|disk| disk.checkpoint_bytes).sum();
-    w.line("loading", 0);
+    w.line("loading", u8::from(w.view.map.configuration().loading.is_some()));
     w.line("async_loading", 0);
     w.line("rdb_bgsave_in_progress", 0);
     w.line("rdb_last_bgsave_status", "ok");
@@ -287,6 +287,7 @@ fn cluster(w: &mut Writer<'_>) {
     w.line("coracle_health", w.stats.health);
     w.line("coracle_configuration", w.view.map.number());
     w.line("coracle_feature_level", w.view.map.level());
+    w.line("coracle_last_backup_time_ms", w.stats.last_backup_ms);
     w.line("coracle_groups", w.view.map.group_count());
     w.sum("coracle_groups_hosted", |core| core.groups);
     w.sum("coracle_groups_led", |core| core.leaders);

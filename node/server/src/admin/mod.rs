@@ -13,6 +13,7 @@ mod core_queries;
 mod digests;
 mod function;
 mod info;
+mod load;
 mod node_view;
 mod replies;
 mod stats;

@@ -44,6 +44,10 @@ pub(crate) struct NodeStats {
     pub(crate) process: ProcessUse,
     /// The state that `/health` reports.
     pub(crate) health: &'static str,
+    /// The newest configuration that this node and all that it reaches follow.
+    pub(crate) configuration_of_all: u64,
+    /// The Unix time of the cluster's last backup; 0 if none is known.
+    pub(crate) last_backup_ms: u64,
 }
 
 /// Memory and CPU time of this process, as the kernel counts them.

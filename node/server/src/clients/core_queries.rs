@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use coracle_engine::Unblock;
+use coracle_engine::{Core, Unblock};
 use coracle_ring::Ring;
 
 use super::connection::Connection;
@@ -42,6 +42,14 @@ impl Clients {
         let mut open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
         let blocked = open.find(|it| it.state.id == id && it.state.is_blocked);
         blocked.map(|connection| context.core.unblock(connection.client(), how)).is_some()
+    }
+
+    /// Closes the blocked connections, which would take elements from what a load brings.
+    pub(crate) fn disconnect_blocked(&self, core: &mut Core) {
+        let open = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
+        for connection in open.filter(|connection| connection.state.is_blocked) {
+            core.unblock(connection.client(), Unblock::Disconnect);
+        }
     }
 
     /// Closes connections, and returns their number. A connection that waits for the reply of a

@@ -14,7 +14,7 @@ use super::pubsub::commands as pubsub;
 use super::state::ClientState;
 use super::transaction::Step;
 use super::{blocked, keyless, scripts};
-use crate::access::authorize;
+use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::admin::{self, Outcome};
 
 /// Commands with at most this many arguments need no allocation for their argument list.
@@ -109,6 +109,11 @@ fn execute(
     if let Err(refusal) = authorize(connection.state.user, spec, args) {
         return refuse(connection, refusal);
     }
+    if connection.state.loader != context.core.config().map.configuration().loader()
+        && is_closed_by_load(spec)
+    {
+        return refuse_by_load(connection, spec, args, context);
+    }
     if pubsub::intercept(connection, spec, args, context) {
         return;
     }
@@ -145,6 +150,23 @@ pub(super) fn take_held(connection: &mut Connection, context: &mut Context<'_>) 
 pub(super) fn refuse(connection: &mut Connection, refusal: Reply) {
     connection.state.transaction.refused();
     connection.answer(refusal);
+}
+
+#[cold]
+fn refuse_by_load(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    context: &mut Context<'_>,
+) {
+    let is_open = connection.state.transaction.queued().is_some();
+    if is_open && matches!(spec.id, CommandId::Exec | CommandId::KvOnce) {
+        // The client takes its transaction for ended, so it must be discarded.
+        connection.state.transaction.refused();
+        take_into_transaction(connection, spec, args, context);
+    } else {
+        refuse(connection, refusal_by_load(connection.state.loader));
+    }
 }
 
 fn refuse_unknown(connection: &mut Connection, args: &[&[u8]], context: &Context<'_>) {

@@ -31,6 +31,8 @@ pub(crate) struct ClientState {
     pub(crate) protocol: Protocol,
     /// The user that its commands are authorized for.
     pub(crate) user: User,
+    /// The id from `KV.LOAD ATTACH`. It reaches keys only while the configuration has the same.
+    pub(crate) loader: Option<u64>,
     /// The database of its commands.
     pub(crate) selection: Selection,
     /// Whether followers may answer this connection's reads.
@@ -96,6 +98,7 @@ impl ClientState {
             id,
             protocol: Protocol::Resp2,
             user: first_user(config),
+            loader: None,
             selection: first_selection(via),
             read_mode: first_read_mode(config),
             via,
@@ -124,6 +127,7 @@ impl ClientState {
     pub(crate) fn reset(&mut self, config: &Config) {
         self.protocol = Protocol::Resp2;
         self.user = first_user(config);
+        self.loader = None;
         self.selection = first_selection(self.via);
         self.read_mode = first_read_mode(config);
         self.name.clear();

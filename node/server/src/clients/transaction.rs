@@ -209,8 +209,11 @@ impl Transaction {
                 self.queue = Some(Vec::new());
                 return Step::Answer(Reply::OK);
             }
-            // The reply to `HELLO` could change its protocol halfway; `KV.CONFIG` needs the engine.
-            CommandId::Hello | CommandId::KvConfig => {
+            // The reply to `HELLO` could change its protocol halfway; the others need the engine.
+            CommandId::Hello
+            | CommandId::KvConfig
+            | CommandId::KvLoad
+            | CommandId::KvNoteBackup => {
                 return Step::Answer(self.push(caller, spec, args, now));
             }
             CommandId::Wait if Wait::parse(args[1], args[2]).is_ok() => {

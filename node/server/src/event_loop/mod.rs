@@ -116,6 +116,9 @@ impl EventLoop {
                 let map = self.shared.layouts().current();
                 self.core.handle(Input::Layout(Arc::clone(&map)));
                 self.pubsub.follow(&map);
+                if map.configuration().loading.is_some() {
+                    self.clients.disconnect_blocked(&mut self.core);
+                }
                 self.with_peers(|peers, context| peers.follow(map, context))?;
             }
             for (count, event) in events.drain(..).enumerate() {

@@ -310,6 +310,11 @@ fn of_cluster(&Node { sample, map, .. }: &Node<'_>) -> Vec<Family> {
             "Number of the newest configuration that this node has saved.",
             Some(map.number() as f64),
         ),
+        single(
+            "coracle_last_backup_time_seconds",
+            "The moment that the last backup holds, as Unix time. 0 if none is known.",
+            Some(sample.last_backup_ms as f64 / 1000.0),
+        ),
         Family {
             name: "coracle_peer_reachable",
             help: "1 if this node and the other one reach each other, otherwise 0.",

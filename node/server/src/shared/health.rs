@@ -20,6 +20,8 @@ pub(crate) enum Health {
     /// It cannot stand in for another node yet: since its start, replicas are behind or do not
     /// vote.
     CatchingUp,
+    /// A restore or an import is under way, and other clients reach no keys.
+    Loading,
     /// For longer than a failover takes, some shards have had no leader that it reaches.
     NoLeader,
     /// It holds no shard, and reaches no node to which it could forward.
@@ -50,6 +52,8 @@ impl Health {
             Self::Starting
         } else if cores().any(|core| !core.service.has_caught_up) {
             Self::CatchingUp
+        } else if sample.is_loading {
+            Self::Loading
         } else {
             Self::Ok
         }
@@ -68,6 +72,9 @@ impl Health {
             Self::CatchingUp => {
                 "catching_up: replicas of this node are behind or do not vote yet; stop no other \
                  node until it is ok\n"
+            }
+            Self::Loading => {
+                "loading: a restore or import is filling the cluster, or was interrupted\n"
             }
             Self::NoLeader => {
                 "no_leader: shards have no leader that this node reaches; `coracle ctl status` \

@@ -81,6 +81,9 @@ pub(crate) struct Shared {
     rate: Mutex<Rate>,
     overhead: Mutex<Overhead>,
     neighbours: Mutex<Neighbours>,
+    /// As the core that would hold the controller knows it, like `last_backup_ms`.
+    configuration_of_all: AtomicU64,
+    last_backup_ms: AtomicU64,
     core_queries: CoreQueries,
     timings: Arc<Timings>,
     thresholds: Thresholds,
@@ -112,6 +115,8 @@ impl Shared {
             rate: Mutex::new(Rate { since: Instant::now(), commands: 0, per_second: 0 }),
             overhead: Mutex::default(),
             neighbours: Mutex::default(),
+            configuration_of_all: AtomicU64::new(0),
+            last_backup_ms: AtomicU64::new(0),
         }
     }
 
@@ -196,6 +201,11 @@ impl Shared {
         if id.0 == 0 {
             self.measure_memory();
             self.publish_neighbours(core);
+        }
+        let map = &core.config().map;
+        if id == map.core_of(map.controller()) {
+            self.configuration_of_all.store(core.configuration_of_all(), Ordering::Relaxed);
+            self.last_backup_ms.store(core.last_backup_ms().unwrap_or(0), Ordering::Relaxed);
         }
     }
 
@@ -296,6 +306,8 @@ impl Shared {
             cached_scripts: self.scripts.cached_count() as u64,
             process: ProcessUse::now(),
             health,
+            configuration_of_all: self.configuration_of_all.load(Ordering::Relaxed),
+            last_backup_ms: self.last_backup_ms.load(Ordering::Relaxed),
         }
     }
 

@@ -26,6 +26,10 @@ pub(crate) struct Sample {
     pub(crate) clock_error_ms: Option<i64>,
     /// The start has found damage in logs or checkpoints.
     pub(crate) was_damaged: bool,
+    /// A restore or an import is under way.
+    pub(crate) is_loading: bool,
+    /// The Unix time of the cluster's last backup; 0 if none is known.
+    pub(crate) last_backup_ms: u64,
     /// The shutdown phase.
     pub(crate) phase: Phase,
     /// Client connections that were accepted.
@@ -80,6 +84,8 @@ impl Shared {
             clocks_agree,
             clock_error_ms,
             was_damaged: self.was_damaged.load(Ordering::Relaxed),
+            is_loading: self.layouts.current().configuration().loading.is_some(),
+            last_backup_ms: self.last_backup_ms.load(Ordering::Relaxed),
             phase: self.stop.phase(),
             // Ids are counted from 1.
             clients_received: self.client_ids.load(Ordering::Relaxed) - 1,
@@ -155,6 +161,8 @@ impl Sample {
             clocks_agree: None,
             clock_error_ms: None,
             was_damaged: false,
+            is_loading: false,
+            last_backup_ms: 0,
             phase: Phase::Serving,
             clients_received: 0,
             clients_rejected: 0,

@@ -44,6 +44,7 @@ impl Verdict {
             | ErrorKind::Moved { .. }
             | ErrorKind::CrossSlot
             | ErrorKind::ClusterDown
+            | ErrorKind::Loading
             | ErrorKind::TryAgain
             | ErrorKind::OutOfMemory => Self::Rejected,
             _ => Self::Failed,
