@@ -154,6 +154,11 @@ impl Connection {
         encode_request(args, &mut self.unsent);
     }
 
+    /// Queues commands that [`encode_request`] has encoded.
+    pub(crate) fn send_encoded(&mut self, commands: &[u8]) {
+        self.unsent.extend_from_slice(commands);
+    }
+
     /// Sends what is queued, and waits for the next reply.
     ///
     /// # Errors

@@ -22,7 +22,7 @@ pub use catalog::{Keep, Name, choose, list, time_text};
 pub use cluster::{Cluster, Connection};
 pub use create::{CreateOptions, Created, create};
 pub use format::manifest::Summary;
-pub use load::{LoadOptions, Loaded, Source};
+pub use load::{LoadOptions, Loaded, Source, load, note_backup};
 pub use progress::Progress;
 pub use read::Backup;
 pub use target::{Lock, Target};

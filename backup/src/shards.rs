@@ -239,7 +239,6 @@ pub(crate) fn bucket_order(map: &ClusterMap) -> Vec<SlotId> {
 }
 
 /// What [`scan`] has found.
-#[expect(dead_code, reason = "its user follows")]
 pub(crate) enum Scanned {
     Record(Record),
     /// The records since the last of these were a whole bucket.
@@ -249,7 +248,6 @@ pub(crate) enum Scanned {
 }
 
 /// Reads all keys bucket by bucket, without a cut and as fast as it can.
-#[expect(dead_code, reason = "its user follows")]
 pub(crate) fn scan(
     cluster: &Cluster,
     progress: &dyn Progress,

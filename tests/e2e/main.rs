@@ -26,6 +26,7 @@ mod large_collection;
 mod leases;
 mod like_redis;
 mod links;
+mod loading;
 mod log_size;
 mod memory;
 mod monitoring;

@@ -1,0 +1,212 @@
+//! A connection that executes batches of commands through elections and restarts.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use coracle_control::Configuration;
+use coracle_engine::Reply;
+use coracle_net::resp::encode_request;
+use coracle_setup::error_kind::ErrorKind;
+use coracle_setup::fatal::Fatal;
+
+use crate::cluster::is_transient;
+use crate::{Cluster, Connection};
+
+/// How long the cluster may answer nothing. Finding out that a node hangs takes a quarter of it.
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(60);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// What has happened to a loader whose id is no longer in the configuration.
+pub(super) const DISPLACED: &str = "this load no longer holds the cluster";
+
+/// Encoded commands that may be executed in any order, and more than once.
+#[derive(Default)]
+pub(super) struct Batch {
+    bytes: Vec<u8>,
+    /// The database of each command, and its start and end in `bytes`.
+    commands: Vec<(u32, usize, usize)>,
+}
+
+impl Batch {
+    pub(super) fn push(&mut self, database: u32, args: &[&[u8]]) {
+        let start = self.bytes.len();
+        encode_request(args, &mut self.bytes);
+        self.commands.push((database, start, self.bytes.len()));
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.commands.len()
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The database of a command, and its first argument.
+    pub(super) fn key(&self, index: usize) -> (u32, &[u8]) {
+        let (database, start, end) = self.commands[index];
+        // The count of arguments, the name's length and the name come first, one line each.
+        let mut lines = self.bytes[start..end].splitn(5, |&byte| byte == b'\n').skip(3);
+        let digits = lines.next().unwrap_or_default().iter().filter(|it| it.is_ascii_digit());
+        let len = digits.fold(0, |len, digit| 10 * len + usize::from(digit - b'0'));
+        (database, &lines.next().unwrap_or_default()[..len])
+    }
+}
+
+/// A connection to any node, which is replaced when it fails.
+pub(super) struct Link<'a> {
+    cluster: &'a Cluster,
+    loader: Option<u64>,
+    /// With the database that it has selected.
+    connection: Option<(Connection, u32)>,
+    retry_max: Duration,
+}
+
+impl<'a> Link<'a> {
+    /// A link of this loader, or of an ordinary client.
+    pub(super) const fn new(cluster: &'a Cluster, loader: Option<u64>) -> Self {
+        Self { cluster, loader, connection: None, retry_max: RETRY_MAX }
+    }
+
+    /// The same, but it tries each command only once.
+    pub(super) fn without_retries(self) -> Self {
+        Self { retry_max: Duration::ZERO, ..self }
+    }
+
+    /// Executes one command. An error that another attempt would not change is a reply.
+    pub(super) fn call(&mut self, database: u32, args: &[&[u8]]) -> Result<Reply, Fatal> {
+        let mut batch = Batch::default();
+        batch.push(database, args);
+        Ok(self.execute(&batch)?.swap_remove(0))
+    }
+
+    /// Executes a batch, and returns its replies.
+    pub(super) fn execute(&mut self, batch: &Batch) -> Result<Vec<Reply>, Fatal> {
+        let mut replies = vec![None; batch.len()];
+        let (mut open, mut deadline) = (batch.len(), Instant::now() + self.retry_max);
+        loop {
+            let Err(cause) = self.attempt(batch, &mut replies) else {
+                return Ok(replies.into_iter().flatten().collect());
+            };
+            // The node may be cut off from the others, so the next attempt goes to another one.
+            self.connection = None;
+            if ErrorKind::of(&cause) == ErrorKind::Loading {
+                // A node that is behind says the same.
+                require_loader(&newest_configuration(self.cluster)?, self.loader)?;
+            }
+            let left = replies.iter().filter(|reply| reply.is_none()).count();
+            if left < open {
+                (open, deadline) = (left, Instant::now() + self.retry_max);
+            }
+            if Instant::now() >= deadline {
+                let fix = "see what `coracle ctl status` says";
+                return Err(Fatal::failed("the cluster does not serve", cause, fix));
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    /// Sends the commands that have no reply yet. The error says why some still have none.
+    fn attempt(&mut self, batch: &Batch, replies: &mut [Option<Reply>]) -> Result<(), String> {
+        let (connection, selected) = match &mut self.connection {
+            Some(open) => open,
+            closed => closed.insert((connect(self.cluster, self.loader)?, 0)),
+        };
+        // For each reply that is to come, its command; `None` for a `SELECT`.
+        let mut expected = Vec::with_capacity(batch.len());
+        for (index, &(database, start, end)) in batch.commands.iter().enumerate() {
+            if replies[index].is_some() {
+                continue;
+            }
+            if std::mem::replace(selected, database) != database {
+                connection.send(&[b"SELECT", database.to_string().as_bytes()]);
+                expected.push(None);
+            }
+            connection.send_encoded(&batch.bytes[start..end]);
+            expected.push(Some(index));
+        }
+        let mut outcome = Ok(());
+        for index in expected {
+            match (index, connection.receive().map_err(|error| error.to_string())?) {
+                (None, Reply::Error(text)) => return Err(text),
+                (None, _) => {}
+                (Some(_), Reply::Error(text))
+                    if is_transient(&text) || ErrorKind::of(&text) == ErrorKind::Loading =>
+                {
+                    outcome = Err(text);
+                }
+                (Some(index), reply) => replies[index] = Some(reply),
+            }
+        }
+        outcome
+    }
+}
+
+fn connect(cluster: &Cluster, loader: Option<u64>) -> Result<Connection, String> {
+    let mut connection = cluster.connect().map_err(|fatal| fatal.cause)?;
+    let mut greet = |args: &[&[u8]]| match connection.call(args) {
+        Ok(Reply::Error(text)) => Err(text),
+        reply => reply.map(drop).map_err(|error: io::Error| error.to_string()),
+    };
+    // A core's port refuses this. Later it would execute the commands behind it in database 0.
+    greet(&[b"SELECT", b"1"])?;
+    greet(&[b"SELECT", b"0"])?;
+    if let Some(loader) = loader {
+        greet(&[b"KV.LOAD", b"ATTACH", loader.to_string().as_bytes()])?;
+    }
+    Ok(connection)
+}
+
+/// The newest configuration, as the controller confirms it.
+pub(super) fn newest_configuration(cluster: &Cluster) -> Result<Configuration, Fatal> {
+    const WHAT: &str = "cannot read the configuration of the cluster";
+    let mut newest = cluster.configuration()?;
+    loop {
+        let next = (newest.number + 1).to_string();
+        newest = match cluster.call(&[b"KV.CONFIG", b"GET", next.as_bytes()])? {
+            Reply::Null => return Ok(newest),
+            Reply::Bulk(json) => Configuration::decode(&json)
+                .map_err(|error| Fatal::failed(WHAT, error.to_string(), ""))?,
+            other => return Err(unexpected(WHAT, other)),
+        };
+    }
+}
+
+/// Checks that the cluster is held by `loader`, or for `None` by nobody.
+pub(super) fn require_loader(newest: &Configuration, loader: Option<u64>) -> Result<(), Fatal> {
+    match (&newest.loading, loader) {
+        _ if newest.loader() == loader => Ok(()),
+        (Some(loading), None) => Err(Fatal::failed(
+            "the cluster is loading",
+            format!("a restore or import of {} has not ended", loading.source),
+            "wait for it, run it again to finish it, or send KV.LOAD ABANDON and then FLUSHALL",
+        )),
+        (Some(_), _) => Err(Fatal::failed(DISPLACED, "another loader has taken over", "")),
+        (None, _) => Err(Fatal::failed(DISPLACED, "it was abandoned, or finished by another", "")),
+    }
+}
+
+/// The error for a reply that a command should not have.
+pub(super) fn unexpected(what: impl Into<String>, reply: Reply) -> Fatal {
+    match reply {
+        Reply::Error(text) if ErrorKind::of(&text) == ErrorKind::OutOfMemory => {
+            let fix = "raise maxmemory or maxdisk, free disk space, or add nodes";
+            Fatal::failed("the cluster is full", text, fix)
+        }
+        Reply::Error(text) => Fatal::failed(what, text, ""),
+        other => Fatal::failed(what, format!("the reply is {other:?}"), ""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_finds_its_keys_again() {
+        let (keys, mut batch) = ([&b""[..], b"a\r\n$1\r\nb", &[b'7'; 123]], Batch::default());
+        for (database, key) in (0..).zip(keys) {
+            batch.push(database, &[b"SET", key, b"value"]);
+        }
+        assert_eq!([0, 1, 2].map(|at| batch.key(at)), [(0, keys[0]), (1, keys[1]), (2, keys[2])]);
+    }
+}
