@@ -6,15 +6,17 @@
 //! Not here: what the objects mean, and their checksums at rest.
 
 mod folder;
+mod s3;
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::time::SystemTime;
-use std::{fmt, fs, io, process};
+use std::{env, fmt, fs, io, process};
 
 use coracle_setup::fatal::{Exit, Fatal};
 
 use self::folder::{Folder, FolderLock};
+use self::s3::{Environment, Lease, S3};
 
 /// The name of the lock, beside the folders of objects.
 const LOCK: &str = "lock";
@@ -24,6 +26,7 @@ pub struct Target(Place);
 
 enum Place {
     Folder(Folder),
+    S3(S3),
 }
 
 /// The right to write to a target. It is released when dropped.
@@ -31,11 +34,23 @@ pub struct Lock<'a>(Held<'a>);
 
 enum Held<'a> {
     Folder(FolderLock<'a>),
+    S3(Lease<'a>),
 }
 
 impl Target {
     /// Reads the path of a folder, or `s3://bucket/prefix`. It touches neither.
     pub fn parse(text: &OsStr) -> Result<Self, Fatal> {
+        Self::parse_with(text, &|name| env::var_os(name))
+    }
+
+    /// The same, with the settings for S3 from `variables` instead of the environment.
+    pub fn parse_with(
+        text: &OsStr,
+        variables: &dyn Fn(&str) -> Option<OsString>,
+    ) -> Result<Self, Fatal> {
+        if let Some(address) = text.to_str().and_then(|text| text.strip_prefix("s3://")) {
+            return Ok(Self(Place::S3(S3::new(address, Environment(variables))?)));
+        }
         let shown = text.to_string_lossy();
         let refuse = |what: &str, cause: &str| {
             let fix = "name a folder or s3://BUCKET/PREFIX; put ./ before a folder with a colon";
@@ -46,6 +61,9 @@ impl Target {
         }
         // Only the scheme is repeated, because the rest of a URL may hold a password.
         match scheme(&shown) {
+            Some(scheme) if scheme.eq_ignore_ascii_case("s3") => {
+                refuse("this address", "one in S3 begins with exactly `s3://`, and is UTF-8")
+            }
             Some(scheme) => refuse(&format!("`{scheme}:`"), "only folders and S3 are supported"),
             None => Ok(Self::folder(Path::new(text))),
         }
@@ -61,6 +79,7 @@ impl Target {
         self.check_name(name)?;
         match &self.0 {
             Place::Folder(folder) => folder.put(name, bytes),
+            Place::S3(s3) => s3.put(name, bytes),
         }
     }
 
@@ -70,6 +89,7 @@ impl Target {
         let limit = bytes_max.saturating_add(1);
         let bytes = match &self.0 {
             Place::Folder(folder) => folder.read(name, 0, limit)?,
+            Place::S3(s3) => s3.read(name, None, limit)?,
         };
         if bytes.as_ref().is_some_and(|bytes| bytes.len() as u64 > bytes_max) {
             return Err(self.damaged(name, format!("it is longer than {bytes_max} bytes")));
@@ -88,6 +108,7 @@ impl Target {
         }
         let bytes = match &self.0 {
             Place::Folder(folder) => folder.read(name, offset, len as u64)?,
+            Place::S3(s3) => s3.read(name, Some(offset), len as u64)?,
         };
         let bytes = bytes.ok_or_else(|| self.damaged(name, "it is missing"))?;
         if bytes.len() == len { Ok(bytes) } else { Err(too_short()) }
@@ -99,6 +120,7 @@ impl Target {
         self.check_name(folder)?;
         let mut objects = match &self.0 {
             Place::Folder(root) => root.list(folder)?,
+            Place::S3(s3) => s3.list(folder)?,
         };
         objects.retain(|(name, _)| is_name(name));
         objects.sort_unstable();
@@ -110,6 +132,7 @@ impl Target {
         self.check_name(name)?;
         match &self.0 {
             Place::Folder(folder) => folder.delete(name),
+            Place::S3(s3) => s3.delete(name),
         }
     }
 
@@ -117,6 +140,7 @@ impl Target {
     pub fn lock(&self) -> Result<Lock<'_>, Fatal> {
         Ok(Lock(match &self.0 {
             Place::Folder(folder) => Held::Folder(folder.lock()?),
+            Place::S3(s3) => Held::S3(s3.lock()?),
         }))
     }
 
@@ -135,6 +159,7 @@ impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match &self.0 {
             Place::Folder(folder) => folder.to_string(),
+            Place::S3(s3) => s3.to_string(),
         };
         f.write_str(&coracle_text::one_line(text.as_bytes()))
     }
@@ -146,6 +171,7 @@ impl Lock<'_> {
     pub fn check(&self) -> Result<(), Fatal> {
         match &self.0 {
             Held::Folder(lock) => lock.check(),
+            Held::S3(lease) => lease.check(),
         }
     }
 }

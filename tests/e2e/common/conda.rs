@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 /// The path of `rclone`, `valkey-server` or `redis-server` (version 8). `None`, and `test` is
 /// reported as skipped, where it is not installed.
-#[allow(dead_code, reason = "its first users follow")]
 pub fn program(test: &str, name: &str) -> Option<PathBuf> {
     let prefixes = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("conda");
     let program = prefixes.join(name).join("bin").join(name);

@@ -16,6 +16,7 @@ pub mod control;
 pub mod http;
 pub mod ledger;
 pub mod mount;
+pub mod s3;
 pub mod stored;
 
 use std::fs::{self, OpenOptions};

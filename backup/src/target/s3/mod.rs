@@ -1,0 +1,113 @@
+//! Objects below a prefix in an S3 bucket.
+
+mod client;
+mod credentials;
+mod failure;
+mod lease;
+#[cfg(test)]
+mod mock;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use coracle_setup::fatal::Fatal;
+use rusty_s3::actions::ListObjectsV2;
+
+use self::client::{Client, Request};
+pub(super) use self::lease::Lease;
+pub(super) use self::settings::Environment;
+use self::settings::Settings;
+
+/// A page lists up to 1,000 objects.
+const PAGES_MAX: usize = 10_000;
+const PAGE_BYTES_MAX: u64 = 8 << 20;
+
+pub(super) struct S3 {
+    client: Client,
+}
+
+impl S3 {
+    /// `address` is what follows `s3://`. Files are read, and the server is asked, only later.
+    pub(super) fn new(address: &str, environment: Environment<'_>) -> Result<Self, Fatal> {
+        Ok(Self { client: Client::new(Settings::new(address, environment)?) })
+    }
+
+    pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), Fatal> {
+        self.client.send(Request::Put { name, bytes, condition: None }).map(drop)
+    }
+
+    /// At most `limit` bytes, of the range at `offset` or else of the whole object.
+    pub(super) fn read(
+        &self,
+        name: &str,
+        offset: Option<u64>,
+        limit: u64,
+    ) -> Result<Option<Vec<u8>>, Fatal> {
+        let request = Request::Get { name, offset, limit };
+        let response = self.client.send(request)?;
+        let first = match (response.status, response.header("content-range")) {
+            (404, _) => return Ok(None),
+            (416, _) => return Ok(Some(Vec::new())),
+            // Rclone sends ranges with the status 200.
+            (_, Some(range)) => {
+                range.strip_prefix("bytes ").and_then(|it| it.split_once('-')?.0.parse().ok())
+            }
+            (206, None) => None,
+            (_, None) => Some(0),
+        };
+        if first == Some(offset.unwrap_or(0)) {
+            return Ok(Some(response.body));
+        }
+        Err(self.misbehaves(request, "the server did not send the range that was asked for"))
+    }
+
+    pub(super) fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, Fatal> {
+        let prefix = format!("{}{folder}/", self.client.settings.prefix);
+        let request = |token| Request::List { folder, token, limit: PAGE_BYTES_MAX };
+        let unreadable = || self.misbehaves(request(None), "the answer is no complete listing");
+        let (mut objects, mut token) = (Vec::new(), None::<String>);
+        for _ in 0..PAGES_MAX {
+            let next = Request::List { folder, token: token.as_deref(), limit: PAGE_BYTES_MAX };
+            let body = self.client.send(next)?.body;
+            let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&body));
+            let page = page.map_err(|_| unreadable())?;
+            for object in page.contents {
+                // To skip it would hide a backup, whose data the next pruning would then delete.
+                let name = object.key.strip_prefix(&prefix).ok_or_else(|| {
+                    self.misbehaves(next, "the listing has an object outside the prefix")
+                })?;
+                if !name.contains('/') {
+                    objects.push((format!("{folder}/{name}"), object.size.ok_or_else(unreadable)?));
+                }
+            }
+            match page.next_continuation_token {
+                None => return Ok(objects),
+                same if same == token => break,
+                next => token = next,
+            }
+        }
+        Err(self.misbehaves(request(None), "the listing does not end"))
+    }
+
+    pub(super) fn delete(&self, name: &str) -> Result<(), Fatal> {
+        self.client.send(Request::Delete { name }).map(drop)
+    }
+
+    pub(super) fn lock(&self) -> Result<Lease<'_>, Fatal> {
+        Lease::acquire(&self.client, lease::RENEW_EVERY)
+    }
+
+    fn misbehaves(&self, request: Request<'_>, cause: &str) -> Fatal {
+        let server = self.client.settings.server();
+        let fix = format!("check that {server} is an S3 server, and that no proxy is in the way");
+        Fatal::failed(self.client.cannot(request), cause, fix)
+    }
+}
+
+impl fmt::Display for S3 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.client.fmt(f)
+    }
+}

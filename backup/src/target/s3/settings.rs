@@ -1,0 +1,192 @@
+//! The address of a bucket and the `AWS_` variables, with the meaning they have for the AWS CLI.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use coracle_setup::fatal::Fatal;
+use rusty_s3::{Bucket, UrlStyle};
+
+use super::credentials::Source;
+
+const ATTEMPTS_DEFAULT: u32 = 8;
+const ATTEMPTS_MAX: u32 = 100;
+
+/// Looks up a variable of the environment.
+#[derive(Clone, Copy)]
+pub(in crate::target) struct Environment<'a>(pub &'a dyn Fn(&str) -> Option<OsString>);
+
+pub(super) struct Settings {
+    pub bucket: Bucket,
+    /// Empty, or ends with a slash.
+    pub prefix: String,
+    pub credentials: Source,
+    pub ca_bundle: Option<PathBuf>,
+    /// How often a request is sent at most.
+    pub attempts: u32,
+}
+
+impl Environment<'_> {
+    /// An empty variable counts as unset. White space is dropped, such as the carriage return that
+    /// an environment file from Windows leaves.
+    pub(super) fn text(self, name: &str) -> Option<String> {
+        let value = self.0(name)?.to_string_lossy().trim().to_owned();
+        (!value.is_empty()).then_some(value)
+    }
+
+    pub(super) fn path(self, name: &str) -> Option<PathBuf> {
+        let path = PathBuf::from(self.0(name).filter(|value| !value.is_empty())?);
+        match (path.strip_prefix("~"), self.0("HOME")) {
+            (Ok(rest), Some(home)) => Some(PathBuf::from(home).join(rest)),
+            _ => Some(path),
+        }
+    }
+
+    /// The name and value of the first variable that is set.
+    fn first(self, names: [&'static str; 2]) -> Option<(&'static str, String)> {
+        names.into_iter().find_map(|name| Some((name, self.text(name)?)))
+    }
+}
+
+impl Settings {
+    /// `address` is what follows `s3://`.
+    pub(super) fn new(address: &str, environment: Environment<'_>) -> Result<Self, Fatal> {
+        let (name, prefix) = address.split_once('/').unwrap_or((address, ""));
+        Ok(Self {
+            bucket: bucket(name, environment)?,
+            prefix: checked_prefix(prefix)?,
+            credentials: Source::new(environment),
+            ca_bundle: environment.path("AWS_CA_BUNDLE"),
+            attempts: attempts(environment)?,
+        })
+    }
+
+    /// The scheme, host and port that requests go to.
+    pub(super) fn server(&self) -> String {
+        self.bucket.base_url().origin().ascii_serialization()
+    }
+}
+
+/// Neither the name nor the endpoint is repeated in an error: people put passwords into both.
+fn bucket(name: &str, environment: Environment<'_>) -> Result<Bucket, Fatal> {
+    let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
+    if !is_name || name.len() > 255 {
+        return Err(Fatal::usage(
+            "s3:// is not followed by the name of a bucket",
+            "such a name has only letters, digits, dots, hyphens and underscores",
+            "write s3://BUCKET/PREFIX; the server goes into AWS_ENDPOINT_URL, and the keys into \
+             AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+        ));
+    }
+    let region = region(environment)?;
+    let custom = environment.first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
+    // Amazon's certificates cover only one label before `s3`.
+    let is_label = name.len() <= 63
+        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
+    let style = if custom.is_none() && is_label { UrlStyle::VirtualHost } else { UrlStyle::Path };
+    let (variable, endpoint) = custom.unwrap_or_else(|| {
+        let country = if region.starts_with("cn-") { ".cn" } else { "" };
+        ("AWS_REGION", format!("https://s3.{region}.amazonaws.com{country}"))
+    });
+    let url = endpoint.parse().ok().filter(|_| !endpoint.contains(['@', '?', '#']));
+    url.and_then(|url| Bucket::new(url, style, name.to_owned(), region).ok()).ok_or_else(|| {
+        Fatal::usage(
+            format!("{variable} does not give the address of an S3 server"),
+            "an address begins with https:// or http://, and has no user, password or query",
+            "write it like https://s3.example.com:9000",
+        )
+    })
+}
+
+fn region(environment: Environment<'_>) -> Result<String, Fatal> {
+    match environment.first(["AWS_REGION", "AWS_DEFAULT_REGION"]) {
+        None => Ok("us-east-1".to_owned()),
+        Some((_, region)) if is_region(&region) => Ok(region),
+        Some((variable, region)) => Err(Fatal::usage(
+            format!("{variable} names no region"),
+            format!("`{region}` has other characters than letters, digits and hyphens"),
+            "write it like eu-west-1",
+        )),
+    }
+}
+
+pub(super) fn is_region(text: &str) -> bool {
+    (1..64).contains(&text.len())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+}
+
+fn checked_prefix(prefix: &str) -> Result<String, Fatal> {
+    let prefix = prefix.trim_end_matches('/');
+    if prefix.is_empty() {
+        return Ok(String::new());
+    }
+    // URLs and servers resolve such parts, so objects would not be where a listing looks for them.
+    let is_ambiguous = prefix.split('/').any(|part| matches!(part, "" | "." | ".."));
+    if is_ambiguous || prefix.contains(char::is_control) {
+        return Err(Fatal::usage(
+            format!("`{prefix}` cannot be the prefix of backups"),
+            "it has a control character, or a part that is empty, `.` or `..`",
+            "write it like s3://BUCKET/backups/main",
+        ));
+    }
+    Ok(format!("{prefix}/"))
+}
+
+fn attempts(environment: Environment<'_>) -> Result<u32, Fatal> {
+    let Some(text) = environment.text("AWS_MAX_ATTEMPTS") else { return Ok(ATTEMPTS_DEFAULT) };
+    text.parse().ok().filter(|attempts| (1..=ATTEMPTS_MAX).contains(attempts)).ok_or_else(|| {
+        let cause = format!("`{text}` is no number from 1 to {ATTEMPTS_MAX}");
+        Fatal::usage("cannot use AWS_MAX_ATTEMPTS", cause, "correct it, or unset it")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `variables` are like `A=1 B=2`. Nothing is sent anywhere.
+    fn settings(address: &str, variables: &str) -> Result<Settings, Fatal> {
+        let find = |name: &str| {
+            let mut all = variables.split(' ');
+            all.find_map(|it| Some(it.strip_prefix(name)?.strip_prefix('=')?.into()))
+        };
+        Settings::new(address, Environment(&find))
+    }
+
+    #[test]
+    fn variables_choose_the_url() {
+        let cases = [
+            ("abc", "", "https://abc.s3.us-east-1.amazonaws.com/"),
+            ("abc/x", "AWS_DEFAULT_REGION=a-1", "https://abc.s3.a-1.amazonaws.com/"),
+            ("abc", "AWS_DEFAULT_REGION=a AWS_REGION=b\r", "https://abc.s3.b.amazonaws.com/"),
+            ("abc", "AWS_REGION=cn-north-1", "https://abc.s3.cn-north-1.amazonaws.com.cn/"),
+            ("a.b", "AWS_ENDPOINT_URL=", "https://s3.us-east-1.amazonaws.com/a.b/"),
+            ("abc", "AWS_ENDPOINT_URL=http://[::1]:9/s3", "http://[::1]:9/s3/abc/"),
+            ("abc", "AWS_ENDPOINT_URL=http://a AWS_ENDPOINT_URL_S3=https://b/", "https://b/abc/"),
+        ];
+        for (address, variables, url) in cases {
+            assert_eq!(settings(address, variables).unwrap().bucket.base_url().as_str(), url);
+        }
+    }
+
+    #[test]
+    fn mistakes_are_named_without_passwords() {
+        let cases = [
+            ("", "", "name of a bucket"),
+            ("/abc", "", "name of a bucket"),
+            ("key:hunter2@abc/x", "", "name of a bucket"),
+            ("host:9000/abc", "", "AWS_ENDPOINT_URL"),
+            ("abc/x/../y", "", "cannot be the prefix"),
+            ("abc//x", "", "cannot be the prefix"),
+            ("abc/x\r", "", "control character"),
+            ("abc", "AWS_REGION=example.com/", "AWS_REGION names no region"),
+            ("abc", "AWS_ENDPOINT_URL=host:9000", "begins with https://"),
+            ("abc", "AWS_ENDPOINT_URL_S3=http://me:hunter2@host", "AWS_ENDPOINT_URL_S3 does not"),
+            ("abc", "AWS_MAX_ATTEMPTS=0", "from 1 to 100"),
+        ];
+        for (address, variables, expected) in cases {
+            let error = settings(address, variables).err().expect(expected).to_string();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
+        }
+    }
+}
