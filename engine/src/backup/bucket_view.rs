@@ -11,7 +11,7 @@ use crate::backup::page::{
 };
 use crate::command::Command;
 use crate::command::transaction_id::TransactionId;
-use crate::execute::piece;
+use crate::execute::collections::pieces::piece;
 use crate::execute::read::PartialReply;
 use crate::execute::two_phase::commit_ahead;
 use crate::execute::values::Values;

@@ -6,7 +6,7 @@
 
 mod bitmap;
 mod carried_expiry;
-mod collections;
+pub(crate) mod collections;
 mod copies;
 mod dispatch;
 mod executor;
@@ -34,8 +34,6 @@ mod value;
 pub(crate) mod values;
 mod work_budget;
 pub(crate) mod workspace;
-
-pub(crate) use self::collections::pieces::piece;
 
 use crate::Reply;
 use crate::command::encoding::Op;

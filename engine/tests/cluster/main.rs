@@ -45,6 +45,7 @@ mod read_rounds;
 mod rebuild;
 mod refetch;
 mod repair;
+mod restore;
 mod retries;
 mod routing;
 mod scrub;

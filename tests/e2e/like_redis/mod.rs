@@ -6,6 +6,7 @@ mod episode;
 mod forms;
 mod generate;
 mod mirror;
+mod payloads;
 mod redis;
 mod tree;
 mod unordered;

@@ -8,7 +8,7 @@ pub(super) mod geo;
 pub(super) mod hash;
 pub(super) mod hyperloglog;
 pub(super) mod list;
-pub(super) mod pieces;
+pub(crate) mod pieces;
 pub(super) mod restore;
 pub(super) mod set;
 pub(super) mod set_algebra;

@@ -1,0 +1,94 @@
+//! `DUMP`, `RESTORE` and `KV.APPEND` of collections in transactions, sessions and upgrades.
+
+use coracle_driver::testing::Cluster;
+use coracle_engine::command::{Command, decode, transaction};
+use coracle_engine::testing::{addr, show};
+use coracle_engine::{FeatureLevel, Reply};
+use coracle_rdb::{Value, payload};
+
+use crate::cross_shard::{
+    A, B, C, assert_nothing_is_left, call, cluster_at, cluster_of, command, run, submit,
+};
+
+/// Words, and then the payload of a value.
+fn with_payload(cluster: &Cluster, line: &str, value: &Value) -> Command {
+    let payload = payload::encode(value);
+    let args = Vec::from_iter(line.split(' ').map(str::as_bytes).chain([&payload[..]]));
+    decode(&args, cluster.wall()).unwrap()
+}
+
+fn list(elements: &[&str]) -> Value {
+    Value::List(elements.iter().map(|&it| it.into()).collect())
+}
+
+/// With five nodes, some coordinators have no replica of the long list.
+#[test]
+fn a_transaction_over_shards_dumps_and_restores() {
+    let (mut cluster, long) = (cluster_of(5, 1), "x".repeat(100_000));
+    for node in 1..=5 {
+        call(&mut cluster, node, &format!("DEL {A} {B} {C}"));
+        call(&mut cluster, node, &format!("RPUSH {A} {long}"));
+        let parts = [
+            with_payload(&cluster, &format!("KV.APPEND {A} 1"), &list(&["y"])),
+            command(&cluster, &format!("DUMP {A}")),
+            with_payload(&cluster, &format!("RESTORE {A} 0"), &list(&["z"])),
+            with_payload(&cluster, &format!("RESTORE {B} 90000"), &list(&["a"])),
+            with_payload(&cluster, &format!("KV.APPEND {B} 1"), &list(&["b"])),
+            with_payload(&cluster, &format!("KV.APPEND {C} 1"), &list(&["b"])),
+        ];
+        let all = transaction(&[], &parts, cluster.wall());
+        let token = submit(&mut cluster, node, all);
+        let Reply::Array(mut replies) = cluster.wait(token) else { panic!("not executed") };
+        let dumped = Reply::Bulk(payload::encode(&list(&[&long, "y"])));
+        assert!(show(&replies.remove(1)) == show(&dumped), "node {node}");
+        let want = "[:1 -BUSYKEY Target key name already exists. +OK :1 :0]";
+        assert_eq!(show(&Reply::Array(replies)), want);
+        assert_eq!(call(&mut cluster, node, &format!("LRANGE {A} 1 -1")), "[$y]");
+        assert_eq!(call(&mut cluster, node, &format!("LRANGE {B} 0 -1")), "[$a $b]");
+        assert_eq!(call(&mut cluster, node, &format!("PERSIST {B}")), ":1");
+    }
+    assert_nothing_is_left(&mut cluster);
+}
+
+#[test]
+fn a_session_restores_once() {
+    let mut cluster = cluster_of(3, 1);
+    let Reply::Integer(client) = cluster.call(addr(1, 0), "KV.SESSION") else { panic!("no id") };
+    let writes = [("RESTORE k 0", "+OK"), ("KV.APPEND k 0", ":1")];
+    for (number, (write, reply)) in (1..).zip(writes) {
+        for (node, want) in [(1, "[$a]"), (2, "[]")] {
+            let line = format!("KV.ONCE k {client} {number} 0 {write}");
+            let once = with_payload(&cluster, &line, &list(&["a"]));
+            assert_eq!(run(&mut cluster, node, once), reply);
+            assert_eq!(call(&mut cluster, node, "LRANGE k 0 0"), want);
+            call(&mut cluster, node, "DEL k");
+        }
+        call(&mut cluster, 1, "RPUSH k a");
+    }
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn only_strings_are_dumped_and_restored_until_all_nodes_are_upgraded() {
+    let mut cluster = cluster_at(FeatureLevel::V4, 3, 1);
+    let string = with_payload(&cluster, "RESTORE s 0", &Value::String("v".into()));
+    assert_eq!(run(&mut cluster, 1, string), "+OK");
+    assert!(call(&mut cluster, 1, "DUMP s").starts_with('$'));
+    assert_eq!(call(&mut cluster, 1, "RPUSH k a"), ":1");
+    assert!(call(&mut cluster, 1, "DUMP k").starts_with("-ERR DUMP of a list is not supported"));
+    for line in ["RESTORE new 0", "KV.APPEND k 1"] {
+        let write = with_payload(&cluster, line, &list(&["b"]));
+        assert!(run(&mut cluster, 1, write).starts_with("-TRYAGAIN"), "{line}");
+    }
+}
+
+#[test]
+fn a_restored_list_wakes_a_blocked_pop() {
+    let mut cluster = cluster_of(3, 1);
+    let pop = command(&cluster, "BLPOP k 0");
+    let token = submit(&mut cluster, 2, pop);
+    cluster.run(200);
+    let restore = with_payload(&cluster, "RESTORE k 0", &list(&["job"]));
+    assert_eq!(run(&mut cluster, 1, restore), "+OK");
+    assert_eq!(show(&cluster.wait(token)), "[$k $job]");
+}
