@@ -5,7 +5,7 @@
 //! nothing saw, or it was not, which is what a `DEL` that did nothing saw. A scan in steps has,
 //! too, between its first call and its last answer: it must return what was there all the time, and
 //! may not return what never was. Each of its steps has seen what it returned between its own call
-//! and its answer.
+//! and its answer. A backup has read every key between its first mark and its last seal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,13 +32,16 @@ pub(crate) enum Did {
     List(BTreeSet<Vec<u8>>),
     /// Listed some keys.
     See(BTreeSet<Vec<u8>>),
+    /// Read all strings.
+    Read(BTreeMap<Vec<u8>, Bytes>),
 }
 
 impl Did {
-    const fn names(&self) -> Option<&BTreeSet<Vec<u8>>> {
+    fn names(&self) -> Vec<&Vec<u8>> {
         match self {
-            Self::Clear => None,
-            Self::List(names) | Self::See(names) => Some(names),
+            Self::Clear => Vec::new(),
+            Self::List(names) | Self::See(names) => names.iter().collect(),
+            Self::Read(values) => values.keys().collect(),
         }
     }
 }
@@ -54,6 +57,7 @@ impl KeyspaceOp {
             }
             Did::List(_) => (OpKind::Del, Reply::Integer(0)),
             Did::See(_) => return None,
+            Did::Read(values) => (OpKind::Get, Reply::Value(values.get(&key[..]).cloned())),
         };
         let Self { call_ns, return_ns, .. } = *self;
         let client = clients + self.client;
@@ -76,15 +80,13 @@ pub(crate) fn spread(
         *call = op.call_ns.min(*call);
     }
     for command in keyspace_ops {
-        if let Some(names) = command.did.names() {
-            let is_known = |name: &&Vec<u8>| {
-                // Keys with an expiry are in no history, those of transactions in their own.
-                first.contains_key(&name[..]) || is_expiring(name) || is_in_a_set(name)
-            };
-            if let Some(name) = names.iter().find(|name| !is_known(name)) {
-                let name = String::from_utf8_lossy(name);
-                return Err(format!("{name} is listed, but was certainly never written"));
-            }
+        let is_known = |name: &&Vec<u8>| {
+            // Keys with an expiry are in no history, those of transactions in their own.
+            first.contains_key(&name[..]) || is_expiring(name) || is_in_a_set(name)
+        };
+        if let Some(name) = command.did.names().into_iter().find(|name| !is_known(name)) {
+            let name = String::from_utf8_lossy(name);
+            return Err(format!("{name} is listed, but was certainly never written"));
         }
         // Before its first operation a key is not there whatever happens.
         let after = |call: u64| command.return_ns.is_none_or(|returned| call <= returned);

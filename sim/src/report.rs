@@ -99,6 +99,14 @@ counters! {
     waiters_left,
     /// Commands that blocked until the faults were over, and got their elements.
     sleepers_woken,
+    /// Complete backups.
+    backups,
+    /// Those that applied a transaction which was decided and not finished.
+    backups_with_prepares,
+    /// Cuts whose marks or seals failed.
+    cuts_lost,
+    /// Times that views were not read to their end.
+    views_lost,
     /// Times a script was run.
     scripts_run,
     /// Scripts that were killed after their calls.

@@ -77,10 +77,11 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let plan = Plan::draw(seed, options.profile, options.seconds);
-    let plan = if options.fixed { plan } else { plan.with_changes(options.profile) };
-    let plan = plan.with_sessions(options.profile).with_leases(options.profile);
-    let plan = plan.with_transactions(options.profile).with_collections(options.profile);
+    let profile = options.profile.without_backups(seed);
+    let plan = Plan::draw(seed, profile, options.seconds);
+    let plan = if options.fixed { plan } else { plan.with_changes(profile) };
+    let plan = plan.with_sessions(profile).with_leases(profile).with_transactions(profile);
+    let plan = plan.with_collections(profile).with_backups(options.profile);
     let mut world = None;
     plant_named(options.bug);
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
@@ -160,6 +161,8 @@ fn phases(world: &mut World) -> Step {
     world.wake_sleepers()?;
     world.repeat_everything()?;
     world.read_all_sets()?;
+    world.expect_backups()?;
+    world.abandon_backup()?;
     world.expect_no_leftovers()?;
     read_everything(world)?;
     read_phantom_key(world)?;
@@ -167,6 +170,7 @@ fn phases(world: &mut World) -> Step {
     restart_all(world)?;
     world.repeat_everything()?;
     world.read_all_sets()?;
+    world.expect_backups()?;
     world.check_transactions()?;
     let (keyspace_ops, clients) =
         (std::mem::take(&mut world.keyspace_ops), world.clients.len() as u64);
@@ -529,6 +533,18 @@ mod tests {
         }
         assert!(all.blocking_commands >= 100 && all.sleepers_woken >= 18, "{all:?}");
         assert!(all.waiters_left > 0, "{all:?}");
+    }
+
+    #[test]
+    fn backups_apply_prepares_and_lose_cuts_and_views() {
+        let options = Options { profile: Profile::BackupMoves, ..MOVES };
+        let mut all = Counters::default();
+        for outcome in (0..8).map(|seed| run(seed, &options, None)) {
+            assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+            all.merge(&outcome.counters);
+        }
+        assert!(all.backups >= 50 && all.cuts_lost >= 8, "{all:?}");
+        assert!(all.backups_with_prepares.min(all.views_lost) > 0, "{all:?}");
     }
 
     #[test]

@@ -152,6 +152,9 @@ impl World {
         if self.sessions.is_waiting(client) {
             return self.session_reply(client, step, &reply);
         }
+        if self.transactions.backs_up(client) {
+            return self.backup_reply(client, step, reply);
+        }
         if self.transactions.has(client) {
             return self.transaction_reply(client, step, &reply);
         }
@@ -319,6 +322,7 @@ impl World {
         }
         self.session_lost(client);
         self.transactions_lost(client);
+        self.backup_lost(client);
         if by_client {
             let serial = self.clients[client].serial;
             let at = self.now + MS;

@@ -147,6 +147,7 @@ impl World {
             world.start_node(node)?;
         }
         world.add_tellers();
+        world.add_copiers();
         for client in 0..world.clients.len() {
             world.client_later(client);
         }
@@ -204,6 +205,9 @@ impl World {
             Event::ArriveAny { host, arrival } => self.arrive(host, arrival),
             Event::Reply { client, serial, step, bytes } => {
                 self.client_reply(client, serial, step, &bytes)?;
+            }
+            Event::ClientNext { client, serial } if self.transactions.backs_up(client) => {
+                self.backup_next(client, serial)?;
             }
             Event::ClientNext { client, serial } => self.client_next(client, serial),
             Event::ClientTimeout { client, serial } => self.client_timeout(client, serial),

@@ -34,6 +34,7 @@ pub(crate) fn stored_seeds(context: &Context) -> Result<Outcome> {
         "--seeds 0..4 --seconds 4 --doublecheck --profile transaction-moves".to_owned(),
         "--seeds 0..4 --seconds 4 --doublecheck --profile collection-moves".to_owned(),
         "--seeds 0..2 --seconds 4 --doublecheck --profile queue-moves".to_owned(),
+        "--seeds 0..2 --seconds 4 --doublecheck --profile backup-moves".to_owned(),
     ];
     run_all(context, &runs)
 }

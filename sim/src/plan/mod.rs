@@ -4,6 +4,7 @@
 //! A run gets only some kinds of faults: a swarm of different runs finds more bugs than one run
 //! that does everything (Groce et al., "Swarm Testing", ISSTA 2012).
 
+mod backups;
 mod changes;
 mod collections;
 mod draw_collections;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use coracle_engine::testing;
 use coracle_raft::{GroupId, NodeId};
 
+pub use self::backups::BackupPlan;
 pub use self::changes::ChangePlan;
 pub use self::collections::CollectionPlan;
 pub use self::leases::LeasePlan;
@@ -278,6 +280,8 @@ pub struct Plan {
     pub transactions: Option<TransactionPlan>,
     /// Collections; none if all keys hold strings.
     pub collections: Option<CollectionPlan>,
+    /// Backups; none if nobody makes any.
+    pub backups: Option<BackupPlan>,
 }
 
 impl Fault {
@@ -465,6 +469,7 @@ impl Plan {
             leases: None,
             transactions: None,
             collections: None,
+            backups: None,
         }
     }
 }
@@ -541,6 +546,7 @@ impl fmt::Display for Plan {
         self.leases.iter().try_for_each(|leases| write!(f, "; {leases}"))?;
         self.transactions.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.collections.iter().try_for_each(|it| write!(f, "; {it}"))?;
+        self.backups.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))
     }
 }

@@ -41,6 +41,10 @@ pub enum Profile {
     Queues,
     /// As `collection-moves`, on such queues.
     QueueMoves,
+    /// As `transactions`, `collections` or `queues`, chosen per seed, and clients make backups.
+    Backups,
+    /// The same with `transaction-moves`, `collection-moves` or `queue-moves`.
+    BackupMoves,
 }
 
 impl Profile {

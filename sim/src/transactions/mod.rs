@@ -1,5 +1,6 @@
 //! Clients that send transactions and scripts on keys of any shards, and their state.
 
+mod backups;
 mod collection_workload;
 mod key_set;
 mod queue_workload;
@@ -15,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coracle_engine::Reply;
 
+use self::backups::Copier;
 use self::key_set::KeySet;
 pub(crate) use self::key_set::is_in_a_set;
 use crate::serializability::{Answer, Command, Key, Transaction};
@@ -33,6 +35,8 @@ pub(crate) struct Transactions {
     /// Values made so far: each is written by one command only.
     values: u32,
     waiters: Waiters,
+    /// The clients that make backups, by their index.
+    copiers: BTreeMap<usize, Copier>,
 }
 
 impl Transactions {
@@ -42,6 +46,11 @@ impl Transactions {
 
     pub(crate) fn is_waiting(&self, client: usize) -> bool {
         self.clients.get(&client).is_some_and(|teller| !teller.awaited.is_empty())
+            || self.copiers.get(&client).is_some_and(Copier::is_waiting)
+    }
+
+    pub(crate) fn backs_up(&self, client: usize) -> bool {
+        self.copiers.contains_key(&client)
     }
 
     fn of(&mut self, client: usize) -> &mut Teller {

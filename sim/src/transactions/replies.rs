@@ -10,7 +10,7 @@ use super::{Awaited, Request, Shape, scripts, wire};
 use crate::client::{self, Verdict};
 use crate::event::Step;
 use crate::history::Bytes;
-use crate::serializability::{Answer, Command, Ttl};
+use crate::serializability::{Answer, Command, Transaction, Ttl};
 use crate::session_traffic::lacks_value;
 use crate::world::World;
 
@@ -166,20 +166,15 @@ impl World {
     /// The checks that need no search: totals, locks and the feature level.
     fn check_answers(&mut self, request: &Request, answers: &[Answer]) -> Step {
         let times = (request.transaction.call_ns, self.moment());
-        let (set, commands) = (&self.transactions.sets[request.set], &request.transaction.commands);
+        let commands = &request.transaction.commands;
         let creates =
             |it: &Command| matches!(it, Command::Call(it) if CREATING.contains(&it.name()));
         if self.invariants.configuration().level < FeatureLevel::V3 && commands.iter().any(creates)
         {
             return Err(self.failure("codec", format!("{commands:?} precedes its feature level")));
         }
-        // A read that began before the bank was open may find nothing.
-        let opening = set.history.iter().filter(|it| it.writes()).find_map(|it| it.result.as_ref());
-        if self.plan.load.flush == 0.0 && opening.is_some_and(|(opened, _)| *opened < times.0) {
-            let audited = set.audit(commands, answers);
-            let named = |text| self.failure("bank total", format!("set {}: {text}", request.set));
-            self.counters.totals_checked += u64::from(audited.map_err(named)?);
-        }
+        self.audit(request.set, &request.transaction, answers)?;
+        let set = &self.transactions.sets[request.set];
         for pair in commands.iter().zip(answers).filter(|_| request.times_count) {
             if let (&Command::SetNx(key, _, Ttl::Short(ms)), Answer::Ok) = pair {
                 let name = Bytes::from(&set.names[key][..]);
@@ -187,6 +182,19 @@ impl World {
                 let named = |text| format!("key {key} of set {}: {text}", request.set);
                 taken.map_err(|text| self.failure("times to live", named(text)))?;
             }
+        }
+        Ok(())
+    }
+
+    /// Checks the total, if the set is a bank and all its accounts were read.
+    pub(super) fn audit(&mut self, at: usize, read: &Transaction, answers: &[Answer]) -> Step {
+        let set = &self.transactions.sets[at];
+        // A read that began before the bank was open may find nothing.
+        let opening = set.history.iter().filter(|it| it.writes()).find_map(|it| it.result.as_ref());
+        if self.plan.load.flush == 0.0 && opening.is_some_and(|it| it.0 < read.call_ns) {
+            let audited = set.audit(&read.commands, answers);
+            let named = |text| self.failure("bank total", format!("set {at}: {text}"));
+            self.counters.totals_checked += u64::from(audited.map_err(named)?);
         }
         Ok(())
     }

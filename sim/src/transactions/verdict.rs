@@ -101,8 +101,14 @@ impl World {
     }
 
     /// A cluster with an old node, or with a founder that never ran, has no configuration.
-    fn has_transactions(&self) -> bool {
+    pub(super) fn has_transactions(&self) -> bool {
         self.invariants.configuration().number > 0
+    }
+
+    /// Lets clients connect only to the nodes that must have all their data.
+    pub(super) fn open_whole_nodes(&mut self) {
+        let whole = (0..self.nodes.len()).filter(|&node| self.is_whole(node));
+        self.open_hosts = whole.flat_map(|node| self.hosts_of(node)).collect();
     }
 
     fn leftover(&self) -> Option<String> {
@@ -140,8 +146,7 @@ impl World {
             let text = format!("a healthy cluster gives no result for {commands:?} on set {set}");
             return Err(self.failure("progress", text));
         }
-        let whole = (0..self.nodes.len()).filter(|&node| self.is_whole(node));
-        self.open_hosts = whole.flat_map(|node| self.hosts_of(node)).collect();
+        self.open_whole_nodes();
         self.reconnect(client, None);
         self.send_requests(client, vec![request]);
         while self.transactions.is_waiting(client) {
@@ -171,6 +176,8 @@ fn parts(op: &KeyspaceOp, set: &KeySet) -> Vec<Transaction> {
             groups.into_iter().map(|group| part(Command::Clear(of(group)), Answer::Ok)).collect()
         }
         Did::List(names) => keys.map(|key| look(key, names)).collect(),
+        // A backup is in the history of the set already, as one transaction.
+        Did::Read(_) => Vec::new(),
         Did::See(names) => {
             keys.filter(|&key| names.contains(&set.names[key])).map(|it| look(it, names)).collect()
         }

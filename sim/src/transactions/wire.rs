@@ -10,7 +10,7 @@ use crate::serializability::{Answer, Command, Key, NIL, Ttl, Value, key_of};
 use crate::session::{Attempt, DISCARD_VERSION, Form};
 
 /// [`Ttl::Long`]: more than a hundred days.
-const LONG_MS: i64 = 10_000_000_000;
+pub(super) const LONG_MS: i64 = 10_000_000_000;
 
 /// How the errors begin that are results of commands, not refusals.
 const RESULTS: &[&str] = &[
@@ -158,7 +158,7 @@ fn bytes(value: Value) -> Vec<u8> {
 }
 
 /// `None` for bytes that no client writes.
-fn value(found: &[u8]) -> Option<Value> {
+pub(super) fn value(found: &[u8]) -> Option<Value> {
     let Some(end) = found.iter().position(|&byte| byte == b';') else {
         return number(found).map(Value::Number);
     };

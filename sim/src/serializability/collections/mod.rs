@@ -28,6 +28,8 @@ const READS: &[&str] = &[
     "TYPE", "HGET", "HMGET", "HLEN", "HGETALL", "LLEN", "LINDEX", "LRANGE", "SISMEMBER", "SCARD",
     "SMEMBERS", "SRANDMEMBER", "SINTER", "SUNION", "SDIFF", "ZSCORE", "ZRANK", "ZCARD", "ZCOUNT",
     "ZRANGE", "XLEN", "XRANGE", "XREVRANGE", "XPENDING", "XREAD",
+    // No client sends these. They stand for what a backup shows.
+    "GONE", "XSTATE",
 ];
 
 const PUSHES: &[&str] =
@@ -70,11 +72,12 @@ impl Call {
         PUSHES.contains(&self.name())
     }
 
-    /// Sorts a reply whose order Redis leaves open.
+    /// Sorts a reply whose order Redis leaves open, and drops the ids that are not asked for.
     pub(crate) fn answer(&self, mut reply: Vec<String>) -> Answer {
         match self.name() {
             "HGETALL" => reply.as_chunks_mut::<2>().0.sort(),
             "SMEMBERS" | "SPOP" | "SRANDMEMBER" | "SINTER" | "SUNION" | "SDIFF" => reply.sort(),
+            "XSTATE" if self.words.len() > 2 => reply.retain(|word| !is_id(word)),
             _ => {}
         }
         Answer::Words(reply)
@@ -152,7 +155,9 @@ impl State {
         let words: Vec<&str> = call.words.iter().map(String::as_str).collect();
         let answer = |reply: Reply| Answer::Words(reply.unwrap_or_else(|code| vec![code.into()]));
         let reply = match words[0].as_bytes()[0] {
-            _ if matches!(words[0], "TYPE" | "PERSIST" | "RENAME" | "COPY") => self.on_any(&words),
+            _ if matches!(words[0], "TYPE" | "PERSIST" | "RENAME" | "COPY" | "GONE") => {
+                self.on_any(&words)
+            }
             _ if matches!(words[0], "SPOP" | "SRANDMEMBER") => {
                 let choices = set::choices(&self, &words).into_iter();
                 return choices.map(|(reply, state)| (answer(reply), state)).collect();
@@ -171,6 +176,9 @@ impl State {
     fn on_any(&mut self, words: &[&str]) -> Reply {
         match *words {
             ["TYPE", key] => one(self.slot(key).as_ref().map_or("none", |it| type_name(&it.0))),
+            // Each shard of a backup has the clock of its own seal, which comes after the cut. So
+            // a key may be missing that has expired only in between.
+            ["GONE", key] => flag(matches!(self.slot(key), None | Some((_, Ttl::Short(_))))),
             ["PERSIST", key] => {
                 let old = self.slot(key).as_mut().map(|it| std::mem::replace(&mut it.1, Ttl::None));
                 flag(old.is_some_and(|ttl| ttl != Ttl::None))

@@ -50,6 +50,10 @@ impl Stream {
             ["XTRIM", _, "MAXLEN", len] => self.trim(number(len)),
             ["XTRIM", _, "MINID", id] => self.trim(self.entries.range(Id::of(id)..).count()),
             ["XDEL", _, id] => flag(self.entries.remove(&Id::of(id)).is_some()),
+            ["XSTATE", _] => Ok(self.state()),
+            ["XSTATE", _, "NOIDS"] => {
+                Ok(self.state().into_iter().filter(|it| !is_id(it)).collect())
+            }
             ["XLEN", _] => one(self.entries.len()),
             ["XRANGE", _, "-", "+"] => self.show(self.entries.keys()),
             ["XRANGE", _, first, "+"] => self.show(self.ids_from(Id::of(first))),
@@ -120,6 +124,16 @@ impl Stream {
         self.last = id;
         self.entries.insert(id, entry);
         one(id)
+    }
+
+    /// The last id, the group with the id that it has delivered, and its pending entries.
+    fn state(&self) -> Vec<String> {
+        let mut words = vec![self.last.to_string()];
+        if let Some(Group { delivered, pending }) = &self.group {
+            words.extend(["g".to_owned(), delivered.to_string()]);
+            words.extend(pending.iter().flat_map(|(id, owner)| [id.to_string(), owner.clone()]));
+        }
+        words
     }
 
     fn trim(&mut self, len: usize) -> Reply {
