@@ -165,6 +165,8 @@ fn script() -> Vec<(&'static str, Want)> {
         ("SLOWLOG LEN", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),
         ("LATENCY DOCTOR", Want::Like(is_text)),
         ("WAIT 0 0", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),
+        ("KV.LOAD PROGRESS", missing()),
+        ("KV.NOTEBACKUP 1800000000000", ok()),
         ("KV.CONFIG GET", Want::Like(is_text)),
         ("KV.STATUS", Want::Like(is_text)),
         ("DBSIZE", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),

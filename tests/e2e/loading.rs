@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::time::UNIX_EPOCH;
 
 use coracle_backup::{LoadOptions, Loaded, Progress, Source, load, note_backup};
+use coracle_control::Loading;
 use coracle_engine::Reply;
 use coracle_rdb::{
     Consumer, Group, Pending, Record, Stream, StreamEntry, StreamHead, StreamId, Value,
@@ -338,6 +339,24 @@ fn only_an_empty_cluster_is_filled_and_a_load_can_be_abandoned() {
     let loaded = load(&target, &Records::of(&records), &LoadOptions::default(), &warnings);
     assert_eq!(loaded.map(|it| (it.resumed, it.compared)), Ok((false, 10)));
     assert!(warnings.0.into_inner().expect("no panic").contains("it has had sessions"));
+}
+
+/// A client has written just before the load began, and the loader was killed just after.
+#[test]
+fn a_write_that_slips_in_ends_the_load() {
+    let mut cluster = Cluster::start(&Options::single());
+    let (mut client, mut next) = (cluster.nodes[0].client(), cluster.configuration());
+    assert_eq!(client.run("SET key:0 mine"), Reply::OK);
+    let source = "test data".to_owned();
+    next.loading = Some(Loading { source, started_ms: now_ms(), paused_at_ms: None, loader: 1 });
+    next.number += 1;
+    let stored = client.call(&[b"KV.CONFIG", &b"SET"[..], &next.encode()]);
+    assert_eq!(stored.expect("a reply"), Reply::OK);
+    cluster.nodes[0].wait_for_configuration(next.number);
+    assert_refused(&mut client, "GET key:0");
+
+    assert_fails(fill(&client_of(&cluster), &Records::of(&strings(10))), &["not empty"]);
+    assert_replies(&mut client, &[("GET key:0", "mine"), ("DBSIZE", "1")]);
 }
 
 #[test]
