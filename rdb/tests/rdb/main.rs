@@ -2,4 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod damage;
+mod files;
 mod payloads;
+mod samples;

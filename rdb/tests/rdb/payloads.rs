@@ -1,9 +1,120 @@
 //! The payloads of `DUMP` and `RESTORE`.
 
 use coracle_rdb::payload::{STRING_OVERHEAD_BYTES, decode, decode_body, encode, encode_body};
-use coracle_rdb::{Consumer, Group, Pending, Stream, StreamEntry, StreamHead, StreamId, Value};
+use coracle_rdb::{
+    Consumer, Error, Group, Pending, Stream, StreamEntry, StreamHead, StreamId, Value,
+};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
+
+use crate::samples::{self, listpack, pairs, payload, raw_id, stream_body, words};
+
+#[test]
+fn every_encoding_is_decoded_or_named_as_unsupported() {
+    for sample in samples::all() {
+        let (got, name) = (decode(&payload(&sample.body, sample.version), 1000), sample.name);
+        match (got, sample.loss) {
+            (Ok(value), None) => assert_eq!(Some(value), sample.value, "{name}"),
+            (Err(Error::Unsupported(what)), Some(loss)) => assert_eq!(what, loss, "{name}"),
+            (got, _) => panic!("{name}, type {}: {got:?}", sample.body[0]),
+        }
+    }
+}
+
+/// Backups store these bytes.
+#[test]
+fn bodies_keep_their_bytes() {
+    #[rustfmt::skip]
+    let node = [
+        &b"\x2E\x2E\0\0\0\x11\0"[..],
+        b"\x02\x01\x00\x01\x01\x01\x81f\x02\x00\x01",
+        b"\x02\x01\x00\x01\x00\x01\x81a\x02\x04\x01",
+        b"\x00\x01\x01\x01\xDF\xFD\x02\x01\x01\x81g\x02\x817\x02\x06\x01\xFF",
+    ];
+    #[rustfmt::skip]
+    let stream = [
+        &b"\x15\x01\x10"[..], &raw_id(5, 3), &node.concat(), b"\x02\x06\x00\x05\x03\x05\x04\x03",
+        b"\x01\x01G\x06\x00\x03\x01", &raw_id(6, 0), b"\x46\0\0\0\0\0\0\0\x02",
+        b"\x01\x01C\x5A\0\0\0\0\0\0\0\x50\0\0\0\0\0\0\0\x01", &raw_id(6, 0),
+    ];
+    let cases: [(Value, &[u8], u8); _] = [
+        (Value::String(b"-129".into()), b"\x00\xC1\x7F\xFF", 6),
+        (Value::List(words("a 1 ")), b"\x01\x03\x01a\xC0\x01\x00", 6),
+        (Value::Set(words("65536")), b"\x02\x01\xC2\x00\x00\x01\x00", 6),
+        (Value::Hash(pairs("a b")), b"\x04\x01\x01a\x01b", 6),
+        (Value::SortedSet(vec![(b"a".into(), -0.0)]), b"\x05\x01\x01a\0\0\0\0\0\0\0\x80", 8),
+        (Value::Stream(samples::stream(21)), &stream.concat(), 11),
+    ];
+    for (value, want, version) in cases {
+        let mut body = Vec::new();
+        encode_body(&value, &mut body);
+        assert_eq!(body, want, "{value:?}");
+        assert_eq!(encode(&value), payload(want, version.into()), "{value:?}");
+    }
+}
+
+/// The sample stream, with the last occurrence of `from` replaced.
+fn changed_stream(from: &[u8], to: &[u8]) -> Vec<u8> {
+    let body = stream_body(21);
+    let at = body.windows(from.len()).rposition(|it| it == from).unwrap();
+    [&body[..at], to, &body[at + from.len()..]].concat()
+}
+
+#[test]
+fn bad_payloads_are_refused_with_their_reason() {
+    let mut flipped = encode(&Value::String(b"value".into()));
+    flipped[3] ^= 1;
+    for bad in [&b""[..], &flipped] {
+        assert!(matches!(decode(bad, 100), Err(Error::Checksum)), "{bad:?}");
+    }
+    assert!(matches!(decode(&payload(b"\x02\x00", 16), 100), Err(Error::Version(16))));
+    assert_eq!(decode(&payload(b"\x00\x01a", 16), 100).unwrap(), Value::String(b"a".into()));
+    let owned = [&[1][..], &raw_id(6, 0)].concat();
+    let twice = [&[2][..], &raw_id(6, 0), &raw_id(6, 0)].concat();
+    let cases: &[(&[u8], &str)] = &[
+        (b"", "1 more bytes"),
+        (b"\x00\x05four", "5 more bytes should follow, but only 4"),
+        (b"\x00\x01ab", "bytes follow the value"),
+        (b"\x00\xC1\x01", "2 more bytes"),
+        (b"\x00\xC3\x02\x09\x20\x05", "compressed string is damaged"),
+        (b"\x00\xC3\x02\x80\x7F\x00\x00\x00\x00a", "too large"),
+        (b"\x01\x81\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF", "18446744073709551615 more bytes"),
+        (b"\x03\x01\x01a\xFD", "not a number"),
+        (b"\x05\x01\x01a\0\0\0\0\0\0\xF8\x7F", "not a number"),
+        (&[&b"\x11"[..], &listpack(&[b"\x81a", b"\x83nan"])].concat(), "not a number"),
+        (&[&b"\x10"[..], &listpack(&[b"\x81a"])].concat(), "exceeds its packed collection"),
+        (b"\x0B\x08\x00\0\0\0\xFF\xFF\xFF\xFF", "wrong length"),
+        (b"\x06\x00", "module type AAAAAAAAA"),
+        (b"\x08", "RDB type 8"),
+        (b"\xF3\x01name\x00\x00\x01a", "metadata"),
+        (&changed_stream(b"\x01\x01\xDF\xFD", b"\x00\x01\xC0\x00"), "out of order"),
+        (&changed_stream(b"\xFF\x02\x06\x00", b"\xFF\x02\x05\x09"), "out of order"),
+        (&changed_stream(b"\xFF\x02", b"\xFF\x03"), "wrong number of entries"),
+        (&changed_stream(&owned, &[0]), "has no consumer"),
+        (&changed_stream(&owned, &twice), "two consumers"),
+        (&changed_stream(&raw_id(6, 0), &raw_id(7, 0)), "its group lacks"),
+    ];
+    for (body, want) in cases {
+        let text = decode(&payload(body, 14), 1000).expect_err(want).to_string();
+        assert!(text.contains(want), "{body:?}: {text}");
+    }
+}
+
+#[test]
+fn the_limit_counts_what_is_decoded() {
+    let list = encode(&Value::List(words("ab c")));
+    assert!(decode(&list, 11).is_ok());
+    assert!(matches!(decode(&list, 10), Err(Error::TooLarge)));
+    assert!(matches!(decode_body(b"\x00\x02ab", 1), Err(Error::TooLarge)));
+    // The entries of a node share their fields, so a short payload can be a large value.
+    let entry =
+        |ms| StreamEntry { id: samples::id(ms, 0), fields: vec![(vec![b'f'; 1000], vec![])] };
+    let head = StreamHead { last_id: samples::id(4, 0), ..StreamHead::default() };
+    let stream = Stream { entries: (1..=4).map(entry).collect(), head, groups: Vec::new() };
+    let shared = encode(&Value::Stream(stream));
+    assert!(shared.len() < 1200, "{}", shared.len());
+    assert!(matches!(decode(&shared, 4000), Err(Error::TooLarge)));
+}
 
 #[test]
 fn strings_round_trip_at_every_border_of_the_format() {
