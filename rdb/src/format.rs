@@ -100,16 +100,15 @@ impl Dialect {
     }
 }
 
-/// Bytes of the length that follows a listpack element of `len` bytes. From the second on, the
-/// bounds are one lower than they could be; the servers have always written them so.
+/// Bytes that the length behind a listpack element of `len` bytes needs, at 7 bits each.
 pub(crate) const fn back_length_bytes(len: usize) -> usize {
-    match len {
-        ..128 => 1,
-        128..16_383 => 2,
-        16_383..2_097_151 => 3,
-        2_097_151..268_435_455 => 4,
-        _ => 5,
-    }
+    (len | 1).ilog2() as usize / 7 + 1
+}
+
+/// Whether servers before Redis 8.8 and Valkey 9.1 put a zero byte before that length. Old and new
+/// servers misread each other's form, and the RDB version does not tell them apart.
+pub(crate) const fn is_disputed(len: usize) -> bool {
+    matches!(len, 0x3FFF | 0x1F_FFFF | 0xFFF_FFFF)
 }
 
 /// What the first encoding of streams has in place of counters.

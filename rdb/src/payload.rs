@@ -80,9 +80,7 @@ fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
 }
 
 fn decode_in(dialect: Dialect, body: &[u8], bytes_max: usize) -> Result<Value, Error> {
-    // Packed encodings have their own overhead, and streams keep deleted entries in them.
-    let inflated_bytes_max = (bytes_max as u64).saturating_mul(2).saturating_add(8192);
-    let mut input = Input::new(body, body.len() as u64, inflated_bytes_max);
+    let mut input = Input::new(body, body.len() as u64, bytes_max as u64);
     let kind = input.byte()?;
     if (dialect, kind) == (Dialect::Redis, opcode::KEY_METADATA) {
         pass_key_metadata(&mut input)?;

@@ -26,6 +26,9 @@ pub struct Dropped {
     pub group_counters: u64,
     /// Consumers that lose the time of their last successful read.
     pub active_times: u64,
+    /// Stream entries with a string of 16,378 or 2,097,146 bytes, which no file holds for all
+    /// servers. Version 9 suits those before Redis 8.8 and Valkey 9.1, and version 11 the others.
+    pub disputed_entries: u64,
 }
 
 /// Turns [`Record`]s into a dump. Databases may come in any order.
@@ -73,10 +76,13 @@ impl<F: Read + Write + Seek> Writer<F> {
             (Some(open), false) => open,
             _ => return Err(missing_piece()),
         };
-        encode::rows(&record.value, &mut self.buffer);
+        encode::rows(&record.value, self.stream_kind(), &mut self.buffer);
         open.rows += encode::row_count(&record.value);
         if let Value::Stream(piece) = &record.value {
             open.add(piece);
+            let disputed =
+                piece.entries.iter().filter(|it| encode::stream::has_disputed_length(it));
+            self.dropped.disputed_entries += disputed.count() as u64;
             if record.is_last {
                 self.end_stream(&open, piece.head);
             }

@@ -17,11 +17,24 @@ pub(crate) struct Input<R> {
     left_bytes: u64,
     /// What all further compressed strings may grow to.
     inflated_bytes_max: u64,
+    /// How many more names of stream fields may be held.
+    fields_max: u64,
 }
 
 impl<R: Read> Input<R> {
-    pub(crate) const fn new(source: R, len: u64, inflated_bytes_max: u64) -> Self {
-        Self { source, left_bytes: len, inflated_bytes_max }
+    /// `len` bytes that may decode to about `bytes_max`. The caller counts finished items; the
+    /// limits here bound what it takes to make one.
+    pub(crate) const fn new(source: R, len: u64, bytes_max: u64) -> Self {
+        // Packed encodings have their own overhead, and streams keep deleted entries in them.
+        let inflated_bytes_max = bytes_max.saturating_mul(2).saturating_add(8192);
+        Self { source, left_bytes: len, inflated_bytes_max, fields_max: bytes_max / 8 + 4096 }
+    }
+
+    /// Allows for the fields of a stream's node or entry. One takes two bytes of a listpack, which
+    /// may be compressed, and many times as much memory.
+    pub(crate) fn admit_fields(&mut self, count: usize) -> Result<(), Error> {
+        self.fields_max = self.fields_max.checked_sub(count as u64).ok_or(Error::TooLarge)?;
+        Ok(())
     }
 
     pub(crate) const fn source(&self) -> &R {

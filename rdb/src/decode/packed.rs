@@ -1,7 +1,7 @@
 //! The encodings that hold many elements in one string: listpack, ziplist, zipmap and intset.
 
 use crate::Error;
-use crate::format::{PACKED_END, back_length_bytes};
+use crate::format::{PACKED_END, back_length_bytes, is_disputed};
 
 const CUT: Error = Error::Malformed("an element exceeds its packed collection");
 
@@ -126,7 +126,8 @@ fn listpack_element<'a>(rest: &mut &'a [u8]) -> Result<Element<'a>, Error> {
         _ => return Err(Error::Malformed("an element of a listpack has an unknown encoding")),
     };
     let len = before - rest.len();
-    let back = take(rest, back_length_bytes(len) as u64)?;
+    let is_padded = is_disputed(len) && rest.first() == Some(&0);
+    let back = take(rest, back_length_bytes(len) as u64 + u64::from(is_padded))?;
     match back.iter().fold(0, |sum, &byte| sum << 7 | u64::from(byte & 0x7F)) == len as u64 {
         true => Ok(element),
         false => Err(Error::Malformed("the two lengths of an element of a listpack differ")),

@@ -70,7 +70,9 @@ impl StreamCursor {
 
     fn entry(&mut self, input: &mut Input<impl Read>) -> Result<Option<StreamEntry>, Error> {
         loop {
-            if let Some(entry) = self.node.as_mut().map(Node::entry).transpose()?.flatten() {
+            if let Some(node) = &mut self.node
+                && let Some(entry) = node.entry(input)?
+            {
                 if entry.id <= self.last_id {
                     return Err(OUT_OF_ORDER);
                 }
@@ -128,8 +130,9 @@ impl Node {
         let id = id.map_err(|_| Error::Malformed("a node of a stream has no id"))?;
         let mut packed = Packed::new(Packing::Listpack, input.string()?)?;
         let (_live, _deleted) = (packed.integer()?, packed.integer()?);
-        let fields = (0..field_count(&mut packed)?).map(|_| packed.string());
-        let fields = fields.collect::<Result<_, _>>()?;
+        let count = field_count(&mut packed)?;
+        input.admit_fields(count)?;
+        let fields = (0..count).map(|_| packed.string()).collect::<Result<_, _>>()?;
         match packed.integer()? {
             0 => Ok(Self { id, packed, fields }),
             _ => Err(Error::Malformed("the fields of a node of a stream have no end")),
@@ -137,7 +140,7 @@ impl Node {
     }
 
     /// The next entry that is not deleted.
-    fn entry(&mut self) -> Result<Option<StreamEntry>, Error> {
+    fn entry(&mut self, input: &mut Input<impl Read>) -> Result<Option<StreamEntry>, Error> {
         let packed = &mut self.packed;
         while !packed.is_done()? {
             let flags = packed.integer()?;
@@ -154,6 +157,7 @@ impl Node {
                     packed.element()?;
                 }
             } else {
+                input.admit_fields(if is_same { 0 } else { count })?;
                 for index in 0..count {
                     let field =
                         if is_same { self.fields[index].clone() } else { packed.string()? };

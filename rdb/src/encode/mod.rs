@@ -25,7 +25,7 @@ pub(crate) fn value(value: &Value, stream_kind: u8, out: &mut Vec<u8>) {
         return string(bytes, out);
     }
     number(row_count(value), out);
-    rows(value, out);
+    rows(value, stream_kind, out);
     if let Value::Stream(whole) = value {
         let mut extent = Extent::default();
         whole.entries.iter().for_each(|entry| extent.add(entry.id));
@@ -45,7 +45,7 @@ pub(crate) fn row_count(value: &Value) -> u64 {
 }
 
 /// Appends the elements of a collection, or the nodes of a stream.
-pub(crate) fn rows(value: &Value, out: &mut Vec<u8>) {
+pub(crate) fn rows(value: &Value, stream_kind: u8, out: &mut Vec<u8>) {
     match value {
         Value::String(_) => {}
         Value::List(elements) | Value::Set(elements) => {
@@ -63,7 +63,9 @@ pub(crate) fn rows(value: &Value, out: &mut Vec<u8>) {
                 string(value, out);
             }
         }
-        Value::Stream(piece) => stream::nodes(&piece.entries).for_each(|it| stream::node(it, out)),
+        Value::Stream(piece) => {
+            stream::nodes(&piece.entries).for_each(|it| stream::node(it, stream_kind, out))
+        }
     }
 }
 

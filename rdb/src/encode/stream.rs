@@ -2,7 +2,8 @@
 
 use super::{number, string};
 use crate::format::{
-    ENTRIES_READ_UNKNOWN, ENTRY_SAME_FIELDS, Extent, PACKED_END, back_length_bytes, kind,
+    ENTRIES_READ_UNKNOWN, ENTRY_SAME_FIELDS, Extent, PACKED_END, back_length_bytes, is_disputed,
+    kind,
 };
 use crate::{Group, StreamEntry, StreamHead, StreamId};
 
@@ -23,9 +24,16 @@ pub(super) fn nodes(mut entries: &[StreamEntry]) -> impl Iterator<Item = &[Strea
     })
 }
 
-/// Appends a node. It has the id and the fields of its first entry.
-pub(super) fn node(entries: &[StreamEntry], out: &mut Vec<u8>) {
-    let (first, mut pack) = (&entries[0], Listpack::new());
+/// Whether old and new servers want different bytes for an entry.
+pub(crate) fn has_disputed_length(entry: &StreamEntry) -> bool {
+    // Strings of these sizes have a head of 5 bytes.
+    entry.fields.iter().any(|it| is_disputed(5 + it.0.len()) || is_disputed(5 + it.1.len()))
+}
+
+/// Appends a node, in the first encoding as old servers want it. It has the id and the fields of
+/// its first entry.
+pub(super) fn node(entries: &[StreamEntry], kind: u8, out: &mut Vec<u8>) {
+    let (first, mut pack) = (&entries[0], Listpack::new(kind == kind::STREAM_1));
     pack.count(entries.len());
     // Deleted entries.
     pack.count(0);
@@ -104,12 +112,13 @@ fn raw_id(id: StreamId) -> [u8; 16] {
 struct Listpack {
     bytes: Vec<u8>,
     elements: usize,
+    is_for_old_servers: bool,
 }
 
 impl Listpack {
-    fn new() -> Self {
+    fn new(is_for_old_servers: bool) -> Self {
         // Room for the numbers of bytes and elements.
-        Self { bytes: vec![0; 6], elements: 0 }
+        Self { bytes: vec![0; 6], elements: 0, is_for_old_servers }
     }
 
     fn count(&mut self, count: usize) {
@@ -140,7 +149,8 @@ impl Listpack {
         self.bytes.extend_from_slice(content);
         // The length again, in groups of 7 bits. It is read backwards, until a byte lacks the mark.
         let len = head.len() + content.len();
-        let width = back_length_bytes(len);
+        let width =
+            back_length_bytes(len) + usize::from(self.is_for_old_servers && is_disputed(len));
         for place in (0..width).rev() {
             let mark = if place + 1 == width { 0 } else { 0x80 };
             self.bytes.push((len >> (7 * place) & 0x7F) as u8 | mark);

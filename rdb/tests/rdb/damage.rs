@@ -63,7 +63,8 @@ proptest! {
     #[test]
     fn a_damaged_payload_is_refused_or_a_valid_value(edits in edits()) {
         for sample in samples::all() {
-            if let Ok(value) = decode(&payload(&edited(&sample.body, &edits), sample.version), 9999) {
+            let damaged = payload(&edited(&sample.body, &edits), sample.version);
+            if let Ok(value) = decode(&damaged, 9999) {
                 check(&value);
             }
         }

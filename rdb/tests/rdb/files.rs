@@ -171,9 +171,30 @@ fn large_collections_come_in_pieces_that_make_the_same_value() {
 fn version_9_counts_what_it_drops() {
     let (old, new) = (record(Value::Stream(samples::stream(15))), samples::stream(21));
     let (bytes, dropped) = write(&[record(Value::Stream(new))], Version::V9);
-    assert_eq!(dropped, Dropped { stream_counters: 1, group_counters: 1, active_times: 1 });
+    let want =
+        Dropped { stream_counters: 1, group_counters: 1, active_times: 1, disputed_entries: 0 };
+    assert_eq!(dropped, want);
     assert_eq!(write(&[old], Version::V9), (bytes.clone(), Dropped::default()));
     assert!(bytes.starts_with(b"REDIS0009\xFE\x00\x0F"));
+}
+
+#[test]
+fn both_forms_of_a_disputed_length_are_written_and_read() {
+    let cases: [(_, _, &[u8]); _] = [
+        (16_378, Version::V9, b"x\x00\xFF\xFF\x04"),
+        (16_378, Version::V11, b"x\x7F\xFF\x04"),
+        (2_097_146, Version::V9, b"x\x00\xFF\xFF\xFF\x04"),
+        (2_097_146, Version::V11, b"x\x7F\xFF\xFF\x04"),
+    ];
+    for (len, version, end) in cases {
+        let entry = StreamEntry { id: id(1, 1), fields: vec![(b"f".into(), vec![b'x'; len])] };
+        let head = StreamHead { last_id: entry.id, entries_added: 1, ..StreamHead::default() };
+        let want = [record(Value::Stream(Stream { entries: vec![entry], head, groups: vec![] }))];
+        let (bytes, dropped) = write(&want, version);
+        assert_eq!(dropped, Dropped { disputed_entries: 1, ..Dropped::default() });
+        assert!(bytes[len..].windows(end.len()).any(|it| it == end), "{len} {version:?}");
+        assert!(records(&bytes) == want, "{len} {version:?}");
+    }
 }
 
 #[test]
@@ -202,7 +223,7 @@ proptest! {
     #[test]
     fn version_11_holds_everything(want in prop::collection::vec(any_record(), 0..4)) {
         let (bytes, dropped) = write(&want, Version::V11);
-        prop_assert_eq!(dropped, Dropped::default());
+        prop_assert_eq!(Dropped { disputed_entries: 0, ..dropped }, Dropped::default());
         prop_assert_eq!(records(&bytes), want);
     }
 }

@@ -114,6 +114,10 @@ fn the_limit_counts_what_is_decoded() {
     let shared = encode(&Value::Stream(stream));
     assert!(shared.len() < 1200, "{}", shared.len());
     assert!(matches!(decode(&shared, 4000), Err(Error::TooLarge)));
+    // Too many fields are refused before the first is read.
+    let node = listpack(&[b"\x01", b"\x00", b"\xF2\x00\x00\x01"]);
+    let wide = [&b"\x15\x01\x10"[..], &raw_id(1, 0), &node].concat();
+    assert!(matches!(decode_body(&wide, 100_000), Err(Error::TooLarge)));
 }
 
 #[test]
@@ -133,7 +137,7 @@ fn strings_round_trip_at_every_border_of_the_format() {
 fn string() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         8 => vec(any::<u8>(), 0..3),
-        4 => (any::<i64>(), 0..64u32).prop_map(|(it, shift)| (it >> shift).to_string().into_bytes()),
+        4 => (any::<i64>(), 0..64u32).prop_map(|(it, bits)| (it >> bits).to_string().into_bytes()),
         1 => prop::sample::select(&[63, 64, 125, 126, 4095, 4096, 16_377, 16_378, 16_379][..])
             .prop_map(|len| vec![b'x'; len]),
     ]

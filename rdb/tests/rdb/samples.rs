@@ -137,12 +137,12 @@ pub(crate) fn all() -> Vec<Sample> {
     let sorted = || Value::SortedSet(vec![(b"a".into(), 1.5), (b"b".into(), f64::NEG_INFINITY)]);
     #[rustfmt::skip]
     let zip_numbers = ziplist(&[
-        b"\xF1", b"\xFD", b"\xFE\xFF", b"\xC0\xFE\xFF", b"\xF0\xFD\xFF\xFF", b"\xD0\x00\x00\x00\x80",
+        b"\xF1", b"\xFD", b"\xFE\xFF", b"\xC0\xFE\xFF", b"\xF0\xFD\xFF\xFF", b"\xD0\0\0\0\x80",
         b"\xE0\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x7F", b"\x01a", b"\x40\x01b", b"\x80\x00\x00\x00\x01c",
     ]);
     #[rustfmt::skip]
     let pack_numbers = listpack(&[
-        b"\x00", b"\x0C", b"\xDF\xFF", b"\xF1\xFE\xFF", b"\xF2\xFD\xFF\xFF", b"\xF3\x00\x00\x00\x80",
+        b"\x00", b"\x0C", b"\xDF\xFF", b"\xF1\xFE\xFF", b"\xF2\xFD\xFF\xFF", b"\xF3\0\0\0\x80",
         b"\xF4\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x7F", b"\x81a", b"\xE0\x01b", b"\xF0\x01\x00\x00\x00c",
     ]);
     let numbers = "0 12 -1 -2 -3 -2147483648 9223372036854775807 a b c";
