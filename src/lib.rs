@@ -48,6 +48,10 @@ enum Command {
     Ctl(ctl::CtlArgs),
     /// Make, list and verify backups
     Backup(backup::BackupArgs),
+    /// Load a dump of Redis or Valkey
+    Import(backup::import::ImportArgs),
+    /// Write a dump for Redis or Valkey
+    Export(backup::export::ExportArgs),
     /// Start a cluster on this machine to try things out; thrown away at the end
     Demo(demo::DemoArgs),
     /// Measure a cluster under load, check that it loses no write, or compare two runs
@@ -139,6 +143,8 @@ pub fn run() -> ExitCode {
         Command::Cli(args) => cli::run(args),
         Command::Ctl(args) => ctl::run(args),
         Command::Backup(args) => backup::run(args),
+        Command::Import(args) => backup::import::run(&args),
+        Command::Export(args) => backup::export::run(&args),
         Command::Demo(args) => demo::run(args),
         Command::Load => Ok(run_load(Vec::new())),
     };

@@ -15,6 +15,7 @@ mod format;
 mod load;
 mod progress;
 mod read;
+pub mod redis;
 mod shards;
 mod target;
 

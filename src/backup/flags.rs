@@ -29,6 +29,13 @@ impl Common {
         Ok(Cluster::new(self.endpoints.clone(), password))
     }
 
+    /// Prints a part of the result that is known early, unless the form is JSON.
+    pub(super) fn print_text(&self, text: &str) {
+        if !matches!(self.output, Some(Format::Json)) {
+            crate::ctl::print(text);
+        }
+    }
+
     /// Prints a result on stdout, in the chosen form.
     pub(super) fn print(&self, text: &str, json: &serde_json::Value) {
         match self.output {

@@ -5,7 +5,9 @@
 //! Not here: the work itself, which is in the crate `backup`.
 
 mod create;
+pub(crate) mod export;
 mod flags;
+pub(crate) mod import;
 mod list;
 mod screen;
 

@@ -39,6 +39,7 @@ mod outage;
 mod pipelines;
 mod pubsub;
 mod readme;
+mod redis_dumps;
 mod repair;
 mod scripts;
 mod status;

@@ -23,11 +23,15 @@ const INSTALL_LIMIT: Duration = Duration::from_secs(10 * 60);
 /// File that says for which list of packages a directory was filled.
 const STAMP: &str = "installed.txt";
 
-/// Programs that Debian lacks or has in too old a version, and the versions that tests accept.
-/// Each is named like its package, and has a prefix of its own, because Valkey's and Redis's files
+/// Programs that Debian lacks or has in another version: a prefix, and the package with the
+/// versions that tests accept. Each has a prefix of its own, because Valkey's and Redis's files
 /// collide. `tests/e2e/common/conda.rs` finds them.
-const CONDA_PROGRAMS: [(&str, &str); 3] =
-    [("rclone", ">=1.70,<2"), ("valkey-server", ">=9,<10"), ("redis-server", ">=8,<9")];
+const CONDA_PROGRAMS: [(&str, &str); 4] = [
+    ("rclone", "rclone>=1.70,<2"),
+    ("valkey-server", "valkey-server>=9.1,<9.2"),
+    ("redis-server", "redis-server>=8.8,<8.9"),
+    ("redis-6", "redis-server>=6.2,<7"),
+];
 
 /// The Python of the client tests, if it was set up.
 pub(crate) fn python(context: &Context) -> PathBuf {
@@ -63,8 +67,8 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     part("shellcheck", shellcheck(context));
     part("Python packages", python_packages(context));
     part("Node packages", node_packages(context));
-    for (name, versions) in CONDA_PROGRAMS {
-        part(&format!("{name} from conda-forge"), conda_program(context, name, versions));
+    for (name, package) in CONDA_PROGRAMS {
+        part(&format!("{name} from conda-forge"), conda_program(context, name, package));
     }
     Ok(outcome)
 }
@@ -187,16 +191,15 @@ fn node_packages(context: &Context) -> Result<()> {
     })
 }
 
-fn conda_program(context: &Context, name: &str, versions: &str) -> Result<()> {
+fn conda_program(context: &Context, name: &str, package: &str) -> Result<()> {
     let prefix = context.target().join("conda").join(name);
-    let package = format!("{name}{versions}");
-    once_for(&prefix, &package, || {
+    once_for(&prefix, package, || {
         anyhow::ensure!(process::exists("micromamba"), "no micromamba here");
         // Micromamba refuses a directory that an interrupted run has left.
         let _ = fs::remove_dir_all(&prefix);
         let mut command = context.command("micromamba");
         command.args(["create", "--quiet", "--yes", "--override-channels"]);
-        command.args(["--channel", "conda-forge", "--prefix"]).arg(&prefix).arg(&package);
+        command.args(["--channel", "conda-forge", "--prefix"]).arg(&prefix).arg(package);
         process::run(&mut command, INSTALL_LIMIT)
     })
 }

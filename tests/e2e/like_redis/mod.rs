@@ -20,6 +20,7 @@ use coracle_engine::command::{CommandId, SPECS, Scope, VALUE_BYTES_MAX, lookup};
 use episode::{End, Episode};
 use generate::Generator;
 use redis::Redis;
+pub(crate) use redis::installed_version;
 
 use crate::common::client::{Client, text};
 use crate::common::{Cluster, Options, wait_until};

@@ -55,7 +55,7 @@ impl Drop for Redis {
 }
 
 /// From `Redis server v=7.0.15 …`.
-fn installed_version() -> Option<(u32, u32)> {
+pub(crate) fn installed_version() -> Option<(u32, u32)> {
     let output = Command::new("redis-server").arg("--version").output().ok()?;
     let line = String::from_utf8(output.stdout).ok()?;
     let mut numbers = line.split_once(" v=")?.1.split('.').map(str::parse);

@@ -1,0 +1,204 @@
+//! Gets the dump of a running server, as a new replica does.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::time::Duration;
+
+use coracle_net::resp::encode_request;
+use coracle_setup::fatal::Fatal;
+
+use super::dump::Dump;
+use super::new_file::{NewFile, unwritable};
+use super::server::Server;
+use super::survey::info_number;
+use crate::Progress;
+
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// The default `repl-timeout`. While a server prepares a dump, it sends a newline each second.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+const LINE_BYTES_MAX: u64 = 4096;
+const INFO_BYTES_MAX: u64 = 64 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
+/// A dump that is sent while it is made has no length; random bytes precede and end it.
+const MARK_BYTES: usize = 40;
+
+/// The dump of a server.
+#[derive(Debug)]
+pub struct Fetched {
+    /// Nothing has checked its content yet.
+    pub dump: Dump,
+    /// If the server is a node of a Redis Cluster, the number of that cluster's shards.
+    pub shards: Option<u64>,
+}
+
+/// Has `server` make a dump, and saves it as `file`, or in a temporary file without a name.
+///
+/// # Errors
+/// If the server refuses, the connection breaks or the disk is full. No file is left then.
+pub fn fetch(
+    server: &Server,
+    file: Option<NewFile>,
+    progress: &dyn Progress,
+) -> Result<Fetched, Fatal> {
+    let mut link = Link::open(server)?;
+    link.log_in()?;
+    let shards = link.shards()?;
+    // A server that lacks one of these refuses it, and works without it. Valkey 9 needs the
+    // version to send fields that expire; without `rdb-only` a server also queues its writes.
+    for (option, value) in [("capa", "eof"), ("rdb-only", "1"), ("version", "9.0.0")] {
+        link.call(&[b"REPLCONF", option.as_bytes(), value.as_bytes()])?;
+    }
+    let (name, len, file) = match file {
+        Some(new) => {
+            let len = link.receive(new.file(), &|it| unwritable(new.path(), &it), progress)?;
+            (new.path().display().to_string(), len, new.publish()?)
+        }
+        None => {
+            let failed = |error| unwritable(&std::env::temp_dir(), &error);
+            let file = tempfile::tempfile().map_err(failed)?;
+            (format!("the dump of {server}"), link.receive(&file, &failed, progress)?, file)
+        }
+    };
+    Ok(Fetched { dump: Dump { name, file, len }, shards })
+}
+
+struct Link<'a> {
+    server: &'a Server,
+    stream: BufReader<TcpStream>,
+}
+
+impl<'a> Link<'a> {
+    fn open(server: &'a Server) -> Result<Self, Fatal> {
+        let connect = || {
+            let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+            for address in (&*server.host, server.port).to_socket_addrs()? {
+                match TcpStream::connect_timeout(&address, CONNECT_MAX) {
+                    Ok(stream) => {
+                        stream.set_read_timeout(Some(SILENCE_MAX))?;
+                        return stream.set_write_timeout(Some(SILENCE_MAX)).map(|()| stream);
+                    }
+                    Err(error) => last = error,
+                }
+            }
+            Err(last)
+        };
+        let stream = connect().map_err(|error| {
+            Fatal::failed(format!("cannot reach {server}"), error.to_string(), "check --from")
+        })?;
+        Ok(Self { server, stream: BufReader::with_capacity(BUFFER_BYTES, stream) })
+    }
+
+    fn log_in(&mut self) -> Result<(), Fatal> {
+        let Server { user, password, .. } = self.server;
+        let reply = match (user, password) {
+            (None, None) => self.call(&[b"PING"])?,
+            // Redis 5 knows no users.
+            (None, Some(password)) => self.call(&[b"AUTH", password])?,
+            (Some(user), _) => {
+                self.call(&[b"AUTH", user, password.as_deref().unwrap_or_default()])?
+            }
+        };
+        match reply.strip_prefix('-') {
+            // Such a user may still be allowed to replicate.
+            Some(error) if !error.starts_with("NOPERM") => Err(Fatal::failed(
+                format!("{} refuses this client", self.server),
+                without_arguments(error),
+                "give user and password as redis://USER:PASSWORD@HOST:PORT, or set REDISCLI_AUTH",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    fn shards(&mut self) -> Result<Option<u64>, Fatal> {
+        let reply = self.call(&[b"CLUSTER", b"INFO"])?;
+        let Some(len) = reply.strip_prefix('$') else { return Ok(None) };
+        let len = len.parse::<u64>().ok().filter(|&len| len <= INFO_BYTES_MAX);
+        let mut info = vec![0; len.ok_or_else(|| self.foreign())? as usize + 2];
+        self.stream.read_exact(&mut info).map_err(|error| self.broken(&error))?;
+        Ok(info_number(&info, "cluster_size"))
+    }
+
+    /// Asks for the dump, and writes it to `file`. Returns its length.
+    fn receive(
+        &mut self,
+        mut file: &File,
+        unwritable: &dyn Fn(io::Error) -> Fatal,
+        progress: &dyn Progress,
+    ) -> Result<u64, Fatal> {
+        progress.begin("fetching", 0);
+        let reply = self.call(&[b"SYNC"])?;
+        if let Some(error) = reply.strip_prefix('-') {
+            let fix = "use a user with +sync and +replconf, or import a dump file of that server";
+            let what = format!("{} does not send its dump", self.server);
+            return Err(Fatal::failed(what, without_arguments(error), fix));
+        }
+        let mark = reply.strip_prefix("$EOF:").filter(|mark| mark.len() == MARK_BYTES);
+        let len = reply.strip_prefix('$').and_then(|len| len.parse::<u64>().ok());
+        if mark.is_none() && len.is_none() {
+            return Err(self.foreign());
+        }
+        progress.begin("fetching", len.unwrap_or(0));
+        let (mut received, mut tail) = (0, Vec::<u8>::new());
+        // Behind the mark a server sends nothing before the replica has acknowledged the dump.
+        while len != Some(received) && mark.is_none_or(|mark| tail != mark.as_bytes()) {
+            let bytes = match self.stream.fill_buf() {
+                Ok([]) => return Err(self.broken(&io::ErrorKind::UnexpectedEof.into())),
+                Ok(bytes) => bytes,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Err(self.broken(&error)),
+            };
+            let count = len.map_or(u64::MAX, |len| len - received).min(bytes.len() as u64);
+            let bytes = &bytes[..count as usize];
+            file.write_all(bytes).map_err(unwritable)?;
+            tail.extend(&bytes[bytes.len().saturating_sub(MARK_BYTES)..]);
+            tail.drain(..tail.len().saturating_sub(MARK_BYTES));
+            self.stream.consume(count as usize);
+            received += count;
+            progress.advance(count);
+        }
+        let len = received - mark.map_or(0, str::len) as u64;
+        file.set_len(len).map(|()| len).map_err(unwritable)
+    }
+
+    /// Sends a command, and returns the first line of its reply.
+    fn call(&mut self, args: &[&[u8]]) -> Result<String, Fatal> {
+        let mut request = Vec::new();
+        encode_request(args, &mut request);
+        let sent = self.stream.get_mut().write_all(&request);
+        sent.map_err(|error| self.broken(&error))?;
+        loop {
+            let mut line = Vec::new();
+            let read = self.stream.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
+            read.map_err(|error| self.broken(&error))?;
+            match &line[..] {
+                [] => return Err(self.broken(&io::ErrorKind::UnexpectedEof.into())),
+                [b'\n'] => {}
+                [b'+' | b'-' | b'$', .., b'\r', b'\n'] => {
+                    return Ok(String::from_utf8_lossy(line.trim_ascii_end()).into_owned());
+                }
+                _ => return Err(self.foreign()),
+            }
+        }
+    }
+
+    fn broken(&self, error: &io::Error) -> Fatal {
+        let cause = match error.kind() {
+            io::ErrorKind::UnexpectedEof => "it has closed the connection".to_owned(),
+            io::ErrorKind::WouldBlock => format!("it has been silent for {SILENCE_MAX:?}"),
+            _ => error.to_string(),
+        };
+        let fix = "see the log of that server; a port that needs TLS is not supported";
+        Fatal::failed(format!("cannot fetch the dump of {}", self.server), cause, fix)
+    }
+
+    fn foreign(&self) -> Fatal {
+        let what = format!("cannot fetch the dump of {}", self.server);
+        Fatal::failed(what, "it does not answer as Redis does", "check the port in --from")
+    }
+}
+
+/// The error for an unknown command quotes its arguments, which may be the password.
+fn without_arguments(error: &str) -> &str {
+    error.split(", with args").next().unwrap_or_default()
+}

@@ -1,0 +1,162 @@
+//! Dumps as the source of a load.
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+
+use coracle_engine::command::matches_pattern;
+use coracle_engine::{Database, SLOT_COUNT, SlotId};
+use coracle_rdb::{Event, Record};
+use coracle_setup::fatal::Fatal;
+use sha2::{Digest as _, Sha256};
+
+use super::dump::Dump;
+use super::survey::{Obstacle, Origin, Size, Survey};
+use crate::{Progress, Source};
+
+/// Dumps that were read once and are whole. As a [`Source`] it leaves out what cannot be moved.
+#[derive(Debug)]
+pub struct Import {
+    parts: Vec<Part>,
+}
+
+#[derive(Debug)]
+struct Part {
+    dump: Dump,
+    checksum: u64,
+    /// The positions among the dump's keys of those whose obstacle is not in their first piece.
+    left_out: BTreeSet<u64>,
+}
+
+/// The state of [`Import::survey`].
+struct Surveyor<'a> {
+    survey: Survey,
+    pattern: Option<&'a [u8]>,
+    now_ms: u64,
+    /// For each slot of each database, the first dump that has a key in it.
+    owners: Vec<Option<usize>>,
+}
+
+impl Import {
+    /// Reads all dumps. With a `pattern`, the survey has only the keys that match it.
+    ///
+    /// # Errors
+    /// If a dump is damaged, or two could have the same key.
+    pub fn survey(
+        dumps: Vec<Dump>,
+        pattern: Option<&[u8]>,
+        progress: &dyn Progress,
+    ) -> Result<(Self, Survey), Fatal> {
+        progress.begin("checking", dumps.iter().map(|dump| dump.len).sum());
+        let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as u64);
+        let owners = vec![None; Database::COUNT * usize::from(SLOT_COUNT)];
+        let mut surveyor = Surveyor { survey: Survey::default(), pattern, now_ms, owners };
+        let parts = dumps.into_iter().map(|dump| surveyor.read(dump, progress));
+        Ok((Self { parts: parts.collect::<Result<_, _>>()? }, surveyor.survey))
+    }
+}
+
+impl Source for Import {
+    fn id(&self) -> String {
+        let mut digest = Sha256::new();
+        for part in &self.parts {
+            digest.update(part.checksum.to_le_bytes());
+            digest.update(part.dump.len.to_le_bytes());
+        }
+        let sum = digest.finalize();
+        sum[..8].iter().fold("rdb-".to_owned(), |id, byte| format!("{id}{byte:02x}"))
+    }
+
+    fn total_bytes(&self) -> u64 {
+        self.parts.iter().map(|part| part.dump.len).sum()
+    }
+
+    fn read(
+        &self,
+        progress: &dyn Progress,
+        take: &mut dyn FnMut(Record) -> Result<(), Fatal>,
+    ) -> Result<(), Fatal> {
+        for part in &self.parts {
+            let (mut position, mut is_wanted) = (0, false);
+            let summary = part.dump.read(progress, |event| {
+                let Event::Record(record) = event else { return Ok(()) };
+                if record.is_first {
+                    position += 1;
+                    is_wanted = Size::of(&record).is_ok() && !part.left_out.contains(&position);
+                }
+                if is_wanted { take(record) } else { Ok(()) }
+            })?;
+            if summary.checksum != part.checksum {
+                let what = format!("{} has changed during the import", part.dump.name);
+                return Err(Fatal::failed(what, "", "import a copy that nothing writes to"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Surveyor<'_> {
+    fn read(&mut self, dump: Dump, progress: &dyn Progress) -> Result<Part, Fatal> {
+        // The size of the current key is `None` once it is known that it will not be imported.
+        let (mut position, mut key_size, mut left_out) = (0, None, BTreeSet::new());
+        let mut overlap = None;
+        let summary = dump.read(progress, |event| {
+            let record = match event {
+                Event::Record(record) => record,
+                Event::Unsupported { what, key } => {
+                    let key = key.as_ref().map(|(database, key)| (*database, &key[..]));
+                    if key.map_or(self.pattern.is_none(), |(_, key)| self.matches(key)) {
+                        self.survey.note(Obstacle::Feature(what), key);
+                    }
+                    return Ok(());
+                }
+            };
+            if record.is_first {
+                position += 1;
+                key_size = self.matches(&record.key).then(Size::default);
+            }
+            let Some(size) = &mut key_size else { return Ok(()) };
+            match Size::of(&record) {
+                Ok(piece) => size.add(piece),
+                Err(obstacle) => {
+                    self.survey.note(obstacle, Some((record.database, &record.key)));
+                    left_out.extend((!record.is_first).then_some(position));
+                    key_size = None;
+                    return Ok(());
+                }
+            }
+            if record.is_last {
+                overlap = overlap.or(self.claim_slot(&record));
+                match record.expires_at_ms {
+                    Some(unix_ms) if unix_ms <= self.now_ms => self.survey.expired += 1,
+                    _ => self.survey.add(&record, *size),
+                }
+            }
+            Ok(())
+        })?;
+        if let Some((other, slot)) = overlap {
+            let (first, second) = (&self.survey.origins[other].name, &dump.name);
+            return Err(Fatal::failed(
+                format!("{first} and {second} are not different shards of one Redis Cluster"),
+                format!("both have keys in slot {slot}, so they may have the same key"),
+                "name each primary once; merge other dumps one at a time, with --match '*'",
+            ));
+        }
+        let (name, server, rdb_version) = (dump.name.clone(), summary.server, summary.version);
+        self.survey.origins.push(Origin { name, server, rdb_version, bytes: dump.len });
+        Ok(Part { dump, checksum: summary.checksum, left_out })
+    }
+
+    fn matches(&self, key: &[u8]) -> bool {
+        let mut fuel = u32::MAX;
+        self.pattern.is_none_or(|it| matches_pattern(it, key, &mut fuel) == Some(true))
+    }
+
+    /// An earlier dump that has a key in the same slot, and the slot. To compare the keys
+    /// themselves would take memory for each.
+    fn claim_slot(&mut self, record: &Record) -> Option<(usize, u16)> {
+        let (current, slot) = (self.survey.origins.len(), SlotId::of_key(&record.key).get());
+        let index = record.database as usize * usize::from(SLOT_COUNT) + usize::from(slot);
+        let owner = *self.owners[index].get_or_insert(current);
+        (owner != current).then_some((owner, slot))
+    }
+}

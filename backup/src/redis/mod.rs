@@ -1,0 +1,20 @@
+//! Moves data from and to Redis and Valkey, as RDB files.
+//!
+//! An import reads its dumps twice: [`Import::survey`] checks them and finds what cannot be moved,
+//! before the loader changes anything.
+
+mod dump;
+mod export;
+mod fetch;
+mod import;
+mod new_file;
+mod server;
+mod survey;
+
+pub use dump::Dump;
+pub use export::{Exported, export};
+pub use fetch::{Fetched, fetch};
+pub use import::Import;
+pub use new_file::NewFile;
+pub use server::Server;
+pub use survey::{Counts, Found, NodeMemory, Obstacle, Origin, Survey};

@@ -1,0 +1,124 @@
+//! `coracle export`: writes a dump for Redis or Valkey.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, ValueEnum};
+use coracle_backup::redis::{Exported, NewFile, export};
+use coracle_backup::{Backup, CreateOptions, Target, create};
+use coracle_rdb::Version;
+use coracle_setup::fatal::Fatal;
+use serde_json::json;
+
+use super::flags::{Common, parse_time};
+use super::screen::Screen;
+use crate::text::{counted, line, size};
+
+#[derive(Args, Debug)]
+pub(crate) struct ExportArgs {
+    /// The dump to write
+    #[arg(value_name = "FILE.rdb")]
+    file: PathBuf,
+    /// Convert a backup in this folder or s3://bucket/prefix; needs no cluster
+    #[arg(long, value_name = "SOURCE")]
+    backup: Option<OsString>,
+    /// With --backup, take the last one up to this time [default: the newest]
+    #[arg(long, value_name = "TIME", requires = "backup", value_parser = parse_time)]
+    at: Option<u64>,
+    /// The version of the format
+    #[arg(long, value_name = "VERSION", default_value = "9")]
+    rdb_version: RdbVersion,
+    /// Replace the file if it exists
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum RdbVersion {
+    /// For Redis 5 and later, and Valkey; lacks some counters of streams
+    #[value(name = "9")]
+    V9,
+    /// For Redis 7.2 and later, and Valkey; holds everything
+    #[value(name = "11")]
+    V11,
+}
+
+pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Fatal> {
+    let version = match args.rdb_version {
+        RdbVersion::V9 => Version::V9,
+        RdbVersion::V11 => Version::V11,
+    };
+    let file = NewFile::create(&args.file, args.force, "replace it with --force")?;
+    let (exported, time_ms) = match &args.backup {
+        Some(source) => convert(&Target::parse(source)?, args.at, file, version)?,
+        None => from_cluster(args, file, version)?,
+    };
+    let Exported { keys, bytes, dropped } = exported;
+    let (name, number) = (args.file.display().to_string(), version as u8);
+    let count = counted(keys as usize, "key");
+    let mut text = line(&format!("{name}: {count}, {}, RDB version {number}", size(bytes)));
+    let losses = [
+        (dropped.stream_counters, "entries-added and max-deleted-entry-id", "stream"),
+        (dropped.group_counters, "entries-read", "group"),
+        (dropped.active_times, "active-time", "consumer"),
+    ];
+    for (count, what, owner) in losses.into_iter().filter(|loss| loss.0 > 0) {
+        let owners = counted(count as usize, owner);
+        text += &line(&format!("dropped: {what} of {owners}; --rdb-version 11 keeps it"));
+    }
+    if dropped.disputed_entries > 0 {
+        text += &line(&format!(
+            "warning: stream entries with a string of 16378 or 2097146 bytes: {}; Redis from 8.8 \
+             and Valkey from 9.1 read them only with --rdb-version 11, and older ones only with 9",
+            dropped.disputed_entries
+        ));
+    }
+    let json = json!({
+        "file": name,
+        "keys": keys,
+        "bytes": bytes,
+        "rdb_version": number,
+        "time_ms": time_ms,
+        "disputed_entries": dropped.disputed_entries,
+        "dropped": {
+            "stream_counters": dropped.stream_counters,
+            "group_counters": dropped.group_counters,
+            "active_times": dropped.active_times,
+        },
+    });
+    args.common.print(&text, &json);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A backup finds the state at one moment only by copying keys again that change meanwhile, and a
+/// dump can have each key only once. So the keys go through a temporary backup.
+fn from_cluster(
+    args: &ExportArgs,
+    file: NewFile,
+    version: Version,
+) -> Result<(Exported, u64), Fatal> {
+    let mut names = tempfile::Builder::new();
+    let folder = names.prefix("coracle-").suffix(".partial").tempdir_in(file.folder());
+    let folder = folder.map_err(|error| {
+        let what = format!("cannot make a folder in {}", file.folder().display());
+        Fatal::failed(what, error.to_string(), "")
+    })?;
+    let target = Target::folder(folder.path());
+    let options = CreateOptions { is_noted: false, ..CreateOptions::default() };
+    create(&args.common.cluster()?, &target, &options, &Screen::new())?;
+    convert(&target, None, file, version)
+}
+
+/// Returns also the moment whose state the file has.
+fn convert(
+    target: &Target,
+    at_ms: Option<u64>,
+    file: NewFile,
+    version: Version,
+) -> Result<(Exported, u64), Fatal> {
+    let backup = Backup::open(target, at_ms)?;
+    Ok((export(&backup, file, version, &Screen::new())?, backup.time_ms()))
+}

@@ -1,0 +1,205 @@
+//! `coracle import`: loads dumps of Redis or Valkey.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use coracle_backup::redis::{Dump, Import, NewFile, NodeMemory, Server, Survey, fetch};
+use coracle_backup::{LoadOptions, Loaded, Progress as _, load};
+use coracle_setup::fatal::Fatal;
+use serde_json::json;
+
+use super::flags::Common;
+use super::screen::Screen;
+use crate::text::{counted, line, size, table};
+
+#[derive(Args, Debug)]
+pub(crate) struct ImportArgs {
+    /// A dump, or one of each primary of a Redis Cluster; with --from, where to keep the dump
+    #[arg(value_name = "FILE.rdb", required_unless_present = "from")]
+    files: Vec<PathBuf>,
+    /// Fetch the dump from redis://[USER:PASSWORD@]HOST:PORT; repeat it for each primary of a
+    /// Redis Cluster (the password may be in REDISCLI_AUTH)
+    #[arg(long, value_name = "URL")]
+    from: Vec<String>,
+    /// Only report what the dump holds; needs no cluster
+    #[arg(long)]
+    dry_run: bool,
+    /// Go on without what the report lists as unsupported
+    #[arg(long)]
+    skip_unsupported: bool,
+    /// Copy only the keys that match this glob, into a cluster that goes on serving
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<OsString>,
+    /// With --match, overwrite keys that exist
+    #[arg(long, requires = "pattern")]
+    replace: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
+    let servers = servers(args)?;
+    let cluster = (!args.dry_run).then(|| args.common.cluster()).transpose()?;
+    if let Some(cluster) = cluster.as_ref().filter(|_| !servers.is_empty()) {
+        // A dump costs its server a fork, so a wrong endpoint is found before.
+        cluster.connect()?;
+    }
+    let pattern = args.pattern.as_deref().map(|pattern| pattern.as_bytes().to_vec());
+    let (import, survey) = {
+        let screen = Screen::new();
+        Import::survey(dumps(args, &servers, &screen)?, pattern.as_deref(), &screen)?
+    };
+    // JSON is one object, printed at the end; people get the report before the wait.
+    args.common.print_text(&report(&survey));
+    let loaded = refuse_obstacles(args, &survey).and_then(|()| {
+        let Some(cluster) = &cluster else { return Ok(None) };
+        let screen = Screen::new();
+        survey.node_memory(cluster)?.map_or(Ok(()), |memory| check_memory(memory, &screen))?;
+        let options = LoadOptions { pattern, replace: args.replace, ..LoadOptions::default() };
+        load(cluster, &import, &options, &screen).map(Some)
+    });
+    let done = loaded.as_ref().ok().and_then(Option::as_ref);
+    args.common.print(&done.map(result).unwrap_or_default(), &to_json(&survey, done));
+    loaded.map(|_| ExitCode::SUCCESS)
+}
+
+fn servers(args: &ImportArgs) -> Result<Vec<Server>, Fatal> {
+    // An error about a missing file would show the password.
+    if args.files.iter().any(|path| path.as_os_str().as_bytes().windows(3).any(|it| it == b"://")) {
+        let fix = "put --from before each URL of a server; download a file first";
+        return Err(Fatal::usage("FILE.rdb is a URL", "", fix));
+    }
+    if !args.from.is_empty() && ![0, args.from.len()].contains(&args.files.len()) {
+        let cause = "with --from, files are where the fetched dumps are kept";
+        let fix = "name one new file for each --from, or none";
+        return Err(Fatal::usage("the numbers of files and of servers differ", cause, fix));
+    }
+    let password = std::env::var_os("REDISCLI_AUTH").filter(|it| !it.is_empty());
+    let password = password.map(OsString::into_vec);
+    args.from.iter().map(|url| Server::parse(url, password.clone())).collect()
+}
+
+fn dumps(args: &ImportArgs, servers: &[Server], screen: &Screen) -> Result<Vec<Dump>, Fatal> {
+    if servers.is_empty() {
+        return args.files.iter().map(|path| Dump::open(path)).collect();
+    }
+    let fix = "to import it, leave out --from; for a new dump, name another file";
+    let files = args.files.iter().map(|path| NewFile::create(path, false, fix));
+    let mut files = files.collect::<Result<Vec<_>, _>>()?.into_iter();
+    let from = |server| {
+        let fetched = fetch(server, files.next(), screen)?;
+        if let Some(shards) = fetched.shards.filter(|&shards| shards > servers.len() as u64) {
+            screen.warn(&format!(
+                "{server} has only one of the {shards} shards of a Redis Cluster; \
+                 give one --from for each primary"
+            ));
+        }
+        Ok(fetched.dump)
+    };
+    servers.iter().map(from).collect()
+}
+
+fn refuse_obstacles(args: &ImportArgs, survey: &Survey) -> Result<(), Fatal> {
+    if survey.obstacles.is_empty() || args.skip_unsupported {
+        return Ok(());
+    }
+    let all: Vec<_> = survey.obstacles.keys().map(ToString::to_string).collect();
+    Err(Fatal::failed(
+        "not everything can be moved, so nothing was imported",
+        format!("Coracle does not support {}", all.join("; ")),
+        "remove that from the source, or accept the loss with --skip-unsupported",
+    ))
+}
+
+fn check_memory(memory: NodeMemory, screen: &Screen) -> Result<(), Fatal> {
+    let NodeMemory { node, needed_bytes, limit_bytes } = memory;
+    let (needed, limit) = (size(needed_bytes), size(limit_bytes));
+    let text = format!("node {node} would need about {needed}, and its maxmemory is {limit}");
+    if needed_bytes > limit_bytes {
+        let what = "the data does not fit into memory, so nothing was imported";
+        return Err(Fatal::failed(what, text, "raise maxmemory, or add nodes"));
+    }
+    // The value cache takes a quarter, and buffers take more.
+    if needed_bytes > limit_bytes / 3 * 2 {
+        screen.warn(&format!("{text}; with its cache and buffers that may be too little"));
+    }
+    Ok(())
+}
+
+fn report(survey: &Survey) -> String {
+    let mut text = String::new();
+    for origin in &survey.origins {
+        let (name, bytes, version) = (&origin.name, size(origin.bytes), origin.rdb_version);
+        let server = origin.server.as_ref().map(|it| format!(", from {it}")).unwrap_or_default();
+        text += &line(&format!("{name}: {bytes}, RDB version {version}{server}"));
+    }
+    let rows = survey.databases.iter().map(|(&database, it)| {
+        let number = database.into();
+        [number, it.strings, it.lists, it.sets, it.sorted_sets, it.hashes, it.streams, it.expiring]
+            .map(|count: u64| count.to_string())
+    });
+    let header = ["db", "strings", "lists", "sets", "sorted sets", "hashes", "streams", "expiring"];
+    text += &match survey.databases.is_empty() {
+        true => line("no keys to import"),
+        false => table(header, rows.collect()),
+    };
+    if survey.expired > 0 {
+        text += &line(&format!("already expired: {}", counted(survey.expired as usize, "key")));
+    }
+    let (data, memory) = (size(survey.data_bytes), size(survey.memory_bytes));
+    text +=
+        &line(&format!("{data} of keys and values; each replica needs about {memory} of memory"));
+    for (obstacle, found) in &survey.obstacles {
+        let examples = match &found.examples[..] {
+            [] => String::new(),
+            all if all.len() as u64 == found.count => format!(": {}", all.join(", ")),
+            some => format!(": {}, ...", some.join(", ")),
+        };
+        let (count, consequence) = (found.count, obstacle.consequence());
+        text += &line(&format!("unsupported: {obstacle} ({count}{examples}); {consequence}"));
+    }
+    text
+}
+
+fn result(loaded: &Loaded) -> String {
+    let verb = if loaded.resumed { "resumed, and imported" } else { "imported" };
+    let keys = counted(loaded.keys as usize, "key");
+    let mut text = format!("{verb} {keys}, {}", size(loaded.bytes));
+    let others = [(loaded.compared, "compared"), (loaded.expired, "had expired")];
+    for (count, what) in others.into_iter().chain([(loaded.skipped, "exist and were kept")]) {
+        if count > 0 {
+            text += &format!("; {count} {what}");
+        }
+    }
+    line(&text)
+}
+
+fn to_json(survey: &Survey, loaded: Option<&Loaded>) -> serde_json::Value {
+    let unsupported = survey.obstacles.iter().map(|(obstacle, found)| {
+        json!({
+            "what": obstacle.to_string(),
+            "count": found.count,
+            "examples": found.examples,
+            "consequence": obstacle.consequence(),
+        })
+    });
+    json!({
+        "dumps": survey.origins,
+        "databases": survey.databases,
+        "expired": survey.expired,
+        "data_bytes": survey.data_bytes,
+        "memory_bytes": survey.memory_bytes,
+        "unsupported": unsupported.collect::<Vec<_>>(),
+        "imported": loaded.map(|it| json!({
+            "keys": it.keys,
+            "bytes": it.bytes,
+            "expired": it.expired,
+            "skipped": it.skipped,
+            "resumed": it.resumed,
+            "compared": it.compared,
+        })),
+    })
+}
