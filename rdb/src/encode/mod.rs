@@ -64,7 +64,7 @@ pub(crate) fn rows(value: &Value, stream_kind: u8, out: &mut Vec<u8>) {
             }
         }
         Value::Stream(piece) => {
-            stream::nodes(&piece.entries).for_each(|it| stream::node(it, stream_kind, out))
+            stream::nodes(&piece.entries).for_each(|it| stream::node(it, stream_kind, out));
         }
     }
 }
