@@ -16,6 +16,7 @@ mod load;
 mod progress;
 mod read;
 pub mod redis;
+pub mod salvage;
 mod shards;
 mod target;
 

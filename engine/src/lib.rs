@@ -87,7 +87,7 @@ pub use execute::lookups::KeyLookups;
 pub use execute::workspace::{ScriptRunner, Workspace};
 pub use group::clocks::WallClocks;
 pub use ids::{BucketId, CoreAddr, CoreId, Database, SLOT_COUNT, SlotId, WallMillis};
-pub use recovery::{Recovery, inspect};
+pub use recovery::{Recovery, inspect, salvage};
 pub use reply::{Outcome, Publication, Reply, Slice};
 pub use snapshot::consistency_state::Standing;
 pub use snapshot::section::SectionDraft;

@@ -1,6 +1,7 @@
 //! `coracle backup create`.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -36,10 +37,20 @@ pub(super) struct CreateArgs {
     /// The longest time for which one cut lets writes wait
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "250ms")]
     max_pause: Duration,
+    /// Read the data directories of stopped nodes instead of a cluster, and change nothing in them
+    #[arg(long, value_name = "DIR", num_args = 1..)]
+    #[arg(conflicts_with_all = ["every", "keep", "full", "rate", "max_pause"])]
+    from_data: Vec<PathBuf>,
+    /// Write the backup although shards or keys are in none of these directories
+    #[arg(long, requires = "from_data")]
+    allow_missing: bool,
 }
 
 pub(super) fn run(common: &Common, args: &CreateArgs) -> Result<(), Fatal> {
     let target = Target::parse(&args.target)?;
+    if !args.from_data.is_empty() {
+        return super::from_data::run(common, &target, &args.from_data, args.allow_missing);
+    }
     let CreateArgs { full: is_full, rate, max_pause: pause_max, keep, .. } = *args;
     let options = CreateOptions { is_full, rate, pause_max, keep, is_noted: true };
     let once = || {

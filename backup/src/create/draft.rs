@@ -127,7 +127,6 @@ pub(crate) struct RecordWriter<'a> {
     body: Vec<u8>,
 }
 
-#[expect(dead_code, reason = "its user follows")]
 impl<'a> RecordWriter<'a> {
     /// Takes the lock of the target, which must have no backups of another cluster.
     pub(crate) fn new(target: &'a Target, cluster_id: u32) -> Result<Self, Fatal> {

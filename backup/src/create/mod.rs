@@ -14,6 +14,7 @@ use coracle_engine::backup::{Lost, ViewHead};
 use coracle_setup::fatal::{Exit, Fatal};
 
 use self::draft::Draft;
+pub(crate) use self::draft::RecordWriter;
 use crate::catalog::{self, Keep};
 use crate::format::frames::FrameReader;
 use crate::format::manifest::{Objects, Summary};

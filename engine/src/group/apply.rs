@@ -14,6 +14,7 @@ use crate::execute::{read, scan};
 use crate::group::blocked_buckets::BlockedStep;
 use crate::group::log_time::{clock_with, is_stamped};
 use crate::group::missing_values::MissingValue;
+use crate::group::shares::shares;
 use crate::group::turn::{Tally, Turn, ValueWait, Waiter};
 use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
@@ -135,7 +136,7 @@ impl Group {
         }
         if view.op.is_two_phase() && view.op != Op::Decide {
             // It was answered at commit.
-            for (bucket, command) in self.shares(&command) {
+            for (bucket, command) in shares(&self.store, &command, |it| self.blocked.holds(it)) {
                 let (location, task) = (None, None);
                 let step = BlockedStep::Write { index, command, location, before, clock, task };
                 self.execute_in_order(bucket, step, turn);

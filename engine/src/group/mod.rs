@@ -25,7 +25,7 @@ mod prefetch;
 pub(crate) mod read_index;
 mod reads;
 pub(crate) mod running_time;
-mod shares;
+pub(crate) mod shares;
 pub(crate) mod signal_queue;
 pub(crate) mod snapshot_resume;
 pub(crate) mod snapshot_transfer;

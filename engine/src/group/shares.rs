@@ -5,47 +5,49 @@ use crate::SlotId;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::transaction_id::TransactionId;
-use crate::group::Group;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::store::Store;
 
-impl Group {
-    /// Splits a coordinator's entry into one command for each bucket, by its index in the store.
-    pub(super) fn shares(&self, entry: &Command) -> Vec<(usize, Command)> {
-        let view = entry.view();
-        let whole = |bucket| (bucket, entry.clone());
-        match (view.op, view.txn_id()) {
-            (Op::Finish, Some(txn_id)) => {
-                let buckets = self.store.buckets();
-                let has_it = |&bucket: &usize| {
-                    // The prepare may stand in its line.
-                    self.blocked.holds(bucket)
-                        || buckets[bucket].transactions().prepared().contains_key(&txn_id)
-                };
-                (0..buckets.len()).filter(has_it).map(whole).collect()
-            }
-            (Op::Forget, _) => {
-                let txn_ids = view.args().filter_map(TransactionId::decode);
-                let buckets = txn_ids.filter_map(|txn_id| self.store.index_of_slot(txn_id.decider));
-                buckets.collect::<SortedSet<_>>().iter().copied().map(whole).collect()
-            }
-            _ => self.split(&view),
+/// Splits a coordinator's entry into one command for each bucket, by its index in the store.
+pub(crate) fn shares(
+    store: &Store,
+    entry: &Command,
+    is_blocked: impl Fn(usize) -> bool,
+) -> Vec<(usize, Command)> {
+    let view = entry.view();
+    let whole = |bucket| (bucket, entry.clone());
+    match (view.op, view.txn_id()) {
+        (Op::Finish, Some(txn_id)) => {
+            let buckets = store.buckets();
+            let has_it = |&bucket: &usize| {
+                // The prepare may stand in its line.
+                is_blocked(bucket)
+                    || buckets[bucket].transactions().prepared().contains_key(&txn_id)
+            };
+            (0..buckets.len()).filter(has_it).map(whole).collect()
+        }
+        (Op::Forget, _) => {
+            let txn_ids = view.args().filter_map(TransactionId::decode);
+            let buckets = txn_ids.filter_map(|txn_id| store.index_of_slot(txn_id.decider));
+            buckets.collect::<SortedSet<_>>().iter().copied().map(whole).collect()
+        }
+        _ => split(store, &view),
+    }
+}
+
+/// The same entry for each bucket, with only the parts on its keys.
+fn split(store: &Store, view: &CommandView<'_>) -> Vec<(usize, Command)> {
+    let mut shares = SortedMap::new();
+    for part in view.parts() {
+        let slot = SlotId::of_key(part.key());
+        if let Some(bucket) = store.index_of_slot(slot) {
+            let (_, args) = shares.get_or_insert_with(bucket, || (slot, vec![view.arg(0)]));
+            args.push(part.bytes());
         }
     }
-
-    /// The same entry for each bucket, with only the parts on its keys.
-    fn split(&self, view: &CommandView<'_>) -> Vec<(usize, Command)> {
-        let mut shares = SortedMap::new();
-        for part in view.parts() {
-            let slot = SlotId::of_key(part.key());
-            if let Some(bucket) = self.store.index_of_slot(slot) {
-                let (_, args) = shares.get_or_insert_with(bucket, || (slot, vec![view.arg(0)]));
-                args.push(part.bytes());
-            }
-        }
-        let share = |(bucket, (slot, args)): (usize, (SlotId, Vec<&[u8]>))| {
-            let header = Header { flags: view.flags, ..Header::new(view.op, slot, view.at) };
-            (bucket, header.encode(&args))
-        };
-        shares.into_iter().map(share).collect()
-    }
+    let share = |(bucket, (slot, args)): (usize, (SlotId, Vec<&[u8]>))| {
+        let header = Header { flags: view.flags, ..Header::new(view.op, slot, view.at) };
+        (bucket, header.encode(&args))
+    };
+    shares.into_iter().map(share).collect()
 }

@@ -2,6 +2,7 @@
 
 mod group;
 pub mod inspect;
+pub mod salvage;
 
 use std::collections::{BTreeMap, VecDeque};
 

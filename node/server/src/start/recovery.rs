@@ -195,7 +195,10 @@ fn refuse_damage(
     for (group, why) in &damaged {
         // With two replicas, both are needed for a majority.
         let then = match map.replicas(*group).count() {
-            0..=2 => "this replica takes no part: it needs two others that remember",
+            0..=2 => {
+                "this replica takes no part: it needs two others that remember; `coracle backup \
+                 create --from-data` gets the data out"
+            }
             _ => "this replica is built anew from the others",
         };
         tracing::error!(target: "wal", core = me.core.0, %group, why, "{then}");
@@ -208,7 +211,8 @@ fn refuse_damage(
         Exit::DataDamaged,
         "the log is damaged, and no other replica has its content",
         format!("groups affected: {}; see the log lines for files and offsets", damaged.len()),
-        "restore the data directory from a backup",
+        "restore a backup; `coracle backup create TARGET --from-data DIR --allow-missing` makes \
+         one of what is left",
     ))
 }
 

@@ -1,0 +1,188 @@
+//! Read-only access to the data directories. A file that cannot be read costs only what it holds.
+
+use std::fs;
+use std::path::PathBuf;
+
+use coracle_engine::{ClusterMap, CoreAddr, CoreId, Recovery};
+use coracle_raft::{GroupId, LogLocation, LogPosition, Record};
+use coracle_setup::data_dir::Offline;
+use coracle_setup::fatal::{Exit, Fatal};
+use coracle_wal::{Brief, Examination, Found, Identity, RealDisk, RecoveryReport, Visitor};
+
+use crate::Progress;
+
+/// Directories of distinct nodes of one cluster. No node can start on them meanwhile.
+pub(super) struct Directories {
+    all: Vec<Offline>,
+    /// The newest layout that any of them knows.
+    pub(super) map: ClusterMap,
+}
+
+impl Directories {
+    pub(super) fn open(paths: &[PathBuf], progress: &dyn Progress) -> Result<Self, Fatal> {
+        let mut all: Vec<Offline> = Vec::new();
+        for path in paths {
+            let next = Offline::open(path).map_err(|fatal| match fatal.exit {
+                Exit::WrongIdentity if Offline::is_at(path) => Fatal {
+                    fix: "stop that node, or leave out --from-data to back up a running cluster"
+                        .to_owned(),
+                    ..fatal
+                },
+                _ => fatal,
+            })?;
+            all.iter().try_for_each(|earlier| check_pair(earlier, &next))?;
+            for fatal in next.starts_files().into_iter().filter_map(|(_, read)| read.err()) {
+                progress.warn(&format!("{}: {}", fatal.what, fatal.cause));
+            }
+            all.push(next);
+        }
+        let newest = all.iter().map(|it| &it.map).max_by_key(|map| map.number()).cloned();
+        let none = || Fatal::usage("there is nothing to read", "no directory was given", "");
+        Ok(Self { map: newest.ok_or_else(none)?, all })
+    }
+
+    /// The files of one core in each directory.
+    pub(super) fn logs(&self, core: CoreId) -> Vec<Log<'_>> {
+        let log = |dir: &Offline| Log {
+            map: &self.map,
+            disk: RealDisk::read_only(&dir.core_dir(core.0)),
+            identity: dir.log_identity(core.0),
+            core,
+        };
+        self.all.iter().map(log).collect()
+    }
+}
+
+fn check_pair(a: &Offline, b: &Offline) -> Result<(), Fatal> {
+    let both = format!("{} and {}", a.path.display(), b.path.display());
+    // Clusters of one name differ in the random id of their configurations.
+    let id = |dir: &Offline| (dir.map.number() > 0).then(|| dir.map.configuration().cluster_id);
+    let cause = match id(a).zip(id(b)) {
+        _ if a.cluster != b.cluster => format!("they are named {} and {}", a.cluster, b.cluster),
+        Some((a, b)) if a != b => format!("they have the ids {a} and {b}"),
+        _ if !a.map.has_counts_of(&b.map) => "their numbers of cores or shards differ".to_owned(),
+        _ if a.node == b.node => {
+            let (what, cause) =
+                (format!("{both} are of the same node"), format!("node {}", a.node));
+            return Err(Fatal::usage(what, cause, "give only the newest directory of each node"));
+        }
+        _ => return Ok(()),
+    };
+    let what = format!("{both} are of different clusters");
+    Err(Fatal::new(Exit::WrongIdentity, what, cause, "give only directories of one cluster"))
+}
+
+/// The log and the checkpoints of one core of one node.
+pub(super) struct Log<'a> {
+    map: &'a ClusterMap,
+    disk: RealDisk,
+    identity: Identity,
+    core: CoreId,
+}
+
+impl Log<'_> {
+    pub(super) fn file_bytes(&self) -> u64 {
+        let files = fs::read_dir(self.disk.dir()).into_iter().flatten().flatten();
+        files.filter_map(|file| file.metadata().ok()).map(|it| it.len()).sum()
+    }
+
+    /// Opens the log for reading single records; `None` if it is unreadable as a whole.
+    pub(super) fn examine(
+        &self,
+        progress: &dyn Progress,
+    ) -> Result<Option<Examination<'_, RealDisk>>, Fatal> {
+        let opened = self.tolerate(Examination::open(&self.disk, Some(self.identity)), progress)?;
+        if opened.as_ref().is_some_and(|log| !log.report().is_clean()) {
+            progress.warn(&format!("the log in {} is damaged", self.disk.dir().display()));
+        }
+        Ok(opened)
+    }
+
+    /// What a start would find.
+    pub(super) fn recover(&self, progress: &dyn Progress) -> Result<Recovery, Fatal> {
+        let mut recovery = self.empty();
+        let read = coracle_wal::read_checkpoints(&self.disk, self.identity, &mut |section| {
+            recovery.section(section.checkpoint, section.bytes);
+        });
+        if let Some((_, report)) = self.tolerate(read, progress)?
+            && !(report.damaged_files.is_empty() && report.damaged_sections.is_empty())
+        {
+            progress.warn(&format!("a checkpoint in {} is damaged", self.disk.dir().display()));
+        }
+        let visitor = &mut Collect(&mut recovery);
+        let read = coracle_wal::inspect_into(&self.disk, Some(self.identity), visitor);
+        // `examine` has warned of it.
+        let report = self.tolerate(read, &())?;
+        self.complete(&mut recovery, report.as_ref());
+        Ok(recovery)
+    }
+
+    /// A start drops all that a group has written after a loss of unknown records. These are the
+    /// entries of such groups since their last hole.
+    pub(super) fn behind_damage(
+        &self,
+        log: &mut Examination<'_, RealDisk>,
+        progress: &dyn Progress,
+    ) -> Option<Recovery> {
+        let report = Some(log.report()).filter(|it| !it.damaged.is_empty())?.clone();
+        let mut recovery = self.empty();
+        let read = log.each(&mut |found| {
+            if let Found::Record { location, record: record @ Record::Entry { .. }, .. } = found
+                && report.is_damaged(record.group())
+            {
+                recovery.record(location, record);
+            }
+        });
+        read.inspect_err(|error| progress.warn(&error.to_string())).ok()?;
+        self.complete(&mut recovery, Some(&report));
+        Some(recovery)
+    }
+
+    fn empty(&self) -> Recovery {
+        let addr = CoreAddr { node: self.identity.node, core: self.core };
+        Recovery::new(self.map.clone(), addr).with_tail_of(0)
+    }
+
+    fn complete(&self, recovery: &mut Recovery, report: Option<&RecoveryReport>) {
+        if let Some(report) = report {
+            recovery.log_ends_in(report.newest_segment);
+        }
+        for group in self.map.groups_of(self.core) {
+            if report.is_none_or(|it| it.is_damaged(group)) {
+                recovery.mark_damaged(group, "records of its log are lost");
+            }
+        }
+    }
+
+    /// Damage is a warning. Files of another node or a newer version are a mistake of the user.
+    fn tolerate<T>(
+        &self,
+        result: Result<T, impl Into<Fatal>>,
+        progress: &dyn Progress,
+    ) -> Result<Option<T>, Fatal> {
+        match result.map_err(Into::into) {
+            Err(Fatal { exit: Exit::DataDamaged | Exit::DiskError, what, cause, .. }) => {
+                progress.warn(&format!("{}: {what}: {cause}", self.disk.dir().display()));
+                Ok(None)
+            }
+            other => other.map(Some),
+        }
+    }
+}
+
+/// Gives the records of a log to a recovery.
+struct Collect<'a>(&'a mut Recovery);
+
+impl Visitor for Collect<'_> {
+    fn record(&mut self, location: LogLocation, record: Record) {
+        self.0.record(location, record);
+    }
+
+    fn brief(&mut self, brief: &Brief) -> bool {
+        self.0.brief(brief.location, brief.group, brief.position, brief.bytes_behind)
+    }
+
+    fn lost(&mut self, location: LogLocation, group: GroupId, position: LogPosition) {
+        self.0.lost(location, group, position);
+    }
+}

@@ -1,0 +1,85 @@
+//! Makes a backup from the data directories of stopped nodes (`docs/internals/salvage.md`).
+//!
+//! In: directories, which are only read. Out: a backup, and a [`Report`] of what it may lack.
+//!
+//! Not here: the choice of replicas, and the outcome of transactions (`coracle_engine::salvage`).
+
+mod directories;
+mod report;
+
+use std::path::PathBuf;
+
+use coracle_engine::CoreId;
+use coracle_engine::salvage::{self, Doubt, Salvage, TakeRecord};
+use coracle_setup::fatal::{Exit, Fatal};
+
+use self::directories::Directories;
+pub use self::report::{Report, Shard, Transaction};
+use crate::create::RecordWriter;
+use crate::{Progress, Summary, Target};
+
+/// Reads the directories into a new backup. If data is known to be lost, there is only the report,
+/// unless `allow_missing` is set.
+///
+/// # Errors
+/// If a node runs on a directory, they are not of distinct nodes of one cluster, a newer version
+/// has written them, or the target fails.
+pub fn create(
+    paths: &[PathBuf],
+    target: &Target,
+    allow_missing: bool,
+    progress: &dyn Progress,
+) -> Result<(Report, Option<Summary>), Fatal> {
+    let directories = Directories::open(paths, progress)?;
+    let mut writer = RecordWriter::new(target, directories.map.configuration().cluster_id)?;
+    let found = read(&directories, progress, &mut |record| writer.add(&record))?;
+    let mut doubts = found.shards.iter().flat_map(|shard| &shard.doubts);
+    if doubts.any(|doubt| matches!(doubt, Doubt::UnknownEntry(_))) {
+        return Err(Fatal::new(
+            Exit::UnknownFormat,
+            "a newer version has written these directories",
+            "a log has an entry that this version does not understand",
+            "use the version that the nodes ran",
+        ));
+    }
+    let report = Report::new(&found, paths);
+    if report.has_losses && !allow_missing {
+        return Ok((report, None));
+    }
+    let time_ms = found.shards.iter().map(|shard| shard.time_ms).max().unwrap_or(0);
+    let summary = writer.finish(time_ms, serde_json::json!(report))?;
+    Ok((report, Some(summary)))
+}
+
+fn read(
+    directories: &Directories,
+    progress: &dyn Progress,
+    take: &mut TakeRecord<'_, Fatal>,
+) -> Result<salvage::Report, Fatal> {
+    let mut salvage = Salvage::new(directories.map.clone());
+    let cores = || (0..directories.map.core_count()).map(CoreId);
+    let bytes = |core| directories.logs(core).iter().map(|log| log.file_bytes()).sum::<u64>();
+    // Half of the time goes into reading the logs, and half into the keys.
+    progress.begin("reading", 2 * cores().map(bytes).sum::<u64>());
+    for core in cores() {
+        let (logs, mut readers) = (directories.logs(core), Vec::new());
+        for (at, log) in logs.iter().enumerate() {
+            let mut reader = log.examine(progress)?;
+            salvage.add(at, log.recover(progress)?);
+            if let Some(rest) = reader.as_mut().and_then(|it| log.behind_damage(it, progress)) {
+                salvage.add(at, rest);
+            }
+            readers.push(reader);
+            progress.advance(log.file_bytes());
+        }
+        let read = &mut |at: usize, location| readers[at].as_mut()?.value(location).ok();
+        salvage.extract(core, read, take)?;
+        for (at, log) in logs.iter().enumerate() {
+            if logs.len() > 1 && salvage.lacks_values(core) {
+                salvage.repair(at, log.recover(&())?, read, take)?;
+            }
+        }
+        progress.advance(bytes(core));
+    }
+    salvage.finish(take)
+}

@@ -1,0 +1,287 @@
+//! What the logs of all shards show of transactions, and what follows from that.
+//!
+//! No clock is compared. The only order between shards is that of the protocol: all prepares of a
+//! transaction are committed before any entry that commits it is appended.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coracle_raft::{GroupId, LogIndex};
+
+use super::report::{KEYS_MAX, Reason, Transaction};
+use crate::command::encoding::{CommandView, Op};
+use crate::command::transaction_id::{TransactionId, decode_slots};
+use crate::command::two_phase::{COMMIT, WAITS};
+use crate::store::Store;
+use crate::{ClusterMap, SlotId};
+
+/// How far the log of a shard can be relied on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Coverage {
+    /// The shard has the effect of all committed entries.
+    pub(super) is_complete: bool,
+    /// Its first entries are only in snapshots.
+    pub(super) is_compacted: bool,
+    /// Later ones are lost.
+    pub(super) has_gaps: bool,
+    /// Entries up to here are committed.
+    pub(super) commit: LogIndex,
+}
+
+/// What one shard shows of a transaction.
+#[derive(Debug, Default)]
+struct Trace {
+    /// The prepare with its changes; an earlier one may have taken locks only.
+    prepared: Option<LogIndex>,
+    /// That entry is in the log, and not only in a snapshot.
+    is_logged: bool,
+    /// The first entry with an outcome.
+    ended: Option<LogIndex>,
+    is_committed: bool,
+    /// Its prepare was given up, because the entry with the outcome is lost.
+    is_dropped: bool,
+}
+
+impl Trace {
+    /// An abort counts only behind a prepare: late questions about a forgotten commit look alike.
+    const fn is_aborted(&self) -> bool {
+        self.is_dropped || (self.prepared.is_some() && self.ended.is_some() && !self.is_committed)
+    }
+
+    fn committed(&self) -> Option<LogIndex> {
+        self.ended.filter(|_| self.is_committed)
+    }
+}
+
+#[derive(Debug, Default)]
+struct Traces {
+    shards: Vec<(GroupId, Trace)>,
+    /// Known if the deciding bucket has been asked to commit.
+    participants: Option<Vec<SlotId>>,
+    /// Some of the keys that it changes.
+    keys: Vec<Box<[u8]>>,
+    has_more_keys: bool,
+}
+
+impl Traces {
+    fn get(&self, shard: GroupId) -> Option<&Trace> {
+        self.shards.iter().find(|(id, _)| *id == shard).map(|(_, trace)| trace)
+    }
+
+    fn of(&mut self, shard: GroupId) -> &mut Trace {
+        let at = self.shards.iter().position(|(id, _)| *id == shard).unwrap_or_else(|| {
+            self.shards.reserve_exact(1);
+            self.shards.push((shard, Trace::default()));
+            self.shards.len() - 1
+        });
+        &mut self.shards[at].1
+    }
+
+    fn commits(&self) -> impl Iterator<Item = (GroupId, LogIndex)> {
+        self.shards.iter().filter_map(|(id, trace)| Some((*id, trace.committed()?)))
+    }
+
+    fn prepares(&self) -> impl Iterator<Item = (GroupId, LogIndex, &Trace)> {
+        self.shards.iter().filter_map(|(id, trace)| Some((*id, trace.prepared?, trace)))
+    }
+}
+
+/// The traces of all transactions.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    transactions: BTreeMap<TransactionId, Traces>,
+}
+
+impl History {
+    pub(super) fn note_entry(&mut self, shard: GroupId, index: LogIndex, view: &CommandView<'_>) {
+        let commits = view.flags & COMMIT != 0;
+        match (view.op, view.txn_id()) {
+            (Op::Forget, _) => {
+                for txn_id in view.args().filter_map(TransactionId::decode) {
+                    self.note_end(shard, index, txn_id, true);
+                }
+            }
+            (Op::Prepare, Some(txn_id)) => self.note_prepare(shard, index, txn_id, view, true),
+            (Op::Finish, Some(txn_id)) => drop(self.note_end(shard, index, txn_id, commits)),
+            // The bucket may have refused it. If not, the decision is still in its table, or a
+            // later entry forgets it.
+            (Op::Decide, Some(txn_id)) => {
+                let traces = self.note_end(shard, index, txn_id, false);
+                if commits {
+                    traces.participants = decode_slots(view.arg(1));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn note_tables(&mut self, shard: GroupId, store: &Store) {
+        for table in store.buckets().iter().map(|bucket| bucket.transactions()) {
+            for (&txn_id, it) in table.prepared() {
+                self.note_prepare(shard, it.index, txn_id, &it.command.view(), false);
+            }
+            for (&txn_id, it) in table.decided() {
+                let traces = self.note_end(shard, it.index, txn_id, true);
+                traces.participants = Some(it.participants.clone());
+            }
+        }
+    }
+
+    pub(super) fn note_dropped(&mut self, shard: GroupId, txn_id: TransactionId) {
+        self.transactions.entry(txn_id).or_default().of(shard).is_dropped = true;
+    }
+
+    fn note_prepare(
+        &mut self,
+        shard: GroupId,
+        index: LogIndex,
+        txn_id: TransactionId,
+        view: &CommandView<'_>,
+        is_logged: bool,
+    ) {
+        if view.flags & WAITS != 0 {
+            return;
+        }
+        let traces = self.transactions.entry(txn_id).or_default();
+        let trace = traces.of(shard);
+        (trace.prepared, trace.is_logged) = (Some(index), trace.is_logged || is_logged);
+        for part in view.parts().filter(|part| !matches!(part.op, Op::Unchanged | Op::Exists)) {
+            if !traces.keys.iter().any(|key| **key == *part.key()) {
+                match traces.keys.len() < KEYS_MAX {
+                    true => traces.keys.push(part.key().into()),
+                    false => traces.has_more_keys = true,
+                }
+            }
+        }
+    }
+
+    fn note_end(
+        &mut self,
+        shard: GroupId,
+        index: LogIndex,
+        txn_id: TransactionId,
+        is_committed: bool,
+    ) -> &mut Traces {
+        let traces = self.transactions.entry(txn_id).or_default();
+        let trace = traces.of(shard);
+        trace.ended.get_or_insert(index);
+        trace.is_committed |= is_committed;
+        traces
+    }
+
+    pub(super) fn is_committed(&self, txn_id: TransactionId) -> bool {
+        self.transactions.get(&txn_id).is_some_and(|it| it.commits().next().is_some())
+    }
+
+    /// The transactions that are `open` at the end of a log, and those that may be torn. `coverage`
+    /// is by shard.
+    pub(super) fn judge<'a>(
+        &'a self,
+        map: &'a ClusterMap,
+        coverage: Vec<Coverage>,
+        open: &'a BTreeSet<TransactionId>,
+    ) -> impl Iterator<Item = Transaction> {
+        let order = Order::of(self, coverage);
+        self.transactions.iter().filter_map(move |(txn_id, traces)| {
+            let (decider, was_open) = (map.group_of_slot(txn_id.decider), open.contains(txn_id));
+            let mut witnesses = traces.commits().map(|(shard, _)| shard);
+            let witness = traces.commits().map(|it| it.0).find(|&it| it == decider);
+            let (reason, doubted) = match witness.or_else(|| witnesses.next()) {
+                Some(shard) => (Reason::Committed(shard), order.lacking(map, decider, traces)),
+                None if !was_open => return None,
+                None => match traces.shards.iter().find(|(_, trace)| trace.is_aborted()) {
+                    Some(&(shard, _)) => (Reason::Aborted(shard), order.hiding(decider, traces)),
+                    None => (Reason::Undecided, order.hiding(decider, traces)),
+                },
+            };
+            (was_open || !doubted.is_empty()).then(|| Transaction {
+                id: format!("{:016x}-{}", txn_id.coordinator, txn_id.number),
+                was_open,
+                reason,
+                doubted,
+                keys: traces.keys.iter().map(|key| key.to_vec()).collect(),
+                has_more_keys: traces.has_more_keys,
+            })
+        })
+    }
+}
+
+/// The order between the logs of different shards, as far as transactions show it.
+struct Order {
+    coverage: Vec<Coverage>,
+    /// For `(a, b)`: `b` has all entries that were committed before this one of `a` was.
+    passed: BTreeMap<(GroupId, GroupId), LogIndex>,
+    /// For `(a, b)`: the log of `a` begins before this entry of `b` was appended.
+    begun: BTreeMap<(GroupId, GroupId), LogIndex>,
+}
+
+impl Order {
+    fn of(history: &History, mut coverage: Vec<Coverage>) -> Self {
+        let committed = || history.transactions.values().filter(|it| it.commits().next().is_some());
+        for (shard, index, _) in committed().flat_map(Traces::prepares) {
+            let commit = &mut coverage[shard.get() as usize].commit;
+            *commit = index.max(*commit);
+        }
+        let mut order = Self { coverage, passed: BTreeMap::new(), begun: BTreeMap::new() };
+        for traces in committed() {
+            for (a, prepared, trace) in traces.prepares() {
+                for (b, ended) in traces.commits() {
+                    // A deposed leader appends entries without having all earlier ones.
+                    if ended <= order.coverage(b).commit {
+                        let passed = order.passed.entry((a, b)).or_default();
+                        *passed = prepared.max(*passed);
+                    }
+                    if trace.is_logged {
+                        let begun = order.begun.entry((a, b)).or_insert(ended);
+                        *begun = ended.min(*begun);
+                    }
+                }
+            }
+        }
+        order
+    }
+
+    fn coverage(&self, shard: GroupId) -> Coverage {
+        self.coverage[shard.get() as usize]
+    }
+
+    fn shards(&self) -> impl Iterator<Item = GroupId> {
+        (0..).take(self.coverage.len()).map(GroupId::new)
+    }
+
+    /// The shards that may lack their part of a committed transaction.
+    fn lacking(&self, map: &ClusterMap, decider: GroupId, traces: &Traces) -> Vec<GroupId> {
+        let has_it = |shard: GroupId| {
+            let (coverage, trace) = (self.coverage(shard), traces.get(shard));
+            let has_ended = trace.and_then(Trace::committed).is_some_and(|index| {
+                index <= coverage.commit || (shard == decider && traces.participants.is_some())
+            });
+            let has_passed = |(other, index)| self.passed.get(&(other, shard)) > Some(&index);
+            !trace.is_some_and(Trace::is_aborted)
+                && (coverage.is_complete
+                    || trace.is_some_and(|it| it.prepared.is_some())
+                    || (!coverage.has_gaps && (has_ended || traces.commits().any(has_passed))))
+        };
+        let involved: BTreeSet<_> = match &traces.participants {
+            Some(slots) => slots.iter().map(|&it| map.group_of_slot(it)).chain([decider]).collect(),
+            None => self.shards().collect(),
+        };
+        involved.into_iter().filter(|&shard| !has_it(shard)).collect()
+    }
+
+    /// The shards that may have committed a transaction without a trace of that.
+    fn hiding(&self, decider: GroupId, traces: &Traces) -> Vec<GroupId> {
+        // A decision is forgotten only when all participants have committed the outcome.
+        let is_complete = |shard| self.coverage(shard).is_complete;
+        if is_complete(decider) && traces.prepares().any(|(shard, ..)| is_complete(shard)) {
+            return Vec::new();
+        }
+        let may_hide = |&shard: &GroupId| {
+            let coverage = self.coverage(shard);
+            let shows_all = traces.prepares().any(|(other, index, _)| {
+                other == shard || self.begun.get(&(shard, other)).is_some_and(|&it| it < index)
+            });
+            coverage.has_gaps || (coverage.is_compacted && !shows_all)
+        };
+        self.shards().filter(may_hide).collect()
+    }
+}

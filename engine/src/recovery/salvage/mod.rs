@@ -1,0 +1,126 @@
+//! Gets the keys out of the directories of stopped nodes (`docs/internals/salvage.md`).
+//!
+//! In: a [`Recovery`] of each core of each directory, and single records of their logs. Out: all
+//! keys, and a [`Report`] of what may be missing.
+//!
+//! Contract: for one core number after the other, [`Salvage::add`] all directories, call
+//! [`Salvage::extract`], and [`Salvage::repair`] while values are lacking. Then
+//! [`Salvage::finish`].
+//!
+//! Not here: files (`backup`).
+
+mod history;
+mod logs;
+mod replay;
+mod report;
+mod shard;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coracle_raft::GroupId;
+
+use self::history::History;
+pub use self::logs::ReadRecord;
+use self::report::TRANSACTIONS_MAX;
+pub use self::report::{Doubt, Reason, Report, Shard, Transaction};
+use self::shard::Candidates;
+pub use self::shard::TakeRecord;
+use crate::recovery::Recovery;
+use crate::{ClusterMap, CoreId};
+
+/// The state of a salvage between its steps.
+pub struct Salvage {
+    map: ClusterMap,
+    candidates: BTreeMap<GroupId, Candidates>,
+    shards: BTreeMap<GroupId, shard::Shard>,
+    history: History,
+}
+
+impl Salvage {
+    /// Begins the salvage of a cluster with this layout.
+    pub fn new(map: ClusterMap) -> Self {
+        let (candidates, shards) = (BTreeMap::new(), BTreeMap::new());
+        Self { map, candidates, shards, history: History::default() }
+    }
+
+    /// Takes the replicas of one core of a directory. Of snapshots it keeps only those that are
+    /// better than the ones so far. The parts of a log around a hole come as two recoveries.
+    pub fn add(&mut self, directory: usize, mut recovery: Recovery) {
+        for id in shards_of(&self.map, recovery.addr.core) {
+            self.candidates.entry(id).or_default().add(id, directory, &mut recovery);
+        }
+    }
+
+    /// Gives out the keys of the shards of a core, except for those that transactions have locked.
+    ///
+    /// # Errors
+    /// The first error of `take`.
+    pub fn extract<E>(
+        &mut self,
+        core: CoreId,
+        read: &mut ReadRecord<'_>,
+        take: &mut TakeRecord<'_, E>,
+    ) -> Result<(), E> {
+        for id in shards_of(&self.map, core) {
+            let found = self.candidates.remove(&id).unwrap_or_default();
+            let shard =
+                shard::Shard::extract((id, &self.map), found, &mut self.history, read, take);
+            self.shards.insert(id, shard?);
+        }
+        Ok(())
+    }
+
+    /// Whether keys of a core were left out, because their values are unreadable.
+    pub fn lacks_values(&self, core: CoreId) -> bool {
+        let mut shards = shards_of(&self.map, core).filter_map(|id| self.shards.get(&id));
+        shards.any(shard::Shard::lacks_values)
+    }
+
+    /// Gives out those of these keys that are readable in one directory.
+    ///
+    /// # Errors
+    /// The first error of `take`.
+    pub fn repair<E>(
+        &mut self,
+        directory: usize,
+        mut recovery: Recovery,
+        read: &mut ReadRecord<'_>,
+        take: &mut TakeRecord<'_, E>,
+    ) -> Result<(), E> {
+        let mut shards = self.shards.values_mut();
+        shards.try_for_each(|shard| shard.repair(directory, &mut recovery, read, take))
+    }
+
+    /// Decides the open transactions, and gives out their keys.
+    ///
+    /// # Errors
+    /// The first error of `take`.
+    ///
+    /// # Panics
+    /// If a core has not been extracted.
+    pub fn finish<E>(self, take: &mut TakeRecord<'_, E>) -> Result<Report, E> {
+        assert_eq!(self.shards.len(), self.map.group_count() as usize, "all cores are extracted");
+        let open: BTreeSet<_> = self.shards.values().flat_map(shard::Shard::open).collect();
+        let coverage = self.shards.values().map(|shard| shard.coverage).collect();
+        let (mut report, mut sure) = (Report::default(), Vec::new());
+        for transaction in self.history.judge(&self.map, coverage, &open) {
+            let is_doubted = !transaction.doubted.is_empty();
+            report.open_count += u64::from(transaction.was_open);
+            report.doubted_count += u64::from(is_doubted);
+            let list = if is_doubted { &mut report.transactions } else { &mut sure };
+            list.extend((list.len() < TRANSACTIONS_MAX).then_some(transaction));
+        }
+        report.transactions.append(&mut sure);
+        report.transactions.truncate(TRANSACTIONS_MAX);
+        for shard in self.shards.into_values() {
+            report.shards.push(shard.finish(&self.history, take)?);
+        }
+        Ok(report)
+    }
+}
+
+fn shards_of(map: &ClusterMap, core: CoreId) -> impl Iterator<Item = GroupId> {
+    map.groups_of(core).filter(|&id| id != map.controller())
+}

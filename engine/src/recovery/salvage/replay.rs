@@ -1,0 +1,252 @@
+//! Applies the joined log of a shard to snapshots of its buckets, which may come from different
+//! directories and entries.
+
+use std::collections::BTreeSet;
+
+use ahash::RandomState;
+use coracle_raft::{EntryKind, GroupId, LogIndex, LogLocation, LogPosition, Payload, Record};
+
+use super::history::History;
+use super::logs::{Logs, ReadRecord};
+use crate::command::Command;
+use crate::command::encoding::Op;
+use crate::command::transaction_id::TransactionId;
+use crate::command::two_phase;
+use crate::execute::log_command::LogCommand;
+use crate::execute::values::Values;
+use crate::group::log_time::{clock_with, is_stamped};
+use crate::group::shares::shares;
+use crate::reply::ErrorKinds;
+use crate::store::{DropQueue, Item, LogClock, Store, Value, ValueRef};
+use crate::values::cache::Cache;
+use crate::values::located::{Fetched, Located, Wanted};
+use crate::{ClusterMap, SlotId, execute};
+
+/// The keys of a shard while its log is applied.
+pub(super) struct Replay {
+    group: GroupId,
+    pub(super) store: Store,
+    /// For each bucket, the directory to which the locations of its values refer.
+    pub(super) sources: Vec<usize>,
+    /// Keeps nothing.
+    cache: Cache,
+    /// The directories from which entries were applied.
+    pub(super) used: BTreeSet<usize>,
+    /// Entries that a bucket needs and no directory has: their number, the first and the last.
+    pub(super) lost: Option<(u64, LogIndex, LogIndex)>,
+    /// Some entry could not be read, needed or not.
+    pub(super) has_gaps: bool,
+    /// The first entry that this version does not understand.
+    pub(super) unknown: Option<LogIndex>,
+    /// Unix time of the last entry that has one.
+    pub(super) time_ms: u64,
+}
+
+impl Replay {
+    /// Empty buckets, whose values will be in `directory`.
+    pub(super) fn new(group: GroupId, map: &ClusterMap, directory: usize) -> Self {
+        let hasher = RandomState::with_seeds(1, 2, 3, 4);
+        let store = Store::new(group, map, &hasher);
+        Self {
+            group,
+            sources: vec![directory; store.buckets().len()],
+            store,
+            cache: Cache::new(0, hasher),
+            used: BTreeSet::new(),
+            lost: None,
+            has_gaps: false,
+            unknown: None,
+            time_ms: 0,
+        }
+    }
+
+    /// Applies the log to its end, and shows it to `history`, also where the buckets have it
+    /// already. Returns the index after which it begins.
+    pub(super) fn run(
+        &mut self,
+        logs: &Logs,
+        history: &mut History,
+        read: &mut ReadRecord<'_>,
+    ) -> LogIndex {
+        let buckets = self.store.buckets().iter();
+        let mut bases: Vec<_> = buckets.map(|it| (it.base.index, it.base_clock)).collect();
+        bases.sort_unstable_by_key(|&(index, _)| index);
+        let (applied, mut bases) = (bases[0].0, bases.into_iter().peekable());
+        let start = logs.reach(applied);
+        history.note_tables(self.group, &self.store);
+        let mut index = start.next();
+        loop {
+            // Entries that would have set the clock may be lost.
+            while let Some((_, clock)) = bases.next_if(|&(base, _)| base < index) {
+                self.store.set_clock(clock);
+            }
+            if index > logs.end.index {
+                break;
+            }
+            let position = logs.position(index);
+            let next = position.map_or_else(|| logs.resumes_after(index), |_| index.next());
+            match position.and_then(|at| logs.read(at, None, read)) {
+                Some((_, _, entry)) if entry.kind != EntryKind::Command => {}
+                Some((directory, location, entry)) => {
+                    let position = entry.position();
+                    let Some(command) = Command::parse(entry.payload) else {
+                        self.unknown = Some(index);
+                        break;
+                    };
+                    history.note_entry(self.group, index, &command.view());
+                    if index > applied {
+                        self.used.insert(directory);
+                        self.release_stale_locks(index, &command, history);
+                        self.apply(position, &command, (directory, location), logs, read);
+                    }
+                    self.note_time(&command, index > applied);
+                }
+                None if index <= applied => self.has_gaps = true,
+                None => {
+                    let (count, first, _) = self.lost.unwrap_or((0, index, index));
+                    self.lost = Some((count + next.since(index), first, next.prev()));
+                    self.has_gaps = true;
+                }
+            }
+            index = next;
+        }
+        self.time_ms = self.time_ms.max(self.store.clock().wall());
+        history.note_tables(self.group, &self.store);
+        start
+    }
+
+    fn note_time(&mut self, command: &Command, is_applied: bool) {
+        let view = command.view();
+        match is_stamped(&view) {
+            true if is_applied => self.time_ms = self.store.clock().wall(),
+            false if view.at.0 > 0 => self.time_ms = view.at.0,
+            _ => {}
+        }
+    }
+
+    /// What `Group::apply_entry` does to keys, without clients and without waiting.
+    fn apply(
+        &mut self,
+        at: LogPosition,
+        command: &Command,
+        (directory, location): (usize, LogLocation),
+        logs: &Logs,
+        read: &mut ReadRecord<'_>,
+    ) {
+        let (view, index, before) = (command.view(), at.index, self.store.clock());
+        let (clock, buckets) = (clock_with(before, &view), 0..self.store.buckets().len());
+        let drops = &mut DropQueue::default();
+        self.store.set_clock(clock);
+        match (view.op, view.flushed_database()) {
+            (Op::Clock, _) => {
+                let max = usize::try_from(view.expires_at).unwrap_or(0);
+                buckets.for_each(|it| self.store.sweep(it, index, clock, max));
+            }
+            (Op::Time, _) if clock.wall() < before.wall() => {
+                buckets.for_each(|it| self.store.sweep(it, index, before, usize::MAX));
+            }
+            (Op::Time | Op::Check, _) => {}
+            (Op::Flush, None) => self.store.flush(index, drops),
+            (Op::Flush, Some(database)) => {
+                buckets
+                    .for_each(|it| self.store.flush_database(it, database, (index, clock), drops));
+            }
+            (op, _) if op.is_two_phase() && op != Op::Decide => self.apply_shares(index, command),
+            _ => {
+                let Some(bucket) = self.store.index_of_slot(view.slot) else { return };
+                // Without a copy in the bucket's own directory, the value stays in memory.
+                let location = match self.sources[bucket] {
+                    source if source == directory => Some(location),
+                    source => logs.read(at, Some(source), read).map(|(_, location, _)| location),
+                };
+                self.execute(bucket, index, command, location, read);
+            }
+        }
+        self.store.hand_over_garbage(drops);
+    }
+
+    fn apply_shares(&mut self, index: LogIndex, command: &Command) {
+        for (bucket, share) in shares(&self.store, command, |_| false) {
+            self.execute(bucket, index, &share, None, &mut |_, _| None);
+        }
+    }
+
+    /// Ends a prepared transaction, as an entry at `index` would.
+    pub(super) fn finish(&mut self, index: LogIndex, txn_id: TransactionId, is_committed: bool) {
+        self.apply_shares(index, &two_phase::finish(txn_id, txn_id.decider, is_committed));
+    }
+
+    /// No write passes a lock. If one seems to, a lost entry has released the lock; to commit that
+    /// transaction in the end would undo the later write.
+    fn release_stale_locks(&mut self, index: LogIndex, command: &Command, history: &mut History) {
+        let Some((_, _, lost)) = self.lost else { return };
+        let view = command.view();
+        for key in view.keys() {
+            if let Some(lock) = self.store.lock(key)
+                && lock.index < lost
+                && Some(lock.txn_id) != view.txn_id()
+            {
+                history.note_dropped(self.group, lock.txn_id);
+                self.finish(index, lock.txn_id, false);
+            }
+        }
+    }
+
+    fn execute(
+        &mut self,
+        bucket: usize,
+        index: LogIndex,
+        command: &Command,
+        location: Option<LogLocation>,
+        read: &mut ReadRecord<'_>,
+    ) {
+        let (view, payload, clock) = (command.view(), command.payload(), self.store.clock());
+        let applied = LogCommand { view, payload, location, index, clock, needs_reply: false };
+        let mut fetched = Fetched::new();
+        loop {
+            let values = &mut Values::new(&mut self.cache, None, &fetched);
+            let kinds = &mut ErrorKinds::default();
+            let Err(wanted) = execute::apply(&mut self.store, bucket, values, applied, kinds)
+            else {
+                return;
+            };
+            for Wanted { key, located } in wanted {
+                match self.load(&key, &located, read) {
+                    Some(payload) => drop(fetched.insert(located.location, payload)),
+                    // As on a node, the command still changes length, version and checksum.
+                    None => self.store.change(bucket, |bucket| {
+                        bucket.update(&key, |it| it.pair.set_value(Value::Missing(located.len)));
+                    }),
+                }
+            }
+        }
+    }
+
+    /// The payload of the record with a value.
+    fn load(&self, key: &[u8], located: &Located, read: &mut ReadRecord<'_>) -> Option<Payload> {
+        let source = self.sources[self.store.index_of_slot(SlotId::of_key(key))?];
+        let payload = match read(source, located.location)? {
+            Record::Entry { group, entry } if group == self.group => entry.payload,
+            Record::Value { group, payload } if group == self.group => payload,
+            _ => return None,
+        };
+        located.slice(key, &payload).is_some().then_some(payload)
+    }
+
+    /// The value of an item, in memory; `None` if it is unreadable.
+    pub(super) fn value(&self, item: &Item, read: &mut ReadRecord<'_>) -> Option<Value> {
+        Some(match item.value() {
+            ValueRef::Memory(bytes) => Value::Memory(bytes.to_vec()),
+            ValueRef::Collection(collection) => Value::Collection(collection.clone()),
+            ValueRef::Log(located) => {
+                let payload = self.load(item.key(), located, read)?;
+                Value::Memory(located.slice(item.key(), &payload)?.bytes().to_vec())
+            }
+            ValueRef::Missing(_) => return None,
+        })
+    }
+
+    pub(super) const fn clock(&self) -> LogClock {
+        self.store.clock()
+    }
+}
