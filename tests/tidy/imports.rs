@@ -39,6 +39,7 @@ const ENGINE: &[&str] = &[
     "store",
     "execute",
     "snapshot",
+    "backup",
     "api",
     "request",
     "group",
@@ -48,7 +49,7 @@ const ENGINE: &[&str] = &[
 ];
 
 /// What is in the folder of the engine at most: files and folders.
-const ENGINE_ENTRIES_MAX: usize = 19;
+const ENGINE_ENTRIES_MAX: usize = 20;
 
 /// Files that may import each other in a circle: a type and its parts.
 const CYCLE_FILES_MAX: usize = 3;

@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, VecDeque};
 use coracle_raft::LogIndex;
 
 use crate::Reply;
-use crate::backup::integer;
 use crate::backup::page::{
     FIRST, LAST, PIECE, STRING, STRING_IN_LOG, UNCHANGED, put_bytes, put_entry,
 };
+use crate::backup::wire::integer;
 use crate::command::Command;
 use crate::command::transaction_id::TransactionId;
 use crate::execute::collections::pieces::piece;

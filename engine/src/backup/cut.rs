@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use coracle_raft::GroupId;
 
 use crate::backup::view_head::ViewHead;
-use crate::backup::{Lost, Words, list_of, number_of, words};
+use crate::backup::wire::{Lost, Words, list_of, number_of, words};
 use crate::planted::{Bug, planted};
 use crate::{ClusterMap, Reply, SLOT_COUNT, SlotId};
 

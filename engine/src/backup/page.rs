@@ -7,7 +7,7 @@
 
 use crate::Reply;
 use crate::backup::view_head::{BucketHead, ViewHead, encode_ids};
-use crate::backup::{Lost, Words, bytes_of, list_of, number_of, words};
+use crate::backup::wire::{Lost, Words, bytes_of, list_of, number_of, words};
 use crate::store::{Item, item_digest};
 
 pub(super) const UNCHANGED: u8 = 0;
@@ -65,7 +65,7 @@ pub struct Page<'a> {
     pub entries: Vec<Entry<'a>>,
     /// The bucket has no more.
     pub is_last: bool,
-    /// The commands that clients have sent the leader's core in its last tick; long ones count more.
+    /// The commands that the leader's core has had in its last tick; long ones count as several.
     pub load: u64,
 }
 

@@ -1,6 +1,6 @@
 //! The reply that opens a view: what a shard, or one bucket of it, held at one entry.
 
-use crate::backup::{Lost, Words, bytes_of, integer, list_of, number_of, words};
+use crate::backup::wire::{Lost, Words, bytes_of, integer, list_of, number_of, words};
 use crate::command::transaction_id::{TRANSACTION_ID_BYTES, TransactionId};
 use crate::store::{Bucket, LogClock};
 use crate::{Reply, SlotId};

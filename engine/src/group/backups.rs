@@ -10,17 +10,19 @@ use coracle_raft::{LogIndex, Term};
 use crate::Reply;
 use crate::backup::bucket_view::{BucketView, Reading};
 use crate::backup::view_head::decode_ids;
-use crate::backup::{BucketHead, ShardClock, ViewHead, integer, lost};
+use crate::backup::wire::{integer, lost};
+use crate::backup::{BucketHead, ShardClock, ViewHead};
 use crate::command::backup::Step;
 use crate::command::encoding::CommandView;
 use crate::execute::read::PartialReply;
 use crate::execute::values::Values;
 use crate::group::Group;
+use crate::group::backup_state::{Backups, View};
 use crate::group::blocked_buckets::BlockedStep;
 use crate::group::turn::{Turn, ValueWait};
 use crate::planted::{Bug, planted};
 use crate::request::Task;
-use crate::store::{Bucket, DropQueue, LogClock};
+use crate::store::{Bucket, DropQueue};
 use crate::values::located::Fetched;
 
 /// Views of one group. A further one ends the one that has been unused for longest.
@@ -28,55 +30,11 @@ const VIEWS_MAX: usize = 8;
 /// A view that nobody has used for so long is ended: it keeps old items and segments.
 const UNUSED_MS_MAX: u64 = 30_000;
 
-/// The state that backups have in a group.
-#[derive(Debug, Default)]
-pub(crate) struct Backups {
-    /// The newest applied entry that a client may have heard of. Clock entries and checks are none.
-    /// It is complete from this replica's first term as leader on, and only compared within a term.
-    pub(super) last_write: LogIndex,
-    /// Writes wait. Has the tick at which that began, and the boot time at which it ends.
-    pause: Option<(u64, u64)>,
-    views: Vec<View>,
-    /// Views that this replica has opened.
-    opened: u64,
-}
-
-/// Some or all buckets of the group, as of one entry.
-#[derive(Debug)]
-struct View {
-    name: (Term, u64),
-    at: (LogIndex, LogClock),
-    /// The buckets that have not been begun, by their index in the store.
-    buckets: Vec<(usize, BucketView)>,
-    reading: Option<Reading>,
-    oldest_segment: Option<u64>,
-    /// By the boot clock.
-    used_at_ms: u64,
-}
-
-impl View {
-    fn all_buckets(&self) -> impl Iterator<Item = (usize, &BucketView)> {
-        let reading = self.reading.iter().map(|it| (it.bucket_index, it.view()));
-        self.buckets.iter().map(|(bucket_index, view)| (*bucket_index, view)).chain(reading)
-    }
-}
-
-impl Backups {
-    pub(crate) const fn is_paused(&self) -> bool {
-        self.pause.is_some()
-    }
-
-    pub(crate) const fn is_idle(&self) -> bool {
-        self.pause.is_none() && self.views.is_empty()
-    }
-
-    /// The oldest segment that a view refers to.
-    pub(crate) fn oldest_segment(&self) -> Option<u64> {
-        self.views.iter().filter_map(|view| view.oldest_segment).min()
-    }
-}
-
 impl Group {
+    pub(crate) const fn backups(&self) -> &Backups {
+        &self.backups
+    }
+
     /// Answers a confirmed step, or lets it wait. All buckets have applied up to `settled`.
     pub(super) fn serve_backup(&mut self, task: Task, settled: LogIndex, turn: &mut Turn<'_, '_>) {
         let command = task.command.clone();

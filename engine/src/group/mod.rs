@@ -2,6 +2,7 @@
 //! reads.
 
 pub(crate) mod apply;
+mod backup_state;
 mod backups;
 pub(crate) mod blocked_buckets;
 mod check;
@@ -43,7 +44,7 @@ use coracle_raft::{
 
 use crate::command::Command;
 use crate::command::encoding::Op;
-use crate::group::backups::Backups;
+use crate::group::backup_state::Backups;
 use crate::group::blocked_buckets::BlockedBuckets;
 use crate::group::consistency::Checks;
 use crate::group::entry_locations::EntryLocations;
@@ -115,7 +116,7 @@ pub(crate) struct Group {
     pub(crate) store: Store,
     reads: Reads,
     locks: Locks,
-    pub(crate) backups: Backups,
+    backups: Backups,
     fences: Fences,
     term_ends: TermEnds,
     /// The consistency checks.

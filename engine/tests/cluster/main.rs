@@ -6,6 +6,7 @@
 // All of this is test code, also what is in no function marked as a test.
 #![allow(clippy::unwrap_used)]
 
+mod backups;
 mod batches;
 mod bits;
 mod blocking;

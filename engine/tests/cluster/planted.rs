@@ -13,9 +13,9 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
-    Nowhere, batches, checkpoint, collections, divergence, faults, follower_reads, keyspace,
-    large_collections, late_steps, leases, moves, nemesis, outcomes, passes, pipeline, read_rounds,
-    refetch, repair, sessions, soak_seed, two_phase, values, views,
+    Nowhere, backups, batches, checkpoint, collections, divergence, faults, follower_reads,
+    keyspace, large_collections, late_steps, leases, moves, nemesis, outcomes, passes, pipeline,
+    read_rounds, refetch, repair, sessions, soak_seed, two_phase, values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -472,4 +472,15 @@ fn small_scenarios_find_planted_bugs() {
         test();
     }
     check(cases);
+}
+
+#[test]
+fn cuts_find_planted_bugs() {
+    use backups::*;
+    let written = a_cut_fails_if_a_shard_has_written_before_its_seal;
+    check(&[
+        (Bug::BackupWithoutSeal, written as fn(), "a torn cut"),
+        (Bug::SealIgnoresWrites, written, "a torn cut"),
+        (Bug::BackupIgnoresPrepares, a_transaction_is_whole_or_absent, "a torn transaction"),
+    ]);
 }

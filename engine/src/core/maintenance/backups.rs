@@ -11,7 +11,7 @@ const PAUSE_PART: u64 = 4;
 
 /// Ends the pauses and views of these groups whose time is over, or that keep what others need.
 pub(in crate::core) fn tick_backups(ctx: &mut Context, due: &[GroupId]) {
-    let is_busy = |id: &&GroupId| ctx.groups.get(**id).is_some_and(|it| !it.backups.is_idle());
+    let is_busy = |id: &&GroupId| ctx.groups.get(**id).is_some_and(|it| !it.backups().is_idle());
     let busy: Vec<GroupId> = due.iter().filter(is_busy).copied().collect();
     if busy.is_empty() {
         return;
@@ -25,7 +25,7 @@ pub(in crate::core) fn tick_backups(ctx: &mut Context, due: &[GroupId]) {
     let (now, drops) = ((ctx.ticks, ctx.clocks.boot_ms()), &mut ctx.drops);
     for id in busy {
         ctx.groups.change(id, |group| {
-            let kept = group.backups.oldest_segment();
+            let kept = group.backups().oldest_segment();
             if lacks_memory || kept.zip(needed).is_some_and(|(kept, needed)| kept < needed) {
                 group.end_backups(drops);
             }
@@ -34,5 +34,14 @@ pub(in crate::core) fn tick_backups(ctx: &mut Context, due: &[GroupId]) {
         if ctx.groups[id].has_commands_to_release() {
             ctx.groups.mark(id);
         }
+    }
+}
+
+/// Ends all pauses, before the commands that they hold fill their queue.
+pub(in crate::core) fn resume_writes(ctx: &mut Context) {
+    let paused = ctx.groups.iter().filter(|group| group.backups().is_paused());
+    for id in paused.map(|group| group.id).collect::<Vec<_>>() {
+        ctx.groups[id].resume_writes();
+        ctx.groups.mark(id);
     }
 }

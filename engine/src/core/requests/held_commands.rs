@@ -4,6 +4,7 @@
 use coracle_raft::GroupId;
 
 use crate::core::Core;
+use crate::core::maintenance::backups;
 use crate::request::{Origin, Task, TaskOutcome, contended, overloaded};
 
 impl Core {
@@ -39,17 +40,7 @@ impl Core {
         let (count, _) = ctx.groups[id].held();
         let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);
         if 2 * count >= count_max || 2 * (ctx.tally.held_bytes + task.size_bytes()) > bytes_max {
-            // A cut fails rather than a command.
-            for paused in ctx
-                .groups
-                .iter()
-                .filter(|it| it.backups.is_paused())
-                .map(|it| it.id)
-                .collect::<Vec<_>>()
-            {
-                ctx.groups[paused].resume_writes();
-                ctx.groups.mark(paused);
-            }
+            backups::resume_writes(ctx);
         }
         let refusal = match () {
             () if count >= count_max => overloaded("commands that wait for locks", count_max),
