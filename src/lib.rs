@@ -48,6 +48,8 @@ enum Command {
     Ctl(ctl::CtlArgs),
     /// Make, list and verify backups
     Backup(backup::BackupArgs),
+    /// Fill a new cluster from a backup, or bring back some keys
+    Restore(backup::restore::RestoreArgs),
     /// Load a dump of Redis or Valkey
     Import(backup::import::ImportArgs),
     /// Write a dump for Redis or Valkey
@@ -143,6 +145,7 @@ pub fn run() -> ExitCode {
         Command::Cli(args) => cli::run(args),
         Command::Ctl(args) => ctl::run(args),
         Command::Backup(args) => backup::run(args),
+        Command::Restore(args) => backup::restore::run(args).map(|()| ExitCode::SUCCESS),
         Command::Import(args) => backup::import::run(&args),
         Command::Export(args) => backup::export::run(&args),
         Command::Demo(args) => demo::run(args),

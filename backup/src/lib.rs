@@ -28,3 +28,6 @@ pub use load::{LoadOptions, Loaded, Source, load, note_backup};
 pub use progress::Progress;
 pub use read::Backup;
 pub use target::{Lock, Target};
+
+#[cfg(test)]
+mod tests;

@@ -60,7 +60,7 @@ pub(super) fn run(common: &Common, args: &CreateArgs) -> Result<(), Fatal> {
         Ok(())
     };
     let mut began = Instant::now();
-    // A mistake in the command ends it. Later failures may pass, and the alert tells if they do not.
+    // A mistake in the command ends it. Later failures may pass; if not, the alert fires.
     once()?;
     while let Some(every) = args.every {
         thread::sleep(every.saturating_sub(began.elapsed()));

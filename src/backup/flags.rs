@@ -51,8 +51,8 @@ pub(super) fn parse_time(text: &str) -> Result<u64, String> {
     let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok()?).ok();
     let time = text.parse::<jiff::Timestamp>().ok().or_else(in_utc);
     time.and_then(|time| time.as_millisecond().try_into().ok()).ok_or_else(|| {
-        "write a time as `coracle backup list` shows it, or like 2030-01-31T09:30:00+01:00; without \
-         an offset it is UTC"
+        "write a time as `coracle backup list` shows it, or like 2030-01-31T09:30:00+01:00; \
+         without an offset it is UTC"
             .to_owned()
     })
 }

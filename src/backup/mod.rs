@@ -10,6 +10,7 @@ mod flags;
 mod from_data;
 pub(crate) mod import;
 mod list;
+pub(crate) mod restore;
 mod screen;
 
 use std::process::ExitCode;
@@ -18,6 +19,7 @@ use clap::{Args, Subcommand};
 use coracle_setup::fatal::Fatal;
 
 use self::flags::Common;
+pub(crate) use self::screen::Screen;
 
 #[derive(Args, Debug)]
 pub(crate) struct BackupArgs {

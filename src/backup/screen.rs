@@ -13,14 +13,14 @@ use crate::text::{duration, size};
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Shows progress until it is dropped.
-pub(super) struct Screen {
+pub(crate) struct Screen {
     bar: ProgressBar,
     /// When the next line is due; `None` at a terminal.
     line_due: Option<Mutex<Instant>>,
 }
 
 impl Screen {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let template = "{msg:10} {bar:30} {bytes}/{total_bytes}, {eta} left";
         let style = ProgressStyle::with_template(template).expect("the template is valid");
         let line_due = (!io::stderr().is_terminal()).then(|| Instant::now() + LINE_INTERVAL);

@@ -35,7 +35,7 @@ type Nodes = BTreeMap<u32, Node>;
 #[derive(Debug)]
 pub(super) struct Cluster {
     /// Those of the first start, which stay in each other's files even when they are removed.
-    founders: String,
+    founders: BTreeMap<u32, Ports>,
     nodes: Mutex<Nodes>,
     plan: Plan,
     common: Common,
@@ -79,7 +79,8 @@ impl Cluster {
             let ports = Ports::choose(fixed.cores, kept.get(&id).copied())?;
             nodes.insert(id, Node::new(id, ports, cluster.dir.path()));
         }
-        cluster.founders = nodes.range(..=fixed.nodes).map(|(_, node)| node.table()).collect();
+        cluster.founders =
+            nodes.range(..=fixed.nodes).map(|(&id, it)| (id, it.ports.clone())).collect();
         nodes.retain(|id, _| kept.is_empty() || kept.contains_key(id));
         cluster.nodes = Mutex::new(nodes);
         for id in cluster.ids() {
@@ -122,6 +123,22 @@ impl Cluster {
         self.lock().insert(id, Node::new(id, ports, self.dir.path()));
         self.save()?;
         self.restart(id).map(|()| id)
+    }
+
+    /// Deletes all nodes with their data, and starts an empty cluster on the founders' ports.
+    pub(super) fn start_anew(&self) -> Result<(), Fatal> {
+        let mut old = std::mem::replace(&mut *self.lock(), self.founders());
+        stop_all(&mut old, LAST_STOP_MAX);
+        // Removed nodes have left their directories too, and the new cluster uses their ids again.
+        let entries = std::fs::read_dir(self.dir.path()).into_iter().flatten().flatten();
+        let of_nodes = entries.filter(|it| it.file_name().as_encoded_bytes().starts_with(b"node-"));
+        for path in of_nodes.map(|entry| entry.path()).filter(|path| path.is_dir()) {
+            std::fs::remove_dir_all(&path).map_err(|error| {
+                Fatal::failed(format!("cannot remove {}", path.display()), error.to_string(), "")
+            })?;
+        }
+        self.ids().into_iter().try_for_each(|id| self.spawn(id))?;
+        self.wait_until_ready(&AtomicBool::new(false))
     }
 
     /// Starts a node that is down, and waits until it answers.
@@ -226,6 +243,11 @@ impl Cluster {
         });
     }
 
+    fn founders(&self) -> Nodes {
+        let node = |(id, ports)| (id, Node::new(id, ports, self.dir.path()));
+        self.founders.clone().into_iter().map(node).collect()
+    }
+
     fn spawn(&self, id: u32) -> Result<(), Fatal> {
         let others = self.plain_endpoints();
         let mut nodes = self.lock();
@@ -243,7 +265,7 @@ impl Cluster {
         let (fixed, Self { common, direct_io, .. }, id) = (self.dir.fixed(), self, node.id);
         others.retain(|other| *other != node.plain_endpoint());
         let (join, tables) = if id <= fixed.nodes {
-            (String::new(), self.founders.clone())
+            (String::new(), self.founders().values().map(Node::table).collect())
         } else {
             (format!("join = {others:?}\n"), node.table())
         };

@@ -16,13 +16,15 @@ const FIRST: [Example; 10] = [
     ("exit", "stop all nodes; only --keep saves their data"),
 ];
 
-const MORE: [Example; 14] = [
+const MORE: [Example; 16] = [
     ("subscribe news", "print the messages of a channel until Ctrl-C"),
     ("publish news hi", "send one; use `coracle cli` in another terminal"),
     ("blpop jobs 0", "wait for an element of a list, or until Ctrl-C"),
     ("rpush jobs one", "add one; use `coracle cli` in another terminal"),
     ("nodes", "list the nodes and their processes"),
     ("add spare", "start another node, but give it no shards"),
+    ("backup", "make a backup; `backup DIR` keeps it after the demo"),
+    ("restore", "replace the cluster by a new one with the last backup"),
     ("query", "show the set of each shard, and the nodes of each set"),
     ("move 7 2", "move shard 7 to set 2, and pin it there"),
     ("unpin 7", "let later changes move shard 7 again"),

@@ -3,6 +3,7 @@
 //! In: how many nodes, cores and groups. Out: a table of endpoints and then a prompt, or the
 //! report of a load. The nodes end with this process, however it ends.
 
+mod backups;
 mod cluster;
 mod files;
 mod help;

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
+use std::sync::Arc;
 
 use coracle_setup::fatal::Fatal;
 
@@ -13,7 +14,7 @@ const FIRST: u16 = 18_000;
 const END: u16 = 32_000;
 
 /// The ports of one node. No other demo takes them, even while the node is down.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Ports {
     /// Plain client port.
     pub(super) plain: u16,
@@ -23,7 +24,7 @@ pub(super) struct Ports {
     pub(super) peer: u16,
     /// A name for each port in the abstract namespace, which is shared by exactly the processes
     /// that share ports. The kernel takes it back from a process that ends.
-    _claims: Vec<UnixListener>,
+    _claims: Arc<[UnixListener]>,
 }
 
 impl Ports {

@@ -1,5 +1,7 @@
 //! The prompt of a demo: its own commands, those of `ctl`, and Redis commands.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -8,14 +10,14 @@ use coracle_setup::fatal::Fatal;
 use coracle_setup::output::print;
 
 use super::cluster::Cluster;
-use super::help;
+use super::{backups, help};
 use crate::cli::style::{report, say};
 use crate::cli::{self, Failure, Label, Mood, News, Shell};
 use crate::client::{Client, Timeouts};
 use crate::ctl::{Console, Health, Remote};
 use crate::text::{counted, named};
 
-const OWN: [&str; 5] = ["nodes", "kill", "start", "add", "remove"];
+const OWN: [&str; 7] = ["nodes", "kill", "start", "add", "remove", "backup", "restore"];
 /// Commands of `ctl` that move nothing.
 const AT_ONCE: [&str; 5] = ["query", "status", "unpin", "policy", "digest"];
 /// Commands of `ctl` whose moves are shown until they are over.
@@ -53,7 +55,7 @@ impl DemoShell {
     /// Whether it succeeded. Errors of `ctl` are printed already.
     fn own(&self, words: &[&str]) -> Result<bool, Fatal> {
         let usage = || {
-            let forms = "write nodes, kill N, start N, add, add spare or remove N";
+            let forms = "write nodes, kill N, start N, add, add spare, remove N or backup";
             Fatal::usage(format!("'{}' is not understood", words.join(" ")), "", forms)
         };
         let text = match words {
@@ -186,12 +188,16 @@ impl DemoShell {
     /// Leaves a node that has gone: a write on its connection would have an unknown outcome.
     fn reconnect(&mut self) {
         if !self.cluster.serves_at(self.client.endpoint()) {
-            let database = self.client.database();
-            self.client = Client::new(self.cluster.plain_endpoints(), None);
-            self.client.set_database(database);
-            if std::mem::take(&mut self.is_in_transaction) {
-                say("warning: the connection has ended with its node, and so has MULTI or WATCH");
-            }
+            self.connect_anew();
+        }
+    }
+
+    fn connect_anew(&mut self) {
+        let database = self.client.database();
+        self.client = Client::new(self.cluster.plain_endpoints(), None);
+        self.client.set_database(database);
+        if std::mem::take(&mut self.is_in_transaction) {
+            say("warning: the connection has ended, and so has MULTI or WATCH");
         }
     }
 
@@ -245,6 +251,7 @@ impl Shell for DemoShell {
         if !self.is_in_transaction {
             self.reconnect();
         }
+        let place = words.get(1).map(|word| OsStr::from_bytes(word));
         let checked = if CHANGES.contains(&lower[0]) { self.check_controller() } else { Ok(()) };
         let outcome = checked.and_then(|()| match lower[..] {
             ["help"] => Ok(print(help::first().as_bytes())),
@@ -252,7 +259,16 @@ impl Shell for DemoShell {
             ["help", name, ..] if OWN.contains(&name) => Ok(print(help::one(name).as_bytes())),
             ["help", name, ..] | [name, ..] if is_ctl(name) => Ok(self.ctl(&lower)),
             ["help", ..] => Ok(print(cli::help::one(&words[1], &self.names()).as_bytes())),
-            [name, ..] if OWN.contains(&name) => self.own(&lower),
+            ["backup"] | ["backup", _] => {
+                backups::backup(&self.cluster, place).map(|text| print(text.as_bytes()))
+            }
+            ["restore"] | ["restore", _] => {
+                let restored = backups::restore(&self.cluster, place);
+                self.connect_anew();
+                restored.map(|text| print(text.as_bytes()))
+            }
+            // With more words it is the command of Redis.
+            [name, ..] if name != "restore" && OWN.contains(&name) => self.own(&lower),
             _ => Ok(self.send(lower[0], words)),
         });
         self.reconnect();

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
+use crate::common::client::{bulk, words};
 use crate::common::s3::{KEY, S3Server, SECRET};
 use crate::common::{CORACLE, Cluster, Options};
 
@@ -14,6 +15,7 @@ const PAGE: &str = include_str!("../../docs/operations/backup-s3.md");
 const CREATE: &str = "backup create s3://backups/main --keep 2";
 const LIST: &str = "backup list s3://backups/main";
 const VERIFY: &str = "backup verify s3://backups/main --all";
+const RESTORE: &str = "restore s3://backups/main";
 
 /// A shell whose environment names a cluster and the server.
 #[derive(Clone, Copy)]
@@ -75,8 +77,8 @@ fn small_cluster() -> Cluster {
 }
 
 #[test]
-fn a_cluster_is_backed_up_and_pruned() {
-    let test = "a_cluster_is_backed_up_and_pruned";
+fn a_cluster_is_backed_up_pruned_and_restored() {
+    let test = "a_cluster_is_backed_up_pruned_and_restored";
     let Some(server) = S3Server::start(test, &[]) else { return };
     let cluster = small_cluster();
     let shell = Shell { server: &server, cluster: &cluster, changes: &[] };
@@ -99,6 +101,7 @@ fn a_cluster_is_backed_up_and_pruned() {
     assert!(!server.files().join("main/lock").exists());
     assert_eq!(numbers(&shell.json(VERIFY)), [2, 3]);
 
+    let restored = small_cluster();
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("credentials");
     let (example, _) = PAGE.split_once("```ini\n").unwrap().1.split_once("```").unwrap();
@@ -109,7 +112,11 @@ fn a_cluster_is_backed_up_and_pruned() {
         ("AWS_SECRET_ACCESS_KEY", ""),
         ("AWS_SHARED_CREDENTIALS_FILE", file.to_str().unwrap()),
     ];
-    assert_eq!(numbers(&Shell { changes: &changes, ..shell }.json(LIST)), [2, 3]);
+    Shell { cluster: &restored, changes: &changes, ..shell }.json(RESTORE);
+    let mut client = restored.nodes[0].client();
+    assert!(client.run("GET large") == bulk(&large));
+    assert_eq!(words(&client.run("LRANGE list 0 -1")), "a b c");
+    assert_eq!(words(&client.run("DBSIZE")), "2");
 }
 
 #[test]
@@ -144,6 +151,8 @@ fn mistakes_and_damage_are_named_and_change_nothing() {
     *bytes.last_mut().unwrap() ^= 1;
     target.put(name, &bytes).unwrap();
     shell.fails(VERIFY, 3, name);
+    let empty = small_cluster();
+    Shell { cluster: &empty, ..shell }.fails(RESTORE, 3, name);
     target.delete(name).unwrap();
     shell.fails(VERIFY, 3, "it is missing");
 }

@@ -165,6 +165,7 @@ fn script() -> Vec<(&'static str, Want)> {
         ("SLOWLOG LEN", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),
         ("LATENCY DOCTOR", Want::Like(is_text)),
         ("WAIT 0 0", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),
+        ("KV.BACKUP END {slot} 0 0", ok()),
         ("KV.LOAD PROGRESS", missing()),
         ("KV.NOTEBACKUP 1800000000000", ok()),
         ("KV.CONFIG GET", Want::Like(is_text)),

@@ -112,6 +112,20 @@ fn the_prompt_works_over_a_pipe_and_data_can_be_kept() {
     assert_eq!(output.status.code(), Some(1), "an error in a pipe shows in the status");
 }
 
+/// A restore needs no majority, and the new cluster can be backed up and grow again.
+#[test]
+fn the_demo_restores_its_last_backup() {
+    let dir = scratch();
+    let mut command = coracle(dir.path());
+    command.args(["demo", "--cores", "0", "--groups", "3"]);
+    let input = "restore\nset k 1\nadd spare\nbackup\nincr k\nkill 1\nkill 2\nrestore\nincr k\n\
+                 backup\nflushall\nrestore\nadd spare\nrestore k 0 nonsense\nget k\n";
+    let (out, err) = shown(&with_input(command, input));
+    assert!(err.contains("has no backup") && err.contains("DUMP payload"), "{out}\n{err}");
+    assert_eq!(err.matches("error:").count(), 2, "{out}\n{err}");
+    assert!(out.matches("restored 1 key").count() == 2 && out.ends_with("\n2\n"), "{out}\n{err}");
+}
+
 /// A demo that is killed takes its nodes with it.
 #[test]
 fn a_killed_demo_takes_its_nodes_with_it() {

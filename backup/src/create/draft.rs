@@ -7,9 +7,9 @@ use coracle_rdb::Record;
 use coracle_setup::fatal::{Exit, Fatal};
 
 use crate::catalog::{self, Name};
-use crate::format::frames::{FrameWriter, objects_of};
+use crate::format::frames::{FrameWriter, Objects, objects_of};
 use crate::format::layer::{LayerWriter, Stored, Writers};
-use crate::format::manifest::{Manifest, Objects, Summary};
+use crate::format::manifest::{Manifest, Summary};
 use crate::format::part::Part;
 use crate::{Lock, Target};
 

@@ -9,6 +9,7 @@ pub(crate) mod draft;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coracle_control::Configuration;
 use coracle_engine::SlotId;
 use coracle_engine::backup::{Lost, ViewHead};
 use coracle_setup::fatal::{Exit, Fatal};
@@ -16,8 +17,8 @@ use coracle_setup::fatal::{Exit, Fatal};
 use self::draft::Draft;
 pub(crate) use self::draft::RecordWriter;
 use crate::catalog::{self, Keep};
-use crate::format::frames::FrameReader;
-use crate::format::manifest::{Objects, Summary};
+use crate::format::frames::{FrameReader, Objects};
+use crate::format::manifest::Summary;
 use crate::format::part::Part;
 use crate::shards::{Shards, Stop, bucket_order};
 use crate::{Backup, Cluster, Progress, Target};
@@ -71,20 +72,36 @@ pub fn create(
 ) -> Result<Created, Fatal> {
     let shards = Shards::new(cluster, options.rate, progress)?;
     let cluster_id = shards.map.configuration().cluster_id;
+    refuse_loading(shards.map.configuration())?;
     let draft = Draft::new(target)?;
     draft.check_owner(cluster_id)?;
     draft.remove_leftovers()?;
     let mut job = Job::new(shards, draft, options)?;
     let time_ms = job.run(options.pause_max)?;
+    refuse_loading(&cluster.configuration()?)?;
     let Job { shards, mut draft, frames, parts } = job;
     let summary = Summary { cluster_id, time_ms, ..Summary::default() };
     let parts: Vec<_> = parts.into_iter().filter_map(|(_, part)| part).collect();
     let summary = draft.publish(summary, (shards.map.bucket_count(), &parts), &frames.objects)?;
     // The backup exists, whatever fails from here on.
     let warn = |error: Fatal| progress.warn(&format!("{}: {}", error.what, error.cause));
+    if options.is_noted {
+        crate::note_backup(cluster, time_ms).unwrap_or_else(warn);
+    }
     let prune = |keep| draft.lock.check().and_then(|()| catalog::prune(target, keep));
     let pruned = options.keep.map_or(Ok(0), prune).map_err(warn).unwrap_or(0);
     Ok(Created { summary, pruned })
+}
+
+/// Half of a restore or an import is no state that the data ever had.
+fn refuse_loading(configuration: &Configuration) -> Result<(), Fatal> {
+    let Some(loading) = &configuration.loading else { return Ok(()) };
+    let fix = "finish the restore or the import first";
+    Err(Fatal::failed(
+        "the cluster is loading",
+        format!("it has a part of {}", loading.source),
+        fix,
+    ))
 }
 
 struct Job<'a> {

@@ -1,6 +1,6 @@
 //! Objects: files of frames, each compressed and with a checksum of its own.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,6 @@ use sha2::{Digest as _, Sha256};
 
 use crate::Target;
 use crate::format::damaged;
-use crate::format::manifest::Objects;
 
 /// The folder of objects.
 pub(crate) const DATA: &str = "data";
@@ -26,6 +25,9 @@ const OBJECT_BYTES: usize = 16 << 20;
 /// one behind the other, so each chunk is read about once, however small they are.
 const CHUNK_BYTES: u64 = 1 << 20;
 const CHUNKS_KEPT: usize = 40;
+
+/// The sizes of objects, by their names in [`DATA`].
+pub(crate) type Objects = BTreeMap<String, u64>;
 
 /// Consecutive frames: the object, the offset and the length.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

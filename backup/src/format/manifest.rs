@@ -1,6 +1,5 @@
 //! Manifests: the small JSON files that are written last, and make backups exist.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use coracle_setup::fatal::{Exit, Fatal};
@@ -10,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::Target;
 use crate::format::damaged;
-use crate::format::frames::{Extent, FrameReader};
+use crate::format::frames::{Extent, FrameReader, Objects};
 use crate::format::part::Part;
 
 /// The version of the format that is written.
@@ -18,9 +17,6 @@ const FORMAT: u32 = 1;
 
 /// Room for the objects of a backup of 10 TiB.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
-
-/// The sizes of objects, by their names in the folder of objects.
-pub(crate) type Objects = BTreeMap<String, u64>;
 
 /// What `coracle backup list` shows of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

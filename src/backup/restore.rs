@@ -1,0 +1,86 @@
+//! `coracle restore`.
+
+use std::ffi::OsString;
+use std::time::Instant;
+
+use clap::Args;
+use coracle_backup::{Backup, LoadOptions, Loaded, Progress as _, Target, time_text};
+use coracle_setup::fatal::Fatal;
+use serde_json::json;
+
+use super::flags::{Common, parse_time};
+use super::list::summary_json;
+use super::screen::Screen;
+use crate::text::{counted, line, size};
+
+#[derive(Args, Debug)]
+pub(crate) struct RestoreArgs {
+    /// A folder, or s3://BUCKET/PREFIX
+    #[arg(value_name = "SOURCE")]
+    source: OsString,
+    /// The newest backup that is not after this time [default: the newest]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<u64>,
+    /// Copy only the keys that match this glob, into a cluster that goes on serving
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<OsString>,
+    /// With --match, overwrite the keys that exist
+    #[arg(long, requires = "pattern")]
+    replace: bool,
+    /// Give keys the time to live that they had in the backup
+    #[arg(long)]
+    pause_ttl: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
+    let (began, source) = (Instant::now(), Target::parse(&args.source)?);
+    let (backup, cluster) = (Backup::open(&source, args.at)?, args.common.cluster()?);
+    let options = LoadOptions {
+        pattern: args.pattern.map(OsString::into_encoded_bytes),
+        replace: args.replace,
+        paused_at_ms: args.pause_ttl.then(|| backup.time_ms()),
+    };
+    let (summary, screen) = (backup.summary(), Screen::new());
+    // A wrong endpoint is found at once, and damage before anything has changed.
+    cluster.connect()?;
+    backup.verify(&screen)?;
+    if summary.report.is_some() {
+        screen.warn(
+            "this backup was made from data directories; `coracle backup list -o json` has the \
+             report on what may be missing",
+        );
+    }
+    let Loaded { keys, bytes, expired, skipped, resumed, compared } =
+        coracle_backup::load(&cluster, &backup, &options, &screen)?;
+    drop(screen);
+    let seconds = began.elapsed().as_secs_f64();
+    let mut text = line(&format!(
+        "restored {} with {} from backup {} of {} in {seconds:.1} s{}",
+        counted(keys as usize, "key"),
+        size(bytes),
+        summary.number,
+        time_text(summary.time_ms),
+        if resumed { ", after an interrupted attempt" } else { "" },
+    ));
+    let notes = [
+        (compared, "compared with the backup, and equal"),
+        (expired, "left out, because their time to live has passed since; see --pause-ttl"),
+        (skipped, "left as they are in the cluster; see --replace"),
+    ];
+    for (count, note) in notes.into_iter().filter(|&(count, _)| count > 0) {
+        text += &line(&format!("{} {note}", counted(count as usize, "key")));
+    }
+    if options.pattern.is_none() {
+        text += &line(
+            "Counters are back at that time, also fencing tokens: raise them before clients start.",
+        );
+    }
+    let json = json!({
+        "backup": summary_json(summary), "keys": keys, "bytes": bytes, "expired": expired,
+        "skipped": skipped, "resumed": resumed, "compared": compared, "seconds": seconds,
+    });
+    args.common.print(&text, &json);
+    Ok(())
+}
