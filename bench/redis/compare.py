@@ -113,6 +113,7 @@ def medians(load: Load, clusters: list[Cluster], rounds: int) -> list[Sample]:
         Sample(
             statistics.median(it.rate for it in samples),
             statistics.median(it.cpu_us for it in samples),
+            statistics.median(it.p99_ms for it in samples),
         )
         for samples in zip(*turns, strict=True)
     ]

@@ -20,6 +20,7 @@ class Sample:
     rate: float
     # Of all servers together, per request.
     cpu_us: float
+    p99_ms: float
 
 
 @dataclass(frozen=True)
@@ -43,7 +44,8 @@ class Cluster:
         if done.returncode != 0:
             sys.exit(f"error: redis-benchmark failed on port {self.port}: {done.stderr.strip()}")
         *_, row = csv.DictReader(done.stdout.splitlines())
-        return Sample(float(row["rps"]), (self.cpu_seconds() - before) * 1e6 / requests)
+        cpu_us = (self.cpu_seconds() - before) * 1e6 / requests
+        return Sample(float(row["rps"]), cpu_us, float(row["p99_latency_ms"]))
 
     def cpu_seconds(self) -> float:
         stats = (Path(f"/proc/{it.pid}/stat").read_text() for it in self.processes)
