@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::common;
 use crate::common::client::text;
+use crate::common::stored::everything;
 use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 
 /// Bytes of a record before its payload, see docs/internals/wal-format.md.
@@ -44,21 +45,6 @@ fn ctl(args: &[&str]) -> Told {
 
 fn at(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
-}
-
-/// Every file below a directory: content, time of its last change, mode.
-fn everything(dir: &Path) -> BTreeMap<PathBuf, (Vec<u8>, i64, i64, u32)> {
-    let mut all = BTreeMap::new();
-    for item in fs::read_dir(dir).expect("a directory") {
-        let path = item.expect("an item").path();
-        let meta = fs::metadata(&path).expect("it is there");
-        let content = if meta.is_dir() { Vec::new() } else { fs::read(&path).expect("readable") };
-        if meta.is_dir() {
-            all.extend(everything(&path));
-        }
-        all.insert(path, (content, meta.mtime(), meta.mtime_nsec(), meta.mode()));
-    }
-    all
 }
 
 /// Runs `ctl` and sees that nothing below `dir` changed by it.

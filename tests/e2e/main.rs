@@ -42,6 +42,7 @@ mod pubsub;
 mod readme;
 mod redis_dumps;
 mod repair;
+mod salvage;
 mod scripts;
 mod status;
 mod tools;

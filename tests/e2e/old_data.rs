@@ -372,3 +372,24 @@ fn sessions_and_times_to_live_outlast_an_upgrade() {
         compare_replicas(&cluster);
     }
 }
+
+/// Node 3 lacks the last writes, so those come from the other one.
+#[test]
+fn a_backup_is_made_from_the_directories_of_a_release() {
+    for release in releases() {
+        let old = unpack(&release);
+        let dirs = [2, 0].map(|at| old.nodes[at].data_dir.to_str().expect("UTF-8"));
+        let target = tempfile::tempdir().expect("a directory");
+        let target = target.path().to_str().expect("UTF-8");
+        let told = coracle(&["backup", "create", target, "--from-data", dirs[0], dirs[1]]);
+        assert!(told.starts_with("shards 0-3: complete"), "{told}");
+
+        let new = Cluster::start(&Options { cores: 2, ..Options::single() });
+        let mut restore = Command::new(CORACLE);
+        restore.args(["restore", target, "--endpoints", &new.nodes[0].endpoint()]);
+        let output = restore.output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+        let keys: Vec<_> = rows(&release, "keys.txt").iter().map(|it| Key::parse(it)).collect();
+        read_back(&new, &keys);
+    }
+}

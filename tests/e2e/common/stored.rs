@@ -1,7 +1,8 @@
 //! Many values of many keys: written, read back and compared, and found in the files of a node.
 
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use coracle_engine::Reply;
@@ -114,4 +115,19 @@ pub fn lose_disk(node: &mut Node) -> String {
     let starts: serde_json::Value = serde_json::from_slice(&starts).expect("JSON");
     fs::remove_dir_all(&node.data_dir).expect("remove");
     starts["content"]["disk"].as_str().expect("a number").to_owned()
+}
+
+/// Every file below a directory: content, time of its last change, mode.
+pub fn everything(dir: &Path) -> BTreeMap<PathBuf, (Vec<u8>, i64, i64, u32)> {
+    let mut all = BTreeMap::new();
+    for item in fs::read_dir(dir).expect("a directory") {
+        let path = item.expect("an item").path();
+        let meta = fs::metadata(&path).expect("it is there");
+        let content = if meta.is_dir() { Vec::new() } else { fs::read(&path).expect("readable") };
+        if meta.is_dir() {
+            all.extend(everything(&path));
+        }
+        all.insert(path, (content, meta.mtime(), meta.mtime_nsec(), meta.mode()));
+    }
+    all
 }
