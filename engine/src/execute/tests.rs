@@ -13,6 +13,7 @@ use crate::execute::log_command::LogCommand;
 use crate::execute::read;
 use crate::execute::read::ReadBlocked;
 use crate::execute::scan::Part;
+use crate::execute::two_phase::commit_ahead;
 use crate::execute::values::Values;
 use crate::store::{DropQueue, LogClock, Store, Totals};
 use crate::testing::{map_of, show};
@@ -427,6 +428,23 @@ fn a_read_that_waits_for_the_disk_does_not_see_later_writes() {
         }
         assert_eq!(show(&partial.into_reply()), want);
     }
+}
+
+/// The time of `b` has passed while it was locked, and its transaction comes second.
+#[test]
+fn a_backup_lets_no_key_expire_between_two_prepares() {
+    let at = WallMillis(1);
+    let command = |words: &[&[u8]]| decode(words, at).unwrap();
+    let mut replica = Replica::new(1, 0);
+    replica.write(&command(&[b"SET", b"b", b"v", b"PX", b"10"]));
+    let (later, fetched) = ((LogIndex::new(9), LogClock::from(1000)), Fetched::new());
+    let mut values = Values::new(&mut replica.cache, None, &fetched);
+    replica.store.change(0, |bucket| {
+        for part in [command(&[b"DEL", b"a"]), command(&[b"PERSIST", b"b"])] {
+            commit_ahead(bucket, &mut values, &transaction(&[], &[part], at), later);
+        }
+        assert_eq!(bucket.peek(b"b").map(|item| item.expires_at), Some(0));
+    });
 }
 
 const fn occasion(now: LogClock) -> read::Occasion {

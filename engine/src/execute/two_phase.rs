@@ -44,7 +44,8 @@ pub(super) fn execute(
 }
 
 /// Makes the changes of a prepare as its outcome would at this entry and time, on a backup's copies
-/// of its keys.
+/// of its keys. It removes no expired key: the copies have no locks, and another prepare may be
+/// about to give that key more time.
 pub(crate) fn commit_ahead(
     bucket: &mut Bucket,
     values: &mut Values<'_>,
@@ -53,7 +54,7 @@ pub(crate) fn commit_ahead(
 ) {
     let (view, payload) = (prepare.view(), prepare.payload());
     let command = LogCommand { view, payload, location: None, index, clock, needs_reply: false };
-    Entry { bucket, values, command }.change(&view);
+    Entry { bucket, values, command }.change_keys(&view);
 }
 
 struct Entry<'a, 'b> {
@@ -129,10 +130,15 @@ impl Entry<'_, '_> {
         self.bucket.change_tables(|tables| tables.transactions.release(txn_id))
     }
 
+    fn change(&mut self, transaction: &CommandView<'_>) {
+        self.change_keys(transaction);
+        self.bucket.sweep_some(self.command.clock);
+    }
+
     /// Makes the changes among the parts of a transaction. Its keys count as alive, although their
     /// time may have passed while they were locked; new times to live begin now, and
     /// carried ones end when they were to.
-    fn change(&mut self, transaction: &CommandView<'_>) {
+    fn change_keys(&mut self, transaction: &CommandView<'_>) {
         let LogCommand { index: version, clock, .. } = self.command;
         let changes = |part: &CommandView<'_>| {
             matches!(part.op, Op::Set | Op::Splice | Op::Del | Op::Expire | Op::Persist)
@@ -165,7 +171,6 @@ impl Entry<'_, '_> {
             };
             self.values.forget(old.as_ref());
         }
-        self.bucket.sweep_some(clock);
     }
 
     /// Repeats a coordinator's edits of a collection. Returns the item that it replaces.
