@@ -291,7 +291,7 @@ impl World {
                 Err(stop) => {
                     self.counters.views_lost += 1;
                     copier.begin(Stage::Resting, pass.views.iter().map(ViewHead::end).collect());
-                    return self.expect_stop(stop, &replies);
+                    return self.expect_stop(stop, times.is_some(), &replies);
                 }
             },
         };
@@ -325,12 +325,14 @@ impl World {
         }
     }
 
-    fn expect_stop(&self, stop: Stop, replies: &[Reply]) -> Step {
+    fn expect_stop(&self, stop: Stop, is_cut: bool, replies: &[Reply]) -> Step {
         match stop {
             Stop::Lost(lost) => self.expect_error(&lost, replies),
             // Only some replicas have that key.
-            Stop::Unknown(_) if self.phantom_key.is_some() => Ok(()),
-            Stop::Unknown(id) => {
+            Stop::Unknown { .. } if self.phantom_key.is_some() => Ok(()),
+            // A view without a cut applies no transactions, so it may be behind the copy.
+            Stop::Unknown { was_ahead: true, .. } if !is_cut => Ok(()),
+            Stop::Unknown { id, .. } => {
                 Err(self.failure("backups", format!("{id:?} is unchanged, but was never sent")))
             }
             Stop::Wrong(text) => Err(self.failure("backups", text)),

@@ -31,7 +31,11 @@ pub(super) struct Copied {
 pub(super) enum Stop {
     Lost(Lost),
     /// A key has come as unchanged that the copy lacks. The copy of its bucket is dropped.
-    Unknown(EntryId),
+    Unknown {
+        id: EntryId,
+        /// Transactions were applied to the copy that its shard had not finished.
+        was_ahead: bool,
+    },
     /// No leader may send this.
     Wrong(String),
 }
@@ -87,8 +91,8 @@ impl Pass {
             let (copied, is_first, is_last) = match entry.content {
                 Content::Unchanged => {
                     let Some(old) = parts[&slot].keys.get(&entry.id) else {
-                        parts.remove(&slot);
-                        return Err(Stop::Unknown(entry.id));
+                        let was_ahead = parts.remove(&slot).is_some_and(|it| it.digest.is_none());
+                        return Err(Stop::Unknown { id: entry.id, was_ahead });
                     };
                     (old.clone(), true, true)
                 }
