@@ -103,6 +103,8 @@ counters! {
     backups,
     /// Those that applied a transaction which was decided and not finished.
     backups_with_prepares,
+    /// Those with a collection that came in several pieces.
+    backups_with_pieces,
     /// Cuts whose marks or seals failed.
     cuts_lost,
     /// Times that views were not read to their end.

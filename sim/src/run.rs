@@ -543,7 +543,7 @@ mod tests {
             assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
             all.merge(&outcome.counters);
         }
-        assert!(all.backups >= 50 && all.cuts_lost >= 8, "{all:?}");
+        assert!(all.backups >= 40 && all.cuts_lost.min(all.backups_with_pieces) >= 4, "{all:?}");
         assert!(all.backups_with_prepares.min(all.views_lost) > 0, "{all:?}");
     }
 

@@ -33,7 +33,9 @@ impl Plan {
     pub fn with_backups(mut self, profile: Profile) -> Self {
         if matches!(profile, Profile::Backups | Profile::BackupMoves) {
             let mut rng = Rng::new(self.seed, "backups");
-            let (clients, every) = (*rng.pick(&[1, 1, 2]), *rng.pick(&[30, 100, 300]) * MS);
+            let (clients, every) = (*rng.pick(&[1, 1, 2]), *rng.pick(&[10, 30, 100]) * MS);
+            // A backup can only be wrong about what changes near its cut.
+            self.transactions.iter_mut().for_each(|plan| plan.think = plan.think.min(15 * MS));
             self.backups = Some(BackupPlan { clients, every });
         }
         self

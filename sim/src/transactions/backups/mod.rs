@@ -115,7 +115,7 @@ impl World {
         let mean = match copier.stage {
             Stage::Resting => every,
             // Most of the time goes to cuts, but some views have to outlast faults and checkpoints.
-            Stage::Reading(..) if is_faulty && copier.rng.chance(0.01) => 500 * MS,
+            Stage::Reading(..) if is_faulty && copier.rng.chance(0.02) => 400 * MS,
             Stage::Reading(..) => copier.delay / 4,
             _ => copier.delay,
         };
@@ -234,7 +234,7 @@ impl World {
             |words: &Words| Attempt::plain(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let attempts = round.commands[round.sent.clone()].iter().map(attempt).collect();
         // A node that is cut off would keep the client for most of a short run.
-        let patience = if rng.chance(0.03) { 3 * MS } else { 500 * MS };
+        let patience = if rng.chance(0.03) { 3 * MS } else { 200 * MS };
         let patience = rng.wait(patience);
         let state = &mut self.clients[client];
         (state.serial, state.via) = (state.serial + 1, Via::Plain);
@@ -263,7 +263,7 @@ impl World {
                 if let Err(lost) = Cut::size(&replies) {
                     return self.expect_error(&lost, &replies);
                 }
-                let pauses = [0, 30, PAUSE_MS, PAUSE_MS, PAUSE_MS, ENDLESS_PAUSE_MS];
+                let pauses = [0, 0, 30, PAUSE_MS, PAUSE_MS, ENDLESS_PAUSE_MS];
                 let pause_ms = if self.faulty { *copier.rng.pick(&pauses) } else { PAUSE_MS };
                 copier.begin(Stage::Marking, cut.marks(pause_ms));
                 return Ok(());
@@ -311,11 +311,15 @@ impl World {
     }
 
     /// Begins a cut, or the copy of one bucket without a cut.
-    fn begin_attempt(&self, copier: &mut Copier) {
+    fn begin_attempt(&mut self, copier: &mut Copier) {
         let rng = &mut copier.rng;
-        copier.delay = if self.faulty { *rng.pick(&[0, 0, 3 * MS, 20 * MS]) } else { 0 };
+        copier.delay = if self.faulty { *rng.pick(&[0, 0, 3 * MS, 10 * MS]) } else { 0 };
         if rng.chance(0.1) {
             copier.parts.clear();
+        }
+        if self.faulty && rng.chance(self.transaction_plan().threatened / 2.0) {
+            let node = self.node_of(*rng.pick(&self.open_hosts));
+            self.queue.push(self.now + rng.below(20 * MS + 6 * copier.delay), Event::Threat(node));
         }
         if rng.chance(0.2) {
             let slot = *rng.pick(&first_slots(&self.map));

@@ -35,6 +35,8 @@ impl World {
                 }
             }
         }
+        let has_pieces = keys.values().any(|(copied, _)| copied.pieces.len() > 1);
+        self.counters.backups_with_pieces += u64::from(has_pieces);
         let transaction = |reads: Vec<Read>| {
             let (commands, answers) = reads.into_iter().unzip();
             let result = Some((return_ns, answers));
