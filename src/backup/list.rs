@@ -34,7 +34,7 @@ pub(super) struct VerifyArgs {
 
 pub(super) fn list(common: &Common, args: &ListArgs) -> Result<ExitCode, Fatal> {
     let target = Target::parse(&args.target)?;
-    show(common, coracle_backup::list(&target)?, "", |name| name.summary(&target))
+    show(common, coracle_backup::list(&target)?, None, |name| name.summary(&target))
 }
 
 pub(super) fn verify(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Fatal> {
@@ -43,7 +43,7 @@ pub(super) fn verify(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Fat
         true => coracle_backup::list(&target)?,
         false => vec![coracle_backup::choose(&target, args.at)?],
     };
-    show(common, names, "whole", |name| {
+    show(common, names, Some("intact"), |name| {
         let backup = Backup::named(&target, name)?;
         backup.verify(&Screen::new()).map(|()| backup.summary().clone())
     })
@@ -59,7 +59,7 @@ pub(super) fn summary_json(summary: &Summary) -> Value {
 fn show(
     common: &Common,
     names: Vec<Name>,
-    good: &str,
+    good: Option<&str>,
     read: impl Fn(Name) -> Result<Summary, Fatal>,
 ) -> Result<ExitCode, Fatal> {
     let (mut rows, mut backups, mut errors) = (Vec::new(), Vec::new(), Vec::new());
@@ -67,9 +67,8 @@ fn show(
         let (number, time) = (name.number.to_string(), time_text(name.time_ms));
         match read(name) {
             Ok(summary) => {
-                let origin = summary.report.as_ref().map(|_| "from data directories");
-                let notes: Vec<_> = [good].into_iter().chain(origin).collect();
-                let note = notes.join(", ").trim_start_matches(", ").to_owned();
+                let doubt = summary.may_lack_writes().then_some("may lack writes");
+                let note = good.into_iter().chain(doubt).collect::<Vec<_>>().join(", ");
                 let [bytes, written] = [summary.bytes, summary.written_bytes].map(size);
                 rows.push([number, time, summary.keys.to_string(), bytes, written, note]);
                 backups.push(summary_json(&summary));

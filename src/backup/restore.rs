@@ -46,10 +46,10 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     // A wrong endpoint is found at once, and damage before anything has changed.
     cluster.connect()?;
     backup.verify(&screen)?;
-    if summary.report.is_some() {
+    if summary.may_lack_writes() {
         screen.warn(
-            "this backup was made from data directories; `coracle backup list -o json` has the \
-             report on what may be missing",
+            "this backup was made from data directories, and may lack writes; `coracle backup list \
+             -o json` has the report",
         );
     }
     let Loaded { keys, bytes, expired, skipped, resumed, compared } =

@@ -1,5 +1,7 @@
 //! The commands of `docs/operations/backup-s3.md`, with a real cluster and a real S3 server.
 
+#![allow(clippy::unwrap_used, reason = "tests")]
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,7 @@
 //! The places where backups are kept, below the command line: folders and a real S3 server.
 
+#![allow(clippy::unwrap_used, reason = "tests")]
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

@@ -37,6 +37,13 @@ pub struct Summary {
     pub report: Option<serde_json::Value>,
 }
 
+impl Summary {
+    /// Whether it was made from data directories that may lack acknowledged writes.
+    pub fn may_lack_writes(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report["is_complete"] != true)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     pub(crate) summary: Summary,

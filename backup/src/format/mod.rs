@@ -18,7 +18,7 @@ use crate::Target;
 
 /// The error for a manifest or an object that is not as it was written.
 pub(crate) fn damaged(target: &Target, name: &str, cause: impl Display) -> Fatal {
-    let fix = "use another backup; `coracle backup verify` tells which are whole, and `coracle \
+    let fix = "use another backup; `coracle backup verify` tells which are intact, and `coracle \
                backup create --full` makes one that needs none of the others";
     Fatal::new(Exit::DataDamaged, format!("{name} in {target} is damaged"), cause.to_string(), fix)
 }

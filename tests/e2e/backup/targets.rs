@@ -35,7 +35,7 @@ fn a_damaged_backup_changes_nothing_and_is_replaced() {
     let all = run(&empty, target, "backup verify TARGET --all");
     let table = String::from_utf8_lossy(&all.stdout);
     assert!(
-        table.contains("damaged") && table.contains("whole") && !all.status.success(),
+        table.contains("damaged") && table.contains("intact") && !all.status.success(),
         "{table}"
     );
     assert_eq!(json(&empty, target, "restore TARGET")["keys"], 100);
