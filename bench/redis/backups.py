@@ -2,7 +2,7 @@
 """What backups cost clients, how large they are, and how fast and lean the tools are.
 
 Values are random, so they do not compress. `memory` needs 25 GiB of disk.
-docs/operations/backup-figures.md explains the results.
+docs/operations/backup.md explains the results.
 """
 
 import argparse
