@@ -7,6 +7,7 @@
 mod backups;
 mod changes;
 mod collections;
+mod draw_backups;
 mod draw_collections;
 mod draw_sessions;
 mod leases;

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coracle_engine::Reply;
 
-use self::backups::Copier;
+use self::backups::copier::Copier;
 use self::key_set::KeySet;
 pub(crate) use self::key_set::is_in_a_set;
 use crate::serializability::{Answer, Command, Key, Transaction};

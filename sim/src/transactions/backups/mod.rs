@@ -3,14 +3,14 @@
 //! They take the steps of `coracle backup create`, by the same code for commands and replies. But
 //! they are slower, choose pauses that are too short, and leave things unfinished.
 
+pub(super) mod copier;
 mod pass;
 mod reads;
-
-use std::collections::BTreeMap;
 
 use coracle_engine::backup::{Cut, Lost, Pages, ViewHead, Words, first_slots, open};
 use coracle_engine::{Reply, Via};
 
+use self::copier::{Copier, Round, Stage};
 use self::pass::{Parts, Pass, Stop};
 use crate::client::{self, Client, Verdict};
 use crate::event::{Event, Step};
@@ -28,52 +28,6 @@ const ENDLESS_PAUSE_MS: u64 = 3_600_000;
 /// A leader ends an unused view after 30 s, by a clock that may be 20 % slow.
 const VIEW_TIME_MAX: Micros = 40 * SECOND;
 const LOST: &str = "VIEWLOST";
-
-/// One client.
-pub(super) struct Copier {
-    rng: Rng,
-    parts: Parts,
-    stage: Stage,
-    round: Round,
-    /// Mean time between the commands of this attempt; 0 if each round is sent at once.
-    delay: Micros,
-    /// Backups that it has completed.
-    backups: u64,
-}
-
-/// What the commands of a round are for.
-enum Stage {
-    /// Nothing follows from their replies.
-    Resting,
-    Opening,
-    Probing,
-    Marking,
-    /// Has the time of the first mark, and the replies to all.
-    Sealing(u64, Vec<Reply>),
-    /// Has the times of the cut, if the views are those of one.
-    Reading(Pass, Option<(u64, u64)>),
-}
-
-/// Commands whose replies are needed for the next step.
-#[derive(Default)]
-struct Round {
-    commands: Vec<Words>,
-    /// Positions of those that were sent last.
-    sent: std::ops::Range<usize>,
-    replies: BTreeMap<usize, Reply>,
-    call_ns: u64,
-    return_ns: u64,
-}
-
-impl Copier {
-    pub(super) fn is_waiting(&self) -> bool {
-        self.round.replies.len() < self.round.sent.end
-    }
-
-    fn begin(&mut self, stage: Stage, commands: Vec<Words>) {
-        (self.stage, self.round) = (stage, Round { commands, ..Round::default() });
-    }
-}
 
 impl World {
     /// Adds the clients that make backups, if the run has any.
