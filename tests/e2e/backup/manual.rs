@@ -30,7 +30,10 @@ fn the_page_on_backups_works() {
             continue;
         }
         if line.contains("--match") {
+            let made = json(&old, dir.path(), "backup create TARGET");
+            shell.env("BEFORE_THE_MISTAKE", made["time"].as_str().expect("a time"));
             old.nodes[0].client().run("DEL invoice:1");
+            json(&old, dir.path(), "backup create TARGET");
         }
         let output = shell.output().expect("start a shell");
         assert!(output.status.success(), "{line}: {}", stderr(&output));
