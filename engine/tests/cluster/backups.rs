@@ -261,7 +261,8 @@ fn a_cut_waits_for_a_write_that_waits_for_its_value() {
 
 #[test]
 fn a_view_that_has_lost_keys_is_not_served() {
-    let cases: [(fn(&mut Cluster), &str); 3] = [
+    type Fault = fn(&mut Cluster);
+    let cases: [(Fault, &str); 3] = [
         (|it| assert_eq!(call(it, 1, "FLUSHALL"), "+OK"), "flushed"),
         (|it| it.run(6200), "not read for 30 s"),
         (
