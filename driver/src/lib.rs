@@ -64,6 +64,7 @@ mod pace;
 mod plan;
 mod quiet;
 mod reads;
+mod recovery;
 mod segments;
 mod space;
 #[cfg(feature = "testing")]
@@ -79,4 +80,5 @@ pub use loads::Loaded;
 pub use log_driver::LogDriver;
 pub use pace::Filling;
 pub use reads::BlockRead;
+pub use recovery::RecoveryVisitor;
 pub use segments::SegmentJob;

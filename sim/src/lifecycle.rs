@@ -1,11 +1,11 @@
 //! Crashes, restarts and recovery of simulated processes.
 
-use coracle_driver::Newest;
+use coracle_driver::{Newest, RecoveryVisitor};
 use coracle_engine::{Core, CoreConfig, Effects, Recovery};
 use coracle_raft::{
     Entry, EntryKind, GroupId, HardState, LogLocation, LogPosition, Payload, Raft, Record,
 };
-use coracle_wal::{Brief, Identity, Options, Visitor, Wal};
+use coracle_wal::{Identity, Options, Visitor, Wal};
 
 use crate::arrival::Arrival;
 use crate::disk::SimDisk;
@@ -216,7 +216,7 @@ impl World {
         let looked = coracle_wal::inspect_into(&disk, Some(options.identity), &mut all);
         let All(mut records) = all;
         let recovered = looked.and_then(|_| {
-            coracle_wal::recover_into(disk.clone(), options, &mut Collect(&mut recovery))
+            coracle_wal::recover_into(disk.clone(), options, &mut RecoveryVisitor(&mut recovery))
         });
         let (wal, report) = match recovered {
             Ok(recovered) => recovered,
@@ -327,23 +327,6 @@ fn read_checkpoints(
     recovery.taken_numbers(report.newest_number);
     let newest = checkpoints.first();
     Ok(newest.map(|newest| Newest { number: newest.number, bytes: newest.section_bytes }))
-}
-
-/// Feeds recovery as the node does: most commands are noted without their payload.
-struct Collect<'a>(&'a mut Recovery);
-
-impl Visitor for Collect<'_> {
-    fn record(&mut self, location: LogLocation, record: Record) {
-        self.0.record(location, record);
-    }
-
-    fn brief(&mut self, brief: &Brief) -> bool {
-        self.0.brief(brief.location, brief.group, brief.position, brief.bytes_behind)
-    }
-
-    fn lost(&mut self, location: LogLocation, group: GroupId, position: LogPosition) {
-        self.0.lost(location, group, position);
-    }
 }
 
 /// Collects every record. Lost entries get an empty payload.

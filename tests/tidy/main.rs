@@ -29,7 +29,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "node/server",
         &["raft", "control", "ring", "engine", "wal", "driver", "net", "script", "setup"],
     ),
-    ("backup", &["raft", "control", "rdb", "engine", "wal", "net", "text", "setup"]),
+    ("backup", &["raft", "control", "rdb", "engine", "wal", "driver", "net", "text", "setup"]),
     ("loadgen", &["ring", "engine", "net", "text"]),
     ("sim", &["raft", "control", "rdb", "engine", "wal", "driver", "net", "text"]),
     ("bench", &["raft", "ring", "engine", "wal", "net"]),

@@ -3,11 +3,12 @@
 use std::fs;
 use std::path::PathBuf;
 
+use coracle_driver::RecoveryVisitor;
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Recovery};
-use coracle_raft::{GroupId, LogLocation, LogPosition, Record};
+use coracle_raft::Record;
 use coracle_setup::data_dir::Offline;
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_wal::{Brief, Examination, Found, Identity, RealDisk, RecoveryReport, Visitor};
+use coracle_wal::{Examination, Found, Identity, RealDisk, RecoveryReport};
 
 use crate::Progress;
 
@@ -109,7 +110,7 @@ impl Log<'_> {
         {
             progress.warn(&format!("a checkpoint in {} is damaged", self.disk.dir().display()));
         }
-        let visitor = &mut Collect(&mut recovery);
+        let visitor = &mut RecoveryVisitor(&mut recovery);
         let read = coracle_wal::inspect_into(&self.disk, Some(self.identity), visitor);
         // `examine` has warned of it.
         let report = self.tolerate(read, &())?;
@@ -167,22 +168,5 @@ impl Log<'_> {
             }
             other => other.map(Some),
         }
-    }
-}
-
-/// Gives the records of a log to a recovery.
-struct Collect<'a>(&'a mut Recovery);
-
-impl Visitor for Collect<'_> {
-    fn record(&mut self, location: LogLocation, record: Record) {
-        self.0.record(location, record);
-    }
-
-    fn brief(&mut self, brief: &Brief) -> bool {
-        self.0.brief(brief.location, brief.group, brief.position, brief.bytes_behind)
-    }
-
-    fn lost(&mut self, location: LogLocation, group: GroupId, position: LogPosition) {
-        self.0.lost(location, group, position);
     }
 }

@@ -5,14 +5,12 @@ use std::io;
 use std::time::Duration;
 
 use coracle_engine::{ClusterMap, Core, CoreConfig, Drain, Effects, Input, LogWriter, Recovery};
-use coracle_raft::{BatchSeq, GroupId, LogLocation, LogPosition, Record};
-use coracle_wal::{
-    Brief, Disk, Identity, MemDisk, MemFile, Options, Visitor, WriteOp, recover_into,
-};
+use coracle_raft::{BatchSeq, GroupId, LogLocation, Record};
+use coracle_wal::{Disk, Identity, MemDisk, MemFile, Options, WriteOp, recover_into};
 
 use crate::keys::{Read, split};
 use crate::testing::damage::{Flip, mend};
-use crate::{BlockRead, CheckpointJob, Config, Driver, Newest, SegmentJob};
+use crate::{BlockRead, CheckpointJob, Config, Driver, Newest, RecoveryVisitor, SegmentJob};
 
 /// Maximum number of writes in flight per core.
 const WRITES_IN_FLIGHT: usize = 2;
@@ -141,7 +139,8 @@ impl Machine {
         let newest = checkpoints
             .first()
             .map(|newest| Newest { number: newest.number, bytes: newest.section_bytes });
-        let recovered = recover_into(self.disk.clone(), options, &mut Collect(&mut recovery));
+        let recovered =
+            recover_into(self.disk.clone(), options, &mut RecoveryVisitor(&mut recovery));
         let (wal, report) = recovered.expect("the log can be opened");
         recovery.log_ends_in(report.newest_segment);
         for &group in report.groups.iter().filter(|&&group| report.is_damaged(group)) {
@@ -307,22 +306,5 @@ impl Process {
     fn checkpoint_done(&mut self, now: Duration) {
         let job = self.checkpoint.take().expect("it was begun");
         self.driver.checkpoint_done(job.run(), &mut self.core, now);
-    }
-}
-
-/// Recovers as the node does: most commands are recorded without their payloads.
-struct Collect<'a>(&'a mut Recovery);
-
-impl Visitor for Collect<'_> {
-    fn record(&mut self, location: LogLocation, record: Record) {
-        self.0.record(location, record);
-    }
-
-    fn brief(&mut self, brief: &Brief) -> bool {
-        self.0.brief(brief.location, brief.group, brief.position, brief.bytes_behind)
-    }
-
-    fn lost(&mut self, location: LogLocation, group: GroupId, position: LogPosition) {
-        self.0.lost(location, group, position);
     }
 }

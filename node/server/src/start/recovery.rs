@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
+use coracle_driver::RecoveryVisitor;
 use coracle_engine::{ClusterMap, Core, CoreAddr, CoreConfig, Recovery};
-use coracle_raft::{GroupId, LogLocation, LogPosition, Record};
+use coracle_raft::GroupId;
 use coracle_setup::data_dir::Starts;
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_wal::{
-    Brief, CheckpointReport, Identity, Options, RealDisk, RecoveryReport, Visitor, Wal,
-};
+use coracle_wal::{CheckpointReport, Identity, Options, RealDisk, RecoveryReport, Wal};
 
 use crate::shared::Shared;
 use crate::storage::Newest;
@@ -43,7 +42,7 @@ pub(super) fn recover(
     let began = Instant::now();
     let newest = read_checkpoints(shared, &disk, identity, me, &mut recovery)?;
     let log_began = Instant::now();
-    let visitor = &mut Collect(&mut recovery);
+    let visitor = &mut RecoveryVisitor(&mut recovery);
     let (wal, report) = coracle_wal::recover_into(disk, options, visitor)?;
     log_recovery(me, &report, seconds(log_began));
     if !report.is_clean() || !report.values_damaged.is_empty() {
@@ -81,7 +80,7 @@ pub fn unfit(
     coracle_wal::read_checkpoints(disk, identity, &mut |section| {
         recovery.section(section.checkpoint, section.bytes);
     })?;
-    let visitor = &mut Collect(&mut recovery);
+    let visitor = &mut RecoveryVisitor(&mut recovery);
     let report = coracle_wal::inspect_into(disk, Some(identity), visitor)?;
     complete(map, me, &report, &mut recovery);
     Ok(recovery.damaged())
@@ -132,24 +131,6 @@ fn read_checkpoints(
         "checkpoints read"
     );
     Ok(newest.map(|newest| Newest { number: newest.number, bytes: newest.section_bytes }))
-}
-
-/// Gives the records of the log to the recovery, without the contents that it does not need.
-struct Collect<'a>(&'a mut Recovery);
-
-impl Visitor for Collect<'_> {
-    fn record(&mut self, location: LogLocation, record: Record) {
-        self.0.record(location, record);
-    }
-
-    fn brief(&mut self, brief: &Brief) -> bool {
-        let Brief { location, group, position, bytes_behind, .. } = *brief;
-        self.0.brief(location, group, position, bytes_behind)
-    }
-
-    fn lost(&mut self, location: LogLocation, group: GroupId, position: LogPosition) {
-        self.0.lost(location, group, position);
-    }
 }
 
 /// The settings of the engine of a core.
