@@ -25,7 +25,7 @@ pub(super) struct CreateArgs {
     /// Repeat it at this interval, such as 60s or 1h, until the process is stopped
     #[arg(long, value_name = "TIME", value_parser = duration)]
     every: Option<Duration>,
-    /// Afterwards, remove all but so many backups (24), or those older than this (7d)
+    /// Remove all but so many backups (24), or those older than this (7d)
     #[arg(long, value_name = "COUNT|TIME", value_parser = keep)]
     keep: Option<Keep>,
     /// Copy everything, although the target has earlier backups

@@ -37,7 +37,7 @@ pub struct CreateOptions {
     pub rate: Option<u64>,
     /// The longest pause of a shard's writes for one cut. Default: 250 ms.
     pub pause_max: Duration,
-    /// What to leave of the earlier backups afterwards; `None` for all.
+    /// What to leave of the backups, before and afterwards; `None` for all.
     pub keep: Option<Keep>,
     /// Whether the cluster reports it as its last backup. Default: true.
     pub is_noted: bool,
@@ -62,8 +62,8 @@ pub struct Created {
 /// Adds a backup of the cluster to the target.
 ///
 /// # Errors
-/// If the cluster cannot be read for a minute, or the target cannot be written. Earlier backups
-/// stay as they are.
+/// If the cluster cannot be read for a minute, or the target cannot be written. The earlier backups
+/// that are to be kept stay as they are.
 pub fn create(
     cluster: &Cluster,
     target: &Target,
@@ -76,6 +76,13 @@ pub fn create(
     let draft = Draft::new(target)?;
     draft.check_owner(cluster_id)?;
     draft.remove_leftovers()?;
+    let warn = |error: Fatal| progress.warn(&format!("{}: {}", error.what, error.cause));
+    let prune = |draft: &Draft<'_>| {
+        let prune = |keep| draft.lock.check().and_then(|()| catalog::prune(target, keep));
+        options.keep.map_or(Ok(0), prune).map_err(warn).unwrap_or(0)
+    };
+    // Otherwise keeping fewer backups could not make room in a full target.
+    let pruned = draft.previous.map_or(0, |_| prune(&draft));
     let mut job = Job::new(shards, draft, options)?;
     let time_ms = job.run(options.pause_max)?;
     refuse_loading(&cluster.configuration()?)?;
@@ -84,13 +91,10 @@ pub fn create(
     let parts: Vec<_> = parts.into_iter().filter_map(|(_, part)| part).collect();
     let summary = draft.publish(summary, (shards.map.bucket_count(), &parts), &frames.objects)?;
     // The backup exists, whatever fails from here on.
-    let warn = |error: Fatal| progress.warn(&format!("{}: {}", error.what, error.cause));
     if options.is_noted {
         crate::note_backup(cluster, time_ms).unwrap_or_else(warn);
     }
-    let prune = |keep| draft.lock.check().and_then(|()| catalog::prune(target, keep));
-    let pruned = options.keep.map_or(Ok(0), prune).map_err(warn).unwrap_or(0);
-    Ok(Created { summary, pruned })
+    Ok(Created { summary, pruned: pruned + prune(&draft) })
 }
 
 /// Half of a restore or an import is no state that the data ever had.

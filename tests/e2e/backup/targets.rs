@@ -83,6 +83,19 @@ fn a_full_target_keeps_its_backups() {
 }
 
 #[test]
+fn keeping_fewer_backups_makes_room_in_a_full_target() {
+    let dir = scratch();
+    let Some(_mount) = Tmpfs::mount("keeping_fewer_backups_makes_room", dir.path(), 1 << 20) else {
+        return;
+    };
+    let (target, cluster) = (dir.path(), single(2));
+    write_values(&cluster, 0..100);
+    (0..2).for_each(|_| drop(json(&cluster, target, "backup create TARGET --full")));
+    assert_fails(&run(&cluster, target, "backup create TARGET --full --keep 2"), 1, "--keep");
+    assert_eq!(json(&cluster, target, "backup create TARGET --full --keep 1")["pruned"], 2);
+}
+
+#[test]
 fn mistakes_are_explained() {
     let (dir, secret) = (scratch(), scratch());
     let (target, password) = (dir.path().join("new"), secret.path().join("password"));
