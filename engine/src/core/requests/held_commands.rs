@@ -39,7 +39,8 @@ impl Core {
         }
         let (count, _) = ctx.groups[id].held();
         let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);
-        if 2 * count >= count_max || 2 * (ctx.tally.held_bytes + task.size_bytes()) > bytes_max {
+        let is_filling = 2 * count >= count_max && ctx.groups[id].backups().is_paused();
+        if is_filling || 2 * (ctx.tally.held_bytes + task.size_bytes()) > bytes_max {
             backups::resume_writes(ctx);
         }
         let refusal = match () {
