@@ -87,8 +87,8 @@ impl<'a> Shards<'a> {
                 Err(Stop::Lost(Lost(cause))) => cause,
             };
             if count >= SENDS_MAX && Instant::now() >= deadline {
-                let fix = "see what `coracle ctl status` says; without a majority, stop the nodes \
-                           and use `coracle backup create --from-data`";
+                let fix = "see what `coracle ctl status` says. If the cluster is slow or far away, \
+                           raise --max-pause; without a majority, stop it and use --from-data";
                 return Err(Fatal::failed(what, cause, fix));
             }
             if count == 8 {
