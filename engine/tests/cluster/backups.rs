@@ -309,13 +309,19 @@ fn views_end_before_memory_or_disk_space_does() {
     }
     assert!(read(&mut cluster, &views).is_err());
 
-    let mut cluster = configured(3, |it| it.kept_entries_max = 0);
-    write(&mut cluster, (0..200).map(long));
-    let views = cut(&mut cluster);
-    (1..=3).for_each(|turn| drop(write(&mut cluster, (0..200).map(|n| long(n + turn).repeat(20)))));
-    (1..=3).for_each(|node| cluster.set_disk_space(node, DiskSpace::Low));
-    cluster.run(20);
-    assert!(read(&mut cluster, &views).unwrap_err().0.contains("disk space"));
+    for (space, lasts) in [(DiskSpace::Ample, true), (DiskSpace::Low, false)] {
+        let mut cluster = configured(3, |it| it.kept_entries_max = 0);
+        write(&mut cluster, (0..200).map(long));
+        let views = cut(&mut cluster);
+        for turn in 1..=3 {
+            write(&mut cluster, (0..200).map(|n| long(n + turn).repeat(20)));
+        }
+        // Until nothing but the views needs the first segment.
+        (0..4).for_each(|_| checkpoint(&mut cluster));
+        (1..=3).for_each(|node| cluster.set_disk_space(node, space));
+        cluster.run(20);
+        assert_eq!(read(&mut cluster, &views).is_ok(), lasts, "{space:?}");
+    }
 }
 
 #[test]
