@@ -13,6 +13,7 @@ mod cluster;
 mod create;
 mod format;
 mod load;
+mod parallel;
 mod progress;
 mod read;
 pub mod redis;

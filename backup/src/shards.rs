@@ -12,6 +12,7 @@ use coracle_setup::fatal::{Exit, Fatal};
 
 use crate::cluster::is_transient;
 use crate::format::layer::Stored;
+use crate::parallel::in_parallel;
 use crate::{Cluster, Connection, Progress};
 
 /// How long attempts are repeated. Elections and restarts take less.
@@ -22,6 +23,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const SENDS_MAX: u32 = 3;
 /// Leaders end a view that they have not heard of for 30 s.
 const KEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// A leader reads a page's values from its disk, and has nothing to do while the page travels.
+const SCAN_READERS: usize = 4;
 
 /// For each so many commands that clients send a core in a tick, a page is followed by a rest as
 /// long as it took itself.
@@ -238,43 +241,35 @@ pub(crate) fn bucket_order(map: &ClusterMap) -> Vec<SlotId> {
     slots
 }
 
-/// What [`scan`] has found.
-pub(crate) enum Scanned {
-    Record(Record),
-    /// The records since the last of these were a whole bucket.
-    BucketDone,
-    /// They do not count: their bucket is read again.
-    Again,
-}
-
-/// Reads all keys bucket by bucket, without a cut and as fast as it can.
-pub(crate) fn scan(
+/// Reads all keys without a cut and as fast as it can, several buckets at a time. The records of
+/// each bucket are `add`ed to an `empty` value, which is `done` when the bucket is whole.
+pub(crate) fn scan<T>(
     cluster: &Cluster,
     progress: &dyn Progress,
-    take: &mut dyn FnMut(Scanned) -> Result<(), Fatal>,
+    empty: impl Fn() -> T + Sync,
+    add: impl Fn(&mut T, &Record) + Sync,
+    done: impl Fn(T) + Sync,
 ) -> Result<(), Fatal> {
     const WHAT: &str = "cannot read the keys of the cluster";
-    let mut shards = Shards::new(cluster, Some(u64::MAX), progress)?;
+    let new_reader = || Shards::new(cluster, Some(u64::MAX), progress);
+    let mut shards = new_reader()?;
     progress.begin("comparing", shards.retry(WHAT, Shards::size)?);
-    for slot in bucket_order(&shards.map) {
-        let mut is_again = false;
-        shards.retry(WHAT, |shards| {
-            if std::mem::replace(&mut is_again, true) {
-                take(Scanned::Again)?;
+    let read_bucket = |shards: &mut Shards<'_>, view: &ViewHead| {
+        let mut bucket = empty();
+        shards.read((view, &view.buckets[0]), 0, &mut |entry| {
+            if let Some(stored) = Stored::of(entry).filter(|_| !view.clock.is_past(entry.expiry)) {
+                let malformed = || Lost("a node has sent a malformed value".to_owned());
+                add(&mut bucket, &stored.to_record(view.clock).ok_or_else(malformed)?);
             }
-            shards.with_bucket(slot, |shards, view| {
-                shards.read((view, &view.buckets[0]), 0, &mut |entry| {
-                    let Some(stored) =
-                        Stored::of(entry).filter(|_| !view.clock.is_past(entry.expiry))
-                    else {
-                        return Ok(());
-                    };
-                    let malformed = || Lost("a node has sent a malformed value".to_owned());
-                    Ok(take(Scanned::Record(stored.to_record(view.clock).ok_or_else(malformed)?))?)
-                })
-            })
+            Ok(())
         })?;
-        take(Scanned::BucketDone)?;
-    }
-    Ok(())
+        Ok(bucket)
+    };
+    in_parallel(SCAN_READERS, &bucket_order(&shards.map), |slots| {
+        let mut shards = new_reader()?;
+        for &slot in slots {
+            done(shards.retry(WHAT, |shards| shards.with_bucket(slot, read_bucket))?);
+        }
+        Ok(())
+    })
 }

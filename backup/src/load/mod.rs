@@ -6,6 +6,7 @@ mod hold;
 mod link;
 mod send;
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use coracle_control::Loading;
@@ -19,7 +20,7 @@ use self::digest::Digest;
 use self::hold::{HEARTBEAT, Hold, State};
 use self::link::{DISPLACED, newest_configuration, require_loader, unexpected};
 use self::send::{Feed, Ledger, Mode, named, send, size};
-use crate::shards::{Scanned, scan};
+use crate::shards::scan;
 use crate::{Cluster, Progress};
 
 /// How far the clock of a shard may be ahead of the one that the loader has read.
@@ -231,16 +232,11 @@ impl Run<'_> {
     }
 
     fn digest_of_cluster(&self, origin_ms: u64) -> Result<Digest, Fatal> {
-        let (mut all, mut bucket) = (Digest::new(origin_ms), Digest::new(origin_ms));
-        scan(self.cluster, self.progress, &mut |scanned| {
-            match scanned {
-                Scanned::Record(record) => bucket.add(&record),
-                Scanned::BucketDone => all.absorb(&mut bucket),
-                Scanned::Again => bucket = Digest::new(origin_ms),
-            }
-            Ok(())
-        })?;
-        Ok(all)
+        let empty = || Digest::new(origin_ms);
+        let all = Mutex::new(empty());
+        let done = |bucket| all.lock().unwrap_or_else(PoisonError::into_inner).absorb(bucket);
+        scan(self.cluster, self.progress, empty, Digest::add, done)?;
+        Ok(all.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

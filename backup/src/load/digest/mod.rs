@@ -95,8 +95,10 @@ impl Digest {
     }
 
     /// Moves all that `other` has into this digest.
-    pub(super) fn absorb(&mut self, other: &mut Self) {
-        other.sums.drain().for_each(|(class, sum)| self.sums.entry(class).or_default().add(sum));
+    pub(super) fn absorb(&mut self, other: Self) {
+        for (class, sum) in other.sums {
+            self.sums.entry(class).or_default().add(sum);
+        }
     }
 
     /// Compares the keys that expire after `horizon_ms`, but for some that do soon after it.

@@ -165,7 +165,7 @@ fn pieces_and_order_make_no_difference() {
     for (value, pieces) in cases {
         let (other, pieces) = (whole("other", value.clone()), in_pieces(pieces));
         let mut cluster = digest(&pieces);
-        cluster.absorb(&mut digest(std::slice::from_ref(&other)));
+        cluster.absorb(digest(std::slice::from_ref(&other)));
         assert_eq!(digest(&[other, whole("k", value)]).compare(&cluster, NOW), Ok(2), "{pieces:?}");
     }
 }
