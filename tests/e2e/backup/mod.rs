@@ -147,6 +147,12 @@ fn each_backup_restores_its_moment_and_stores_only_changes() {
     assert!(contents(&other) == then, "the contents differ");
     assert_fails(&run(&other, target, &format!("restore TARGET --at {time}")), 1, "not empty");
     assert_fails(&run(&other, target, "backup create TARGET"), 5, "another cluster");
+
+    let dumps = scratch();
+    let export = format!("export TARGET --force --backup {}", target.display());
+    let exported = |line: &str| json(&other, &dumps.path().join("dump"), line)["keys"].take();
+    assert_eq!(exported(&export), 0);
+    assert_eq!(exported(&format!("{export} --at {time}")), third["keys"]);
 }
 
 /// Layers are merged, buckets copied anew, and their old objects removed.
