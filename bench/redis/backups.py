@@ -28,6 +28,7 @@ SMALL = 100
 KEYS_500_MIB = 128_000
 # Leaders spread, and the first segments of the log are made.
 SETTLE_SECONDS = 6
+SAMPLE_SECONDS = 0.01
 
 
 @dataclass(frozen=True)
@@ -62,12 +63,23 @@ class Bench:
         return subprocess.Popen(command, cwd=self.folder, stdout=subprocess.PIPE)
 
     def run(self, cluster: Cluster, line: str) -> Run:
-        began, tool = time.monotonic(), self.start(cluster, line)
-        output = tool.stdout.read() if tool.stdout else b""
-        _, status, usage = os.wait4(tool.pid, 0)
-        if status != 0:
+        began, peak_mib = time.monotonic(), 0.0
+        with self.start(cluster, line) as tool:
+            while True:
+                try:
+                    output, _ = tool.communicate(timeout=SAMPLE_SECONDS)
+                    break
+                except subprocess.TimeoutExpired:
+                    peak_mib = max(peak_mib, anonymous_mib(tool.pid))
+        if tool.returncode != 0:
             sys.exit(f"error: coracle {line} has failed")
-        return Run(json.loads(output), time.monotonic() - began, usage.ru_maxrss / 1024)
+        return Run(json.loads(output), time.monotonic() - began, peak_mib)
+
+
+def anonymous_mib(pid: int) -> float:
+    """Mapped files do not count, because the kernel takes their pages back when it needs them."""
+    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
+    return sum(int(line.split()[1]) for line in lines if line.startswith("RssAnon:")) / 1024
 
 
 def fill(cluster: Cluster, keys: range, size: int) -> None:
@@ -145,6 +157,11 @@ def memory(bench: Bench) -> None:
             runs = {"create": bench.run(cluster, "backup create memory")}
             fill(cluster, range(0, keys, 100), LARGE)
             runs["create again"] = bench.run(cluster, "backup create memory")
+            cluster.processes[0].terminate()
+            cluster.processes[0].wait()
+            data = next(bench.folder.glob(f"*/{cluster.port}")).relative_to(bench.folder)
+            runs["from data"] = bench.run(cluster, f"backup create saved --from-data {data}")
+            shutil.rmtree(bench.folder / "saved")
         with bench.cluster(1) as cluster:
             runs["restore"] = bench.run(cluster, "restore memory")
         with bench.cluster(1) as cluster:
