@@ -171,8 +171,10 @@ impl Reading {
     /// Adds an item to the page, or its next piece. Returns the bytes of key and value.
     fn put(&mut self, item: Item, piece_bytes: usize, work: &mut u64) -> usize {
         let (before, out) = (self.entries.len(), &mut self.entries);
+        // A first read gives everything, also a key whose version was damaged.
+        let is_unchanged = self.since > LogIndex::ZERO && item.version <= self.since;
         match item.value() {
-            _ if item.version <= self.since => put_entry(UNCHANGED, &item, out),
+            _ if is_unchanged => put_entry(UNCHANGED, &item, out),
             ValueRef::Memory(bytes) => {
                 put_entry(STRING, &item, out);
                 put_bytes(bytes, out);

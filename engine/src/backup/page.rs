@@ -80,7 +80,7 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// Keys whose version is at most `since` come without their names and values.
+    /// Keys whose version is at most `since` come without their names and values, unless it is 0.
     pub fn new(view: &ViewHead, bucket: &BucketHead, since: u64) -> Self {
         let (slot, committed) = (bucket.slot.get().into(), encode_ids(&bucket.committed));
         Self { slot, name: view.name, number: 0, since, committed }

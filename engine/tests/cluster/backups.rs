@@ -6,6 +6,7 @@ use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::backup::{Content, Cut, Lost, Pages, ViewHead, Words};
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{CoreConfig, DiskSpace, FeatureLevel, PROTOCOL_DYNAMIC, Reply, Token};
+use coracle_raft::LogIndex;
 use coracle_rdb::{Value, payload};
 
 use crate::cross_shard::{A, B, call, cluster_at, cluster_of, multi, shard_of, submit, total};
@@ -129,6 +130,20 @@ fn a_view_keeps_its_values_and_their_segments() {
     assert_eq!(read(&mut cluster, &views), Ok(wanted));
     checkpoint(&mut cluster);
     assert!(first_segment(&cluster) > before, "no segment was to be released");
+}
+
+/// No entry has index 0, so only damage gives a key that version. It used to come as unchanged
+/// even in a first read, which then began again for ever.
+#[test]
+fn a_first_read_gives_a_key_of_version_zero() {
+    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
+    let mut cluster = Cluster::new(ClusterOptions { nodes: 1, version, ..Default::default() });
+    let shard = cluster.core_mut(addr(1, 0)).stray(b"k").unwrap();
+    assert_eq!(cluster.core(addr(1, 0)).version_of(shard, b"k"), Some(LogIndex::ZERO));
+    cluster.configuration();
+    cluster.run(300);
+    let views = cut(&mut cluster);
+    assert_eq!(read(&mut cluster, &views), Ok(Keys::from([("k".into(), "stray".into())])));
 }
 
 #[test]
