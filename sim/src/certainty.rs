@@ -9,6 +9,7 @@ use crate::event::Step;
 use crate::host::Asker;
 use crate::plan::MS;
 use crate::queue::Micros;
+use crate::roster::id_of;
 use crate::world::World;
 
 /// The deadline of a command is 100 ticks, and ticks may be 20 % short.
@@ -75,7 +76,11 @@ impl World {
         let leads = |(_, raft): &(usize, &Raft)| raft.role() == Role::Leader;
         let leaders = (0..self.nodes.len()).filter_map(raft).filter(leads);
         let (leader, raft) = leaders.max_by_key(|(_, raft)| raft.term())?;
-        let works = |node| self.is_undisturbed(node) && self.is_joined(leader, node);
+        // Pieces of a snapshot are taken only in order, which datagrams keep only by chance.
+        let is_stuck =
+            |node| raft.wants_snapshot(id_of(node)) && !self.net.keeps_order(leader, node);
+        let works =
+            |node| self.is_undisturbed(node) && self.is_joined(leader, node) && !is_stuck(node);
         let has_caught_up = raft.term_of(raft.applied_index()) == Some(raft.term());
         (works(leader) && crate::quorums::is_quorum(raft.membership(), works) && has_caught_up)
             .then_some((leader, raft.term()))

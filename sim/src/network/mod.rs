@@ -204,6 +204,11 @@ impl Network {
         hosts(a).any(|a| hosts(b).any(|b| is_broken(a, b) || is_broken(b, a)))
     }
 
+    /// Whether messages of Raft between two nodes arrive in the order in which they were sent.
+    pub(crate) fn keeps_order(&self, a: usize, b: usize) -> bool {
+        !self.plan.datagrams || (self.spared.contains(&a) && self.spared.contains(&b))
+    }
+
     /// All cuts; a direction that is cut several times is there several times.
     pub(crate) fn cuts(&self) -> Vec<(usize, usize)> {
         let cuts = self.cut.iter();
