@@ -181,6 +181,23 @@ impl GroupRecovery {
             && !self.has_state
     }
 
+    /// A checkpoint from before `me` last joined may be of a removed replica, which may have
+    /// diverged. If the log begins with entry 1, no snapshot has replaced it, and none is needed.
+    pub(super) fn drop_earlier_checkpoints(&mut self, me: NodeId) {
+        if self.base.index > LogIndex::ZERO {
+            return;
+        }
+        let (mut is_member, mut joined) = (self.base_membership.has(me), LogIndex::ZERO);
+        for entry in &self.memberships {
+            let has_me = Membership::decode(entry.payload.bytes()).is_ok_and(|it| it.has(me));
+            if !std::mem::replace(&mut is_member, has_me) && has_me {
+                joined = entry.index;
+            }
+        }
+        let is_received = |it: &Found| it.snapshots.newer.received.is_some();
+        self.buckets.retain(|_, it| it.bucket.base.index >= joined || is_received(it));
+    }
+
     /// A lower bound on the commit index: buckets are only snapshotted at committed entries, and
     /// what comes before an equal entry is equal. Without this a leader whose buckets are ahead of
     /// its base could not bring up a follower that it needs to commit anything (nobody may send a

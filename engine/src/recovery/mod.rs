@@ -319,7 +319,8 @@ impl Recovery {
             |it: &GroupRecovery| !it.buckets.is_empty() || it.has_state || it.last.get() > 0;
         let has_remains = self.is_desired(id) || found.as_ref().is_some_and(has_data);
         let found = found.filter(|_| !has_forgotten);
-        let group = found.unwrap_or_else(|| GroupRecovery::new(id, &self.map));
+        let mut group = found.unwrap_or_else(|| GroupRecovery::new(id, &self.map));
+        group.drop_earlier_checkpoints(self.addr.node);
         let mut store = Store::new(id, &self.map, hasher);
         if group.buckets.len() == store.buckets().len() {
             let oldest = group.buckets.values().min_by_key(|found| found.bucket.base.index);

@@ -5,7 +5,7 @@ use coracle_engine::Reply;
 use coracle_engine::testing::{addr, show};
 use coracle_raft::GroupId;
 
-use crate::moves::{assert_keys, checkpoint, cluster_of, options, place, voters};
+use crate::moves::{assert_keys, checkpoint, cluster_of, move_to, options, place, restart, voters};
 
 const SHARD: GroupId = GroupId::new(0);
 const KEY: &[u8] = b"phantom";
@@ -58,6 +58,25 @@ fn a_wrong_copy_never_votes_and_is_made_again() {
         it.is_settled()
     }));
     assert!(was_copied, "the test shows nothing");
+    assert_keys(&mut cluster, 4);
+}
+
+/// Seed 912461099 of `backup-moves`: no snapshot replaced the checkpoint of the earlier replica,
+/// because the new one was filled from the log.
+#[test]
+fn a_removed_replica_does_not_come_back_with_its_checkpoint() {
+    let mut cluster = cluster_of(ClusterOptions { groups: 1, ..options() }, 1);
+    move_to(&mut cluster, &[1, 2, 4]);
+    cluster.core_mut(addr(4, 0)).stray(KEY).unwrap();
+    cluster.checkpoint(1 << 20);
+    cluster.run(60);
+    restart(&mut cluster, 4..=4);
+    assert!(has_key(&cluster, 4), "the test shows nothing");
+    move_to(&mut cluster, &[1, 2, 3]);
+    move_to(&mut cluster, &[1, 2, 4]);
+    assert!(!has_key(&cluster, 4));
+    restart(&mut cluster, 4..=4);
+    assert!(!has_key(&cluster, 4), "the key is back");
     assert_keys(&mut cluster, 4);
 }
 
