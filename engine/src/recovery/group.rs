@@ -181,6 +181,15 @@ impl GroupRecovery {
             && !self.has_state
     }
 
+    /// Whether all that is known of it is a checkpoint of buckets that had applied nothing. That of
+    /// a new replica can be durable before the record that forbids it to vote.
+    pub(super) fn is_blank(&self) -> bool {
+        let has_records =
+            self.hard_state != HardState::default() || self.last > LogIndex::ZERO || self.has_state;
+        let are_empty = self.buckets.values().all(|it| it.bucket.base.index == LogIndex::ZERO);
+        !has_records && !self.is_reset && are_empty
+    }
+
     /// A checkpoint from before `me` last joined may be of a removed replica, which may have
     /// diverged. If the log begins with entry 1, no snapshot has replaced it, and none is needed.
     pub(super) fn drop_earlier_checkpoints(&mut self, me: NodeId) {

@@ -145,12 +145,13 @@ impl Recovery {
     /// Why a group gets no replica at the start; `None` if it gets one.
     pub(crate) fn absence(&self, id: GroupId) -> Option<Absence> {
         let (is_marked, can_move) = (self.damaged.contains_key(&id), self.map.number() > 0);
-        if let Some(found) = self.groups.get(&id) {
+        let is_founder = self.map.first_membership(id).has(self.addr.node);
+        if let Some(found) = self.groups.get(&id).filter(|it| is_founder || !it.is_blank()) {
             let is_removed = can_move && !is_marked && found.is_tombstone();
             return is_removed.then_some(Absence::Since(found.hard_state.term));
         }
         let is_in_doubt = is_marked || self.is_replacement;
-        if self.map.first_membership(id).has(self.addr.node) {
+        if is_founder {
             (id == self.map.controller() && !can_move).then_some(Absence::Unfounded { is_in_doubt })
         } else if is_in_doubt {
             (!can_move).then_some(Absence::InDoubt)
