@@ -21,24 +21,35 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("driver", &["raft", "control", "engine", "wal"]),
     ("net", &["raft", "control", "engine"]),
     ("text", &[]),
+    ("tls", &["text"]),
+    ("acl", &["engine"]),
     ("script", &["engine"]),
     ("client", &[]),
     ("replica", &["raft", "ring", "engine", "wal", "driver", "net"]),
-    ("node/setup", &["raft", "control", "ring", "engine", "wal", "net", "text"]),
+    ("node/setup", &["raft", "control", "ring", "engine", "wal", "net", "text", "tls", "acl"]),
     (
         "node/server",
-        &["raft", "control", "ring", "engine", "wal", "driver", "net", "script", "setup"],
+        &[
+            "raft", "control", "ring", "engine", "wal", "driver", "net", "tls", "acl", "script",
+            "setup",
+        ],
     ),
-    ("backup", &["raft", "control", "rdb", "engine", "wal", "driver", "net", "text", "setup"]),
-    ("loadgen", &["ring", "engine", "net", "text"]),
+    (
+        "backup",
+        &[
+            "raft", "control", "rdb", "engine", "wal", "driver", "net", "text", "tls", "acl",
+            "setup",
+        ],
+    ),
+    ("loadgen", &["ring", "engine", "net", "text", "tls"]),
     ("sim", &["raft", "control", "rdb", "engine", "wal", "driver", "net", "text"]),
     ("bench", &["raft", "ring", "engine", "wal", "net"]),
     ("xtask", &[]),
     (
         ".",
         &[
-            "raft", "control", "rdb", "engine", "wal", "net", "text", "setup", "server", "backup",
-            "loadgen",
+            "raft", "control", "rdb", "engine", "wal", "net", "text", "tls", "acl", "setup",
+            "server", "backup", "loadgen",
         ],
     ),
 ];

@@ -1,0 +1,3 @@
+//! Users and their rights.
+
+#![forbid(unsafe_code)]

@@ -1,0 +1,3 @@
+//! TLS.
+
+#![forbid(unsafe_code)]
