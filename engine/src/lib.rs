@@ -62,6 +62,7 @@ mod sorted;
 mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod users;
 mod values;
 
 pub use api::job::{Job, JobDone};
@@ -91,3 +92,4 @@ pub use recovery::{Recovery, inspect, salvage};
 pub use reply::{Outcome, Publication, Reply, Slice};
 pub use snapshot::consistency_state::Standing;
 pub use snapshot::section::SectionDraft;
+pub use users::StoredUsers;

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::time::Duration;
 
-use coracle_engine::{ClusterMap, Core, CoreConfig, Drain, Effects, Input, LogWriter, Recovery};
+use coracle_engine::{
+    ClusterMap, Core, CoreConfig, Drain, Effects, Input, LogWriter, Recovery, StoredUsers,
+};
 use coracle_raft::{BatchSeq, GroupId, LogLocation, Record};
 use coracle_wal::{Disk, Identity, MemDisk, MemFile, Options, WriteOp, recover_into};
 
@@ -35,6 +37,8 @@ pub(super) struct Machine {
     pub(super) identity: Identity,
     /// The layout that its node has saved.
     pub(super) map: ClusterMap,
+    /// The users that its node has saved.
+    pub(super) users: StoredUsers,
     pub(super) saves_configurations: bool,
     /// The disk replaces a lost one.
     pub(super) is_replacement: bool,
@@ -93,6 +97,7 @@ impl Machine {
             disk: MemDisk::new(),
             identity,
             map,
+            users: StoredUsers::default(),
             saves_configurations: true,
             is_replacement: false,
             process: None,

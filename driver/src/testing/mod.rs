@@ -270,6 +270,7 @@ impl Cluster {
                 // Ticks that were slept through are not made up for.
                 if !self.machines[&addr].is_paused {
                     self.arrive(addr, Arrival::Tick(Input::Tick { at }));
+                    self.save_users(addr);
                 }
             }
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use coracle_control::{Change, Configuration, Node};
 use coracle_engine::testing::addr;
-use coracle_engine::{ClusterMap, Input, ReadMode, Reply, Via};
+use coracle_engine::{ClusterMap, CoreAddr, Input, ReadMode, Reply, StoredUsers, Via};
 use coracle_raft::{GroupId, NodeId};
 use coracle_wal::Identity;
 
@@ -64,7 +64,7 @@ impl Cluster {
         self.start(node);
     }
 
-    /// Sets whether a node fails to save configurations, as on a full disk.
+    /// Sets whether a node fails to save configurations and users, as on a full disk.
     pub fn block_configurations(&mut self, node: u32, is_blocked: bool) {
         self.machine(addr(node, 0)).saves_configurations = !is_blocked;
     }
@@ -90,6 +90,23 @@ impl Cluster {
         let is_settled = self.run_until(20_000, Self::is_settled);
         let reports = self.machines.values().filter_map(|it| Some(it.core()?.report()));
         assert!(is_settled, "moves do not end: {:?}", reports.collect::<Vec<_>>());
+    }
+
+    /// The users that a node has saved.
+    pub fn users(&self, node: u32) -> &StoredUsers {
+        &self.machines[&addr(node, self.map.core_of(self.map.controller()).0)].users
+    }
+
+    /// Saves the users that a core has learned, and lets it use the saved ones.
+    pub(super) fn save_users(&mut self, at: CoreAddr) {
+        let machine = self.machine(at);
+        let Some(process) = &mut machine.process else { return };
+        let learned = process.core.take_users_to_save().filter(|_| machine.saves_configurations);
+        if let Some(learned) = learned {
+            assert!(learned.version > machine.users.version, "{at} goes back to {learned:?}");
+            machine.users = learned;
+        }
+        process.core.use_users(&machine.users);
     }
 
     pub(super) fn insert_machines(&mut self, node: u32) {

@@ -1,12 +1,13 @@
 //! Commands on the controller. Its keys are `{config}/1`, `{config}/2`, … and each is written once,
-//! so of two changes to the same configuration only the first one is stored.
+//! so of two changes to the same configuration only the first one is stored. Users have one value
+//! that is replaced, so that old hashes of passwords cannot be read back.
 
 use coracle_control::Configuration;
 
-use crate::command::Command;
 use crate::command::encoding::{Header, Op};
 use crate::command::flags::set;
-use crate::{SlotId, WallMillis};
+use crate::command::{Command, parse_integer};
+use crate::{Reply, SlotId, StoredUsers, WallMillis};
 
 /// The counter of client ids for sessions.
 const CLIENTS_KEY: &[u8] = b"{config}/clients";
@@ -14,8 +15,12 @@ const CLIENTS_KEY: &[u8] = b"{config}/clients";
 const PROGRESS_KEY: &[u8] = b"{config}/load";
 /// The Unix time of the last backup in milliseconds, as a little-endian u64.
 pub(crate) const BACKUP_KEY: &[u8] = b"{config}/backup";
+/// The version of the users in decimal digits. It has a key of its own to be in the index.
+pub(crate) const USERS_VERSION_KEY: &[u8] = b"{config}/users/version";
+const USERS_KEY: &[u8] = b"{config}/users";
 /// All keys of the controller that are no configurations.
-pub(crate) const OTHER_KEYS: [&[u8]; 3] = [CLIENTS_KEY, PROGRESS_KEY, BACKUP_KEY];
+pub(crate) const OTHER_KEYS: [&[u8]; 5] =
+    [CLIENTS_KEY, PROGRESS_KEY, BACKUP_KEY, USERS_VERSION_KEY, USERS_KEY];
 
 /// The command that reads a configuration. Its answer is JSON, or null if there is none yet.
 pub fn read_configuration(number: u64, at: WallMillis) -> Command {
@@ -51,6 +56,39 @@ pub fn store_load_progress(progress: &[u8], at: WallMillis) -> Command {
 /// The command that stores the time of the last backup. The cluster must have feature level 5.
 pub fn store_last_backup(unix_ms: u64, at: WallMillis) -> Command {
     Header::new(Op::Set, SlotId::CONTROLLER, at).encode(&[BACKUP_KEY, &unix_ms.to_le_bytes()])
+}
+
+/// The command that reads the users. [`parse_users`] takes its answer.
+pub fn read_users(at: WallMillis) -> Command {
+    Header::new(Op::MGet, SlotId::CONTROLLER, at).encode(&[USERS_VERSION_KEY, USERS_KEY])
+}
+
+/// The users in an answer to [`read_users`], of version 0 if there are none; `None` for an error.
+pub fn parse_users(reply: &Reply) -> Option<StoredUsers> {
+    fn bytes(reply: &Reply) -> Option<&[u8]> {
+        match reply {
+            Reply::Bulk(bytes) => Some(bytes),
+            Reply::Value(slice) => Some(slice.bytes()),
+            _ => None,
+        }
+    }
+    let Reply::Array(values) = reply else { return None };
+    match values.as_slice() {
+        [Reply::Null, Reply::Null] => Some(StoredUsers::default()),
+        [version, users] => Some(StoredUsers {
+            version: parse_integer(bytes(version)?)?.try_into().ok()?,
+            bytes: bytes(users)?.into(),
+        }),
+        _ => None,
+    }
+}
+
+/// The command that stores users. Its answer is OK, or null unless the stored version is lower. So
+/// it is a compare-and-set for a change that adds 1 to the version that it is based on.
+pub fn store_users(users: &StoredUsers, at: WallMillis) -> Command {
+    let version = users.version.to_string();
+    let pairs = [USERS_VERSION_KEY, version.as_bytes(), USERS_KEY, &users.bytes];
+    Header::new(Op::MSetIfNewer, SlotId::CONTROLLER, at).encode(&pairs)
 }
 
 fn key(number: u64) -> String {

@@ -47,10 +47,10 @@ mod wait;
 use coracle_raft::Payload;
 
 pub use arguments::parse_integer;
-pub(crate) use controller::{BACKUP_KEY, OTHER_KEYS, store_configuration};
+pub(crate) use controller::{BACKUP_KEY, OTHER_KEYS, USERS_VERSION_KEY, store_configuration};
 pub use controller::{
-    read_client_count, read_configuration, read_load_progress, store_last_backup,
-    store_load_progress,
+    parse_users, read_client_count, read_configuration, read_load_progress, read_users,
+    store_last_backup, store_load_progress, store_users,
 };
 pub use decode::{decode, decode_in, decode_once, decode_spec, unknown_command, wrong_arity};
 pub use double::format_double;

@@ -338,6 +338,16 @@ commands {
     KvNoteBackup "kv.notebackup" "0.1.0" V5 Cluster Slow [Admin NoScript Loading]
         "Stores the Unix time of the last backup, for monitoring."
         (milliseconds: Integer) scope(Node);
+    KvUsers "kv.users" "0.1.0" V5 Cluster Slow [Admin NoScript Loading]
+        "Stores the users of an ACL file."
+        (subcommand: Bytes) "subcommand [file]" scope(Node)
+        op(MSetIfNewer = 231, (value: Pairs)) => string::mset_if_newer
+        { access: Write, on: Shard, old: Short, growth: Replaces, cost: Constant, joins: false }
+        subcommands {
+            "check" [] (file: Bytes) => "Tells whether these users could be stored.";
+            "import" [] (file: Bytes) => "Stores these users in one change, and keeps the others.";
+            "help" [] () => "Describes the subcommands.";
+        };
     Wait "wait" "3.0.0" V0 Delivery Slow [Blocking AclConnection]
         "Blocks until the given number of replicas have the earlier writes of the connection."
         (numreplicas: Integer, timeout: Integer)

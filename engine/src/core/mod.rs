@@ -40,6 +40,7 @@ use crate::core::cluster::moves::Moves;
 use crate::core::cluster::replica_admission::ReplicaAdmission;
 use crate::core::cluster::replicas::Absent;
 use crate::core::cluster::time;
+use crate::core::cluster::users::UserGossip;
 use crate::core::context::{Context, Memos};
 use crate::core::coordinator::Coordinator;
 use crate::core::groups::Groups;
@@ -95,6 +96,7 @@ pub struct Core {
     blocking: Blocking,
     leaderships: Leaderships,
     controller: Controller,
+    users: UserGossip,
     moves: Moves,
     replica_admission: ReplicaAdmission,
     absent: Absent,
@@ -186,6 +188,7 @@ impl Core {
             blocking: Blocking::default(),
             leaderships: Leaderships::new(count),
             controller: Controller::default(),
+            users: UserGossip::default(),
             moves: Moves::default(),
             replica_admission: ReplicaAdmission::default(),
             absent,
@@ -224,6 +227,7 @@ impl Core {
                 self.ctx.update_signal_readers();
                 time::tell_times(&mut self.ctx, Some(to));
                 self.controller.linked(&mut self.ctx, to);
+                self.users.linked(&mut self.ctx, to);
             }
             Input::PeerStart { node, start } => self.controller.on_start(node, start),
             Input::PeerLost(addr) => self.peer_lost(addr),

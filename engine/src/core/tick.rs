@@ -68,6 +68,7 @@ impl Core {
         self.tick_spanning_reads();
         self.tick_coordinator();
         self.tick_controller();
+        self.tick_users();
     }
 
     fn tick_group(&mut self, id: GroupId) {

@@ -3,10 +3,10 @@
 use std::ops::Range;
 
 use crate::Reply;
-use crate::command::VALUE_BYTES_MAX;
 use crate::command::decimal::Decimal;
 use crate::command::error::CommandError;
 use crate::command::flags::{ROUNDS, TIMED, getex, set};
+use crate::command::{VALUE_BYTES_MAX, parse_integer};
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::keys::Keys;
 use crate::execute::operands::{Argument, Expiry, KeyList, Pairs};
@@ -85,6 +85,17 @@ pub(super) fn mset_nx(keys: &mut Keys<'_>, pairs: Pairs<'_>) -> CommandResult {
     }
     mset(keys, pairs)?;
     Ok(Reply::Integer(1))
+}
+
+/// The first pair is a version. All pairs are set if it is higher than the one that its key has.
+pub(super) fn mset_if_newer(keys: &mut Keys<'_>, pairs: Pairs<'_>) -> CommandResult {
+    if let Some((key, version)) = pairs.clone().next() {
+        let old = keys.string(key)?.map_or(Ok(0), StringValue::integer)?;
+        if parse_integer(version.bytes).is_some_and(|version| version > old) {
+            return mset(keys, pairs);
+        }
+    }
+    Ok(Reply::Null)
 }
 
 pub(super) fn get_del(keys: &mut Keys<'_>, key: &[u8]) -> CommandResult {

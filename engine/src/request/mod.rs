@@ -33,6 +33,8 @@ pub(crate) enum Origin {
     Poll(u64),
     /// This core itself, which reads or stores a configuration.
     Controller,
+    /// This core itself, which reads the users.
+    Users,
     /// An attempt that this core coordinates, of which this is the request of this number.
     Coordinated { id: u64, request: usize },
     /// A transaction whose outcome this core passes on, to the shard of this number.

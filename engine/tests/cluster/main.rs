@@ -57,6 +57,7 @@ mod strangers;
 mod succession;
 mod transaction;
 mod two_phase;
+mod users;
 mod values;
 mod views;
 mod wait;

@@ -1,9 +1,10 @@
 //! The content of [`PeerMessage::Control`]: a byte for the kind, and then either a configuration as
-//! JSON or the fields in their order, each a little-endian u64.
+//! JSON or the fields in their order, each a little-endian u64. The bytes of users come last.
 
 use coracle_control::Obstacle;
 use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};
 
+use crate::StoredUsers;
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
 use crate::group::term_ends::TermEnd;
@@ -12,7 +13,7 @@ use crate::group::term_ends::TermEnd;
 const OBSTACLES: [Option<Obstacle>; 4] =
     [None, Some(Obstacle::Busy), Some(Obstacle::Memory), Some(Obstacle::Disk)];
 
-/// A message between cores about configurations and shard moves.
+/// A message between cores about configurations, shard moves and users.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::core) enum Control {
     /// The sender follows this configuration. `is_unborn`: it has never seen a term of the
@@ -42,6 +43,15 @@ pub(in crate::core) enum Control {
     /// The controller's leader tells the Unix time of the last backup. From feature level 5 on.
     LastBackup {
         unix_ms: u64,
+    },
+    /// The sender uses this version of the users. From feature level 5 on, like the next.
+    UsersVersion {
+        version: u64,
+    },
+    /// Users that the controller of this cluster has stored.
+    Users {
+        cluster_id: u32,
+        users: StoredUsers,
     },
 }
 
@@ -89,11 +99,17 @@ impl Control {
                 (6, vec![id(group), last.term.get(), last.index.get(), next.get(), known_in.get()])
             }
             Self::LastBackup { unix_ms } => (7, vec![*unix_ms]),
+            Self::UsersVersion { version } => (8, vec![*version]),
+            Self::Users { cluster_id, users } => {
+                (9, vec![u64::from(*cluster_id), users.version, users.bytes.len() as u64])
+            }
         };
         let mut bytes = vec![kind];
         bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
-        if let Self::Configuration(json) = self {
-            bytes.extend_from_slice(json);
+        match self {
+            Self::Configuration(json) => bytes.extend_from_slice(json),
+            Self::Users { users, .. } => bytes.extend_from_slice(&users.bytes),
+            _ => {}
         }
         let checksum = crc32c::crc32c(&bytes);
         Payload::new(bytes, checksum)
@@ -105,6 +121,7 @@ impl Control {
         if kind == 0 {
             return Some(Self::Configuration(rest.to_vec()));
         }
+        let (rest, tail) = if kind == 9 { rest.split_at_checked(24)? } else { (rest, &[][..]) };
         let (words, []) = rest.as_chunks() else { return None };
         let words: Vec<u64> = words.iter().copied().map(u64::from_le_bytes).collect();
         let id = |group: &u64| u32::try_from(*group).ok().map(GroupId::new);
@@ -133,6 +150,11 @@ impl Control {
                 Self::TermEnd { group: id(&group)?, end }
             }
             (7, &[unix_ms]) => Self::LastBackup { unix_ms },
+            (8, &[version]) => Self::UsersVersion { version },
+            (9, &[cluster_id, version, len]) if len == tail.len() as u64 => Self::Users {
+                cluster_id: cluster_id.try_into().ok()?,
+                users: StoredUsers { version, bytes: tail.into() },
+            },
             _ => return None,
         })
     }
@@ -159,6 +181,8 @@ mod tests {
             Control::TermEndWanted { group, term: Term::new(2) },
             Control::TermEnd { group, end },
             Control::LastBackup { unix_ms: 5 },
+            Control::UsersVersion { version: 6 },
+            Control::Users { cluster_id: 8, users: StoredUsers { version: 6, bytes: [1].into() } },
             Control::Status { number: 3, is_unborn: true },
             Control::Vacated { number: 4, groups: vec![group, GroupId::new(0)] },
             Control::Poll(Poll { group, membership, memory_bytes: u64::MAX }),

@@ -4,7 +4,8 @@
 //! The controller stores configurations (`controller`), and nodes pass them on. A configuration
 //! only states what is desired. The leader of each group changes its members step by step (`moves`,
 //! `steps`), as fast as the receiving cores allow (`replica_admission`). Replicas are created and
-//! deleted on a leader's word, never on that of a configuration (`replicas`).
+//! deleted on a leader's word, never on that of a configuration (`replicas`). The controller also
+//! stores the users (`users`).
 //!
 //! The only durable progress of a move is the group's membership. So a crash needs no cleanup, and
 //! a newer configuration may arrive at any time.
@@ -21,3 +22,4 @@ pub(super) mod replica_admission;
 pub(super) mod replicas;
 mod steps;
 pub(super) mod time;
+pub(super) mod users;

@@ -136,6 +136,10 @@ impl Core {
             }
             Some(Control::TermEnd { group, end }) => deposed::on_term_end(ctx, group, end),
             Some(Control::LastBackup { unix_ms }) => self.controller.last_backup_ms = Some(unix_ms),
+            Some(Control::UsersVersion { version }) => self.users.on_version(ctx, from, version),
+            Some(Control::Users { cluster_id, users }) => {
+                self.users.on_users(ctx, cluster_id, users);
+            }
             _ => ctx.counters.ignored_messages += 1,
         }
     }

@@ -38,6 +38,7 @@ impl Core {
             Origin::Waiter(id) => self.try_answered(id, outcome),
             Origin::Poll(id) => self.poll_answered(id, outcome),
             Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),
+            Origin::Users => self.users.answered(outcome),
             Origin::Part { id, group } => {
                 let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
                 self.go_on(step);

@@ -1,0 +1,133 @@
+//! The controller stores users by compare-and-set, and they reach every node.
+
+use coracle_control::Change;
+use coracle_driver::testing::{Cluster, ClusterOptions};
+use coracle_engine::command::{self, Command};
+use coracle_engine::testing::{addr, show};
+use coracle_engine::{PROTOCOL_DYNAMIC, ReadMode, Reply, StoredUsers, Token, Via};
+
+use crate::moves::{checkpoint, cluster_of, options, restart};
+
+const PROTOCOL_V5: u16 = PROTOCOL_DYNAMIC + 4;
+
+fn cluster(spares: u32) -> Cluster {
+    let mut cluster = cluster_of(ClusterOptions { version: PROTOCOL_V5, ..options() }, spares);
+    cluster.configuration();
+    cluster.run(100);
+    cluster
+}
+
+/// Too long for the index.
+fn users(version: u64, text: &str) -> StoredUsers {
+    StoredUsers { version, bytes: text.repeat(500).as_bytes().into() }
+}
+
+fn submit(cluster: &mut Cluster, node: u32, command: Command) -> Token {
+    cluster.submit_all(addr(node, 0), Via::Plain, ReadMode::Leader, None, vec![command])[0]
+}
+
+fn store(cluster: &mut Cluster, node: u32, users: &StoredUsers) -> Reply {
+    let token = submit(cluster, node, command::store_users(users, cluster.wall()));
+    cluster.wait(token)
+}
+
+fn read(cluster: &mut Cluster, node: u32) -> Option<StoredUsers> {
+    let token = submit(cluster, node, command::read_users(cluster.wall()));
+    command::parse_users(&cluster.wait(token))
+}
+
+fn assert_spread(cluster: &mut Cluster, nodes: &[u32], users: &StoredUsers) {
+    let have = |it: &Cluster| nodes.iter().all(|&node| it.users(node) == users);
+    assert!(cluster.run_until(5000, have), "{nodes:?} do not get {users:?}");
+}
+
+#[test]
+fn of_concurrent_changes_one_is_stored_and_outlasts_restarts() {
+    let mut cluster = cluster(0);
+    assert_eq!(read(&mut cluster, 1), Some(StoredUsers::default()));
+    for version in 1..=3 {
+        let rivals = ["a", "b", "c"].map(|text| users(version, text));
+        let (at, mut tokens) = (cluster.wall(), Vec::new());
+        for (node, rival) in (1..).zip(&rivals) {
+            tokens.push(submit(&mut cluster, node, command::store_users(rival, at)));
+        }
+        let replies: Vec<_> = tokens.into_iter().map(|token| cluster.wait(token)).collect();
+        assert_eq!(replies.iter().filter(|it| **it == Reply::Null).count(), 2, "{replies:?}");
+        let winner = &rivals[replies.iter().position(|it| *it == Reply::OK).unwrap()];
+        assert_spread(&mut cluster, &[1, 2, 3], winner);
+        checkpoint(&mut cluster);
+        restart(&mut cluster, 1..=3);
+        cluster.wait_for_leaders();
+        assert_eq!(read(&mut cluster, 2).as_ref(), Some(winner));
+    }
+    assert_eq!(store(&mut cluster, 1, &users(2, "late")), Reply::Null);
+}
+
+#[test]
+fn users_reach_nodes_that_were_down_or_are_new_also_without_the_controller() {
+    let mut cluster = cluster(1);
+    cluster.kill(4);
+    let first = users(1, "a");
+    assert_eq!(store(&mut cluster, 1, &first), Reply::OK);
+    cluster.add_spare(1);
+    assert_spread(&mut cluster, &[1, 2, 3, 5], &first);
+    (1..=3).for_each(|node| cluster.kill(node));
+    cluster.start(4);
+    assert_spread(&mut cluster, &[4], &first);
+}
+
+#[test]
+fn a_node_tells_who_lags_and_gets_users_again_that_it_could_not_save() {
+    let mut cluster = cluster(0);
+    let core = cluster.map().core_of(cluster.map().controller()).0;
+    let lowest = |it: &Cluster| {
+        let versions = it.core(addr(1, core)).users_versions();
+        versions.into_iter().map(|(node, version)| (version, node.get())).min().unwrap()
+    };
+    cluster.block_configurations(3, true);
+    assert_eq!(store(&mut cluster, 3, &users(1, "a")), Reply::OK);
+    cluster.run(1000);
+    assert_eq!(lowest(&cluster), (0, 3));
+    cluster.block_configurations(3, false);
+    assert!(cluster.run_until(2000, |it| lowest(it).0 == 1));
+
+    cluster.isolate(3);
+    cluster.run(2000);
+    assert_eq!(store(&mut cluster, 1, &users(2, "b")), Reply::OK);
+    assert!(cluster.run_until(2000, |it| lowest(it).0 == 2), "nobody waits for a lost node");
+    assert_eq!(cluster.users(3).version, 1);
+}
+
+#[test]
+fn a_starting_node_learns_what_it_has_missed_only_from_a_majority() {
+    let mut cluster = cluster(0);
+    let at = addr(3, cluster.map().core_of(cluster.map().controller()).0);
+    assert_eq!(store(&mut cluster, 1, &users(1, "a")), Reply::OK);
+    (1..=3).for_each(|node| cluster.kill(node));
+    cluster.start(3);
+    for expected in [None, None, Some(1)] {
+        if expected.is_some() {
+            cluster.start(1);
+        }
+        cluster.run(3000);
+        assert_eq!(cluster.core_mut(at).first_users_version(), expected);
+    }
+}
+
+/// The keys of users must not count as configurations.
+#[test]
+fn the_controller_removes_a_node_after_users_were_stored() {
+    let mut cluster = cluster(1);
+    assert_eq!(store(&mut cluster, 1, &users(1, "a")), Reply::OK);
+    cluster.change(1, &Change::Remove(vec![4]));
+    assert!(cluster.run_until(5000, |it| it.map().configuration().removed.contains(&4)));
+}
+
+#[test]
+fn no_users_are_stored_below_feature_level_5() {
+    let mut cluster = cluster_of(ClusterOptions { version: PROTOCOL_V5 - 1, ..options() }, 0);
+    cluster.configuration();
+    cluster.run(100);
+    let reply = show(&store(&mut cluster, 1, &users(1, "a")));
+    assert!(reply.contains("once all nodes have started with this version"), "{reply}");
+}
