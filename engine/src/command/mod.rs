@@ -66,10 +66,11 @@ pub use selection::Selection;
 pub use shape::ReplyShape;
 pub use spec::{Scope, Spec};
 pub use table::{CommandId, SPECS};
-pub use tag::{SessionLimits, SessionTag};
-pub(crate) use tag::{client_id, is_client_id};
+pub(crate) use tag::client_id;
+pub use tag::{CLIENT_CHECK_BITS, SessionLimits, SessionTag, is_client_id};
 pub use transaction::{Watched, transaction, transaction_once};
 pub(crate) use transaction::{batch, mixed_run};
+pub use unsupported::is_of_redis;
 pub use wait::Wait;
 
 use crate::SlotId;

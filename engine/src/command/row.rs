@@ -88,6 +88,8 @@ pub(super) enum Mark {
     AclAdmin,
     AclDangerous,
     AclConnection,
+    /// It is in the categories of lists, sets and sorted sets, and not in `@keyspace`.
+    AclCollections,
     FlatPairs,
     NullList,
     /// `NullList`, if the call has more arguments than it must.
@@ -203,21 +205,24 @@ impl Row {
     /// The ACL categories, in the order of Redis.
     pub(super) const fn categories(&self) -> Names {
         let (marks, family, (writes, reads)) = (self.marks, self.family, self.writes_and_reads());
-        let is_admin = marks.has(Mark::Admin) || marks.has(Mark::AclAdmin);
+        // `HELP` does nothing of what its command does.
+        let acts = !matches!(self.name.as_bytes(), [.., b'|', b'h', b'e', b'l', b'p']);
+        let is_admin = acts && (marks.has(Mark::Admin) || marks.has(Mark::AclAdmin));
+        let collections = marks.has(Mark::AclCollections);
         Names::of([
-            ("@keyspace", matches!(family, Family::Generic | Family::Database)),
-            ("@read", reads && !matches!(family, Family::Scripting)),
-            ("@write", writes),
-            ("@set", matches!(family, Family::Set)),
-            ("@sortedset", matches!(family, Family::SortedSet)),
-            ("@list", matches!(family, Family::List)),
+            ("@keyspace", matches!(family, Family::Generic | Family::Database) && !collections),
+            ("@read", acts && reads && !matches!(family, Family::Scripting)),
+            ("@write", acts && writes),
+            ("@set", matches!(family, Family::Set) || collections),
+            ("@sortedset", matches!(family, Family::SortedSet) || collections),
+            ("@list", matches!(family, Family::List) || collections),
             ("@hash", matches!(family, Family::Hash)),
             ("@string", matches!(family, Family::String)),
             ("@bitmap", matches!(family, Family::Bitmap)),
             ("@hyperloglog", matches!(family, Family::HyperLogLog)),
             ("@geo", matches!(family, Family::Geo)),
             ("@stream", matches!(family, Family::Stream)),
-            ("@pubsub", matches!(family, Family::PubSub)),
+            ("@pubsub", acts && matches!(family, Family::PubSub)),
             ("@admin", is_admin),
             ("@fast", matches!(self.speed, Speed::Fast)),
             ("@slow", matches!(self.speed, Speed::Slow)),

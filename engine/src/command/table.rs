@@ -180,6 +180,27 @@ commands {
             "resetstat" [] () => "Resets the statistics of commands and errors.";
             "help" [] () => "Describes the subcommands.";
         };
+    Acl "acl" "6.0.0" V0 Server Slow [NoScript Loading Stale]
+        "Describes and changes the users of the cluster."
+        (subcommand: Bytes) "subcommand [arguments ...]" scope(Node)
+        subcommands {
+            "setuser" [Admin] (username: Bytes) "username [rule ...]"
+                => "Creates or changes a user on all nodes.";
+            "deluser" [Admin] (username: List) => "Deletes users and closes their connections.";
+            "getuser" [Admin] (username: Bytes) => "Returns the rules of a user.";
+            "list" [Admin] () => "Returns all users with their rules.";
+            "users" [Admin] () => "Returns the names of all users.";
+            "whoami" [] () => "Returns the user of the connection.";
+            "cat" [] () "[category]" => "Returns the categories, or the commands of one.";
+            "genpass" [] () "[bits]" => "Returns a random password.";
+            "dryrun" [Admin] (username: Bytes, command: Bytes) "username command [arg ...]"
+                => "Tells whether a user may execute a command.";
+            "log" [Admin] () "[count | RESET]"
+                => "Returns or forgets the commands and logins that this node has denied.";
+            "load" [Admin] () => "Returns an error: use coracle ctl acl import.";
+            "save" [Admin] () => "Returns an error: every change is stored at once.";
+            "help" [] () => "Describes the subcommands.";
+        };
     Cluster "cluster" "3.0.0" V0 Cluster Slow [Stale]
         "Describes the cluster."
         (subcommand: Bytes) "subcommand [arguments ...]" tips["nondeterministic_output"]
@@ -1180,7 +1201,7 @@ commands {
         (key: Key, db: Integer) parse(generic::move_key)
         op(Move = 41, (key: Key, target: Key)) => generic::move_key
         { access: Write, on: Coordinator, old: Rows, growth: Never, cost: Constant, joins: false };
-    Sort "sort" "1.0.0" V3 Generic Slow [MovableKeys AclDangerous]
+    Sort "sort" "1.0.0" V3 Generic Slow [MovableKeys AclDangerous AclCollections]
         "Returns or stores the elements of a list, set or sorted set in order."
         (key: Key)
         "key [BY nosort] [LIMIT offset count] [GET #] [ASC | DESC] [ALPHA] [STORE destination]"
@@ -1189,7 +1210,7 @@ commands {
         => sort::write
         { access: Write, on: Coordinator, old: Elements, growth: Replaces,
           cost: Heavy, joins: false };
-    SortRo "sort_ro" "7.0.0" V3 Generic Slow [AclDangerous]
+    SortRo "sort_ro" "7.0.0" V3 Generic Slow [AclDangerous AclCollections]
         "Returns the elements of a list, set or sorted set in order."
         (key: Key) "key [BY nosort] [LIMIT offset count] [GET #] [ASC | DESC] [ALPHA]"
         parse(sort::sort)
@@ -1272,7 +1293,7 @@ commands {
         scope(Node)
         subcommands {
             "list" [] () "[LIBRARYNAME pattern] [WITHCODE]" => "Returns an empty list.";
-            "flush" [] () "[ASYNC | SYNC]" => "Does nothing: there are no functions.";
+            "flush" [Write] () "[ASYNC | SYNC]" => "Does nothing: there are no functions.";
             "help" [] () => "Describes the subcommands.";
         };
 

@@ -7,7 +7,7 @@
 pub(crate) const TAG_BYTES: usize = 40;
 
 /// Low bits of a client id that show which cluster has issued it.
-const CHECK_BITS: u32 = 20;
+pub const CLIENT_CHECK_BITS: u32 = 20;
 
 /// Limits of a bucket's session table. They travel with each command, so that all replicas and all
 /// later versions apply the same ones to it.
@@ -66,12 +66,12 @@ impl SessionTag {
 /// lower ones; and an id of another cluster would get the replies of another client.
 pub(crate) fn client_id(cluster: u32, count: u64) -> u64 {
     let check = crc32c::crc32c_append(cluster, &count.to_le_bytes());
-    count << CHECK_BITS | u64::from(check >> (u32::BITS - CHECK_BITS))
+    count << CLIENT_CHECK_BITS | u64::from(check >> (u32::BITS - CLIENT_CHECK_BITS))
 }
 
-/// Whether [`client_id`] makes this id. It catches mistakes, and is no secret.
-pub(crate) fn is_client_id(cluster: u32, id: u64) -> bool {
-    id >> CHECK_BITS > 0 && client_id(cluster, id >> CHECK_BITS) == id
+/// Whether `KV.SESSION` can return this id. It catches mistakes, and is no secret.
+pub fn is_client_id(cluster: u32, id: u64) -> bool {
+    id >> CLIENT_CHECK_BITS > 0 && client_id(cluster, id >> CLIENT_CHECK_BITS) == id
 }
 
 #[cfg(test)]

@@ -7,11 +7,11 @@ const NAMES: &[&str] = &[
     "pfdebug pfselftest",
     "fcall fcall_ro migrate restore-asking swapdb waitaof",
     "failover psync replconf replicaof slaveof sync",
-    "acl bgrewriteaof bgsave debug lastsave lolwut module monitor save shutdown",
+    "bgrewriteaof bgsave debug lastsave lolwut module monitor save shutdown",
 ];
 
 /// Whether Redis has a command that the table lacks.
-pub(super) fn is_of_redis(name: &[u8]) -> bool {
+pub fn is_of_redis(name: &[u8]) -> bool {
     let mut names = NAMES.iter().flat_map(|names| names.split(' '));
     names.any(|known| known.as_bytes().eq_ignore_ascii_case(name))
 }

@@ -41,7 +41,7 @@ fn level_refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
 
 /// Refuses a client id that this cluster has not issued.
 fn unknown_session(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
-    if !command.has_tag() {
+    if !command.has_tag() || !ctx.config.checks_client_ids {
         return None;
     }
     let client = command.view().tag()?.0.client;
