@@ -55,7 +55,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that know no clock, thread, file, socket or global randomness.
-const PURE: &[&str] = &["raft", "control", "rdb", "engine", "driver"];
+const PURE: &[&str] = &["raft", "control", "rdb", "engine", "driver", "acl"];
 
 /// What pure crates must not name. Their `clippy.toml` forbids some of it by type; this also
 /// finds it in macros and behind aliases of a module.
@@ -80,7 +80,7 @@ const IMPURE: &[&str] = &[
 /// Crates that forbid unsafe code as a whole.
 const SAFE: &[&str] = &[
     "raft", "control", "engine", "driver", "net", "text", "replica", "client", "loadgen", "bench",
-    "script", "xtask", "rdb", "backup",
+    "script", "xtask", "rdb", "backup", "acl",
 ];
 
 /// A file holds one idea. Tests may be longer.

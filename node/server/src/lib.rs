@@ -36,6 +36,7 @@ mod scripts;
 mod shared;
 mod start;
 mod storage;
+mod users;
 mod write_trace;
 
 pub use start::{run, unfit};

@@ -5,6 +5,7 @@ use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::hint::black_box;
 
+use coracle_acl::PasswordHash;
 use coracle_net::frame::{Challenge, Proof};
 use hmac_sha256::{HMAC, Hash};
 
@@ -17,6 +18,7 @@ use hmac_sha256::{HMAC, Hash};
 pub struct Password {
     keys: [RandomState; 2],
     digest: [u64; 2],
+    hashes: Vec<PasswordHash>,
     peer_key: PeerKey,
 }
 
@@ -48,7 +50,12 @@ impl Password {
         let keys = [RandomState::new(), RandomState::new()];
         let digest = digest(&keys, text);
         let peer_key = PeerKey(Hash::hash(&[b"coracle peers ", text].concat()));
-        Self { keys, digest, peer_key }
+        Self { keys, digest, hashes: vec![PasswordHash::of(text)], peer_key }
+    }
+
+    /// The passwords of the user `default`, until users are stored.
+    pub fn hashes(&self) -> &[PasswordHash] {
+        &self.hashes
     }
 
     /// The key that nodes with this password have.

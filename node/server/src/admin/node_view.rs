@@ -10,6 +10,7 @@ use super::auth_backoff::AuthBackoff;
 use super::stats::NodeStats;
 use super::thresholds::Thresholds;
 use super::timings::Timings;
+use crate::users::CurrentUsers;
 
 /// The Redis version that the node reports, and whose commands and replies it follows.
 pub(crate) const REDIS_VERSION: &str = "7.2.4";
@@ -22,6 +23,8 @@ pub(crate) struct NodeView<'a> {
     pub(crate) map: &'a ClusterMap,
     /// The core that took the command.
     pub(crate) me: CoreAddr,
+    /// The node's copy of the users.
+    pub(crate) users: &'a CurrentUsers,
     /// Rate limit on password guessing.
     pub(crate) auth_backoff: &'a AuthBackoff,
     /// Command statistics, slow log and latency spikes.

@@ -54,6 +54,7 @@ impl Fixture {
             config: &self.config,
             map: &self.config.map,
             me: self.config.core_addr(0),
+            users: &crate::users::CurrentUsers::new(self.config.password.as_ref()),
             auth_backoff: &self.auth_backoff,
             timings: &self.timings,
             thresholds: &self.thresholds,

@@ -28,6 +28,7 @@ pub(super) fn execute(
         config: context.shared.config(),
         map: &core.config().map,
         me: context.me,
+        users: context.shared.users(),
         auth_backoff: context.shared.auth_backoff(),
         timings: context.shared.timings(),
         thresholds: context.shared.thresholds(),

@@ -30,6 +30,7 @@ use crate::admin::{
 use crate::clock::wall;
 use crate::scripts::Scripts;
 use crate::storage::DiskUse;
+use crate::users::CurrentUsers;
 use crate::write_trace::Samples;
 
 pub(crate) use self::health::Health;
@@ -88,6 +89,7 @@ pub(crate) struct Shared {
     timings: Arc<Timings>,
     thresholds: Thresholds,
     scripts: Scripts,
+    users: CurrentUsers,
     auth_backoff: AuthBackoff,
     stop: Stop,
 }
@@ -100,6 +102,7 @@ impl Shared {
             timings: Arc::new(Timings::new(&config)),
             thresholds: Thresholds::default(),
             scripts: Scripts::new(config.scripts, map.core_count()),
+            users: CurrentUsers::new(config.password.as_ref()),
             config,
             stop: Stop::new(map.core_count()),
             auth_backoff: AuthBackoff::default(),
@@ -334,6 +337,11 @@ impl Shared {
     /// The cache of scripts, and the threads that run them.
     pub(crate) const fn scripts(&self) -> &Scripts {
         &self.scripts
+    }
+
+    /// The node's copy of the users.
+    pub(crate) const fn users(&self) -> &CurrentUsers {
+        &self.users
     }
 
     /// The rate limit on password guessing.

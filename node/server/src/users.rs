@@ -1,0 +1,67 @@
+//! The node's copy of the users. Logins and rights are checked against it, so they need no other
+//! node.
+//!
+//! Not here: how users are stored and reach this node.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use coracle_acl::Users;
+use coracle_setup::password::Password;
+use rustix::rand::{GetRandomFlags, getrandom};
+
+/// The users that all cores follow.
+pub(crate) struct CurrentUsers {
+    current: Mutex<Arc<Users>>,
+    /// Counts the changes of `current`. Each core reads it in every turn.
+    generation: AtomicU64,
+}
+
+impl CurrentUsers {
+    /// Begins with the user `default` of `requirepass_file`.
+    pub(crate) fn new(password: Option<&Password>) -> Self {
+        Self { current: Mutex::new(Arc::new(unstored(password))), generation: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn current(&self) -> Arc<Users> {
+        Arc::clone(&self.lock())
+    }
+
+    /// Differs from an earlier result if [`Self::current`] does.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Makes all cores use these users from their next turn on.
+    pub(crate) fn publish(&self, users: Users) {
+        *self.lock() = Arc::new(users);
+        self.generation.fetch_add(1, Ordering::Release);
+    }
+
+    /// Follows a change of `requirepass_file`, unless users are stored.
+    pub(crate) fn follow_password(&self, password: Option<&Password>) {
+        let mut current = self.lock();
+        if current.version() == 0 {
+            *current = Arc::new(unstored(password));
+            self.generation.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Arc<Users>> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn unstored(password: Option<&Password>) -> Users {
+    let mut secret = [0; 32];
+    fill_randomly(&mut secret);
+    Users::unstored(password.map_or(&[], Password::hashes), secret)
+}
+
+/// Fills a buffer with random bytes that are fit for secrets.
+pub(crate) fn fill_randomly(bytes: &mut [u8]) {
+    for chunk in bytes.chunks_mut(256) {
+        let filled = rustix::io::retry_on_intr(|| getrandom(&mut *chunk, GetRandomFlags::empty()));
+        assert_eq!(filled, Ok(chunk.len()), "Linux always gives up to 256 random bytes");
+    }
+}
