@@ -43,6 +43,10 @@ pub enum LogLevel {
 pub trait Host {
     /// Executes a command. `args` has at least its name.
     fn call(&mut self, args: &[&[u8]]) -> Reply;
+    /// `redis.acl_check_cmd`: whether the script has the rights for a command. By default it has.
+    fn allows(&self, _args: &[&[u8]]) -> bool {
+        true
+    }
     /// Takes a line of `redis.log`.
     fn log(&mut self, level: LogLevel, line: &str);
     /// The seed of `math.random`, asked for once per run. A host that repeats a run gives the same
@@ -176,10 +180,14 @@ impl Machine {
         let (keys, args) = (list(lua, run, call.keys)?, list(lua, run, call.args)?);
         let mut log_lines = 0;
         let (is_ok, result): (bool, Value) = lua.scope(|scope| {
-            let host = scope.create_function_mut(|lua, (args, count, level): (Table, _, _)| {
+            let host = scope.create_function_mut(|lua, call: (Table, _, _, bool)| {
+                let (args, count, level, only_checks) = call;
                 run.budget.check()?;
                 let Some::<f64>(level) = level else {
-                    let reply = execute(host, &args, count, run.is_resp3.get())?;
+                    let reply = with_command(&args, count, |args| match only_checks {
+                        true => Reply::Integer(host.allows(args).into()),
+                        false => execute(host, args, run.is_resp3.get()),
+                    })?;
                     let converter = Converter::new(lua, &run.budget, run.is_resp3.get());
                     let value = run.budget.build(lua, reply.bytes(), || converter.value(&reply))?;
                     return Ok((value, matches!(reply, Reply::Error(_))));
@@ -215,8 +223,20 @@ fn list(lua: &Lua, run: &Run, items: &[&[u8]]) -> mlua::Result<Table> {
     })
 }
 
-/// `redis.call` and `redis.pcall`, with `count` arguments.
-fn execute(host: &mut dyn Host, args: &Table, count: usize, is_resp3: bool) -> mlua::Result<Reply> {
+/// `redis.call` and `redis.pcall`.
+fn execute(host: &mut dyn Host, args: &[&[u8]], is_resp3: bool) -> Reply {
+    match lookup(args[0]).filter(|_| !is_resp3) {
+        Some(spec) => ReplyShape::of(spec, args).flatten(host.call(args)),
+        None => host.call(args),
+    }
+}
+
+/// Calls `then` with the first `count` values of a table, if they make a command.
+fn with_command(
+    args: &Table,
+    count: usize,
+    then: impl FnOnce(&[&[u8]]) -> Reply,
+) -> mlua::Result<Reply> {
     let (mut bytes, mut ranges) = (Vec::with_capacity(256), Vec::with_capacity(count));
     for index in 1..=count {
         let start = bytes.len();
@@ -233,10 +253,7 @@ fn execute(host: &mut dyn Host, args: &Table, count: usize, is_resp3: bool) -> m
     let args: Vec<&[u8]> = ranges.into_iter().map(|range| &bytes[range]).collect();
     Ok(match args.first() {
         None => Reply::error("ERR Please specify at least one argument for this redis lib call"),
-        Some(name) => match lookup(name).filter(|_| !is_resp3) {
-            Some(spec) => ReplyShape::of(spec, &args).flatten(host.call(&args)),
-            None => host.call(&args),
-        },
+        Some(_) => then(&args),
     })
 }
 

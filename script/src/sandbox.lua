@@ -153,11 +153,13 @@ end
 function redis.replicate_commands() return true end
 function redis.breakpoint() return false end
 
--- Whoever may run a script may run every command.
-function redis.acl_check_cmd(name)
+function redis.acl_check_cmd(...)
+  local name = ...
   if name == nil then fail('Please specify at least one argument for this redis lib call') end
   if not native.is_command(name) then fail('Invalid command passed to redis.acl_check_cmd()') end
-  return true
+  local reply, failed = host({ ... }, select('#', ...), nil, true)
+  if failed then error(reply) end
+  return reply == 1
 end
 
 local struct = { size = native.struct_size }

@@ -471,26 +471,32 @@ fn the_password_has_a_deadline() {
     assert_eq!(known.run("PING"), Reply::Status("PONG"));
 }
 
-/// Who guesses waits longer and longer; the text tells nothing about the user.
+/// A client with an old password delays nobody. One that guesses delays all logins of its address,
+/// and locks out none.
 #[test]
 fn guesses_of_the_password_are_slowed_down() {
     let (cluster, _dir) = with_password();
     let wrong = Reply::error("WRONGPASS invalid username-password pair or user is disabled.");
-    let mut guesser = cluster.nodes[0].client();
+    let (mut guesser, mut known) = (cluster.nodes[0].client(), cluster.nodes[0].client());
+    // A login in a transaction cannot wait, so it shows without a clock whether logins have to.
+    let is_delayed = |client: &mut Client| {
+        assert_eq!(client.run("AUTH canary-pass"), Reply::OK);
+        let replies = ["MULTI", "AUTH canary-pass", "EXEC"].map(|line| client.run(line));
+        text(&replies[2]).contains("have to wait")
+    };
+    (0..200).for_each(|_| assert_eq!(guesser.run("AUTH old-password"), wrong));
+    assert!(!is_delayed(&mut known));
     for n in 0..6 {
-        let line = if n % 2 == 0 { "AUTH guess" } else { "AUTH nobody canary-pass" };
-        assert_eq!(guesser.run(line), wrong, "{n}");
+        assert_eq!(guesser.run(&format!("HELLO 2 AUTH nobody{n} canary-pass")), wrong);
+        assert_eq!(known.run("AUTH canary-pass"), Reply::OK, "a login forgives nothing");
     }
-    let refused = |reply: &Reply| text(reply).starts_with("ERR too many failed AUTH attempts");
-    let reply = cluster.nodes[0].client().run("AUTH canary-pass");
-    assert!(refused(&reply), "another connection from the same address: {reply:?}");
-    wait_until("the refusal ends", || match guesser.run("AUTH canary-pass") {
-        Reply::Status("OK") => true,
-        reply => {
-            assert!(refused(&reply), "{reply:?}");
-            false
-        }
-    });
+    assert!(is_delayed(&mut known));
+    let (mut late, start) = (cluster.nodes[0].client(), Instant::now());
+    late.send_raw(b"HELLO 3 AUTH default canary-pass\r\nACL WHOAMI\r\n").expect("send");
+    late.finish().expect("shut down");
+    let replies = String::from_utf8(late.read_to_close().expect("replies")).expect("text");
+    assert!(replies.starts_with("%7") && replies.ends_with("default\r\n"), "{replies}");
+    assert!(start.elapsed() >= Duration::from_millis(100));
 }
 
 /// The idle timeout closes who says nothing and nobody else.

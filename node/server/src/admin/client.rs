@@ -71,7 +71,11 @@ pub(super) fn answer(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_
 }
 
 /// The core query for `CLIENT LIST` and `CLIENT KILL`; `None` for other subcommands.
-pub(super) fn core_query(args: &[&[u8]], state: &ClientState) -> Option<Result<CoreQuery, Reply>> {
+pub(super) fn core_query(
+    args: &[&[u8]],
+    state: &ClientState,
+    view: &NodeView<'_>,
+) -> Option<Result<CoreQuery, Reply>> {
     let is = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
     match &args[1..] {
         options if is("list") => Some(list_filter(options).map(CoreQuery::List)),
@@ -80,7 +84,7 @@ pub(super) fn core_query(args: &[&[u8]], state: &ClientState) -> Option<Result<C
             let addr = Some(String::from_utf8_lossy(addr).into_owned());
             Some(Ok(CoreQuery::KillOne(Filter { addr, ..Filter::default() })))
         }
-        options if is("kill") => Some(kill(options, state.id).map(CoreQuery::Kill)),
+        options if is("kill") => Some(kill(options, state.id, view).map(CoreQuery::Kill)),
         options if is("unblock") => Some(unblock(options)),
         _ => None,
     }
@@ -114,7 +118,7 @@ pub(crate) fn list_filter(options: &[&[u8]]) -> Result<Filter, Reply> {
     }
 }
 
-fn kill(options: &[&[u8]], own: u64) -> Result<Filter, Reply> {
+fn kill(options: &[&[u8]], own: u64, view: &NodeView<'_>) -> Result<Filter, Reply> {
     let mut filter = Filter { skip: Some(own), ..Filter::default() };
     let (pairs, rest) = options.as_chunks::<2>();
     if !rest.is_empty() {
@@ -127,7 +131,7 @@ fn kill(options: &[&[u8]], own: u64) -> Result<Filter, Reply> {
             b"addr" => filter.addr = text(),
             b"laddr" => filter.laddr = text(),
             b"type" => filter.kind = Some(client_type(value)?),
-            b"user" if *value == b"default" => {}
+            b"user" if view.users.current().find(value).is_some() => filter.user = text(),
             b"user" => {
                 let user = printable(value);
                 return Err(Reply::error(format!("ERR No such user '{user}'")));

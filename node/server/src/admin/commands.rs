@@ -1,5 +1,5 @@
-//! Dispatch of the commands that a node answers by itself: handshake, authentication, connection
-//! state, `COMMAND`, and the commands of the other files of this module.
+//! Dispatch of the commands that a node answers by itself: handshake, connection state,
+//! `COMMAND`, and the commands of the other files of this module.
 //!
 //! In: a command with its arguments, the connection's [`ClientState`], a [`NodeView`] of the node.
 //! Out: an [`Outcome`]. Nothing here touches a socket, a file or the store.
@@ -11,8 +11,7 @@ use coracle_net::resp::Protocol;
 use super::core_queries::CoreQuery;
 use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
-use super::{client, cluster, config, control, function, info, load};
-use crate::access::User;
+use super::{acl, client, cluster, config, control, function, info, load, login};
 use crate::clients::state::{ClientState, first_read_mode, valid_name};
 
 /// The result of a command, and what happens to the connection after it.
@@ -55,7 +54,7 @@ pub(crate) fn execute(
         return command.map_or_else(Outcome::Reply, Outcome::Engine);
     }
     if spec.id == CommandId::Client
-        && let Some(query) = client::core_query(&args[1..], state)
+        && let Some(query) = client::core_query(&args[1..], state, view)
     {
         return query.map_or_else(Outcome::Reply, Outcome::CoreQuery);
     }
@@ -81,9 +80,10 @@ fn answer(
         },
         CommandId::Echo => Reply::Bulk(args[1].to_vec()),
         CommandId::Hello => hello(&args[1..], state, view),
-        CommandId::Auth => auth(&args[1..], state, view),
+        CommandId::Auth => login::auth(&args[1..], state, view),
+        CommandId::Acl => acl::answer(spec, args, state, view),
         CommandId::Reset => {
-            state.reset(view.config);
+            state.reset(view.config, &view.users.current());
             Reply::Status("RESET")
         }
         CommandId::Select => select(args[1], state),
@@ -128,10 +128,10 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
         rest = options;
     }
     let mut name = None;
-    let mut user = state.user;
+    let mut user = state.user.clone();
     while let Some((option, values)) = rest.split_first() {
         rest = if option.eq_ignore_ascii_case(b"auth") && values.len() >= 2 {
-            match authenticate(values[0], values[1], state, view) {
+            match login::authenticate(values[0], values[1], state, view) {
                 Ok(known) => user = known,
                 Err(refusal) => return refusal,
             }
@@ -143,7 +143,10 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
             }
             &values[1..]
         } else {
-            let option = printable(option);
+            // Beside `AUTH`, a word that is not understood may be a part of the password.
+            let is_auth = |word: &&[u8]| word.eq_ignore_ascii_case(b"auth");
+            let is_secret = args.iter().any(is_auth) && !is_auth(option);
+            let option = printable(if is_secret { b"(redacted)" } else { option });
             return Reply::error(format!("ERR Syntax error in HELLO option '{option}'"));
         };
     }
@@ -172,48 +175,6 @@ fn hello(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply 
         (bulk("role"), bulk("master")),
         (bulk("modules"), Reply::Array(Vec::new())),
     ])
-}
-
-/// `AUTH [username] password`.
-fn auth(args: &[&[u8]], state: &mut ClientState, view: &NodeView<'_>) -> Reply {
-    let checked = match args {
-        [_] if view.config.password.is_none() => Err(Reply::error(
-            "ERR AUTH <password> called without any password configured for the default user. \
-             Are you sure your configuration is correct?",
-        )),
-        [password] => authenticate(b"default", password, state, view),
-        [user, password] => authenticate(user, password, state, view),
-        _ => Err(Reply::error("ERR syntax error")),
-    };
-    match checked {
-        Ok(user) => {
-            state.user = user;
-            Reply::OK
-        }
-        Err(refusal) => refusal,
-    }
-}
-
-/// The one user is called `default`. An unknown user costs the same time and gets the same
-/// answer as a wrong password. After some failures no password is compared for a while.
-fn authenticate(
-    user: &[u8],
-    password: &[u8],
-    state: &ClientState,
-    view: &NodeView<'_>,
-) -> Result<User, Reply> {
-    if let Some(left_ms) = view.auth_backoff.refused_ms(state.ip, view.now) {
-        return Err(Reply::error(format!(
-            "ERR too many failed AUTH attempts from this address, try again in {left_ms} ms"
-        )));
-    }
-    let right_password = view.config.password.as_ref().is_none_or(|kept| kept.matches(password));
-    if right_password & (user == b"default") {
-        view.auth_backoff.succeeded(state.ip);
-        return Ok(User::Default);
-    }
-    view.auth_backoff.failed(state.ip, view.now);
-    Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."))
 }
 
 fn select(index: &[u8], state: &mut ClientState) -> Reply {

@@ -36,6 +36,7 @@ pub(super) fn answer(args: &[&[u8]], view: &NodeView<'_>) -> Reply {
         (b"resetstat", []) => {
             view.timings.counters.reset();
             view.timings.errors.reset();
+            view.denials.reset_counts();
             Reply::OK
         }
         (b"help", []) => help(HELP),

@@ -26,6 +26,8 @@ pub(crate) struct Filter {
     pub(crate) addr: Option<String>,
     /// The client is connected to this address of the node.
     pub(crate) laddr: Option<String>,
+    /// The client has the user of this name.
+    pub(crate) user: Option<String>,
     /// The client does not have this id.
     pub(crate) skip: Option<u64>,
     /// The client is of this type.
@@ -50,6 +52,7 @@ impl Filter {
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&state.id))
             && self.addr.as_ref().is_none_or(|addr| *addr == state.peer)
             && self.laddr.as_ref().is_none_or(|addr| *addr == state.local)
+            && self.user.as_ref().is_none_or(|user| user == state.user.name())
             && self.skip != Some(state.id)
     }
 }

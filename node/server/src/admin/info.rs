@@ -11,6 +11,7 @@ use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number};
 use super::stats::{ClientUse, NodeStats, PubSubUse};
 use crate::clients::state::ClientState;
+use crate::denials::Reason;
 use crate::write_trace::Stage;
 
 /// Writes the lines of a section.
@@ -193,6 +194,10 @@ fn stats(w: &mut Writer<'_>) {
     w.line("total_forks", 0);
     w.line("migrate_cached_sockets", 0);
     w.line("total_error_replies", w.view.timings.errors.sum().total);
+    w.line("acl_access_denied_auth", w.view.denials.count(Reason::Auth));
+    w.line("acl_access_denied_cmd", w.view.denials.count(Reason::Command));
+    w.line("acl_access_denied_key", w.view.denials.count(Reason::Key));
+    w.line("acl_access_denied_channel", w.view.denials.count(Reason::Channel));
     w.sum_pubsub("coracle_messages_published", |core| core.published);
     w.sum_pubsub("coracle_messages_delivered", |core| core.delivered);
     w.sum_pubsub("coracle_subscribers_closed_slow", |core| core.closed_slow);

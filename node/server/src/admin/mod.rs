@@ -2,7 +2,7 @@
 //! the handshake of clients. What they show comes from a [`NodeView`] of the node and from
 //! [`CoreQueries`] of its cores.
 
-mod auth_backoff;
+mod acl;
 mod client;
 mod cluster;
 mod cluster_view;
@@ -14,6 +14,8 @@ mod digests;
 mod function;
 mod info;
 mod load;
+mod login;
+mod login_delays;
 mod node_view;
 mod replies;
 mod stats;
@@ -22,11 +24,11 @@ mod tests;
 mod thresholds;
 mod timings;
 
-pub(crate) use self::auth_backoff::AuthBackoff;
 pub(crate) use self::client::list_filter;
 pub(crate) use self::commands::{Outcome, execute};
 pub(crate) use self::core_queries::{CoreAnswer, CoreQueries, CoreQuery, Filter};
 pub(crate) use self::digests::{digest_rows, log_divergence};
+pub(crate) use self::login_delays::LoginDelays;
 pub(crate) use self::node_view::NodeView;
 pub(crate) use self::replies::{help, unknown_sub};
 pub(crate) use self::stats::{ClientUse, NodeStats, ProcessUse, PubSubUse};

@@ -6,10 +6,11 @@ use coracle_engine::{ClusterMap, CoreAddr, Reply, SlotId, WallClocks, WallMillis
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
 
-use super::auth_backoff::AuthBackoff;
+use super::login_delays::LoginDelays;
 use super::stats::NodeStats;
 use super::thresholds::Thresholds;
 use super::timings::Timings;
+use crate::denials::Denials;
 use crate::users::CurrentUsers;
 
 /// The Redis version that the node reports, and whose commands and replies it follows.
@@ -25,8 +26,12 @@ pub(crate) struct NodeView<'a> {
     pub(crate) me: CoreAddr,
     /// The node's copy of the users.
     pub(crate) users: &'a CurrentUsers,
-    /// Rate limit on password guessing.
-    pub(crate) auth_backoff: &'a AuthBackoff,
+    /// Whether a password admits the user `node`.
+    pub(crate) is_peer_secret: &'a dyn Fn(&[u8]) -> bool,
+    /// The delays for addresses that guess passwords.
+    pub(crate) login_delays: &'a LoginDelays,
+    /// The commands and logins that were denied.
+    pub(crate) denials: &'a Denials,
     /// Command statistics, slow log and latency spikes.
     pub(crate) timings: &'a Timings,
     /// The encoding thresholds of Redis, as `CONFIG SET` has left them.

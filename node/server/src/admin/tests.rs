@@ -13,12 +13,15 @@ use super::*;
 use crate::access::authorize;
 use crate::clients::state::ClientState;
 use crate::clients::state::tests::state;
+use crate::denials::{Denials, Place};
+use crate::users::CurrentUsers;
 
 /// A node with its configuration; views of it are made per call.
 pub(super) struct Fixture {
     pub(super) config: Config,
     stats_asked: Cell<u32>,
-    auth_backoff: AuthBackoff,
+    login_delays: LoginDelays,
+    denials: Denials,
     timings: Timings,
     thresholds: Thresholds,
 }
@@ -30,8 +33,8 @@ impl Fixture {
                      --node 3=127.0.0.1:7021/7122/7222";
         let config = test_config(&format!("--id 1 --cluster t --data-dir /d {nodes} {flags}"));
         let timings = Timings::new(&config);
-        let (thresholds, auth_backoff) = Default::default();
-        Self { config, timings, thresholds, stats_asked: Cell::new(0), auth_backoff }
+        let (thresholds, login_delays, denials) = Default::default();
+        Self { config, timings, thresholds, stats_asked: Cell::new(0), login_delays, denials }
     }
 
     fn with_password(password: &[u8]) -> Self {
@@ -54,8 +57,10 @@ impl Fixture {
             config: &self.config,
             map: &self.config.map,
             me: self.config.core_addr(0),
-            users: &crate::users::CurrentUsers::new(self.config.password.as_ref()),
-            auth_backoff: &self.auth_backoff,
+            users: &CurrentUsers::new(self.config.password.as_ref()),
+            is_peer_secret: &|text| text == b"peer-secret",
+            login_delays: &self.login_delays,
+            denials: &self.denials,
             timings: &self.timings,
             thresholds: &self.thresholds,
             now: WallMillis(1_700_000_012_345),
@@ -77,8 +82,10 @@ impl Fixture {
     fn outcome(&self, state: &mut ClientState, line: &str) -> Outcome {
         let args: Vec<&[u8]> = line.split_whitespace().map(str::as_bytes).collect();
         let spec = command::lookup(args[0]).expect(line);
-        if let Err(refusal) = authorize(state.user, spec, &args) {
-            return Outcome::Reply(refusal);
+        if let Err(refusal) = authorize(&state.user, spec, &args) {
+            let reply =
+                refusal.report(&self.denials, Place::Connection, String::new, WallMillis(0));
+            return Outcome::Reply(reply);
         }
         self.with_leaders(&|_| Some(NodeId::new(1)), |view| execute(spec, &args, state, view))
     }
@@ -166,29 +173,16 @@ fn a_password_closes_everything_but_the_handshake() {
     assert_eq!(open.fresh("AUTH default x"), Reply::OK);
 }
 
-/// Guessing is slowed down, even when a guess is right, and reveals nothing about the user.
 #[test]
-fn guessing_the_password_is_slowed_down() {
+fn only_a_peer_secret_admits_the_user_node() {
     let fixture = Fixture::with_password(b"sesame");
-    let mut guesser = state(Via::Plain, &fixture.config);
-    let lines = ["AUTH open", "AUTH root sesame", "HELLO 2 AUTH default x"];
-    let mut wrong = 0;
-    let refusal = loop {
-        let reply = text(fixture.run(&mut guesser, lines[wrong % lines.len()]));
-        if !reply.starts_with("WRONGPASS ") {
-            break reply;
-        }
-        wrong += 1;
-    };
-    assert_eq!(wrong, 6);
-    let want = "ERR too many failed AUTH attempts from this address, try again in 100 ms";
-    assert_eq!(refusal, want);
-    for line in lines.iter().chain(&["AUTH sesame", "AUTH root x", "HELLO 3 AUTH default sesame"]) {
-        assert_eq!(text(fixture.run(&mut guesser, line)), want, "{line}");
+    let mut state = state(Via::Plain, &fixture.config);
+    for line in ["AUTH node sesame", "AUTH peer-secret", "AUTH default peer-secret"] {
+        assert!(text(fixture.run(&mut state, line)).starts_with("WRONGPASS "), "{line}");
     }
-    let mut other = state(Via::Plain, &fixture.config);
-    other.ip = std::net::Ipv4Addr::new(127, 0, 0, 2).into();
-    assert_eq!(fixture.run(&mut other, "AUTH sesame"), Reply::OK);
+    assert_eq!(fixture.run(&mut state, "AUTH node peer-secret"), Reply::OK);
+    assert_eq!(fixture.run(&mut state, "ACL WHOAMI"), bulk("node"));
+    assert!(state.user.has_all_rights());
 }
 
 /// Small commands and their refusals, with Redis' texts.

@@ -98,8 +98,10 @@ pub(super) struct Connection {
     pub(super) timeouts: Timeouts,
     /// Measures the latency of its commands.
     pub(super) calls: Calls,
-    /// A command of pub/sub that was taken, and waits for its turn.
+    /// A login or a command of pub/sub that was taken, and waits for its turn.
     pub(super) held: Option<Held>,
+    /// The command that blocks it, which is authorized again if rights change.
+    pub(super) blocking: Option<Held>,
     receive: Receive,
     parser: RequestParser,
     pending: VecDeque<Pending>,
@@ -156,6 +158,7 @@ impl Connection {
             slot: slot as u64,
             exclusive: false,
             held: None,
+            blocking: None,
             published_until: first,
             pushes: Pushes::default(),
             output: Vec::new(),
@@ -270,6 +273,7 @@ impl Connection {
         // So is a blocking one.
         if offset + 1 == pending_count && std::mem::take(&mut self.state.is_blocked) {
             self.calls.restart(&mut pending.call);
+            self.blocking = None;
         }
         let mut reply = self.state.transaction.answered(token, reply);
         if pending.protocol == Protocol::Resp2 && pending.shape != ReplyShape::Plain {
@@ -445,7 +449,7 @@ impl Connection {
             + self.spare.capacity()
             + self.reply_bytes()
             + commands
-            + self.held.as_ref().map_or(0, Held::bytes)
+            + self.held.iter().chain(&self.blocking).map(Held::bytes).sum::<usize>()
             + self.calls.bytes()
             + self.state.scripts.bytes()
     }

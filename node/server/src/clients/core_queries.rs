@@ -52,23 +52,27 @@ impl Clients {
         }
     }
 
-    /// Closes connections, and returns their number. A connection that waits for the reply of a
-    /// core query gets that first.
+    /// Closes connections, and returns their number.
     fn kill(&mut self, filter: &Filter, ring: &mut Ring, context: &mut Context<'_>) -> u64 {
         let mut count = 0;
         for index in 0..self.slots.len() {
-            let Some(connection) = self.slots[index].connection.as_mut() else { continue };
-            if !filter.matches(&connection.state) {
-                continue;
-            }
-            count += 1;
-            if connection.has_exclusive() {
-                connection.closing = true;
-                self.touch(index);
-            } else {
-                self.close(index, ring, context);
+            if self.slots[index].connection.as_ref().is_some_and(|it| filter.matches(&it.state)) {
+                count += 1;
+                self.kill_one(index, ring, context);
             }
         }
         count
+    }
+
+    /// Closes a connection. If it waits for the reply of an exclusive command, it gets that first.
+    pub(super) fn kill_one(&mut self, index: usize, ring: &mut Ring, context: &mut Context<'_>) {
+        match self.slots[index].connection.as_mut().filter(|it| it.has_exclusive()) {
+            Some(connection) => {
+                connection.closing = true;
+                context.pubsub.forget(connection);
+                self.touch(index);
+            }
+            None => self.close(index, ring, context),
+        }
     }
 }

@@ -12,8 +12,8 @@ use super::context::Context;
 use super::memory::ClientMemory;
 use super::pubsub::commands as pubsub;
 use super::state::ClientState;
-use super::transaction::Step;
-use super::{blocked, keyless, scripts};
+use super::transaction::{Step, is_end};
+use super::{blocked, client_ids, keyless, logins, rights, scripts};
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::admin::{self, Outcome};
 
@@ -106,8 +106,9 @@ fn execute(
     };
     connection.state.note(spec.name, context.now);
     connection.calls.name(spec);
-    if let Err(refusal) = authorize(connection.state.user, spec, args) {
-        return refuse(connection, refusal);
+    if let Err(refusal) = authorize(&connection.state.user, spec, args) {
+        let reply = rights::report(refusal, &connection.state, context);
+        return rights::refuse(connection, spec, args, reply);
     }
     if connection.state.loader != context.core.config().map.configuration().loader()
         && is_closed_by_load(spec)
@@ -125,11 +126,19 @@ fn execute(
         };
     }
     match command::decode_in(connection.state.selection, spec, args, context.now) {
+        Ok(command) if spec.id == CommandId::KvSession => {
+            client_ids::ask(connection, command, context);
+        }
         Ok(command) => {
+            if spec.id == CommandId::KvOnce
+                && let Err(refusal) = client_ids::check(connection, args, context)
+            {
+                return connection.answer(refusal);
+            }
             let reply_bytes = context.core.reply_bytes(&command);
             match memory.reserve(connection, reply_bytes) {
                 Ok(()) => {
-                    let shape = blocked::begin(connection, &command, ReplyShape::of(spec, args));
+                    let shape = blocked::begin(connection, &command, spec, args);
                     submit(connection, command, (shape, reply_bytes), context);
                 }
                 Err(refusal) => connection.answer(refusal),
@@ -139,9 +148,13 @@ fn execute(
     }
 }
 
-/// Goes on with the command of pub/sub that a connection holds, if it may.
+/// Goes on with the command that a connection holds, if it may.
 pub(super) fn take_held(connection: &mut Connection, context: &mut Context<'_>) {
-    if let Some(held) = pubsub::resume(connection, context) {
+    if connection.state.login_due.is_some() {
+        if let Some(login) = logins::take_due(connection) {
+            execute_keyless(connection, login.spec, &login.args(), context);
+        }
+    } else if let Some(held) = pubsub::resume(connection, context) {
         take_into_transaction(connection, held.spec, &held.args(), context);
     }
 }
@@ -202,6 +215,18 @@ fn execute_here(
     if connection.state.transaction.takes(spec) {
         return take_into_transaction(connection, spec, args, context);
     }
+    if !logins::hold(connection, spec, args, context) {
+        execute_keyless(connection, spec, args, context);
+    }
+}
+
+/// Executes a command that concerns the node itself.
+fn execute_keyless(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    context: &mut Context<'_>,
+) {
     let outcome = keyless::execute(spec, args, &mut connection.state, context);
     if !spec.has_flag("fast") {
         connection.calls.read_clock();
@@ -236,12 +261,22 @@ pub(super) fn take_into_transaction(
     args: &[&[u8]],
     context: &mut Context<'_>,
 ) {
+    if is_end(spec, args)
+        && let Err(refusal) = rights::authorize_queued(&mut connection.state, context)
+    {
+        return connection.answer(refusal);
+    }
     let may_end = matches!(spec.id, CommandId::Exec | CommandId::KvOnce);
     let shape =
         if may_end { connection.state.transaction.reply_shape() } else { ReplyShape::Plain };
     match connection.state.transaction.take(connection.state.caller(), spec, args, context.now) {
         Step::Answer(reply) => keyless::complete(connection, None, reply, context),
         Step::Submit(command) => {
+            if spec.id == CommandId::KvOnce
+                && let Err(refusal) = client_ids::check(connection, args, context)
+            {
+                return keyless::complete(connection, None, refusal, context);
+            }
             let reply_bytes = context.core.reply_bytes(&command);
             submit(connection, command, (shape, reply_bytes), context);
         }

@@ -7,6 +7,7 @@ use coracle_script::Sha;
 use super::connection::Connection;
 use super::context::Context;
 use super::pubsub::commands as pubsub;
+use super::rights;
 use super::state::ClientState;
 use super::transaction::Keyless;
 use crate::access::authorize;
@@ -29,7 +30,9 @@ pub(super) fn execute(
         map: &core.config().map,
         me: context.me,
         users: context.shared.users(),
-        auth_backoff: context.shared.auth_backoff(),
+        is_peer_secret: &|_| false,
+        login_delays: context.shared.login_delays(),
+        denials: context.shared.denials(),
         timings: context.shared.timings(),
         thresholds: context.shared.thresholds(),
         now: context.now,
@@ -107,8 +110,14 @@ fn execute_part(
     context: &mut Context<'_>,
 ) -> Reply {
     let args: Vec<&[u8]> = command.args.iter().map(|arg| &**arg).collect();
-    if let Err(refusal) = authorize(connection.state.user, command.spec, &args) {
-        return refusal;
+    if let Err(refusal) = authorize(&connection.state.user, command.spec, &args) {
+        return rights::report(refusal, &connection.state, context);
+    }
+    let delay = || context.shared.login_delays().delay(connection.state.ip, context.now);
+    if command.spec.id == CommandId::Auth && delay().is_some() {
+        return Reply::error(
+            "ERR logins from this address have to wait; send AUTH outside of MULTI",
+        );
     }
     if let Some(reply) = &command.reply {
         return reply.clone();

@@ -81,11 +81,14 @@ impl Meter {
         let Some(left) = self.allowance.get().checked_sub(1) else { return };
         self.allowance.set(left);
         let mut args = arguments(request);
-        if matches!(spec.id, CommandId::Auth | CommandId::Hello | CommandId::Config) {
-            // They may hold a password.
-            let shown = if spec.id == CommandId::Config { 3 } else { 1 };
-            args.iter_mut().skip(shown).for_each(|arg| *arg = b"(redacted)".to_vec());
-        }
+        // The arguments behind these may hold a password.
+        let shown = match spec.id {
+            CommandId::Auth | CommandId::Hello => 1,
+            CommandId::Acl => 2,
+            CommandId::Config => 3,
+            _ => args.len(),
+        };
+        args.iter_mut().skip(shown).for_each(|arg| *arg = b"(redacted)".to_vec());
         let (unix_seconds, peer, name) = (wall().0 / 1000, state.peer.clone(), state.name.clone());
         self.timings.slowlog.push(SlowCommand { unix_seconds, usec, args, peer, name });
     }
@@ -148,6 +151,11 @@ impl Calls {
     /// Leaves the time until now out of a command's latency: it has waited for other clients.
     pub(super) fn restart(&self, call: &mut Call) {
         call.usec = self.meter.now_us.get();
+    }
+
+    /// The same for the command that is being taken.
+    pub(super) fn restart_current(&mut self) {
+        self.current.usec = self.meter.now_us.get();
     }
 
     /// Records the latency and the outcome of a command.

@@ -1,6 +1,7 @@
 //! The client connections of one core: accepting, receiving, sending, backpressure and closing.
 
 mod blocked;
+mod client_ids;
 mod connection;
 mod context;
 mod core_queries;
@@ -8,16 +9,19 @@ mod dispatch;
 mod draining;
 mod input;
 mod keyless;
+mod logins;
 mod memory;
 mod meter;
 mod pubsub;
 mod pushes;
+mod rights;
 mod scripts;
 pub(crate) mod state;
 mod subscriptions;
 mod timeouts;
 mod transaction;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -70,6 +74,10 @@ pub(crate) struct Clients {
     open: usize,
     ticks: usize,
     draining: Draining,
+    /// Connections whose login is held back.
+    held_logins: BTreeSet<usize>,
+    /// That of the users whose rights the connections have.
+    users_generation: u64,
     memory: ClientMemory,
     /// Memory was short at the end of the last turn.
     was_short: bool,
@@ -89,6 +97,8 @@ impl Clients {
             open: 0,
             ticks: 0,
             draining: Draining::default(),
+            held_logins: BTreeSet::new(),
+            users_generation: 0,
             memory: ClientMemory::new(memory_max),
             was_short: false,
             meter,
@@ -122,8 +132,8 @@ impl Clients {
             return;
         }
         let index = self.reserve();
-        let state =
-            ClientState::new(shared.next_client_id(), via, &fd, context.now, shared.config());
+        let (id, users) = (shared.next_client_id(), shared.users().current());
+        let state = ClientState::new(id, via, &fd, context.now, shared.config(), &users);
         let socket = ring.add_socket(key(Kind::Client, index), fd);
         self.insert(index, socket, state);
         self.update_receive(index, ring);
@@ -222,6 +232,7 @@ impl Clients {
     pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &mut Context<'_>) {
         let index = slot_of(token);
         if let Some(connection) = self.slots[index].connection.as_mut() {
+            let reply = client_ids::answered(connection, token, reply, context);
             keyless::complete(connection, Some(token), reply, context);
             self.touch(index);
         } else if let Some(orphan) = self.slots[index].orphan.take_if(|it| it.token == token) {
@@ -262,6 +273,7 @@ impl Clients {
         let config = context.shared.config();
         let ticks_per_second = (1000 / config.raft.tick_ms).max(1) as usize;
         self.ticks += 1;
+        std::mem::take(&mut self.held_logins).into_iter().for_each(|index| self.touch(index));
         while let Some(deadline) = self.draining.next() {
             let client = self.slots[deadline.index].connection.as_mut();
             if self.draining.ends(&deadline, client) {
@@ -321,6 +333,7 @@ impl Clients {
                 take_buffered(connection, &mut ranges, &mut self.memory, context);
                 take_held(connection, context);
             }
+            self.held_logins.extend(connection.state.login_due.map(|_| index));
             connection.closing |= connection.half_closed && !connection.paused;
             // The engine may begin its commands in the next turn, which makes room.
             let makes_room =

@@ -7,16 +7,18 @@ use std::fmt::Write;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
+use std::time::Instant;
 
+use coracle_acl::{UserId, Users};
 use coracle_engine::command::Selection;
-use coracle_engine::{Database, ReadMode, Reply, Via, WallMillis};
+use coracle_engine::{Database, ReadMode, Reply, Token, Via, WallMillis};
 use coracle_net::resp::Protocol;
 use coracle_setup::config::{Config, FollowerReads};
 use socket2::{SockAddr, SockRef};
 
 use super::subscriptions::{Space, Subscriptions};
 use super::transaction::Transaction;
-use crate::access::{Caller, User};
+use crate::access::{Caller, Identity};
 use crate::scripts::Pins;
 
 /// Longest name a client may give itself or its library.
@@ -30,7 +32,13 @@ pub(crate) struct ClientState {
     /// Protocol version that replies are written in.
     pub(crate) protocol: Protocol,
     /// The user that its commands are authorized for.
-    pub(crate) user: User,
+    pub(crate) user: Identity,
+    /// Until when its login is held back.
+    pub(crate) login_due: Option<Instant>,
+    /// Its `KV.SESSION` that is not answered yet.
+    pub(crate) asks_client_id: Option<Token>,
+    /// The last client id that was found to belong to its user.
+    pub(crate) checked_client_id: Option<(UserId, u64)>,
     /// The id from `KV.LOAD ATTACH`. It reaches keys only while the configuration has the same.
     pub(crate) loader: Option<u64>,
     /// The database of its commands.
@@ -81,10 +89,11 @@ impl ClientState {
         socket: &impl AsFd,
         now: WallMillis,
         config: &Config,
+        users: &Users,
     ) -> Self {
         let socket = SockRef::from(socket);
         let addresses = [socket.peer_addr(), socket.local_addr()].map(show);
-        Self::with_addresses(id, via, addresses, now, config)
+        Self::with_addresses(id, via, addresses, now, config, users)
     }
 
     fn with_addresses(
@@ -93,11 +102,15 @@ impl ClientState {
         [peer, local]: [String; 2],
         now: WallMillis,
         config: &Config,
+        users: &Users,
     ) -> Self {
         Self {
             id,
             protocol: Protocol::Resp2,
-            user: first_user(config),
+            user: Identity::first(users),
+            login_due: None,
+            asks_client_id: None,
+            checked_client_id: None,
             loader: None,
             selection: first_selection(via),
             read_mode: first_read_mode(config),
@@ -124,9 +137,9 @@ impl ClientState {
     }
 
     /// Restores the state of a new connection (`RESET`).
-    pub(crate) fn reset(&mut self, config: &Config) {
+    pub(crate) fn reset(&mut self, config: &Config, users: &Users) {
         self.protocol = Protocol::Resp2;
-        self.user = first_user(config);
+        self.user = Identity::first(users);
         self.loader = None;
         self.selection = first_selection(self.via);
         self.read_mode = first_read_mode(config);
@@ -137,8 +150,8 @@ impl ClientState {
     }
 
     /// The user and the database of the next command.
-    pub(crate) const fn caller(&self) -> Caller {
-        Caller { user: self.user, selection: self.selection }
+    pub(crate) fn caller(&self) -> Caller {
+        Caller { user: self.user.id(), selection: self.selection }
     }
 
     /// Records a command.
@@ -158,7 +171,7 @@ impl ClientState {
             line,
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub={} psub={} \
              ssub={} multi={} watch={} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem={} \
-             rbs=0 rbp=0 obl=0 oll=0 omem={output_bytes} tot-mem={} events=r cmd={} user=default \
+             rbs=0 rbp=0 obl=0 oll=0 omem={output_bytes} tot-mem={} events=r cmd={} user={} \
              redir=-1 resp={} lib-name={} lib-ver={} tot-cmds={}",
             self.id,
             self.peer,
@@ -176,6 +189,7 @@ impl ClientState {
             self.transaction.bytes(),
             input_bytes + output_bytes + self.transaction.bytes(),
             self.last_command,
+            self.user.name(),
             match self.protocol {
                 Protocol::Resp2 => 2,
                 Protocol::Resp3 => 3,
@@ -226,10 +240,6 @@ pub(crate) fn valid_name(what: &str, text: &[u8]) -> Result<String, Reply> {
     Ok(String::from_utf8_lossy(text).into_owned())
 }
 
-const fn first_user(config: &Config) -> User {
-    if config.password.is_none() { User::Default } else { User::Anonymous }
-}
-
 /// Cluster clients know no databases, so the ports of cores have none beside database 0.
 const fn first_selection(via: Via) -> Selection {
     match via {
@@ -256,11 +266,13 @@ fn show(address: io::Result<SockAddr>) -> String {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::users::CurrentUsers;
 
     /// A state as if it had connected over loopback at time 0.
     pub(crate) fn state(via: Via, config: &Config) -> ClientState {
         let addresses = ["127.0.0.1:5".to_owned(), "127.0.0.1:6".to_owned()];
-        ClientState::with_addresses(7, via, addresses, WallMillis(0), config)
+        let users = CurrentUsers::new(config.password.as_ref()).current();
+        ClientState::with_addresses(7, via, addresses, WallMillis(0), config, &users)
     }
 
     /// Names that would break the lines of `CLIENT LIST` are refused.

@@ -1,13 +1,14 @@
 //! `MULTI`, `EXEC`, `DISCARD`, `WATCH`, `UNWATCH` (Redis, "Transactions"): a connection keeps the
 //! commands, and the engine executes them as one.
 
+use coracle_acl::UserId;
 use coracle_engine::command::{
     self, COMMAND_BYTES_MAX, Command, CommandId, Once, ReplyShape, Scope, Selection, Spec, Wait,
     Watched, transaction, transaction_once,
 };
 use coracle_engine::{Database, Publication, Reply, Token, WallMillis};
 
-use crate::access::{Caller, User, authorize};
+use crate::access::Caller;
 use crate::scripts;
 
 /// Memory that an argument or a watched key takes in addition to its own bytes.
@@ -37,10 +38,9 @@ struct Queued {
 }
 
 impl Queued {
-    /// Authorizes and decodes the command as if it were sent now: times to live count from `now`.
-    fn decode(&self, user: User, now: WallMillis) -> Result<Command, Reply> {
+    /// Decodes the command as if it were sent now: times to live count from `now`.
+    fn decode(&self, user: UserId, now: WallMillis) -> Result<Command, Reply> {
         let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
-        authorize(user, self.spec, &args)?;
         let selection = self.selection;
         match self.spec.scope {
             Scope::Script => scripts::decode(Caller { user, selection }, self.spec, &args),
@@ -126,6 +126,12 @@ fn is_named(name: &[u8], id: CommandId) -> bool {
     command::lookup(name).is_some_and(|spec| spec.id == id)
 }
 
+/// Whether a command executes the open transaction: `EXEC`, or `KV.ONCE` with `EXEC` or `DISCARD`.
+pub(super) fn is_end(spec: &Spec, args: &[&[u8]]) -> bool {
+    let ends = |name: &&[u8]| is_named(name, CommandId::Exec) || is_named(name, CommandId::Discard);
+    spec.id == CommandId::Exec || (spec.id == CommandId::KvOnce && args.get(5).is_some_and(ends))
+}
+
 /// The connection's next action for a command of a transaction.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Step {
@@ -145,6 +151,13 @@ impl Transaction {
     /// Number of queued commands; `None` outside of `MULTI`.
     pub(crate) fn queued(&self) -> Option<usize> {
         self.queue.as_ref().map(|queue| queue.len() + self.keyless.len())
+    }
+
+    /// The queued commands with their arguments.
+    pub(crate) fn calls(&self) -> impl Iterator<Item = (&'static Spec, Vec<&[u8]>)> {
+        let on_keys = self.queue.iter().flatten().map(|it| (it.spec, &it.args));
+        let all = on_keys.chain(self.keyless.iter().map(|it| (it.spec, &it.args)));
+        all.map(|(spec, args)| (spec, args.iter().map(|arg| &**arg).collect()))
     }
 
     /// The shape that the reply of `EXEC` would have now.
@@ -199,11 +212,7 @@ impl Transaction {
             CommandId::Exec if !is_open => "ERR EXEC without MULTI",
             CommandId::Discard if !is_open => "ERR DISCARD without MULTI",
             CommandId::Exec => return self.execute(user, None, now),
-            CommandId::KvOnce
-                if is_named(args[5], CommandId::Exec) || is_named(args[5], CommandId::Discard) =>
-            {
-                return self.execute(user, Some(args), now);
-            }
+            CommandId::KvOnce if is_end(spec, args) => return self.execute(user, Some(args), now),
             CommandId::Watch => return self.watch(selection, spec, args, now),
             CommandId::Multi => {
                 self.queue = Some(Vec::new());
@@ -325,7 +334,7 @@ impl Transaction {
     }
 
     /// Ends the transaction. `once` has the arguments of `KV.ONCE`, if that ends it.
-    fn execute(&mut self, user: User, once: Option<&[&[u8]]>, now: WallMillis) -> Step {
+    fn execute(&mut self, user: UserId, once: Option<&[&[u8]]>, now: WallMillis) -> Step {
         let mut ended = std::mem::take(self);
         if !ended.failed && !ended.keyless.is_empty() {
             (self.keyless, self.size) = (std::mem::take(&mut ended.keyless), ended.size);
@@ -344,7 +353,7 @@ impl Transaction {
         command.map_or_else(Step::Answer, Step::Submit)
     }
 
-    fn commands(&self, user: User, now: WallMillis) -> Result<Vec<Command>, Reply> {
+    fn commands(&self, user: UserId, now: WallMillis) -> Result<Vec<Command>, Reply> {
         if self.failed {
             return Err(Reply::error(
                 "EXECABORT Transaction discarded because of previous errors.",
@@ -436,9 +445,8 @@ impl Transaction {
 mod tests {
     use super::*;
 
-    const fn caller(user: User) -> Caller {
-        Caller { user, selection: Selection::of(Database::FIRST) }
-    }
+    const CALLER: Caller =
+        Caller { user: UserId::DEFAULT, selection: Selection::of(Database::FIRST) };
 
     /// The reply to a line; `*` if the engine gets a command.
     fn run(transaction: &mut Transaction, line: &str) -> String {
@@ -450,24 +458,11 @@ mod tests {
         if !transaction.takes(spec) {
             return "at once".to_owned();
         }
-        match transaction.take(caller(User::Default), spec, &args, WallMillis(1)) {
+        match transaction.take(CALLER, spec, &args, WallMillis(1)) {
             Step::Answer(Reply::Status(text)) => text.to_owned(),
             Step::Answer(Reply::Error(text)) => text,
             Step::Answer(other) => format!("{other:?}"),
             Step::Submit(command) => format!("* {}", command.payload().len()),
-        }
-    }
-
-    /// What counts is the user's rights at `EXEC`, not those when the command was queued.
-    #[test]
-    fn queued_commands_are_authorized_again_at_exec() {
-        for line in ["SET a b", "EVAL return 0"] {
-            let mut transaction = Transaction::default();
-            run(&mut transaction, "MULTI");
-            assert_eq!(run(&mut transaction, line), "QUEUED");
-            let exec = command::lookup(b"EXEC").expect("it exists");
-            let step = transaction.take(caller(User::Anonymous), exec, &[b"EXEC"], WallMillis(1));
-            assert_eq!(step, Step::Answer(Reply::error("NOAUTH Authentication required.")));
         }
     }
 
@@ -550,7 +545,7 @@ mod tests {
             let mut take = |line: &str, now| {
                 let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
                 transaction.take(
-                    caller(User::Default),
+                    CALLER,
                     command::lookup(args[0]).expect(line),
                     &args,
                     WallMillis(now),

@@ -121,6 +121,7 @@ impl EventLoop {
                 }
                 self.with_peers(|peers, context| peers.follow(map, context))?;
             }
+            self.with_clients(now, Clients::follow_users);
             for (count, event) in events.drain(..).enumerate() {
                 if count > 0 && count % EVENTS_TURN_MAX == 0 {
                     self.act(now);

@@ -47,7 +47,7 @@ pub(crate) fn decode(caller: Caller, spec: &Spec, args: &[&[u8]]) -> Result<Comm
     }
     let is_read_only = is_read_only || flags.no_writes;
     Script { body: args[1], keys: keys.to_vec(), args: rest.to_vec(), is_read_only }
-        .command_in(caller.selection, caller.user.id())
+        .command_in(caller.selection, caller.user.0)
 }
 
 pub(super) fn no_script() -> Reply {

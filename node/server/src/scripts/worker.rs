@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coracle_acl::UserId;
 use coracle_engine::command::{Script, lookup};
 use coracle_engine::{Job, JobDone, Reply, Workspace};
 use coracle_script::{Call, Host, Interpreter, LogLevel, Sha, Stopped};
@@ -14,7 +15,10 @@ use super::commands::no_script;
 use super::references::referenced;
 use super::task_queue::{Done, Order, Task};
 use super::{Scripts, WorkerState, lock};
-use crate::access::{User, authorize};
+use crate::access::{Identity, authorize};
+use crate::clock::wall;
+use crate::denials::{Denials, Place};
+use crate::users::CurrentUsers;
 
 /// Stack of a worker: twice what the interpreter asks for. Only used pages take memory.
 pub(crate) const STACK_BYTES: usize = 16 << 20;
@@ -26,13 +30,13 @@ const BATCH_TIME: Duration = Duration::from_millis(20);
 impl Scripts {
     /// Serves as worker `number` until the process ends. Nobody waits for that: a script that is
     /// cut off has written nothing.
-    pub(crate) fn work(&self, number: usize) {
+    pub(crate) fn work(&self, number: usize, users: &CurrentUsers, denials: &Denials) {
         if let Err(error) = rustix::process::nice(NICE) {
             tracing::warn!(target: "node", "the script threads are not nice: {error}");
         }
         let state = &self.workers[number];
         let interpreter = Interpreter::new(self.limits, Arc::clone(&state.kill));
-        let mut worker = Worker { scripts: self, state, interpreter };
+        let mut worker = Worker { scripts: self, users, denials, state, interpreter };
         for Order { task, home } in &self.queue.1 {
             home.deliver(match task {
                 Task::Job(job) => Done::Job(worker.run(*job)),
@@ -44,6 +48,8 @@ impl Scripts {
 
 struct Worker<'a> {
     scripts: &'a Scripts,
+    users: &'a CurrentUsers,
+    denials: &'a Denials,
     state: &'a WorkerState,
     interpreter: Interpreter,
 }
@@ -83,7 +89,9 @@ impl Worker<'_> {
         };
         let body = source.as_deref().unwrap_or(script.body);
         let call = Call { body, keys: &script.keys, args: &script.args, started };
-        match self.interpret(|lua| lua.run_by_digest(sha, call, &mut Keys(workspace))) {
+        let user = Identity::of_id(&self.users.current(), UserId(workspace.caller()));
+        let mut host = Keys { workspace, user, denials: self.denials };
+        match self.interpret(|lua| lua.run_by_digest(sha, call, &mut host)) {
             // As in Redis, the other commands of a transaction are executed all the same.
             Err(why @ Stopped::Syntax(_)) => {
                 lock(&self.scripts.cache).remove(sha);
@@ -118,21 +126,30 @@ impl Worker<'_> {
 }
 
 /// The host of a script: authorizes its calls, executes them, and takes its log lines.
-struct Keys<'a>(&'a mut Workspace);
+struct Keys<'a> {
+    workspace: &'a mut Workspace,
+    /// The sender of the script, with the rights that it had when this run began.
+    user: Identity,
+    denials: &'a Denials,
+}
 
 impl Host for Keys<'_> {
     fn call(&mut self, args: &[&[u8]]) -> Reply {
-        let user = User::of_id(self.0.caller());
         // The workspace refuses unknown commands.
         let spec = args.first().and_then(|name| lookup(name));
-        match spec.map(|spec| authorize(user, spec, args)) {
-            Some(Err(refusal)) => refusal,
-            _ => self.0.call(args),
+        match spec.map(|spec| authorize(&self.user, spec, args)) {
+            Some(Err(refusal)) => refusal.report(self.denials, Place::Script, String::new, wall()),
+            _ => self.workspace.call(args),
         }
     }
 
+    fn allows(&self, args: &[&[u8]]) -> bool {
+        let spec = args.first().and_then(|name| lookup(name));
+        spec.is_some_and(|spec| authorize(&self.user, spec, args).is_ok())
+    }
+
     fn seed(&self) -> u64 {
-        self.0.seed()
+        self.workspace.seed()
     }
 
     fn log(&mut self, level: LogLevel, line: &str) {
@@ -170,7 +187,7 @@ mod tests {
     }
 
     /// Takes a script without keys through a core and a worker, and returns its reply.
-    fn eval(user: User, body: &str) -> Reply {
+    fn eval(user: UserId, body: &str) -> Reply {
         let configuration = Configuration::first([(1, Node::default())].into(), 1, 8, 1);
         let (map, me) = (ClusterMap::of(configuration.into()), addr(1, 0));
         let mut core = Core::new(CoreConfig::new(me, map.clone()), Recovery::new(map, me));
@@ -178,7 +195,8 @@ mod tests {
         let scripts = Scripts::new(config.scripts, 1);
         let state = &scripts.workers[0];
         let interpreter = Interpreter::new(scripts.limits, Arc::clone(&state.kill));
-        let mut worker = Worker { scripts: &scripts, state, interpreter };
+        let (users, denials) = (&CurrentUsers::new(None), &Denials::default());
+        let mut worker = Worker { scripts: &scripts, users, denials, state, interpreter };
 
         let spec = lookup(b"EVAL").expect("it exists");
         let caller = Caller { user, selection: Selection::CLUSTER };
@@ -195,10 +213,11 @@ mod tests {
 
     #[test]
     fn the_calls_of_a_script_are_authorized_for_its_sender() {
+        let deleted = UserId(9);
         let cases = [
-            (User::Anonymous, "GET", "NOAUTH "),
-            (User::Default, "GET", "TRYAGAIN scripts can use keys that they do not declare"),
-            (User::Anonymous, "NOSUCH", "ERR Unknown Redis command"),
+            (deleted, "GET", "NOAUTH "),
+            (UserId::DEFAULT, "GET", "TRYAGAIN scripts can use keys that they do not declare"),
+            (deleted, "NOSUCH", "ERR Unknown Redis command"),
         ];
         for (user, name, want) in cases {
             let reply = eval(user, &format!("return redis.pcall('{name}', 'k')"));

@@ -25,9 +25,10 @@ use self::overhead::{Overhead, data_budget_bytes};
 use self::sample::Neighbours;
 use self::service::Pulse;
 use crate::admin::{
-    AuthBackoff, ClientUse, CoreQueries, NodeStats, ProcessUse, Thresholds, Timings,
+    ClientUse, CoreQueries, LoginDelays, NodeStats, ProcessUse, Thresholds, Timings,
 };
 use crate::clock::wall;
+use crate::denials::Denials;
 use crate::scripts::Scripts;
 use crate::storage::DiskUse;
 use crate::users::CurrentUsers;
@@ -90,7 +91,8 @@ pub(crate) struct Shared {
     thresholds: Thresholds,
     scripts: Scripts,
     users: CurrentUsers,
-    auth_backoff: AuthBackoff,
+    denials: Denials,
+    login_delays: LoginDelays,
     stop: Stop,
 }
 
@@ -105,7 +107,8 @@ impl Shared {
             users: CurrentUsers::new(config.password.as_ref()),
             config,
             stop: Stop::new(map.core_count()),
-            auth_backoff: AuthBackoff::default(),
+            denials: Denials::default(),
+            login_delays: LoginDelays::default(),
             core_queries: CoreQueries::new(map.core_count()),
             layouts: Layouts::new(map),
             has_peer: AtomicBool::new(false),
@@ -344,9 +347,14 @@ impl Shared {
         &self.users
     }
 
-    /// The rate limit on password guessing.
-    pub(crate) const fn auth_backoff(&self) -> &AuthBackoff {
-        &self.auth_backoff
+    /// The commands and logins that were denied.
+    pub(crate) const fn denials(&self) -> &Denials {
+        &self.denials
+    }
+
+    /// The delays for addresses that guess passwords.
+    pub(crate) const fn login_delays(&self) -> &LoginDelays {
+        &self.login_delays
     }
 
     /// The shutdown phase.

@@ -142,7 +142,7 @@ fn start_script_workers(shared: &Arc<Shared>) -> Result<(), Fatal> {
         let thread = std::thread::Builder::new().name(format!("script-{number}"));
         thread
             .stack_size(scripts::STACK_BYTES)
-            .spawn(move || node.scripts().work(number))
+            .spawn(move || node.scripts().work(number, node.users(), node.denials()))
             .map_err(|error| {
                 Fatal::failed("cannot start a thread for scripts", error.to_string(), "")
             })?;

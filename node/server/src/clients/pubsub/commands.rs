@@ -61,8 +61,7 @@ pub(in crate::clients) fn intercept(
     if obstacle(connection, spec, context.pubsub).is_none() {
         return execute(connection, spec, args, context);
     }
-    let args = args.iter().map(|&arg| arg.into()).collect();
-    connection.held = Some(Held { spec, args, is_listed: false });
+    connection.held = Some(Held::new(spec, args));
     true
 }
 

@@ -63,6 +63,10 @@ pub(super) struct Held {
 }
 
 impl Held {
+    pub(super) fn new(spec: &'static Spec, args: &[&[u8]]) -> Self {
+        Self { spec, args: args.iter().map(|&arg| arg.into()).collect(), is_listed: false }
+    }
+
     pub(super) fn args(&self) -> Vec<&[u8]> {
         self.args.iter().map(|arg| &**arg).collect()
     }
