@@ -26,7 +26,7 @@ use std::path::Path;
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
 pub use escape::{has_unprintable_input, one_line, printable, printable_json};
-pub use secret::read_secret;
+pub use secret::{read_secret, read_secrets};
 
 /// Maximum size of a file that is read as a whole.
 const FILE_BYTES_MAX: u64 = 16 << 20;

@@ -13,6 +13,29 @@ use crate::{Unusable, open, read, unreadable};
 /// # Errors
 /// The file cannot be read, its first line is empty, or others have needless access to it.
 pub fn read_secret(path: &Path) -> Result<Vec<u8>, Unusable> {
+    let text = read_private(path)?;
+    let line = text.split(is_line_end).next().unwrap_or_default();
+    if line.is_empty() {
+        return Err(Unusable::new("its first line is empty", "put the password there"));
+    }
+    Ok(line.to_vec())
+}
+
+/// Reads a secret from each line of a file that is not blank, without the blanks around it.
+///
+/// # Errors
+/// The file cannot be read, or others have needless access to it.
+pub fn read_secrets(path: &Path) -> Result<Vec<Vec<u8>>, Unusable> {
+    let text = read_private(path)?;
+    let lines = text.split(is_line_end).map(<[u8]>::trim_ascii);
+    Ok(lines.filter(|line| !line.is_empty()).map(<[u8]>::to_vec).collect())
+}
+
+const fn is_line_end(byte: &u8) -> bool {
+    matches!(byte, b'\n' | b'\r')
+}
+
+fn read_private(path: &Path) -> Result<Vec<u8>, Unusable> {
     let file = open(path)?;
     check_mode(&file, path)?;
     let text = read(&file, path)?;
@@ -20,11 +43,7 @@ pub fn read_secret(path: &Path) -> Result<Vec<u8>, Unusable> {
         let cause = "it is UTF-16 without a byte-order mark";
         return Err(Unusable::new(cause, "save it as UTF-8"));
     }
-    let line = text.split(|&byte| byte == b'\n' || byte == b'\r').next().unwrap_or_default();
-    if line.is_empty() {
-        return Err(Unusable::new("its first line is empty", "put the password there"));
-    }
-    Ok(line.to_vec())
+    Ok(text)
 }
 
 /// Checks the file's permissions. A user who can change its mode must keep it private.

@@ -14,4 +14,5 @@ pub mod membership;
 pub mod output;
 pub mod password;
 pub mod preflight;
+pub mod security;
 mod spelling;

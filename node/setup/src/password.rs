@@ -1,5 +1,5 @@
-//! The password, kept only as digests: one to recognise it, and one with which nodes prove to each
-//! other that they have it.
+//! The client password, which is kept only as digests, and the secrets by which nodes admit each
+//! other.
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -32,7 +32,86 @@ pub(crate) struct Login(pub(crate) Vec<u8>);
 #[derive(Clone, Default)]
 pub struct PeerKey([u8; 32]);
 
+/// The secrets with which nodes admit each other. A node proves the first and accepts all, so that
+/// the secret can be changed node by node.
+#[derive(Clone)]
+pub struct PeerSecrets {
+    keys: Vec<PeerKey>,
+    /// The secrets of `peer_secret_file`, which are also the passwords of the user `node`.
+    logins: Vec<Login>,
+    is_separate: bool,
+}
+
+impl PeerSecrets {
+    /// The line of `peer_secret_file` that stands for the key of a cluster without any password.
+    pub(crate) const NONE: &[u8] = b"none";
+
+    /// Without `peer_secret_file`, the client password is the secret.
+    pub(crate) fn of_password(password: Option<&Password>) -> Self {
+        let key = password.map(Password::peer_key).cloned().unwrap_or_default();
+        Self { keys: vec![key], logins: Vec::new(), is_separate: false }
+    }
+
+    /// The lines of `peer_secret_file`, of which there is at least one.
+    pub(crate) fn of_lines(lines: Vec<Vec<u8>>, password: Option<&Password>) -> Self {
+        let is_known_to_clients =
+            |line: &Vec<u8>| line == Self::NONE || password.is_some_and(|it| it.matches(line));
+        let key = |line: &Vec<u8>| match line.as_slice() {
+            Self::NONE => PeerKey::default(),
+            secret => PeerKey::of(secret),
+        };
+        Self {
+            keys: lines.iter().map(key).collect(),
+            is_separate: !lines.iter().any(is_known_to_clients),
+            logins: lines.into_iter().filter(|it| !is_known_to_clients(it)).map(Login).collect(),
+        }
+    }
+
+    /// Answers a challenge with the first secret.
+    pub fn prove(&self, challenge: &Challenge) -> Proof {
+        self.keys[0].prove(challenge)
+    }
+
+    /// Whether a proof was made with one of the secrets.
+    pub fn accepts(&self, proof: &Proof, challenge: &Challenge) -> bool {
+        self.keys.iter().any(|key| key.accepts(proof, challenge))
+    }
+
+    /// Whether `text` is a password of the user `node`.
+    pub fn admits(&self, text: &[u8]) -> bool {
+        self.has_sha256(&Hash::hash(text))
+    }
+
+    /// Whether a password of the user `node` has this hash. The time taken says nothing about them.
+    pub fn has_sha256(&self, hash: &[u8; 32]) -> bool {
+        let difference = |login: &Login| {
+            Hash::hash(&login.0).iter().zip(hash).fold(0, |sum, (a, b)| black_box(sum | (a ^ b)))
+        };
+        self.logins.iter().fold(false, |found, login| found | (difference(login) == 0))
+    }
+
+    /// Whether nodes admit each other only by secrets that are not the client password.
+    pub const fn is_separate(&self) -> bool {
+        self.is_separate
+    }
+
+    /// The passwords of the user `node`.
+    pub(crate) fn logins(&self) -> &[Login] {
+        &self.logins
+    }
+}
+
+impl fmt::Debug for PeerSecrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PeerSecrets(hidden)")
+    }
+}
+
 impl PeerKey {
+    fn of(secret: &[u8]) -> Self {
+        Self(Hash::hash(&[b"coracle peers ", secret].concat()))
+    }
+
     /// Answers a challenge with its HMAC (RFC 2104).
     pub fn prove(&self, challenge: &Challenge) -> Proof {
         HMAC::mac(challenge, self.0)
@@ -49,8 +128,7 @@ impl Password {
     pub fn new(text: &[u8]) -> Self {
         let keys = [RandomState::new(), RandomState::new()];
         let digest = digest(&keys, text);
-        let peer_key = PeerKey(Hash::hash(&[b"coracle peers ", text].concat()));
-        Self { keys, digest, hashes: vec![PasswordHash::of(text)], peer_key }
+        Self { keys, digest, hashes: vec![PasswordHash::of(text)], peer_key: PeerKey::of(text) }
     }
 
     /// The passwords of the user `default`, until users are stored.
@@ -112,6 +190,26 @@ mod tests {
         assert!(!key(b"Secret").accepts(&proof, &[1; 16]));
         assert!(!PeerKey::default().accepts(&proof, &[1; 16]));
         assert_ne!(proof, key(b"Secret").prove(&[1; 16]));
+    }
+
+    /// Neighbouring steps of a rotation accept each other; the first and the last do not.
+    #[test]
+    fn secrets_change_in_three_steps() {
+        for password in [Some(Password::new(b"old")), None] {
+            let old = if password.is_some() { "old" } else { "none" };
+            let of = |lines: &[&str]| {
+                let lines = lines.iter().map(|line| line.as_bytes().to_vec()).collect();
+                PeerSecrets::of_lines(lines, password.as_ref())
+            };
+            let first = PeerSecrets::of_password(password.as_ref());
+            let steps = [first, of(&[old, "new"]), of(&["new", old]), of(&["new"])];
+            let admits = |a: usize, b: usize| steps[a].accepts(&steps[b].prove(&[1; 16]), &[1; 16]);
+            assert!((0..3).all(|step| admits(step, step + 1) && admits(step + 1, step)), "{old}");
+            assert!(!admits(0, 3) && !admits(3, 0), "{old}");
+            assert_eq!(steps.each_ref().map(PeerSecrets::is_separate), [false, false, false, true]);
+            assert_eq!(steps.each_ref().map(|it| it.admits(b"new")), [false, true, true, true]);
+            assert!(steps.iter().all(|it| !it.admits(old.as_bytes())), "clients are no nodes");
+        }
     }
 
     /// Nodes of other versions know each other by these bytes.

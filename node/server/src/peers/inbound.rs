@@ -151,7 +151,7 @@ impl Peers {
                 }
                 (Stage::Connected, Incoming::Hello(hello)) => self.challenge(index, hello, context),
                 (Stage::Claimed(hello, challenge), Incoming::Proof(proof)) => {
-                    if !context.shared.peer_key().accepts(&proof, &challenge) {
+                    if !context.shared.peer_secrets().accepts(&proof, &challenge) {
                         let text = "the password (`requirepass_file`) is not ours";
                         self.refuse(index, text, context);
                     } else if hello.version >= PROTOCOL_GREETS {

@@ -162,7 +162,7 @@ impl Peers {
                         self.disconnect(index, &text, context);
                         return Ok(());
                     }
-                    let proof = context.shared.peer_key().prove(&challenge);
+                    let proof = context.shared.peer_secrets().prove(&challenge);
                     self.out_links.prove(index, &proof, &self.map);
                     context.core.handle(Input::PeerVersion { to, version });
                 }

@@ -19,7 +19,7 @@ use coracle_engine::{
 use coracle_raft::{GroupId, NodeId};
 use coracle_setup::config::Config;
 use coracle_setup::logging::DroppedLines;
-use coracle_setup::password::{Password, PeerKey};
+use coracle_setup::password::PeerSecrets;
 
 use self::overhead::{Overhead, data_budget_bytes};
 use self::sample::Neighbours;
@@ -149,9 +149,9 @@ impl Shared {
         self.config.id
     }
 
-    /// The key with which peers prove that they belong to the cluster.
-    pub(crate) fn peer_key(&self) -> PeerKey {
-        self.config().password.as_ref().map(Password::peer_key).cloned().unwrap_or_default()
+    /// The secrets with which peers prove that they belong to the cluster.
+    pub(crate) fn peer_secrets(&self) -> Arc<PeerSecrets> {
+        Arc::clone(&self.config.security.current().peer_secrets)
     }
 
     pub(crate) const fn cluster_id(&self) -> u128 {

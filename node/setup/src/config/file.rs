@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer};
 use toml::de::DeTable;
 
 use super::size::ByteSize;
+use super::tls::TlsTable;
 use crate::data_dir::Hex;
 use crate::fatal::Fatal;
 use crate::logging::LogFormat;
@@ -35,6 +36,7 @@ pub(super) struct File {
     pub(super) bind: Option<Vec<std::net::IpAddr>>,
     pub(super) admin_port: Option<u16>,
     pub(super) requirepass_file: Option<PathBuf>,
+    pub(super) peer_secret_file: Option<PathBuf>,
     pub(super) allow_insecure: Option<bool>,
     pub(super) allow_founding: Option<bool>,
     pub(super) maxclients: Option<u32>,
@@ -52,6 +54,8 @@ pub(super) struct File {
     pub(super) maxdisk: Option<ByteSize>,
     pub(super) log: Option<String>,
     pub(super) log_format: Option<LogFormat>,
+    #[serde(default)]
+    pub(super) tls: TlsTable,
     #[serde(default)]
     pub(super) wal: FileWal,
     #[serde(default)]
@@ -162,6 +166,7 @@ fn did_you_mean(text: &str, span: &Range<usize>) -> Option<String> {
 /// The keys of the table with this name; `None` if [`File`] has no such table.
 pub(super) fn keys_of_table(name: &str) -> Option<&'static [&'static str]> {
     match name {
+        "tls" => Some(keys_of::<TlsTable>()),
         "wal" => Some(keys_of::<FileWal>()),
         "checkpoint" => Some(keys_of::<FileCheckpoint>()),
         "raft" => Some(keys_of::<FileRaft>()),

@@ -9,6 +9,7 @@ use coracle_control::Role;
 
 use super::file::{FileNode, FollowerReads};
 use super::size::ByteSize;
+use super::tls::TlsTable;
 use crate::data_dir::Hex;
 use crate::logging::LogFormat;
 
@@ -82,6 +83,12 @@ pub struct Flags {
     /// File that holds the client password
     #[arg(long, env = "CORACLE_REQUIREPASS_FILE", value_name = "FILE")]
     pub(super) requirepass_file: Option<PathBuf>,
+    /// File with the secret by which nodes admit each other; a second line is accepted too
+    /// [default: the client password]
+    #[arg(long, env = "CORACLE_PEER_SECRET_FILE", value_name = "FILE")]
+    pub(super) peer_secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) tls: TlsTable,
     /// Listen on other than loopback addresses without a password (insecure)
     #[arg(
         long,

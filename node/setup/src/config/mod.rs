@@ -10,7 +10,10 @@ mod flags;
 mod listed;
 mod memory;
 mod resolve;
+pub(crate) mod security;
 mod size;
+mod sources;
+mod tls;
 
 use std::ffi::OsString;
 use std::fmt;
@@ -31,6 +34,7 @@ use crate::data_dir::{self, Identity};
 use crate::fatal::Fatal;
 use crate::logging::{self, LogFormat};
 use crate::password::{Login, Password};
+use crate::security::LiveSecurity;
 
 pub use environment::{ignore_service_links, is_service_link, misspelt};
 use file::File;
@@ -41,6 +45,7 @@ pub use listed::has_first_nodes;
 pub(crate) use memory::cgroup_limit_bytes;
 use resolve::resolve;
 pub use size::ByteSize;
+pub use tls::{PeerTls, Requirement};
 
 /// Upper limit of `slowlog_max_len`.
 pub const SLOWLOG_LEN_MAX: u32 = 10_000;
@@ -206,6 +211,8 @@ pub struct Config {
     pub admin_port: Option<u16>,
     /// The client password, if there is one.
     pub password: Option<Password>,
+    /// TLS and the peer secrets, which can change while the node runs.
+    pub security: LiveSecurity,
     /// Whether other than loopback addresses may be used without a password. Default: false.
     pub allow_insecure: bool,
     /// Whether the node may found a new cluster on an empty directory. Default: true.

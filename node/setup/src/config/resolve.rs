@@ -12,136 +12,16 @@ use coracle_raft::NodeId;
 use super::file::{File, FileNode, FollowerReads};
 use super::listed::{BUCKETS_DEFAULT, Listed, shards_default};
 use super::memory::{cgroup_limit_bytes, default_bytes};
+use super::security::SecuritySource;
+use super::sources::{Resolver, word};
 use super::{
-    ByteSize, CheckpointConfig, Config, Flags, Origin, RaftConfig, ScriptConfig, Setting,
-    WalConfig, addresses, in_range, read_password,
+    ByteSize, CheckpointConfig, Config, Flags, RaftConfig, ScriptConfig, WalConfig, addresses,
 };
 use crate::data_dir::{Hex, Identity};
 use crate::fatal::Fatal;
 use crate::logging::LogFormat;
-use crate::password::{Login, Password};
-
-/// Merges the sources setting by setting.
-struct Resolver<'a> {
-    from_environment: &'a dyn Fn(&str) -> bool,
-    settings: Vec<Setting>,
-    warnings: Vec<String>,
-}
-
-impl Resolver<'_> {
-    /// The first value there is. `flag_name` is the flag's field name in [`Flags`].
-    fn pick<T>(
-        &mut self,
-        key: &'static str,
-        flag_name: &str,
-        flag: Option<T>,
-        file: Option<T>,
-        default: Option<T>,
-        show: impl Fn(&T) -> String,
-    ) -> Result<T, Fatal> {
-        let (value, origin) = if let Some(value) = flag {
-            let environment = (self.from_environment)(flag_name);
-            (value, if environment { Origin::Environment } else { Origin::Flag })
-        } else if let Some(value) = file {
-            (value, Origin::File)
-        } else if let Some(value) = default {
-            (value, Origin::Default)
-        } else {
-            return Err(Fatal::usage(
-                format!("`{key}` is not set"),
-                "a node cannot start without it",
-                format!(
-                    "set `{key}` in the configuration file, or --{0}, or CORACLE_{1}",
-                    if key == "nodes" { "node".to_owned() } else { key.replace('_', "-") },
-                    key.to_uppercase()
-                ),
-            ));
-        };
-        self.settings.push(Setting { key, value: show(&value), origin });
-        Ok(value)
-    }
-
-    /// A count with two names, each with its flag and its value in the file. Returns it if it is
-    /// set, and the value that applies: otherwise that of the data directory, or the default.
-    fn count<T: Copy + PartialEq + std::fmt::Display>(
-        &mut self,
-        [new, old]: [(&'static str, Option<T>, Option<T>); 2],
-        stored: Option<T>,
-        default: T,
-    ) -> Result<(Option<T>, T), Fatal> {
-        let mut given = [new.1.zip(old.1), new.2.zip(old.2)].into_iter().flatten();
-        if let Some((one, other)) = given.find(|(one, other)| one != other) {
-            return Err(Fatal::usage(
-                format!("`{}` is {one}, but `{}` is {other}", new.0, old.0),
-                "they are two names of the same setting",
-                format!("set only `{}`", new.0),
-            ));
-        }
-        let (flag, file) = (new.1.or(old.1), new.2.or(old.2));
-        let flag_name = if new.1.is_some() { new.0 } else { old.0 };
-        for key in [new.0, old.0] {
-            if let (None, Some(value)) = (flag.or(file), stored) {
-                let (value, origin) = (value.to_string(), Origin::Directory);
-                self.settings.push(Setting { key, value, origin });
-            } else {
-                self.pick(key, flag_name, flag, file, Some(default), T::to_string)?;
-            }
-        }
-        Ok((flag.or(file), flag.or(file).or(stored).unwrap_or(default)))
-    }
-
-    /// Warns that `shards` does not mean what it says, once for each source that has it.
-    fn warn_of_shards(&mut self, is_flag: bool, is_in_file: bool) {
-        let flag = match (self.from_environment)("shards") {
-            true => ["CORACLE_SHARDS", "CORACLE_BUCKET_COUNT", "CORACLE_SHARD_COUNT"],
-            false => ["--shards", "--bucket-count", "--shard-count"],
-        };
-        let file = ["`shards`", "`bucket_count`", "`shard_count`"];
-        for [old, buckets, shards] in
-            is_flag.then_some(flag).into_iter().chain(is_in_file.then_some(file))
-        {
-            self.warnings.push(format!(
-                "{old} sets the number of buckets, not of shards; write {buckets} for buckets, or \
-                 {shards} for shards"
-            ));
-        }
-    }
-
-    /// The client password: its file by flag, environment or configuration file, or the text in
-    /// `CORACLE_REQUIREPASS`. Never on the command line, where every user of the machine sees it.
-    fn password(
-        &mut self,
-        flag: Option<PathBuf>,
-        file: Option<PathBuf>,
-        text: Option<OsString>,
-    ) -> Result<Option<Login>, Fatal> {
-        let chosen = match (flag, text, file) {
-            (Some(path), _, _) => {
-                let environment = (self.from_environment)("requirepass_file");
-                let origin = if environment { Origin::Environment } else { Origin::Flag };
-                Some((read_password(&path)?, origin))
-            }
-            (None, Some(text), _) => Some((text.into_encoded_bytes(), Origin::Environment)),
-            (None, None, Some(path)) => Some((read_password(&path)?, Origin::File)),
-            (None, None, None) => None,
-        };
-        let origin = chosen.as_ref().map_or(Origin::Default, |&(_, origin)| origin);
-        let shown = if chosen.is_some() { "(hidden)" } else { "(none)" };
-        self.settings.push(Setting { key: "requirepass", value: shown.to_owned(), origin });
-        if chosen.as_ref().is_some_and(|(text, _)| text.last().is_some_and(u8::is_ascii_whitespace))
-        {
-            let warning =
-                "the password ends with a blank or a line end, which clients must send too";
-            self.warnings.push(warning.to_owned());
-        }
-        chosen
-            .map(|(text, _)| {
-                in_range("the length of the password", text.len() as u64, 1, 512)?;
-                Ok(Login(text))
-            })
-            .transpose()
-    }
-}
+use crate::password::Password;
+use crate::security::LiveSecurity;
 
 pub(super) fn resolve(
     flags: Flags,
@@ -183,6 +63,10 @@ pub(super) fn resolve(
     let admin_port = r.pick(key, key, flag, file.admin_port, Some(0), u16::to_string)?;
     let secret = environment("CORACLE_REQUIREPASS");
     let login = r.password(flags.requirepass_file, file.requirepass_file, secret)?;
+    let password = login.as_ref().map(|login| Password::new(&login.0));
+    let source = SecuritySource::new(flags.config, flags.peer_secret_file, flags.tls);
+    let settings = source.resolve(&mut r, file.peer_secret_file, file.tls)?;
+    let security = LiveSecurity::load(source, settings, password.clone(), &mut r.warnings)?;
     let allow_insecure = r.pick(
         "allow_insecure",
         "allow_insecure",
@@ -429,7 +313,8 @@ pub(super) fn resolve(
         cores: cpus,
         bind,
         admin_port: (admin_port != 0).then_some(admin_port),
-        password: login.as_ref().map(|login| Password::new(&login.0)),
+        password,
+        security,
         login,
         allow_insecure,
         allow_founding,
@@ -471,11 +356,6 @@ fn node_info(node: FileNode) -> Result<NodeInfo, Fatal> {
 
 fn zone_name(text: &str) -> Option<String> {
     Some(text.trim().to_owned()).filter(|name| !name.is_empty())
-}
-
-/// One of a few choices, as the file spells it.
-fn word(choice: &impl std::fmt::Debug) -> String {
-    format!("\"{choice:?}\"").to_lowercase()
 }
 
 fn show_nodes(nodes: &[FileNode]) -> String {

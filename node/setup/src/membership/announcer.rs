@@ -14,7 +14,7 @@ use super::join::describe;
 use crate::config::{Config, has_first_nodes};
 use crate::fatal::{Exit, Fatal};
 
-/// Pause after a refusal. Frequent wrong passwords would lock out the clients of this machine.
+/// Pause after a refusal. Frequent wrong passwords would slow down the logins of this machine.
 const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 
 /// Keeps this node's entry in the configuration up to date. It blocks, so it needs a thread of its

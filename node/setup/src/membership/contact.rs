@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use coracle_control::{Change, Configuration};
 use coracle_engine::{NodeInfo, Reply};
 use coracle_net::resp::{ReplyReader, encode_request};
+use coracle_tls::Stream;
 
-use crate::config::Config;
+use crate::config::{Config, PeerTls};
 use crate::error_kind::ErrorKind;
 use crate::fatal::{Exit, Fatal};
-use crate::password::Login;
+use crate::password::{Login, PeerSecrets};
+use crate::security::{LiveSecurity, Security, TLS_REQUIRED};
 
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A healthy node gives up a command sooner.
@@ -20,6 +22,7 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 /// How long a node waits for its cluster, whose nodes may be starting too.
 const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const SAME_TLS: &str = "give this node a certificate, and the `tls` settings of the others";
 
 /// The failure of a request to another node.
 #[derive(Debug)]
@@ -30,16 +33,17 @@ pub(super) enum Failure {
     Lasting(Fatal),
 }
 
-/// The cluster name and the password with which to connect to other nodes.
+/// The cluster name and the credentials with which to connect to other nodes.
 #[derive(Debug)]
 pub(super) struct Contacts {
     cluster: String,
     login: Option<Login>,
+    security: LiveSecurity,
 }
 
 /// A connection to a node of this cluster.
 pub(super) struct Contact {
-    stream: TcpStream,
+    stream: Stream,
     replies: ReplyReader,
     /// Its reply to `INFO`.
     info: String,
@@ -71,7 +75,8 @@ pub(super) fn endpoint(node: &NodeInfo) -> String {
 impl Contacts {
     /// Takes the text of the password out of `config`.
     pub(super) fn new(config: &mut Config) -> Self {
-        Self { cluster: config.cluster.clone(), login: config.login.take() }
+        let security = config.security.clone();
+        Self { cluster: config.cluster.clone(), login: config.login.take(), security }
     }
 
     /// Retries [`Self::ask_any`] for up to [`PATIENCE`].
@@ -119,30 +124,12 @@ impl Contacts {
         Err(lasting.unwrap_or_else(|| Failure::Passing(causes.join("; "))))
     }
 
-    /// Connects to a node, and checks that it has this cluster's name and password.
+    /// Connects to a node, and checks that it has this cluster's name and secret.
     pub(super) fn connect(&self, endpoint: &str) -> Result<Contact, Failure> {
-        let mut stream = Err(io::Error::other("the name has no address"));
-        for address in endpoint.to_socket_addrs()? {
-            stream = stream.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_MAX));
-        }
-        let stream = stream?;
-        stream.set_read_timeout(Some(REPLY_MAX))?;
-        stream.set_write_timeout(Some(REPLY_MAX))?;
-        let replies = ReplyReader::new(REPLY_BYTES_MAX);
+        let security = self.security.current();
+        let (stream, replies) = (dial(endpoint, &security)?, ReplyReader::new(REPLY_BYTES_MAX));
         let mut contact = Contact { stream, replies, info: String::new() };
-        let greeting: &[&[u8]] = match &self.login {
-            Some(login) => &[b"AUTH", &login.0],
-            None => &[b"PING"],
-        };
-        if let Reply::Error(text) = contact.exchange(greeting)? {
-            let kind = ErrorKind::of(&text);
-            if !kind.needs_password() && kind != ErrorKind::UnexpectedPassword {
-                return Err(Failure::Passing(text));
-            }
-            let what = format!("the node at {endpoint} has another password than this one");
-            let fix = "give all nodes the same one (requirepass_file)";
-            return Err(Fatal::failed(what, text, fix).into());
-        }
+        self.log_in(&mut contact, endpoint, &security.peer_secrets)?;
         if let Reply::Bulk(info) = contact.call(&[b"INFO"])? {
             contact.info = String::from_utf8_lossy(&info).into_owned();
         }
@@ -153,6 +140,78 @@ impl Contacts {
         };
         let what = format!("the node at {endpoint} belongs to another cluster");
         Err(Fatal::new(Exit::WrongIdentity, what, cause, "correct `cluster` or `join`").into())
+    }
+
+    /// Logs in as the user `node`. The other node may be a step behind in a change of the secret,
+    /// so each secret is tried, and the client password as long as that is one.
+    fn log_in(
+        &self,
+        contact: &mut Contact,
+        endpoint: &str,
+        secrets: &PeerSecrets,
+    ) -> Result<(), Failure> {
+        let mut greetings: Vec<Vec<&[u8]>> =
+            secrets.logins().iter().map(|it| vec![&b"AUTH"[..], b"node", &it.0]).collect();
+        if !secrets.is_separate() {
+            greetings.push(self.login.as_ref().map_or(vec![b"PING"], |it| vec![b"AUTH", &it.0]));
+        }
+        let mut refusal = String::new();
+        for greeting in greetings {
+            let Reply::Error(text) = contact.exchange(&greeting)? else { return Ok(()) };
+            let kind = ErrorKind::of(&text);
+            if text.starts_with(TLS_REQUIRED) {
+                let what = format!("the node at {endpoint} requires TLS");
+                return Err(Fatal::failed(what, "this one dials without", SAME_TLS).into());
+            } else if !kind.needs_password() && kind != ErrorKind::UnexpectedPassword {
+                return Err(Failure::Passing(text));
+            }
+            refusal = text;
+        }
+        let (what, fix) = match secrets.logins() {
+            [] => {
+                ("password", "give all nodes the same one (requirepass_file, or peer_secret_file)")
+            }
+            _ => ("peer secret", "give all nodes the same one (peer_secret_file)"),
+        };
+        let what = format!("the node at {endpoint} has another {what} than this one");
+        Err(Fatal::failed(what, refusal, fix).into())
+    }
+
+    /// Checks that the node of `contact` would admit the peer links of this one, which its password
+    /// alone does not show.
+    pub(super) fn check_admission(&self, contact: &Contact) -> Result<(), Fatal> {
+        let security = self.security.current();
+        let what = "the cluster would not admit this node";
+        if contact.info("coracle_peer_secret") == Some("separate")
+            && security.peer_secrets.logins().is_empty()
+        {
+            let cause = "its nodes have a secret of their own, and a client's password is none";
+            return Err(Fatal::failed(what, cause, "give this node their `peer_secret_file`"));
+        }
+        let fits = match contact.info("tls_peers") {
+            Some("required") => security.peers >= PeerTls::Dial,
+            Some("dial") => security.peers >= PeerTls::Accept,
+            _ => true,
+        };
+        if fits { Ok(()) } else { Err(Fatal::failed(what, "its nodes use TLS", SAME_TLS)) }
+    }
+}
+
+/// Connects to the plain port of a node, with TLS if this node expects that of all others.
+fn dial(endpoint: &str, security: &Security) -> io::Result<Stream> {
+    let mut socket = Err(io::Error::other("the name has no address"));
+    for address in endpoint.to_socket_addrs()? {
+        socket = socket.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_MAX));
+    }
+    let socket = socket?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(REPLY_MAX))?;
+    socket.set_write_timeout(Some(REPLY_MAX))?;
+    let host = endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host);
+    match (security.dials_with(), &security.as_client) {
+        (Some(peers), _) => peers.connect(socket),
+        (None, Some(connector)) => connector.connect(socket, host),
+        (None, None) => Ok(socket.into()),
     }
 }
 

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use coracle_net::frame::{self, Challenge, Decoder, FrameBuf, Greeting, Incoming, PROTOCOL};
 use coracle_net::peers::Start;
 use coracle_raft::NodeId;
+use coracle_tls::{Stream, is_handshake};
 use rustix::rand::{GetRandomFlags, getrandom};
 
 use crate::config::Config;
 use crate::data_dir::Identity;
 use crate::fatal::{Exit, Fatal};
-use crate::password::Password;
 use crate::preflight::{self, PORTS_MAX, explain_bind};
 
 /// Most ticks between two attempts to dial a node.
@@ -84,13 +84,19 @@ fn listen(config: &Config) -> Result<Option<FormerPeer>, Fatal> {
     Ok(None)
 }
 
-/// Answers a caller until it has proven that it is of a cluster with this name and password.
-fn shake_hands(mut stream: TcpStream, config: &Config) -> io::Result<Option<FormerPeer>> {
-    let end = Instant::now() + HANDSHAKE_MAX;
-    stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(HANDSHAKE_MAX))?;
+/// Answers a caller until it has proven that it is of a cluster with this name and secret.
+fn shake_hands(socket: TcpStream, config: &Config) -> io::Result<Option<FormerPeer>> {
+    let (end, security) = (Instant::now() + HANDSHAKE_MAX, config.security.current());
+    socket.set_nonblocking(false)?;
+    socket.set_read_timeout(Some(HANDSHAKE_MAX))?;
+    let mut first = [0];
+    socket.peek(&mut first)?;
+    let mut stream = match &security.for_peers {
+        Some(peers) if is_handshake(&first) => peers.accept(socket)?,
+        _ => Stream::from(socket),
+    };
     let (mut decoder, mut buffer) = (Decoder::new(), [0; 4096]);
-    let mut next = |stream: &mut TcpStream| loop {
+    let mut next = |stream: &mut Stream| loop {
         if let Some(frame) = decoder.next().map_err(io::Error::other)? {
             return Ok(frame);
         }
@@ -111,10 +117,9 @@ fn shake_hands(mut stream: TcpStream, config: &Config) -> io::Result<Option<Form
     frame::encode_challenge(&challenge, &mut answer);
     answer.take_parts().try_for_each(|part| stream.write_all(part.bytes()))?;
     let Incoming::Proof(proof) = next(&mut stream)? else { return Ok(None) };
-    let key = config.password.as_ref().map(Password::peer_key).cloned().unwrap_or_default();
     let start = match next(&mut stream) {
         Ok(Incoming::Provenance(provenance)) => provenance.start,
         _ => None,
     };
-    Ok(key.accepts(&proof, &challenge).then_some((hello.from.node, start)))
+    Ok(security.peer_secrets.accepts(&proof, &challenge).then_some((hello.from.node, start)))
 }

@@ -27,6 +27,7 @@ pub(super) fn fetch(
         return Ok(None);
     }
     let ask = |contact: &mut Contact| {
+        contacts.check_admission(contact)?;
         let followed = if joins { Some(contact.configuration()?) } else { contact.followed()? };
         Ok((contact.number("coracle_groups"), followed))
     };

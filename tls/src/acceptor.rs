@@ -1,0 +1,63 @@
+//! The server's side of handshakes.
+
+use std::sync::Arc;
+
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{ServerConfig, SupportedProtocolVersion};
+
+use crate::files::{Authorities, Identity};
+use crate::provider::provider;
+
+/// The certificate that a server shows, and which clients it accepts.
+#[derive(Clone, Debug)]
+pub struct Acceptor(Arc<ServerConfig>);
+
+/// Whether clients are asked for a certificate, and who must have signed it.
+#[derive(Clone, Copy, Debug)]
+pub enum ClientCertificates<'a> {
+    /// They are not asked.
+    Ignored,
+    /// A client may show none.
+    Optional(&'a Authorities),
+    /// Every client needs one.
+    Required(&'a Authorities),
+}
+
+impl Acceptor {
+    /// A server for clients, with TLS 1.2 and 1.3.
+    pub fn new(identity: &Identity, clients: ClientCertificates<'_>) -> Self {
+        let signed_by = |authorities: &Authorities| {
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities.roots), provider())
+        };
+        let verifier = match clients {
+            ClientCertificates::Ignored => Ok(WebPkiClientVerifier::no_client_auth()),
+            ClientCertificates::Optional(by) => signed_by(by).allow_unauthenticated().build(),
+            ClientCertificates::Required(by) => signed_by(by).build(),
+        };
+        let verifier = verifier.expect("a file of authorities has at least one");
+        Self::with_verifier(identity, verifier, rustls::DEFAULT_VERSIONS)
+    }
+
+    pub(crate) fn with_verifier(
+        identity: &Identity,
+        verifier: Arc<dyn ClientCertVerifier>,
+        versions: &[&'static SupportedProtocolVersion],
+    ) -> Self {
+        let mut config = ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(versions)
+            .expect("the provider has suites for both versions")
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(identity.resolver());
+        config.ignore_client_order = true;
+        // Without resumption, every connection is checked against the files that are in use.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Self(Arc::new(config))
+    }
+
+    /// The configuration for the library.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.0)
+    }
+}
