@@ -10,6 +10,7 @@
 //! Not here: consensus (`raft`), data (`engine`), bytes on disk (`wal`) and on the wire (`net`).
 
 mod backup;
+mod cert;
 mod cli;
 mod client;
 mod ctl;
@@ -54,6 +55,8 @@ enum Command {
     Import(backup::import::ImportArgs),
     /// Write a dump for Redis or Valkey
     Export(backup::export::ExportArgs),
+    /// Make certificates for TLS
+    Cert(cert::CertArgs),
     /// Start a cluster on this machine to try things out; thrown away at the end
     Demo(demo::DemoArgs),
     /// Measure a cluster under load, check that it loses no write, or compare two runs
@@ -148,6 +151,7 @@ pub fn run() -> ExitCode {
         Command::Restore(args) => backup::restore::run(args).map(|()| ExitCode::SUCCESS),
         Command::Import(args) => backup::import::run(&args),
         Command::Export(args) => backup::export::run(&args),
+        Command::Cert(args) => cert::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Demo(args) => demo::run(args),
         Command::Load => Ok(run_load(Vec::new())),
     };

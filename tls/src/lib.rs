@@ -13,6 +13,7 @@ mod acceptor;
 mod connector;
 mod explain;
 mod files;
+pub mod issue;
 mod peers;
 mod provider;
 mod session;
