@@ -1,13 +1,16 @@
 """Executes each write exactly once. Needs redis-py 8. Use one Client per thread."""
 
 import os
+import ssl
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
 import redis
 
 PASSING = {"TRYAGAIN", "CLUSTERDOWN", "SESSIONFULL", "UNCERTAIN"}
+REFUSALS = {"OOM", "NOPERM"}
 # In a transaction, these would let its commands run outside the session.
 RESERVED = {"MULTI", "EXEC", "DISCARD", "WATCH", "UNWATCH", "RESET", "QUIT", "KV.ONCE"}
 # A retry could lose an element or repeat a message. In a transaction nothing blocks.
@@ -62,11 +65,31 @@ def _first_key(command: tuple[Any, ...]) -> Any:
     return command[at]
 
 
+def _connection(node: tuple[str, int] | str, options: dict[str, Any]) -> Any:
+    if isinstance(node, str):
+        options = {**options, **redis.connection.parse_url(node)}
+    else:
+        options = {**options, "host": node[0], "port": node[1]}
+    kind = options.pop("connection_class", redis.Connection)
+    # Whoever names a certificate expects TLS.
+    if options.pop("ssl", False) or any(name.startswith("ssl_") for name in options):
+        kind = redis.SSLConnection
+    return kind(**options)
+
+
+def _is_about_certificates(error: Exception) -> bool:
+    """Whether one side has refused the other's certificate, which a retry would not change."""
+    cause = error.__context__
+    is_alert = isinstance(cause, ssl.SSLError) and "ALERT" in str(cause)
+    return is_alert or isinstance(cause, ssl.SSLCertVerificationError)
+
+
 class Client:
-    def __init__(self, nodes: list[tuple[str, int]], timeout: float = 30, **options: Any):
-        """Takes the hosts and plain ports of the nodes, and options of `redis.Connection`."""
+    def __init__(self, nodes: Sequence[tuple[str, int] | str], timeout: float = 30, **options: Any):
+        """Takes the plain ports of the nodes, as (host, port) or URL, and options of
+        `redis.Connection`. `rediss://`, `ssl=True` or any option `ssl_...` turns on TLS."""
         options = {"socket_timeout": 2, "socket_connect_timeout": 2, **options}
-        self.nodes: list[Any] = [redis.Connection(host, port, **options) for host, port in nodes]
+        self.nodes: list[Any] = [_connection(node, options) for node in nodes]
         self.timeout, self.id, self.number, self.renew_at = timeout, 0, 0, 0.0
         self.pid = os.getpid()
 
@@ -114,7 +137,7 @@ class Client:
         self.id, self.number = self._send([("KV.SESSION",)], deadline), 0
 
     def _send(self, commands: list[Any], deadline: float, writes: bool = False) -> Any:
-        in_doubt = False
+        in_doubt, untrusted = False, set()
         while True:
             node, sent = self.nodes[0], False
             request = node.pack_commands(commands)
@@ -132,8 +155,11 @@ class Client:
                 if code in ("SESSIONEXPIRED", "SESSIONUNKNOWN"):
                     self.id = 0
                     raise (SessionLost if in_doubt else Unavailable)(error) from error
+                if _is_about_certificates(error):  # One such node only counts as down.
+                    untrusted.add(node)
+                    lost = in_doubt or len(untrusted) < len(self.nodes)
                 # A refusal says nothing about an earlier attempt.
-                if not (lost or code in PASSING or (in_doubt and (code == "OOM" or not sent))):
+                if not (lost or code in PASSING or (in_doubt and (code in REFUSALS or not sent))):
                     raise
                 if time.monotonic() >= deadline:
                     raise (Uncertain if in_doubt else Unavailable)(error) from error

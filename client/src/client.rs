@@ -36,7 +36,8 @@ pub struct Client {
 
 impl Client {
     /// Connects with the default [`Options`]. An address is `host:port` or a URL such as
-    /// `redis://:PASSWORD@host:port`. One node that answers is enough.
+    /// `redis://USER:PASSWORD@host:port`, in which `USER` may be empty. One node that answers is
+    /// enough. Nodes that the client discovers get the same login, and TLS after `rediss://`.
     pub async fn connect(addresses: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, Error> {
         Self::connect_with(addresses, Options::default()).await
     }
@@ -46,8 +47,23 @@ impl Client {
         addresses: impl IntoIterator<Item: AsRef<str>>,
         options: Options,
     ) -> Result<Self, Error> {
+        Self::start(Router::new(addresses)?, options).await
+    }
+
+    /// As [`Client::connect_with`], with TLS on every connection. A node's certificate must name
+    /// the host that is given here, and the one that the cluster announces.
+    #[cfg(feature = "tls")]
+    pub async fn connect_with_tls(
+        addresses: impl IntoIterator<Item: AsRef<str>>,
+        options: Options,
+        tls: crate::tls::Tls,
+    ) -> Result<Self, Error> {
+        Self::start(Router::with_tls(addresses, tls)?, options).await
+    }
+
+    async fn start(router: Router, options: Options) -> Result<Self, Error> {
         options.validate()?;
-        let shared = Arc::new(Shared::new(options.clone(), Router::new(addresses)?));
+        let shared = Arc::new(Shared::new(options.clone(), router));
         let mut call = Call::new(&shared);
         let greeting = async {
             if options.discover {

@@ -9,11 +9,15 @@ pub enum Error {
     /// Nothing was sent: an address, an option or the command cannot be used. Correct it.
     #[error("{0}")]
     Invalid(String),
-    /// Not executed: the password is missing or wrong.
-    #[error("access denied ({0}); give the right password, as in redis://:PASSWORD@host:port")]
+    /// Not executed: the user or the password is missing or wrong.
+    #[error("access denied ({0}); give the right password, as in redis://USER:PASSWORD@host:port")]
     Denied(String),
+    /// Not executed: TLS has failed with each of the given nodes, or they require it. The text
+    /// names the cause and the fix.
+    #[error("no secure connection to {0}")]
+    Tls(String),
     /// Nothing was changed: the cluster answered with this error, such as "not an integer".
-    /// Correct the command or the data.
+    /// Correct the command or the data, or after `NOPERM` the rights of the user.
     #[error("the command failed and changed nothing: {0}")]
     Rejected(String),
     /// Not executed: memory or disk is full. Delete keys or add room, then call again.
@@ -64,6 +68,7 @@ impl Error {
         match self {
             Self::Invalid(_)
             | Self::Denied(_)
+            | Self::Tls(_)
             | Self::Rejected(_)
             | Self::Full(_)
             | Self::Unavailable(_)
@@ -74,6 +79,22 @@ impl Error {
             | Self::Conversion { .. } => false,
         }
     }
+}
+
+/// The fix for a failure of TLS that a new attempt would meet again. `redis` passes on only the
+/// texts of `rustls`.
+pub(crate) fn tls_fix(error: &str) -> Option<&'static str> {
+    const FIXES: [(&str, &str); 8] = [
+        ("requires TLS", "write rediss://, with the feature `tls`"),
+        ("not valid for name", "use a host that the node's certificate names, or add this one"),
+        ("certificate expired", "renew the node's certificate"),
+        ("certificate not valid yet", "check the clocks of both machines"),
+        ("invalid peer certificate", "pass the CA of the node's certificate to `Tls::with_ca`"),
+        ("alert: CertificateRequired", "pass a client certificate to `Tls::with_identity`"),
+        ("received fatal alert", "check that the node has TLS, and trusts the client certificate"),
+        ("received corrupt message", "turn on `tls.clients` at the node, or write redis://"),
+    ];
+    FIXES.iter().find(|(text, _)| error.contains(text)).map(|(_, fix)| *fix)
 }
 
 /// The line of an error reply, beginning with its code.

@@ -33,7 +33,7 @@ impl Layout {
     }
 
     /// Parses the reply to [`Self::question`]. Known nodes keep their connections; new ones get the
-    /// password and the TLS settings of `template`.
+    /// login and the TLS settings of `template`.
     pub(crate) fn next(&self, replies: &[Value], template: &ConnectionInfo) -> Option<Self> {
         let [Value::BulkString(json)] = replies else { return None };
         let Configuration { nodes } = serde_json::from_slice(json).ok()?;

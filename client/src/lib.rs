@@ -34,6 +34,8 @@ mod request;
 mod retry;
 mod router;
 mod session;
+#[cfg(feature = "tls")]
+mod tls;
 mod watch;
 
 pub use client::Client;
@@ -41,6 +43,8 @@ pub use error::Error;
 pub use options::Options;
 pub use redis::{self, Cmd, cmd};
 pub use retry::Stats;
+#[cfg(feature = "tls")]
+pub use tls::Tls;
 pub use watch::Watch;
 
 /// Locks a mutex and ignores poisoning: no holder of this crate's locks can leave the data half

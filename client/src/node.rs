@@ -80,7 +80,9 @@ impl Node {
         let mut socket =
             Box::pin(client.get_multiplexed_async_connection_with_config(&config)).await?;
         // A refusal of the connection must not pass for the result of its first command.
-        redis::cmd("PING").exec_async(&mut socket).await?;
-        Ok(Arc::new(socket))
+        match redis::cmd("PING").exec_async(&mut socket).await {
+            Err(error) if error.code() != Some("NOPERM") => Err(error),
+            _ => Ok(Arc::new(socket)),
+        }
     }
 }

@@ -10,7 +10,7 @@ use redis::{Cmd, ErrorKind, Pipeline, RedisResult, Value};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::Connection;
-use crate::error::Error;
+use crate::error::{Error, tls_fix};
 use crate::layout::Layout;
 use crate::lock;
 use crate::node::{Node, Socket};
@@ -56,6 +56,8 @@ pub(crate) struct Call<'a> {
     attempt_timeout: Duration,
     failure_count: u32,
     last_failure: Option<String>,
+    /// The nodes with which TLS has failed, each once.
+    insecure: Vec<Arc<Node>>,
 }
 
 enum Awaited {
@@ -81,6 +83,7 @@ impl<'a> Call<'a> {
             attempt_timeout: shared.options.attempt_timeout,
             failure_count: 0,
             last_failure: None,
+            insecure: Vec::new(),
         }
     }
 
@@ -195,8 +198,22 @@ impl<'a> Call<'a> {
             {
                 Err(Error::Denied(format!("{}: {error}", node.info.addr())))
             }
-            socket => Ok(socket.ok().map(|socket| Connection::Plain(Arc::clone(node), socket))),
+            Err(error) => self.check_tls(node, &error.to_string()).map(|()| None),
+            Ok(socket) => Ok(Some(Connection::Plain(Arc::clone(node), socket))),
         }
+    }
+
+    /// Ends the call once TLS has failed with all nodes. One with a bad certificate counts as down.
+    fn check_tls(&mut self, node: &Arc<Node>, error: &str) -> Result<(), Error> {
+        let Some(fix) = tls_fix(error) else { return Ok(()) };
+        self.insecure.retain(|other| other.info.addr() != node.info.addr());
+        self.insecure.push(Arc::clone(node));
+        let text = format!("{}: {error}; {fix}", node.info.addr());
+        if !self.is_in_doubt && self.shared.router.knows_only(&self.insecure) {
+            return Err(Error::Tls(text));
+        }
+        self.last_failure = Some(text);
+        Ok(())
     }
 
     /// Sends once. `None` means: try again.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use redis::cluster::ClusterClient;
 use redis::cluster_async::ClusterConnection;
 use redis::cluster_routing::{Route, SlotAddr};
-use redis::{IntoConnectionInfo, RedisResult, Value};
+use redis::{ConnectionInfo, IntoConnectionInfo, RedisResult, Value};
 use tokio::sync::Notify;
 
 use crate::connection::Connection;
@@ -19,10 +19,15 @@ use crate::error::Error;
 use crate::layout::Layout;
 use crate::lock;
 use crate::node::Node;
+#[cfg(feature = "tls")]
+use crate::tls::Tls;
 
 pub(crate) struct Router {
     /// The addresses that the caller gave; at least one.
     seeds: Vec<Arc<Node>>,
+    /// The cluster connection does not take the certificates from the address that it is given.
+    #[cfg(feature = "tls")]
+    tls: Option<Tls>,
     layout: Mutex<Layout>,
     cluster: Mutex<Option<Arc<ClusterConnection>>>,
     /// Notified after a failure: the layout may be outdated, or the cluster connection gone.
@@ -31,28 +36,41 @@ pub(crate) struct Router {
 
 impl Router {
     pub(crate) fn new(addresses: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, Error> {
-        let mut seeds = Vec::new();
-        for (position, address) in (1..).zip(addresses) {
-            let address = address.as_ref();
-            let scheme = if address.contains("://") { "" } else { "redis://" };
-            // The address itself may hold a password.
-            let info = format!("{scheme}{address}").into_connection_info().map_err(|error| {
-                Error::Invalid(format!(
-                    "address {position} cannot be used ({error}); write host:port or \
-                     redis://:PASSWORD@host:port, or rediss:// with the feature `tls`"
-                ))
-            })?;
-            seeds.push(Node::new(info));
-        }
+        Self::of(parse(addresses, "redis://")?)
+    }
+
+    /// A router whose connections all use TLS.
+    #[cfg(feature = "tls")]
+    pub(crate) fn with_tls(
+        addresses: impl IntoIterator<Item: AsRef<str>>,
+        tls: Tls,
+    ) -> Result<Self, Error> {
+        tls.validate()?;
+        let seeds = parse(addresses, "rediss://")?.into_iter().zip(1..);
+        let seeds = seeds.map(|(info, at)| tls.apply(info, at)).collect::<Result<_, _>>()?;
+        Ok(Self { tls: Some(tls), ..Self::of(seeds)? })
+    }
+
+    fn of(seeds: Vec<ConnectionInfo>) -> Result<Self, Error> {
         if seeds.is_empty() {
             return Err(Error::Invalid("give the address of at least one node".to_owned()));
         }
         Ok(Self {
-            seeds,
+            seeds: seeds.into_iter().map(Node::new).collect(),
+            #[cfg(feature = "tls")]
+            tls: None,
             layout: Mutex::default(),
             cluster: Mutex::default(),
             doubt: Notify::new(),
         })
+    }
+
+    /// Whether the client has no node to try but these.
+    pub(crate) fn knows_only(&self, nodes: &[Arc<Node>]) -> bool {
+        let is_listed =
+            |node: &Arc<Node>| nodes.iter().any(|it| it.info.addr() == node.info.addr());
+        let layout = lock(&self.layout);
+        layout.nodes().chain(&self.seeds).all(is_listed)
     }
 
     /// The connection to the leader of `key`; `None` while there is no cluster connection.
@@ -82,14 +100,18 @@ impl Router {
     pub(crate) async fn connect_cluster(&self, timeout: Duration) -> RedisResult<()> {
         if lock(&self.cluster).is_none() {
             let info = self.informant().info.clone();
-            let client = ClusterClient::builder([info.clone()])
+            let builder = ClusterClient::builder([info.clone()])
                 // A hidden retry could report a refusal after an attempt that was executed.
                 .retries(0)
                 .connection_timeout(timeout)
                 .response_timeout(timeout)
-                .tcp_settings(info.tcp_settings().clone())
-                .build()?;
-            let cluster = client.get_async_connection().await?;
+                .tcp_settings(info.tcp_settings().clone());
+            #[cfg(feature = "tls")]
+            let builder = match &self.tls {
+                Some(tls) => builder.certs(tls.certificates()),
+                None => builder,
+            };
+            let cluster = builder.build()?.get_async_connection().await?;
             *lock(&self.cluster) = Some(Arc::new(cluster));
         }
         Ok(())
@@ -109,6 +131,24 @@ impl Router {
             Connection::Plain(node, socket) => node.abandon(socket),
         }
     }
+}
+
+/// Parses addresses. `scheme` is for those that have none.
+fn parse(
+    addresses: impl IntoIterator<Item: AsRef<str>>,
+    scheme: &str,
+) -> Result<Vec<ConnectionInfo>, Error> {
+    let parse = |address: &str, position: usize| {
+        let scheme = if address.contains("://") { "" } else { scheme };
+        // The address itself may hold a password.
+        format!("{scheme}{address}").into_connection_info().map_err(|error| {
+            Error::Invalid(format!(
+                "address {position} cannot be used ({error}); write host:port or \
+                 redis://USER:PASSWORD@host:port, or rediss:// with the feature `tls`"
+            ))
+        })
+    };
+    addresses.into_iter().zip(1..).map(|(address, at)| parse(address.as_ref(), at)).collect()
 }
 
 /// The node that has never failed, or least recently. While all fail, this is round robin.

@@ -79,6 +79,7 @@ def _():
 def _():
     client = proxied()
     faults["KV.ONCE"] = [LOSE, "TRYAGAIN", "CLUSTERDOWN", "OOM", "SESSIONFULL", "UNCERTAIN", LOSE]
+    faults["KV.ONCE"].append("NOPERM")
     equal(client.write("INCR", "n"), 1)
     equal(faults["KV.ONCE"], [], "faults left")
     faults["KV.ONCE"] = [LOSE]
