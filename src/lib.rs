@@ -179,6 +179,6 @@ fn variables(command: &clap::Command) -> Vec<String> {
     let of_flags = command.get_arguments().filter_map(|flag| flag.get_env());
     let mut names: Vec<_> = of_flags.map(|name| name.to_string_lossy().into_owned()).collect();
     names.extend(command.get_subcommands().flat_map(variables));
-    names.push("CORACLE_REQUIREPASS".to_owned());
+    names.push(coracle_dial::PASSWORD_VARIABLE.to_owned());
     names
 }

@@ -1,18 +1,20 @@
 //! Pipelined connections to the plain ports of a cluster.
 
 use std::io::{self, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use coracle_control::Configuration;
+use coracle_dial::{DialError, Dialer, advice};
 use coracle_engine::Reply;
 use coracle_net::resp::{ReplyReader, encode_request};
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
+use coracle_tls::Stream;
 
-/// For a connection, and for the first sign that a process serves it.
-const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// For a connection, and for the first sign that a process serves it. A node delays logins from a
+/// machine that has guessed.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// A healthy node answers or gives up within a few seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// How long [`Cluster::call`] tries. An election or a restart takes less.
@@ -24,45 +26,37 @@ const REPLY_BYTES_MAX: usize = 512 << 20;
 #[derive(Debug)]
 pub struct Cluster {
     endpoints: Vec<String>,
-    password: Option<Vec<u8>>,
+    dialer: Dialer,
     /// Connections go to the endpoints in turn, which spreads them and passes a node that hangs.
     next: AtomicUsize,
 }
 
 impl Cluster {
     /// `endpoints` are plain ports, as `HOST:PORT`. Nothing is connected yet.
-    pub const fn new(endpoints: Vec<String>, password: Option<Vec<u8>>) -> Self {
-        Self { endpoints, password, next: AtomicUsize::new(0) }
+    pub const fn new(endpoints: Vec<String>, dialer: Dialer) -> Self {
+        Self { endpoints, dialer, next: AtomicUsize::new(0) }
     }
 
     /// Connects to the next endpoint that answers.
     ///
     /// # Errors
-    /// [`Exit::Unreachable`] if none does; [`Exit::Failed`] if the password is refused.
+    /// [`Exit::Unreachable`] if none does; [`Exit::Failed`] if a login or a certificate is refused.
     pub fn connect(&self) -> Result<Connection, Fatal> {
         let (first, mut causes) = (self.next.fetch_add(1, Ordering::Relaxed), Vec::new());
+        let mut refusal = None;
         for step in 0..self.endpoints.len() {
             let endpoint = &self.endpoints[(first + step) % self.endpoints.len()];
-            let greeting: &[&[u8]] = match &self.password {
-                Some(password) => &[b"AUTH", b"default", password],
-                None => &[b"PING"],
-            };
-            match Connection::open(endpoint).and_then(|mut it| Ok((it.call(greeting)?, it))) {
-                Ok((Reply::Error(text), _)) => {
-                    let fix = match ErrorKind::of(&text).needs_password() {
-                        true => "give the password with --requirepass-file, or CORACLE_REQUIREPASS",
-                        false => "",
-                    };
-                    return Err(Fatal::failed(
-                        format!("{endpoint} refuses this client"),
-                        text,
-                        fix,
-                    ));
+            match Connection::open(endpoint, &self.dialer) {
+                Ok(connection) => return Ok(connection),
+                // It may be the only node whose certificate has expired.
+                Err(DialError::Refused { cause, fix }) => {
+                    let what = format!("cannot connect to {endpoint}");
+                    refusal.get_or_insert(Fatal::failed(what, cause, fix));
                 }
-                Ok((_, connection)) => return Ok(connection),
                 Err(error) => causes.push(format!("{endpoint}: {error}")),
             }
         }
+        refusal.map_or(Ok(()), Err)?;
         let fix = "name the plain port of a running node with --endpoints";
         Err(Fatal::new(Exit::Unreachable, "cannot reach the cluster", causes.join("; "), fix))
     }
@@ -113,6 +107,7 @@ impl Cluster {
             std::thread::sleep(RETRY_PAUSE);
         };
         let fix = "check that the endpoints are Coracle nodes of this version, and that all run";
+        let fix = advice(&cause).unwrap_or(fix);
         Err(Fatal::failed("cannot read the configuration of the cluster", cause, fix))
     }
 }
@@ -126,27 +121,17 @@ pub(crate) fn is_transient(error: &str) -> bool {
 /// A connection to one node. After an error it is of no further use.
 #[derive(Debug)]
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     unsent: Vec<u8>,
     replies: ReplyReader,
 }
 
 impl Connection {
-    fn open(endpoint: &str) -> io::Result<Self> {
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-        for address in endpoint.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&address, CONNECT_MAX) {
-                Ok(stream) => {
-                    stream.set_nodelay(true)?;
-                    stream.set_read_timeout(Some(SILENCE_MAX))?;
-                    stream.set_write_timeout(Some(SILENCE_MAX))?;
-                    let replies = ReplyReader::new(REPLY_BYTES_MAX);
-                    return Ok(Self { stream, unsent: Vec::new(), replies });
-                }
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+    fn open(endpoint: &str, dialer: &Dialer) -> Result<Self, DialError> {
+        let stream = dialer.open(endpoint, CONNECT_MAX)?;
+        stream.socket().set_read_timeout(Some(SILENCE_MAX))?;
+        stream.socket().set_write_timeout(Some(SILENCE_MAX))?;
+        Ok(Self { stream, unsent: Vec::new(), replies: ReplyReader::new(REPLY_BYTES_MAX) })
     }
 
     /// Queues a command. It leaves with the next [`Self::receive`].

@@ -3,22 +3,22 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use coracle_dial::Dialer;
 use coracle_engine::{Reply, SLOT_COUNT, SlotId};
 use coracle_net::resp;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::client::{Client, Unreachable, resolve};
+use crate::address::Address;
+use crate::client::{Client, Unreachable};
 use crate::layout::{self, parse_moved};
 use crate::ledger::{self, Header, KeyRecord};
 use crate::options::Options;
-use crate::password::Password;
 use crate::request::{Encoder, filler};
 use crate::stamp::{STAMP_BYTES, read_stamp};
 
@@ -157,6 +157,7 @@ impl fmt::Display for CheckReport {
 pub(crate) fn run(
     path: &Path,
     options: &Options,
+    dialer: &Dialer,
     stop: &AtomicBool,
     bar: &ProgressBar,
 ) -> anyhow::Result<CheckReport> {
@@ -167,7 +168,7 @@ pub(crate) fn run(
         path.display()
     );
     bar.set_length(records.len() as u64);
-    let mut reader = Reader::new(&header, options)?;
+    let mut reader = Reader::new(&header, options, dialer)?;
     let tail = filler(header.value_size).split_off(STAMP_BYTES.min(header.value_size));
     let mut report = CheckReport::default();
     let numbers: Vec<u64> = records.keys().copied().collect();
@@ -193,15 +194,15 @@ pub(crate) fn run(
 struct Reader {
     encoder: Encoder,
     endpoints: Vec<String>,
-    password: Option<Password>,
+    dialer: Dialer,
     cluster: bool,
     timeout: Duration,
-    owners: Vec<SocketAddr>,
-    clients: HashMap<SocketAddr, Client>,
+    owners: Vec<Address>,
+    clients: HashMap<Address, Client>,
 }
 
 impl Reader {
-    fn new(header: &Header, options: &Options) -> anyhow::Result<Self> {
+    fn new(header: &Header, options: &Options, dialer: &Dialer) -> anyhow::Result<Self> {
         let writer = Options {
             keys: header.keys,
             key_prefix: header.key_prefix.clone(),
@@ -211,7 +212,7 @@ impl Reader {
         let mut reader = Self {
             encoder: Encoder::new(&writer),
             endpoints: options.endpoints.clone(),
-            password: options.password.clone(),
+            dialer: dialer.clone(),
             cluster: options.cluster,
             timeout: Duration::from_millis(options.timeout_ms),
             owners: Vec::new(),
@@ -230,8 +231,8 @@ impl Reader {
     /// `attempt` rotates through them.
     fn locate(&mut self, attempt: usize) -> Result<(), Unreachable> {
         if self.cluster {
-            let ranges = layout::ask(&self.endpoints, self.password.as_ref())?;
-            self.owners.resize(usize::from(SLOT_COUNT), ranges[0].owner);
+            let ranges = layout::ask(&self.endpoints, &self.dialer)?;
+            self.owners.resize(usize::from(SLOT_COUNT), ranges[0].owner.clone());
             for range in ranges {
                 self.owners[usize::from(range.first.get())..=usize::from(range.last.get())]
                     .fill(range.owner);
@@ -241,18 +242,18 @@ impl Reader {
         let mut failures = Vec::new();
         for offset in 0..self.endpoints.len() {
             let endpoint = &self.endpoints[(attempt + offset) % self.endpoints.len()];
-            let connected = resolve(endpoint).and_then(|addr| {
-                Client::connect(addr, self.timeout, self.password.as_ref())
+            let connected = Address::resolve(endpoint).and_then(|addr| {
+                Client::connect(&addr, self.timeout, &self.dialer)
                     .map(|client| (addr, client))
-                    .map_err(|error| Unreachable(format!("{endpoint}: {error}")))
+                    .map_err(|error| format!("{endpoint}: {error}"))
             });
             match connected {
                 Ok((addr, client)) => {
-                    self.owners = vec![addr; usize::from(SLOT_COUNT)];
+                    self.owners = vec![addr.clone(); usize::from(SLOT_COUNT)];
                     self.clients.insert(addr, client);
                     return Ok(());
                 }
-                Err(error) => failures.push(error.0),
+                Err(error) => failures.push(error),
             }
         }
         Err(Unreachable(failures.join("; ")))
@@ -266,13 +267,13 @@ impl Reader {
         let mut pause = Duration::from_millis(20);
         for attempt in 0.. {
             let (mut trouble, mut redirected) = (String::new(), false);
-            let mut parts: BTreeMap<SocketAddr, Vec<u64>> = BTreeMap::new();
+            let mut parts: BTreeMap<Address, Vec<u64>> = BTreeMap::new();
             for number in open.drain(..) {
                 let slot = SlotId::of_key(self.key(number));
-                parts.entry(self.owners[usize::from(slot.get())]).or_default().push(number);
+                parts.entry(self.owners[usize::from(slot.get())].clone()).or_default().push(number);
             }
             for (owner, part) in parts {
-                let mut replies = match self.exchange(owner, &part) {
+                let mut replies = match self.exchange(&owner, &part) {
                     Ok(replies) => replies,
                     Err(error) => {
                         trouble = format!("{owner}: {error}");
@@ -284,8 +285,11 @@ impl Reader {
                 open.extend(&part[replies.len()..]);
                 for (number, reply) in part.into_iter().zip(replies.drain(..)) {
                     match reply {
+                        Reply::Error(text) if text.starts_with("NOPERM") => {
+                            bail!("{owner}: {text}")
+                        }
                         Reply::Error(text) => {
-                            redirected |= self.redirect(&text, owner);
+                            redirected |= self.redirect(&text, &owner);
                             trouble = text;
                             open.push(number);
                         }
@@ -310,17 +314,17 @@ impl Reader {
         Ok(done)
     }
 
-    fn exchange(&mut self, owner: SocketAddr, numbers: &[u64]) -> io::Result<Vec<Reply>> {
+    fn exchange(&mut self, owner: &Address, numbers: &[u64]) -> io::Result<Vec<Reply>> {
         let mut requests = Vec::new();
         for &number in numbers {
             self.encoder.set_key(number);
             resp::encode_request(&[b"GET", self.encoder.key()], &mut requests);
         }
         let timeout = self.timeout;
-        let client = match self.clients.entry(owner) {
+        let client = match self.clients.entry(owner.clone()) {
             std::collections::hash_map::Entry::Occupied(entry) => entry.into_mut(),
             std::collections::hash_map::Entry::Vacant(entry) => {
-                entry.insert(Client::connect(owner, timeout, self.password.as_ref())?)
+                entry.insert(Client::connect(owner, timeout, &self.dialer)?)
             }
         };
         client.send(&requests)?;
@@ -328,9 +332,9 @@ impl Reader {
     }
 
     /// Follows a `MOVED` redirection. Returns whether the error was one.
-    fn redirect(&mut self, error: &str, asked: SocketAddr) -> bool {
-        match parse_moved(error, asked.ip()) {
-            Some((slot, Some(owner))) if owner != asked => {
+    fn redirect(&mut self, error: &str, asked: &Address) -> bool {
+        match parse_moved(error, asked) {
+            Some((slot, Some(owner))) if owner != *asked => {
                 self.owners[usize::from(slot.get())] = owner;
                 true
             }

@@ -3,17 +3,15 @@
 
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use coracle_dial::{DialError, Dialer};
 use coracle_engine::Reply;
 use coracle_net::resp::{self, ReplyParser};
+use coracle_tls::Stream;
 
-use crate::options::{Options, UsageError};
-use crate::password::Password;
-
-/// How long one of several addresses of a name may take to accept a connection.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::address::Address;
+use crate::options::UsageError;
 
 /// How long an endpoint may take to answer a greeting.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,42 +28,20 @@ impl fmt::Display for Unreachable {
 
 impl std::error::Error for Unreachable {}
 
-/// Resolves `host:port`; of several addresses, the first that accepts a connection. The error names
-/// the endpoint.
-pub(crate) fn resolve(endpoint: &str) -> Result<SocketAddr, Unreachable> {
-    let addrs = endpoint.to_socket_addrs();
-    let why = match addrs.map(|addrs| choose(&addrs.collect::<Vec<_>>())) {
-        Ok(Some(addr)) => return Ok(addr),
-        Ok(None) => "the name has no address".to_owned(),
-        Err(error) => error.to_string(),
-    };
-    Err(Unreachable(format!("{endpoint}: {why}")))
-}
-
-/// The first address that accepts a connection. Otherwise the first one, so that connecting to it
-/// reports why.
-fn choose(addrs: &[SocketAddr]) -> Option<SocketAddr> {
-    let (&first, others) = addrs.split_first()?;
-    let accepts = |addr: &&SocketAddr| TcpStream::connect_timeout(addr, PROBE_TIMEOUT).is_ok();
-    let chosen = if others.is_empty() { None } else { addrs.iter().find(accepts) };
-    Some(chosen.copied().unwrap_or(first))
-}
-
-/// Greets every endpoint. Returns those that answer, and an error for each of the others. A missing
-/// or wrong password is one error here, and not one for each request.
-pub(crate) fn greet(options: &Options) -> anyhow::Result<(Vec<String>, Vec<Unreachable>)> {
+/// Greets every endpoint. Returns those that answer, and an error for each of the others. A wrong
+/// password or certificate is one error here, and not one for each request.
+pub(crate) fn greet(
+    endpoints: &[String],
+    dialer: &Dialer,
+) -> anyhow::Result<(Vec<String>, Vec<Unreachable>)> {
     let (mut answering, mut silent) = (Vec::new(), Vec::new());
-    for endpoint in &options.endpoints {
-        match greet_one(endpoint, options.password.as_ref()) {
-            Ok(Reply::Error(text)) if options.password.is_some() || text.starts_with("NOAUTH ") => {
-                return Err(UsageError(format!(
-                    "{endpoint} wants the right password ({text}): name the file that holds it \
-                     with --requirepass-file, or set CORACLE_REQUIREPASS"
-                ))
-                .into());
-            }
+    for endpoint in endpoints {
+        match dialer.open(endpoint, GREETING_TIMEOUT) {
             Ok(_) => answering.push(endpoint.clone()),
-            Err(error) => silent.push(error),
+            Err(DialError::Refused { cause, fix }) if !fix.is_empty() => {
+                return Err(UsageError(format!("{endpoint}: {cause}; {fix}")).into());
+            }
+            Err(error) => silent.push(Unreachable(format!("{endpoint}: {error}"))),
         }
     }
     if answering.is_empty() {
@@ -75,45 +51,20 @@ pub(crate) fn greet(options: &Options) -> anyhow::Result<(Vec<String>, Vec<Unrea
     Ok((answering, silent))
 }
 
-fn greet_one(endpoint: &str, password: Option<&Password>) -> Result<Reply, Unreachable> {
-    let addr = resolve(endpoint)?;
-    let answer = Client::connect(addr, GREETING_TIMEOUT, None).and_then(|mut client| {
-        let Some(password) = password else { return client.call(&[b"PING"]) };
-        client.send(&password.request())?;
-        client.receive()
-    });
-    answer.map_err(|error| Unreachable(format!("{endpoint}: {error}")))
-}
-
 /// One blocking connection.
 #[derive(Debug)]
 pub(crate) struct Client {
-    stream: TcpStream,
+    stream: Stream,
     parser: ReplyParser,
     input: Vec<u8>,
     consumed: usize,
 }
 
 impl Client {
-    /// Connects and authenticates; `timeout` also bounds every later wait for an answer.
-    pub(crate) fn connect(
-        addr: SocketAddr,
-        timeout: Duration,
-        password: Option<&Password>,
-    ) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&addr, timeout)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(timeout))?;
-        stream.set_write_timeout(Some(timeout))?;
-        let mut client =
-            Self { stream, parser: ReplyParser::new(), input: Vec::new(), consumed: 0 };
-        if let Some(password) = password {
-            client.send(&password.request())?;
-            if let Reply::Error(text) = client.receive()? {
-                return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
-            }
-        }
-        Ok(client)
+    /// Connects and logs in; `timeout` also bounds every later wait for an answer.
+    pub(crate) fn connect(to: &Address, timeout: Duration, dialer: &Dialer) -> io::Result<Self> {
+        let stream = dialer.open_at(to.socket, &to.host, timeout).map_err(io::Error::other)?;
+        Ok(Self { stream, parser: ReplyParser::new(), input: Vec::new(), consumed: 0 })
     }
 
     /// Sends one request and waits for its reply.
@@ -152,25 +103,5 @@ impl Client {
                 Err(error) => return Err(error),
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::net::TcpListener;
-
-    use super::*;
-
-    /// Where `localhost` is `::1` as well, a server may listen only on the other address.
-    #[test]
-    fn the_address_that_accepts_is_chosen() {
-        let listen = || TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let (open, closed) = (listen(), listen());
-        let [open_addr, closed_addr] = [&open, &closed].map(|l| l.local_addr().expect("bound"));
-        drop(closed);
-        assert_eq!(choose(&[closed_addr, open_addr]), Some(open_addr));
-        assert_eq!(choose(&[closed_addr]), Some(closed_addr));
-        assert_eq!(choose(&[closed_addr, closed_addr]), Some(closed_addr));
-        assert_eq!(choose(&[]), None);
     }
 }

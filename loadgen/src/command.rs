@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 
 use anyhow::Context;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use coracle_dial::without_passwords;
 use coracle_text::{has_unprintable_input, printable};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -16,7 +17,6 @@ use signal_hook::flag;
 use crate::client::Unreachable;
 use crate::options::{Options, UsageError};
 use crate::output::Output;
-use crate::password::Password;
 use crate::run::run;
 use crate::show::{self, Comparison};
 
@@ -63,11 +63,13 @@ pub fn main(program: &str, args: impl IntoIterator<Item = OsString>) -> ExitCode
         Ok(line) => line,
         Err(error) => {
             // Help and the version arrive here too. A closed stream changes no exit code.
-            let _ = match (has_unprintable_input(&args), error.use_stderr()) {
+            let text = error.render().to_string();
+            let hidden = without_passwords(&text, &args);
+            let _ = match (has_unprintable_input(&args) || hidden != text, error.use_stderr()) {
                 (false, _) => error.print(),
                 // The colours of clap cannot be told from escape sequences in what it quotes.
-                (true, true) => print(io::stderr(), &error.render().to_string()),
-                (true, false) => print(io::stdout(), &error.render().to_string()),
+                (true, true) => print(io::stderr(), &hidden),
+                (true, false) => print(io::stdout(), &hidden),
             };
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
@@ -100,10 +102,7 @@ fn parse(program: &str, args: impl IntoIterator<Item = OsString>) -> Result<Line
 }
 
 /// Runs the load. Returns the text for stdout, and the exit code.
-fn load(mut options: Options) -> anyhow::Result<(String, u8)> {
-    if options.password.is_none() {
-        options.password = std::env::var_os("CORACLE_REQUIREPASS").map(Password::new);
-    }
+fn load(options: Options) -> anyhow::Result<(String, u8)> {
     let report = run(options, stop_on_signals()?)?;
     Ok((report.to_string(), report.exit_code()))
 }

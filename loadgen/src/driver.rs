@@ -4,23 +4,23 @@
 //! handles the completions. Replies are timestamped at the end of the wait, so their own handling
 //! is not counted.
 
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use coracle_dial::Dialer;
 use coracle_ring::{Event, Ring, RingConfig, SocketId};
 use indicatif::ProgressBar;
 
-use crate::client::{Unreachable, resolve};
-use crate::fleet::{Fleet, State};
+use crate::address::Address;
+use crate::client::Unreachable;
+use crate::fleet::{Conn, Fleet, State};
 use crate::history::History;
 use crate::host::ThreadTime;
 use crate::layout::{self, Refresher};
 use crate::ledger::Ledger;
 use crate::meter::Meter;
 use crate::options::Options;
-use crate::password::Password;
 use crate::progress::Progress;
 use crate::replies::NOT_NOW;
 use crate::request::{Encoder, Op, Request};
@@ -48,9 +48,12 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// State of a running load.
 pub(crate) struct Driver<'a> {
     pub(crate) options: &'a Options,
+    dialer: &'a Dialer,
     stop: &'a AtomicBool,
     ring: Ring,
     events: Vec<Event>,
+    /// The buffer for what TLS has decrypted.
+    plain: Vec<u8>,
     origin: Instant,
     pub(crate) fleet: Fleet,
     pub(crate) encoder: Encoder,
@@ -84,27 +87,29 @@ impl<'a> Driver<'a> {
     /// Opens the connections. Fails if no endpoint answers.
     pub(crate) fn connect(
         options: &'a Options,
+        dialer: &'a Dialer,
         stop: &'a AtomicBool,
         first_sequence: u64,
     ) -> anyhow::Result<Self> {
         let mut ring = Ring::new(RingConfig::default()).context("cannot set up io_uring")?;
         let (fleet, refresher) = if options.cluster {
-            let ranges = layout::ask(&options.endpoints, options.password.as_ref())?;
-            let refresher = Refresher::start(ring.waker(), options.password.clone())
-                .context("cannot start a thread")?;
+            let ranges = layout::ask(&options.endpoints, dialer)?;
+            let refresher =
+                Refresher::start(ring.waker(), dialer.clone()).context("cannot start a thread")?;
             (Fleet::cluster(options, &ranges), Some(refresher))
         } else {
-            let addrs: Result<Vec<SocketAddr>, Unreachable> =
-                options.endpoints.iter().map(|endpoint| resolve(endpoint)).collect();
-            (Fleet::plain(options, addrs?), None)
+            let addrs = options.endpoints.iter().map(|endpoint| Address::resolve(endpoint));
+            (Fleet::plain(options, addrs.collect::<Result<_, _>>().map_err(Unreachable)?), None)
         };
         // The kernel's queues exist before the first connection is counted as slow.
         ring.poll(&mut Vec::new()).context("io_uring")?;
         let mut driver = Self {
             options,
+            dialer,
             stop,
             ring,
             events: Vec::new(),
+            plain: Vec::new(),
             origin: Instant::now(),
             fleet,
             encoder: Encoder::new(options),
@@ -335,25 +340,29 @@ impl<'a> Driver<'a> {
         match event {
             Event::Received { socket, key, data } => {
                 let Some(index) = self.current(key, Some(socket)) else { return };
-                if self.fleet.conns[index].state == State::Open {
-                    self.meter.received(data.len(), now_ns);
-                    if let Err(error) = self.received(index, &data, now_ns) {
-                        let text = error.to_string();
-                        self.lose(index, "broken protocol (outcome unknown)", &text, now_ns);
-                    }
-                } else {
-                    self.introduced(index, socket, &data, now_ns);
+                let Some(tls) = &mut self.fleet.conns[index].tls else {
+                    return self.take(index, socket, &data, now_ns);
+                };
+                let mut plain = std::mem::take(&mut self.plain);
+                plain.clear();
+                match tls.decrypt(&data, &mut plain) {
+                    // After the notice that nothing follows, the socket reports its end.
+                    Ok(_) => self.take(index, socket, &plain, now_ns),
+                    Err(error) => self.lose(index, CONNECTION_LOST, &error.to_string(), now_ns),
                 }
+                self.plain = plain;
             }
             Event::Sent { socket, key, chunks, .. } => {
                 if let Some(index) = self.current(key, Some(socket)) {
                     self.fleet.sent(index, chunks);
+                    // The end of a handshake may have waited for this send.
+                    self.fleet.introduce(index, Vec::new(), &mut self.ring);
                 }
             }
             Event::Connected { key, result: Ok(socket) } => match self.current(key, Some(socket)) {
                 Some(index) => {
                     self.ring.receive(socket);
-                    self.introduce(index, socket);
+                    self.introduce(index, socket, now_ns);
                 }
                 None => self.ring.close(socket),
             },
@@ -388,24 +397,41 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Authenticates and requests a session, where those are needed.
-    fn introduce(&mut self, index: usize, socket: SocketId) {
-        let mut request = self.options.password.as_ref().map_or_else(Vec::new, Password::request);
-        if self.lacks_session(index) {
-            request.extend_from_slice(session::REQUEST);
+    /// Handles plain text that a connection has received.
+    fn take(&mut self, index: usize, socket: SocketId, data: &[u8], now_ns: u64) {
+        if self.fleet.conns[index].state != State::Open {
+            self.fleet.introduce(index, Vec::new(), &mut self.ring);
+            return self.introduced(index, socket, data, now_ns);
         }
-        if request.is_empty() {
-            self.fleet.opened(index, socket);
-        } else {
-            self.fleet.introduce(index, socket, request, &mut self.ring);
+        self.meter.received(data.len(), now_ns);
+        if let Err(error) = self.received(index, data, now_ns) {
+            self.lose(index, "broken protocol (outcome unknown)", &error.to_string(), now_ns);
         }
+    }
+
+    /// Begins TLS, logs in and requests a session, where those are needed.
+    fn introduce(&mut self, index: usize, socket: SocketId, now_ns: u64) {
+        let address = self.fleet.address(index).expect("it has connected there");
+        self.fleet.conns[index].tls = match self.dialer.session(&address.host) {
+            Ok(tls) => tls,
+            Err(error) => return self.lose(index, "", &error.to_string(), now_ns),
+        };
+        self.fleet.introduce(index, self.introduction(index), &mut self.ring);
+        self.introduced(index, socket, &[], now_ns);
+    }
+
+    fn introduction(&self, index: usize) -> Vec<u8> {
+        let session = if self.lacks_session(index) { session::REQUEST } else { &[] };
+        [&self.dialer.login_request(), session].concat()
     }
 
     /// Handles bytes of the replies to `introduce`, which are one line each.
     fn introduced(&mut self, index: usize, socket: SocketId, data: &[u8], now_ns: u64) {
-        let partial = &mut self.fleet.conns[index].partial;
+        let awaits_reply = !self.introduction(index).is_empty();
+        let Conn { partial, tls, .. } = &mut self.fleet.conns[index];
         partial.extend_from_slice(data);
-        if !partial.ends_with(b"\n") {
+        let is_handshaking = tls.as_ref().is_some_and(coracle_tls::Session::is_handshaking);
+        if is_handshaking || (awaits_reply && !partial.ends_with(b"\n")) {
             return;
         }
         for line in String::from_utf8_lossy(&std::mem::take(partial)).lines() {

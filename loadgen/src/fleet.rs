@@ -3,14 +3,15 @@
 //! Not here: the clock (every call gets the time), replies (`driver`), the schedule (`source`).
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 
 use coracle_engine::{SLOT_COUNT, SlotId};
 use coracle_ring::{Chunk, Ring, SocketId};
 
+use crate::address::Address;
 use crate::layout::Range;
 use crate::meter::Meter;
 use crate::options::Options;
+use crate::records::encrypt;
 use crate::request::{Encoder, Outgoing, Pool, Request};
 use crate::session::Session;
 
@@ -29,7 +30,7 @@ pub(crate) enum State {
     Down {
         retry_at_ns: u64,
     },
-    /// Until the server has taken the password and opened the session, where those are needed.
+    /// Until the handshake of TLS, the login and the opening of a session, where those are needed.
     Connecting {
         since_ns: u64,
     },
@@ -42,6 +43,7 @@ pub(crate) struct Conn {
     pub(crate) target: usize,
     pub(crate) state: State,
     pub(crate) socket: Option<SocketId>,
+    pub(crate) tls: Option<coracle_tls::Session>,
     /// Requests that are sent or about to be, oldest first.
     pub(crate) window: VecDeque<Request>,
     /// How many of the last in `window` have not been given to the kernel.
@@ -65,7 +67,7 @@ pub(crate) struct Conn {
 /// The owner of some slots, or all endpoints without `--cluster`.
 #[derive(Debug)]
 pub(crate) struct Target {
-    pub(crate) addrs: Vec<SocketAddr>,
+    pub(crate) addrs: Vec<Address>,
     pub(crate) pending: VecDeque<Request>,
     conns: Vec<usize>,
     /// Connections that may have room, the next one first.
@@ -103,7 +105,7 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     /// Connections that all lead to any of `addrs`.
-    pub(crate) fn plain(options: &Options, addrs: Vec<SocketAddr>) -> Self {
+    pub(crate) fn plain(options: &Options, addrs: Vec<Address>) -> Self {
         let count = options.connections.max(addrs.len());
         let mut fleet = Self::empty(options, None);
         fleet.targets.push(Target::new(addrs));
@@ -154,8 +156,8 @@ impl Fleet {
     }
 
     /// Every known address, for refreshing the layout.
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        self.targets.iter().flat_map(|target| target.addrs.iter().copied())
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &Address> {
+        self.targets.iter().flat_map(|target| &target.addrs)
     }
 
     /// Queues a request for a connection to the owner of its key.
@@ -192,7 +194,11 @@ impl Fleet {
                 && conn.out.len() > 0
             {
                 meter.sent(conn.out.len(), now_ns);
-                ring.send(socket, conn.out.take(&mut self.pool));
+                let mut chunks = conn.out.take(&mut self.pool);
+                if let Some(tls) = &mut conn.tls {
+                    encrypt(tls, &mut chunks, &mut self.pool);
+                }
+                ring.send(socket, chunks);
                 conn.sending = true;
                 conn.unsent = 0;
             }
@@ -227,26 +233,33 @@ impl Fleet {
                 continue;
             }
             self.leave_ownerless(index);
-            let conn = &mut self.conns[index];
-            let addrs = &self.targets[conn.target].addrs;
-            if !addrs.is_empty() {
-                let addr = addrs[conn.turn % addrs.len()];
-                conn.socket = Some(ring.connect(index as u64, addr));
-                conn.state = State::Connecting { since_ns: now_ns };
+            if let Some(addr) = self.address(index).map(|addr| addr.socket) {
+                self.conns[index].socket = Some(ring.connect(index as u64, addr));
+                self.conns[index].state = State::Connecting { since_ns: now_ns };
             }
         }
     }
 
-    /// Sends the handshake `request` on a new connection, which opens when it is answered.
-    pub(crate) fn introduce(
-        &mut self,
-        index: usize,
-        socket: SocketId,
-        request: Vec<u8>,
-        ring: &mut Ring,
-    ) {
-        ring.send(socket, vec![Chunk::Owned(request)]);
-        self.conns[index].sending = true;
+    /// Where a connection leads, or will lead next.
+    pub(crate) fn address(&self, index: usize) -> Option<&Address> {
+        let addrs = &self.targets[self.conns[index].target].addrs;
+        addrs.get(self.conns[index].turn.checked_rem(addrs.len())?)
+    }
+
+    /// Sends the first `request` on a new connection, and what TLS has to say. While a send is in
+    /// flight, there is no request, and TLS keeps its part for the next call.
+    pub(crate) fn introduce(&mut self, index: usize, request: Vec<u8>, ring: &mut Ring) {
+        let conn = &mut self.conns[index];
+        let Some(socket) = conn.socket.filter(|_| !conn.sending) else { return };
+        let mut bytes = request;
+        if let Some(tls) = &mut conn.tls {
+            tls.encrypt(&std::mem::take(&mut bytes), &mut bytes);
+            tls.take_records(&mut bytes);
+        }
+        if !bytes.is_empty() {
+            ring.send(socket, vec![Chunk::Owned(bytes)]);
+            conn.sending = true;
+        }
     }
 
     /// Marks a connection as open for requests.
@@ -272,6 +285,7 @@ impl Fleet {
         conn.failures += 1;
         conn.turn += 1;
         conn.sending = false;
+        conn.tls = None;
         conn.partial.clear();
         conn.partial_min = 0;
         conn.out.clear(&mut self.pool);
@@ -302,8 +316,8 @@ impl Fleet {
     }
 
     /// Records the new owner of a slot from `MOVED`; `None` if it is not known yet.
-    pub(crate) fn moved(&mut self, slot: SlotId, owner: Option<SocketAddr>, now_ns: u64) {
-        let target = owner.and_then(|addr| self.target_of(addr)).unwrap_or(FIRST_TARGET);
+    pub(crate) fn moved(&mut self, slot: SlotId, owner: Option<Address>, now_ns: u64) {
+        let target = owner.and_then(|addr| self.target_of(&addr)).unwrap_or(FIRST_TARGET);
         self.set_owner(slot, target);
         self.spread(now_ns);
     }
@@ -404,6 +418,7 @@ impl Fleet {
             target,
             state: State::Down { retry_at_ns: 0 },
             socket: None,
+            tls: None,
             window: VecDeque::new(),
             unsent: 0,
             out: Outgoing::default(),
@@ -420,7 +435,7 @@ impl Fleet {
 
     fn own(&mut self, ranges: &[Range]) {
         for range in ranges {
-            let Some(target) = self.target_of(range.owner) else { continue };
+            let Some(target) = self.target_of(&range.owner) else { continue };
             for raw in range.first.get()..=range.last.get() {
                 if let Some(slot) = SlotId::new(raw) {
                     self.set_owner(slot, target);
@@ -440,10 +455,10 @@ impl Fleet {
     }
 
     /// The target of an address, made if it is new; `None` if there are too many.
-    fn target_of(&mut self, addr: SocketAddr) -> Option<usize> {
-        let known = self.targets.iter().position(|target| target.addrs.contains(&addr));
+    fn target_of(&mut self, addr: &Address) -> Option<usize> {
+        let known = self.targets.iter().position(|target| target.addrs.contains(addr));
         if known.is_none() && self.targets.len() < TARGETS_MAX {
-            self.targets.push(Target::new(vec![addr]));
+            self.targets.push(Target::new(vec![addr.clone()]));
             return Some(self.targets.len() - 1);
         }
         known
@@ -548,7 +563,7 @@ impl Conn {
 }
 
 impl Target {
-    fn new(addrs: Vec<SocketAddr>) -> Self {
+    fn new(addrs: Vec<Address>) -> Self {
         Self {
             addrs,
             pending: VecDeque::new(),
@@ -568,7 +583,11 @@ mod tests {
     fn connections_follow_owners_that_come_and_go() {
         let range = |slot, port| {
             let slot = SlotId::new(slot).expect("a slot");
-            Range { first: slot, last: slot, owner: SocketAddr::from(([127, 0, 0, 1], port)) }
+            Range {
+                first: slot,
+                last: slot,
+                owner: std::net::SocketAddr::from(([127, 0, 0, 1], port)).into(),
+            }
         };
         let options = Options { connections: 12, ..Options::default() };
         for (owners, want) in [([1, 2, 3], [4, 4, 4]), ([2, 2, 3], [0, 6, 6])] {

@@ -1,14 +1,14 @@
 //! The cluster layout: the owner of each slot, from `CLUSTER SLOTS` and `MOVED`.
 
-use std::net::{IpAddr, SocketAddr};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
+use coracle_dial::{Dialer, endpoint, split_endpoint};
 use coracle_engine::{Reply, SLOT_COUNT, SlotId};
 use coracle_ring::Waker;
 
-use crate::client::{Client, Unreachable, resolve};
-use crate::password::Password;
+use crate::address::Address;
+use crate::client::{Client, Unreachable};
 
 /// How long one endpoint may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,22 +17,19 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const RANGES_MAX: usize = SLOT_COUNT as usize;
 
 /// Consecutive slots and the address of their owner.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Range {
     pub(crate) first: SlotId,
     /// Inclusive.
     pub(crate) last: SlotId,
-    pub(crate) owner: SocketAddr,
+    pub(crate) owner: Address,
 }
 
 /// Asks the endpoints in turn until one answers with a layout.
-pub(crate) fn ask(
-    endpoints: &[String],
-    password: Option<&Password>,
-) -> Result<Vec<Range>, Unreachable> {
+pub(crate) fn ask(endpoints: &[String], dialer: &Dialer) -> Result<Vec<Range>, Unreachable> {
     let mut failures = Vec::new();
     for endpoint in endpoints {
-        match ask_one(endpoint, password) {
+        match ask_one(endpoint, dialer) {
             Ok(ranges) => return Ok(ranges),
             Err(why) => failures.push(why),
         }
@@ -40,17 +37,16 @@ pub(crate) fn ask(
     Err(Unreachable(failures.join("; ")))
 }
 
-fn ask_one(endpoint: &str, password: Option<&Password>) -> Result<Vec<Range>, String> {
-    let addr = resolve(endpoint).map_err(|error| error.0)?;
-    let reply = Client::connect(addr, ASK_TIMEOUT, password)
+fn ask_one(endpoint: &str, dialer: &Dialer) -> Result<Vec<Range>, String> {
+    let addr = Address::resolve(endpoint)?;
+    let reply = Client::connect(&addr, ASK_TIMEOUT, dialer)
         .and_then(|mut client| client.call(&[b"CLUSTER", b"SLOTS"]))
         .map_err(|error| format!("{endpoint}: {error}"))?;
-    parse_slots(&reply, addr.ip()).map_err(|why| format!("{endpoint}: CLUSTER SLOTS: {why}"))
+    parse_slots(&reply, &addr).map_err(|why| format!("{endpoint}: CLUSTER SLOTS: {why}"))
 }
 
-/// Parses the reply of `CLUSTER SLOTS`. An empty or unspecified host means the one that was asked
-/// (Redis documentation of CLUSTER SLOTS, "preferred endpoint").
-pub(crate) fn parse_slots(reply: &Reply, asked: IpAddr) -> Result<Vec<Range>, String> {
+/// Parses the reply of `CLUSTER SLOTS`.
+pub(crate) fn parse_slots(reply: &Reply, asked: &Address) -> Result<Vec<Range>, String> {
     let rows = match reply {
         Reply::Array(rows) => rows,
         Reply::Error(text) => return Err(text.clone()),
@@ -67,15 +63,11 @@ pub(crate) fn parse_slots(reply: &Reply, asked: IpAddr) -> Result<Vec<Range>, St
 
 /// The slot and the owner of `MOVED slot host:port`. The owner is `None` if its host is a name,
 /// which only a new layout resolves.
-pub(crate) fn parse_moved(error: &str, asked: IpAddr) -> Option<(SlotId, Option<SocketAddr>)> {
+pub(crate) fn parse_moved(error: &str, asked: &Address) -> Option<(SlotId, Option<Address>)> {
     let mut words = error.strip_prefix("MOVED ")?.split(' ');
     let slot = SlotId::new(words.next()?.parse().ok()?)?;
-    // From the right, because IPv6 addresses contain colons.
-    let (host, port) = words.next()?.rsplit_once(':')?;
-    let port = port.parse().ok().filter(|&port| port != 0)?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let ip = if host.is_empty() { Some(asked) } else { host.parse().ok() };
-    Some((slot, ip.map(|ip| SocketAddr::new(specified(ip, asked), port))))
+    let (host, port) = split_endpoint(words.next()?).filter(|&(_, port)| port != 0)?;
+    Some((slot, asked.named(host, port)))
 }
 
 /// Asks for new layouts on a thread of its own, so that the load never waits for one.
@@ -89,12 +81,12 @@ pub(crate) struct Refresher {
 impl Refresher {
     /// Starts the thread, which ends when the refresher is dropped. It wakes `waker` with each
     /// answer.
-    pub(crate) fn start(waker: Waker, password: Option<Password>) -> std::io::Result<Self> {
+    pub(crate) fn start(waker: Waker, dialer: Dialer) -> std::io::Result<Self> {
         let (questions, inbox) = sync_channel::<Vec<String>>(1);
         let (outbox, answers) = sync_channel(1);
         std::thread::Builder::new().name("layout".to_owned()).spawn(move || {
             while let Ok(endpoints) = inbox.recv() {
-                if outbox.send(ask(&endpoints, password.as_ref())).is_err() {
+                if outbox.send(ask(&endpoints, &dialer)).is_err() {
                     return;
                 }
                 waker.wake();
@@ -123,7 +115,7 @@ impl Refresher {
     }
 }
 
-fn parse_row(row: &Reply, asked: IpAddr) -> Result<Range, String> {
+fn parse_row(row: &Reply, asked: &Address) -> Result<Range, String> {
     let wrong = || format!("a range is not understood: {row:?}");
     let Reply::Array(fields) = row else { return Err(wrong()) };
     let [Reply::Integer(first), Reply::Integer(last), Reply::Array(owner), ..] = &fields[..] else {
@@ -133,33 +125,25 @@ fn parse_row(row: &Reply, asked: IpAddr) -> Result<Range, String> {
     let (Some(first), Some(last)) = (slot(first), slot(last)) else { return Err(wrong()) };
     let [host, Reply::Integer(port), ..] = &owner[..] else { return Err(wrong()) };
     let port = u16::try_from(*port).ok().filter(|&port| port != 0).ok_or_else(wrong)?;
-    let ip = match host {
-        Reply::Null => asked,
-        Reply::Bulk(host) if host.is_empty() => asked,
-        Reply::Bulk(host) => {
-            let host = String::from_utf8_lossy(host);
-            match host.parse() {
-                Ok(ip) => ip,
-                Err(_) => resolve(&format!("{host}:{port}")).map_err(|error| error.0)?.ip(),
-            }
-        }
+    let host = match host {
+        Reply::Null => "".into(),
+        Reply::Bulk(host) => String::from_utf8_lossy(host),
         _ => return Err(wrong()),
     };
     if first > last {
         return Err(wrong());
     }
-    Ok(Range { first, last, owner: SocketAddr::new(specified(ip, asked), port) })
-}
-
-fn specified(ip: IpAddr, asked: IpAddr) -> IpAddr {
-    if ip.is_unspecified() { asked } else { ip }
+    let resolve = || Address::resolve(&endpoint(&host, port));
+    Ok(Range { first, last, owner: asked.named(&host, port).map_or_else(resolve, Ok)? })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const ASKED: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 9));
+    fn asked() -> Address {
+        Address { socket: ([10, 0, 0, 9], 1).into(), host: "asked".into() }
+    }
 
     fn row(first: i64, last: i64, host: Reply, port: i64) -> Reply {
         let node = Reply::Array(vec![host, Reply::Integer(port), Reply::Bulk(b"id".to_vec())]);
@@ -175,24 +159,18 @@ mod tests {
         let cases = [
             (bulk("127.0.0.1"), "127.0.0.1:7000"),
             (bulk("::1"), "[::1]:7000"),
-            (bulk("localhost"), ""),
-            (bulk(""), "10.0.0.9:7000"),
-            (bulk("0.0.0.0"), "10.0.0.9:7000"),
-            (Reply::Null, "10.0.0.9:7000"),
+            (bulk("localhost"), "localhost:7000"),
+            (bulk(""), "asked:7000"),
+            (bulk("0.0.0.0"), "asked:7000"),
+            (Reply::Null, "asked:7000"),
         ];
         for (host, want) in cases {
             let reply = Reply::Array(vec![row(0, 16383, host.clone(), 7000)]);
-            let ranges = parse_slots(&reply, ASKED).expect("understood");
+            let ranges = parse_slots(&reply, &asked()).expect("understood");
             assert_eq!((ranges[0].first.get(), ranges[0].last.get()), (0, 16383));
-            if want.is_empty() {
-                assert!(ranges[0].owner.ip().is_loopback(), "{host:?}: {:?}", ranges[0].owner);
-            } else {
-                assert_eq!(
-                    ranges[0].owner,
-                    want.parse::<SocketAddr>().expect("address"),
-                    "{host:?}"
-                );
-            }
+            let owner = &ranges[0].owner;
+            assert_eq!(owner.to_string(), want, "{host:?}");
+            assert_eq!(owner.socket.ip() == asked().socket.ip(), want.starts_with("asked"));
         }
     }
 
@@ -212,17 +190,17 @@ mod tests {
             Reply::Array(vec![row(0, 4, Reply::Integer(1), 1)]),
         ];
         for reply in cases {
-            assert!(parse_slots(&reply, ASKED).is_err(), "{reply:?}");
+            assert!(parse_slots(&reply, &asked()).is_err(), "{reply:?}");
         }
     }
 
     #[test]
     fn moved_is_understood() {
-        let addr = |text: &str| Some(text.parse::<SocketAddr>().expect("address"));
+        let addr = |text: &str| Some(text.to_owned());
         let cases = [
             ("MOVED 3999 127.0.0.1:6381", Some((3999, addr("127.0.0.1:6381")))),
             ("MOVED 1 ::1:6381", Some((1, addr("[::1]:6381")))),
-            ("MOVED 1 :6381", Some((1, addr("10.0.0.9:6381")))),
+            ("MOVED 1 :6381", Some((1, addr("asked:6381")))),
             ("MOVED 1 db.example:6381", Some((1, None))),
             ("MOVED 16384 127.0.0.1:1", None),
             ("MOVED 1 127.0.0.1:0", None),
@@ -231,7 +209,8 @@ mod tests {
             ("ASK 1 127.0.0.1:1", None),
         ];
         for (text, want) in cases {
-            let got = parse_moved(text, ASKED).map(|(slot, owner)| (slot.get(), owner));
+            let got = parse_moved(text, &asked())
+                .map(|(slot, owner)| (slot.get(), owner.map(|it| it.to_string())));
             assert_eq!(got, want, "{text}");
         }
     }

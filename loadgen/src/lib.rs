@@ -24,6 +24,7 @@
 
 #![forbid(unsafe_code)]
 
+mod address;
 mod check;
 mod client;
 mod collections;
@@ -39,9 +40,9 @@ mod ledger;
 mod meter;
 mod options;
 mod output;
-mod password;
 mod probe;
 mod progress;
+mod records;
 mod replies;
 mod report;
 mod request;
@@ -56,12 +57,12 @@ mod words;
 
 pub use check::CheckReport;
 pub use client::Unreachable;
+pub use coracle_dial::{Access, Password};
 pub use host::Host;
 pub use keys::Distribution;
 pub use ledger::Totals;
 pub use meter::{ErrorCount, Second};
 pub use options::{Arrival, Command, Options, UsageError};
-pub use password::Password;
 pub use probe::{Probe, sustainable_rate};
 pub use report::{Generator, Latency, LoadReport, Percentile, Report};
 pub use run::run;

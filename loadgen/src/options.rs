@@ -3,33 +3,22 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use clap::builder::{PathBufValueParser, TypedValueParser};
+use coracle_dial::{Access, DEFAULT_ENDPOINT, Dialer, Password, Secret};
 use serde::Serialize;
 
 use crate::keys::Distribution;
-use crate::password::Password;
 use crate::stamp::STAMP_BYTES;
 
 /// Everything that can be chosen. `Options::default()` is what an empty command line means.
 #[derive(Clone, Debug, PartialEq, Serialize, clap::Args)]
 pub struct Options {
-    /// Where to connect; with --cluster these are the places to ask for the layout.
-    #[arg(
-        long,
-        env = "CORACLE_ENDPOINTS",
-        value_delimiter = ',',
-        value_name = "HOST:PORT",
-        default_value = "127.0.0.1:6379"
-    )]
+    /// Where to connect, unless `access` names endpoints; with `cluster`, where to ask for the
+    /// layout.
+    #[arg(skip = vec![DEFAULT_ENDPOINT.to_owned()])]
     pub endpoints: Vec<String>,
 
-    /// File that holds the password of the nodes (or set CORACLE_REQUIREPASS).
-    #[arg(
-        long = "requirepass-file",
-        env = "CORACLE_REQUIREPASS_FILE",
-        value_name = "FILE",
-        value_parser = PathBufValueParser::new().try_map(Password::read)
-    )]
+    /// The password, unless `access` has one.
+    #[arg(skip)]
     #[serde(skip)]
     pub password: Option<Password>,
 
@@ -152,6 +141,11 @@ pub struct Options {
     /// Exit with 1 if any request failed or was dropped, also in preload and warm-up.
     #[arg(long)]
     pub fail_on_error: bool,
+
+    /// Endpoints, TLS and the login, as all tools take them.
+    #[command(flatten)]
+    #[serde(skip)]
+    pub access: Access,
 }
 
 /// How an open loop spaces its requests.
@@ -202,7 +196,7 @@ impl Command {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            endpoints: vec!["127.0.0.1:6379".to_owned()],
+            endpoints: vec![DEFAULT_ENDPOINT.to_owned()],
             password: None,
             cluster: false,
             rate: None,
@@ -232,6 +226,7 @@ impl Default for Options {
             progress: false,
             quiet: false,
             fail_on_error: false,
+            access: Access::default(),
         }
     }
 }
@@ -273,8 +268,11 @@ impl Options {
                 Err(UsageError(format!("--{name} is {value}, but must be from {min} to {max}")))
             }
         };
-        if self.endpoints.is_empty() {
+        if self.endpoints.is_empty() && self.access.endpoints.is_empty() {
             return Err(UsageError("--endpoints needs at least one HOST:PORT".to_owned()));
+        }
+        if self.access.database.is_some_and(|database| database != 0) {
+            return Err(UsageError("a load uses database 0; end the URL with the port".to_owned()));
         }
         range("rate", self.rate.unwrap_or(1.0), 0.001, 1e8)?;
         range("seconds", self.seconds, 0.0, Self::SECONDS_MAX)?;
@@ -298,6 +296,15 @@ impl Options {
         }
         self.validate_history()?;
         self.validate_verify()
+    }
+
+    /// Settles the endpoints, and reads the password and the certificates.
+    pub(crate) fn dialer(&mut self) -> Result<Dialer, UsageError> {
+        let (endpoints, password) = (self.endpoints.clone(), self.password.clone());
+        let rest = Access { endpoints, password: password.map(Secret::Given), ..Access::default() };
+        let access = self.access.clone().or(rest);
+        self.endpoints.clone_from(&access.endpoints);
+        Dialer::new(&access).map_err(|error| UsageError(error.to_string()))
     }
 
     /// The same load, but it reads and writes no file.
@@ -400,7 +407,7 @@ mod tests {
             "--endpoints a:1,b:2 --cluster --rate 5e4 --arrival poisson --dist zipf:0.8 \
              --read-ratio 0.5 --command incr --hgrm x.hgrm",
         );
-        assert_eq!(options.endpoints, ["a:1", "b:2"]);
+        assert_eq!(options.access.endpoints, ["a:1", "b:2"]);
         assert_eq!(options.rate, Some(50_000.0));
         assert_eq!(options.dist, Distribution::Zipf { exponent: 0.8 });
         assert_eq!((options.arrival, options.command), (Arrival::Poisson, Command::Incr));
@@ -412,6 +419,7 @@ mod tests {
         let cases: &[(&str, &str)] = &[
             ("--rate 0", "--rate is 0"),
             ("--read-ratio 1.5", "--read-ratio is 1.5, but must be from 0 to 1"),
+            ("-u redis://a/1", "database 0"),
             ("--keys 0", "--keys is 0"),
             ("--elements 0", "--elements is 0"),
             ("--command zadd --preload --elements 1000000000", "--keys x --elements is"),

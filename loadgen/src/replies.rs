@@ -167,9 +167,8 @@ impl Driver<'_> {
             return;
         }
         let target = &self.fleet.targets[self.fleet.conns[index].target];
-        let asked = target.addrs.first().copied();
-        let moved = match asked {
-            Some(asked) if self.fleet.is_cluster() => parse_moved(text, asked.ip()),
+        let moved = match target.addrs.first() {
+            Some(asked) if self.fleet.is_cluster() => parse_moved(text, asked),
             _ => None,
         };
         let Some((slot, owner)) = moved else {

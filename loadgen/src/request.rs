@@ -283,22 +283,31 @@ impl Outgoing {
 
     fn seal(&mut self, pool: &mut Pool) {
         if !self.open.is_empty() {
-            let next = pool.buffers.pop().unwrap_or_default();
-            self.chunks.push(Chunk::Owned(std::mem::replace(&mut self.open, next)));
+            self.chunks.push(Chunk::Owned(std::mem::replace(&mut self.open, pool.buffer())));
         }
     }
 }
 
 impl Pool {
+    /// An empty buffer.
+    pub(crate) fn buffer(&mut self) -> Vec<u8> {
+        self.buffers.pop().unwrap_or_default()
+    }
+
     /// Takes the buffers of a finished send.
     pub(crate) fn give_back(&mut self, mut chunks: Vec<Chunk>) {
+        self.empty(&mut chunks);
+        self.lists.push(chunks);
+    }
+
+    /// Takes the buffers out of a list.
+    pub(crate) fn empty(&mut self, chunks: &mut Vec<Chunk>) {
         for chunk in chunks.drain(..) {
             if let Chunk::Owned(mut buffer) = chunk {
                 buffer.clear();
                 self.buffers.push(buffer);
             }
         }
-        self.lists.push(chunks);
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
+use coracle_dial::Dialer;
 
 use crate::check;
 use crate::client::{self, Unreachable};
@@ -29,8 +30,9 @@ use crate::show::{self, Run};
 /// [`UsageError`](crate::UsageError) for invalid options, [`Unreachable`](crate::Unreachable) if no
 /// endpoint answers, or an error of the operating system. Failed requests are no error here: they
 /// are counted in the report.
-pub fn run(options: Options, stop: Arc<AtomicBool>) -> anyhow::Result<Report> {
+pub fn run(mut options: Options, stop: Arc<AtomicBool>) -> anyhow::Result<Report> {
     options.validate()?;
+    let dialer = options.dialer()?;
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut report = Report {
         version: env!("CARGO_PKG_VERSION"),
@@ -42,7 +44,7 @@ pub fn run(options: Options, stop: Arc<AtomicBool>) -> anyhow::Result<Report> {
         check: None,
     };
     let files = Files::open(&report.options)?;
-    let (answering, silent) = client::greet(&report.options)?;
+    let (answering, silent) = client::greet(&report.options.endpoints, &dialer)?;
     report.options.endpoints = answering;
     for Unreachable(why) in silent {
         let why = coracle_text::one_line(why.as_bytes());
@@ -52,13 +54,13 @@ pub fn run(options: Options, stop: Arc<AtomicBool>) -> anyhow::Result<Report> {
     let mut progress = Progress::new(&report.options);
     if let Some(path) = &report.options.check_acked {
         let bar = progress.bar("checking", 0);
-        let checked = check::run(path, &report.options, &stop, &bar);
+        let checked = check::run(path, &report.options, &dialer, &stop, &bar);
         bar.finish_and_clear();
         report.check = Some(checked?);
     } else {
         // Later runs begin with higher numbers, so values tell which of two is older.
         let first_sequence = since_epoch.as_nanos() as u64;
-        load(&mut report, &stop, &mut progress, first_sequence)?;
+        load(&mut report, &dialer, &stop, &mut progress, first_sequence)?;
     }
     files.write(&report)?;
     Ok(report)
@@ -101,12 +103,13 @@ impl Files {
 
 fn load(
     report: &mut Report,
+    dialer: &Dialer,
     stop: &AtomicBool,
     progress: &mut Progress,
     first_sequence: u64,
 ) -> anyhow::Result<()> {
     let options = &report.options;
-    let mut driver = Driver::connect(options, stop, first_sequence)?;
+    let mut driver = Driver::connect(options, dialer, stop, first_sequence)?;
     // Created only once an endpoint answers: an earlier run's ledger may still have to be checked.
     if let Some(path) = &options.verify_acked {
         let created = Ledger::create(path, options, first_sequence);

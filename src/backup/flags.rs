@@ -1,9 +1,8 @@
 //! The flags that all commands on backups and dumps have.
 
-use std::path::PathBuf;
-
 use clap::Args;
 use coracle_backup::Cluster;
+use coracle_dial::Access;
 use coracle_setup::fatal::Fatal;
 
 use crate::ctl::Format;
@@ -11,22 +10,20 @@ use crate::ctl::Format;
 /// Where the cluster is, and the form of the output.
 #[derive(Args, Debug)]
 pub(super) struct Common {
-    /// Nodes of the cluster; with several, the command outlives the failure of one
-    #[arg(long, global = true, visible_alias = "addr", env = "CORACLE_ENDPOINTS")]
-    #[arg(value_delimiter = ',', value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
-    endpoints: Vec<String>,
-    /// File that holds the password (or set CORACLE_REQUIREPASS)
-    #[arg(long, global = true, env = "CORACLE_REQUIREPASS_FILE", value_name = "FILE")]
-    requirepass_file: Option<PathBuf>,
     /// Form of the output [default: text]
     #[arg(short, long, global = true, ignore_case = true, value_name = "FORMAT")]
     output: Option<Format>,
+    #[command(flatten)]
+    access: Access,
 }
 
 impl Common {
     pub(super) fn cluster(&self) -> Result<Cluster, Fatal> {
-        let password = crate::client::password(self.requirepass_file.as_deref())?;
-        Ok(Cluster::new(self.endpoints.clone(), password))
+        if self.access.database.is_some_and(|database| database != 0) {
+            let (cause, fix) = ("this command works on all databases", "end the URL with the port");
+            return Err(Fatal::usage("the URL names a database", cause, fix));
+        }
+        Ok(Cluster::new(self.access.endpoints_or_default(), crate::client::dialer(&self.access)?))
     }
 
     /// Prints a part of the result that is known early, unless the form is JSON.

@@ -1,13 +1,14 @@
 //! `coracle import`: loads dumps of Redis or Valkey.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
 use coracle_backup::redis::{Dump, Import, NewFile, NodeMemory, Server, Survey, fetch};
 use coracle_backup::{LoadOptions, Loaded, Progress as _, load};
+use coracle_dial::{Access, Password, Secret};
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
@@ -20,10 +21,22 @@ pub(crate) struct ImportArgs {
     /// A dump, or one of each primary of a Redis Cluster; with --from, where to keep the dump
     #[arg(value_name = "FILE.rdb", required_unless_present = "from")]
     files: Vec<PathBuf>,
-    /// Fetch the dump from redis://[USER:PASSWORD@]HOST:PORT; repeat it for each primary of a
+    /// Fetch the dump from redis[s]://[USER:PASSWORD@]HOST:PORT; repeat it for each primary of a
     /// Redis Cluster (the password may be in REDISCLI_AUTH)
     #[arg(long, value_name = "URL")]
     from: Vec<String>,
+    /// For --from: trust the CAs in this file, and not those of the system
+    #[arg(long, value_name = "FILE", requires = "from")]
+    from_cacert: Option<PathBuf>,
+    /// For --from: show this client certificate
+    #[arg(long, value_name = "FILE", requires = "from")]
+    from_cert: Option<PathBuf>,
+    /// Its key, unless that is in the same file
+    #[arg(long, value_name = "FILE", requires = "from_cert")]
+    from_key: Option<PathBuf>,
+    /// For --from: expect this name in the server's certificate, and not its host
+    #[arg(long, value_name = "NAME", requires = "from")]
+    from_sni: Option<String>,
     /// Only report what the dump holds; needs no cluster
     #[arg(long)]
     dry_run: bool,
@@ -78,8 +91,15 @@ fn servers(args: &ImportArgs) -> Result<Vec<Server>, Fatal> {
         return Err(Fatal::usage("the numbers of files and of servers differ", cause, fix));
     }
     let password = std::env::var_os("REDISCLI_AUTH").filter(|it| !it.is_empty());
-    let password = password.map(OsString::into_vec);
-    args.from.iter().map(|url| Server::parse(url, password.clone())).collect()
+    let rest = Access {
+        password: password.map(Password::new).map(Secret::Given),
+        cacert: args.from_cacert.clone(),
+        cert: args.from_cert.clone(),
+        key: args.from_key.clone(),
+        sni: args.from_sni.clone(),
+        ..Access::default()
+    };
+    args.from.iter().map(|url| Server::parse(url, rest.clone())).collect()
 }
 
 fn dumps(args: &ImportArgs, servers: &[Server], screen: &Screen) -> Result<Vec<Dump>, Fatal> {

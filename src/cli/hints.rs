@@ -17,6 +17,9 @@ pub(super) fn hint(error: &str, words: &[Vec<u8>], names: &[String]) -> Option<S
                       up; `coracle ctl status` shows which are down";
         return Some(advice.to_owned());
     }
+    if let Some(advice) = coracle_dial::advice(error) {
+        return Some(advice.to_owned());
+    }
     let spec = lookup(&words[0])?;
     let is_malformed =
         kind == ErrorKind::Syntax || kind == ErrorKind::WrongArity { command: Some(spec.name) };

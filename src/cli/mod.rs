@@ -14,14 +14,14 @@ mod words;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStringExt;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
+use coracle_dial::{Access, endpoint, split_endpoint, without_passwords};
 use coracle_engine::Reply;
 use coracle_engine::command::{CommandId, SPECS, lookup};
 
-use crate::client::{Client, ClientError, endpoint, password, refusal_fix};
+use crate::client::{Client, ClientError, dialer};
 use crate::interrupt::{Wait, catch_ctrl_c};
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
@@ -33,39 +33,38 @@ pub(crate) use prompt::{Label, Mood, News, Shell, prompt};
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
 pub(crate) struct CliArgs {
-    /// Host to connect to
+    /// Host to connect to; wins over --endpoints
     #[arg(short = 'h', long, value_name = "HOST")]
     host: Option<String>,
-    /// Port to connect to
+    /// Port to connect to; wins over --endpoints
     #[arg(short, long, value_name = "PORT")]
     port: Option<u16>,
-    /// Places to connect to, tried in order; --host and --port win
-    #[arg(long, env = "CORACLE_ENDPOINTS", value_delimiter = ',', value_name = "HOST:PORT")]
-    endpoints: Vec<String>,
-    /// Database to select, on a plain port
-    #[arg(short = 'n', long, value_name = "NUMBER", default_value_t = 0)]
-    database: u32,
+    /// Database to select, on a plain port [default: that of a URL, or 0]
+    #[arg(short = 'n', long, value_name = "NUMBER")]
+    database: Option<u32>,
     /// Accepted for the habit of redis-cli: redirects are always followed
     #[arg(short = 'c', long)]
     cluster: bool,
-    /// File that holds the password (or set CORACLE_REQUIREPASS)
-    #[arg(long, env = "CORACLE_REQUIREPASS_FILE", value_name = "FILE")]
-    requirepass_file: Option<PathBuf>,
     /// Print help
     #[arg(long, action = ArgAction::Help)]
     help: Option<bool>,
     /// Command and arguments; without them a prompt
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]
     command: Vec<OsString>,
+    #[command(flatten)]
+    access: Access,
 }
 
 impl CliArgs {
     fn endpoints(&self) -> Vec<String> {
-        if self.host.is_some() || self.port.is_some() || self.endpoints.is_empty() {
-            let host = self.host.as_deref().unwrap_or("127.0.0.1");
-            return vec![endpoint(host, self.port.unwrap_or(6379))];
+        let endpoints = self.access.endpoints_or_default();
+        if self.host.is_none() && self.port.is_none() {
+            return endpoints;
         }
-        self.endpoints.clone()
+        // The login of a URL must not go to this machine just because another port is named.
+        let of_url = split_endpoint(&endpoints[0]).filter(|_| self.access.is_url);
+        let (host, port) = of_url.unwrap_or(("127.0.0.1", 6379));
+        vec![endpoint(self.host.as_deref().unwrap_or(host), self.port.unwrap_or(port))]
     }
 }
 
@@ -74,15 +73,20 @@ pub(crate) fn run(args: CliArgs) -> Result<ExitCode, Fatal> {
     if let Some(flag) =
         args.command.first().filter(|word| word.as_encoded_bytes()[..].starts_with(b"-"))
     {
-        let flag = flag.to_string_lossy();
+        let flag = without_passwords(&flag.to_string_lossy(), &[flag]);
         return Err(Fatal::usage(
             format!("there is no flag {flag}"),
             "no command begins with a hyphen",
             "`coracle cli --help` lists the flags; a password comes from --requirepass-file",
         ));
     }
-    let mut client = Client::new(args.endpoints(), password(args.requirepass_file.as_deref())?);
-    client.set_database(args.database);
+    // As a command or a host it would be sent or shown, with its password.
+    let first = args.command.first().map(|word| word.to_string_lossy());
+    if first.as_deref().into_iter().chain(args.host.as_deref()).any(|word| word.contains("://")) {
+        return Err(Fatal::usage("a URL is neither a command nor a host", "", "put -u before it"));
+    }
+    let mut client = Client::new(args.endpoints(), dialer(&args.access)?.for_prompt());
+    client.set_database(args.database.or(args.access.database).unwrap_or(0));
     client.connect().map_err(|error| unreachable(&error))?;
     if !args.command.is_empty() {
         let words: Vec<_> = args.command.into_iter().map(OsString::into_vec).collect();
@@ -110,8 +114,8 @@ fn unreachable(error: &ClientError) -> Fatal {
             text.clone(),
             "start a node or `coracle demo`, or name one with -h and -p, or set CORACLE_ENDPOINTS",
         ),
-        ClientError::Refused { text, needs_password } => {
-            Fatal::failed("no node takes this client", text.clone(), refusal_fix(*needs_password))
+        ClientError::Refused { text, fix } => {
+            Fatal::failed("no node takes this client", text.clone(), fix.clone())
         }
         lost @ ClientError::Lost(_) => {
             Fatal::failed("the command was sent, but not answered", lost.to_string(), "")
@@ -260,6 +264,8 @@ mod tests {
         assert_eq!(endpoints("-p 7001"), (one("127.0.0.1:7001"), 0));
         assert_eq!(endpoints("-h db -c set k -v"), (one("db:6379"), 3));
         assert_eq!(endpoints("-h ::1"), (one("[::1]:6379"), 0));
+        assert_eq!(endpoints("-u redis://db:1 -p 2"), (one("db:2"), 0));
+        assert_eq!(endpoints("--endpoints db:1 -p 2"), (one("127.0.0.1:2"), 0));
         assert_eq!(endpoints("--endpoints a:1,b:2 get -p").0, ["a:1", "b:2"]);
     }
 }

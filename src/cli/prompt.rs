@@ -195,7 +195,8 @@ fn interactive(shell: &mut dyn Shell) -> Result<bool, Fatal> {
 /// Whether a line may hold a password, which belongs into no file.
 fn has_password(line: &str) -> bool {
     let mut words = line.split(|c: char| !c.is_ascii_alphanumeric());
-    words.any(|word| word.eq_ignore_ascii_case("auth"))
+    let is_secret = |word: &str| ["auth", "setuser"].iter().any(|it| word.eq_ignore_ascii_case(it));
+    words.any(is_secret) || line.split_once("://").is_some_and(|(_, rest)| rest.contains('@'))
 }
 
 /// `$XDG_STATE_HOME/coracle/history`; its directory is made, readable by its owner only.
@@ -266,6 +267,7 @@ mod tests {
         for line in ["AUTH x", " \"auth\" default x", "hello 3 AUTH default x"] {
             assert!(has_password(line), "{line}");
         }
+        assert!(has_password("ACL SETUSER a >b") && has_password("status -u redis://a:b@c"));
         assert!(!has_password("set author x"));
     }
 

@@ -7,6 +7,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use console::Style;
+use coracle_dial::without_passwords;
 use coracle_setup::fatal::Fatal;
 use coracle_text::{has_unprintable_input, one_line, printable};
 
@@ -43,7 +44,9 @@ pub(crate) fn report(fatal: &Fatal) -> ExitCode {
 /// Prints help or a usage error for the command line `words`. Returns whether it was help.
 pub(crate) fn print_usage(error: &clap::Error, words: &[OsString]) -> bool {
     // The colours of clap cannot be told from escape sequences in what it quotes.
-    let escaped = has_unprintable_input(words).then(|| error.render().to_string());
+    let text = error.render().to_string();
+    let hidden = without_passwords(&text, words);
+    let escaped = (has_unprintable_input(words) || hidden != text).then_some(hidden);
     // A closed stream changes nothing.
     let _ = match escaped.as_ref().map(|text| printable(text.as_bytes())) {
         Some(text) if error.use_stderr() => io::stderr().write_all(text.as_bytes()),

@@ -7,19 +7,17 @@ mod selection;
 mod waiting;
 
 use std::collections::HashMap;
-use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
+use coracle_dial::{Access, DialError, Dialer, FileError, explain};
 use coracle_engine::Reply;
 use coracle_engine::command::lookup;
 use coracle_net::resp::{ReplyReader, encode_request};
-use coracle_setup::config::read_password;
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::Fatal;
+use coracle_tls::Stream;
 
 use self::selection::Selection;
 use self::waiting::may_block;
@@ -60,8 +58,9 @@ impl Default for Timeouts {
 pub(crate) enum ClientError {
     /// No endpoint could be connected to: nothing was sent.
     Unreachable(String),
-    /// A node is there and refuses this client: nothing was sent.
-    Refused { text: String, needs_password: bool },
+    /// A node is there, but one side does not accept the other: nothing was sent. `fix` may be
+    /// empty.
+    Refused { text: String, fix: String },
     /// The connection ended or stayed silent after the command was sent: its outcome is unknown.
     Lost(String),
 }
@@ -69,6 +68,9 @@ pub(crate) enum ClientError {
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Refused { text, fix } if !fix.is_empty() => {
+                write!(f, "cannot connect: {text}; {fix}")
+            }
             Self::Unreachable(text) | Self::Refused { text, .. } => {
                 write!(f, "cannot connect: {text}")
             }
@@ -83,7 +85,7 @@ impl std::error::Error for ClientError {}
 
 /// One connection.
 struct Link {
-    stream: TcpStream,
+    stream: Stream,
     replies: ReplyReader,
     selection: Selection,
     /// Its sending side is closed.
@@ -91,25 +93,11 @@ struct Link {
 }
 
 impl Link {
-    fn open(endpoint: &str, timeouts: Timeouts) -> io::Result<Self> {
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-        for address in endpoint.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&address, timeouts.connect) {
-                Ok(stream) => {
-                    stream.set_nodelay(true)?;
-                    stream.set_write_timeout(Some(timeouts.reply))?;
-                    let replies = ReplyReader::new(REPLY_BYTES_MAX);
-                    return Ok(Self {
-                        stream,
-                        replies,
-                        selection: Selection::default(),
-                        is_spent: false,
-                    });
-                }
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+    fn open(endpoint: &str, dialer: &Dialer, timeouts: Timeouts) -> Result<Self, DialError> {
+        let stream = dialer.open(endpoint, timeouts.connect)?;
+        stream.socket().set_write_timeout(Some(timeouts.reply))?;
+        let replies = ReplyReader::new(REPLY_BYTES_MAX);
+        Ok(Self { stream, replies, selection: Selection::default(), is_spent: false })
     }
 
     /// Waits for the reply while the silence lasts no longer than `silence_max`, unless the command
@@ -117,7 +105,7 @@ impl Link {
     fn call(&mut self, args: &[&[u8]], silence_max: Duration) -> io::Result<Reply> {
         let mut request = Vec::new();
         encode_request(args, &mut request);
-        self.stream.set_read_timeout(Some(silence_max))?;
+        self.stream.socket().set_read_timeout(Some(silence_max))?;
         self.stream.write_all(&request)?;
         if may_block(args) { self.read_blocked() } else { self.replies.read(&mut self.stream) }
     }
@@ -150,7 +138,7 @@ pub(crate) struct Client {
     endpoints: Vec<String>,
     current: usize,
     links: HashMap<String, Link>,
-    password: Option<Vec<u8>>,
+    dialer: Dialer,
     /// Every connection selects it before its next command.
     database: u32,
     timeouts: Timeouts,
@@ -159,13 +147,13 @@ pub(crate) struct Client {
 impl Client {
     /// A client that connects when it is first used. `endpoints` (at least one) are tried in
     /// order.
-    pub(crate) fn new(endpoints: Vec<String>, password: Option<Vec<u8>>) -> Self {
+    pub(crate) fn new(endpoints: Vec<String>, dialer: Dialer) -> Self {
         assert!(!endpoints.is_empty(), "a client needs an endpoint");
         Self {
             endpoints,
             current: 0,
             links: HashMap::new(),
-            password,
+            dialer,
             database: 0,
             timeouts: Timeouts::default(),
         }
@@ -228,6 +216,9 @@ impl Client {
         let mut endpoint = self.entry()?;
         for _ in 0..REDIRECTS_MAX {
             let reply = match self.call_at(&endpoint, args) {
+                Err(ClientError::Refused { text, fix }) if !fix.is_empty() => {
+                    return Err(ClientError::Refused { text, fix });
+                }
                 // The node may have just died: another one will lead soon.
                 Err(ClientError::Unreachable(text) | ClientError::Refused { text, .. })
                     if endpoint != self.endpoint() =>
@@ -267,7 +258,7 @@ impl Client {
 
     /// The first of the given endpoints that can be connected to, beginning with the current.
     fn entry(&mut self) -> Result<String, ClientError> {
-        // `Some` once a node has refused this client: whether any did so for its password.
+        // `Some` once a node has refused this client: the first fix that is known.
         let (mut errors, mut refusal) = (Vec::new(), None);
         for step in 0..self.endpoints.len() {
             let index = (self.current + step) % self.endpoints.len();
@@ -278,8 +269,10 @@ impl Client {
                     return Ok(endpoint);
                 }
                 Err(error) => {
-                    if let ClientError::Refused { needs_password, .. } = error {
-                        *refusal.get_or_insert(false) |= needs_password;
+                    if let ClientError::Refused { fix, .. } = &error
+                        && refusal.as_ref().is_none_or(String::is_empty)
+                    {
+                        refusal = Some(fix.clone());
                     }
                     let (ClientError::Unreachable(text)
                     | ClientError::Refused { text, .. }
@@ -290,70 +283,31 @@ impl Client {
         }
         let text = errors.join("; ");
         Err(match refusal {
-            Some(needs_password) => ClientError::Refused { text, needs_password },
+            Some(fix) => ClientError::Refused { text, fix },
             None => ClientError::Unreachable(text),
         })
     }
 
     fn link(&mut self, endpoint: &str) -> Result<&mut Link, ClientError> {
         if !self.links.contains_key(endpoint) {
-            let unreachable =
-                |error: &dyn fmt::Display| ClientError::Unreachable(format!("{endpoint}: {error}"));
-            let mut link =
-                Link::open(endpoint, self.timeouts).map_err(|e| unreachable(&explain(&e)))?;
-            // The kernel also accepts connections for a process that hangs. Only an answer proves
-            // that the process works. Until then, the command can still be sent to another
-            // endpoint.
-            let greeting: &[&[u8]] = match &self.password {
-                Some(password) => &[b"AUTH", b"default", password],
-                None => &[b"PING"],
-            };
-            match link.call(greeting, self.timeouts.connect) {
-                // A client without a password may still send `AUTH`.
-                Ok(Reply::Error(text)) if ErrorKind::of(&text) != ErrorKind::NoAuth => {
-                    let needs_password = ErrorKind::of(&text).needs_password();
-                    let text = format!("{endpoint}: {text}");
-                    return Err(ClientError::Refused { text, needs_password });
+            let link = Link::open(endpoint, &self.dialer, self.timeouts);
+            let link = link.map_err(|error| match error {
+                DialError::Unreachable(why) => {
+                    ClientError::Unreachable(format!("{endpoint}: {why}"))
                 }
-                Ok(_) => {}
-                Err(error) => return Err(unreachable(&explain(&error))),
-            }
+                DialError::Refused { cause, fix } => {
+                    ClientError::Refused { text: format!("{endpoint}: {cause}"), fix }
+                }
+            })?;
             self.links.insert(endpoint.to_owned(), link);
         }
         Ok(self.links.get_mut(endpoint).expect("present or just inserted"))
     }
 }
 
-/// Reads the password from a file, or else from the environment.
-pub(crate) fn password(file: Option<&Path>) -> Result<Option<Vec<u8>>, Fatal> {
-    match file {
-        Some(path) => read_password(path).map(Some),
-        None => Ok(std::env::var_os("CORACLE_REQUIREPASS").map(OsString::into_encoded_bytes)),
-    }
-}
-
-/// `HOST:PORT`, with an IPv6 address in brackets.
-pub(crate) fn endpoint(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
-/// Advice for a client that a node has refused; empty unless the password is the cause.
-pub(crate) const fn refusal_fix(needs_password: bool) -> &'static str {
-    if needs_password {
-        "give the password of the nodes with --requirepass-file, or CORACLE_REQUIREPASS"
-    } else {
-        ""
-    }
-}
-
-/// Explains an I/O error to the user.
-fn explain(error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::ConnectionRefused => "nobody listens there".to_owned(),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "timed out".to_owned(),
-        io::ErrorKind::UnexpectedEof => "the connection was closed".to_owned(),
-        _ => error.to_string(),
-    }
+/// Reads the password and the certificates that flags and variables name.
+pub(crate) fn dialer(access: &Access) -> Result<Dialer, Fatal> {
+    Dialer::new(access).map_err(|FileError { what, cause, fix }| Fatal::usage(what, cause, fix))
 }
 
 /// The owner named by `-MOVED slot host:port`.
@@ -411,7 +365,7 @@ mod tests {
 
     fn quick(endpoints: Vec<String>) -> Client {
         let second = Duration::from_secs(1);
-        Client::new(endpoints, None).with_timeouts(Timeouts {
+        Client::new(endpoints, Dialer::default()).with_timeouts(Timeouts {
             connect: second,
             reply: second,
             // Longer than a client needs to notice that a node hangs.

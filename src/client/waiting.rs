@@ -2,13 +2,13 @@
 //! in the client, and Ctrl-C ends them.
 
 use std::io;
-use std::net::Shutdown;
 use std::time::Duration;
 
+use coracle_dial::explain;
 use coracle_engine::Reply;
 use coracle_engine::command::{CommandId, lookup};
 
-use super::{Client, Link, READ_SILENCE_MAX, explain};
+use super::{Client, Link, READ_SILENCE_MAX};
 use crate::interrupt::Wait;
 
 /// Time between two looks for Ctrl-C.
@@ -32,8 +32,8 @@ impl Link {
         }
         // The node then takes nothing more for this client. What it has taken must not get lost.
         self.is_spent = true;
-        self.stream.shutdown(Shutdown::Write)?;
-        self.stream.set_read_timeout(Some(READ_SILENCE_MAX))?;
+        self.stream.close_write()?;
+        self.stream.socket().set_read_timeout(Some(READ_SILENCE_MAX))?;
         match self.replies.read(&mut self.stream) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Reply::Null),
             other => other,
@@ -42,7 +42,7 @@ impl Link {
 
     /// The next reply; `None` once the wait is interrupted.
     fn read_during(&mut self, wait: &Wait) -> io::Result<Option<Reply>> {
-        self.stream.set_read_timeout(Some(POLL))?;
+        self.stream.socket().set_read_timeout(Some(POLL))?;
         while wait.goes_on() {
             match self.replies.read(&mut self.stream) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use coracle_control::{Change, ChangeError, Policy};
+use coracle_dial::Access;
 
 use super::digest::{DigestArgs, from_one};
 use super::dump::DumpArgs;
@@ -17,19 +17,14 @@ use super::logs::Target;
 pub(crate) struct CtlArgs {
     #[command(subcommand)]
     pub(super) command: Option<Command>,
-    /// A node of the cluster, or several that are tried in order
-    #[arg(long, global = true, visible_alias = "addr", env = "CORACLE_ENDPOINTS")]
-    #[arg(value_delimiter = ',', value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
-    pub(super) endpoints: Vec<String>,
-    /// File that holds the password (or set CORACLE_REQUIREPASS)
-    #[arg(long, global = true, env = "CORACLE_REQUIREPASS_FILE", value_name = "FILE")]
-    pub(super) requirepass_file: Option<PathBuf>,
     /// Form of the output [default: text]
     #[arg(short, long, global = true, ignore_case = true, value_name = "FORMAT")]
     pub(super) output: Option<Format>,
     /// The same as -o json
     #[arg(long, global = true)]
     json: bool,
+    #[command(flatten)]
+    pub(super) access: Access,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -18,8 +18,7 @@ use coracle_engine::Reply;
 use serde_json::json;
 
 use super::{Remote, print};
-use crate::client::{Client, ClientError, Timeouts, refusal_fix};
-use coracle_setup::error_kind::ErrorKind;
+use crate::client::{Client, ClientError, Timeouts};
 use coracle_setup::fatal::{Exit, Fatal};
 
 /// Interval of polling the nodes.
@@ -109,13 +108,13 @@ fn nodes(
     args: &DigestArgs,
     groups: &mut BTreeMap<u64, Group>,
 ) -> Result<Vec<Client>, Fatal> {
-    let password = remote.password()?;
+    let dialer = remote.dialer()?;
     let client = |endpoints: Vec<String>| {
         // One node that hangs must leave time to ask the others again.
         let reply = Duration::from_secs(args.timeout) / 5;
         let usual = Timeouts::default();
         let timeouts = Timeouts { reply, connect: reply.min(usual.connect), ..usual };
-        Client::new(endpoints, password.clone()).with_timeouts(timeouts)
+        Client::new(endpoints, dialer.clone()).with_timeouts(timeouts)
     };
     let mut first = client(remote.endpoints());
     let reply = call(&mut first, &[b"CLUSTER", b"NODES"])?;
@@ -143,13 +142,11 @@ fn nodes(
 fn call(client: &mut Client, args: &[&[u8]]) -> Result<Reply, Fatal> {
     match client.call(args) {
         Ok(Reply::Error(error)) => {
-            let fix = refusal_fix(ErrorKind::of(&error).needs_password());
+            let fix = coracle_dial::advice(&error).unwrap_or_default();
             Err(Fatal::failed("a node refuses", error, fix))
         }
         Ok(reply) => Ok(reply),
-        Err(ClientError::Refused { text, needs_password }) => {
-            Err(Fatal::failed("a node refuses", text, refusal_fix(needs_password)))
-        }
+        Err(ClientError::Refused { text, fix }) => Err(Fatal::failed("a node refuses", text, fix)),
         Err(error) => Err(Fatal::new(
             // This must not be the status for replicas that differ.
             Exit::Failed,

@@ -39,7 +39,7 @@ pub(crate) use shell::Console;
 /// Runs `coracle ctl`.
 pub(crate) fn run(args: CtlArgs) -> Result<ExitCode, Fatal> {
     let json = args.wants_json();
-    let mut remote = Remote::new(args.endpoints, args.requirepass_file);
+    let mut remote = Remote::new(args.access);
     match args.command {
         Some(command) => execute(command, &mut remote, json),
         None => Console { remote, json }.run(),

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use coracle_control::{Configuration, Node, Policy};
+use coracle_dial::endpoint;
 use coracle_setup::fatal::Fatal;
 use serde_json::{Value, json};
 
 use super::{Remote, print};
 use crate::cli::style::say;
-use crate::client::endpoint;
 use crate::text::{counted, ids, line, named, ranges, table, word};
 
 pub(super) fn run(remote: &mut Remote, number: Option<i64>, json: bool) -> Result<ExitCode, Fatal> {

@@ -4,17 +4,17 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use coracle_control::{Configuration, CoreReport, Node};
+use coracle_dial::{Access, Dialer, advice, endpoint};
 use coracle_engine::Reply;
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
 
 use super::cluster_report::{Answer, ClusterReport, Condition};
-use crate::client::{Client, ClientError, Timeouts, endpoint, password, refusal_fix};
+use crate::client::{Client, ClientError, Timeouts, dialer};
 
 /// How long a cluster that has just started may take to store configuration 1.
 const FIRST_MAX: Duration = Duration::from_secs(5);
@@ -25,13 +25,11 @@ const REPORT_MAX: Duration = Duration::from_secs(2);
 /// How often a request is sent whose answer was lost.
 const SENDS_MAX: usize = 4;
 
-/// The endpoints and the password with which `ctl` reaches a cluster.
+/// The endpoints and the login with which `ctl` reaches a cluster.
 pub(crate) struct Remote {
-    given: Vec<String>,
+    access: Access,
     /// The nodes that answered last time. The given ones may be removed while we watch.
     learned: Vec<String>,
-    password_file: Option<PathBuf>,
-    uses_password: bool,
 }
 
 /// Why [`Remote::poll`] has no report.
@@ -55,28 +53,24 @@ impl From<PollError> for Fatal {
 }
 
 impl Remote {
-    pub(super) const fn new(endpoints: Vec<String>, password_file: Option<PathBuf>) -> Self {
-        Self { given: endpoints, learned: Vec::new(), password_file, uses_password: true }
-    }
-
-    /// For a demo, whatever password the environment holds for real nodes.
-    pub(crate) fn without_password(endpoints: Vec<String>) -> Self {
-        Self { uses_password: false, ..Self::new(endpoints, None) }
+    pub(crate) const fn new(access: Access) -> Self {
+        Self { access, learned: Vec::new() }
     }
 
     /// A copy in which the values that are given here apply.
-    pub(super) fn with(&self, endpoints: Option<Vec<String>>, file: Option<PathBuf>) -> Self {
-        let endpoints = endpoints.unwrap_or_else(|| self.endpoints());
-        Self::new(endpoints, file.or_else(|| self.password_file.clone()))
+    pub(super) fn with(&self, typed: Access) -> Self {
+        Self::new(typed.or(Access { endpoints: self.endpoints(), ..self.access.clone() }))
     }
 
     pub(super) fn endpoints(&self) -> Vec<String> {
-        let others = self.given.iter().filter(|given| !self.learned.contains(given));
-        self.learned.iter().chain(others).cloned().collect()
+        let mut others = self.access.endpoints_or_default();
+        others.retain(|given| !self.learned.contains(given));
+        [self.learned.clone(), others].concat()
     }
 
-    pub(super) fn password(&self) -> Result<Option<Vec<u8>>, Fatal> {
-        if self.uses_password { password(self.password_file.as_deref()) } else { Ok(None) }
+    /// Reads the files anew, so that a view that runs for long outlives a change of them.
+    pub(super) fn dialer(&self) -> Result<Dialer, Fatal> {
+        dialer(&self.access)
     }
 
     /// The newest configuration that one node knows. This needs no controller.
@@ -179,11 +173,11 @@ impl Remote {
         &mut self,
         configuration: &Configuration,
     ) -> Result<ClusterReport, Fatal> {
-        let password = self.password()?;
+        let dialer = self.dialer()?;
         let ask = |id, node| -> (Answer, Condition) {
             let mut condition = Condition::default();
             let report = |core| {
-                report(configuration.cluster_id, id, node, core, password.clone(), &mut condition)
+                report(configuration.cluster_id, id, node, core, dialer.clone(), &mut condition)
             };
             ((0..configuration.cores).map(report).collect(), condition)
         };
@@ -222,7 +216,7 @@ impl Remote {
     }
 
     fn client(&self) -> Result<Client, Fatal> {
-        Ok(Client::new(self.endpoints(), self.password()?))
+        Ok(Client::new(self.endpoints(), self.dialer()?))
     }
 }
 
@@ -234,12 +228,12 @@ fn report(
     id: u32,
     node: &Node,
     core: u16,
-    password: Option<Vec<u8>>,
+    dialer: Dialer,
     condition: &mut Condition,
 ) -> Result<CoreReport, String> {
     let at = endpoint(&node.host, node.core_port.saturating_add(core));
     let timeouts = Timeouts { connect: REPORT_MAX, reply: REPORT_MAX, retry: Duration::ZERO };
-    let mut client = Client::new(vec![at.clone()], password).with_timeouts(timeouts);
+    let mut client = Client::new(vec![at.clone()], dialer).with_timeouts(timeouts);
     match client.call(&[b"KV.STATUS"]) {
         Ok(Reply::Bulk(json)) => match serde_json::from_slice::<CoreReport>(&json) {
             Ok(report) if report.cluster_id.is_some_and(|theirs| theirs != cluster_id) => {
@@ -289,9 +283,7 @@ fn failure(outcome: Result<Reply, ClientError>) -> Fatal {
             text,
             "name a running node with --endpoints, or set CORACLE_ENDPOINTS",
         ),
-        Err(ClientError::Refused { text, needs_password }) => {
-            Fatal::failed("a node refuses", text, refusal_fix(needs_password))
-        }
+        Err(ClientError::Refused { text, fix }) => Fatal::failed("a node refuses", text, fix),
         Ok(Reply::Error(text)) => error_reply(text),
         Ok(other) => Fatal::failed("cannot read the answer", format!("{other:?}"), SAME_VERSION),
     }
@@ -304,7 +296,7 @@ fn error_reply(text: String) -> Fatal {
             "it needs a majority of its nodes; `status` shows which are down",
         ),
         ErrorKind::UnknownCommand => ("a node refuses", SAME_VERSION),
-        kind => ("a node refuses", refusal_fix(kind.needs_password())),
+        _ => ("a node refuses", advice(&text).unwrap_or_default()),
     };
     Fatal::failed(what, text, fix)
 }

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
 
-use clap::parser::ValueSource;
 use clap::{CommandFactory as _, FromArgMatches as _};
+use coracle_dial::Access;
 use coracle_setup::fatal::Fatal;
 
 use super::{CtlArgs, Remote, execute, with_lower_case};
@@ -29,11 +29,8 @@ impl Console {
         let matches = grammar.about(None).try_get_matches_from(with_lower_case(words))?;
         let args = CtlArgs::from_arg_matches(&matches)?;
         let json = args.wants_json() || (self.json && args.output.is_none());
-        let is_typed = |flag| matches.value_source(flag) == Some(ValueSource::CommandLine);
-        let file = args.requirepass_file.filter(|_| is_typed("requirepass_file"));
-        let endpoints = is_typed("endpoints").then_some(args.endpoints);
-        let mut own =
-            (endpoints.is_some() || file.is_some()).then(|| self.remote.with(endpoints, file));
+        let typed = Access::typed(&matches)?;
+        let mut own = (typed != Access::default()).then(|| self.remote.with(typed));
         let command = args.command.expect("the grammar requires one");
         let result = execute(command, own.as_mut().unwrap_or(&mut self.remote), json);
         Ok(result.unwrap_or_else(|fatal| style::report(&fatal)))

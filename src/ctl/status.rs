@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use coracle_control::{Loading, NodeState, Resources};
+use coracle_dial::endpoint;
 use serde::Serialize;
 
 use super::cluster_report::{ClusterReport, Condition, Shard};
 use super::rates::{Rates, Speed};
-use crate::client::endpoint;
 use crate::text::{counted, duration, line, named, ranges, size, table, word};
 
 /// The status of a cluster. Its fields are those of the JSON output.

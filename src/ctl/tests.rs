@@ -180,7 +180,7 @@ fn scripted(replies: Vec<String>) -> Remote {
             }
         }
     });
-    Remote::without_password(vec![endpoint])
+    Remote::new(coracle_dial::Access { endpoints: vec![endpoint], ..Default::default() })
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::text::{counted, line, size};
 
 /// Backs the demo up to `place`, or into its own directory. Returns what to tell the user.
 pub(super) fn backup(cluster: &Cluster, place: Option<&OsStr>) -> Result<String, Fatal> {
-    let nodes = coracle_backup::Cluster::new(cluster.plain_endpoints(), None);
+    let nodes = cluster.for_backups();
     let target = match place {
         Some(place) => Target::parse(place)?,
         // Each restore makes another cluster, which needs a target of its own.
@@ -34,7 +34,7 @@ pub(super) fn restore(cluster: &Cluster, place: Option<&OsStr>) -> Result<String
     let (backup, screen) = (Backup::open(&source, None)?, Screen::new());
     backup.verify(&screen)?;
     cluster.start_anew()?;
-    let nodes = coracle_backup::Cluster::new(cluster.plain_endpoints(), None);
+    let nodes = cluster.for_backups();
     let loaded = coracle_backup::load(&nodes, &backup, &LoadOptions::default(), &screen)?;
     let (keys, time) = (counted(loaded.keys as usize, "key"), time_text(backup.time_ms()));
     Ok(line(&format!("restored {keys} of {time} into a new cluster")))

@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 use comfy_table::{Table, presets};
+use coracle_dial::{Access, Dialer};
 use coracle_engine::Reply;
 use coracle_setup::fatal::Fatal;
 use coracle_setup::preflight;
@@ -14,8 +15,9 @@ use coracle_setup::preflight;
 use super::files::DemoDir;
 use super::node::Node;
 use super::ports::Ports;
+use super::security::Security;
 use super::{Plan, screen};
-use crate::client::{Client, Timeouts};
+use crate::client::{Client, Timeouts, dialer};
 use crate::text::line;
 
 /// How long nodes may take until every group has a leader.
@@ -39,6 +41,7 @@ pub(super) struct Cluster {
     nodes: Mutex<Nodes>,
     plan: Plan,
     common: Common,
+    dialer: Dialer,
     direct_io: bool,
     ready: AtomicBool,
     ended: Once,
@@ -63,6 +66,8 @@ pub(super) struct Common {
     pub(super) one_leads: bool,
     /// What the nodes preallocate.
     pub(super) supplies: Supplies,
+    /// Without it, nodes have neither TLS nor a password.
+    pub(super) security: Option<Security>,
 }
 
 impl Cluster {
@@ -72,7 +77,9 @@ impl Cluster {
         let direct_io = preflight::direct_io(dir.path()).is_ok();
         let (founders, nodes, ready) = Default::default();
         let ended = Once::new();
-        let mut cluster = Self { founders, nodes, plan, common, direct_io, ready, ended, dir };
+        let dialer = dialer(&common.security.as_ref().map(Security::access).unwrap_or_default())?;
+        let mut cluster =
+            Self { founders, nodes, plan, common, dialer, direct_io, ready, ended, dir };
         let ids: BTreeSet<u32> = (1..=fixed.nodes).chain(kept.keys().copied()).collect();
         let mut nodes = Nodes::new();
         for id in ids {
@@ -197,6 +204,25 @@ impl Cluster {
         &self.dir
     }
 
+    pub(super) const fn security(&self) -> Option<&Security> {
+        self.common.security.as_ref()
+    }
+
+    /// How to reach these endpoints, whatever the environment holds for real nodes.
+    pub(super) fn access(&self, endpoints: Vec<String>) -> Access {
+        Access { endpoints, ..self.security().map(Security::access).unwrap_or_default() }
+    }
+
+    /// A client of all nodes.
+    pub(super) fn client(&self) -> Client {
+        Client::new(self.plain_endpoints(), self.dialer.clone())
+    }
+
+    /// The cluster as backups and restores reach it.
+    pub(super) fn for_backups(&self) -> coracle_backup::Cluster {
+        coracle_backup::Cluster::new(self.plain_endpoints(), self.dialer.clone())
+    }
+
     /// The nodes without a process.
     pub(super) fn down(&self) -> Vec<u32> {
         self.lock().values_mut().filter_map(|it| it.pid().is_none().then_some(it.id)).collect()
@@ -269,11 +295,12 @@ impl Cluster {
         } else {
             (format!("join = {others:?}\n"), node.table())
         };
+        let security = self.security().map(Security::settings).unwrap_or_default();
         let leaders = if common.one_leads { "[1]" } else { "[]" };
         format!(
             "id = {id}\ncluster = \"demo\"\ndata_dir = {:?}\ncores = {:?}\ngroups = {}\n\
-             log = {:?}\nprefault = {}\n{join}\n[raft]\nleaders = {leaders}\n\n[wal]\n\
-             direct_io = {direct_io}\nmin_size = {}\n{tables}",
+             log = {:?}\nprefault = {}\n{join}{security}\n[raft]\nleaders = {leaders}\n\n\
+             [wal]\ndirect_io = {direct_io}\nmin_size = {}\n{tables}",
             node.data_dir.display().to_string(),
             self.plan.cpus_of(id, fixed.cores),
             fixed.groups,
@@ -293,7 +320,7 @@ impl Cluster {
         let Some(endpoint) = self.lock().get(&id).map(Node::plain_endpoint) else { return Ok(()) };
         let second = Duration::from_secs(1);
         let timeouts = Timeouts { connect: second, reply: second, retry: Duration::ZERO };
-        let mut client = Client::new(vec![endpoint], None).with_timeouts(timeouts);
+        let mut client = Client::new(vec![endpoint], self.dialer.clone()).with_timeouts(timeouts);
         while !is_done(&mut client)? {
             std::thread::sleep(POLL);
             let mut nodes = self.lock();

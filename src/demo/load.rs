@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use clap::Args;
+use coracle_dial::Access;
 use coracle_loadgen::{Options, UsageError, sustainable_rate};
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::output::{print, printable};
@@ -73,15 +74,11 @@ impl LoadArgs {
         }
     }
 
-    /// Loads the cluster with these core endpoints until the time is over or `stop` is set, and
-    /// prints the report.
-    pub(super) fn run(
-        &self,
-        endpoints: Vec<String>,
-        stop: &Arc<AtomicBool>,
-    ) -> Result<ExitCode, Fatal> {
+    /// Loads the cluster at the core endpoints of `access` until the time is over or `stop` is set,
+    /// and prints the report.
+    pub(super) fn run(&self, access: Access, stop: &Arc<AtomicBool>) -> Result<ExitCode, Fatal> {
         let mut options = Options {
-            endpoints,
+            access,
             cluster: true,
             rate: self.load.flatten(),
             // Room to catch up: if a shared CPU pauses for 23 ms, 460 requests are due at 20,000/s.

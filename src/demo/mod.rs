@@ -11,6 +11,7 @@ mod load;
 mod node;
 mod ports;
 mod screen;
+mod security;
 mod shell;
 
 use std::io::{self, IsTerminal};
@@ -30,6 +31,7 @@ use coracle_setup::fatal::Fatal;
 use cluster::{Cluster, Common};
 use files::DemoDir;
 use load::LoadArgs;
+use security::Security;
 use shell::DemoShell;
 
 /// Flags of `coracle demo`.
@@ -50,6 +52,9 @@ pub(crate) struct DemoArgs {
     /// Keep the data under this name and start from it next time
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "default")]
     keep: Option<String>,
+    /// Require TLS and a password, with new certificates and secrets
+    #[arg(long)]
+    secure: bool,
     /// Log levels of the nodes
     #[arg(long, default_value = "info", value_name = "LEVELS")]
     log: String,
@@ -69,14 +74,16 @@ pub(crate) fn run(args: DemoArgs) -> Result<ExitCode, Fatal> {
     }
     // If nodes share CPUs, leaders on all nodes make each write more expensive and spread no load.
     let one_leads = warning.is_some();
-    let common = Common { log: args.log.clone(), one_leads, supplies: args.load.supplies() };
+    let security = Security::open(dir.path(), args.secure)?;
+    let common =
+        Common { log: args.log.clone(), one_leads, supplies: args.load.supplies(), security };
     let stop = Arc::new(AtomicBool::new(false));
     let cluster = Arc::new(Cluster::start(dir, plan, common)?);
     let interrupted = watch_signals(&stop, &cluster, args.load.is_wanted())?;
     let result = cluster.wait_until_ready(&stop).and_then(|()| {
         screen::overview(&cluster);
         if args.load.is_wanted() {
-            return args.load.run(cluster.core_endpoints(), &stop);
+            return args.load.run(cluster.access(cluster.core_endpoints()), &stop);
         }
         let mut shell = DemoShell::new(Arc::clone(&cluster));
         screen::invitation(shell.health().as_ref());

@@ -23,15 +23,28 @@ pub(super) fn overview(cluster: &Cluster) {
         counted(cluster.dir().fixed().groups as usize, "shard"),
     );
     let port = |all: &[String]| all[0].rsplit(':').next().unwrap_or_default().to_owned();
-    let commands = [
-        format!("redis-cli -p {}", port(&plain)),
-        format!("redis-cli -c -p {}", port(&cores)),
-        format!("export CORACLE_ENDPOINTS={}", plain[..plain.len().min(ENDPOINTS_SHOWN)].join(",")),
-        format!("{} cli", program()),
-    ];
+    let endpoints = plain[..plain.len().min(ENDPOINTS_SHOWN)].join(",");
+    let (export, cli) = (format!("export CORACLE_ENDPOINTS={endpoints}"), program() + " cli");
+    let (intro, commands) = match cluster.security() {
+        None => {
+            let any = format!("redis-cli -p {}", port(&plain));
+            ("", vec![any, format!("redis-cli -c -p {}", port(&cores)), export, cli])
+        }
+        Some(security) => (
+            "Clients and nodes need TLS, and clients the password.\n",
+            vec![
+                export,
+                format!("export CORACLE_CACERT={}", quoted(&security.ca_file())),
+                format!("export CORACLE_REQUIREPASS_FILE={}", quoted(&security.password_file())),
+                cli,
+                r#"export REDISCLI_AUTH="$(cat "$CORACLE_REQUIREPASS_FILE")""#.to_owned(),
+                format!(r#"redis-cli --tls --cacert "$CORACLE_CACERT" -p {}"#, port(&plain)),
+            ],
+        ),
+    };
     let commands: String = commands.iter().map(|it| format!("  {}\n", command(it))).collect();
     let text = format!(
-        "{}\n{}\n\nEvery group has a leader. From another terminal:\n{commands}\n",
+        "{}\n{}\n\n{intro}Every group has a leader. From another terminal:\n{commands}\n",
         heading(&title),
         cluster.table(),
     );
@@ -75,7 +88,12 @@ fn program() -> String {
     if found.as_ref() == Some(&own) {
         return "coracle".to_owned();
     }
-    let path = own.display().to_string();
+    quoted(&own)
+}
+
+/// A path as one word for a shell.
+fn quoted(path: &Path) -> String {
+    let path = path.display().to_string();
     let is_plain = path.chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c));
     if is_plain { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }

@@ -43,7 +43,7 @@ pub(super) struct DemoShell {
 
 impl DemoShell {
     pub(super) fn new(cluster: Arc<Cluster>) -> Self {
-        let client = Client::new(cluster.plain_endpoints(), None);
+        let client = cluster.client();
         Self { cluster, client, is_in_transaction: false, down: Vec::new(), is_dead: false }
     }
 
@@ -194,7 +194,7 @@ impl DemoShell {
 
     fn connect_anew(&mut self) {
         let database = self.client.database();
-        self.client = Client::new(self.cluster.plain_endpoints(), None);
+        self.client = self.cluster.client();
         self.client.set_database(database);
         if std::mem::take(&mut self.is_in_transaction) {
             say("warning: the connection has ended, and so has MULTI or WATCH");
@@ -214,7 +214,7 @@ impl DemoShell {
     }
 
     fn remote(&self) -> Remote {
-        Remote::without_password(self.cluster.plain_endpoints())
+        Remote::new(self.cluster.access(self.cluster.plain_endpoints()))
     }
 }
 

@@ -120,7 +120,10 @@ fn stream(key: &str) -> Vec<Record> {
 }
 
 fn client_of(cluster: &Cluster) -> coracle_backup::Cluster {
-    coracle_backup::Cluster::new(cluster.nodes.iter().map(Node::endpoint).collect(), None)
+    coracle_backup::Cluster::new(
+        cluster.nodes.iter().map(Node::endpoint).collect(),
+        Default::default(),
+    )
 }
 
 fn fill(target: &coracle_backup::Cluster, source: &Records<'_>) -> Result<Loaded, Fatal> {
@@ -314,8 +317,10 @@ fn only_an_empty_cluster_is_filled_and_a_load_can_be_abandoned() {
     let (mut client, before) = (node.client(), cluster.configuration());
     assert_replies(&mut client, &[("SELECT 7", "OK"), ("SET mine 1", "OK")]);
     assert_fails(fill(&target, &Records::of(&records)), &["not empty", "1 key:"]);
-    let core_port =
-        coracle_backup::Cluster::new(vec![format!("127.0.0.1:{}", node.ports.core)], None);
+    let core_port = coracle_backup::Cluster::new(
+        vec![format!("127.0.0.1:{}", node.ports.core)],
+        Default::default(),
+    );
     assert_fails(fill(&core_port, &Records::of(&records)), &["plain ports"]);
     assert_eq!(cluster.configuration(), before);
     let cases = [

@@ -15,6 +15,7 @@ const CRATES: &[&str] = &[
     "net/src",
     "text/src",
     "rdb/src",
+    "dial/src",
     "backup/src",
     "loadgen/src",
     "ring/src",

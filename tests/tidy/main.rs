@@ -22,6 +22,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("net", &["raft", "control", "engine"]),
     ("text", &[]),
     ("tls", &["text"]),
+    ("dial", &["net", "text", "tls"]),
     ("acl", &["engine"]),
     ("script", &["engine"]),
     ("client", &[]),
@@ -38,10 +39,10 @@ const LAYERS: &[(&str, &[&str])] = &[
         "backup",
         &[
             "raft", "control", "rdb", "engine", "wal", "driver", "net", "text", "tls", "acl",
-            "setup",
+            "dial", "setup",
         ],
     ),
-    ("loadgen", &["ring", "engine", "net", "text", "tls"]),
+    ("loadgen", &["ring", "engine", "net", "text", "tls", "dial"]),
     ("sim", &["raft", "control", "rdb", "engine", "wal", "driver", "net", "text"]),
     ("bench", &["raft", "ring", "engine", "wal", "net"]),
     ("xtask", &[]),
@@ -49,7 +50,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ".",
         &[
             "raft", "control", "rdb", "engine", "wal", "net", "text", "tls", "acl", "setup",
-            "server", "backup", "loadgen",
+            "server", "dial", "backup", "loadgen",
         ],
     ),
 ];
@@ -80,7 +81,7 @@ const IMPURE: &[&str] = &[
 /// Crates that forbid unsafe code as a whole.
 const SAFE: &[&str] = &[
     "raft", "control", "engine", "driver", "net", "text", "replica", "client", "loadgen", "bench",
-    "script", "xtask", "rdb", "backup", "acl",
+    "script", "xtask", "rdb", "backup", "acl", "dial",
 ];
 
 /// A file holds one idea. Tests may be longer.

@@ -4,6 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use coracle_control::Configuration;
+use coracle_dial::advice;
 use coracle_engine::Reply;
 use coracle_net::resp::encode_request;
 use coracle_setup::error_kind::ErrorKind;
@@ -87,6 +88,9 @@ impl<'a> Link<'a> {
             let Err(cause) = self.attempt(batch, &mut replies) else {
                 return Ok(replies.into_iter().flatten().collect());
             };
+            if cause.starts_with("NOPERM") {
+                return Err(unexpected("the cluster refuses the load", Reply::Error(cause)));
+            }
             // The node may be cut off from the others, so the next attempt goes to another one.
             self.connection = None;
             if ErrorKind::of(&cause) == ErrorKind::Loading {
@@ -192,7 +196,10 @@ pub(super) fn unexpected(what: impl Into<String>, reply: Reply) -> Fatal {
             let fix = "raise maxmemory or maxdisk, free disk space, or add nodes";
             Fatal::failed("the cluster is full", text, fix)
         }
-        Reply::Error(text) => Fatal::failed(what, text, ""),
+        Reply::Error(text) => {
+            let fix = advice(&text).unwrap_or_default();
+            Fatal::failed(what, text, fix)
+        }
         other => Fatal::failed(what, format!("the reply is {other:?}"), ""),
     }
 }

@@ -2,15 +2,16 @@
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
+use coracle_dial::{DialError, advice};
 use coracle_net::resp::encode_request;
 use coracle_setup::fatal::Fatal;
+use coracle_tls::Stream;
 
 use super::dump::Dump;
 use super::new_file::{NewFile, unwritable};
-use super::server::Server;
+use super::server::{Server, for_source};
 use super::survey::info_number;
 use crate::Progress;
 
@@ -22,6 +23,8 @@ const INFO_BYTES_MAX: u64 = 64 << 10;
 const BUFFER_BYTES: usize = 256 << 10;
 /// A dump that is sent while it is made has no length; random bytes precede and end it.
 const MARK_BYTES: usize = 40;
+const LOGIN_FIX: &str =
+    "give user and password as redis://USER:PASSWORD@HOST:PORT, or set REDISCLI_AUTH";
 
 /// The dump of a server.
 #[derive(Debug)]
@@ -42,7 +45,6 @@ pub fn fetch(
     progress: &dyn Progress,
 ) -> Result<Fetched, Fatal> {
     let mut link = Link::open(server)?;
-    link.log_in()?;
     let shards = link.shards()?;
     // A server that lacks one of these refuses it, and works without it. Valkey 9 needs the
     // version to send fields that expire; without `rdb-only` a server also queues its writes.
@@ -65,49 +67,28 @@ pub fn fetch(
 
 struct Link<'a> {
     server: &'a Server,
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Stream>,
 }
 
 impl<'a> Link<'a> {
     fn open(server: &'a Server) -> Result<Self, Fatal> {
         let connect = || {
-            let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-            for address in (&*server.host, server.port).to_socket_addrs()? {
-                match TcpStream::connect_timeout(&address, CONNECT_MAX) {
-                    Ok(stream) => {
-                        stream.set_read_timeout(Some(SILENCE_MAX))?;
-                        return stream.set_write_timeout(Some(SILENCE_MAX)).map(|()| stream);
-                    }
-                    Err(error) => last = error,
-                }
-            }
-            Err(last)
+            let stream = server.dialer.open(&server.endpoint, CONNECT_MAX)?;
+            stream.socket().set_read_timeout(Some(SILENCE_MAX))?;
+            stream.socket().set_write_timeout(Some(SILENCE_MAX))?;
+            Ok(stream)
         };
-        let stream = connect().map_err(|error| {
-            Fatal::failed(format!("cannot reach {server}"), error.to_string(), "check --from")
+        let stream = connect().map_err(|error| match error {
+            DialError::Unreachable(why) => {
+                Fatal::failed(format!("cannot reach {server}"), why, "check --from")
+            }
+            DialError::Refused { cause, fix } => {
+                let is_login = Some(&*fix) == advice("NOAUTH");
+                let fix = if is_login { LOGIN_FIX.to_owned() } else { for_source(&fix) };
+                Fatal::failed(format!("cannot connect to {server}"), cause, fix)
+            }
         })?;
         Ok(Self { server, stream: BufReader::with_capacity(BUFFER_BYTES, stream) })
-    }
-
-    fn log_in(&mut self) -> Result<(), Fatal> {
-        let Server { user, password, .. } = self.server;
-        let reply = match (user, password) {
-            (None, None) => self.call(&[b"PING"])?,
-            // Redis 5 knows no users.
-            (None, Some(password)) => self.call(&[b"AUTH", password])?,
-            (Some(user), _) => {
-                self.call(&[b"AUTH", user, password.as_deref().unwrap_or_default()])?
-            }
-        };
-        match reply.strip_prefix('-') {
-            // Such a user may still be allowed to replicate.
-            Some(error) if !error.starts_with("NOPERM") => Err(Fatal::failed(
-                format!("{} refuses this client", self.server),
-                without_arguments(error),
-                "give user and password as redis://USER:PASSWORD@HOST:PORT, or set REDISCLI_AUTH",
-            )),
-            _ => Ok(()),
-        }
     }
 
     fn shards(&mut self) -> Result<Option<u64>, Fatal> {
@@ -131,7 +112,7 @@ impl<'a> Link<'a> {
         if let Some(error) = reply.strip_prefix('-') {
             let fix = "use a user with +sync and +replconf, or import a dump file of that server";
             let what = format!("{} does not send its dump", self.server);
-            return Err(Fatal::failed(what, without_arguments(error), fix));
+            return Err(Fatal::failed(what, error, fix));
         }
         let mark = reply.strip_prefix("$EOF:").filter(|mark| mark.len() == MARK_BYTES);
         let len = reply.strip_prefix('$').and_then(|len| len.parse::<u64>().ok());
@@ -188,7 +169,7 @@ impl<'a> Link<'a> {
             io::ErrorKind::WouldBlock => format!("it has been silent for {SILENCE_MAX:?}"),
             _ => error.to_string(),
         };
-        let fix = "see the log of that server; a port that needs TLS is not supported";
+        let fix = "see the log of that server";
         Fatal::failed(format!("cannot fetch the dump of {}", self.server), cause, fix)
     }
 
@@ -196,9 +177,4 @@ impl<'a> Link<'a> {
         let what = format!("cannot fetch the dump of {}", self.server);
         Fatal::failed(what, "it does not answer as Redis does", "check the port in --from")
     }
-}
-
-/// The error for an unknown command quotes its arguments, which may be the password.
-fn without_arguments(error: &str) -> &str {
-    error.split(", with args").next().unwrap_or_default()
 }

@@ -1,78 +1,54 @@
-//! The URL of a Redis server.
+//! A Redis server that an import fetches from.
 
 use std::fmt;
 
+use coracle_dial::{Access, Dialer, FileError, Url};
 use coracle_setup::fatal::Fatal;
-use percent_encoding::percent_decode_str;
-
-const DEFAULT_PORT: u16 = 6379;
-const FORM: &str = "write redis://HOST:PORT, or redis://USER:PASSWORD@HOST:PORT; USER may be empty";
 
 /// Where a server is, and how to log in. It is displayed as its address.
-#[derive(PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Server {
-    pub(super) host: String,
-    pub(super) port: u16,
-    pub(super) user: Option<Vec<u8>>,
-    pub(super) password: Option<Vec<u8>>,
+    pub(super) endpoint: String,
+    pub(super) dialer: Dialer,
 }
 
 impl Server {
-    /// Parses `redis://[[user]:password@]host[:port]`. `password` counts if the URL has none.
+    /// Parses `redis[s]://[[user]:password@]host[:port]`. `rest` has the certificates, and the
+    /// password if the URL has none.
     ///
     /// # Errors
-    /// If it has another form. The error quotes no part of it, since any could be the password.
-    pub fn parse(url: &str, password: Option<Vec<u8>>) -> Result<Self, Fatal> {
-        let refuse = |cause, fix| Fatal::usage("--from is not a usable URL", cause, fix);
-        let (scheme, rest) = url.trim().split_once("://").unwrap_or_default();
-        match &*scheme.to_ascii_lowercase() {
-            "redis" | "valkey" => {}
-            "rediss" | "valkeys" => {
-                let fix = "fetch the dump with `redis-cli --tls --rdb dump.rdb`, and import that";
-                return Err(refuse("TLS is not supported", fix));
-            }
-            _ => return Err(refuse("it does not begin with redis://", FORM)),
-        }
-        // People leave @ and / in passwords as they are, which URL libraries refuse or misread.
-        let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let (address, database) = place.split_once('/').unwrap_or((place, ""));
-        if !matches!(database, "" | "0") {
+    /// If it has another form, or a file cannot be used. The error quotes no part of the URL, since
+    /// any could be the password.
+    pub fn parse(url: &str, rest: Access) -> Result<Self, Fatal> {
+        const WHAT: &str = "--from is not a usable URL";
+        let url = Url::parse(url).map_err(|it| Fatal::usage(WHAT, it.cause, it.fix))?;
+        if url.database.is_some_and(|database| database != 0) {
             let fix = "end it with the port; a dump has all databases";
-            return Err(refuse("something follows the address", fix));
+            return Err(Fatal::usage(WHAT, "it names a database", fix));
         }
-        let (host, port) =
-            split_address(address).ok_or_else(|| refuse("bad host or port", FORM))?;
-        // As for redis-cli, one word is a password.
-        let (user, in_url) = login.split_once(':').unwrap_or(("", login));
-        let decode = |text: &str| (!text.is_empty()).then(|| percent_decode_str(text).collect());
-        let (user, password) = (decode(user), decode(in_url).or(password));
-        Ok(Self { host: host.to_owned(), port, user, password })
+        let [endpoint] = &url.endpoints[..] else {
+            return Err(Fatal::usage(WHAT, "it names several servers", "give one --from for each"));
+        };
+        let endpoint = endpoint.clone();
+        let dialer = Dialer::new(&Access::from(url).or(rest)).map_err(
+            |FileError { what, cause, fix }| Fatal::usage(what, cause, for_source(&fix)),
+        )?;
+        Ok(Self { endpoint, dialer })
     }
-}
-
-fn split_address(address: &str) -> Option<(&str, u16)> {
-    let (host, port) = match address.strip_prefix('[') {
-        Some(rest) => rest.split_once(']')?,
-        None => address.split_at(address.find(':').unwrap_or(address.len())),
-    };
-    let port = if port.is_empty() { DEFAULT_PORT } else { port.strip_prefix(':')?.parse().ok()? };
-    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_.:%".contains(it);
-    (!host.is_empty() && host.chars().all(is_allowed)).then_some((host, port))
 }
 
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
-        }
+        f.write_str(&self.endpoint)
     }
 }
 
-impl fmt::Debug for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
+/// A fix that names the flags for the cluster, with those for the source in their place.
+pub(super) fn for_source(fix: &str) -> String {
+    let flags = ["cacert", "cert", "key", "sni"];
+    flags
+        .iter()
+        .fold(fix.to_owned(), |fix, it| fix.replace(&format!("--{it}"), &format!("--from-{it}")))
 }
 
 #[cfg(test)]
@@ -80,38 +56,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_name_an_address_a_user_and_a_password() {
-        let cases = [
-            ("redis://cache", "cache:6379", "", "other"),
-            (" REDIS://cache:1/0\n", "cache:1", "", "other"),
-            ("valkey://[::1]:7000/", "[::1]:7000", "", "other"),
-            ("redis://:secret@cache", "cache:6379", "", "secret"),
-            ("redis://secret@cache", "cache:6379", "", "secret"),
-            ("redis://ada:@cache", "cache:6379", "ada", "other"),
-            ("redis://ada:a%40b%2f@cache", "cache:6379", "ada", "a@b/"),
-            ("redis://ada:a@b/c:#?%@cache", "cache:6379", "ada", "a@b/c:#?%"),
-        ];
-        for (url, address, user, password) in cases {
-            let server = Server::parse(url, Some(b"other".to_vec())).unwrap();
-            assert_eq!(format!("{server} {server:?}"), format!("{address} {address}"), "{url}");
-            assert_eq!(server.user.unwrap_or_default(), user.as_bytes(), "{url}");
-            assert_eq!(server.password.unwrap(), password.as_bytes(), "{url}");
-        }
-    }
-
-    #[test]
-    fn errors_name_the_mistake_and_never_the_password() {
+    fn a_source_is_one_server_with_all_its_databases() {
+        let parse = |url| Server::parse(url, Access::default());
+        let server = parse("redis://ada:secret@[::1]/0").unwrap();
+        assert_eq!(server.to_string(), "[::1]:6379");
+        assert!(!format!("{server:?}").contains("secret"));
         let cases = [
             ("secret@cache:6379", "begin with redis://"),
-            ("rediss://:secret@cache", "TLS"),
             ("redis://:secret@cache/3", "all databases"),
-            ("redis://ada:secret", "bad host or port"),
-            ("redis://:secret@", "bad host or port"),
-            ("redis://:secret@cache:70000", "bad host or port"),
-            ("redis://cache?password=secret", "bad host or port"),
+            ("redis://:secret@a,b", "one --from for each"),
         ];
         for (url, want) in cases {
-            let text = Server::parse(url, None).unwrap_err().to_string();
+            let text = parse(url).unwrap_err().to_string();
             assert!(text.contains(want) && !text.contains("secret"), "{url}: {text}");
         }
     }

@@ -8,6 +8,7 @@ mod from;
 mod page;
 mod round_trip;
 mod server;
+mod tls;
 
 use std::path::Path;
 use std::process::{Command, Output};

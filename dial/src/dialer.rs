@@ -1,0 +1,205 @@
+//! Opens connections: TCP, TLS if it is wanted, and the login.
+
+use std::fmt;
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::time::Duration;
+
+use coracle_net::resp::encode_request;
+use coracle_tls::{Authorities, Connector, Identity, Session, Stream};
+
+use crate::access::Access;
+use crate::advice::advice;
+use crate::error::{DialError, FileError};
+use crate::password::{Password, Secret};
+use crate::url::split_endpoint;
+
+/// Longest reply to a greeting.
+const LINE_BYTES_MAX: usize = 4096;
+
+/// What a client needs for a connection to any node of one cluster. The default speaks plain text
+/// and does not log in.
+#[derive(Clone, Default)]
+pub struct Dialer {
+    user: Option<Vec<u8>>,
+    password: Option<Password>,
+    tls: Option<Connector>,
+    sni: Option<String>,
+    may_log_in_later: bool,
+}
+
+impl Dialer {
+    /// Reads the files that `access` names.
+    ///
+    /// # Errors
+    /// If one cannot be used.
+    pub fn new(access: &Access) -> Result<Self, FileError> {
+        Ok(Self {
+            user: access.user.clone(),
+            password: access.password.as_ref().map(Secret::read).transpose()?,
+            tls: access.wants_tls().then(|| connector(access)).transpose()?,
+            sni: access.sni.clone(),
+            may_log_in_later: false,
+        })
+    }
+
+    /// The same, but a server that wants a login is no error: the user may still type `AUTH`.
+    #[must_use]
+    pub fn for_prompt(self) -> Self {
+        Self { may_log_in_later: true, ..self }
+    }
+
+    /// Connects to the first address of `HOST:PORT` that accepts, and logs in. `timeout` bounds
+    /// each step, and stays set on the socket.
+    ///
+    /// # Errors
+    /// If no connection is ready for commands. The text does not name the endpoint.
+    pub fn open(&self, endpoint: &str, timeout: Duration) -> Result<Stream, DialError> {
+        let malformed = || DialError::Unreachable("it is not of the form HOST:PORT".to_owned());
+        let (host, port) = split_endpoint(endpoint).ok_or_else(malformed)?;
+        let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+        for address in (host, port).to_socket_addrs()? {
+            match TcpStream::connect_timeout(&address, timeout) {
+                Ok(socket) => return self.begin(socket, host, timeout),
+                Err(error) => last = error,
+            }
+        }
+        Err(last.into())
+    }
+
+    /// As [`Self::open`], for a `host` that is already resolved to `address`.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_at(
+        &self,
+        address: SocketAddr,
+        host: &str,
+        timeout: Duration,
+    ) -> Result<Stream, DialError> {
+        self.begin(TcpStream::connect_timeout(&address, timeout)?, host, timeout)
+    }
+
+    /// For callers with sockets of their own: the TLS of a connection to `host`, if it is wanted.
+    ///
+    /// # Errors
+    /// If `host` is not a name that a certificate can have.
+    pub fn session(&self, host: &str) -> io::Result<Option<Session>> {
+        self.tls.as_ref().map(|tls| tls.session(self.name_of(host))).transpose()
+    }
+
+    /// The `AUTH` request, to which the reply is `+OK`. It is empty if there is no login.
+    pub fn login_request(&self) -> Vec<u8> {
+        if self.user.is_none() && self.password.is_none() {
+            return Vec::new();
+        }
+        let password = self.password.as_ref().map_or(&[][..], |password| &password.0);
+        request(&[b"AUTH", self.user.as_deref().unwrap_or(b"default"), password])
+    }
+
+    fn name_of<'a>(&'a self, host: &'a str) -> &'a str {
+        self.sni.as_deref().unwrap_or(host)
+    }
+
+    fn begin(&self, socket: TcpStream, host: &str, timeout: Duration) -> Result<Stream, DialError> {
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
+        let mut stream = match &self.tls {
+            Some(tls) => {
+                tls.connect(socket, self.name_of(host)).map_err(DialError::of_handshake)?
+            }
+            None => Stream::from(socket),
+        };
+        self.greet(&mut stream).map(|()| stream)
+    }
+
+    /// The kernel also accepts connections for a process that hangs. Only an answer proves that the
+    /// process works; until then, a command can still be sent to another endpoint.
+    fn greet(&self, stream: &mut Stream) -> Result<(), DialError> {
+        let login = self.login_request();
+        // Even with a login: a server that requires TLS must say so before the password is sent.
+        if login.is_empty() || self.tls.is_none() {
+            let refusal = match exchange(stream, &request(&[b"PING"])) {
+                Err(error) if self.tls.is_none() => return Err(DialError::of_plain_text(&error)),
+                refusal => refusal?,
+            };
+            let may_log_in = self.may_log_in_later || !login.is_empty();
+            // Other commands may work where `PING` does not.
+            let is_harmless = |error: &String| match error.split(' ').next() {
+                Some("NOAUTH") => may_log_in,
+                Some("ERR") => error.starts_with("ERR unknown command"),
+                code => code != Some("DENIED"),
+            };
+            refusal.filter(|it| !is_harmless(it)).map_or(Ok(()), |it| Err(refused(&it)))?;
+        }
+        if login.is_empty() {
+            return Ok(());
+        }
+        let refusal = match (exchange(stream, &login)?, &self.user, &self.password) {
+            // Redis 5 knows no users.
+            (Some(error), None, Some(password)) if error.starts_with("ERR wrong number") => {
+                exchange(stream, &request(&[b"AUTH", &password.0]))?
+            }
+            (refusal, ..) => refusal,
+        };
+        refusal.map_or(Ok(()), |error| Err(refused(&error)))
+    }
+}
+
+impl fmt::Debug for Dialer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let user = self.user.as_deref().map(String::from_utf8_lossy);
+        let is_tls = self.tls.is_some();
+        f.debug_struct("Dialer").field("user", &user).field("tls", &is_tls).finish_non_exhaustive()
+    }
+}
+
+fn connector(access: &Access) -> Result<Connector, FileError> {
+    let authorities = match &access.cacert {
+        Some(file) => Authorities::read(file)?,
+        None => Authorities::system(),
+    };
+    let identity = match (&access.cert, &access.key) {
+        (Some(cert), key) => Some(Identity::read(cert, key.as_ref().unwrap_or(cert))?),
+        (None, Some(key)) => {
+            let what = format!("cannot use {}", key.display());
+            let (cause, fix) = ("a key needs its certificate", "name that with --cert");
+            return Err(FileError { what, cause: cause.to_owned(), fix: fix.to_owned() });
+        }
+        (None, None) => None,
+    };
+    Ok(Connector::new(&authorities, identity.as_ref()))
+}
+
+fn request(args: &[&[u8]]) -> Vec<u8> {
+    let mut request = Vec::new();
+    encode_request(args, &mut request);
+    request
+}
+
+/// Sends a request whose reply is one line. Returns the text of an error reply.
+fn exchange(stream: &mut Stream, request: &[u8]) -> io::Result<Option<String>> {
+    // If this fails, the server may have said why before it closed the connection.
+    let sent = stream.write_all(request);
+    let mut line = Vec::new();
+    while line.last() != Some(&b'\n') {
+        // Byte by byte, because what follows the line belongs to the caller.
+        let mut byte = [0];
+        stream.read_exact(&mut byte)?;
+        line.push(byte[0]);
+        if !b"+-".contains(&line[0]) || line.len() > LINE_BYTES_MAX {
+            return Err(io::Error::other("it does not answer as Redis does"));
+        }
+    }
+    match line.strip_prefix(b"-") {
+        Some(error) => Ok(Some(String::from_utf8_lossy(error.trim_ascii_end()).into_owned())),
+        None => sent.map(|()| None),
+    }
+}
+
+fn refused(error: &str) -> DialError {
+    // The error for an unknown command quotes its arguments, which may be the password.
+    let cause = error.split(", with args").next().unwrap_or_default().to_owned();
+    DialError::Refused { cause, fix: advice(error).unwrap_or_default().to_owned() }
+}
