@@ -31,6 +31,8 @@ pub enum ErrorKind<'a> {
     NoAuth,
     /// `WRONGPASS`: the password is wrong.
     WrongPass,
+    /// `NOPERM`: the user lacks the right to a command, key or channel.
+    NoPermission,
     /// `ERR AUTH …`: the client has sent a password, and the node has none.
     UnexpectedPassword,
     /// `ERR unknown command …`.
@@ -65,6 +67,7 @@ impl<'a> ErrorKind<'a> {
             "BUSYKEY" => Self::BusyKey,
             "NOAUTH" => Self::NoAuth,
             "WRONGPASS" => Self::WrongPass,
+            "NOPERM" => Self::NoPermission,
             "ERR" if message == "syntax error" => Self::Syntax,
             "ERR" if message.starts_with("AUTH") => Self::UnexpectedPassword,
             "ERR" if message.starts_with("unknown command") => Self::UnknownCommand,
@@ -110,6 +113,7 @@ mod tests {
             ("BUSYKEY Target key name already exists.", BusyKey),
             ("NOAUTH Authentication required.", NoAuth),
             ("WRONGPASS invalid username-password pair", WrongPass),
+            ("NOPERM No permissions to access a key", NoPermission),
             ("ERR AUTH <password> called without any password", UnexpectedPassword),
             ("ERR unknown command 'NOAUTH'", UnknownCommand),
             (arity, WrongArity { command: Some("get") }),

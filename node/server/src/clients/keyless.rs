@@ -30,7 +30,7 @@ pub(super) fn execute(
         map: &core.config().map,
         me: context.me,
         users: context.shared.users(),
-        is_peer_secret: &|_| false,
+        is_peer_secret: &|text| context.shared.peer_secrets().admits(text),
         login_delays: context.shared.login_delays(),
         denials: context.shared.denials(),
         timings: context.shared.timings(),

@@ -41,6 +41,7 @@ impl Verdict {
         match ErrorKind::of(text) {
             ErrorKind::WrongArity { .. }
             | ErrorKind::NoAuth
+            | ErrorKind::NoPermission
             | ErrorKind::Moved { .. }
             | ErrorKind::CrossSlot
             | ErrorKind::ClusterDown
