@@ -36,6 +36,9 @@ pub enum Incoming {
     Provenance(Provenance),
     /// The peer accepts our messages.
     Admission,
+    /// In a handshake: this link replaces one that is open. After messages: the other link has the
+    /// next ones.
+    Handover,
     /// The peer refuses the link, with a reason.
     Refusal(Refusal),
     /// Messages in the order they were sent.
@@ -272,6 +275,10 @@ fn read_greetings(kind: Kind, header: &[u8]) -> Result<Incoming, FrameError> {
         Kind::Admission => {
             let [] = <[u8; 0]>::try_from(header).map_err(wrong_length)?;
             Incoming::Admission
+        }
+        Kind::Handover => {
+            let [] = <[u8; 0]>::try_from(header).map_err(wrong_length)?;
+            Incoming::Handover
         }
         Kind::Refusal | Kind::Messages => {
             return Err(FrameError::BadHeader("a frame without its tail"));

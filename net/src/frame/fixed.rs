@@ -31,6 +31,7 @@ pub(crate) enum Kind {
     Layout,
     Admission,
     Provenance,
+    Handover,
 }
 
 impl Kind {
@@ -45,6 +46,7 @@ impl Kind {
             Self::Layout => 7,
             Self::Admission => 8,
             Self::Provenance => 9,
+            Self::Handover => 10,
         }
     }
 
@@ -59,6 +61,7 @@ impl Kind {
             7 => Some(Self::Layout),
             8 => Some(Self::Admission),
             9 => Some(Self::Provenance),
+            10 => Some(Self::Handover),
             _ => None,
         }
     }

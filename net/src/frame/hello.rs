@@ -143,6 +143,11 @@ pub fn encode_admission(frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Admission, &[], 0, out));
 }
 
+/// Appends a handover. Only for peers with [`super::PROTOCOL_HANDOVER`] or later.
+pub fn encode_handover(frame: &mut FrameBuf) {
+    frame.append(|out| push_headers(Kind::Handover, &[], 0, out));
+}
+
 /// Appends a frame with an authentication challenge.
 pub fn encode_challenge(challenge: &Challenge, frame: &mut FrameBuf) {
     frame.append(|out| push_headers(Kind::Challenge, challenge, 0, out));

@@ -14,8 +14,8 @@
 //! | 28 | 4 | CRC32C of bytes 0..28 and of the padded rkyv header |
 //!
 //! Kinds are 1 hello, 2 refusal, 3 messages, 4 challenge, 5 proof, 6 greeting, 7 layout,
-//! 8 admission and 9 provenance. In place of the rkyv header a challenge has 16 bytes, a proof 32,
-//! and an admission none.
+//! 8 admission, 9 provenance and 10 handover. In place of the rkyv header a challenge has 16 bytes,
+//! a proof 32, and an admission and a handover none.
 //!
 //! The dialling side sends, and the dialled side only answers. The handshake:
 //!
@@ -26,12 +26,17 @@
 //! | | challenge | 1 |
 //! | proof | | 1 |
 //! | provenance | | 4 |
+//! | handover, if the link replaces another | | 7 |
 //! | layout | | 2 |
 //! | messages, without waiting | | 1 |
 //! | | admission: messages are accepted | 2 |
 //!
 //! A refusal may replace any answer. Nodes of version 1 close a link on an unknown frame, so each
 //! side omits what the other cannot read; hello and greeting state the versions.
+//!
+//! A link that replaces another carries no messages until it is admitted. The old link then ends
+//! with a handover, and the dialled side reads the new one only after that. So no message is lost
+//! or overtaken.
 //!
 //! The tail is the payloads of all messages, one after the other; the rkyv header has the length
 //! and the CRC32C of each. A payload's checksum is the one its creator computed: sending does not
@@ -58,7 +63,8 @@ pub use encode::encode;
 pub use error::{FrameError, TooLong};
 pub use hello::{
     Challenge, Greeting, Hello, Proof, Refusal, RefusalKind, encode_admission, encode_challenge,
-    encode_greeting, encode_hello, encode_layout, encode_proof, encode_provenance, encode_refusal,
+    encode_greeting, encode_handover, encode_hello, encode_layout, encode_proof, encode_provenance,
+    encode_refusal,
 };
 
 /// The format version that this build writes, and the newest it reads.
@@ -70,6 +76,9 @@ pub const PROTOCOL: u16 = 7;
 
 /// The first version of the protocol with a provenance in the handshake.
 pub const PROTOCOL_PROVENANCE: u16 = 4;
+
+/// The first version of the protocol in which a link can replace another.
+pub const PROTOCOL_HANDOVER: u16 = 7;
 
 const _: () = assert!(
     coracle_engine::feature_level(PROTOCOL).get() == coracle_engine::FeatureLevel::NEWEST.get(),

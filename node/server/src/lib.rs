@@ -32,12 +32,14 @@ mod event_loop;
 mod failpoints;
 mod keepalive;
 mod monitoring;
+mod notices;
 mod peers;
 mod ring_key;
 mod scripts;
 mod shared;
 mod start;
 mod storage;
+mod tls;
 mod users;
 mod write_trace;
 

@@ -18,7 +18,7 @@ use crate::write_trace::Stage;
 type Section = fn(&mut Writer<'_>);
 
 /// The sections in their order.
-const SECTIONS: [(&str, Section); 12] = [
+const SECTIONS: [(&str, Section); 13] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -30,6 +30,7 @@ const SECTIONS: [(&str, Section); 12] = [
     ("Errorstats", error_stats),
     ("Latencystats", latencies),
     ("Cluster", cluster),
+    ("Security", security),
     ("Keyspace", keyspace),
 ];
 
@@ -124,6 +125,23 @@ fn clients(w: &mut Writer<'_>) {
         "evicted_clients",
         w.stats.client_uses.iter().map(|clients| clients.evicted).sum::<u64>(),
     );
+}
+
+fn security(w: &mut Writer<'_>) {
+    let (live, counts) = (&w.view.config.security, w.stats.tls);
+    let security = live.current();
+    let encrypted: u64 = w.stats.client_uses.iter().map(|clients| clients.encrypted).sum();
+    w.line("tls_clients", security.clients.word());
+    w.line("tls_peers", security.peers.word());
+    w.line("tls_certificate_expiry", security.expiry.unwrap_or(0));
+    w.line("tls_connected_clients", encrypted);
+    w.line("tls_handshakes", counts.handshakes);
+    w.line("tls_handshakes_failed", counts.failed_handshakes);
+    let is_separate = security.peer_secrets.is_separate();
+    w.line("coracle_peer_secret", if is_separate { "separate" } else { "password" });
+    w.line("coracle_security_generation", security.generation);
+    w.line("coracle_security_reload", if live.has_failed() { "failed" } else { "ok" });
+    w.line("coracle_peer_links_outdated", counts.outdated_links);
 }
 
 fn memory(w: &mut Writer<'_>) {

@@ -7,6 +7,7 @@ use coracle_engine::{CoreId, CoreStats, Database, DatabaseStats, DiskSpace, KeyL
 use coracle_raft::GroupId;
 
 use crate::storage::DiskUse;
+use crate::tls::TlsCounts;
 use crate::write_trace::Samples;
 
 /// Statistics of a node, gathered on demand.
@@ -42,6 +43,8 @@ pub(crate) struct NodeStats {
     pub(crate) cached_scripts: u64,
     /// Memory and CPU time of the process.
     pub(crate) process: ProcessUse,
+    /// Handshakes and outdated links.
+    pub(crate) tls: TlsCounts,
     /// The state that `/health` reports.
     pub(crate) health: &'static str,
     /// The newest configuration that this node and all that it reaches follow.
@@ -180,6 +183,8 @@ pub(crate) struct ClientUse {
     pub(crate) bytes: u64,
     /// Connections that were closed because clients used too much memory.
     pub(crate) evicted: u64,
+    /// Open connections with TLS.
+    pub(crate) encrypted: u64,
     /// Bytes received from clients.
     pub(crate) received_bytes: u64,
     /// Bytes sent to clients.

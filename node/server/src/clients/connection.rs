@@ -18,6 +18,7 @@ use super::pubsub::Held;
 use super::pushes::{Backlog, Piece, Pushes};
 use super::state::ClientState;
 use super::timeouts::{Overdue, State, Timeouts};
+use crate::tls::Channel;
 
 /// Unanswered commands per connection; at this limit backpressure stops reading from it.
 const PENDING_MAX: usize = 1024;
@@ -65,6 +66,8 @@ pub(super) enum Receive {
 pub(super) struct Connection {
     /// Its socket.
     pub(super) socket: SocketId,
+    /// Its encryption, unless it carries plain text.
+    pub(super) tls: Option<Box<Channel>>,
     /// Protocol version, authentication, names.
     pub(super) state: ClientState,
     /// Bytes of commands that have not arrived completely, or were not taken yet.
@@ -134,6 +137,7 @@ impl Connection {
     ) -> Self {
         Self {
             socket,
+            tls: None,
             input: InputBuffer::default(),
             missing_bytes: 0,
             paused: false,
@@ -427,6 +431,7 @@ impl Connection {
     pub(super) fn release_buffers(&mut self) {
         self.input.shrink();
         self.calls.shrink();
+        self.tls.iter_mut().for_each(|tls| tls.release());
         self.release_scripts();
         for buffer in [&mut self.output, &mut self.spare] {
             if buffer.is_empty() {
@@ -451,6 +456,7 @@ impl Connection {
             + commands
             + self.held.iter().chain(&self.blocking).map(Held::bytes).sum::<usize>()
             + self.calls.bytes()
+            + self.tls.as_ref().map_or(0, |tls| tls.bytes())
             + self.state.scripts.bytes()
     }
 

@@ -38,6 +38,7 @@ impl Draining {
         }
         self.wait(index, connection);
         connection.input = InputBuffer::default();
+        connection.end_tls(ring);
         if let Some(socket) = ring.socket_fd(connection.socket) {
             // This fails only if the client is gone.
             let _ = SockRef::from(&socket).shutdown(Shutdown::Write);

@@ -7,6 +7,7 @@ mod context;
 mod core_queries;
 mod dispatch;
 mod draining;
+mod encryption;
 mod input;
 mod keyless;
 mod logins;
@@ -28,7 +29,7 @@ use std::rc::Rc;
 
 use coracle_engine::{ClientId, Core, Input, Publication, Reply, Token, Via};
 use coracle_ring::{Chunk, Ring, SocketId};
-use socket2::SockRef;
+use coracle_tls::Session;
 
 use self::connection::{Connection, slot_of};
 use self::dispatch::{take_buffered, take_commands, take_held};
@@ -38,6 +39,7 @@ use self::state::ClientState;
 use self::timeouts::Overdue;
 use crate::admin::ClientUse;
 use crate::ring_key::{Kind, key};
+use crate::tls::{Channel, Sent, send_at_once};
 
 pub(crate) use self::context::Context;
 pub(crate) use self::meter::Meter;
@@ -71,6 +73,8 @@ pub(crate) struct Clients {
     /// Connections that have something to send or may resume, each once.
     touched: Vec<usize>,
     ranges: Vec<Range<usize>>,
+    /// The buffer into which received bytes are decrypted.
+    decrypted: Vec<u8>,
     open: usize,
     ticks: usize,
     draining: Draining,
@@ -94,6 +98,7 @@ impl Clients {
             free: Vec::new(),
             touched: Vec::new(),
             ranges: Vec::new(),
+            decrypted: Vec::new(),
             open: 0,
             ticks: 0,
             draining: Draining::default(),
@@ -121,14 +126,15 @@ impl Clients {
         &mut self,
         via: Via,
         fd: OwnedFd,
+        session: Option<Session>,
         ring: &mut Ring,
-        context: &Context<'_>,
+        context: &mut Context<'_>,
     ) {
-        let shared = context.shared;
+        let (shared, tls) = (context.shared, session.map(Channel::new));
         if !shared.admits_client(context.me.core, self.open) {
             // Like Redis: say why, then close. The buffer of a new socket takes the line at once.
             let text = b"-ERR max number of clients reached\r\n";
-            let _ = SockRef::from(&fd).send_with_flags(text, libc::MSG_DONTWAIT);
+            send_at_once(&fd, &tls.map_or(text.to_vec(), |mut tls| tls.encrypt(text)));
             return;
         }
         let index = self.reserve();
@@ -136,6 +142,9 @@ impl Clients {
         let state = ClientState::new(id, via, &fd, context.now, shared.config(), &users);
         let socket = ring.add_socket(key(Kind::Client, index), fd);
         self.insert(index, socket, state);
+        if let Some(tls) = tls {
+            self.begin_tls(index, tls, context);
+        }
         self.update_receive(index, ring);
     }
 
@@ -156,8 +165,8 @@ impl Clients {
         self.open += 1;
     }
 
-    /// Takes bytes that arrived on a connection.
-    pub(crate) fn received(&mut self, index: usize, mut data: &[u8], context: &mut Context<'_>) {
+    /// Takes plain text that arrived on a connection.
+    fn take_input(&mut self, index: usize, mut data: &[u8], context: &mut Context<'_>) {
         let Some(connection) = self.slots[index].connection.as_mut() else { return };
         connection.note_activity();
         self.used.received_bytes += data.len() as u64;
@@ -216,6 +225,8 @@ impl Clients {
         } else {
             context.core.handle(Input::ClientGone(client));
         }
+        self.used.encrypted -= u64::from(connection.tls.is_some());
+        connection.end_tls(ring);
         ring.close(connection.socket);
         self.open -= 1;
     }
@@ -255,13 +266,20 @@ impl Clients {
     }
 
     /// Handles a completed send.
-    pub(crate) fn sent(&mut self, index: usize, chunks: Vec<Chunk>) {
+    pub(crate) fn sent(&mut self, index: usize, chunks: Vec<Chunk>, ring: &mut Ring) {
         if let Some(connection) = self.slots[index].connection.as_mut() {
+            connection.note_activity();
+            let chunks = match &mut connection.tls {
+                None => chunks,
+                Some(tls) => match tls.sent(chunks) {
+                    Sent::Partly(records) => return ring.send(connection.socket, records),
+                    Sent::Completely(chunks) => chunks,
+                },
+            };
             let buffer = chunks.into_iter().find_map(|chunk| match chunk {
                 Chunk::Owned(buffer) => Some(buffer),
                 Chunk::Shared { .. } => None,
             });
-            connection.note_activity();
             connection.sent(buffer.unwrap_or_default());
             self.touch(index);
         }
@@ -344,7 +362,7 @@ impl Clients {
             if let Some(output) = connection.take_output() {
                 self.used.sent_bytes +=
                     output.iter().map(|it| it.bytes().len() as u64).sum::<u64>();
-                ring.send(connection.socket, output);
+                connection.send(output, ring);
             }
             self.memory.count(index, connection, context.core);
             connection.set_receive(self.memory.receive(index, connection), ring);

@@ -4,17 +4,17 @@
 //! A turn: take what has arrived (bounded) → step the engine → one log batch for all groups →
 //! submit the log write, frames for peers and replies for clients together.
 
+mod arrivals;
 mod clock_warnings;
 mod mailbox;
 mod shutdown;
 mod unknown_entries;
 
-use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::{Core, CoreAddr, Drain, Effects, Input, NewLeader, Via, WallMillis};
+use coracle_engine::{Core, CoreAddr, Drain, Effects, Input, NewLeader, WallMillis};
 use coracle_ring::{Event, ListenerId, Ring, SocketId};
 use coracle_setup::fatal::{Exit, Fatal};
 
@@ -28,6 +28,7 @@ use crate::ring_key::{Kind, split};
 use crate::scripts::{Done, Task, TaskQueue};
 use crate::shared::{News, Phase, Shared};
 use crate::storage::Storage;
+use crate::tls::Handshaker;
 use crate::write_trace::{Stage, WriteTrace};
 use crate::{admin, broadcast};
 
@@ -54,6 +55,7 @@ pub(crate) struct EventLoop {
     pubsub: PubSub,
     peers: Peers,
     mailboxes: Mailboxes,
+    handshaker: Handshaker,
     script_tasks: TaskQueue,
     listeners: Vec<ListenerId>,
     shared: Arc<Shared>,
@@ -83,6 +85,7 @@ impl EventLoop {
         let meter = Rc::new(Meter::new(Arc::clone(shared.timings()), core.config().addr.core));
         Self {
             me: core.config().addr,
+            handshaker: Handshaker::new(Arc::clone(shared.handshakes()), ring.waker()),
             script_tasks: shared.scripts().task_queue(ring.waker()),
             pubsub: PubSub::new(core.config().addr, config, &core.config().map),
             ring,
@@ -129,6 +132,7 @@ impl EventLoop {
                 self.event(event, now)?;
             }
             self.take_mail();
+            self.take_arrivals(now)?;
             self.take_script_results(now);
             self.storage.background_done(&mut self.ring, &mut self.core)?;
             self.with_peers(Peers::take_finished)?;
@@ -186,7 +190,7 @@ impl EventLoop {
 
     fn event(&mut self, event: Event, now: WallMillis) -> Result<(), Fatal> {
         match event {
-            Event::Accepted { key, fd } => self.accepted(split(key).0, fd, now),
+            Event::Accepted { key, fd } => self.accepted(split(key).0, fd, now)?,
             Event::AcceptFailed { key, error, .. } => {
                 let kind = split(key).0;
                 let core = self.me.core.0;
@@ -215,12 +219,12 @@ impl EventLoop {
                 }),
                 _ => self.peer_ended(socket, key),
             },
-            Event::Sent { socket, key, chunks, bytes } => match split(key) {
+            Event::Sent { socket, key, chunks, .. } => match split(key) {
                 (Kind::Client, index) => {
                     self.trace.sent(index);
-                    self.clients.sent(index, chunks);
+                    self.clients.sent(index, chunks, &mut self.ring);
                 }
-                (Kind::PeerOut, index) => self.peers.sent(index, socket, bytes, chunks),
+                (Kind::PeerOut, index) => self.peers.sent(index, socket, chunks, &mut self.ring),
                 // The ring sends only refusals there.
                 (Kind::PeerIn, _) => self.ring.close(socket),
                 _ => {}
@@ -246,18 +250,6 @@ impl EventLoop {
             Event::Woken => {}
         }
         Ok(())
-    }
-
-    fn accepted(&mut self, kind: Kind, fd: OwnedFd, now: WallMillis) {
-        if self.shared.stop().phase() == Phase::Stopping {
-            return;
-        }
-        let via = match kind {
-            Kind::PlainListener => Via::Plain,
-            Kind::CoreListener => Via::Core,
-            _ => return self.with_peers(|peers, context| peers.accepted(fd, context)),
-        };
-        self.with_clients(now, |clients, ring, context| clients.accepted(via, fd, ring, context));
     }
 
     fn peer_ended(&mut self, socket: SocketId, key: u64) {
@@ -350,7 +342,8 @@ impl EventLoop {
     /// Calls `act` with the peer links and their context.
     fn with_peers<T>(&mut self, act: impl FnOnce(&mut Peers, &mut peers::Context<'_>) -> T) -> T {
         let (ring, core, shared) = (&mut self.ring, &mut self.core, &*self.shared);
-        act(&mut self.peers, &mut peers::Context { ring, core, shared })
+        let handshaker = &self.handshaker;
+        act(&mut self.peers, &mut peers::Context { ring, core, shared, handshaker })
     }
 
     /// Takes messages from the other cores of the node.

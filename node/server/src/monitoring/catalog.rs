@@ -111,6 +111,7 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         |c| c.stats.transactions_prepared,
     ),
     ("coracle_clients", "Open client connections.", |c| c.connections),
+    ("coracle_clients_tls", "Open client connections with TLS.", |c| c.clients.encrypted),
     (
         "coracle_clients_evicted_total",
         "Connections closed because clients used too much memory.",
@@ -298,7 +299,7 @@ fn of_node(&Node { sample, config, process, started, .. }: &Node<'_>) -> Vec<Fam
     ]
 }
 
-fn of_cluster(&Node { sample, map, .. }: &Node<'_>) -> Vec<Family> {
+fn of_cluster(&Node { sample, map, config, .. }: &Node<'_>) -> Vec<Family> {
     let peers = sample.peers.iter().map(|&(peer, is_reached)| Series {
         labels: vec![("peer", peer.get().to_string())],
         value: f64::from(is_reached),
@@ -314,6 +315,31 @@ fn of_cluster(&Node { sample, map, .. }: &Node<'_>) -> Vec<Family> {
             "coracle_last_backup_time_seconds",
             "The moment that the last backup holds, as Unix time. 0 if none is known.",
             Some(sample.last_backup_ms as f64 / 1000.0),
+        ),
+        single(
+            "coracle_tls_certificate_expiry_time_seconds",
+            "When the node's certificate or one above it expires, as Unix time. 0 without TLS.",
+            Some(config.security.current().expiry.unwrap_or(0) as f64),
+        ),
+        single(
+            "coracle_tls_handshakes_total",
+            "Handshakes of TLS with clients and nodes that have succeeded.",
+            Some(sample.tls.handshakes as f64),
+        ),
+        single(
+            "coracle_tls_handshakes_failed_total",
+            "Those that have failed, and connections refused for their plain text.",
+            Some(sample.tls.failed_handshakes as f64),
+        ),
+        single(
+            "coracle_security_reload_failed",
+            "1 if changed certificates, secrets or TLS settings cannot be used, otherwise 0.",
+            Some(f64::from(config.security.has_failed())),
+        ),
+        single(
+            "coracle_peer_links_outdated",
+            "Links to other nodes that still use the certificate or secret before a reload.",
+            Some(sample.tls.outdated_links as f64),
         ),
         Family {
             name: "coracle_peer_reachable",

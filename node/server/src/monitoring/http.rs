@@ -8,18 +8,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coracle_setup::config::Requirement;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use prometheus_client::encoding::prometheus_text;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{self, JoinHandle, LocalSet};
 
 use super::metrics;
 use crate::shared::{Health, Shared};
+use crate::tls::accept_for_admin;
 
 /// Open connections on all addresses together. Their files are among those that the node keeps
 /// for itself beside `maxclients`.
@@ -30,6 +33,7 @@ const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Pause after a failed accept: without free files, the next one fails at once.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
+const TEXT: &str = "text/plain; charset=utf-8";
 
 /// The tasks of open connections, the oldest first.
 type Connections = Rc<RefCell<VecDeque<JoinHandle<()>>>>;
@@ -98,8 +102,30 @@ fn make_room(connections: &mut VecDeque<JoinHandle<()>>) {
 }
 
 async fn converse(stream: TcpStream, shared: Arc<Shared>) {
+    let security = shared.config().security.current();
+    let conversation = async {
+        let Some(acceptor) = &security.for_admin else { return serve(stream, Some(&shared)).await };
+        match accept_for_admin(stream, acceptor).await {
+            Ok(Ok(encrypted)) => serve(encrypted, Some(&shared)).await,
+            Ok(Err(plain)) if security.clients == Requirement::Required => serve(plain, None).await,
+            Ok(Err(plain)) => serve(plain, Some(&shared)).await,
+            Err(_) => {}
+        }
+    };
+    // No failure is logged: anybody could fill the log.
+    let _ = tokio::time::timeout(CONNECTION_TIME_MAX, conversation).await;
+}
+
+/// Answers one request; without `shared`, only that TLS is required.
+async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin + 'static, shared: Option<&Shared>) {
     let service = service_fn(|request| {
-        let response = answer(request.method(), request.uri().path(), &shared);
+        let response = match shared {
+            Some(shared) => answer(request.method(), request.uri().path(), shared),
+            None => {
+                let body = "This node requires TLS (tls.clients): use https://.\n";
+                respond(StatusCode::BAD_REQUEST, TEXT, body.to_owned())
+            }
+        };
         std::future::ready(Ok::<_, Infallible>(response))
     });
     let connection = http1::Builder::new()
@@ -109,12 +135,11 @@ async fn converse(stream: TcpStream, shared: Arc<Shared>) {
         .max_buf_size(REQUEST_BYTES_MAX)
         .header_read_timeout(None)
         .serve_connection(TokioIo::new(stream), service);
-    // hyper answers malformed requests itself. They are not logged: anybody could fill the log.
-    let _ = tokio::time::timeout(CONNECTION_TIME_MAX, connection).await;
+    // hyper answers malformed requests itself.
+    let _ = connection.await;
 }
 
 fn answer(method: &Method, path: &str, shared: &Shared) -> Response<String> {
-    const TEXT: &str = "text/plain; charset=utf-8";
     const USAGE: &str =
         "This is the admin port of a Coracle node: GET /metrics, /health or /live.\n";
     let (status, content_type, body) = match path {
@@ -130,6 +155,10 @@ fn answer(method: &Method, path: &str, shared: &Shared) -> Response<String> {
         "/live" => (StatusCode::OK, TEXT, "ok\n".to_owned()),
         _ => (StatusCode::NOT_FOUND, TEXT, USAGE.to_owned()),
     };
+    respond(status, content_type, body)
+}
+
+fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response<String> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

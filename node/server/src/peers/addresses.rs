@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 const ADDRESSES_MAX: usize = 16;
 
 /// The addresses of one port of a peer.
+#[derive(Clone)]
 pub(super) struct Addresses {
     host: String,
     port: u16,
@@ -35,6 +36,11 @@ impl Addresses {
             self.found(vec![SocketAddr::new(ip, self.port)]);
         }
         self.current = self.left.pop();
+        self.current
+    }
+
+    /// The address that is being tried, or in use.
+    pub(super) const fn current(&self) -> Option<SocketAddr> {
         self.current
     }
 

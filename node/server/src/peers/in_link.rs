@@ -6,17 +6,27 @@
 use coracle_engine::{
     ClusterMap, CoreAddr, PROTOCOL_DYNAMIC, PROTOCOL_FIRST, PeerMessage, feature_level,
 };
-use coracle_net::frame::{Challenge, Decoder, Hello};
+use coracle_net::frame::{Challenge, Decoder, Hello, Proof};
 use coracle_net::layout::{Difference, Layout, has_roles};
 use coracle_net::provenance::{Foreign, Provenance};
 use coracle_raft::NodeId;
 use coracle_ring::SocketId;
 use coracle_setup::config::Config;
 
+use crate::tls::Channel;
+
 /// The receiving side of a connection that another core dialled.
 pub(super) struct InLink {
     /// Its socket.
     pub(super) socket: SocketId,
+    /// Its encryption, unless it carries plain text.
+    pub(super) tls: Option<Box<Channel>>,
+    /// How the peer has proven its secret, so that this can be checked against later ones.
+    pub(super) proof: Option<(Challenge, Proof)>,
+    /// The newest generation of the security settings that the link was checked against.
+    pub(super) checked_generation: u64,
+    /// The link replaces another one of the same peer, whose last messages come first.
+    pub(super) is_successor: bool,
     /// Reassembles frames.
     pub(super) decoder: Decoder,
     /// Progress of the handshake.
@@ -50,6 +60,11 @@ pub(super) enum Stage {
 }
 
 impl InLink {
+    /// An answer to the peer, encrypted if the link is.
+    pub(super) fn for_wire(&mut self, bytes: Vec<u8>) -> Vec<u8> {
+        self.tls.as_mut().map(|tls| tls.encrypt(&bytes)).unwrap_or(bytes)
+    }
+
     /// Whether the peer waits to be admitted.
     pub(super) const fn is_waiting(&self) -> bool {
         matches!(self.stage, Stage::Waiting(_))

@@ -25,13 +25,14 @@ use coracle_raft::NodeId;
 use coracle_ring::{Chunk, SocketId};
 use coracle_setup::config::has_first_nodes;
 use coracle_setup::fatal::Fatal;
+use coracle_tls::Session;
 use rustix::rand::GetRandomFlags;
-use socket2::SockRef;
 
 use super::in_link::{InLink, LocalCore, Stage, check_version, foreign};
 use super::{Context, Peers};
 use crate::broadcast;
 use crate::ring_key::{Kind, key};
+use crate::tls::{Channel, send_at_once};
 
 /// Ticks that a peer has from its connection to its admission.
 const HANDSHAKE_TICKS: u32 = 200;
@@ -44,9 +45,19 @@ const SPARE_LINKS: usize = 16;
 const PROTOCOL_GREETS: u16 = 2;
 
 impl Peers {
-    /// Begins the handshake on an accepted connection.
-    pub(crate) fn accepted(&mut self, fd: OwnedFd, context: &mut Context<'_>) {
-        let most = 2 * self.out_links.len() + SPARE_LINKS;
+    /// The number of inbound links that this core may have.
+    pub(crate) fn in_links_max(&self) -> usize {
+        2 * self.out_links.len() + SPARE_LINKS
+    }
+
+    /// Begins the handshake on an accepted connection, after that of TLS if it has a session.
+    pub(crate) fn accepted(
+        &mut self,
+        fd: OwnedFd,
+        session: Option<Session>,
+        context: &mut Context<'_>,
+    ) -> Result<(), Fatal> {
+        let most = self.in_links_max();
         if self.in_links.len() < most && self.in_links.iter().all(Option::is_some) {
             self.in_links.push(None);
         }
@@ -61,12 +72,16 @@ impl Peers {
         let candidates = candidates.filter_map(|(index, link)| Some((ticks_left(link)?, index)));
         let Some((_, index)) = candidates.min() else {
             tracing::warn!(target: "net", core = self.me.core.0, most, "too many peer links");
-            return;
+            return Ok(());
         };
         self.close_inbound(index, context);
         let socket = context.ring.add_socket(key(Kind::PeerIn, index), fd);
         self.in_links[index] = Some(InLink {
             socket,
+            tls: session.map(Channel::new),
+            proof: None,
+            checked_generation: 1,
+            is_successor: false,
             decoder: Decoder::new(),
             stage: Stage::Connected,
             deadline_ticks: HANDSHAKE_TICKS,
@@ -74,6 +89,8 @@ impl Peers {
             held: Vec::new(),
         });
         context.ring.receive(socket);
+        // The hello may have come with the last message of TLS.
+        self.received_inbound(index, socket, &[], context)
     }
 
     /// Handles bytes from an inbound link.
@@ -87,7 +104,14 @@ impl Peers {
         let Some(link) = self.in_links[index].as_mut().filter(|link| link.socket == socket) else {
             return Ok(());
         };
-        link.decoder.push(data);
+        match link.tls.as_mut().map(|tls| tls.decrypt(data, &mut self.decrypted)) {
+            None => link.decoder.push(data),
+            Some(Ok(_)) => link.decoder.push(&self.decrypted),
+            Some(Err(error)) => {
+                tracing::warn!(target: "net", core = self.me.core.0, %error, "peer link broken");
+                self.close_inbound(index, context);
+            }
+        }
         self.read(index, context)
     }
 
@@ -136,6 +160,14 @@ impl Peers {
                     self.broadcasts.extend(frames.map(|frame| (from, frame)));
                     context.core.handle_messages(from, messages);
                 }
+                // The stage was taken, so the engine does not hear of a loss.
+                (Stage::Admitted(from), Incoming::Handover) => {
+                    self.close_inbound(index, context);
+                    return self.retry_waiting(|waiting| waiting == from, context);
+                }
+                (stage @ Stage::Proven(_), Incoming::Handover) => {
+                    (link.stage, link.is_successor) = (stage, true);
+                }
                 (Stage::Newcomer(hello), Incoming::Messages(messages)) => {
                     let from = hello.from;
                     link.stage = Stage::Newcomer(hello);
@@ -151,8 +183,13 @@ impl Peers {
                 }
                 (Stage::Connected, Incoming::Hello(hello)) => self.challenge(index, hello, context),
                 (Stage::Claimed(hello, challenge), Incoming::Proof(proof)) => {
-                    if !context.shared.peer_secrets().accepts(&proof, &challenge) {
-                        let text = "the password (`requirepass_file`) is not ours";
+                    let secrets = context.shared.peer_secrets();
+                    link.proof = Some((challenge, proof));
+                    if !secrets.accepts(&proof, &challenge) {
+                        let text = match secrets.is_separate() {
+                            true => "the peer secret (`peer_secret_file`) is not ours",
+                            false => "the password (`requirepass_file`) is not ours",
+                        };
                         self.refuse(index, text, context);
                     } else if hello.version >= PROTOCOL_GREETS {
                         link.stage = Stage::Proven(hello);
@@ -199,17 +236,17 @@ impl Peers {
     /// Sends some bytes to a peer that has dialled. So little is sent in this direction that the
     /// buffer of the socket takes them at once.
     pub(super) fn answer(&mut self, index: usize, mut frame: FrameBuf, context: &mut Context<'_>) {
-        let Some(link) = self.in_links[index].as_ref() else { return };
-        let bytes: Vec<u8> = frame.take_parts().flat_map(|part| part.bytes().to_vec()).collect();
-        let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-        let socket = context.ring.socket_fd(link.socket);
-        let sent = socket.and_then(|socket| {
-            // What fails here is closed below.
-            SockRef::from(&socket).send_with_flags(&bytes, flags).ok()
-        });
-        if sent != Some(bytes.len()) {
+        let Some(link) = self.in_links[index].as_mut() else { return };
+        let bytes = link.for_wire(frame_bytes(&mut frame));
+        if !context.ring.socket_fd(link.socket).is_some_and(|fd| send_at_once(fd, &bytes)) {
             self.close_inbound(index, context);
         }
+    }
+
+    fn answer_admission(&mut self, index: usize, context: &mut Context<'_>) {
+        let mut frame = FrameBuf::new();
+        frame::encode_admission(&mut frame);
+        self.answer(index, frame, context);
     }
 
     /// Checks the hello and the layout of a peer that belongs to this cluster.
@@ -297,7 +334,14 @@ impl Peers {
             return Ok(());
         }
         let (greets, start) = (hello.version >= PROTOCOL_GREETS, hello.incarnations.last());
+        let is_open = |link: &InLink| link.from() == Some(from);
+        let has_to_wait = link.is_successor && self.in_links.iter().flatten().any(is_open);
         match self.known_starts.check(self.map.configuration(), node, &hello.incarnations) {
+            // The admission makes the peer end its older link, and this one is read after that.
+            Ok(Verdict::Known) if has_to_wait => {
+                context.ring.pause_receive(socket);
+                self.answer_admission(index, context);
+            }
             Ok(Verdict::Known) => {
                 // The end of an older link must not be taken for the end of this one.
                 for older in 0..self.in_links.len() {
@@ -316,9 +360,7 @@ impl Peers {
                 }
                 context.ring.resume_receive(socket);
                 if greets {
-                    let mut frame = FrameBuf::new();
-                    frame::encode_admission(&mut frame);
-                    self.answer(index, frame, context);
+                    self.answer_admission(index, context);
                 }
             }
             Ok(Verdict::Unsaved) => {
@@ -395,7 +437,7 @@ impl Peers {
     fn refuse_bytes(&mut self, index: usize, error: &FrameError, context: &mut Context<'_>) {
         tracing::warn!(target: "net", core = self.me.core.0, %error, "peer link refused");
         match error.hint_reply() {
-            Some(reply) => self.close_after(index, vec![Chunk::Owned(reply.to_vec())], context),
+            Some(reply) => self.close_after(index, reply.to_vec(), context),
             None => self.refuse_with(index, RefusalKind::Other, &error.to_string(), context),
         }
     }
@@ -421,16 +463,15 @@ impl Peers {
     ) {
         let mut frame = FrameBuf::new();
         frame::encode_refusal(kind, text, &mut frame);
-        let chunk = |part: frame::Part| Chunk::Owned(part.bytes().to_vec());
-        self.close_after(index, frame.take_parts().map(chunk).collect(), context);
+        self.close_after(index, frame_bytes(&mut frame), context);
     }
 
     /// Sends the last bytes of a link. The socket is closed when they have been sent.
-    fn close_after(&mut self, index: usize, chunks: Vec<Chunk>, context: &mut Context<'_>) {
+    fn close_after(&mut self, index: usize, bytes: Vec<u8>, context: &mut Context<'_>) {
         self.revoke(index, context);
-        let Some(link) = self.in_links[index].take() else { return };
+        let Some(mut link) = self.in_links[index].take() else { return };
         context.ring.pause_receive(link.socket);
-        context.ring.send(link.socket, chunks);
+        context.ring.send(link.socket, vec![Chunk::Owned(link.for_wire(bytes))]);
     }
 
     pub(super) fn close_inbound(&mut self, index: usize, context: &mut Context<'_>) {
@@ -443,8 +484,20 @@ impl Peers {
     /// Stops taking messages from a peer, and tells the engine, as replies may have been in flight.
     fn revoke(&mut self, index: usize, context: &mut Context<'_>) {
         let Some(link) = self.in_links[index].as_mut() else { return };
-        if let Stage::Admitted(from) = std::mem::replace(&mut link.stage, Stage::Connected) {
-            context.core.handle(Input::PeerLost(from));
+        let Stage::Admitted(from) = std::mem::replace(&mut link.stage, Stage::Connected) else {
+            return;
+        };
+        context.core.handle(Input::PeerLost(from));
+        // It would wait for a handover in vain, and the peer has to learn of the loss too.
+        let succeeds = |link: &mut InLink| {
+            link.is_successor && matches!(&link.stage, Stage::Waiting(hello) if hello.from == from)
+        };
+        for successor in self.in_links.iter_mut().filter_map(|link| link.take_if(succeeds)) {
+            context.ring.close(successor.socket);
         }
     }
+}
+
+fn frame_bytes(frame: &mut FrameBuf) -> Vec<u8> {
+    frame.take_parts().flat_map(|part| part.bytes().to_vec()).collect()
 }

@@ -12,9 +12,9 @@ mod in_link;
 mod inbound;
 mod known_starts;
 mod membership;
-mod notices;
 mod out_links;
 mod outbound;
+mod renewal;
 mod resolver;
 
 use std::collections::HashSet;
@@ -31,10 +31,12 @@ use coracle_setup::fatal::Fatal;
 
 use self::in_link::InLink;
 use self::known_starts::KnownStarts;
-use self::notices::{Notices, Outage, Outages};
 use self::out_links::OutLinks;
+use self::renewal::Renewal;
 use self::resolver::Resolver;
+use crate::notices::{Notices, Outage, Outages};
 use crate::shared::Shared;
+use crate::tls::Handshaker;
 
 /// The links of one core to the cores of the other nodes, in both directions.
 pub(crate) struct Peers {
@@ -49,6 +51,9 @@ pub(crate) struct Peers {
     in_links: Vec<Option<InLink>>,
     /// Frames of the broadcast that have arrived. They are not for the engine.
     broadcasts: Vec<(CoreAddr, PeerMessage)>,
+    /// The buffer into which received bytes are decrypted.
+    decrypted: Vec<u8>,
+    renewal: Renewal,
     resolver: Resolver,
     outages: Outages,
     /// Nodes that this core has refused because of their disks, and not admitted since.
@@ -70,6 +75,8 @@ pub(crate) struct Context<'a> {
     pub(crate) core: &'a mut Core,
     /// The state that all cores of the node share.
     pub(crate) shared: &'a Shared,
+    /// Makes the handshakes of TLS.
+    pub(crate) handshaker: &'a Handshaker,
 }
 
 impl Peers {
@@ -92,6 +99,8 @@ impl Peers {
             departing: Vec::new(),
             in_links: Vec::new(),
             broadcasts: Vec::new(),
+            decrypted: Vec::new(),
+            renewal: Renewal::default(),
             resolver: Resolver::new(ring.waker()),
             outages: Outages::default(),
             stale_nodes: HashSet::new(),
@@ -133,6 +142,7 @@ impl Peers {
         self.tick_outbound(context);
         self.tick_inbound(context);
         self.tick_departing(context);
+        self.tick_renewal(context);
         // All cores dial the same nodes, so one of them logs outages.
         if self.me.core.0 == 0 {
             self.log_outages();

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use coracle_engine::{ClusterMap, Input};
 use coracle_net::frame::{Incoming, Refusal, RefusalKind};
 use coracle_raft::NodeId;
-use coracle_ring::{Chunk, SocketId};
+use coracle_ring::{Chunk, Ring, SocketId};
 use coracle_setup::fatal::{Exit, Fatal};
+use coracle_tls::Session;
 use socket2::SockRef;
 
 use super::in_link::{check_version, misdirected};
@@ -38,7 +39,7 @@ impl Peers {
         }
     }
 
-    fn dial(&mut self, index: usize, address: SocketAddr, context: &mut Context<'_>) {
+    pub(super) fn dial(&mut self, index: usize, address: SocketAddr, context: &mut Context<'_>) {
         let socket = context.ring.connect(key(Kind::PeerOut, index), address);
         self.out_links.dialling(index, socket);
     }
@@ -86,9 +87,9 @@ impl Peers {
                         tracing::warn!(target: "net", %error, "cannot set up a peer link");
                     }
                 }
-                context.ring.receive(socket);
                 let incarnations = (*self.incarnations).clone();
                 self.out_links.connected(index, socket, incarnations);
+                self.secure(index, socket, context);
             }
             Err(error) => {
                 let core = self.me.core.0;
@@ -98,10 +99,58 @@ impl Peers {
         }
     }
 
+    /// Begins the handshake of TLS on a new connection, or opens it for plain text.
+    fn secure(&mut self, index: usize, socket: SocketId, context: &mut Context<'_>) {
+        let security = context.shared.config().security.current();
+        self.out_links.set_generation(index, security.generation);
+        let Some(peers) = security.dials_with() else {
+            self.out_links.open(index, None);
+            return context.ring.receive(socket);
+        };
+        match context.ring.socket_fd(socket).map(|fd| fd.try_clone_to_owned()) {
+            Some(Ok(duplicate)) => context.handshaker.dial(index, socket, duplicate, peers),
+            _ => self.disconnect(index, "no file descriptor is left for TLS", context),
+        }
+    }
+
+    /// Handles the end of the handshake of TLS. After a failure, no link falls back to plain text.
+    pub(crate) fn secured(
+        &mut self,
+        index: usize,
+        socket: SocketId,
+        result: io::Result<Session>,
+        context: &mut Context<'_>,
+    ) {
+        match result {
+            _ if self.out_links.socket(index) != Some(socket) => {}
+            Ok(session) => {
+                self.out_links.open(index, Some(session));
+                context.ring.receive(socket);
+            }
+            Err(error) => self.tls_failed(index, &error, context),
+        }
+    }
+
+    fn tls_failed(&mut self, index: usize, error: &io::Error, context: &mut Context<'_>) {
+        let text = error.to_string();
+        if error.kind() == io::ErrorKind::InvalidData {
+            self.refused(index, &text);
+        }
+        self.disconnect(index, &text, context);
+    }
+
     /// Handles a completed send.
-    pub(crate) fn sent(&mut self, index: usize, socket: SocketId, bytes: usize, sent: Vec<Chunk>) {
-        if self.out_links.socket(index) == Some(socket) {
-            self.out_links.sent(index, bytes, sent);
+    pub(crate) fn sent(
+        &mut self,
+        index: usize,
+        socket: SocketId,
+        sent: Vec<Chunk>,
+        ring: &mut Ring,
+    ) {
+        if self.out_links.socket(index) == Some(socket)
+            && let Some(records) = self.out_links.sent(index, sent)
+        {
+            ring.send(socket, records);
         }
     }
 
@@ -140,7 +189,10 @@ impl Peers {
             return Ok(());
         }
         let to = self.out_links.target(index);
-        self.out_links.decoder(index).push(data);
+        if let Err(error) = self.out_links.receive(index, data, &mut self.decrypted) {
+            self.tls_failed(index, &error, context);
+            return Ok(());
+        }
         loop {
             match self.out_links.decoder(index).next() {
                 Ok(None) => return Ok(()),
@@ -164,7 +216,9 @@ impl Peers {
                     }
                     let proof = context.shared.peer_secrets().prove(&challenge);
                     self.out_links.prove(index, &proof, &self.map);
-                    context.core.handle(Input::PeerVersion { to, version });
+                    if !self.out_links.is_spare(index) {
+                        context.core.handle(Input::PeerVersion { to, version });
+                    }
                 }
                 Ok(Some(Incoming::Admission)) => {
                     self.out_links.admitted(index);
@@ -241,6 +295,10 @@ impl Peers {
     fn disconnect(&mut self, index: usize, why: &str, context: &mut Context<'_>) {
         let Some(socket) = self.out_links.socket(index) else { return };
         context.ring.close(socket);
+        if self.out_links.is_spare(index) {
+            // Another link carries the messages.
+            return self.lose(index, why, context);
+        }
         let to = self.out_links.target(index);
         if self.out_links.reaches(to) && self.map.node(to.node).is_some() {
             tracing::warn!(target: "net", core = self.me.core.0, %to, "peer link lost");
@@ -251,18 +309,27 @@ impl Peers {
 
     /// Closes a link for good.
     pub(super) fn retire(&mut self, index: usize, context: &mut Context<'_>) {
+        if let Some(spare) = self.out_links.spare_of(index) {
+            self.retire(spare, context);
+        }
+        let (to, is_spare) = (self.out_links.target(index), self.out_links.is_spare(index));
         let (socket, refused) = self.out_links.retire(index);
         for (from, message) in refused {
             context.core.handle(Input::Peer { from, message });
         }
         if let Some(socket) = socket {
             context.ring.close(socket);
-            context.core.handle(Input::PeerLost(self.out_links.target(index)));
+            if !is_spare {
+                context.core.handle(Input::PeerLost(to));
+            }
         }
     }
 
     /// A link broke or could not be made.
     fn lose(&mut self, index: usize, why: &str, context: &mut Context<'_>) {
+        if let Some(spare) = self.out_links.spare_of(index) {
+            self.retire(spare, context);
+        }
         for (from, message) in self.out_links.lost(index, why) {
             context.core.handle(Input::Peer { from, message });
         }

@@ -31,6 +31,7 @@ use crate::clock::wall;
 use crate::denials::Denials;
 use crate::scripts::Scripts;
 use crate::storage::DiskUse;
+use crate::tls::{Handshakes, TlsCounts};
 use crate::users::CurrentUsers;
 use crate::write_trace::Samples;
 
@@ -93,11 +94,17 @@ pub(crate) struct Shared {
     users: CurrentUsers,
     denials: Denials,
     login_delays: LoginDelays,
+    handshakes: Arc<Handshakes>,
     stop: Stop,
 }
 
 impl Shared {
-    pub(crate) fn new(config: Config, map: ClusterMap, log_drops: DroppedLines) -> Self {
+    pub(crate) fn new(
+        config: Config,
+        map: ClusterMap,
+        handshakes: Arc<Handshakes>,
+        log_drops: DroppedLines,
+    ) -> Self {
         let cluster_id = config.cluster_id();
         Self {
             cores: (0..map.core_count()).map(|_| Published::default()).collect(),
@@ -114,6 +121,7 @@ impl Shared {
             has_peer: AtomicBool::new(false),
             was_damaged: AtomicBool::new(false),
             cluster_id,
+            handshakes,
             started: wall(),
             log_drops,
             client_ids: AtomicU64::new(1),
@@ -312,6 +320,7 @@ impl Shared {
             cached_scripts: self.scripts.cached_count() as u64,
             process: ProcessUse::now(),
             health,
+            tls: self.tls_counts(),
             configuration_of_all: self.configuration_of_all.load(Ordering::Relaxed),
             last_backup_ms: self.last_backup_ms.load(Ordering::Relaxed),
         }
@@ -355,6 +364,15 @@ impl Shared {
     /// The delays for addresses that guess passwords.
     pub(crate) const fn login_delays(&self) -> &LoginDelays {
         &self.login_delays
+    }
+
+    /// The threads that make the handshakes of TLS.
+    pub(crate) const fn handshakes(&self) -> &Arc<Handshakes> {
+        &self.handshakes
+    }
+
+    fn tls_counts(&self) -> TlsCounts {
+        self.handshakes.stats().counts(self.config.security.current().generation)
     }
 
     /// The shutdown phase.

@@ -12,6 +12,7 @@ use super::service::{Pulse, Service};
 use super::{LEADERLESS_TIMEOUTS_MAX, Phase, Published, Shared, lock};
 use crate::admin::ClientUse;
 use crate::storage::DiskUse;
+use crate::tls::TlsCounts;
 
 /// The statistics and the state of the node at one moment.
 #[derive(Clone, Debug)]
@@ -30,6 +31,8 @@ pub(crate) struct Sample {
     pub(crate) is_loading: bool,
     /// The Unix time of the cluster's last backup; 0 if none is known.
     pub(crate) last_backup_ms: u64,
+    /// Handshakes and outdated links.
+    pub(crate) tls: TlsCounts,
     /// The shutdown phase.
     pub(crate) phase: Phase,
     /// Client connections that were accepted.
@@ -86,6 +89,7 @@ impl Shared {
             was_damaged: self.was_damaged.load(Ordering::Relaxed),
             is_loading: self.layouts.current().configuration().loading.is_some(),
             last_backup_ms: self.last_backup_ms.load(Ordering::Relaxed),
+            tls: self.tls_counts(),
             phase: self.stop.phase(),
             // Ids are counted from 1.
             clients_received: self.client_ids.load(Ordering::Relaxed) - 1,
@@ -163,6 +167,7 @@ impl Sample {
             was_damaged: false,
             is_loading: false,
             last_backup_ms: 0,
+            tls: TlsCounts::default(),
             phase: Phase::Serving,
             clients_received: 0,
             clients_rejected: 0,

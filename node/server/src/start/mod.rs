@@ -4,6 +4,7 @@ mod configurations;
 mod listeners;
 mod readiness;
 mod recovery;
+mod reload;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
@@ -30,6 +31,7 @@ use crate::peers::Peers;
 use crate::scripts;
 use crate::shared::{Phase, RESIGN_MAX, Shared};
 use crate::storage::Storage;
+use crate::tls::Handshakes;
 
 pub use self::recovery::unfit;
 
@@ -69,8 +71,14 @@ pub fn run(
     log_drops: DroppedLines,
 ) -> Result<(), Fatal> {
     let (ending, endings) = channel();
-    watch_signals(ending.clone())?;
-    let shared = Arc::new(Shared::new(config, map, log_drops));
+    let (hangup, hangups) = sync_channel(1);
+    watch_signals(ending.clone(), hangup)?;
+    let security = config.security.clone();
+    spawn("reload".to_owned(), move || reload::watch(&security, &hangups))?;
+    let handshakes = Handshakes::start(map.core_count()).map_err(|error| {
+        Fatal::failed("cannot start the threads for TLS", error.to_string(), "")
+    })?;
+    let shared = Arc::new(Shared::new(config, map, handshakes, log_drops));
     start_monitoring(&shared)?;
     start_script_workers(&shared)?;
     let threads = start_cores(&shared, data_dir, &ending)?;
@@ -172,14 +180,19 @@ fn follow_cluster(
     Ok(())
 }
 
-/// Turns SIGTERM and SIGINT into messages. The second one ends the process at once. SIGHUP does
-/// nothing: a node outlives the terminal it was started from.
-fn watch_signals(ending: Sender<Ending>) -> Result<(), Fatal> {
+/// Turns SIGTERM and SIGINT into messages. The second one ends the process at once. SIGHUP only
+/// asks for a reload: a node outlives the terminal it was started from.
+fn watch_signals(ending: Sender<Ending>, hangup: SyncSender<()>) -> Result<(), Fatal> {
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP])
         .map_err(|error| Fatal::failed("cannot handle signals", error.to_string(), ""))?;
     let watch = move || {
         let mut seen = false;
-        for signal in signals.forever().filter(|&signal| signal != SIGHUP) {
+        for signal in signals.forever() {
+            if signal == SIGHUP {
+                // One request that waits covers all later ones.
+                let _ = hangup.try_send(());
+                continue;
+            }
             if std::mem::replace(&mut seen, true) {
                 std::process::exit(128 + signal);
             }

@@ -1,5 +1,5 @@
-//! Rate limit for log lines about unreachable or refused nodes: each is logged once, and again at
-//! intervals, however often it is tried.
+//! Rate limit for log lines about unreachable nodes and refused connections: each is logged once,
+//! and again at intervals, however often it is tried.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -15,13 +15,13 @@ const TEXTS_MAX: usize = 64;
 
 /// Texts that were logged lately.
 #[derive(Default)]
-pub(super) struct Notices {
+pub(crate) struct Notices {
     logged: HashMap<String, Instant>,
 }
 
 impl Notices {
     /// Whether this text should be logged now.
-    pub(super) fn is_due(&mut self, text: &str, now: Instant) -> bool {
+    pub(crate) fn is_due(&mut self, text: &str, now: Instant) -> bool {
         self.logged.retain(|_, logged_at| now.saturating_duration_since(*logged_at) < AGAIN);
         let is_due = self.logged.len() < TEXTS_MAX && !self.logged.contains_key(text);
         if is_due {
@@ -33,7 +33,7 @@ impl Notices {
 
 /// The nodes that cannot be reached.
 #[derive(Default)]
-pub(super) struct Outages {
+pub(crate) struct Outages {
     open: HashMap<NodeId, OpenOutage>,
 }
 
@@ -44,7 +44,7 @@ struct OpenOutage {
 
 /// A change that should be logged.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outage {
+pub(crate) enum Outage {
     /// The node has been unreachable for this long.
     Lasts(Duration),
     /// The node is reached again, after an outage that was logged.
@@ -53,7 +53,7 @@ pub(super) enum Outage {
 
 impl Outages {
     /// Records whether a node is reachable, and returns what should be logged.
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         node: NodeId,
         is_reached: bool,

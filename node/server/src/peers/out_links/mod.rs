@@ -3,7 +3,10 @@
 //!
 //! Not here: sockets (`outbound`).
 
+mod replacement;
+
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 
 use coracle_engine::{ClusterMap, CoreAddr, Outcome, PROTOCOL_FIRST, PeerMessage};
@@ -14,8 +17,10 @@ use coracle_net::provenance::Provenance;
 use coracle_raft::{Body, NodeId};
 use coracle_ring::{Chunk, SocketId};
 use coracle_setup::membership::REDIAL_TICKS_MAX;
+use coracle_tls::Session;
 
 use super::addresses::Addresses;
+use crate::tls::{Channel, Sent};
 
 /// Bytes that may wait for one link; beyond that, entries and values are dropped, because their
 /// senders repeat them.
@@ -76,6 +81,10 @@ pub(super) struct OutLink {
     /// have all moved at once still find each other.
     alternative: Option<Addresses>,
     state: State,
+    /// The encryption of the connection, unless it carries plain text.
+    tls: Option<Box<Channel>>,
+    /// The generation of the security settings with which the connection was made.
+    generation: u64,
     /// Reassembles the answers of the other end.
     decoder: Decoder,
     /// The greeting of the core that has answered; nodes of version 1 send none.
@@ -111,6 +120,9 @@ pub(super) struct OutLinks {
     cluster_id: u128,
     links: Vec<OutLink>,
     by_address: BTreeMap<CoreAddr, usize>,
+    /// The link that is being made to replace another, or the one that was replaced. It is retired
+    /// in between.
+    spare: Option<usize>,
 }
 
 impl OutLinks {
@@ -121,7 +133,8 @@ impl OutLinks {
         listed: &ClusterMap,
         cluster_id: u128,
     ) -> Self {
-        let mut links = Self { me, cluster_id, links: Vec::new(), by_address: BTreeMap::new() };
+        let (links, by_address) = (Vec::new(), BTreeMap::new());
+        let mut links = Self { me, cluster_id, links, by_address, spare: None };
         links.connect_all(map, listed);
         links
     }
@@ -210,21 +223,22 @@ impl OutLinks {
                     }
                 })
             }
-            State::Up { socket, ref mut sending, handshake } => {
+            State::Up { socket, sending, handshake } => {
                 if handshake.is_proven() && !link.messages.is_empty() {
-                    if let Err(error) = frame::encode(&link.messages, &mut link.frame) {
-                        // The others were sent; the sender of this one repeats it, or it times out.
-                        tracing::error!(target: "net", to = %link.to, %error, "message dropped");
-                    }
-                    link.messages.clear();
-                    link.queued_bytes += link.frame.total_len();
-                    link.queued.extend(link.frame.take_parts().map(chunk));
+                    link.encode_messages();
                 }
-                if *sending || link.queued.is_empty() {
+                if sending || link.queued.is_empty() {
                     return None;
                 }
-                *sending = true;
-                Some(LinkAction::Send(socket, std::mem::take(&mut link.queued)))
+                link.state = State::Up { socket, sending: true, handshake };
+                let chunks = std::mem::take(&mut link.queued);
+                Some(LinkAction::Send(
+                    socket,
+                    match &mut link.tls {
+                        Some(tls) => tls.send(chunks),
+                        None => chunks,
+                    },
+                ))
             }
             _ => None,
         }
@@ -311,14 +325,14 @@ impl OutLinks {
         refused
     }
 
-    /// Marks a link as connected, and queues its hello.
+    /// Marks a link as connected, and queues its hello, which waits for [`Self::open`].
     pub(super) fn connected(&mut self, index: usize, socket: SocketId, incarnations: Incarnations) {
         let link = &mut self.links[index];
         if let State::Dialling { left_ticks, .. } = link.state {
             link.unanswered = (left_ticks + NEAR_TICKS > DIAL_TICKS).then_some(0);
         }
         let handshake = Handshake::Unproven { left_ticks: DIAL_TICKS };
-        link.state = State::Up { socket, sending: false, handshake };
+        link.state = State::Up { socket, sending: true, handshake };
         link.decoder = Decoder::new();
         let hello = Hello {
             version: frame::PROTOCOL,
@@ -329,8 +343,35 @@ impl OutLinks {
         };
         link.frame.clear();
         frame::encode_hello(&hello, &mut link.frame);
-        link.queued_bytes = link.frame.total_len();
-        link.queued = link.frame.take_parts().map(chunk).collect();
+        (link.queued, link.queued_bytes) = (Vec::new(), 0);
+        link.queue_frame();
+    }
+
+    /// Records the generation of the security settings with which a link has connected.
+    pub(super) fn set_generation(&mut self, index: usize, generation: u64) {
+        self.links[index].generation = generation;
+    }
+
+    /// Lets a connected link send, after the handshake of TLS if it has a session.
+    pub(super) fn open(&mut self, index: usize, session: Option<Session>) {
+        let link = &mut self.links[index];
+        link.tls = session.map(Channel::new);
+        if let State::Up { sending, .. } = &mut link.state {
+            *sending = false;
+        }
+    }
+
+    /// Passes received bytes to the decoder of a link. `buffer` is for their plain text.
+    pub(super) fn receive(
+        &mut self,
+        index: usize,
+        data: &[u8],
+        buffer: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        let link = &mut self.links[index];
+        let is_decrypted = link.tls.as_mut().map(|tls| tls.decrypt(data, buffer)).transpose()?;
+        link.decoder.push(if is_decrypted.is_some() { buffer } else { data });
+        Ok(())
     }
 
     /// The decoder for the answers of the other end.
@@ -360,17 +401,19 @@ impl OutLinks {
                 let provenance = Provenance::of(map.configuration(), link.to.node);
                 frame::encode_provenance(&provenance, &mut link.frame);
             }
+            if self.spare == Some(index) {
+                frame::encode_handover(&mut link.frame);
+            }
             if link.greeting.is_some() {
                 frame::encode_layout(&Layout::of(map), &mut link.frame);
             }
-            link.queued_bytes += link.frame.total_len();
-            link.queued.extend(link.frame.take_parts().map(chunk));
+            link.queue_frame();
         }
     }
 
     /// Records that the other end accepts messages.
     pub(super) fn admitted(&mut self, index: usize) {
-        self.links[index].admit();
+        if self.is_spare(index) { self.take_over(index) } else { self.links[index].admit() }
     }
 
     /// Whether another core accepts messages. The cores of one node live and die together.
@@ -403,19 +446,27 @@ impl OutLinks {
         }
     }
 
-    /// Handles a completed send.
-    pub(super) fn sent(&mut self, index: usize, bytes: usize, chunks: Vec<Chunk>) {
+    /// Handles a completed send. Returns what has to be sent next, if it was only a part.
+    pub(super) fn sent(&mut self, index: usize, chunks: Vec<Chunk>) -> Option<Vec<Chunk>> {
         let link = &mut self.links[index];
+        let chunks = match &mut link.tls {
+            None => chunks,
+            Some(tls) => match tls.sent(chunks) {
+                Sent::Partly(records) => return Some(records),
+                Sent::Completely(chunks) => chunks,
+            },
+        };
         for chunk in chunks {
+            link.queued_bytes = link.queued_bytes.saturating_sub(chunk.bytes().len());
             if let Chunk::Owned(buffer) = chunk {
                 link.frame.recycle(buffer);
             }
         }
-        link.queued_bytes = link.queued_bytes.saturating_sub(bytes);
         link.backoff_ticks = BACKOFF_TICKS.0;
         if let State::Up { sending, .. } = &mut link.state {
             *sending = false;
         }
+        None
     }
 
     /// Records that the other end has refused the link. The next attempt has the longest backoff.
@@ -428,12 +479,15 @@ impl OutLinks {
     /// Marks a link as down, because it broke or could not be made. Returns refusals for forwarded
     /// commands that were never sent; the outcome of sent ones is unknown.
     pub(super) fn lost(&mut self, index: usize, why: &str) -> Vec<(CoreAddr, PeerMessage)> {
+        if self.is_spare(index) {
+            return self.retire(index).1;
+        }
         let link = &mut self.links[index];
         let mut refused = Vec::new();
         refuse(link, &mut refused);
         link.queued.clear();
         link.queued_bytes = 0;
-        link.greeting = None;
+        (link.greeting, link.tls) = (None, None);
         if std::mem::take(&mut link.refused) {
             link.backoff_ticks = BACKOFF_TICKS.1;
         } else {
@@ -464,6 +518,8 @@ impl OutLink {
             addresses,
             alternative: None,
             state: State::Down { wait_ticks: 0 },
+            tls: None,
+            generation: 0,
             decoder: Decoder::new(),
             greeting: None,
             backoff_ticks: BACKOFF_TICKS.0,
@@ -475,6 +531,20 @@ impl OutLink {
             queued_bytes: 0,
             frame: FrameBuf::default(),
         }
+    }
+
+    fn encode_messages(&mut self) {
+        if let Err(error) = frame::encode(&self.messages, &mut self.frame) {
+            // The others were sent; the sender of this one repeats it, or it times out.
+            tracing::error!(target: "net", to = %self.to, %error, "message dropped");
+        }
+        self.messages.clear();
+        self.queue_frame();
+    }
+
+    fn queue_frame(&mut self) {
+        self.queued_bytes += self.frame.total_len();
+        self.queued.extend(self.frame.take_parts().map(chunk));
     }
 
     fn is_admitted(&self) -> bool {

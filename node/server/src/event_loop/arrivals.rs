@@ -1,0 +1,85 @@
+//! New connections: from the listeners, through the threads for TLS if the node has any, to the
+//! clients or the peers of the core.
+
+use std::os::fd::OwnedFd;
+
+use coracle_engine::{Via, WallMillis};
+use coracle_setup::fatal::Fatal;
+use coracle_tls::Session;
+
+use super::EventLoop;
+use crate::ring_key::Kind;
+use crate::shared::Phase;
+use crate::tls::{Arrival, Port};
+
+/// Ended handshakes that are taken in one turn.
+const ARRIVALS_TURN_MAX: usize = 64;
+/// Handshakes that may be under way at `maxclients`, so that those clients can read the refusal.
+const EXCESS_CLIENTS: usize = 32;
+
+impl EventLoop {
+    /// Takes a connection from a listener of this kind.
+    pub(super) fn accepted(
+        &mut self,
+        kind: Kind,
+        fd: OwnedFd,
+        now: WallMillis,
+    ) -> Result<(), Fatal> {
+        let config = self.shared.config();
+        let security = config.security.current();
+        let port = match kind {
+            Kind::PlainListener => Port::Clients(Via::Plain),
+            Kind::CoreListener => Port::Clients(Via::Core),
+            _ => Port::Peers,
+        };
+        let room = match port {
+            Port::Clients(_) if security.has_tls() => {
+                (config.maxclients as usize).saturating_sub(self.shared.clients()) + EXCESS_CLIENTS
+            }
+            Port::Peers if security.for_peers.is_some() => {
+                self.peers.in_links_max() * config.cores.len()
+            }
+            _ => return self.add(port, fd, None, now),
+        };
+        self.handshaker.accept(port, fd, security, room);
+        Ok(())
+    }
+
+    /// Takes the connections whose handshakes have ended.
+    pub(super) fn take_arrivals(&mut self, now: WallMillis) -> Result<(), Fatal> {
+        for _ in 0..ARRIVALS_TURN_MAX {
+            match self.handshaker.pop() {
+                Some(Arrival::Accepted(port, fd, session)) => {
+                    self.add(port, fd, session.map(|it| *it), now)?;
+                }
+                Some(Arrival::Dialled(index, socket, result)) => {
+                    self.with_peers(|peers, context| {
+                        peers.secured(index, socket, result.map(|it| *it), context);
+                    });
+                }
+                None => return Ok(()),
+            }
+        }
+        self.again = true;
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        port: Port,
+        fd: OwnedFd,
+        session: Option<Session>,
+        now: WallMillis,
+    ) -> Result<(), Fatal> {
+        match port {
+            _ if self.shared.stop().phase() == Phase::Stopping => {}
+            Port::Clients(via) => self.with_clients(now, |clients, ring, context| {
+                clients.accepted(via, fd, session, ring, context);
+            }),
+            Port::Peers => {
+                self.with_peers(|peers, context| peers.accepted(fd, session, context))?;
+            }
+        }
+        Ok(())
+    }
+}
