@@ -44,6 +44,7 @@ mod redis_dumps;
 mod repair;
 mod salvage;
 mod scripts;
+mod security;
 mod status;
 mod tools;
 mod transactions;

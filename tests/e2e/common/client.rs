@@ -1,11 +1,12 @@
 //! A raw client of the Redis protocol: one connection, no retries, no redirects.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use coracle_engine::Reply;
 use coracle_net::resp::{ReplyReader, encode_request};
+use coracle_tls::{Connector, Stream};
 
 /// Longest reply that a test expects.
 const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -14,7 +15,7 @@ const REPLY_MAX: Duration = Duration::from_secs(30);
 
 /// One connection.
 pub struct Client {
-    stream: TcpStream,
+    stream: Stream,
     replies: ReplyReader,
 }
 
@@ -26,8 +27,18 @@ impl Client {
 
     /// Connects to any address.
     pub fn connect_to(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, Duration::from_secs(2))?;
-        stream.set_nodelay(true)?;
+        Self::connect_with(address, None)
+    }
+
+    /// The same, with TLS if there is a connector.
+    pub fn connect_with(address: SocketAddr, tls: Option<&Connector>) -> io::Result<Self> {
+        let socket = TcpStream::connect_timeout(&address, Duration::from_secs(2))?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(REPLY_MAX))?;
+        let stream = match tls {
+            Some(tls) => tls.connect(socket, &address.ip().to_string())?,
+            None => socket.into(),
+        };
         let mut client = Self { stream, replies: ReplyReader::new(REPLY_BYTES_MAX) };
         client.reply_within(REPLY_MAX);
         Ok(client)
@@ -35,8 +46,8 @@ impl Client {
 
     /// Changes how long a reply may take.
     pub fn reply_within(&mut self, limit: Duration) {
-        self.stream.set_read_timeout(Some(limit)).expect("set a timeout");
-        self.stream.set_write_timeout(Some(limit)).expect("set a timeout");
+        self.stream.socket().set_read_timeout(Some(limit)).expect("set a timeout");
+        self.stream.socket().set_write_timeout(Some(limit)).expect("set a timeout");
     }
 
     /// Sends a command and waits for its reply.
@@ -66,7 +77,7 @@ impl Client {
 
     /// Says that nothing more will be sent.
     pub fn finish(&mut self) -> io::Result<()> {
-        self.stream.shutdown(Shutdown::Write)
+        self.stream.close_write()
     }
 
     /// Waits for the next reply. The end of the connection is an error.
