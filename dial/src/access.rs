@@ -104,12 +104,13 @@ impl Access {
             sni: given("sni").and_then(|id| matches.get_one::<String>(id)).cloned(),
             ..Self::default()
         };
-        let places = given("endpoints").and_then(|id| matches.get_many::<String>(id));
-        let places = places.into_iter().flatten().cloned().collect::<Vec<_>>().join(",");
+        let Some(places) = given("endpoints").and_then(|id| matches.get_many::<String>(id)) else {
+            return Ok(flags);
+        };
+        let places = places.cloned().collect::<Vec<_>>().join(",");
         // A login without a scheme is no endpoint either, and errors would quote it.
         if !places.contains("://") && !places.contains('@') {
-            let endpoints = places.split(',').filter(|it| !it.is_empty()).map(str::to_owned);
-            return Ok(Self { endpoints: endpoints.collect(), ..flags });
+            return Ok(Self { endpoints: places.split(',').map(str::to_owned).collect(), ..flags });
         }
         let url = Url::parse(&places).map_err(|error| {
             let is_typed = source == ValueSource::CommandLine;
@@ -199,6 +200,8 @@ mod tests {
         let list = typed("--endpoints a:1,b:2 --addr c:3").unwrap();
         assert_eq!(list.endpoints, ["a:1", "b:2", "c:3"]);
         assert!(!list.wants_tls());
+        // An unset variable in a script must not lead to the default.
+        assert_eq!(typed("--endpoints=").unwrap().endpoints_or_default(), [""]);
 
         let url = typed("-u rediss://ada:a,b@a:1,b/2 --user bob --password-file f").unwrap();
         assert_eq!(url.endpoints, ["a:1", "b:6379"]);

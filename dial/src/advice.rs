@@ -20,7 +20,7 @@ pub fn advice(error: &str) -> Option<&'static str> {
 
 /// The fix for a failure of TLS, if flags are part of it. `cause` is that of the crate `tls`.
 pub(crate) fn tls_advice(cause: &str) -> Option<&'static str> {
-    const FIXES: [(&str, &str); 4] = [
+    const FIXES: [(&str, &str); 5] = [
         (
             "not signed by a trusted authority",
             "name the file of the server's CA with --cacert; if you have, the server may lack an \
@@ -31,6 +31,7 @@ pub(crate) fn tls_advice(cause: &str) -> Option<&'static str> {
             "connect by one of these names, name one with --sni, or give the server a certificate \
              with this one",
         ),
+        ("neither a DNS name", "correct the host, or --sni"),
         ("requires a client certificate", "name one with --cert, and its key with --key"),
         (
             "does not answer with TLS",

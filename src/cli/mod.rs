@@ -115,7 +115,7 @@ fn unreachable(error: &ClientError) -> Fatal {
             "start a node or `coracle demo`, or name one with -h and -p, or set CORACLE_ENDPOINTS",
         ),
         ClientError::Refused { text, fix } => {
-            Fatal::failed("no node takes this client", text.clone(), fix.clone())
+            Fatal::failed("cannot connect", text.clone(), fix.clone())
         }
         lost @ ClientError::Lost(_) => {
             Fatal::failed("the command was sent, but not answered", lost.to_string(), "")

@@ -146,7 +146,7 @@ fn call(client: &mut Client, args: &[&[u8]]) -> Result<Reply, Fatal> {
             Err(Fatal::failed("a node refuses", error, fix))
         }
         Ok(reply) => Ok(reply),
-        Err(ClientError::Refused { text, fix }) => Err(Fatal::failed("a node refuses", text, fix)),
+        Err(ClientError::Refused { text, fix }) => Err(Fatal::failed("cannot connect", text, fix)),
         Err(error) => Err(Fatal::new(
             // This must not be the status for replicas that differ.
             Exit::Failed,

@@ -283,7 +283,7 @@ fn failure(outcome: Result<Reply, ClientError>) -> Fatal {
             text,
             "name a running node with --endpoints, or set CORACLE_ENDPOINTS",
         ),
-        Err(ClientError::Refused { text, fix }) => Fatal::failed("a node refuses", text, fix),
+        Err(ClientError::Refused { text, fix }) => Fatal::failed("cannot connect", text, fix),
         Ok(Reply::Error(text)) => error_reply(text),
         Ok(other) => Fatal::failed("cannot read the answer", format!("{other:?}"), SAME_VERSION),
     }
