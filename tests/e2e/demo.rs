@@ -126,6 +126,50 @@ fn the_demo_restores_its_last_backup() {
     assert!(out.matches("restored 1 key").count() == 2 && out.ends_with("\n2\n"), "{out}\n{err}");
 }
 
+/// Its own commands work with TLS, and so does what it prints for another terminal.
+#[test]
+fn a_secure_demo_needs_tls_and_its_password() {
+    let dir = scratch();
+    let args = ["demo", "--secure", "--nodes", "1", "--cores", "0", "--groups", "2", "--keep"];
+    let (mut terminal, mut child) = with_terminal(dir.path(), &args);
+    let mut seen = String::new();
+    let mut type_line = |line: &str, answer: &str| {
+        terminal.write_all(line.as_bytes()).expect("it reads");
+        read_until(&mut terminal, &mut seen, answer) + &read_until(&mut terminal, &mut seen, "> ")
+    };
+    let start = type_line("", "redis-cli --tls");
+    let exports = start.lines().filter_map(|line| line.split_once("export CORACLE_"));
+    let exports: Vec<_> = exports.filter_map(|(_, rest)| rest.trim().split_once('=')).collect();
+    let cli = |variable_count: usize, line: &str| {
+        let variables = exports[..variable_count].iter();
+        let mut command = coracle(dir.path());
+        command.envs(variables.map(|(name, value)| (format!("CORACLE_{name}"), value)));
+        let (out, err) = shown(&command.args(line.split(' ')).output().expect("it runs"));
+        out + &err
+    };
+    assert!(cli(1, "cli get k").contains("requires TLS"));
+    assert!(cli(2, "cli get k").contains("NOAUTH"));
+    assert_eq!(cli(3, "cli set k kept"), "ok\n");
+    type_line("add spare\r", "has joined");
+    type_line("backup\r", "has 1 key");
+    type_line("restore\r", "restored 1 key");
+
+    // Ctrl-C closes one direction of TLS, and the node then ends the command.
+    terminal.write_all(b"blpop jobs 0\r").expect("it reads");
+    wait_until("it blocks", || cli(3, "cli client list").contains("cmd=blpop"));
+    kill_process(Pid::from_child(&child), Signal::INT).expect("it runs");
+    read_until(&mut terminal, &mut seen, "(nil)");
+    read_until(&mut terminal, &mut seen, "> ");
+    terminal.write_all(b"exit\r").expect("it reads");
+    assert!(child.wait().expect("it ends").success());
+
+    let mut command = coracle(dir.path());
+    command.args(["demo", "--keep", "--load", "200", "--seconds", "0.3", "--value-size", "100"]);
+    let output = with_input(command, "");
+    let (out, err) = shown(&output);
+    assert!(output.status.success() && out.contains("CORACLE_CACERT"), "{out}\n{err}");
+}
+
 /// A demo that is killed takes its nodes with it.
 #[test]
 fn a_killed_demo_takes_its_nodes_with_it() {
