@@ -11,6 +11,7 @@ use coracle_net::resp::Protocol;
 use super::core_queries::CoreQuery;
 use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
+use super::user_changes::UserChange;
 use super::{acl, client, cluster, config, control, function, info, load, login};
 use crate::clients::state::{ClientState, first_read_mode, valid_name};
 
@@ -25,6 +26,8 @@ pub(crate) enum Outcome {
     CoreQuery(CoreQuery),
     /// The engine executes this command, which has no slot, and gives the reply.
     Engine(Command),
+    /// The core stores this change, and replies when it is in force.
+    UserChange(UserChange),
 }
 
 /// Executes an authorized command of node scope. `args[0]` is its name, `spec` its table row.
@@ -48,6 +51,9 @@ pub(crate) fn execute(
     }
     if spec.id == CommandId::KvNoteBackup {
         return load::note_backup(args[1], view).map_or_else(Outcome::Reply, Outcome::Engine);
+    }
+    if let Some(change) = UserChange::parse(spec.id, &args[1..]) {
+        return change.map_or_else(Outcome::Reply, Outcome::UserChange);
     }
     if spec.id == CommandId::Wait {
         let command = Wait::parse(args[1], args[2]).map(|wait| wait.command(view.now));

@@ -310,6 +310,7 @@ fn cluster(w: &mut Writer<'_>) {
     w.line("coracle_health", w.stats.health);
     w.line("coracle_configuration", w.view.map.number());
     w.line("coracle_feature_level", w.view.map.level());
+    w.line("coracle_users_version", w.view.users.current().version());
     w.line("coracle_last_backup_time_ms", w.stats.last_backup_ms);
     w.line("coracle_groups", w.view.map.group_count());
     w.sum("coracle_groups_hosted", |core| core.groups);

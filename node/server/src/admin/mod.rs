@@ -23,6 +23,7 @@ mod stats;
 mod tests;
 mod thresholds;
 mod timings;
+mod user_changes;
 
 pub(crate) use self::client::list_filter;
 pub(crate) use self::commands::{Outcome, execute};
@@ -34,3 +35,4 @@ pub(crate) use self::replies::{help, unknown_sub};
 pub(crate) use self::stats::{ClientUse, NodeStats, ProcessUse, PubSubUse};
 pub(crate) use self::thresholds::Thresholds;
 pub(crate) use self::timings::{Event, SlowCommand, Timings, Verdict};
+pub(crate) use self::user_changes::{Changed, UserChange};

@@ -176,9 +176,9 @@ impl Connection {
         self.first + self.pending.len() as u64
     }
 
-    /// The id by which the engine knows this connection.
+    /// The id by which the engine knows this connection. Id 0 is that of `user_changes`.
     pub(super) fn client(&self) -> ClientId {
-        ClientId(u32::try_from(self.slot).expect("a core has far fewer connections"))
+        ClientId(u32::try_from(self.slot + 1).expect("a core has far fewer connections"))
     }
 
     /// Its place in the table of connections.

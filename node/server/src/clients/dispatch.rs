@@ -13,7 +13,7 @@ use super::memory::ClientMemory;
 use super::pubsub::commands as pubsub;
 use super::state::ClientState;
 use super::transaction::{Step, is_end};
-use super::{blocked, client_ids, keyless, logins, rights, scripts};
+use super::{blocked, client_ids, keyless, logins, rights, scripts, user_changes};
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::admin::{self, Outcome};
 
@@ -244,6 +244,9 @@ fn execute_keyless(
             let (via, read_mode, at) = (Via::Plain, ReadMode::Leader, context.now);
             let request = Request { client, token, via, read_mode, at, command };
             context.core.handle(Input::Request(request));
+        }
+        Outcome::UserChange(change) => {
+            user_changes::begin(connection.expect_exclusive(), change, context);
         }
         Outcome::CoreQuery(query) => {
             let token = connection.expect_exclusive();

@@ -84,7 +84,7 @@ impl Meter {
         // The arguments behind these may hold a password.
         let shown = match spec.id {
             CommandId::Auth | CommandId::Hello => 1,
-            CommandId::Acl => 2,
+            CommandId::Acl | CommandId::KvUsers => 2,
             CommandId::Config => 3,
             _ => args.len(),
         };

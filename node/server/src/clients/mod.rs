@@ -21,6 +21,7 @@ pub(crate) mod state;
 mod subscriptions;
 mod timeouts;
 mod transaction;
+mod user_changes;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -44,6 +45,7 @@ use crate::tls::{Channel, Sent, send_at_once};
 pub(crate) use self::context::Context;
 pub(crate) use self::meter::Meter;
 pub(crate) use self::pubsub::PubSub;
+pub(crate) use self::user_changes::UserChanges;
 
 /// An incomplete command is extended by at least this many bytes before it is parsed again, so that
 /// a request that trickles in is not parsed byte by byte.
@@ -241,6 +243,9 @@ impl Clients {
 
     /// Delivers a reply of the engine.
     pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &mut Context<'_>) {
+        if token == user_changes::TOKEN {
+            return user_changes::answered(reply, context);
+        }
         let index = slot_of(token);
         if let Some(connection) = self.slots[index].connection.as_mut() {
             let reply = client_ids::answered(connection, token, reply, context);
@@ -292,6 +297,9 @@ impl Clients {
         let ticks_per_second = (1000 / config.raft.tick_ms).max(1) as usize;
         self.ticks += 1;
         std::mem::take(&mut self.held_logins).into_iter().for_each(|index| self.touch(index));
+        for (token, reply) in user_changes::take_finished(context) {
+            self.reply(token, reply, context);
+        }
         while let Some(deadline) = self.draining.next() {
             let client = self.slots[deadline.index].connection.as_mut();
             if self.draining.ends(&deadline, client) {

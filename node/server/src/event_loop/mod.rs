@@ -6,6 +6,7 @@
 
 mod arrivals;
 mod clock_warnings;
+mod held_clients;
 mod mailbox;
 mod shutdown;
 mod unknown_entries;
@@ -19,9 +20,10 @@ use coracle_ring::{Event, ListenerId, Ring, SocketId};
 use coracle_setup::fatal::{Exit, Fatal};
 
 use self::clock_warnings::ClockWarnings;
+use self::held_clients::HeldClients;
 use self::shutdown::Shutdown;
 use self::unknown_entries::UnknownEntries;
-use crate::clients::{self, Clients, Meter, PubSub};
+use crate::clients::{self, Clients, Meter, PubSub, UserChanges};
 use crate::clock::{boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
@@ -52,6 +54,8 @@ pub(crate) struct EventLoop {
     core: Core,
     storage: Storage,
     clients: Clients,
+    held_clients: HeldClients,
+    user_changes: UserChanges,
     pubsub: PubSub,
     peers: Peers,
     mailboxes: Mailboxes,
@@ -92,6 +96,8 @@ impl EventLoop {
             core,
             storage,
             clients: Clients::new(config.client_memory_per_core_bytes(), Rc::clone(&meter)),
+            held_clients: HeldClients::default(),
+            user_changes: UserChanges::default(),
             meter,
             peers,
             mailboxes,
@@ -140,6 +146,7 @@ impl EventLoop {
             if instant >= next_tick {
                 // Missed ticks are not made up for: for this node that time did not pass.
                 next_tick = instant + self.tick;
+                self.tick_users(now)?;
                 self.on_tick(now);
             }
             self.act(now);
@@ -333,9 +340,18 @@ impl EventLoop {
     ) -> T {
         let (core, peers, shared) = (&mut self.core, &self.peers, &*self.shared);
         let (trace, script_tasks) = (&mut self.trace, &mut self.script_tasks);
-        let (me, pubsub) = (self.me, &mut self.pubsub);
-        let mut context =
-            clients::Context { core, me, peers, pubsub, shared, trace, script_tasks, now };
+        let (me, pubsub, user_changes) = (self.me, &mut self.pubsub, &mut self.user_changes);
+        let mut context = clients::Context {
+            core,
+            me,
+            peers,
+            pubsub,
+            shared,
+            trace,
+            script_tasks,
+            user_changes,
+            now,
+        };
         act(&mut self.clients, &mut self.ring, &mut context)
     }
 
@@ -401,6 +417,20 @@ impl EventLoop {
         self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
         self.shared.publish_times(self.me.core, &mut self.trace.samples);
         self.core.set_memory_budget(self.shared.data_budget_bytes());
+    }
+
+    fn tick_users(&mut self, now: WallMillis) -> Result<(), Fatal> {
+        let map = &self.core.config().map;
+        if map.core_of(map.controller()) == self.me.core {
+            self.shared.user_sync().exchange(&mut self.core);
+        }
+        if self.held_clients.take_logout(&self.shared) {
+            self.with_clients(now, Clients::close_all);
+        }
+        for (kind, fd) in self.held_clients.release(&self.shared) {
+            self.accepted(kind, fd, now)?;
+        }
+        Ok(())
     }
 
     /// One turn of a graceful shutdown. Returns whether the core has finished with its clients.

@@ -7,6 +7,7 @@ mod overhead;
 mod sample;
 mod service;
 mod stop;
+mod user_sync;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -39,6 +40,7 @@ pub(crate) use self::health::Health;
 pub(crate) use self::layouts::{Layouts, News};
 pub(crate) use self::sample::{CoreSample, Sample};
 pub(crate) use self::stop::{Phase, RESIGN_MAX, Stop};
+pub(crate) use self::user_sync::UserSync;
 
 /// A group may be without a leader for this many of the shortest election timeouts before that is
 /// logged and reported: no start and no failover takes as long.
@@ -73,6 +75,7 @@ struct Rate {
 pub(crate) struct Shared {
     config: Config,
     layouts: Layouts,
+    user_sync: UserSync,
     has_peer: AtomicBool,
     was_damaged: AtomicBool,
     cluster_id: u128,
@@ -118,6 +121,7 @@ impl Shared {
             login_delays: LoginDelays::default(),
             core_queries: CoreQueries::new(map.core_count()),
             layouts: Layouts::new(map),
+            user_sync: UserSync::default(),
             has_peer: AtomicBool::new(false),
             was_damaged: AtomicBool::new(false),
             cluster_id,
@@ -140,6 +144,10 @@ impl Shared {
 
     pub(crate) const fn layouts(&self) -> &Layouts {
         &self.layouts
+    }
+
+    pub(crate) const fn user_sync(&self) -> &UserSync {
+        &self.user_sync
     }
 
     /// Whether another node has admitted this one since it started.

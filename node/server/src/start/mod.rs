@@ -5,6 +5,7 @@ mod listeners;
 mod readiness;
 mod recovery;
 mod reload;
+mod users;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
@@ -79,6 +80,7 @@ pub fn run(
         Fatal::failed("cannot start the threads for TLS", error.to_string(), "")
     })?;
     let shared = Arc::new(Shared::new(config, map, handshakes, log_drops));
+    users::load(&shared, &data_dir.users_file())?;
     start_monitoring(&shared)?;
     start_script_workers(&shared)?;
     let threads = start_cores(&shared, data_dir, &ending)?;
@@ -158,7 +160,7 @@ fn start_script_workers(shared: &Arc<Shared>) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// Starts the threads that save configurations and announce this node.
+/// Starts the threads that save configurations and users, and announce this node.
 fn follow_cluster(
     shared: &Arc<Shared>,
     data_dir: &DataDir,
@@ -170,6 +172,10 @@ fn follow_cluster(
     let starts = Arc::clone(data_dir.starts());
     spawn("configuration".to_owned(), move || {
         let _ = end.send(Ending::Membership(configurations::save(&node, &file, &starts)));
+    })?;
+    let (node, file, end) = (Arc::clone(shared), data_dir.users_file(), ending.clone());
+    spawn("users".to_owned(), move || {
+        let _ = end.send(Ending::Membership(users::save(&node, &file)));
     })?;
     let (node, starts, end) = (Arc::clone(shared), Arc::clone(data_dir.starts()), ending.clone());
     spawn("announcer".to_owned(), move || {

@@ -10,7 +10,7 @@ use coracle_control::Configuration;
 use serde::{Deserialize, Serialize};
 
 use super::files::write_beside;
-use super::identity::{IDENTITY, Identity};
+use super::identity::{Identity, lock_for_update};
 use super::sealed;
 use crate::fatal::{Exit, Fatal};
 
@@ -39,7 +39,7 @@ impl ClusterFile {
 
     /// The saved configuration; `None` if there has never been one.
     pub(crate) fn read(&self) -> Result<Option<Configuration>, Fatal> {
-        let identity = self.identity()?;
+        let identity = Identity::read_existing(&self.dir)?;
         let unusable = |cause: &str| damaged(&self.dir, CLUSTER, cause);
         let Some(stored) = sealed::read::<Stored>(&self.dir, CLUSTER, damaged)? else {
             let is_missed = identity.has_configuration;
@@ -66,7 +66,8 @@ impl ClusterFile {
     /// Versions below its feature level are locked out first. A core stores nothing of a level
     /// before it follows a configuration of that level, and it follows only saved ones.
     pub fn write(&self, configuration: &Configuration) -> Result<(), Fatal> {
-        let mut identity = self.identity()?;
+        let _only = lock_for_update();
+        let mut identity = Identity::read_existing(&self.dir)?;
         identity.require(configuration.level, &self.dir)?;
         let stored = Stored {
             cluster_id: identity.cluster_id.clone(),
@@ -93,7 +94,7 @@ impl ClusterFile {
     /// the file from another node, so the format of the directory may still have to be raised.
     pub(crate) fn read_to_follow(&self) -> Result<Option<Configuration>, Fatal> {
         let Some(configuration) = self.read()? else { return Ok(None) };
-        let mut identity = self.identity()?;
+        let mut identity = Identity::read_existing(&self.dir)?;
         identity.require(configuration.level, &self.dir)?;
         identity.reserve_space(&self.dir);
         Ok(Some(configuration))
@@ -101,20 +102,14 @@ impl ClusterFile {
 
     /// Records durably that the node was removed, so that it never starts again.
     pub fn mark_removed(&self) -> Result<(), Fatal> {
-        let mut identity = self.identity()?;
+        let _only = lock_for_update();
+        let mut identity = Identity::read_existing(&self.dir)?;
         identity.is_removed = true;
         identity.write(&self.dir)
     }
-
-    fn identity(&self) -> Result<Identity, Fatal> {
-        Identity::read(&self.dir)?.ok_or_else(|| {
-            let what = format!("{} is gone", self.dir.join(IDENTITY).display());
-            Fatal::new(Exit::DataDamaged, what, "", "restore the file from a copy")
-        })
-    }
 }
 
-fn damaged(dir: &Path, name: &str, cause: &str) -> Fatal {
+pub(super) fn damaged(dir: &Path, name: &str, cause: &str) -> Fatal {
     Fatal::new(
         Exit::DataDamaged,
         format!("{} is damaged", dir.join(name).display()),

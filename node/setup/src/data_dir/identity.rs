@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::ops::Not;
 use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use coracle_control::{FeatureLevel, Founders};
 use coracle_engine::ClusterMap;
@@ -37,6 +38,12 @@ pub fn is_used(dir: &Path) -> bool {
     dir.join(IDENTITY).exists()
 }
 
+/// To be held from reading an identity until writing it: several threads record their steps.
+pub(super) fn lock_for_update() -> MutexGuard<'static, ()> {
+    static UPDATE: Mutex<()> = Mutex::new(());
+    UPDATE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// The identity of a data directory: what its first start fixes, and the later steps that cannot be
 /// undone.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +70,9 @@ pub struct Identity {
     /// The random id in that configuration; earlier versions have not recorded it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) random_cluster_id: Option<u32>,
+    /// Users have been saved.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) has_users: bool,
     /// The node was removed from the cluster.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_removed: bool,
@@ -84,6 +94,7 @@ impl Identity {
             has_joined: false,
             has_configuration: false,
             random_cluster_id: None,
+            has_users: false,
             is_removed: false,
         }
     }
@@ -119,6 +130,14 @@ impl Identity {
             ));
         }
         serde_json::from_slice(&text).map(Some).map_err(damaged)
+    }
+
+    /// Reads the identity of a directory that must have one.
+    pub(super) fn read_existing(dir: &Path) -> Result<Self, Fatal> {
+        Self::read(dir)?.ok_or_else(|| {
+            let what = format!("{} is gone", dir.join(IDENTITY).display());
+            Fatal::new(Exit::DataDamaged, what, "", "restore the file from a copy")
+        })
     }
 
     /// Writes this identity to a directory, durably.

@@ -2,8 +2,8 @@
 //!
 //! `LOCK` is locked by the running process and names it; `identity.json` says which node of
 //! which cluster wrote here and with which fixed counts; `starts.json` and `peers-0.json`, … are
-//! described in `starts`, `cluster.json` in `cluster_file`, `LEASES` in `promises`; `core-0`,
-//! `core-1`, … hold the logs.
+//! described in `starts`, `cluster.json` in `cluster_file`, `users.json` in `users_file`, `LEASES`
+//! in `promises`; `core-0`, `core-1`, … hold the logs.
 
 mod cluster_file;
 mod files;
@@ -12,6 +12,7 @@ mod offline;
 mod promises;
 mod sealed;
 mod starts;
+mod users_file;
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{Read as _, Write as _};
@@ -23,6 +24,7 @@ pub use self::cluster_file::ClusterFile;
 pub use self::identity::{Identity, is_used};
 pub use self::offline::Offline;
 pub use self::starts::{Hex, PeersFile, Starts};
+pub use self::users_file::UsersFile;
 
 use self::files::{LOCK, core_dir, create_private, disk, exists, holds_files, sync_dir};
 use self::identity::IDENTITY;
@@ -99,6 +101,11 @@ impl DataDir {
     /// The file in which the node keeps its configuration.
     pub fn cluster_file(&self) -> ClusterFile {
         ClusterFile::new(&self.path)
+    }
+
+    /// The file in which the node keeps the users.
+    pub fn users_file(&self) -> UsersFile {
+        UsersFile::new(&self.path)
     }
 
     /// The file in which a core keeps the last known starts of the other nodes.

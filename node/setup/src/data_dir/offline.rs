@@ -5,6 +5,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use coracle_acl::Users;
 use coracle_control::Role;
 use coracle_engine::{ClusterMap, NodeInfo};
 use coracle_raft::NodeId;
@@ -14,6 +15,7 @@ use super::cluster_file::{CLUSTER, ClusterFile};
 use super::files::{LOCK, core_dir, disk};
 use super::identity::{IDENTITY, Identity};
 use super::starts::{PeersFile, STARTS, Starts};
+use super::users_file::{USERS, UsersFile};
 use crate::fatal::{Exit, Fatal};
 
 /// A data directory that is opened read-only, and locked against nodes until this is dropped.
@@ -94,8 +96,8 @@ impl Offline {
         path.join(IDENTITY).exists()
     }
 
-    /// Reads the files about the starts of the node and of its peers, and its configuration: for
-    /// each file whether it exists, or what is wrong with it.
+    /// Reads the files about the starts of the node and of its peers, its configuration and its
+    /// users: for each file whether it exists, or what is wrong with it.
     pub fn starts_files(&self) -> Vec<(PathBuf, Result<bool, Fatal>)> {
         let starts = Starts::open(&self.path, &[]).map(|starts| starts.are_any());
         let mut files = vec![(self.path.join(STARTS), starts)];
@@ -108,7 +110,15 @@ impl Offline {
         if let Some(read) = ClusterFile::new(&self.path).read().transpose() {
             files.push((self.path.join(CLUSTER), read.map(|_| true)));
         }
+        if let Some(read) = self.users().transpose() {
+            files.push((self.path.join(USERS), read.map(|_| true)));
+        }
         files
+    }
+
+    /// The users that the node has saved, as [`UsersFile::read`] returns them.
+    pub fn users(&self) -> Result<Option<Users>, Fatal> {
+        UsersFile::new(&self.path).read()
     }
 
     /// The directory of one core's log.

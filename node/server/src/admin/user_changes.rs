@@ -1,0 +1,111 @@
+//! `ACL SETUSER`, `ACL DELUSER` and `KV.USERS`: what they change, and what they refuse.
+//!
+//! Not here: storing the result (`clients::user_changes`).
+
+use coracle_acl::{Change, Users, parse_file};
+use coracle_engine::command::CommandId;
+use coracle_engine::{FeatureLevel, Reply};
+use coracle_setup::password::PeerSecrets;
+
+use super::replies::{help, number, unknown_sub, wrong_sub_arity};
+
+const HELP: &[&str] = &[
+    "KV.USERS <subcommand> [<arg>]. Subcommands are:",
+    "CHECK <file>",
+    "    Return OK if IMPORT would store these users, and otherwise its error.",
+    "IMPORT <file>",
+    "    Store all users of an ACL file in one change. Other users stay.",
+    "HELP",
+    "    Print this help.",
+];
+
+/// A command that changes users.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UserChange {
+    change: Change,
+    /// Nothing is to be stored.
+    is_check: bool,
+}
+
+/// What a change makes of the newest users.
+pub(crate) struct Changed {
+    /// `None` if nothing has to be stored.
+    pub(crate) next: Option<Users>,
+    /// The reply once they are in force.
+    pub(crate) reply: Reply,
+}
+
+impl UserChange {
+    /// `None` for any other command. `args[0]` is the subcommand. `Err` is the reply.
+    pub(super) fn parse(id: CommandId, args: &[&[u8]]) -> Option<Result<Self, Reply>> {
+        if !matches!(id, CommandId::Acl | CommandId::KvUsers) {
+            return None;
+        }
+        let name = args.first()?.to_ascii_lowercase();
+        let owned = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect();
+        let change = match (id, &name[..], &args[1..]) {
+            (CommandId::Acl, b"setuser", [user, rules @ ..]) => {
+                Ok(Change::SetUser { name: user.to_vec(), rules: owned(rules) })
+            }
+            (CommandId::Acl, b"deluser", names @ [_, ..]) => Ok(Change::DelUser(owned(names))),
+            (CommandId::Acl, b"setuser" | b"deluser", _) => Err(wrong_sub_arity("acl", &name)),
+            (CommandId::Acl, ..) => return None,
+            (_, b"check" | b"import", [file]) => import(file),
+            (_, b"help", []) => Err(help(HELP)),
+            (_, b"check" | b"import" | b"help", _) => Err(wrong_sub_arity("kv.users", &name)),
+            _ => Err(unknown_sub("KV.USERS", args[0])),
+        };
+        Some(change.map(|change| Self { change, is_check: name == b"check" }))
+    }
+
+    /// Applies the change to the newest users. `Err` is the reply if it is refused.
+    pub(crate) fn apply(
+        &self,
+        newest: &Users,
+        level: FeatureLevel,
+        secrets: &PeerSecrets,
+    ) -> Result<Changed, Reply> {
+        let next = newest.changed(&self.change).map_err(refusal)?;
+        let is_deletion = matches!(self.change, Change::DelUser(_));
+        let reply = match is_deletion {
+            true => number((newest.iter().len() - next.iter().len()) as u64),
+            false => Reply::OK,
+        };
+        if (is_deletion || newest.version() > 0) && next.iter().eq(newest.iter()) {
+            return Ok(Changed { next: None, reply });
+        }
+        if level < FeatureLevel::V5 {
+            return Err(Reply::error(
+                "TRYAGAIN users can be stored once all nodes have started with this version; see \
+                 'coracle ctl status'",
+            ));
+        }
+        if !secrets.is_separate() {
+            return Err(Reply::error(
+                "ERR users would protect nothing, because any client could act as a node. Give \
+                 all nodes a peer_secret_file without the password of clients in it; see \
+                 docs/operations/security.md",
+            ));
+        }
+        let changed = next.iter().filter(|user| newest.find(user.name().as_bytes()) != Some(user));
+        for user in changed {
+            if user.passwords().iter().any(|hash| secrets.has_sha256(hash.as_bytes())) {
+                return Err(Reply::Error(format!(
+                    "ERR a password of the user '{}' is a peer secret, with which it could act as \
+                     a node; choose another one",
+                    user.name()
+                )));
+            }
+        }
+        Ok(Changed { next: Some(next).filter(|_| !self.is_check), reply })
+    }
+}
+
+fn import(file: &[u8]) -> Result<Change, Reply> {
+    let text = str::from_utf8(file).map_err(|_| Reply::error("ERR the file is not UTF-8"))?;
+    Ok(Change::Import(parse_file(text).map_err(refusal)?.users))
+}
+
+fn refusal(error: impl std::fmt::Display) -> Reply {
+    Reply::Error(format!("ERR {error}").replace(char::is_control, " "))
+}

@@ -1,0 +1,43 @@
+//! Connections that arrive before a starting node knows the newest users.
+
+use std::os::fd::OwnedFd;
+
+use crate::ring_key::Kind;
+use crate::shared::Shared;
+
+/// Connections that one core holds; further ones are closed.
+const HELD_MAX: usize = 4096;
+
+/// What one core does about such connections.
+#[derive(Default)]
+pub(super) struct HeldClients {
+    /// Nothing has been read from them.
+    held: Vec<(Kind, OwnedFd)>,
+    /// The last value of [`UserSync::logouts`](crate::shared::UserSync::logouts).
+    logouts: u64,
+}
+
+impl HeldClients {
+    /// Returns the connection if it may be served now.
+    pub(super) fn admit(&mut self, kind: Kind, fd: OwnedFd, shared: &Shared) -> Option<OwnedFd> {
+        let is_client = matches!(kind, Kind::PlainListener | Kind::CoreListener);
+        if !is_client || !shared.user_sync().holds_clients() {
+            return Some(fd);
+        }
+        if self.held.len() < HELD_MAX {
+            self.held.push((kind, fd));
+        }
+        None
+    }
+
+    /// The connections that need not wait any longer.
+    pub(super) fn release(&mut self, shared: &Shared) -> Vec<(Kind, OwnedFd)> {
+        if shared.user_sync().holds_clients() { Vec::new() } else { std::mem::take(&mut self.held) }
+    }
+
+    /// Whether all connections must be closed, because old users have admitted them.
+    pub(super) fn take_logout(&mut self, shared: &Shared) -> bool {
+        let logouts = shared.user_sync().logouts();
+        std::mem::replace(&mut self.logouts, logouts) < logouts
+    }
+}
