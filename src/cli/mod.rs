@@ -9,7 +9,7 @@ mod hints;
 mod prompt;
 mod replies;
 pub(crate) mod style;
-mod words;
+pub(crate) mod words;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};

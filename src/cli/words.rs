@@ -2,7 +2,7 @@
 
 /// Splits at spaces. `"…"` may hold `\n`, `\r`, `\t`, `\a`, `\b`, `\\`, `\"` and `\x41`; `'…'` may
 /// hold `\'`.
-pub(super) fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+pub(crate) fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
     while let Some(&first) = rest.first() {

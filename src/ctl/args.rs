@@ -7,6 +7,7 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use coracle_control::{Change, ChangeError, Policy};
 use coracle_dial::Access;
 
+use super::acl::AclCommand;
 use super::digest::{DigestArgs, from_one};
 use super::dump::DumpArgs;
 use super::logs::Target;
@@ -46,6 +47,9 @@ pub(super) enum Command {
     Status(StatusArgs),
     #[command(flatten)]
     Change(ChangeCommand),
+    /// Import or export users
+    #[command(subcommand)]
+    Acl(AclCommand),
     /// Look at write-ahead logs
     #[command(subcommand)]
     Wal(WalCommand),

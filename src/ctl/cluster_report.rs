@@ -27,6 +27,8 @@ pub(super) struct Condition {
     pub(super) health: Option<String>,
     /// The nodes that one of its cores does not reach.
     pub(super) unreachable: BTreeSet<u32>,
+    /// The version of the users that it has; 0 without stored users.
+    pub(super) users_version: Option<u64>,
     /// The Unix time of the cluster's last backup, if it knows of one.
     #[serde(skip)]
     pub(super) last_backup_ms: Option<u64>,
@@ -38,6 +40,8 @@ impl Condition {
         for (name, value) in info.lines().filter_map(|line| line.split_once(':')) {
             if name == "coracle_health" {
                 self.health = Some(value.to_owned());
+            } else if name == "coracle_users_version" {
+                self.users_version = value.parse().ok();
             } else if name == "coracle_last_backup_time_ms" {
                 self.last_backup_ms = value.parse().ok().filter(|&unix_ms| unix_ms > 0);
             } else if value.split(',').any(|field| field == "reachable=0") {

@@ -6,6 +6,7 @@
 //! Not here: which configuration follows from a change (`control`), how shards move and what
 //! stored bytes mean (`engine`), how they are read (`wal`).
 
+mod acl;
 mod args;
 mod change;
 mod check;
@@ -57,6 +58,7 @@ fn execute(command: Command, remote: &mut Remote, json: bool) -> Result<ExitCode
         }
         Command::Wal(WalCommand::Verify(target)) => check::verify(&Target { json, ..target }),
         Command::Check(target) => check::run(&Target { json, ..target }),
+        Command::Acl(command) => acl::run(remote, &command, json),
         Command::Digest(args) => digest::run(remote, &args, json),
     }
 }

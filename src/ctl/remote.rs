@@ -215,7 +215,7 @@ impl Remote {
         }
     }
 
-    fn client(&self) -> Result<Client, Fatal> {
+    pub(super) fn client(&self) -> Result<Client, Fatal> {
         Ok(Client::new(self.endpoints(), self.dialer()?))
     }
 }
@@ -275,7 +275,7 @@ pub(super) fn outdated(cause: String) -> Fatal {
     )
 }
 
-fn failure(outcome: Result<Reply, ClientError>) -> Fatal {
+pub(super) fn failure(outcome: Result<Reply, ClientError>) -> Fatal {
     match outcome {
         Err(ClientError::Unreachable(text) | ClientError::Lost(text)) => Fatal::new(
             Exit::Unreachable,

@@ -169,7 +169,13 @@ impl Status {
 
     fn problems(&self) -> String {
         let mut text = String::new();
+        let newest = self.nodes.values().filter_map(|node| node.condition.users_version).max();
         for (id, node) in &self.nodes {
+            if let Some((own, newest)) = node.condition.users_version.zip(newest)
+                && own < newest
+            {
+                text += &line(&format!("node {id} has older users: version {own} of {newest}"));
+            }
             text.extend(node.error.iter().map(|why| line(&format!("node {id} is down: {why}"))));
             // The summary tells of a load.
             let health = node.condition.health.iter().filter(|&it| it != "ok" && it != "loading");
