@@ -20,6 +20,7 @@ pub mod redis;
 pub mod salvage;
 mod shards;
 mod target;
+mod users;
 
 pub use catalog::{Keep, Name, choose, list, time_text};
 pub use cluster::{Cluster, Connection};
@@ -29,6 +30,7 @@ pub use load::{LoadOptions, Loaded, Source, load, note_backup};
 pub use progress::Progress;
 pub use read::Backup;
 pub use target::{Lock, Target};
+pub use users::SavedUsers;
 
 #[cfg(test)]
 mod tests;

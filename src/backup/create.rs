@@ -12,7 +12,7 @@ use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
 use super::flags::Common;
-use super::list::summary_json;
+use super::list::{and_users, summary_json};
 use super::screen::Screen;
 use crate::cli::style::report;
 use crate::text::{counted, line, size};
@@ -80,9 +80,10 @@ fn print(common: &Common, target: &Target, created: &Created, took: Duration) {
         time_text(summary.time_ms)
     ));
     text += &line(&format!(
-        "{} with {}; wrote {} in {:.1} s",
+        "{} with {}{}; wrote {} in {:.1} s",
         counted(summary.keys as usize, "key"),
         size(summary.bytes),
+        and_users(summary),
         size(summary.written_bytes),
         took.as_secs_f64(),
     ));

@@ -9,7 +9,7 @@ use coracle_setup::fatal::{Exit, Fatal};
 use serde_json::json;
 
 use super::flags::Common;
-use super::list::summary_json;
+use super::list::{and_users, summary_json};
 use super::screen::Screen;
 use crate::text::{counted, line, named, size};
 
@@ -37,7 +37,8 @@ pub(super) fn run(
         true => "it has every acknowledged write, and every transaction is whole or absent",
         false => "it may lack acknowledged writes, or parts of transactions",
     };
-    let (keys, bytes) = (counted(summary.keys as usize, "key"), size(summary.bytes));
+    let (keys, bytes) =
+        (counted(summary.keys as usize, "key"), size(summary.bytes) + &and_users(&summary));
     let made = line(&format!("backup {} in {target} has {keys} with {bytes}", summary.number));
     common.print(&(text + &made + &line(verdict)), &summary_json(&summary));
     Ok(())

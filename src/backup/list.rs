@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::flags::{Common, parse_time};
 use super::screen::Screen;
 use crate::cli::style::report;
-use crate::text::{size, table};
+use crate::text::{counted, size, table};
 
 #[derive(Args, Debug)]
 pub(super) struct ListArgs {
@@ -55,6 +55,14 @@ pub(super) fn summary_json(summary: &Summary) -> Value {
     json
 }
 
+/// What follows the keys of a backup in a sentence.
+pub(super) fn and_users(summary: &Summary) -> String {
+    match summary.users {
+        0 => String::new(),
+        count => format!(", and {}", counted(count, "user")),
+    }
+}
+
 /// Prints a row for each backup. One that `read` finds damaged or too new does not hide the others.
 fn show(
     common: &Common,
@@ -68,7 +76,9 @@ fn show(
         match read(name) {
             Ok(summary) => {
                 let doubt = summary.may_lack_writes().then_some("may lack writes");
-                let note = good.into_iter().chain(doubt).collect::<Vec<_>>().join(", ");
+                let users = (summary.users > 0).then(|| counted(summary.users, "user"));
+                let notes = good.into_iter().chain(doubt).chain(users.as_deref());
+                let note = notes.collect::<Vec<_>>().join(", ");
                 let [bytes, written] = [summary.bytes, summary.written_bytes].map(size);
                 rows.push([number, time, summary.keys.to_string(), bytes, written, note]);
                 backups.push(summary_json(&summary));

@@ -4,7 +4,9 @@ use std::ffi::OsString;
 use std::time::Instant;
 
 use clap::Args;
-use coracle_backup::{Backup, LoadOptions, Loaded, Progress as _, Target, time_text};
+use coracle_backup::{
+    Backup, Cluster, LoadOptions, Loaded, Progress as _, SavedUsers, Target, time_text,
+};
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
@@ -30,6 +32,12 @@ pub(crate) struct RestoreArgs {
     /// Give keys the time to live that they had in the backup
     #[arg(long)]
     pause_ttl: bool,
+    /// Leave out the users of the backup
+    #[arg(long)]
+    no_users: bool,
+    /// Restore only the users, into a cluster that goes on serving
+    #[arg(long, conflicts_with_all = ["no_users", "pattern", "pause_ttl"])]
+    only_users: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -37,6 +45,10 @@ pub(crate) struct RestoreArgs {
 pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let (began, source) = (Instant::now(), Target::parse(&args.source)?);
     let (backup, cluster) = (Backup::open(&source, args.at)?, args.common.cluster()?);
+    let users = backup.users().filter(|_| !args.no_users && args.pattern.is_none());
+    if args.only_users {
+        return restore_users(&backup, &cluster, &args.common);
+    }
     let options = LoadOptions {
         pattern: args.pattern.map(OsString::into_encoded_bytes),
         replace: args.replace,
@@ -45,6 +57,7 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let (summary, screen) = (backup.summary(), Screen::new());
     // A wrong endpoint is found at once, and damage before anything has changed.
     cluster.connect()?;
+    users.map_or(Ok(()), |users| users.check(&cluster))?;
     backup.verify(&screen)?;
     if summary.may_lack_writes() {
         screen.warn(
@@ -55,6 +68,9 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let Loaded { keys, bytes, expired, skipped, resumed, compared } =
         coracle_backup::load(&cluster, &backup, &options, &screen)?;
     drop(screen);
+    // Last, because they may end the login of this command.
+    let stored = users.map_or(Ok(()), |users| users.store(&cluster));
+    let users = users.filter(|_| stored.is_ok());
     let seconds = began.elapsed().as_secs_f64();
     let mut text = line(&format!(
         "restored {} with {} from backup {} of {} in {seconds:.1} s{}",
@@ -72,6 +88,7 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     for (count, note) in notes.into_iter().filter(|&(count, _)| count > 0) {
         text += &line(&format!("{} {note}", counted(count as usize, "key")));
     }
+    text.extend(users.map(users_line));
     if options.pattern.is_none() {
         text += &line(
             "Counters are back at that time, also fencing tokens: raise them before clients start.",
@@ -80,7 +97,28 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let json = json!({
         "backup": summary_json(summary), "keys": keys, "bytes": bytes, "expired": expired,
         "skipped": skipped, "resumed": resumed, "compared": compared, "seconds": seconds,
+        "users": users.map_or(0, SavedUsers::count),
     });
     args.common.print(&text, &json);
+    stored
+}
+
+fn restore_users(backup: &Backup<'_>, cluster: &Cluster, common: &Common) -> Result<(), Fatal> {
+    let users = backup.users().ok_or_else(|| {
+        let what = format!("backup {} has no users", backup.summary().number);
+        Fatal::failed(what, "its cluster had stored none", "choose another one with --at")
+    })?;
+    cluster.connect()?;
+    users.check(cluster).map_err(|fatal| Fatal { fix: String::new(), ..fatal })?;
+    users.store(cluster)?;
+    let json = json!({ "backup": summary_json(backup.summary()), "users": users.count() });
+    common.print(&users_line(users), &json);
     Ok(())
+}
+
+fn users_line(users: &SavedUsers) -> String {
+    line(&format!(
+        "restored {}; passwords and rights are those of the backup, also for `default`",
+        counted(users.count(), "user")
+    ))
 }

@@ -11,7 +11,7 @@ use crate::format::frames::{FrameWriter, Objects, objects_of};
 use crate::format::layer::{LayerWriter, Stored, Writers};
 use crate::format::manifest::{Manifest, Summary};
 use crate::format::part::Part;
-use crate::{Lock, Target};
+use crate::{Lock, SavedUsers, Target};
 
 /// The next backup of a target. If it is dropped unpublished, its objects are removed.
 pub(crate) struct Draft<'a> {
@@ -20,6 +20,8 @@ pub(crate) struct Draft<'a> {
     /// The newest backup.
     pub(super) previous: Option<Name>,
     pub(crate) writers: Writers<'a>,
+    /// They go into its manifest.
+    pub(super) users: Option<SavedUsers>,
     number: u64,
     prefix: String,
     /// A manifest may refer to its objects.
@@ -39,7 +41,16 @@ impl<'a> Draft<'a> {
         let prefix = catalog::object_prefix(number, run);
         let writer = |series| FrameWriter::new(target, format!("{prefix}{series}"));
         let writers = Writers { records: writer('r'), lists: writer('l') };
-        Ok(Self { target, lock, previous, writers, number, prefix, is_published: false })
+        Ok(Self {
+            target,
+            lock,
+            previous,
+            writers,
+            users: None,
+            number,
+            prefix,
+            is_published: false,
+        })
     }
 
     /// Refuses a target that another cluster or a newer version has written to. Otherwise a new,
@@ -93,6 +104,7 @@ impl<'a> Draft<'a> {
             number: self.number,
             keys: parts.iter().map(|part| part.keys).sum(),
             bytes: parts.iter().map(|part| part.bytes).sum(),
+            users: self.users.as_ref().map_or(0, SavedUsers::count),
             written_bytes: own.values().sum(),
             ..summary
         };
@@ -100,7 +112,7 @@ impl<'a> Draft<'a> {
         let mut objects: Objects = older.clone().into_iter().chain(own).collect();
         objects.retain(|object, _| used.contains(object.as_str()));
         let name = Name { number: self.number, time_ms: summary.time_ms };
-        let manifest = Manifest { summary, buckets, index, objects };
+        let manifest = Manifest { summary, buckets, index, objects, users: self.users.clone() };
         self.lock.check()?;
         // Also if storing it seems to fail.
         self.is_published = true;
@@ -145,7 +157,9 @@ impl<'a> RecordWriter<'a> {
         mut self,
         time_ms: u64,
         report: serde_json::Value,
+        users: Option<SavedUsers>,
     ) -> Result<Summary, Fatal> {
+        self.draft.users = users;
         let cluster_id = self.cluster_id;
         let layer = self.layer.finish(0, &mut self.draft.writers)?;
         let (keys, bytes) = (layer.keys, layer.bytes);

@@ -21,7 +21,7 @@ use crate::format::frames::{FrameReader, Objects};
 use crate::format::manifest::Summary;
 use crate::format::part::Part;
 use crate::shards::{Shards, Stop, bucket_order};
-use crate::{Backup, Cluster, Progress, Target};
+use crate::{Backup, Cluster, Progress, SavedUsers, Target};
 
 /// Cuts whose views may be lost before a backup fails.
 const CUTS_MAX: u32 = 10;
@@ -73,6 +73,8 @@ pub fn create(
     let shards = Shards::new(cluster, options.rate, progress)?;
     let cluster_id = shards.map.configuration().cluster_id;
     refuse_loading(shards.map.configuration())?;
+    // Also before the copy, so that a missing right is found at once.
+    let first_users = SavedUsers::of(cluster)?;
     let draft = Draft::new(target)?;
     draft.check_owner(cluster_id)?;
     draft.remove_leftovers()?;
@@ -87,6 +89,7 @@ pub fn create(
     let time_ms = job.run(options.pause_max)?;
     refuse_loading(&cluster.configuration()?)?;
     let Job { shards, mut draft, frames, parts } = job;
+    draft.users = SavedUsers::of(cluster).map_err(warn).ok().flatten().or(first_users);
     let summary = Summary { cluster_id, time_ms, ..Summary::default() };
     let parts: Vec<_> = parts.into_iter().filter_map(|(_, part)| part).collect();
     let summary = draft.publish(summary, (shards.map.bucket_count(), &parts), &frames.objects)?;

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
-use crate::Target;
 use crate::format::damaged;
 use crate::format::frames::{Extent, FrameReader, Objects};
 use crate::format::part::Part;
+use crate::{SavedUsers, Target};
 
 /// The version of the format that is written.
 const FORMAT: u32 = 1;
@@ -31,6 +31,9 @@ pub struct Summary {
     pub keys: u64,
     /// Bytes of their names and values.
     pub bytes: u64,
+    /// The number of users; 0 if the cluster had stored none.
+    #[serde(default)]
+    pub users: usize,
     /// Bytes of the objects that it has added to the target.
     pub written_bytes: u64,
     /// If it was made from data directories, what may be missing.
@@ -52,6 +55,8 @@ pub(crate) struct Manifest {
     pub(crate) index: Vec<Extent>,
     /// All that it needs, also of earlier backups.
     pub(crate) objects: Objects,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) users: Option<SavedUsers>,
 }
 
 /// Every version has `format`.

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
+use coracle_acl::Users;
 use coracle_driver::RecoveryVisitor;
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Recovery};
 use coracle_raft::Record;
@@ -10,7 +11,7 @@ use coracle_setup::data_dir::Offline;
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_wal::{Examination, Found, Identity, RealDisk, RecoveryReport};
 
-use crate::Progress;
+use crate::{Progress, SavedUsers};
 
 /// Directories of distinct nodes of one cluster. No node can start on them meanwhile.
 pub(super) struct Directories {
@@ -40,6 +41,17 @@ impl Directories {
         let newest = all.iter().map(|it| &it.map).max_by_key(|map| map.number()).cloned();
         let none = || Fatal::usage("there is nothing to read", "no directory was given", "");
         Ok(Self { map: newest.ok_or_else(none)?, all })
+    }
+
+    /// The newest users that any of them has.
+    pub(super) fn users(&self, progress: &dyn Progress) -> Option<SavedUsers> {
+        let (read, damaged): (Vec<_>, Vec<_>) =
+            self.all.iter().map(Offline::users).partition(Result::is_ok);
+        let newest = read.into_iter().flatten().flatten().max_by_key(Users::version);
+        if newest.is_none() && !damaged.is_empty() {
+            progress.warn("the backup lacks the users: no directory has an intact users.json");
+        }
+        newest.map(|users| SavedUsers(users.to_file()))
     }
 
     /// The files of one core in each directory.

@@ -47,7 +47,7 @@ pub fn create(
         return Ok((report, None));
     }
     let time_ms = found.shards.iter().map(|shard| shard.time_ms).max().unwrap_or(0);
-    let summary = writer.finish(time_ms, serde_json::json!(report))?;
+    let summary = writer.finish(time_ms, serde_json::json!(report), directories.users(progress))?;
     Ok((report, Some(summary)))
 }
 

@@ -1,0 +1,99 @@
+//! The users in a backup: reading them from a cluster, and storing them in another.
+
+use std::fmt;
+
+use coracle_engine::Reply;
+use coracle_setup::fatal::Fatal;
+use serde::{Deserialize, Serialize};
+
+use crate::Cluster;
+
+/// Connections on which the users are read. They go to different nodes if there are any, and one
+/// of them may be behind.
+const READS: usize = 3;
+
+/// All users of a cluster as an ACL file. `Debug` leaves out the hashes of their passwords.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedUsers(pub(crate) String);
+
+impl SavedUsers {
+    /// The newest users that some endpoints have; `None` if the cluster has stored none.
+    pub(crate) fn of(cluster: &Cluster) -> Result<Option<Self>, Fatal> {
+        let newer = |a: Result<_, _>, b: Result<(u64, _), _>| match (&a, &b) {
+            (Err(_), Ok(_)) => b,
+            (Ok((old, _)), Ok((new, _))) if new > old => b,
+            _ => a,
+        };
+        let newest = (1..READS).fold(read(cluster), |newest, _| newer(newest, read(cluster)));
+        newest.map(|(_, users)| users)
+    }
+
+    /// How many they are.
+    pub fn count(&self) -> usize {
+        self.0.lines().count()
+    }
+
+    /// Checks that [`Self::store`] would work now, and changes nothing.
+    ///
+    /// # Errors
+    /// If the cluster would refuse them.
+    pub fn check(&self, cluster: &Cluster) -> Result<(), Fatal> {
+        self.send(cluster, b"CHECK").map_err(|cause| {
+            let fix = "correct that, or leave them out with --no-users";
+            Fatal::failed("the cluster would refuse the users of the backup", cause, fix)
+        })
+    }
+
+    /// Stores them in one change, in place of users of the same names. Afterwards the login of
+    /// `cluster` may be wrong.
+    ///
+    /// # Errors
+    /// If the cluster refuses them, or it is not known whether they are stored.
+    pub fn store(&self, cluster: &Cluster) -> Result<(), Fatal> {
+        self.send(cluster, b"IMPORT").map_err(|cause| {
+            let fix = "keep clients away, and run this command again with --only-users. If that \
+                       refuses your password, the users were stored";
+            Fatal::failed("the users of the backup may not be restored", cause, fix)
+        })
+    }
+
+    fn send(&self, cluster: &Cluster, subcommand: &[u8]) -> Result<(), String> {
+        match cluster.call(&[b"KV.USERS", subcommand, self.0.as_bytes()]) {
+            Ok(Reply::Error(text)) => Err(text),
+            Ok(_) => Ok(()),
+            Err(Fatal { what, cause, .. }) => Err(format!("{what}: {cause}")),
+        }
+    }
+}
+
+impl fmt::Debug for SavedUsers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "SavedUsers({})", self.count())
+    }
+}
+
+/// The users of one node, and their version.
+fn read(cluster: &Cluster) -> Result<(u64, Option<SavedUsers>), Fatal> {
+    let failed = |cause: String| {
+        let fix = "a backup includes them, so its user needs the rule +@role-backup";
+        let fix = if cause.starts_with("NOPERM") { fix } else { "" };
+        Fatal::failed("cannot read the users of the cluster", cause, fix)
+    };
+    let mut connection = cluster.connect()?;
+    let mut call = |args: &[&[u8]]| match connection.call(args) {
+        Ok(Reply::Error(text)) => Err(failed(text)),
+        reply => reply.map_err(|error| failed(error.to_string())),
+    };
+    let text = |reply: Reply| match reply {
+        Reply::Bulk(bytes) => String::from_utf8(bytes).map_err(|it| failed(it.to_string())),
+        _ => Err(failed("the reply is no text".to_owned())),
+    };
+    let info = text(call(&[b"INFO", b"cluster"])?)?;
+    let version = info.lines().find_map(|it| it.strip_prefix("coracle_users_version:"));
+    let Some(version @ 1..) = version.and_then(|it| it.parse().ok()) else { return Ok((0, None)) };
+    let Reply::Array(lines) = call(&[b"ACL", b"LIST"])? else {
+        return Err(failed("the reply is no list".to_owned()));
+    };
+    let file = lines.into_iter().map(|line| Ok(text(line)? + "\n")).collect::<Result<_, Fatal>>();
+    Ok((version, Some(SavedUsers(file?))))
+}
