@@ -48,4 +48,5 @@ mod security;
 mod status;
 mod tools;
 mod transactions;
+mod users;
 mod values;

@@ -1,0 +1,5 @@
+//! Users on real clusters.
+
+mod files;
+mod secured;
+mod stored;
