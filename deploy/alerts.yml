@@ -70,3 +70,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last backup is {{ $value | humanizeDuration }} old. Check what runs coracle backup create."
+
+      # Established links hide an expired certificate until one of them breaks.
+      - alert: CoracleCertificateExpiresSoon
+        expr: (coracle_tls_certificate_expiry_time_seconds != 0) - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} or its CA expires in {{ $value | humanizeDuration }}. Replace the files."
+
+      - alert: CoracleReloadFailed
+        expr: coracle_security_reload_failed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its changed certificates, secrets or settings, and would not start. See its log."

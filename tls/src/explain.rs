@@ -53,7 +53,7 @@ pub(crate) fn cause_and_fix(error: &Error) -> (String, &'static str) {
             | Alert::DecryptError,
         ) => (
             "the other side refuses our certificate",
-            "check its names, its purpose and its authority; the log of the other side has the reason",
+            "check its names, purpose and authority; the log of the other side has the reason",
         ),
         other => return (format!("TLS failed: {other}"), ""),
     };

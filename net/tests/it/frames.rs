@@ -352,6 +352,7 @@ fn the_handshake_arrives() {
     encode_greeting(&greeting(), &mut frame);
     encode_layout(&layout(3, 9), &mut frame);
     encode_admission(&mut frame);
+    coracle_net::frame::encode_handover(&mut frame);
     encode(&one_of_each(), &mut frame).expect("short");
     let want = [
         Incoming::Hello(hello()),
@@ -364,6 +365,7 @@ fn the_handshake_arrives() {
         Incoming::Greeting(greeting()),
         Incoming::Layout(layout(3, 9)),
         Incoming::Admission,
+        Incoming::Handover,
         Incoming::Messages(one_of_each()),
     ];
     let bytes = bytes_of(&frame);

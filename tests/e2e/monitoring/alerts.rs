@@ -7,6 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use coracle_control::Change;
 use coracle_engine::Reply;
+use coracle_tls::PEER_NAME;
+use coracle_tls::issue::{Authority, Validity};
 
 use super::prometheus::{Prometheus, wait_until_healthy};
 use super::{add_spare, read, start};
@@ -98,6 +100,30 @@ fn an_old_backup() {
         let at = UNIX_EPOCH.elapsed().expect("after 1970") - Duration::from_hours(hours);
         let note = format!("KV.NOTEBACKUP {}", at.as_millis());
         wait_until("it is stored", || cluster.nodes[0].client().run(&note) == Reply::OK);
+        prometheus.expect(alerts);
+    }
+}
+
+#[test]
+fn a_certificate_that_is_about_to_expire_or_damaged() {
+    let dir = tempfile::tempdir().expect("temp dir");
+    let (ca, file) = (Authority::new(Validity::days(365)), dir.path().join("node.pem"));
+    let certificate = |days| {
+        let issued = ca.node(&[], PEER_NAME, Validity::days(days)).expect("a valid name");
+        issued.key + &issued.certificate
+    };
+    fs::write(&file, certificate(15)).expect("write");
+    let flags = format!("--tls-cert-file {}", file.display());
+    let Some((cluster, prometheus)) = watched("a_certificate_that_is_about_to", 1, &flags) else {
+        return;
+    };
+    for (content, alerts) in [
+        (certificate(13), &["CoracleCertificateExpiresSoon"][..]),
+        (String::new(), &["CoracleCertificateExpiresSoon", "CoracleReloadFailed"]),
+        (certificate(90), &[]),
+    ] {
+        fs::write(&file, content).expect("write");
+        cluster.nodes[0].hang_up();
         prometheus.expect(alerts);
     }
 }

@@ -4,6 +4,7 @@ mod connections;
 mod files;
 mod load;
 mod nodes;
+mod page;
 mod recorder;
 mod rotation;
 

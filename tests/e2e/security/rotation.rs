@@ -105,7 +105,7 @@ fn tls_is_turned_on_and_ca_and_secrets_change_without_a_failed_command() {
     operator.turn_tls_on();
     recorder.take();
     assert!(Login::PLAIN.refusal(&operator.cluster.nodes[0]).contains("requires TLS"));
-    let refusal = text(&operator.admins[0].run("ACL SETUSER early"));
+    let refusal = text(&operator.admins[0].run("ACL SETUSER early on"));
     assert!(refusal.contains("peer_secret_file"), "{refusal}");
     operator.change_peer_secret(PASSWORD, SECRET);
     let login = operator.change_passwords();

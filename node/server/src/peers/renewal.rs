@@ -4,8 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use coracle_setup::config::PeerTls;
-use coracle_setup::security::Security;
+use coracle_setup::security::{PeerTls, Security};
 
 use super::in_link::InLink;
 use super::{Context, Peers};

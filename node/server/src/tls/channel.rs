@@ -138,3 +138,68 @@ pub(crate) fn send_at_once(socket: impl AsFd, bytes: &[u8]) -> bool {
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
     SockRef::from(&socket).send_with_flags(bytes, flags).is_ok_and(|sent| sent == bytes.len())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use coracle_tls::issue::{Authority, Validity};
+    use coracle_tls::{Acceptor, Authorities, ClientCertificates, Connector, Identity, PEER_NAME};
+    use tokio_rustls::rustls::ServerConnection;
+
+    use super::*;
+
+    /// Both ends of a connection, after its handshake.
+    fn connected() -> [Box<Channel>; 2] {
+        let (dir, days) = (tempfile::tempdir().expect("temp dir"), Validity::days(1));
+        let (ca, file) = (Authority::new(days), dir.path().join("all.pem"));
+        let node = ca.node(&[], PEER_NAME, days).expect("a valid name");
+        fs::write(&file, node.key + &node.certificate + &ca.own().certificate).expect("write");
+        let (identity, trusted) = (Identity::read(&file, &file), Authorities::read(&file));
+        let acceptor = Acceptor::new(&identity.expect("valid"), ClientCertificates::Ignored);
+        let client = Connector::new(&trusted.expect("valid"), None).session(PEER_NAME);
+        let server = ServerConnection::new(acceptor.config()).expect("a valid configuration");
+        let mut ends = [client.expect("a valid name"), Session::new(server)];
+        while ends.iter().any(Session::is_handshaking) {
+            let mut records = Vec::new();
+            ends[0].take_records(&mut records);
+            ends[1].decrypt(&records, &mut Vec::new()).expect("a handshake");
+            ends.swap(0, 1);
+        }
+        ends.map(Channel::new)
+    }
+
+    /// However a send is cut into chunks, its bytes arrive in order, and no step is long.
+    #[test]
+    fn a_send_is_encrypted_in_bounded_steps() {
+        let cases: &[&[usize]] = &[
+            &[1],
+            &[STEP_BYTES],
+            &[3 * STEP_BYTES + 1],
+            &[0, 5, RECORD_BYTES - 5, RECORD_BYTES, 7, 0],
+            &[STEP_BYTES - 3, 10, RECORD_BYTES - 1, RECORD_BYTES - 1, STEP_BYTES],
+            &[4099; 300],
+        ];
+        let [mut sender, mut receiver] = connected();
+        for &lengths in cases {
+            let mut bytes = (0..=250).cycle();
+            let parts: Vec<Vec<u8>> =
+                lengths.iter().map(|&length| bytes.by_ref().take(length).collect()).collect();
+            let mut records = sender.send(parts.iter().cloned().map(Chunk::Owned).collect());
+            let (mut received, mut plain) = (Vec::new(), Vec::new());
+            let returned = loop {
+                assert!(records[0].bytes().len() < STEP_BYTES + STEP_BYTES / 100, "{lengths:?}");
+                for piece in records[0].bytes().chunks(5000) {
+                    assert!(receiver.decrypt(piece, &mut plain).expect("valid records"));
+                    received.extend_from_slice(&plain);
+                }
+                match sender.sent(records) {
+                    Sent::Partly(next) => records = next,
+                    Sent::Completely(chunks) => break chunks,
+                }
+            };
+            assert!(received == parts.concat(), "{lengths:?}");
+            assert_eq!(returned.len(), lengths.len(), "their buffers are used again");
+        }
+    }
+}

@@ -10,7 +10,7 @@ mod flags;
 mod listed;
 mod memory;
 mod resolve;
-pub(crate) mod security;
+mod security;
 mod size;
 mod sources;
 mod tls;
@@ -45,7 +45,6 @@ pub use listed::has_first_nodes;
 pub(crate) use memory::cgroup_limit_bytes;
 use resolve::resolve;
 pub use size::ByteSize;
-pub use tls::{PeerTls, Requirement};
 
 /// Upper limit of `slowlog_max_len`.
 pub const SLOWLOG_LEN_MAX: u32 = 10_000;

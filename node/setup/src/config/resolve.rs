@@ -66,7 +66,8 @@ pub(super) fn resolve(
     let password = login.as_ref().map(|login| Password::new(&login.0));
     let source = SecuritySource::new(flags.config, flags.peer_secret_file, flags.tls);
     let settings = source.resolve(&mut r, file.peer_secret_file, file.tls)?;
-    let security = LiveSecurity::load(source, settings, password.clone(), &mut r.warnings)?;
+    let security =
+        LiveSecurity::load(Box::new(source), settings, password.clone(), &mut r.warnings)?;
     let allow_insecure = r.pick(
         "allow_insecure",
         "allow_insecure",

@@ -1,4 +1,4 @@
-//! The settings that a running node can read again: TLS, and the file of the peer secrets.
+//! Resolves the settings of TLS and of the peer secrets, at the start and again on request.
 
 use std::path::{Path, PathBuf};
 
@@ -6,26 +6,13 @@ use coracle_tls::PEER_NAME;
 
 use super::file;
 use super::sources::{Resolver, word};
-use super::tls::{PeerTls, Requirement, TlsTable};
+use super::tls::TlsTable;
 use crate::fatal::Fatal;
+use crate::security::{PeerTls, Requirement, SecuritySettings, Source};
 
-/// Their effective values.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SecuritySettings {
-    pub(crate) peer_secret_file: Option<PathBuf>,
-    pub(crate) cert_file: Option<PathBuf>,
-    pub(crate) key_file: Option<PathBuf>,
-    pub(crate) ca_file: Option<PathBuf>,
-    pub(crate) peer_ca_file: Option<PathBuf>,
-    pub(crate) peer_name: String,
-    pub(crate) clients: Requirement,
-    pub(crate) client_certificates: Requirement,
-    pub(crate) peers: PeerTls,
-}
-
-/// Where they come from: the configuration file, and the flags and variables that override it.
+/// The configuration file, and the flags and variables that override it.
 #[derive(Debug)]
-pub(crate) struct SecuritySource {
+pub(super) struct SecuritySource {
     config_file: Option<PathBuf>,
     peer_secret_file: Option<PathBuf>,
     tls: TlsTable,
@@ -38,19 +25,6 @@ impl SecuritySource {
         tls: TlsTable,
     ) -> Self {
         Self { config_file, peer_secret_file, tls }
-    }
-
-    /// Reads the configuration file again. `None` without one, and for a pipe, which would seem
-    /// empty now and so turn TLS off.
-    pub(crate) fn read_again(&self) -> Result<Option<SecuritySettings>, Fatal> {
-        let is_pipe = |path: &&Path| path.metadata().is_ok_and(|about| !about.is_file());
-        let Some(path) = self.config_file.as_deref().filter(|path| !is_pipe(path)) else {
-            return Ok(None);
-        };
-        let file = file::read(path)?;
-        let (settings, warnings) = (Vec::new(), Vec::new());
-        let mut resolver = Resolver { from_environment: &|_| false, settings, warnings };
-        self.resolve(&mut resolver, file.peer_secret_file, file.tls).map(Some)
     }
 
     /// Merges the flags with what the file says.
@@ -119,31 +93,17 @@ impl SecuritySource {
     }
 }
 
-impl SecuritySettings {
-    /// The files that are named.
-    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        let Self { peer_secret_file, cert_file, key_file, ca_file, peer_ca_file, .. } = self;
-        [peer_secret_file, cert_file, key_file, ca_file, peer_ca_file].into_iter().flatten()
-    }
-
-    fn validate(&self) -> Result<(), Fatal> {
-        let (has_peers, has_clients) =
-            (self.peers != PeerTls::Off, self.clients != Requirement::Off);
-        let asks_clients = self.client_certificates != Requirement::Off;
-        let needs = [
-            ("tls.clients", has_clients, "tls.cert_file", &self.cert_file),
-            ("tls.peers", has_peers, "tls.cert_file", &self.cert_file),
-            ("tls.key_file", self.key_file.is_some(), "tls.cert_file", &self.cert_file),
-            ("tls.peers", has_peers, "tls.ca_file", &self.peer_ca_file),
-            ("tls.client_certificates", asks_clients, "tls.ca_file", &self.ca_file),
-        ];
-        match needs.iter().find(|(_, is_on, _, file)| *is_on && file.is_none()) {
-            Some((setting, _, needed, _)) => Err(Fatal::usage(
-                format!("`{needed}` is not set"),
-                format!("`{setting}` needs it"),
-                format!("set `{needed}`; `coracle cert` makes certificates if you have none"),
-            )),
-            None => Ok(()),
-        }
+impl Source for SecuritySource {
+    /// Reads the configuration file again. `None` without one, and for a pipe, which would seem
+    /// empty now and so turn TLS off.
+    fn read_again(&self) -> Result<Option<SecuritySettings>, Fatal> {
+        let is_pipe = |path: &&Path| path.metadata().is_ok_and(|about| !about.is_file());
+        let Some(path) = self.config_file.as_deref().filter(|path| !is_pipe(path)) else {
+            return Ok(None);
+        };
+        let file = file::read(path)?;
+        let (settings, warnings) = (Vec::new(), Vec::new());
+        let mut resolver = Resolver { from_environment: &|_| false, settings, warnings };
+        self.resolve(&mut resolver, file.peer_secret_file, file.tls).map(Some)
     }
 }

@@ -2,13 +2,15 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use serde::Deserialize;
+
+use crate::security::{PeerTls, Requirement};
 
 /// What one source says about TLS.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TlsTable {
+pub(super) struct TlsTable {
     /// PEM file with the certificate of this node, and with intermediate certificates
     #[arg(id = "tls_cert_file", long = "tls-cert-file", env = "CORACLE_TLS_CERT_FILE")]
     #[arg(value_name = "FILE")]
@@ -30,8 +32,7 @@ pub(crate) struct TlsTable {
     #[arg(id = "tls_client_certificates", long = "tls-client-certificates")]
     #[arg(env = "CORACLE_TLS_CLIENT_CERTIFICATES", value_name = "MODE")]
     pub(super) client_certificates: Option<Requirement>,
-    /// Mutual TLS between nodes: off, accept, dial or required; all nodes take each step before any
-    /// takes the next
+    /// Mutual TLS between nodes
     #[arg(id = "tls_peers", long = "tls-peers", env = "CORACLE_TLS_PEERS", value_name = "MODE")]
     pub(super) peers: Option<PeerTls>,
     /// PEM file with the authorities that sign the certificates of nodes [default: `tls.ca_file`]
@@ -42,42 +43,4 @@ pub(crate) struct TlsTable {
     #[arg(id = "tls_peer_name", long = "tls-peer-name", env = "CORACLE_TLS_PEER_NAME")]
     #[arg(value_name = "NAME")]
     pub(super) peer_name: Option<String>,
-}
-
-/// Whether clients may or must do something.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-#[expect(missing_docs, reason = "comments would become the help of two different flags")]
-pub enum Requirement {
-    Off,
-    Optional,
-    Required,
-}
-
-/// The steps from plain text to TLS between nodes. Neighbouring steps work together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum PeerTls {
-    /// Plain text only
-    Off,
-    /// Accept both, dial in plain text
-    Accept,
-    /// Accept both, dial with TLS
-    Dial,
-    /// TLS only
-    Required,
-}
-
-impl Requirement {
-    /// Its spelling in the settings.
-    pub const fn word(self) -> &'static str {
-        ["off", "optional", "required"][self as usize]
-    }
-}
-
-impl PeerTls {
-    /// Its spelling in the settings.
-    pub const fn word(self) -> &'static str {
-        ["off", "accept", "dial", "required"][self as usize]
-    }
 }

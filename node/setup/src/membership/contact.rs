@@ -9,11 +9,11 @@ use coracle_engine::{NodeInfo, Reply};
 use coracle_net::resp::{ReplyReader, encode_request};
 use coracle_tls::Stream;
 
-use crate::config::{Config, PeerTls};
+use crate::config::Config;
 use crate::error_kind::ErrorKind;
 use crate::fatal::{Exit, Fatal};
 use crate::password::{Login, PeerSecrets};
-use crate::security::{LiveSecurity, Security, TLS_REQUIRED};
+use crate::security::{LiveSecurity, PeerTls, Security, TLS_REQUIRED};
 
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A healthy node gives up a command sooner.

@@ -1,5 +1,5 @@
-//! Generates the table of settings in `docs/settings.md`, and checks that flags, environment and
-//! file have the same settings. `UPDATE_GOLDEN=1` rewrites the table.
+//! Generates the tables of settings in the manual, and checks that flags, environment and file have
+//! the same settings. `UPDATE_GOLDEN=1` rewrites the tables.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,7 @@ use clap::{Arg, Args as _, Command};
 use crate::config::file::{File, keys_of, keys_of_table};
 use crate::config::{Config, Flags, Origin, test_config};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/settings.md");
+const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
 const HEADER: &str =
     "| in the file | flag | variable | default | meaning |\n|---|---|---|---|---|\n";
 /// The one setting without a flag: other users of the machine can read a command line.
@@ -67,16 +67,23 @@ fn every_key_of_the_file_has_a_flag_and_every_flag_a_key() {
 }
 
 #[test]
-fn the_page_lists_every_setting() {
+fn the_pages_list_every_setting() {
     let minimal = test_config("--id 1 --cluster t --data-dir /nowhere --node 1=h:1/2/3");
-    let rows: String = flags().iter().map(|flag| row(flag, &minimal)).collect();
-    let table = rows + PASSWORD_ROW;
-    let page = fs::read_to_string(PAGE).expect("the page exists");
+    let rows = flags().into_iter().map(|flag| row(&flag, &minimal));
+    let (security, others): (String, String) =
+        rows.partition(|row| row.starts_with("| `tls.") || row.starts_with("| `peer_secret_file"));
+    check_table("operations/security.md", &security);
+    check_table("settings.md", &(others + PASSWORD_ROW));
+}
+
+fn check_table(name: &str, table: &str) {
+    let path = format!("{DOCS}/{name}");
+    let page = fs::read_to_string(&path).expect("the page exists");
     let (before, rest) = page.split_once(HEADER).expect("the page has the table's header");
     let length = rest.split_inclusive('\n').take_while(|line| line.starts_with('|')).map(str::len);
     let (written, after) = rest.split_at(length.sum());
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        return fs::write(PAGE, [before, HEADER, &table, after].concat()).expect("it is writable");
+        return fs::write(path, [before, HEADER, table, after].concat()).expect("it is writable");
     }
     let stale: Vec<_> = table.lines().filter(|row| !written.contains(row)).collect();
     assert!(written == table, "run `UPDATE_GOLDEN=1 cargo test -p coracle-setup`: {stale:#?}");

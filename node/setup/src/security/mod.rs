@@ -2,6 +2,8 @@
 //!
 //! They are replaced only as a whole, and only if all of them are usable.
 
+mod settings;
+
 use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
@@ -13,8 +15,8 @@ use coracle_tls::{
 };
 use hmac_sha256::Hash;
 
-use crate::config::security::{SecuritySettings, SecuritySource};
-use crate::config::{PeerTls, Requirement};
+pub use self::settings::{PeerTls, Requirement};
+pub(crate) use self::settings::{SecuritySettings, Source};
 use crate::fatal::Fatal;
 use crate::password::{Password, PeerSecrets};
 
@@ -58,7 +60,7 @@ pub struct LiveSecurity(Arc<Live>);
 #[derive(Debug)]
 struct Live {
     current: RwLock<Arc<Security>>,
-    source: SecuritySource,
+    source: Box<dyn Source>,
     password: Option<Password>,
     /// Held during a reload, which reads files. So no core may take it.
     loaded: Mutex<Loaded>,
@@ -156,7 +158,7 @@ impl Security {
 impl LiveSecurity {
     /// Loads the first version.
     pub(crate) fn load(
-        source: SecuritySource,
+        source: Box<dyn Source>,
         settings: SecuritySettings,
         password: Option<Password>,
         warnings: &mut Vec<String>,
