@@ -62,7 +62,6 @@ mod sorted;
 mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-mod users;
 mod values;
 
 pub use api::job::{Job, JobDone};
@@ -78,6 +77,7 @@ pub use api::{
 };
 pub use cluster_map::{ClusterMap, MapError, NodeInfo};
 pub use command::glob::matches_name;
+pub use command::users::StoredUsers;
 pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
 pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
@@ -92,4 +92,3 @@ pub use recovery::{Recovery, inspect, salvage};
 pub use reply::{Outcome, Publication, Reply, Slice};
 pub use snapshot::consistency_state::Standing;
 pub use snapshot::section::SectionDraft;
-pub use users::StoredUsers;

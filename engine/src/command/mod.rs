@@ -42,6 +42,7 @@ mod transaction;
 pub(crate) mod transaction_id;
 pub(crate) mod two_phase;
 mod unsupported;
+pub(crate) mod users;
 mod wait;
 
 use coracle_raft::Payload;

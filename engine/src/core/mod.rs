@@ -40,7 +40,7 @@ use crate::core::cluster::moves::Moves;
 use crate::core::cluster::replica_admission::ReplicaAdmission;
 use crate::core::cluster::replicas::Absent;
 use crate::core::cluster::time;
-use crate::core::cluster::users::UserGossip;
+use crate::core::cluster::user_gossip::UserGossip;
 use crate::core::context::{Context, Memos};
 use crate::core::coordinator::Coordinator;
 use crate::core::groups::Groups;

@@ -114,6 +114,45 @@ fn a_starting_node_learns_what_it_has_missed_only_from_a_majority() {
     }
 }
 
+/// The test cluster asserts that no node goes back to an older version.
+#[test]
+fn under_faults_no_acknowledged_change_is_lost_and_all_nodes_agree() {
+    for seed in crate::seeds(4, 100) {
+        let options = ClusterOptions { version: PROTOCOL_V5, seed, ..options() };
+        let (mut cluster, mut acknowledged) = (cluster_of(options, 1), Vec::new());
+        for round in 0..24u8 {
+            let dice = (seed * 24 + u64::from(round)).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+            let (victim, via) = (1 + (dice % 4) as u32, 1 + (dice / 4 % 4) as u32);
+            // A base that is read from a node's copy may be outdated.
+            let base = read(&mut cluster, via).filter(|_| dice & 16 == 0);
+            let base = base.unwrap_or_else(|| cluster.users(via).clone());
+            let bytes = [&base.bytes[..], &[round; 100]].concat().into();
+            let next = StoredUsers { version: base.version + 1, bytes };
+            let command = command::store_users(&next, cluster.wall());
+            let token = submit(&mut cluster, via, command);
+            cluster.run(dice / 32 % 8);
+            if victim == via || dice & 256 == 0 {
+                cluster.isolate(victim);
+            } else {
+                cluster.kill(victim);
+            }
+            acknowledged.extend((cluster.wait(token) == Reply::OK).then_some(round));
+            cluster.run(dice / 512 % 300);
+            cluster.heal();
+            if !cluster.is_up(victim) {
+                cluster.start(victim);
+            }
+        }
+        cluster.wait_for_leaders();
+        cluster.run(500);
+        let last = read(&mut cluster, 1).unwrap();
+        assert!(acknowledged.len() >= 4, "seed {seed}: {acknowledged:?}");
+        assert!(acknowledged.iter().all(|round| last.bytes.contains(round)), "seed {seed}");
+        cluster.replace_disk(2);
+        assert_spread(&mut cluster, &[1, 2, 3, 4], &last);
+    }
+}
+
 /// The keys of users must not count as configurations.
 #[test]
 fn the_controller_removes_a_node_after_users_were_stored() {

@@ -135,6 +135,7 @@ fn export(remote: &Remote, path: Option<&Path>, json: bool) -> Result<(), Fatal>
 fn read(path: &Path) -> Result<AclFile, Fatal> {
     let what = || format!("cannot import {}", path.display());
     let text = read_file(path).map_err(|it| Fatal::usage(what(), it.cause, it.fix))?;
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let is_conf = path.extension().is_some_and(|it| it.eq_ignore_ascii_case("conf"));
     let file = source::read(&text, is_conf).map_err(|error| {
         let odd = text.lines().nth(error.line - 1).and_then(lookalike);

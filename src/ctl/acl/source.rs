@@ -66,9 +66,7 @@ fn text(bytes: Vec<u8>) -> Result<String, String> {
 
 fn left_out(directive: &str) -> Option<&'static str> {
     Some(match directive {
-        "requirepass" => {
-            "`requirepass` is not imported; use ACL SETUSER default resetpass >PASSWORD"
-        }
+        "requirepass" => "`requirepass` is not imported; set it with ACL SETUSER default",
         "aclfile" | "include" => "the file that it names is not read; import that too",
         "acl-pubsub-default" => "it is ignored; a user without a rule for channels has none",
         "rename-command" => "commands keep their names; forbid one with a rule such as -flushall",
@@ -91,7 +89,8 @@ mod tests {
         let forms = [
             format!("\r\n# Ours\r\n  user ann on #{hash} ~größe:* +get\r\nuser bob off"),
             format!(
-                " 9) \"user ann on #{hash} ~gr\\xc3\\xb6\\xc3\\x9fe:* +get\"\n10) \"user bob off\"\n"
+                " 9) \"user ann on #{hash} ~gr\\xc3\\xb6\\xc3\\x9fe:* +get\"\n\
+                 10) \"user bob off\"\n"
             ),
             "# It's ours\nport 1\nUSER ann on \">two words\" '~größe:*' +get\nuser bob off".into(),
         ];

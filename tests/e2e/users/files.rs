@@ -10,7 +10,7 @@ use super::secured::{PASSWORD, PEER_SECRET, Secured, admin, info, login, printed
 use crate::common::client::bulk;
 use crate::common::{CORACLE, Cluster, Options};
 
-const FILE: &str = "user shop on >canary-shop ~shop:* &* +@all -@dangerous +json.get\r\n\
+const FILE: &str = "user shop on >canary-shop ~shop:* &* +@all -@dangerous +json.get\r\
                     user saver on >canary-saver %R~* +@role-backup\r\n";
 
 fn with_users() -> Secured {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
 
 use coracle_engine::Reply;
 
@@ -153,6 +154,35 @@ fn a_node_that_cannot_reach_the_others_is_reported_with_its_older_users() {
     wait_until("the status names it", || {
         secured.succeed("ctl status").contains("node 3 has older users: version 0 of 1")
     });
+}
+
+/// As after going back to a copy of the directory, with the newest `users.json` kept.
+#[test]
+fn changes_go_on_from_a_copy_that_is_newer_than_the_controller_and_of_this_cluster() {
+    let [mut ours, mut other] = [(); 2].map(|()| Secured::start(Options::single()));
+    let (node, earlier) = (&mut ours.cluster.nodes[0], ours.dir.path().join("earlier"));
+    node.terminate();
+    let copied = Command::new("cp").arg("-a").args([&node.data_dir, &earlier]).status();
+    assert!(copied.expect("start cp").success());
+    node.start();
+    for node in [&*node, &other.cluster.nodes[0]] {
+        change(&mut admin(node), "ACL SETUSER ann");
+        change(&mut admin(node), "ACL SETUSER bob");
+    }
+    node.terminate();
+    let path = node.data_dir.join("users.json");
+    fs::copy(&path, earlier.join("users.json")).expect("copy");
+    node.set("--data-dir", &earlier.display().to_string());
+    node.start();
+    change(&mut admin(node), "ACL SETUSER cem");
+    assert_eq!((users(node).len(), info(node, "users_version")), (4, "3".to_owned()));
+
+    let stranger = &mut other.cluster.nodes[0];
+    stranger.terminate();
+    fs::copy(&path, stranger.data_dir.join("users.json")).expect("copy");
+    stranger.start();
+    assert_eq!(stranger.wait_for_exit().code(), Some(3));
+    assert!(stranger.log().contains("it belongs to another cluster"));
 }
 
 #[test]

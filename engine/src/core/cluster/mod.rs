@@ -5,7 +5,7 @@
 //! only states what is desired. The leader of each group changes its members step by step (`moves`,
 //! `steps`), as fast as the receiving cores allow (`replica_admission`). Replicas are created and
 //! deleted on a leader's word, never on that of a configuration (`replicas`). The controller also
-//! stores the users (`users`).
+//! stores the users (`user_gossip`).
 //!
 //! The only durable progress of a move is the group's membership. So a crash needs no cleanup, and
 //! a newer configuration may arrive at any time.
@@ -22,4 +22,5 @@ pub(super) mod replica_admission;
 pub(super) mod replicas;
 mod steps;
 pub(super) mod time;
-pub(super) mod users;
+pub(super) mod user_gossip;
+mod users;

@@ -3,8 +3,8 @@
 //! Not here: storing the result (`clients::user_changes`).
 
 use coracle_acl::{Change, Users, parse_file};
+use coracle_engine::Reply;
 use coracle_engine::command::CommandId;
-use coracle_engine::{FeatureLevel, Reply};
 use coracle_setup::password::PeerSecrets;
 
 use super::replies::{help, number, unknown_sub, wrong_sub_arity};
@@ -59,12 +59,7 @@ impl UserChange {
     }
 
     /// Applies the change to the newest users. `Err` is the reply if it is refused.
-    pub(crate) fn apply(
-        &self,
-        newest: &Users,
-        level: FeatureLevel,
-        secrets: &PeerSecrets,
-    ) -> Result<Changed, Reply> {
+    pub(crate) fn apply(&self, newest: &Users, secrets: &PeerSecrets) -> Result<Changed, Reply> {
         let next = newest.changed(&self.change).map_err(refusal)?;
         let is_deletion = matches!(self.change, Change::DelUser(_));
         let reply = match is_deletion {
@@ -73,12 +68,6 @@ impl UserChange {
         };
         if (is_deletion || newest.version() > 0) && next.iter().eq(newest.iter()) {
             return Ok(Changed { next: None, reply });
-        }
-        if level < FeatureLevel::V5 {
-            return Err(Reply::error(
-                "TRYAGAIN users can be stored once all nodes have started with this version; see \
-                 'coracle ctl status'",
-            ));
         }
         if !secrets.is_separate() {
             return Err(Reply::error(

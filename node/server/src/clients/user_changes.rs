@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use coracle_acl::Users;
 use coracle_engine::command::{self, Command};
-use coracle_engine::{ClientId, Input, ReadMode, Reply, Request, StoredUsers, Token, Via};
+use coracle_engine::{
+    ClientId, FeatureLevel, Input, ReadMode, Reply, Request, StoredUsers, Token, Via,
+};
 use coracle_setup::error_kind::ErrorKind;
 
 use super::context::Context;
@@ -56,6 +58,11 @@ struct Spreading {
 /// Takes a change whose reply is for `token`.
 pub(super) fn begin(token: Token, change: UserChange, context: &mut Context<'_>) {
     let changes = &mut *context.user_changes;
+    if context.core.config().map.level() < FeatureLevel::V5 {
+        let text = "TRYAGAIN users can be stored once all nodes have started with this version; \
+                    see 'coracle ctl status'";
+        return changes.refused.push((token, Reply::error(text)));
+    }
     if changes.queue.len() + changes.spreading.len() >= OPEN_MAX {
         let text = format!("TRYAGAIN {OPEN_MAX} changes of users are under way on this core");
         return changes.refused.push((token, Reply::Error(text)));
@@ -135,8 +142,7 @@ fn apply(answer: &Reply, context: &Context<'_>) -> Result<(u64, Changed), Reply>
         newest = Arc::new(Users::decode(&stored.bytes).map_err(|_| unreadable())?);
     }
     let first = context.user_changes.queue.front().expect("it has sent the read");
-    let level = context.core.config().map.level();
-    Ok((newest.version(), first.change.apply(&newest, level, &context.shared.peer_secrets())?))
+    Ok((newest.version(), first.change.apply(&newest, &context.shared.peer_secrets())?))
 }
 
 fn submit(command: Command, context: &mut Context<'_>) {

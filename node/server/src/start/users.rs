@@ -1,4 +1,4 @@
-//! Loads the node's copy of the users, and saves newer ones. Saving blocks, which no event loop may.
+//! Loads the node's copy of the users, and saves newer ones. Saving blocks, so no core does it.
 
 use coracle_acl::Users;
 use coracle_engine::StoredUsers;

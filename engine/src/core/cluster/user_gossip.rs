@@ -1,0 +1,139 @@
+//! Gossip of users: the controller group stores them, and nodes pass them on.
+//!
+//! As with configurations, the core that would hold the controller does this for its node, and a
+//! version is used and passed on only once the driver has saved it. Versions only rise. A cluster
+//! without users sends no message about them.
+
+use coracle_raft::NodeId;
+
+use crate::command::{Command, USERS_VERSION_KEY, parse_integer, parse_users, read_users};
+use crate::core::cluster::message::{Control, send_control};
+use crate::core::context::Context;
+use crate::request::TaskOutcome;
+use crate::sorted::SortedMap;
+use crate::store::ValueRef;
+use crate::{CoreAddr, FeatureLevel, StoredUsers, WallMillis};
+
+/// The state of the gossip on one core.
+#[derive(Debug, Default)]
+pub(in crate::core) struct UserGossip {
+    /// What the driver has saved, and the node uses.
+    used: StoredUsers,
+    /// A newer version that is not in use yet.
+    learned: Option<StoredUsers>,
+    /// The driver has not been given `learned` in this interval.
+    is_due: bool,
+    /// A read of the controller is not answered yet.
+    is_waiting: bool,
+    /// The driver wants to know `first_read`.
+    is_asked: bool,
+    /// The version that the first successful read has found.
+    first_read: Option<u64>,
+    /// The version that each other node uses, as it said last.
+    used_by: SortedMap<NodeId, u64>,
+}
+
+impl UserGossip {
+    /// Returns a read of the controller; its outcome goes to [`Self::answered`].
+    pub(super) fn tick(&mut self, ctx: &mut Context) -> Option<Command> {
+        if !ctx.is_controller_core() {
+            return None;
+        }
+        if ctx.ticks.is_multiple_of(u64::from(ctx.config.leads_interval_ticks)) {
+            self.used_by.retain(|&node, _| ctx.config.map.node(node).is_some());
+            ctx.peer_cores().into_iter().for_each(|to| self.tell_version(ctx, to));
+            // The driver may have failed to save them.
+            self.is_due = self.learned.is_some();
+        }
+        let is_unanswered = self.is_asked && self.first_read.is_none();
+        let must_read = !self.is_waiting
+            && ctx.config.map.number() > 0
+            && (is_unanswered || version_in_replica(ctx) > Some(self.newest()));
+        self.is_waiting |= must_read;
+        must_read.then(|| read_users(WallMillis(ctx.clocks.own())))
+    }
+
+    /// Takes the answer to the read of [`Self::tick`]. A later tick retries a failure.
+    pub(in crate::core) fn answered(&mut self, outcome: TaskOutcome) {
+        self.is_waiting = false;
+        if let Some(stored) = parse_users(&outcome.into_reply()) {
+            self.first_read.get_or_insert(stored.version);
+            self.learn(stored);
+        }
+    }
+
+    pub(super) fn take_due(&mut self, ctx: &Context) -> Option<StoredUsers> {
+        // Saving the configuration of that level locks out versions that would ignore the users.
+        let may_save = ctx.config.map.level() >= FeatureLevel::V5;
+        (may_save && std::mem::take(&mut self.is_due)).then(|| self.learned.clone())?
+    }
+
+    pub(super) fn on_saved(&mut self, ctx: &mut Context, saved: &StoredUsers) {
+        if saved.version > self.used.version {
+            self.used = saved.clone();
+            self.learned.take_if(|learned| learned.version <= saved.version);
+            ctx.peer_cores().into_iter().for_each(|to| self.tell_version(ctx, to));
+        }
+    }
+
+    pub(super) const fn ask_first_version(&mut self) -> Option<u64> {
+        self.is_asked = true;
+        self.first_read
+    }
+
+    /// The version that a node uses; 0 until another one has said so.
+    pub(super) fn version_of(&self, ctx: &Context, node: NodeId) -> u64 {
+        let told = self.used_by.get(&node).copied().unwrap_or(0);
+        if node == ctx.config.addr.node { self.used.version } else { told }
+    }
+
+    /// Called for a new link to a core.
+    pub(in crate::core) fn linked(&self, ctx: &mut Context, to: CoreAddr) {
+        if to.core == ctx.config.addr.core {
+            self.tell_version(ctx, to);
+        }
+    }
+
+    pub(super) fn on_version(&mut self, ctx: &mut Context, from: CoreAddr, version: u64) {
+        self.used_by.insert(from.node, version);
+        if version < self.used.version {
+            let cluster_id = ctx.config.map.configuration().cluster_id;
+            send_control(ctx, from, &Control::Users { cluster_id, users: self.used.clone() });
+        } else if version > self.newest() {
+            send_control(ctx, from, &Control::UsersVersion { version: self.used.version });
+        }
+    }
+
+    pub(super) fn on_users(&mut self, ctx: &mut Context, cluster_id: u32, users: StoredUsers) {
+        let map = &ctx.config.map;
+        if map.number() > 0 && map.configuration().cluster_id == cluster_id {
+            self.learn(users);
+        } else {
+            ctx.counters.ignored_messages += 1;
+        }
+    }
+
+    fn learn(&mut self, users: StoredUsers) {
+        if users.version > self.newest() {
+            (self.learned, self.is_due) = (Some(users), true);
+        }
+    }
+
+    fn newest(&self) -> u64 {
+        self.learned.as_ref().unwrap_or(&self.used).version
+    }
+
+    fn tell_version(&self, ctx: &mut Context, to: CoreAddr) {
+        if self.used.version > 0 {
+            send_control(ctx, to, &Control::UsersVersion { version: self.used.version });
+        }
+    }
+}
+
+/// The version in this core's replica of the controller. A value this short is kept in the index.
+fn version_in_replica(ctx: &Context) -> Option<u64> {
+    let group = ctx.groups.get(ctx.config.map.controller())?;
+    let item = group.store.buckets()[0].peek(USERS_VERSION_KEY)?;
+    let ValueRef::Memory(digits) = item.value() else { return None };
+    parse_integer(digits)?.try_into().ok()
+}
