@@ -51,6 +51,7 @@ pub(super) fn verify(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Fat
 
 pub(super) fn summary_json(summary: &Summary) -> Value {
     let mut json = json!(summary);
+    json["users"] = json!(summary.users);
     json["time"] = json!(time_text(summary.time_ms));
     json
 }

@@ -32,7 +32,7 @@ pub struct Summary {
     /// Bytes of their names and values.
     pub bytes: u64,
     /// The number of users; 0 if the cluster had stored none.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub users: usize,
     /// Bytes of the objects that it has added to the target.
     pub written_bytes: u64,
@@ -107,6 +107,10 @@ impl Manifest {
         let index = frames.read_all(&self.index)?;
         serde_json::from_slice(&index).map_err(|_| frames.misfit(&self.index, "is no index"))
     }
+}
+
+const fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 fn sha256(json: &RawValue) -> String {
