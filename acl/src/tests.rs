@@ -114,11 +114,17 @@ fn a_user_without_patterns_reaches_no_key() {
 
 #[test]
 fn only_administrators_change_the_cluster() {
-    let lines = ["KV.CONFIG SET x", "KV.LOAD ATTACH 1", "ACL SETUSER x", "ACL DELUSER x"];
+    let lines = [
+        "KV.CONFIG SET x",
+        "KV.LOAD ATTACH 1",
+        "ACL SETUSER x",
+        "ACL DELUSER x",
+        "KV.USERS IMPORT x",
+    ];
     let others = "+@role-application +@role-monitoring +@role-backup";
     for line in lines {
         assert_eq!(verdict(&user("+@role-admin"), line), "ok");
-        for rules in [others, "+@all -@admin", "+@all -@dangerous"] {
+        for rules in [others, "+@read +@write +@keyspace", "+@all -@admin", "+@all -@dangerous"] {
             assert_ne!(verdict(&user(&format!("~* {rules}")), line), "ok", "{rules}: {line}");
         }
     }

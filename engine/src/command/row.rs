@@ -208,11 +208,13 @@ impl Row {
         // `HELP` does nothing of what its command does.
         let acts = !matches!(self.name.as_bytes(), [.., b'|', b'h', b'e', b'l', b'p']);
         let is_admin = acts && (marks.has(Mark::Admin) || marks.has(Mark::AclAdmin));
+        // Otherwise `+@write` would allow a command that writes the users.
+        let is_on_keys = acts && !is_admin;
         let collections = marks.has(Mark::AclCollections);
         Names::of([
             ("@keyspace", matches!(family, Family::Generic | Family::Database) && !collections),
-            ("@read", acts && reads && !matches!(family, Family::Scripting)),
-            ("@write", acts && writes),
+            ("@read", is_on_keys && reads && !matches!(family, Family::Scripting)),
+            ("@write", is_on_keys && writes),
             ("@set", matches!(family, Family::Set) || collections),
             ("@sortedset", matches!(family, Family::SortedSet) || collections),
             ("@list", matches!(family, Family::List) || collections),

@@ -270,7 +270,12 @@ fn client_list_and_kill_ask_all_cores() {
         ),
         (
             "CLIENT KILL ADDR a:1 LADDR b:2 SKIPME no USER default",
-            CoreQuery::Kill(Filter { addr: some("a:1"), laddr: some("b:2"), ..all() }),
+            CoreQuery::Kill(Filter {
+                addr: some("a:1"),
+                laddr: some("b:2"),
+                user: some("default"),
+                ..all()
+            }),
         ),
     ];
     for (line, want) in cases {
