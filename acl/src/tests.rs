@@ -206,8 +206,8 @@ fn the_encoding_stays() {
     let users = with("on >x ~a* %R~b %W~c %R~c &d +@read -get +config|get -debug");
     let hash = "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881";
     let want = format!(
-        "coracle-users 1 1 4 {}\n1 user default on nopass ~* &* +@all\n3 user u on #{hash} ~a* %R~b \
-         ~c resetchannels &d -@all +@read -get +config|get -debug\n",
+        "coracle-users 1 1 4 {}\n1 user default on nopass ~* &* +@all\n3 user u on #{hash} ~a* \
+         %R~b ~c resetchannels &d -@all +@read -get +config|get -debug\n",
         "07".repeat(32)
     );
     assert_eq!(users.encode(), want);

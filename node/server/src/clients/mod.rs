@@ -1,6 +1,7 @@
 //! The client connections of one core: accepting, receiving, sending, backpressure and closing.
 
 mod blocked;
+mod changed_rights;
 mod client_ids;
 mod connection;
 mod context;
