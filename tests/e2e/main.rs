@@ -42,6 +42,7 @@ mod pubsub;
 mod readme;
 mod redis_dumps;
 mod repair;
+mod rights;
 mod salvage;
 mod scripts;
 mod security;

@@ -18,9 +18,8 @@ use std::ops::Range;
 use coracle_engine::Reply;
 use coracle_engine::command::{CommandId, SPECS, Scope, VALUE_BYTES_MAX, lookup};
 use episode::{End, Episode};
-use generate::Generator;
-use redis::Redis;
-pub(crate) use redis::installed_version;
+pub(crate) use generate::Generator;
+pub(crate) use redis::{Redis, installed_version};
 
 use crate::common::client::{Client, text};
 use crate::common::{Cluster, Options, wait_until};

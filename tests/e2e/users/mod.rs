@@ -1,5 +1,5 @@
 //! Users on real clusters.
 
 mod files;
-mod secured;
+pub(crate) mod secured;
 mod stored;

@@ -11,17 +11,17 @@ use crate::common::client::{Client, text};
 use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 
 /// The first password of `default`. All secrets of these tests begin with `canary`.
-pub(super) const PASSWORD: &str = "canary-default";
-pub(super) const PEER_SECRET: &str = "canary-peers-0123456789abcdef";
+pub(crate) const PASSWORD: &str = "canary-default";
+pub(crate) const PEER_SECRET: &str = "canary-peers-0123456789abcdef";
 
-pub(super) struct Secured {
-    pub(super) cluster: Cluster,
+pub(crate) struct Secured {
+    pub(crate) cluster: Cluster,
     /// Holds the secrets, and is the working directory of commands.
-    pub(super) dir: TempDir,
+    pub(crate) dir: TempDir,
 }
 
 impl Secured {
-    pub(super) fn start(options: Options) -> Self {
+    pub(crate) fn start(options: Options) -> Self {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
         let mut flags = vec!["--log=debug".to_owned()];
         for (name, secret) in [("requirepass", PASSWORD), ("peer-secret", PEER_SECRET)] {
@@ -41,7 +41,7 @@ impl Secured {
     }
 
     /// Runs `coracle` against node 1, with the password of `default` unless the line names a user.
-    pub(super) fn run(&self, line: &str, password: &str) -> Output {
+    pub(crate) fn run(&self, line: &str, password: &str) -> Output {
         let mut command = Command::new(CORACLE);
         command.env_clear().current_dir(self.dir.path()).args(line.split(' '));
         command.env("CORACLE_ENDPOINTS", self.cluster.nodes[0].endpoint());
@@ -49,13 +49,13 @@ impl Secured {
     }
 
     /// The output of a command that succeeds as `default`.
-    pub(super) fn succeed(&self, line: &str) -> String {
+    pub(crate) fn succeed(&self, line: &str) -> String {
         let output = self.run(line, PASSWORD);
         assert!(output.status.success(), "{line}: {output:?}");
         printed(&output)
     }
 
-    pub(super) fn assert_logs_have_no_secret(&self, users: &[String]) {
+    pub(crate) fn assert_logs_have_no_secret(&self, users: &[String]) {
         let words = users.iter().flat_map(|line| line.split(' '));
         let secrets: Vec<_> =
             words.filter_map(|it| it.strip_prefix('#')).chain(["canary"]).collect();
@@ -67,13 +67,13 @@ impl Secured {
 }
 
 /// Both streams, with single spaces between their words.
-pub(super) fn printed(output: &Output) -> String {
+pub(crate) fn printed(output: &Output) -> String {
     let both = [&output.stdout[..], b" ", &output.stderr].concat();
     String::from_utf8_lossy(&both).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// The first connection that a node accepts, if the login on it works.
-pub(super) fn login(node: &Node, user: &str, password: &str) -> Option<Client> {
+pub(crate) fn login(node: &Node, user: &str, password: &str) -> Option<Client> {
     let mut client = None;
     wait_until("the node listens", || {
         client = Client::connect(node.ports.plain).ok();
@@ -84,12 +84,12 @@ pub(super) fn login(node: &Node, user: &str, password: &str) -> Option<Client> {
 }
 
 /// A connection with all rights.
-pub(super) fn admin(node: &Node) -> Client {
+pub(crate) fn admin(node: &Node) -> Client {
     login(node, "node", PEER_SECRET).expect("the peer secret admits")
 }
 
 /// The line `coracle_NAME` of `INFO cluster`.
-pub(super) fn info(node: &Node, name: &str) -> String {
+pub(crate) fn info(node: &Node, name: &str) -> String {
     let info =
         login(node, "node", PEER_SECRET).and_then(|mut it| it.call(&["INFO", "cluster"]).ok());
     let (info, label) = (info.map(|it| text(&it)).unwrap_or_default(), format!("coracle_{name}:"));
@@ -97,7 +97,7 @@ pub(super) fn info(node: &Node, name: &str) -> String {
 }
 
 /// `ACL LIST`.
-pub(super) fn users(node: &Node) -> Vec<String> {
+pub(crate) fn users(node: &Node) -> Vec<String> {
     let Reply::Array(lines) = admin(node).run("ACL LIST") else { panic!("no list of users") };
     lines.iter().map(text).collect()
 }
