@@ -67,7 +67,12 @@ impl Client {
         let mut call = Call::new(&shared);
         let greeting = async {
             if options.discover {
-                return call.discover().await;
+                return call.discover().await.map_err(|error| match error {
+                    Error::Rejected(line) if line.starts_with("NOPERM") => Error::Rejected(format!(
+                        "{line}; give the user +kv.config|get, or turn off the option `discover`"
+                    )),
+                    other => other,
+                });
             }
             call.run(&Request::question(&redis::cmd("PING")), None).await.map(drop)
         };

@@ -28,7 +28,11 @@ impl Node {
     pub(crate) fn new(info: ConnectionInfo) -> Arc<Self> {
         let (shared, connecting, idle, failed_at) = Default::default();
         let tcp = info.tcp_settings().clone().set_nodelay(true);
-        Arc::new(Self { info: info.set_tcp_settings(tcp), shared, connecting, idle, failed_at })
+        // A node that refuses the connection sends one error. With `CLIENT SETINFO` in the
+        // greeting, `redis` would wait for more replies, and report only a broken connection.
+        let greeting = info.redis_settings().clone().set_skip_set_lib_name();
+        let info = info.set_tcp_settings(tcp).set_redis_settings(greeting);
+        Arc::new(Self { info, shared, connecting, idle, failed_at })
     }
 
     pub(crate) fn failed_at(&self) -> Option<Instant> {
