@@ -220,6 +220,9 @@ impl<'a> Shards<'a> {
             if !text.starts_with("VIEWLOST") {
                 let fix = match ErrorKind::of(text) {
                     ErrorKind::Moved { .. } => "name the plain port of a node, not that of a core",
+                    _ if text.starts_with("NOPERM") => {
+                        "the user needs the rules +@role-backup %R~*"
+                    }
                     _ => "check that all nodes run this version, with `coracle ctl status`",
                 };
                 return Err(Fatal::failed("the cluster refuses to be read", text, fix).into());

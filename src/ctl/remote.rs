@@ -188,6 +188,11 @@ impl Remote {
             let told = asked.into_iter().map(|(id, it)| (id, it.join().expect("it only asks")));
             told.map(|(id, (answer, condition))| ((id, answer), (id, condition))).unzip()
         });
+        // A node that says so is not down.
+        let mut errors = answers.values().filter_map(|answer| answer.as_ref().err());
+        if let Some(text) = errors.find(|text| text.starts_with("NOPERM")) {
+            return Err(error_reply(text.clone()));
+        }
         let mut cluster = ClusterReport::new(configuration.clone(), answers);
         conditions.retain(|&id, _| cluster.is_up(id));
         cluster.conditions = conditions;
