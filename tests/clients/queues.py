@@ -66,9 +66,10 @@ class Process:
             raise AssertionError(f"{self.name} has logged in {self.log}: {found[0]}")
 
 
-def start(library, role, port, folder, **options):
-    """Starts the `worker` or the `producer` of a library."""
-    url, ledger = f"redis://127.0.0.1:{port}/0", f"{folder}/{library}.ledger"
+def start(library, role, server, folder, **options):
+    """Starts the `worker` or the `producer` of a library. `server` is a URL or a local port."""
+    url = server if "://" in str(server) else f"redis://127.0.0.1:{server}/0"
+    ledger = f"{folder}/{library}.ledger"
     env = os.environ | {"QUEUE_URL": url, "RQ_REDIS_URL": url, "QUEUE_LEDGER": ledger}
     command = (WORKERS if role == "worker" else PRODUCERS)[library]
     log = f"{folder}/{library}-{role}.log"

@@ -45,6 +45,7 @@ mod repair;
 mod rights;
 mod salvage;
 mod scripts;
+mod secure_tools;
 mod security;
 mod status;
 mod tools;

@@ -14,7 +14,7 @@ use crate::cluster::{Cluster, Kind};
 use crate::context::Context;
 use crate::output::say;
 use crate::report::{Outcome, Tally};
-use crate::{environment, process};
+use crate::{environment, process, secure};
 
 /// Longest that one script may take; the longest takes some ten seconds.
 const SCRIPT_LIMIT: Duration = Duration::from_secs(5 * 60);
@@ -29,6 +29,7 @@ pub(crate) fn run(context: &Context) -> Result<Outcome> {
     let mut outcome = run_on(context, Kind::Fixed)?;
     outcome.absorb(run_on(context, Kind::Changing)?);
     outcome.absorb(run_on(context, Kind::Failing)?);
+    outcome.absorb(run_on(context, Kind::Secure)?);
     outcome.absorb(run_queues_under_faults(context)?);
     Ok(outcome)
 }
@@ -101,6 +102,12 @@ fn scripts(context: &Context, kind: Kind) -> Vec<Script> {
     if kind == Kind::Failing {
         return vec![Script { name: "exactly_once.py", program: python, missing: no_python }];
     }
+    if kind == Kind::Secure {
+        return vec![
+            Script { name: "secure.py", program: python, missing: no_python },
+            Script { name: "secure_ioredis.js", program: "node".into(), missing: no_node },
+        ];
+    }
     vec![
         Script { name: "redis_cli.sh", program: "bash".into(), missing: no_tools },
         Script { name: "redis_py.py", program: python.clone(), missing: no_python },
@@ -123,6 +130,9 @@ fn run_script(context: &Context, cluster: &Cluster, script: &Script) -> Result<O
     command
         .env("CORACLE_PLAIN_PORTS", words(&cluster.plain_ports()))
         .env("CORACLE_CORE_PORTS", words(cluster.core_ports()));
+    if let Some(ca) = Some(cluster.dir().join("ca.crt")).filter(|ca| ca.exists()) {
+        command.env("CORACLE_CACERT", ca).env("SHOP_PASSWORD", secure::SHOP_PASSWORD);
+    }
     process::run_counted(&mut command, SCRIPT_LIMIT)
 }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::context::{Context, read};
-use crate::process;
+use crate::{process, secure};
 
 const FOUNDER_COUNT: usize = 3;
 
@@ -30,6 +30,8 @@ pub(crate) enum Kind {
     Changing,
     /// Three nodes, which scripts may kill.
     Failing,
+    /// Three nodes that require TLS, and have a user with limited rights.
+    Secure,
 }
 
 /// How long the nodes may take to elect leaders for every group.
@@ -65,6 +67,9 @@ impl Cluster {
             fs::remove_dir_all(&dir).with_context(|| format!("cannot empty {}", dir.display()))?;
         }
         fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        if kind == Kind::Secure {
+            secure::make_files(context, &dir)?;
+        }
         let cpus: Vec<u16> = allowed_cpus()?.into_iter().take(2).collect();
         let cores = cpus.len();
         let ports = free_ports(FOUNDER_COUNT + usize::from(kind == Kind::Changing), cores)?;
@@ -77,7 +82,10 @@ impl Cluster {
             let node = Node::start(context, &binary, &cluster.dir, number, &config, &ports)?;
             cluster.nodes.push(node);
         }
-        cluster.wait_until_ready()?;
+        match kind {
+            Kind::Secure => secure::make_user(context, &cluster.dir, ports[0].plain)?,
+            _ => cluster.wait_until_ready()?,
+        }
         Ok(cluster)
     }
 
@@ -257,6 +265,9 @@ fn config(kind: Kind, number: usize, dir: &Path, cpus: &[u16], ports: &[Ports]) 
     if !listed.contains(&number) {
         text.push_str(&format!("join = [\"127.0.0.1:{}\"]\n", ports[0].plain));
         listed = number..=number;
+    }
+    if kind == Kind::Secure {
+        text.push_str(&secure::settings(dir));
     }
     for id in listed {
         let Ports { plain, core, peer } = ports[id - 1];

@@ -20,6 +20,7 @@ mod process;
 mod report;
 mod rust_tests;
 mod schedule;
+mod secure;
 mod simulator;
 mod steps;
 
