@@ -38,15 +38,6 @@ impl CurrentUsers {
         self.generation.fetch_add(1, Ordering::Release);
     }
 
-    /// Follows a change of `requirepass_file`, unless users are stored.
-    pub(crate) fn follow_password(&self, password: Option<&Password>) {
-        let mut current = self.lock();
-        if current.version() == 0 {
-            *current = Arc::new(unstored(password));
-            self.generation.fetch_add(1, Ordering::Release);
-        }
-    }
-
     fn lock(&self) -> MutexGuard<'_, Arc<Users>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
