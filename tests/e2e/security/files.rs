@@ -93,6 +93,8 @@ fn keys_and_chains_of_openssl_are_accepted() {
     }
 }
 
+type Spoil<'a> = &'a dyn Fn(&Site);
+
 #[test]
 fn files_that_do_not_fit_are_explained() {
     let (day, now) = (Duration::from_hours(24), SystemTime::now());
@@ -103,7 +105,7 @@ fn files_that_do_not_fit_are_explained() {
     let cut = |site: &Site, name: &str| {
         site.write(name, &fs::read(site.path(name)).expect("read")[..150]);
     };
-    let cases: &[(&dyn Fn(&Site), &str)] = &[
+    let cases: &[(Spoil<'_>, &str)] = &[
         (&|it| it.write("node.key", node_certificate(&it.ca).key), "belongs to no certificate in"),
         (&|it| valid(it, now - 2 * day, now - day), "its certificate expired at 20"),
         (&|it| valid(it, now + day, now + 2 * day), "is valid only from 20"),
