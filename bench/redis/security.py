@@ -1,7 +1,10 @@
 #!/usr/bin/env python3
 """What TLS and key patterns cost, and what a storm of handshakes does to a cluster.
 
-Each comparison takes turns on one cluster. docs/operations/security.md explains the results.
+Each comparison takes turns on one cluster. `storm` needs the program `handshakes` beside the
+build: cargo build --profile dist --workspace --bin coracle --bin handshakes
+
+docs/operations/security.md explains the results.
 """
 
 import argparse
@@ -9,15 +12,12 @@ import json
 import os
 import shutil
 import signal
-import socket
-import ssl
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -32,7 +32,6 @@ LOADS = [(command, size) for size in [100, 4096] for command in ["set", "get"]]
 TLS = "--cacert certs/ca.crt"
 HANDSHAKES_PER_SECOND = 1000
 STORM_SECONDS = 20
-STORM_PROCESSES = 8
 
 Turn = Callable[[], Sample]
 
@@ -158,21 +157,8 @@ def compare_builds(bench: Bench, clusters: list[Cluster], load: str) -> None:
     bench.compare(f"off, {load}", lambda: bench.load(old, load), lambda: bench.load(new, load))
 
 
-def shake_hands(port: int, ca_file: Path) -> int:
-    """Connects at its share of the rate, each time for one `PING`. Returns how often."""
-    context, began, count = ssl.create_default_context(cafile=ca_file), time.monotonic(), 0
-    while (elapsed := time.monotonic() - began) < STORM_SECONDS:
-        time.sleep(max(0, count * STORM_PROCESSES / HANDSHAKES_PER_SECOND - elapsed))
-        plain = socket.create_connection(("127.0.0.1", port))
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        with context.wrap_socket(plain, server_hostname="127.0.0.1") as connection:
-            connection.sendall(b"PING\r\n")
-            count += connection.recv(16) == b"+PONG\r\n"
-    return count
-
-
 def storm(bench: Bench) -> None:
-    with bench.machine() as machine, ProcessPoolExecutor(STORM_PROCESSES) as pool:
+    with bench.machine() as machine:
         cluster = machine.coracle(bench.program, 3)
         for peers in ["accept", "dial"]:
             bench.secure(machine, cluster, peers)
@@ -184,11 +170,13 @@ def storm(bench: Bench) -> None:
         load = f"{TLS} --rate 2000 --value-size 100"
         long = Bench(bench.program, None, bench.folder, bench.port, 1, STORM_SECONDS)
         calm, before = long.load(cluster, load), leaders()
-        ca_files = [bench.folder / "certs/ca.crt"] * STORM_PROCESSES
-        counts = pool.map(shake_hands, [cluster.port] * STORM_PROCESSES, ca_files)
-        stormy = long.load(cluster, load)
+        numbers = [str(it) for it in [cluster.port, HANDSHAKES_PER_SECOND, STORM_SECONDS]]
+        command = [Path(bench.program).with_name("handshakes"), "certs/ca.crt", *numbers]
+        with subprocess.Popen(command, cwd=bench.folder, stdout=subprocess.PIPE) as clients:
+            stormy = long.load(cluster, load)
+            count = int(clients.communicate()[0])
         print(
-            f"{sum(counts) / STORM_SECONDS:.0f} handshakes/s: {leaders() - before} new leaders;"
+            f"{count / STORM_SECONDS:.0f} handshakes/s: {leaders() - before} new leaders;"
             f" P99 of writes {stormy.p99_ms:.1f} ms, before {calm.p99_ms:.1f} ms",
             flush=True,
         )

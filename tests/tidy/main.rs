@@ -44,7 +44,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("loadgen", &["ring", "engine", "net", "text", "tls", "dial"]),
     ("sim", &["raft", "control", "rdb", "engine", "wal", "driver", "net", "text"]),
-    ("bench", &["raft", "ring", "engine", "wal", "net"]),
+    ("bench", &["raft", "ring", "engine", "wal", "net", "tls"]),
     ("xtask", &[]),
     (
         ".",

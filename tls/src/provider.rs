@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::cipher_suite;
+use rustls::crypto::ring::{cipher_suite, kx_group};
 
 /// The algorithms, with the cipher suites in order of preference.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
@@ -21,9 +21,12 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
             cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
             cipher_suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
         ];
+        // The default prefers P-384, which takes ten times as long, and for most clients another
+        // round trip.
+        let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
         #[allow(deprecated, reason = "no post-quantum algorithms, but those need AWS-LC")]
         let all = rustls::crypto::ring::default_provider();
-        Arc::new(CryptoProvider { cipher_suites, ..all })
+        Arc::new(CryptoProvider { cipher_suites, kx_groups, ..all })
     });
     Arc::clone(&PROVIDER)
 }

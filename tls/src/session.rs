@@ -1,6 +1,6 @@
 //! One TLS connection as a codec: records in, plain text out, and the reverse.
 
-use std::io::{self, BufRead as _, Write as _};
+use std::io::{self, BufRead as _, IoSlice, Write};
 
 use rustls::Connection;
 
@@ -8,6 +8,10 @@ use crate::explain::explain;
 
 /// Plain text that is encrypted at once: a few records, so that they are copied while still cached.
 const PIECE_BYTES: usize = 64 << 10;
+/// Longest single copy. For longer ones glibc uses `rep movsb`, which on AMD's processors is many
+/// times slower if the target is a few bytes further into its page than the source. The header of a
+/// record shifts it by just that much.
+const COPY_BYTES: usize = 2 << 10;
 
 /// The state of a TLS connection. It keeps no plain text between calls, except what is written
 /// before the handshake has ended.
@@ -51,7 +55,7 @@ impl Session {
             while plain.len() < end {
                 let piece = reader.fill_buf()?;
                 let length = piece.len();
-                plain.extend_from_slice(piece);
+                append(plain, piece);
                 reader.consume(length);
             }
             if records.is_empty() || state.peer_has_closed() {
@@ -64,9 +68,13 @@ impl Session {
     /// Appends `plain`, encrypted, to `records`. Each call ends a record.
     pub fn encrypt(&mut self, plain: &[u8], records: &mut Vec<u8>) {
         for piece in plain.chunks(PIECE_BYTES) {
+            let mut slices = [IoSlice::new(&[]); PIECE_BYTES / COPY_BYTES];
+            let parts = piece.chunks(COPY_BYTES);
+            let count = parts.len();
+            slices.iter_mut().zip(parts).for_each(|(slice, part)| *slice = IoSlice::new(part));
             // This fails only when the keys of TLS 1.2 are used up. The notice that ends the
             // connection is then among the records.
-            let _ = self.0.writer().write_all(piece);
+            let _ = self.0.writer().write_vectored(&slices[..count]);
             self.take_records(records);
         }
     }
@@ -80,7 +88,26 @@ impl Session {
     /// Appends what TLS itself has to send: handshake messages and alerts.
     pub fn take_records(&mut self, records: &mut Vec<u8>) {
         while self.0.wants_write() {
-            self.0.write_tls(records).expect("a vector takes all bytes");
+            self.0.write_tls(&mut Appender(records)).expect("a vector takes all bytes");
         }
     }
+}
+
+/// Writes by [`append`].
+struct Appender<'a>(&'a mut Vec<u8>);
+
+impl Write for Appender<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        append(self.0, bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn append(target: &mut Vec<u8>, bytes: &[u8]) {
+    target.reserve(bytes.len());
+    bytes.chunks(COPY_BYTES).for_each(|part| target.extend_from_slice(part));
 }
