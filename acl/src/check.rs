@@ -86,6 +86,9 @@ impl User {
                 channel(names.into_iter().find(|it| !self.has_channel_pattern(it)))
             }
             Reach::Once => self.check_once(args),
+            Reach::Users => {
+                self.check_command(lookup(b"acl").expect("the table has it"), &[b"acl", b"setuser"])
+            }
             _ => Ok(()),
         }
     }

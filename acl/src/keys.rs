@@ -27,6 +27,8 @@ pub(crate) enum Reach {
     ChannelPatterns,
     /// Whatever the command inside it reaches.
     Once,
+    /// The users. Rules that were written for Redis cannot forbid it by its own name.
+    Users,
 }
 
 /// By [`CommandId`].
@@ -39,6 +41,7 @@ fn reach(spec: &Spec) -> Reach {
     match spec.id {
         Set | Put | BitField => Reach::Options,
         KvOnce => Reach::Once,
+        KvUsers => Reach::Users,
         KvBackup => Reach::AllKeys(Rights::Read),
         Publish | SPublish => Reach::Channels(1),
         Subscribe | SSubscribe => Reach::Channels(usize::MAX),

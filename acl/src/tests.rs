@@ -185,6 +185,13 @@ fn wrong_rules_are_named_unless_they_may_be_secret() {
 }
 
 #[test]
+fn who_may_not_set_users_may_not_import_them() {
+    let spec = coracle_engine::command::lookup(b"kv.users").unwrap();
+    let may_import = |rules| user(rules).check(spec, &[b"kv.users", b"import", b""]).is_ok();
+    assert_eq!(["+@all", "+@all -acl", "+@all -kv.users"].map(may_import), [true, false, false]);
+}
+
+#[test]
 fn an_id_is_never_used_again() {
     let first = with("on");
     let id = |users: &Users| users.find(b"u").unwrap().id();

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use coracle_acl::{DEFAULT_USER, User, parse_file};
 use coracle_engine::Reply;
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,13 @@ impl SavedUsers {
     /// How many they are.
     pub fn count(&self) -> usize {
         self.0.lines().count()
+    }
+
+    /// Whether `default` needs no password among them, so that anybody can connect.
+    pub fn are_open(&self) -> bool {
+        let is_open = |user: &User| user.is_on() && user.takes_any_password();
+        let users = parse_file(&self.0).map(|file| file.users).unwrap_or_default();
+        users.iter().any(|user| user.name() == DEFAULT_USER && is_open(user))
     }
 
     /// Checks that [`Self::store`] would work now, and changes nothing.

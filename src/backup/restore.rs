@@ -117,8 +117,10 @@ fn restore_users(backup: &Backup<'_>, cluster: &Cluster, common: &Common) -> Res
 }
 
 fn users_line(users: &SavedUsers) -> String {
+    let warning =
+        if users.are_open() { ", which now admits anybody without a password" } else { "" };
     line(&format!(
-        "restored {}; passwords and rights are those of the backup, also for `default`",
+        "restored {}; passwords and rights are those of the backup, also for `default`{warning}",
         counted(users.count(), "user")
     ))
 }

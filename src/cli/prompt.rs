@@ -195,8 +195,11 @@ fn interactive(shell: &mut dyn Shell) -> Result<bool, Fatal> {
 /// Whether a line may hold a password, which belongs into no file.
 fn has_password(line: &str) -> bool {
     let mut words = line.split(|c: char| !c.is_ascii_alphanumeric());
-    let is_secret = |word: &str| ["auth", "setuser"].iter().any(|it| word.eq_ignore_ascii_case(it));
-    words.any(is_secret) || line.split_once("://").is_some_and(|(_, rest)| rest.contains('@'))
+    let commands = ["auth", "setuser", "requirepass", "masterauth"];
+    let is_secret = |word: &str| commands.iter().any(|it| word.eq_ignore_ascii_case(it));
+    words.any(is_secret)
+        || line.to_ascii_lowercase().contains("kv.users")
+        || line.split_once("://").is_some_and(|(_, rest)| rest.contains('@'))
 }
 
 /// `$XDG_STATE_HOME/coracle/history`; its directory is made, readable by its owner only.
@@ -268,7 +271,8 @@ mod tests {
             assert!(has_password(line), "{line}");
         }
         assert!(has_password("ACL SETUSER a >b") && has_password("status -u redis://a:b@c"));
-        assert!(!has_password("set author x"));
+        assert!(has_password("KV.USERS IMPORT x") && has_password("config set requirepass x"));
+        assert!(!has_password("set author x") && !has_password("smembers users"));
     }
 
     /// Names complete in the case they are typed in.

@@ -69,6 +69,7 @@ fn import(remote: &Remote, args: &ImportArgs, json: bool) -> Result<(), Fatal> {
         }
         None => {}
     }
+    warnings.extend(users.iter().filter_map(unintended_rights));
     // The passwords of the file stay on this machine.
     let hashed: String = users.iter().map(|user| user.to_line() + "\n").collect();
     let subcommand: &[u8] = if args.plan { b"CHECK" } else { b"IMPORT" };
@@ -184,4 +185,17 @@ fn danger(old: &BTreeMap<&str, &User>, new: &BTreeMap<&str, &User>) -> Option<&'
     let kept = old.values().filter(|user| !new.contains_key(user.name()));
     (!kept.chain(new.values()).any(is_administrator))
         .then_some("afterwards no user could run ACL SETUSER, except `node` with the peer secret")
+}
+
+/// Rules for Redis that forbid commands one by one cannot have meant to allow those of Coracle.
+fn unintended_rights(user: &User) -> Option<String> {
+    let may = |name: &[u8], subcommand: &[u8]| {
+        user.check(command::lookup(name).expect("the table has it"), &[name, subcommand]).is_ok()
+    };
+    (may(b"kv.config", b"set") && !may(b"acl", b"setuser")).then(|| {
+        format!(
+            "user {} may remove nodes with KV.CONFIG SET; add -@admin to forbid it",
+            user.name()
+        )
+    })
 }

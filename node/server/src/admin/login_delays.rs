@@ -34,8 +34,10 @@ struct Failures {
 impl Failures {
     fn count(&self, now: WallMillis) -> usize {
         let count = self.until.0.saturating_sub(now.0).div_ceil(FORGIVE_MS) as usize;
-        // More than that is possible only if the clock was set back.
-        if count > FREE_FAILURES + DELAYS_MS.len() { 0 } else { count }
+        let most = FREE_FAILURES + DELAYS_MS.len();
+        // The time of one core may be a little behind that of another. Far more is possible only if
+        // the clock was set back.
+        if count > 2 * most { 0 } else { count.min(most) }
     }
 }
 
@@ -110,6 +112,7 @@ mod tests {
             [9_999, 10_000, 49_999, 50_000].map(|ms| delay_ms(NOW.0 + ms)),
             [1000, 800, 100, 0]
         );
+        assert_eq!(delay_ms(NOW.0 - 1), 1000, "a core whose turn began earlier");
         assert_eq!(delay_ms(0), 0, "a clock that was set back");
     }
 

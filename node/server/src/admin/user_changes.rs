@@ -2,9 +2,9 @@
 //!
 //! Not here: storing the result (`clients::user_changes`).
 
-use coracle_acl::{Change, Users, parse_file};
+use coracle_acl::{Change, User, Users, parse_file};
 use coracle_engine::Reply;
-use coracle_engine::command::CommandId;
+use coracle_engine::command::{CommandId, lookup};
 use coracle_setup::password::PeerSecrets;
 
 use super::replies::{help, number, unknown_sub, wrong_sub_arity};
@@ -58,6 +58,28 @@ impl UserChange {
         Some(change.map(|change| Self { change, is_check: name == b"check" }))
     }
 
+    /// Checks that the newest users would have let `sender` log in and make the change. A node that
+    /// was cut off goes by older ones, and there a deleted user could otherwise create itself anew.
+    pub(crate) fn check_sender(&self, sender: &User, newest: &Users) -> Result<(), Reply> {
+        let subcommand: &[u8] =
+            if matches!(self.change, Change::DelUser(_)) { b"deluser" } else { b"setuser" };
+        let acl = lookup(b"acl").expect("the table has it");
+        let keeps_logins = |now: &User| {
+            let has_passwords = !sender.takes_any_password()
+                && sender.passwords().iter().all(|it| now.passwords().contains(it));
+            (now.is_on() || !sender.is_on()) && (now.takes_any_password() || has_passwords)
+        };
+        match newest.find_id(sender.id()) {
+            Some(now) if keeps_logins(now) && now.check(acl, &[b"acl", subcommand]).is_ok() => {
+                Ok(())
+            }
+            _ => Err(Reply::error(
+                "TRYAGAIN users are unchanged: the user of this connection has just lost a \
+                 password or the right to change users",
+            )),
+        }
+    }
+
     /// Applies the change to the newest users. `Err` is the reply if it is refused.
     pub(crate) fn apply(&self, newest: &Users, secrets: &PeerSecrets) -> Result<Changed, Reply> {
         let next = newest.changed(&self.change).map_err(refusal)?;
@@ -97,4 +119,37 @@ fn import(file: &[u8]) -> Result<Change, Reply> {
 
 fn refusal(error: impl std::fmt::Display) -> Reply {
     Reply::Error(format!("ERR {error}").replace(char::is_control, " "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(line: &str) -> UserChange {
+        let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        UserChange::parse(CommandId::Acl, &args).expect("a change").expect("valid")
+    }
+
+    /// A node that has missed a change has admitted and authorized the sender by older users.
+    #[test]
+    fn a_sender_that_has_lost_its_rights_changes_nothing() {
+        let after = |users: &Users, line| users.changed(&parsed(line).change).expect(line);
+        let old = after(&Users::unstored(&[], [0; 32]), "SETUSER ops on >a +@all");
+        let cases = [
+            ("ops", "SETUSER ops >b -get", true),
+            ("ops", "SETUSER ops nopass", true),
+            ("ops", "DELUSER ops", false),
+            ("ops", "SETUSER ops off", false),
+            ("ops", "SETUSER ops >b <a", false),
+            ("ops", "SETUSER ops -acl|setuser", false),
+            ("default", "SETUSER default >a", false),
+            ("default", "DELUSER ops", true),
+            ("node", "SETUSER default off", true),
+        ];
+        for (name, missed, is_allowed) in cases {
+            let sender = old.find(name.as_bytes()).expect(name);
+            let checked = parsed("SETUSER ops on +@all").check_sender(sender, &after(&old, missed));
+            assert_eq!(checked.is_ok(), is_allowed, "{name}: {missed}");
+        }
+    }
 }

@@ -246,7 +246,8 @@ fn execute_keyless(
             context.core.handle(Input::Request(request));
         }
         Outcome::UserChange(change) => {
-            user_changes::begin(connection.expect_exclusive(), change, context);
+            let sender = connection.state.user.user().cloned().expect("it was authorized");
+            user_changes::begin(connection.expect_exclusive(), change, sender, context);
         }
         Outcome::CoreQuery(query) => {
             let token = connection.expect_exclusive();

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_acl::Users;
+use coracle_acl::{User, Users};
 use coracle_engine::command::{self, Command};
 use coracle_engine::{
     ClientId, FeatureLevel, Input, ReadMode, Reply, Request, StoredUsers, Token, Via,
@@ -44,6 +44,8 @@ pub(crate) struct UserChanges {
 struct Queued {
     token: Token,
     change: UserChange,
+    /// Its user, as this node knew it then.
+    sender: Arc<User>,
     deadline: Instant,
 }
 
@@ -56,7 +58,12 @@ struct Spreading {
 }
 
 /// Takes a change whose reply is for `token`.
-pub(super) fn begin(token: Token, change: UserChange, context: &mut Context<'_>) {
+pub(super) fn begin(
+    token: Token,
+    change: UserChange,
+    sender: Arc<User>,
+    context: &mut Context<'_>,
+) {
     let changes = &mut *context.user_changes;
     if context.core.config().map.level() < FeatureLevel::V5 {
         let text = "TRYAGAIN users can be stored once all nodes have started with this version; \
@@ -67,7 +74,7 @@ pub(super) fn begin(token: Token, change: UserChange, context: &mut Context<'_>)
         let text = format!("TRYAGAIN {OPEN_MAX} changes of users are under way on this core");
         return changes.refused.push((token, Reply::Error(text)));
     }
-    changes.queue.push_back(Queued { token, change, deadline: Instant::now() + RETRY_MAX });
+    changes.queue.push_back(Queued { token, change, sender, deadline: Instant::now() + RETRY_MAX });
     if changes.queue.len() == 1 {
         attempt(context);
     }
@@ -142,6 +149,7 @@ fn apply(answer: &Reply, context: &Context<'_>) -> Result<(u64, Changed), Reply>
         newest = Arc::new(Users::decode(&stored.bytes).map_err(|_| unreadable())?);
     }
     let first = context.user_changes.queue.front().expect("it has sent the read");
+    first.change.check_sender(&first.sender, &newest)?;
     Ok((newest.version(), first.change.apply(&newest, &context.shared.peer_secrets())?))
 }
 
