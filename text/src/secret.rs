@@ -21,14 +21,14 @@ pub fn read_secret(path: &Path) -> Result<Vec<u8>, Unusable> {
     Ok(line.to_vec())
 }
 
-/// Reads a secret from each line of a file that is not blank, without the blanks around it.
+/// Reads a secret from each line of a file that is not blank.
 ///
 /// # Errors
 /// The file cannot be read, or others have needless access to it.
 pub fn read_secrets(path: &Path) -> Result<Vec<Vec<u8>>, Unusable> {
     let text = read_private(path)?;
-    let lines = text.split(is_line_end).map(<[u8]>::trim_ascii);
-    Ok(lines.filter(|line| !line.is_empty()).map(<[u8]>::to_vec).collect())
+    let lines = text.split(is_line_end).filter(|line| !line.trim_ascii().is_empty());
+    Ok(lines.map(<[u8]>::to_vec).collect())
 }
 
 const fn is_line_end(byte: &u8) -> bool {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerifier as _};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ClientHello;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::version::TLS13;
 use rustls::{
@@ -27,6 +28,9 @@ use crate::stream::Stream;
 /// The default of the name that the certificate of every node has beside those of its machine.
 /// Names under `.internal` are reserved for private use, so no public authority issues it.
 pub const PEER_NAME: &str = "node.coracle.internal";
+
+/// The application protocol (ALPN) that a node offers, so that a client port knows it for one.
+const PROTOCOL: &[u8] = b"coracle-node";
 
 /// Both sides of the handshakes between nodes.
 #[derive(Clone, Debug)]
@@ -67,9 +71,11 @@ impl Peers {
             let (cause, fix) = cause_and_fix(&error);
             unfit(&cause, fix)
         })?;
+        let mut connector = Connector::with_versions(authorities, Some(identity), &[&TLS13]);
+        Arc::make_mut(&mut connector.0).alpn_protocols = vec![PROTOCOL.to_vec()];
         Ok(Self {
             acceptor: Acceptor::with_verifier(identity, verifier.clone(), &[&TLS13]),
-            connector: Connector::with_versions(authorities, Some(identity), &[&TLS13]),
+            connector,
             verifier,
         })
     }
@@ -101,9 +107,9 @@ impl Peers {
         Stream::shake_hands(socket, Session::new(connection))
     }
 
-    /// Whether a client that asks for this server name (SNI) claims to be a node.
-    pub fn is_named(&self, name: &str) -> bool {
-        self.verifier.name.to_str().eq_ignore_ascii_case(name)
+    /// Whether the other side claims to be a node.
+    pub fn is_claimed(hello: &ClientHello<'_>) -> bool {
+        hello.alpn().is_some_and(|mut offered| offered.any(|it| it == PROTOCOL))
     }
 
     /// Whether the other end of an established connection would be accepted now.

@@ -57,7 +57,7 @@ impl PeerSecrets {
         let is_known_to_clients =
             |line: &Vec<u8>| line == Self::NONE || password.is_some_and(|it| it.matches(line));
         let key = |line: &Vec<u8>| match line.as_slice() {
-            Self::NONE => PeerKey::default(),
+            Self::NONE if password.is_none() => PeerKey::default(),
             secret => PeerKey::of(secret),
         };
         Self {

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, SystemTime};
 
 use coracle_engine::Reply;
+use coracle_tls::PEER_NAME;
 use coracle_tls::issue::{Authority, Validity};
 
 use super::{Login, PASSWORD, Site, info, reload};
@@ -43,7 +44,7 @@ fn long_values_and_deep_pipelines_pass_between_clients_and_nodes() {
 
 /// They are decrypted on another thread, and no further bytes wake the connection.
 fn commands_may_come_with_the_handshake(login: &Login, node: &Node) {
-    let mut session = login.tls.as_ref().expect("TLS").session("127.0.0.1").expect("a name");
+    let mut session = login.tls.as_ref().expect("TLS").session(PEER_NAME).expect("a name");
     let mut socket = http::connect(node.ports.plain).expect("connect");
     let (mut records, mut plain, mut piece) = (Vec::new(), Vec::new(), [0; 4096]);
     // It is kept until the handshake ends, and then sent with its last message.

@@ -121,6 +121,7 @@ fn files_that_do_not_fit_are_explained() {
         (&|it| it.configure("tls.clients = 'required'"), "`tls.cert_file` is not set"),
         (&|it| it.configure_tls("client = 'off'"), "did you mean `clients`"),
         (&|it| it.write("secret", "a\nb\nc\n"), "it has 3 lines"),
+        (&|it| it.write("secret", "new\nnone\n"), "admits anybody as a node"),
         (&|it| it.write("secret", "\n"), "it has 0 lines"),
     ];
     for (spoil, cause) in cases {

@@ -8,6 +8,7 @@ use coracle_engine::Reply;
 use coracle_tls::PEER_NAME;
 use coracle_tls::issue::{Authority, Validity};
 
+use super::recorder::Recorder;
 use super::{FILES, Login, Site, assert_no_secret_is_logged, info, node_certificate, reload};
 use crate::common::{Cluster, Options, PATIENCE, wait_until};
 
@@ -15,7 +16,7 @@ const REQUIRED: &str = "clients = 'optional'\npeers = 'required'";
 
 /// Starts a node that joins with the files of `own`, and returns its last words.
 fn refusal_to_join(cluster: &mut Cluster, own: &Site) -> String {
-    let node = &mut cluster.nodes[3];
+    let node = cluster.nodes.last_mut().expect("a node was added");
     let logged = node.log().len();
     node.set("--config", &own.config());
     node.start();
@@ -113,8 +114,15 @@ fn a_node_joins_through_ports_that_require_tls() {
     let site = Site::new();
     site.configure_tls("clients = 'required'\nclient_certificates = 'required'");
     let (mut cluster, login) = (site.prepare(Options::single()), site.login(Some("node")));
+    let recorder = Recorder::before(&mut cluster);
     login.start(&mut cluster);
-    let index = cluster.add_node();
+    let (index, forgetful) = (cluster.add_node(), Site::new());
+    let through_recorder = Recorder::address(&cluster.nodes[0]).to_string();
+    cluster.nodes[index].set("--join", &through_recorder);
+    forgetful.configure("peer_secret_file = 'DIR/secret'");
+    assert!(refusal_to_join(&mut cluster, &forgetful).contains("requires TLS"));
+    assert_eq!(recorder.take()[0].canaries, 0, "it has sent its secret in plain text");
+    cluster.nodes[index].set("--config", &site.config());
     cluster.nodes[index].start();
     login.wait_until_healthy(&cluster.nodes[index]);
 }

@@ -65,6 +65,11 @@ impl InLink {
         self.tls.as_mut().map(|tls| tls.encrypt(&bytes)).unwrap_or(bytes)
     }
 
+    /// Whether the link waits for the handover of an older one from this core.
+    pub(super) fn succeeds(&self, from: CoreAddr) -> bool {
+        self.is_successor && matches!(&self.stage, Stage::Waiting(hello) if hello.from == from)
+    }
+
     /// Whether the peer waits to be admitted.
     pub(super) const fn is_waiting(&self) -> bool {
         matches!(self.stage, Stage::Waiting(_))

@@ -163,6 +163,10 @@ impl Peers {
                 // The stage was taken, so the engine does not hear of a loss.
                 (Stage::Admitted(from), Incoming::Handover) => {
                     self.close_inbound(index, context);
+                    let successors = self.in_links.iter_mut().flatten();
+                    successors
+                        .filter(|it| it.succeeds(from))
+                        .for_each(|it| it.is_successor = false);
                     return self.retry_waiting(|waiting| waiting == from, context);
                 }
                 (stage @ Stage::Proven(_), Incoming::Handover) => {
@@ -334,14 +338,16 @@ impl Peers {
             return Ok(());
         }
         let (greets, start) = (hello.version >= PROTOCOL_GREETS, hello.incarnations.last());
-        let is_open = |link: &InLink| link.from() == Some(from);
-        let has_to_wait = link.is_successor && self.in_links.iter().flatten().any(is_open);
+        let is_successor = link.is_successor;
+        let has_older = self.in_links.iter().flatten().any(|link| link.from() == Some(from));
         match self.known_starts.check(self.map.configuration(), node, &hello.incarnations) {
             // The admission makes the peer end its older link, and this one is read after that.
-            Ok(Verdict::Known) if has_to_wait => {
+            Ok(Verdict::Known) if is_successor && has_older => {
                 context.ring.pause_receive(socket);
                 self.answer_admission(index, context);
             }
+            // The older link broke. The peer would take that for the end of its handover.
+            Ok(Verdict::Known) if is_successor => self.close_inbound(index, context),
             Ok(Verdict::Known) => {
                 // The end of an older link must not be taken for the end of this one.
                 for older in 0..self.in_links.len() {
@@ -489,9 +495,7 @@ impl Peers {
         };
         context.core.handle(Input::PeerLost(from));
         // It would wait for a handover in vain, and the peer has to learn of the loss too.
-        let succeeds = |link: &mut InLink| {
-            link.is_successor && matches!(&link.stage, Stage::Waiting(hello) if hello.from == from)
-        };
+        let succeeds = |link: &mut InLink| link.succeeds(from);
         for successor in self.in_links.iter_mut().filter_map(|link| link.take_if(succeeds)) {
             context.ring.close(successor.socket);
         }

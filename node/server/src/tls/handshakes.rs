@@ -215,8 +215,8 @@ async fn accept(
     }
     let mut start = LazyConfigAcceptor::new(Default::default(), stream).await?;
     // A node that joins or announces itself is a client, with the certificate of a node.
-    let name = start.client_hello().server_name().map(str::to_owned).unwrap_or_default();
-    let peers = security.for_peers.as_ref().filter(|it| port == Port::Peers || it.is_named(&name));
+    let is_node = port == Port::Peers || Peers::is_claimed(&start.client_hello());
+    let peers = security.for_peers.as_ref().filter(|_| is_node);
     let Some(acceptor) = peers.map(Peers::acceptor).or(security.for_clients.as_ref()) else {
         let (answer, cause) = (format!("-{NO_TLS}\r\n"), "it speaks TLS, and tls.clients is off");
         return Err(refuse(&mut start.io, answer.as_bytes(), cause).await);

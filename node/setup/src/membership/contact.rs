@@ -150,6 +150,12 @@ impl Contacts {
         endpoint: &str,
         secrets: &PeerSecrets,
     ) -> Result<(), Failure> {
+        // Before any secret is sent in plain text to a cluster that is meant to have none.
+        if matches!(contact.exchange(&[b"PING"])?, Reply::Error(it) if it.starts_with(TLS_REQUIRED))
+        {
+            let what = format!("the node at {endpoint} requires TLS");
+            return Err(Fatal::failed(what, "this one dials without", SAME_TLS).into());
+        }
         let mut greetings: Vec<Vec<&[u8]>> =
             secrets.logins().iter().map(|it| vec![&b"AUTH"[..], b"node", &it.0]).collect();
         if !secrets.is_separate() {
@@ -159,10 +165,7 @@ impl Contacts {
         for greeting in greetings {
             let Reply::Error(text) = contact.exchange(&greeting)? else { return Ok(()) };
             let kind = ErrorKind::of(&text);
-            if text.starts_with(TLS_REQUIRED) {
-                let what = format!("the node at {endpoint} requires TLS");
-                return Err(Fatal::failed(what, "this one dials without", SAME_TLS).into());
-            } else if !kind.needs_password() && kind != ErrorKind::UnexpectedPassword {
+            if !kind.needs_password() && kind != ErrorKind::UnexpectedPassword {
                 return Err(Failure::Passing(text));
             }
             refusal = text;

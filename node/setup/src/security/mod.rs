@@ -100,7 +100,9 @@ impl Security {
         warnings: &mut Vec<String>,
     ) -> Result<Self, Fatal> {
         let peer_secrets = match &settings.peer_secret_file {
-            Some(path) => PeerSecrets::of_lines(read_peer_secrets(path, warnings)?, password),
+            Some(path) => {
+                PeerSecrets::of_lines(read_peer_secrets(path, password, warnings)?, password)
+            }
             None => PeerSecrets::of_password(password),
         };
         let mut security = Self {
@@ -204,7 +206,7 @@ impl LiveSecurity {
                 let Fatal { what, cause, fix, .. } = error;
                 tracing::error!(
                     target: "node",
-                    "reload failed, and what was loaded before stays in use: {what}: {cause}; {fix}"
+                    "a change is not in use: {what}: {cause}; {fix}"
                 );
             }
             None if on_request && result == Ok(false) => {
@@ -221,9 +223,19 @@ impl LiveSecurity {
         if found == loaded.in_use {
             return Ok(false);
         }
-        let (generation, mut warnings) = (self.current().generation + 1, Vec::new());
+        if let Some(path) = loaded.settings.files().find(|it| it.exists() && !it.is_file()) {
+            let what = format!("cannot read {} again", path.display());
+            return Err(Fatal::usage(what, "it is not a regular file", "name one, or restart"));
+        }
+        let (before, mut warnings) = (self.current(), Vec::new());
+        let generation = before.generation + 1;
         let password = self.0.password.as_ref();
         let next = Security::load(&loaded.settings, password, generation, &mut warnings)?;
+        if before.peer_secrets.is_separate() && !next.peer_secrets.is_separate() {
+            warnings.push(
+                "the nodes have no secret of their own now, so clients can act as nodes".into(),
+            );
+        }
         let (clients, peers) = (next.clients.word(), next.peers.word());
         *self.0.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
         loaded.in_use = found;
@@ -256,10 +268,26 @@ impl std::fmt::Debug for Fingerprint {
     }
 }
 
-fn read_peer_secrets(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Vec<u8>>, Fatal> {
+fn read_peer_secrets(
+    path: &Path,
+    password: Option<&Password>,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Vec<u8>>, Fatal> {
     let what = || format!("cannot use the peer secret file {}", path.display());
     let lines =
         read_secrets(path).map_err(|Unusable { cause, fix }| Fatal::usage(what(), cause, fix))?;
+    // Blanks around a secret are a mistake, unless the password has them, which was the secret.
+    let trimmed = |line: Vec<u8>| match password {
+        Some(password) if password.matches(&line) => line,
+        _ => line.trim_ascii().to_vec(),
+    };
+    let lines: Vec<_> = lines.into_iter().map(trimmed).collect();
+    if password.is_some_and(|it| !it.matches(PeerSecrets::NONE))
+        && lines.iter().any(|it| it == PeerSecrets::NONE)
+    {
+        let cause = "the line `none` admits anybody as a node, but this cluster has a password";
+        return Err(Fatal::usage(what(), cause, "write that password there as the old secret"));
+    }
     let fix = "write one secret into it, such as the output of `openssl rand -hex 32`, or during a \
                change two, one on each line";
     if !(1..=2).contains(&lines.len()) {

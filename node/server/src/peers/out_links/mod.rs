@@ -211,6 +211,7 @@ impl OutLinks {
 
     /// Encodes what was pushed, and returns the operation that link `index` needs, if any.
     pub(super) fn flush(&mut self, index: usize) -> Option<LinkAction> {
+        let is_unread = self.has_predecessor(index);
         let link = &mut self.links[index];
         match link.state {
             State::Down { wait_ticks: 0 } => {
@@ -227,7 +228,7 @@ impl OutLinks {
                 if handshake.is_proven() && !link.messages.is_empty() {
                     link.encode_messages();
                 }
-                if sending || link.queued.is_empty() {
+                if sending || is_unread || link.queued.is_empty() {
                     return None;
                 }
                 link.state = State::Up { socket, sending: true, handshake };

@@ -33,6 +33,12 @@ impl OutLinks {
         self.spare.filter(|_| self.is_replacing()).filter(is_its)
     }
 
+    /// Whether the link that this one has replaced is still open. The other end reads nothing of
+    /// this one until then, and a socket that stays full counts as broken.
+    pub(super) fn has_predecessor(&self, index: usize) -> bool {
+        self.spare_of(index).is_some_and(|spare| self.links[spare].is_admitted())
+    }
+
     /// Begins to replace a link, if its other end can do that. Returns the successor, and the
     /// address to dial for it.
     pub(in crate::peers) fn replace(&mut self, index: usize) -> Option<(usize, SocketAddr)> {
