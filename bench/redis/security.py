@@ -2,7 +2,7 @@
 """What TLS and key patterns cost, and what a storm of handshakes does to a cluster.
 
 Each comparison takes turns on one cluster. `storm` needs the program `handshakes` beside the
-build: cargo build --profile dist --workspace --bin coracle --bin handshakes
+build: cargo build --profile dist -p coracle -p coracle-bench --bins
 
 docs/operations/security.md explains the results.
 """

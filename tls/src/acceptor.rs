@@ -7,7 +7,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ServerConfig, SupportedProtocolVersion};
 
 use crate::files::{Authorities, Identity};
-use crate::provider::provider;
+use crate::provider::{provider, server_provider};
 
 /// The certificate that a server shows, and which clients it accepts.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ impl Acceptor {
         verifier: Arc<dyn ClientCertVerifier>,
         versions: &[&'static SupportedProtocolVersion],
     ) -> Self {
-        let mut config = ServerConfig::builder_with_provider(provider())
+        let mut config = ServerConfig::builder_with_provider(server_provider())
             .with_protocol_versions(versions)
             .expect("the provider has suites for both versions")
             .with_client_cert_verifier(verifier)

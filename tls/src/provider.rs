@@ -21,12 +21,17 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
             cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
             cipher_suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
         ];
-        // The default prefers P-384, which takes ten times as long, and for most clients another
-        // round trip.
         let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
         #[allow(deprecated, reason = "no post-quantum algorithms, but those need AWS-LC")]
         let all = rustls::crypto::ring::default_provider();
         Arc::new(CryptoProvider { cipher_suites, kx_groups, ..all })
     });
     Arc::clone(&PROVIDER)
+}
+
+/// The same without a key exchange on P-384. A server of the library picks the strongest that a
+/// client offers, and this one takes ten times as long, and for most clients another round trip.
+pub(crate) fn server_provider() -> Arc<CryptoProvider> {
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
+    Arc::new(CryptoProvider { kx_groups, ..CryptoProvider::clone(&provider()) })
 }
