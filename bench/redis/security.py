@@ -171,7 +171,7 @@ def storm(bench: Bench) -> None:
         long = Bench(bench.program, None, bench.folder, bench.port, 1, STORM_SECONDS)
         calm, before = long.load(cluster, load), leaders()
         numbers = [str(it) for it in [cluster.port, HANDSHAKES_PER_SECOND, STORM_SECONDS]]
-        command = [Path(bench.program).with_name("handshakes"), "certs/ca.crt", *numbers]
+        command = [str(Path(bench.program).with_name("handshakes")), "certs/ca.crt", *numbers]
         with subprocess.Popen(command, cwd=bench.folder, stdout=subprocess.PIPE) as clients:
             stormy = long.load(cluster, load)
             count = int(clients.communicate()[0])

@@ -6,10 +6,10 @@
 //! drives them. `admin` answers commands that concern the node rather than the data. A module
 //! imports only those before it in this order:
 //!
-//! `denials`, `users` → `access`, `broadcast`, `clock`, `keepalive`, `ring_key`, `storage`,
-//! `write_trace` → `scripts` → `clients::subscriptions`, `clients::transaction` → `clients::state`
-//! → `admin` → `shared` → `peers` → the rest of `clients` → `event_loop` → `monitoring` →
-//! `start`.
+//! `denials`, `notices`, `users` → `access`, `broadcast`, `clock`, `keepalive`, `ring_key`,
+//! `storage`, `tls`, `write_trace` → `scripts` → `clients::subscriptions`, `clients::transaction` →
+//! `clients::state` → `admin` → `shared` → `peers` → the rest of `clients` → `event_loop` →
+//! `monitoring` → `start`.
 
 /// A named place where tests can end or stop the process (tests/README.md): nothing without the
 /// feature `failpoints`.
