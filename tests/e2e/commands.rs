@@ -166,6 +166,8 @@ fn script() -> Vec<(&'static str, Want)> {
         ("LATENCY DOCTOR", Want::Like(is_text)),
         ("WAIT 0 0", Want::Like(|reply| matches!(reply, Reply::Integer(0..)))),
         ("KV.BACKUP END {slot} 0 0", ok()),
+        ("ACL WHOAMI", Want::Words("default")),
+        ("KV.USERS HELP", Want::Like(|reply| matches!(reply, Reply::Array(_)))),
         ("KV.LOAD PROGRESS", missing()),
         ("KV.NOTEBACKUP 1800000000000", ok()),
         ("KV.CONFIG GET", Want::Like(is_text)),

@@ -314,7 +314,8 @@ fn silent_and_slow_clients_block_nothing() {
         slow.write_all(b"a").is_err() || is_closed(&mut slow)
     });
     assert!(began.elapsed() >= CONNECTION_TIME_MAX);
-    assert!(silent.iter_mut().all(is_closed));
+    // Their deadlines may fall into the same millisecond, and then come in any order.
+    wait_until("the silent ones are closed too", || silent.iter_mut().all(is_closed));
 
     // New connections keep coming, so a node that waited for them would never end.
     let node = &mut cluster.nodes[0];

@@ -76,8 +76,9 @@ fn keys_and_chains_of_openssl_are_accepted() {
     let client = format!("openssl s_client -connect {address} -quiet -verify_return_error");
     let old = format!("sed 's/^ *//' ca.crt > k; echo QUIT | {client} -CAfile k -tls1_2 | grep OK");
     shell(&site, &old);
-    let agreed = format!("echo | openssl s_client -connect {address} | grep -E 'Key: X25519'");
-    shell(&site, &agreed);
+    // P-384 would take ten times as long.
+    let client = format!("openssl s_client -connect {address} -groups P-384:X25519");
+    shell(&site, &format!("echo | {client} | grep 'Temp Key: X25519'"));
 
     let fresh = "openssl genpkey -algorithm rsa -out node.key; sign";
     let refused = [
