@@ -1,24 +1,17 @@
-//! The client password, which is kept only as digests, and the secrets by which nodes admit each
+//! The client password, which is kept only as hashes, and the secrets by which nodes admit each
 //! other.
 
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
-use std::hint::black_box;
 
 use coracle_acl::PasswordHash;
 use coracle_net::frame::{Challenge, Proof};
 use hmac_sha256::{HMAC, Hash};
 
-/// The digests of a password: 128 bits under keys drawn when the process started, and the key to
-/// prove it to other nodes.
-///
-/// Comparison takes constant time, and neither a log line nor a core dump shows the text. Neither
-/// digest leaves the process.
+/// The hash of a password, and the key to prove it to other nodes. Neither a log line nor a core
+/// dump shows the text.
 #[derive(Clone)]
 pub struct Password {
-    keys: [RandomState; 2],
-    digest: [u64; 2],
-    hashes: Vec<PasswordHash>,
+    hash: PasswordHash,
     peer_key: PeerKey,
 }
 
@@ -84,10 +77,8 @@ impl PeerSecrets {
 
     /// Whether a password of the user `node` has this hash. The time taken says nothing about them.
     pub fn has_sha256(&self, hash: &[u8; 32]) -> bool {
-        let difference = |login: &Login| {
-            Hash::hash(&login.0).iter().zip(hash).fold(0, |sum, (a, b)| black_box(sum | (a ^ b)))
-        };
-        self.logins.iter().fold(false, |found, login| found | (difference(login) == 0))
+        let hash = PasswordHash::from(*hash);
+        self.logins.iter().fold(false, |found, login| found | (PasswordHash::of(&login.0) == hash))
     }
 
     /// Whether nodes admit each other only by secrets that are not the client password.
@@ -124,16 +115,14 @@ impl PeerKey {
 }
 
 impl Password {
-    /// Keeps the digest of `text`.
+    /// Keeps the hashes of `text`.
     pub fn new(text: &[u8]) -> Self {
-        let keys = [RandomState::new(), RandomState::new()];
-        let digest = digest(&keys, text);
-        Self { keys, digest, hashes: vec![PasswordHash::of(text)], peer_key: PeerKey::of(text) }
+        Self { hash: PasswordHash::of(text), peer_key: PeerKey::of(text) }
     }
 
     /// The passwords of the user `default`, until users are stored.
-    pub fn hashes(&self) -> &[PasswordHash] {
-        &self.hashes
+    pub const fn hashes(&self) -> &[PasswordHash] {
+        std::slice::from_ref(&self.hash)
     }
 
     /// The key that nodes with this password have.
@@ -143,9 +132,7 @@ impl Password {
 
     /// Whether `candidate` is the password. The time taken depends on the candidate alone.
     pub fn matches(&self, candidate: &[u8]) -> bool {
-        let given = digest(&self.keys, candidate);
-        let difference = (given[0] ^ self.digest[0]) | (given[1] ^ self.digest[1]);
-        black_box(difference) == 0
+        PasswordHash::of(candidate) == self.hash
     }
 }
 
@@ -159,10 +146,6 @@ impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Login(hidden)")
     }
-}
-
-fn digest(keys: &[RandomState; 2], text: &[u8]) -> [u64; 2] {
-    [keys[0].hash_one(text), keys[1].hash_one(text)]
 }
 
 #[cfg(test)]
