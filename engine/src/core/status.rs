@@ -40,44 +40,53 @@ impl Core {
     /// they have no leader, or one that it does not reach. `accepts` says whether another core
     /// takes messages from this one.
     pub fn shards_unavailable(&self, accepts: impl Fn(CoreAddr) -> bool) -> u64 {
+        let shards = (0..self.ctx.config.map.group_count()).map(GroupId::new);
+        shards.filter(|&id| !self.reaches_leader(id, &accepts)).count() as u64
+    }
+
+    fn reaches_leader(&self, id: GroupId, accepts: impl Fn(CoreAddr) -> bool) -> bool {
         let (ctx, map) = (&self.ctx, &self.ctx.config.map);
-        let patience = UNANNOUNCED_INTERVALS_MAX * u64::from(ctx.config.leads_interval_ticks);
-        let is_served_elsewhere = |id: GroupId| {
-            let is_announced = ctx.ticks - ctx.peers.hint(id).told_at <= patience;
-            let leader =
-                ctx.current_leader(id).map(|node| CoreAddr { node, core: map.core_of(id) });
-            let is_reached = |at| at != ctx.config.addr && self.is_reachable(at) && accepts(at);
-            is_announced && leader.is_some_and(is_reached)
-        };
-        let shards = (0..map.group_count()).map(GroupId::new);
         // A quiescent leader has applied all, and is not looked at.
-        let is_served_here =
-            |id| ctx.groups.are_led(id) && (!ctx.groups.is_awake(id) || ctx.groups[id].may_serve());
-        shards.filter(|&id| !is_served_here(id) && !is_served_elsewhere(id)).count() as u64
+        if ctx.groups.are_led(id) && (!ctx.groups.is_awake(id) || ctx.groups[id].may_serve()) {
+            return true;
+        }
+        let patience = UNANNOUNCED_INTERVALS_MAX * u64::from(ctx.config.leads_interval_ticks);
+        let is_announced = ctx.ticks - ctx.peers.hint(id).told_at <= patience;
+        let leader = ctx.current_leader(id).map(|node| CoreAddr { node, core: map.core_of(id) });
+        let is_reached = |at| at != ctx.config.addr && self.is_reachable(at) && accepts(at);
+        is_announced && leader.is_some_and(is_reached)
     }
 
     /// Whether this core can stand in for another node: each replica here has caught up with its
     /// group, and votes wherever the configuration wants a replica. The controller counts too.
     /// After a start, call it every few ticks until it says so: it may ask the leaders.
     pub fn poll_caught_up(&mut self) -> bool {
+        self.poll_lagging().is_empty()
+    }
+
+    /// Like [`Self::poll_caught_up`], but without the groups whose leader this core does not
+    /// reach: their replicas have nobody to catch up with.
+    pub fn poll_caught_up_with_leaders(&mut self) -> bool {
+        self.poll_lagging().into_iter().all(|id| !self.reaches_leader(id, |_| true))
+    }
+
+    /// The groups whose replica here is missing, is behind, or does not vote yet.
+    fn poll_lagging(&mut self) -> Vec<GroupId> {
         let ctx = &mut self.ctx;
-        let map = Arc::clone(&ctx.config.map);
-        let mut is_done = true;
-        for id in map.groups_of(ctx.config.addr.core) {
+        let (map, core) = (Arc::clone(&ctx.config.map), ctx.config.addr.core);
+        let mut is_done = |id: GroupId| {
             let is_desired = ctx.is_desired(id);
             let Some(group) = ctx.groups.get_mut(id) else {
                 // A cluster serves before all its founders have come and started the controller.
-                is_done &= !is_desired || (id == map.controller() && map.number() == 0);
-                continue;
+                return !is_desired || (id == map.controller() && map.number() == 0);
             };
             if group.raft.poll_caught_up() {
-                is_done &= group.votes() || !is_desired;
-            } else {
-                is_done = false;
-                ctx.groups.mark(id);
+                return group.votes() || !is_desired;
             }
-        }
-        is_done
+            ctx.groups.mark(id);
+            false
+        };
+        map.groups_of(core).filter(|&id| !is_done(id)).collect()
     }
 
     /// The last known leader of a group, also of one without a replica here.

@@ -44,7 +44,16 @@ pub fn get(port: u16, path: &str) -> io::Result<Response> {
 
 /// The state that `/health` names, or `closed`. Checks that the status fits it.
 pub fn health(port: u16) -> String {
-    let Ok(Response { status, body, .. }) = get(port, "/health") else {
+    state(port, "/health")
+}
+
+/// The same for `/ready`.
+pub fn readiness(port: u16) -> String {
+    state(port, "/ready")
+}
+
+fn state(port: u16, path: &str) -> String {
+    let Ok(Response { status, body, .. }) = get(port, path) else {
         return "closed".to_owned();
     };
     let state = body.split([':', '\n']).next().expect("split yields one part");

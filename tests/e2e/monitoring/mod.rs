@@ -19,7 +19,7 @@ use prometheus::{prepare, wait_until_healthy};
 use serde_json::Value;
 
 use crate::common;
-use crate::common::http::{connect, exchange, get, health};
+use crate::common::http::{connect, exchange, get, health, readiness};
 use crate::common::{CORACLE, Cluster, Options, PATIENCE, wait_until};
 
 /// The time that the admin port gives a connection (docs/metrics.md).
@@ -245,6 +245,7 @@ fn a_learner_is_healthy_after_a_start_only_when_it_votes() {
     assert!(cluster.nodes[1].terminate().success());
     cluster.nodes[1].start();
     wait_until("it waits for its shards", || health(port) == "catching_up");
+    assert_eq!(readiness(port), "catching_up");
     cluster.nodes[2].start();
     wait_until_healthy(&[port]);
     let reports = cluster.reports();
@@ -272,6 +273,26 @@ fn a_spare_is_healthy_through_a_failover_but_not_without_a_majority() {
     assert_eq!(get(ports[3], "/live").expect("an answer").status, 200);
     cluster.nodes[1].start();
     wait_until_healthy(&ports[1..]);
+}
+
+/// Node 2 has the only replica of half of the shards, and node 3 is a spare.
+#[test]
+fn shards_without_a_leader_leave_the_other_nodes_ready() {
+    let (mut cluster, mut ports) = start(&Options::single());
+    ports.extend([add_spare(&mut cluster), add_spare(&mut cluster)]);
+    cluster.change(&Change::Join([(2, vec![2])].into()));
+    cluster.settle();
+    wait_until("all are ready", || ports.iter().all(|&port| readiness(port) == "ok"));
+    cluster.nodes[1].kill();
+    assert!(cluster.nodes[0].terminate().success());
+    cluster.nodes[0].start();
+    for port in [ports[0], ports[2]] {
+        wait_until("it is ready, though not healthy", || {
+            readiness(port) == "ok" && health(port) == "no_leader"
+        });
+    }
+    cluster.nodes[0].kill();
+    wait_until("the spare reaches no shard", || readiness(ports[2]) != "ok");
 }
 
 #[test]

@@ -141,13 +141,17 @@ async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin + 'static, shared: Op
 
 fn answer(method: &Method, path: &str, shared: &Shared) -> Response<String> {
     const USAGE: &str =
-        "This is the admin port of a Coracle node: GET /metrics, /health or /live.\n";
+        "This is the admin port of a Coracle node: GET /metrics, /health, /ready or /live.\n";
     let (status, content_type, body) = match path {
         _ if method != Method::GET && method != Method::HEAD => {
             (StatusCode::METHOD_NOT_ALLOWED, TEXT, USAGE.to_owned())
         }
         "/metrics" => (StatusCode::OK, prometheus_text::CONTENT_TYPE, metrics::render(shared)),
         "/health" => match Health::of(&shared.sample()) {
+            health @ Health::Ok => (StatusCode::OK, TEXT, health.line().to_owned()),
+            health => (StatusCode::SERVICE_UNAVAILABLE, TEXT, health.line().to_owned()),
+        },
+        "/ready" => match Health::for_readiness(&shared.sample()) {
             health @ Health::Ok => (StatusCode::OK, TEXT, health.line().to_owned()),
             health => (StatusCode::SERVICE_UNAVAILABLE, TEXT, health.line().to_owned()),
         },

@@ -1,4 +1,4 @@
-//! The admin port: `GET /metrics` for Prometheus, `GET /health` and `GET /live` (docs/metrics.md).
+//! The admin port: `GET /metrics` for Prometheus, `/health`, `/ready` and `/live` (docs/metrics.md).
 //!
 //! In: HTTP requests, and what the cores publish at each tick. Out: text. It runs on a thread of
 //! its own and asks no core for anything, so it answers while a core starts or hangs.

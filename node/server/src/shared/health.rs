@@ -1,4 +1,4 @@
-//! The health check: whether a load balancer should send clients to this node.
+//! The health and readiness checks: whether clients should be sent to this node.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::stop::Phase;
 /// A core that has not ticked for this long hangs. The longest tick is 1 s.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// The state of a node, as `/health` names it.
+/// The state of a node, as `/health` and `/ready` name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
     /// It serves. A failover does not change that: commands wait for the new leader, and a load
@@ -56,6 +56,20 @@ impl Health {
             Self::Loading
         } else {
             Self::Ok
+        }
+    }
+
+    /// The state for `/ready`, which leaves out what all nodes have in common: shards without a
+    /// leader while others have one, and a restore. Those would take every node out of service.
+    pub(crate) fn for_readiness(sample: &Sample) -> Self {
+        let services = || sample.cores.iter().flatten().map(|core| core.service);
+        match Self::of(sample) {
+            own @ (Self::Stopping | Self::Stalled | Self::Isolated) => own,
+            _ if sample.cores.iter().any(Option::is_none) => Self::Starting,
+            Self::NoLeader if services().any(|it| it.is_cut_off) => Self::NoLeader,
+            _ if services().all(|it| it.has_caught_up_with_leaders) => Self::Ok,
+            Self::Starting => Self::Starting,
+            _ => Self::CatchingUp,
         }
     }
 
@@ -125,6 +139,33 @@ mod tests {
             assert_eq!(Health::of(&sample), want, "{other:?}");
             sample.phase = Phase::Resigning;
             assert_eq!(Health::of(&sample), Health::Stopping, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn readiness_ignores_what_all_nodes_share() {
+        let with = |leaders, has_caught_up_with_leaders, is_cut_off| {
+            let service =
+                Service { leaders, has_caught_up_with_leaders, is_cut_off, ..Service::default() };
+            core(4, leaders, 0).map(|it| CoreSample { service, ..it })
+        };
+        let cases = [
+            ("reads its log", None, Health::Starting),
+            ("waits for leaders", with(Leaders::Awaited, false, true), Health::Starting),
+            ("is behind", with(Leaders::Known, false, false), Health::CatchingUp),
+            ("misses a leader", with(Leaders::Missing, true, false), Health::Ok),
+            ("and is behind another", with(Leaders::Missing, false, false), Health::CatchingUp),
+            ("waits for a failover", with(Leaders::Known, true, true), Health::Ok),
+            ("misses all leaders", with(Leaders::Missing, true, true), Health::NoLeader),
+            ("hangs", core(4, Leaders::Known, 5), Health::Stalled),
+        ];
+        for (name, other, want) in cases {
+            let mut sample = Sample::of(vec![with(Leaders::Known, true, false), other]);
+            assert_eq!(Health::for_readiness(&sample), want, "{name}");
+            sample.is_loading = true;
+            assert_eq!(Health::for_readiness(&sample), want, "{name}, during a restore");
+            sample.phase = Phase::Resigning;
+            assert_eq!(Health::for_readiness(&sample), Health::Stopping, "{name}");
         }
     }
 

@@ -25,6 +25,10 @@ pub(crate) struct Service {
     /// Its replicas have caught up and voted at some time since the start. That is never taken
     /// back: nodes that receive shards go on serving, and they may be all nodes at once.
     pub(crate) has_caught_up: bool,
+    /// The same, except for replicas whose group has had no leader for longer than a failover.
+    pub(crate) has_caught_up_with_leaders: bool,
+    /// It reaches the leader of no shard now.
+    pub(crate) is_cut_off: bool,
 }
 
 /// The last tick of a core.
@@ -35,6 +39,8 @@ pub(super) struct Pulse {
     ticks: u64,
     /// The last tick at which no shard was unavailable.
     available_at: u64,
+    /// The last tick at which it was cut off, or behind a leader.
+    behind_at: u64,
 }
 
 impl Pulse {
@@ -47,8 +53,7 @@ impl Pulse {
         failover_ticks: u32,
     ) -> Self {
         let at = Instant::now();
-        let first = Self { at, service: Service::default(), ticks: 0, available_at: 0 };
-        let mut pulse = before.map_or(first, |it| Self { at, ticks: it.ticks + 1, ..it });
+        let mut pulse = before.map_or(Self::first(at), |it| Self { at, ticks: it.ticks + 1, ..it });
         // This looks at every shard, which an idle core must not do in every tick.
         if pulse.ticks.is_multiple_of(core.config().heartbeat_ticks.into()) {
             let service = &mut pulse.service;
@@ -61,7 +66,50 @@ impl Pulse {
             // Before it knows the leaders, it may not know all replicas that it should have.
             service.has_caught_up = service.has_caught_up
                 || (core.poll_caught_up() && service.leaders == Leaders::Known);
+            service.is_cut_off =
+                service.shards_unavailable == u64::from(core.config().map.group_count());
+            if !service.has_caught_up_with_leaders {
+                let is_behind = service.is_cut_off || !core.poll_caught_up_with_leaders();
+                pulse.note_lag(is_behind, failover_ticks);
+            }
         }
         pulse
+    }
+
+    fn first(at: Instant) -> Self {
+        Self { at, service: Service::default(), ticks: 0, available_at: 0, behind_at: 0 }
+    }
+
+    /// An election must not excuse a replica that is far behind, so a failover's time must pass.
+    fn note_lag(&mut self, is_behind: bool, failover_ticks: u32) {
+        if is_behind {
+            self.behind_at = self.ticks;
+        }
+        self.service.has_caught_up_with_leaders =
+            self.service.has_caught_up || self.ticks - self.behind_at >= failover_ticks.into();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_lack_of_a_leader_excuses_a_replica() {
+        let mut pulse = Pulse::first(Instant::now());
+        let steps = [(9, false, false), (50, true, false), (59, false, false), (60, false, true)];
+        for (ticks, is_behind, want) in steps {
+            pulse.ticks = ticks;
+            pulse.note_lag(is_behind, 10);
+            assert_eq!(pulse.service.has_caught_up_with_leaders, want, "tick {ticks}");
+        }
+    }
+
+    #[test]
+    fn a_core_that_has_caught_up_waits_no_longer() {
+        let mut pulse = Pulse::first(Instant::now());
+        pulse.service.has_caught_up = true;
+        pulse.note_lag(false, 10);
+        assert!(pulse.service.has_caught_up_with_leaders);
     }
 }
