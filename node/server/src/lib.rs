@@ -30,6 +30,7 @@ mod denials;
 mod event_loop;
 #[cfg(feature = "failpoints")]
 mod failpoints;
+mod histogram;
 mod keepalive;
 mod monitoring;
 mod notices;

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use coracle_engine::Token;
 use coracle_raft::BatchSeq;
 
+use crate::histogram::Histogram;
+
 /// Writes that pass between two that are followed. Without them it would always be the first one
 /// after a batch of replies. A prime, so that it falls in step with no pipeline.
 const WRITES_BETWEEN: u32 = 13;
@@ -49,34 +51,52 @@ impl Stage {
     ];
 }
 
-/// Latency samples in microseconds, oldest first, for each stage.
+/// Latency samples, for each stage.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Samples([Vec<u32>; Stage::NAMED.len()]);
+pub(crate) struct Samples {
+    /// In microseconds, oldest first.
+    newest: [Vec<u32>; Stage::NAMED.len()],
+    /// Also those that `newest` has forgotten.
+    all: [Histogram; Stage::NAMED.len()],
+}
 
 impl Samples {
     pub(crate) fn add(&mut self, stage: Stage, time: Duration) {
-        let times = &mut self.0[stage as usize];
+        let usec = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+        self.all[stage as usize].record(usec.into());
+        let times = &mut self.newest[stage as usize];
         if times.len() < SAMPLES_MAX {
-            times.push(u32::try_from(time.as_micros()).unwrap_or(u32::MAX));
+            times.push(usec);
         }
     }
 
     /// Takes over newer samples, and forgets the oldest.
     pub(crate) fn renew(&mut self, newer: &mut Self) {
-        for (times, newer) in self.0.iter_mut().zip(&mut newer.0) {
+        for (times, newer) in self.newest.iter_mut().zip(&mut newer.newest) {
             times.drain(..(times.len() + newer.len()).saturating_sub(SAMPLES_MAX));
             times.append(newer);
         }
+        self.count(std::mem::take(&mut newer.all));
     }
 
     /// Adds the samples of another core.
     pub(crate) fn merge(&mut self, other: &Self) {
-        self.0.iter_mut().zip(&other.0).for_each(|(times, other)| times.extend(other));
+        self.newest.iter_mut().zip(&other.newest).for_each(|(times, other)| times.extend(other));
+        self.count(other.all);
+    }
+
+    fn count(&mut self, more: [Histogram; Stage::NAMED.len()]) {
+        self.all.iter_mut().zip(more).for_each(|(histogram, more)| *histogram += more);
+    }
+
+    /// The histogram of all samples that were ever added.
+    pub(crate) const fn histogram(&self, stage: Stage) -> Histogram {
+        self.all[stage as usize]
     }
 
     /// The median and the 99th percentile, if there are samples.
     pub(crate) fn percentiles(&self, stage: Stage) -> Option<(u32, u32)> {
-        let mut times = self.0[stage as usize].clone();
+        let mut times = self.newest[stage as usize].clone();
         times.sort_unstable();
         let at = |percent: usize| times.get(times.len() * percent / 100).copied();
         at(50).zip(at(99))
@@ -220,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_samples_count() {
+    fn percentiles_are_of_the_newest_samples_and_histograms_of_all() {
         let (mut kept, mut new) = (Samples::default(), Samples::default());
         for micros in 0..1000 {
             new.add(Stage::Disk, Duration::from_micros(micros));
@@ -229,5 +249,7 @@ mod tests {
             }
         }
         assert_eq!(kept.percentiles(Stage::Disk), Some((872, 997)));
+        let all = kept.histogram(Stage::Disk);
+        assert_eq!((all.counts.iter().sum::<u64>(), all.sum_usec), (1000, 499_500));
     }
 }

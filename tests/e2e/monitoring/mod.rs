@@ -1,6 +1,7 @@
 //! The admin port of real nodes, what they tell of their start, and the files in deploy/.
 
 mod alerts;
+mod latency;
 pub(crate) mod prometheus;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,17 +68,28 @@ fn sum(port: u16, selector: &str) -> f64 {
 /// The help text and the names of the labels, by metric.
 type Catalog = BTreeMap<String, (String, BTreeSet<String>)>;
 
+/// The histogram that a series belongs to, if any.
+fn histogram_of(name: &str) -> Option<&str> {
+    let family = ["_bucket", "_sum", "_count"].into_iter().find_map(|end| name.strip_suffix(end));
+    family.filter(|family| family.ends_with("_duration_seconds"))
+}
+
 fn served(text: &str) -> Catalog {
     let mut catalog = Catalog::new();
     for line in text.lines() {
         if let Some((name, help)) = line.strip_prefix("# HELP ").and_then(|it| it.split_once(' ')) {
-            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+            let kind = match name {
+                _ if name.ends_with("_duration_seconds") => "histogram",
+                _ if name.ends_with("_total") => "counter",
+                _ => "gauge",
+            };
             assert!(text.contains(&format!("# TYPE {name} {kind}\n")), "{name} is a {kind}");
             let before = catalog.insert(name.to_owned(), (help.to_owned(), BTreeSet::new()));
             assert_eq!(before, None, "{name} is served twice");
         } else if let Some((name, labels)) = line.split_once('{') {
             let names = labels.split(',').filter_map(|pair| Some(pair.split_once('=')?.0));
-            catalog.get_mut(name).expect(line).1.extend(names.map(str::to_owned));
+            let names = names.filter(|&label| label != "le").map(str::to_owned);
+            catalog.get_mut(histogram_of(name).unwrap_or(name)).expect(line).1.extend(names);
         }
     }
     catalog
@@ -106,8 +118,11 @@ fn check_query(query: &str, legend: &str, catalog: &Catalog) {
     let mut before = "";
     for word in words(query) {
         if word.starts_with("coracle_") || word.starts_with("process_") {
-            let (_, own) = catalog.get(word).unwrap_or_else(|| panic!("{word} is not served"));
-            assert_eq!(matches!(before, "rate" | "increase"), word.ends_with("_total"), "{query}");
+            let name = histogram_of(word).unwrap_or(word);
+            let (_, own) = catalog.get(name).unwrap_or_else(|| panic!("{word} is not served"));
+            let is_counter = word.ends_with("_total") || name != word;
+            assert_eq!(matches!(before, "rate" | "increase"), is_counter, "{query}");
+            labels.extend(word.ends_with("_bucket").then_some("le"));
             labels.extend(own.iter().map(String::as_str));
         }
         before = word;

@@ -1,5 +1,6 @@
 //! `INFO`: the node's statistics under the section and field names of Redis, and some of its own.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -12,13 +13,14 @@ use super::replies::{bulk, number};
 use super::stats::{ClientUse, NodeStats, PubSubUse};
 use crate::clients::state::ClientState;
 use crate::denials::Reason;
+use crate::histogram::Histogram;
 use crate::write_trace::Stage;
 
 /// Writes the lines of a section.
 type Section = fn(&mut Writer<'_>);
 
 /// The sections in their order.
-const SECTIONS: [(&str, Section); 13] = [
+const SECTIONS: [(&str, Section); 14] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -29,18 +31,20 @@ const SECTIONS: [(&str, Section); 13] = [
     ("Commandstats", command_stats),
     ("Errorstats", error_stats),
     ("Latencystats", latencies),
+    ("Histograms", histograms),
     ("Cluster", cluster),
     ("Security", security),
     ("Keyspace", keyspace),
 ];
+/// The sections that `default` leaves out.
+const ON_REQUEST: [&str; 2] = ["Commandstats", "Histograms"];
 
 /// Answers `INFO`; `wanted` are the requested sections, and none means `default`.
 pub(super) fn answer(wanted: &[&[u8]], state: &ClientState, view: &NodeView<'_>) -> Reply {
-    let stats = (view.stats)();
-    let mut writer = Writer { text: String::new(), stats: &stats, state, view };
+    let mut writer = Writer { text: String::new(), stats: LazyCell::new(view.stats), state, view };
     for (name, section) in SECTIONS {
         let asks = |word: &str| wanted.iter().any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
-        let is_default = name != "Commandstats" && (wanted.is_empty() || asks("default"));
+        let is_default = !ON_REQUEST.contains(&name) && (wanted.is_empty() || asks("default"));
         if is_default || [name, "all", "everything"].into_iter().any(asks) {
             if !writer.text.is_empty() {
                 writer.text.push_str("\r\n");
@@ -63,7 +67,8 @@ pub(super) fn role(view: &NodeView<'_>) -> Reply {
 /// Collects the lines of the sections.
 struct Writer<'a> {
     text: String,
-    stats: &'a NodeStats,
+    /// Gathered only if a section needs them.
+    stats: LazyCell<NodeStats, &'a dyn Fn() -> NodeStats>,
     state: &'a ClientState,
     view: &'a NodeView<'a>,
 }
@@ -281,8 +286,9 @@ fn replication(w: &mut Writer<'_>) {
 }
 
 fn cpu(w: &mut Writer<'_>) {
-    w.line("used_cpu_sys", format_args!("{:.6}", w.stats.process.system_seconds));
-    w.line("used_cpu_user", format_args!("{:.6}", w.stats.process.user_seconds));
+    let process = w.stats.process;
+    w.line("used_cpu_sys", format_args!("{:.6}", process.system_seconds));
+    w.line("used_cpu_user", format_args!("{:.6}", process.user_seconds));
 }
 
 fn command_stats(w: &mut Writer<'_>) {
@@ -302,6 +308,13 @@ fn latencies(w: &mut Writer<'_>) {
         if let Some((p50, p99)) = w.stats.times.percentiles(stage) {
             w.line(&format!("coracle_usec_{name}"), format_args!("p50={p50},p99={p99}"));
         }
+    }
+}
+
+fn histograms(w: &mut Writer<'_>) {
+    w.line("histogram_bounds_usec", list(Histogram::bounds_usec()));
+    for (kind, histogram) in w.view.timings.counters.histograms() {
+        w.line(&format!("histogram_{kind}"), list(histogram.counts));
     }
 }
 
@@ -364,6 +377,10 @@ fn keyspace(w: &mut Writer<'_>) {
             w.line(&name, format_args!("keys={keys},expires={expires},avg_ttl=0"));
         }
     }
+}
+
+fn list(numbers: impl IntoIterator<Item = u64>) -> String {
+    numbers.into_iter().map(|number| number.to_string()).collect::<Vec<_>>().join(",")
 }
 
 fn mebibytes(bytes: u64) -> String {

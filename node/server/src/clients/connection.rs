@@ -276,7 +276,7 @@ impl Connection {
         self.exclusive &= offset + 1 < pending_count;
         // So is a blocking one.
         if offset + 1 == pending_count && std::mem::take(&mut self.state.is_blocked) {
-            self.calls.restart(&mut pending.call);
+            self.calls.unblocked(&mut pending.call);
             self.blocking = None;
         }
         let mut reply = self.state.transaction.answered(token, reply);

@@ -274,7 +274,12 @@ pub(super) fn take_into_transaction(
     let shape =
         if may_end { connection.state.transaction.reply_shape() } else { ReplyShape::Plain };
     match connection.state.transaction.take(connection.state.caller(), spec, args, context.now) {
-        Step::Answer(reply) => keyless::complete(connection, None, reply, context),
+        Step::Answer(reply) => {
+            if connection.state.transaction.queued().is_some() {
+                connection.calls.queued();
+            }
+            keyless::complete(connection, None, reply, context);
+        }
         Step::Submit(command) => {
             if spec.id == CommandId::KvOnce
                 && let Err(refusal) = client_ids::check(connection, args, context)

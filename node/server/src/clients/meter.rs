@@ -148,12 +148,17 @@ impl Calls {
         self.meter.set_time(Instant::now());
     }
 
-    /// Leaves the time until now out of a command's latency: it has waited for other clients.
-    pub(super) fn restart(&self, call: &mut Call) {
-        call.usec = self.meter.now_us.get();
+    /// Gives a blocking command no latency: it may have waited for other clients.
+    pub(super) fn unblocked(&self, call: &mut Call) {
+        (call.usec, call.verdict) = (self.meter.now_us.get(), Verdict::Untimed);
     }
 
-    /// The same for the command that is being taken.
+    /// Records that the command that is being taken was only queued. `EXEC` gets its time.
+    pub(super) const fn queued(&mut self) {
+        self.current.verdict = Verdict::Untimed;
+    }
+
+    /// Leaves the time until now out of the latency of the command that is being taken.
     pub(super) fn restart_current(&mut self) {
         self.current.usec = self.meter.now_us.get();
     }
@@ -161,9 +166,11 @@ impl Calls {
     /// Records the latency and the outcome of a command.
     pub(super) fn answered(&self, call: &mut Call, reply: &Reply) {
         call.usec = self.meter.now_us.get().saturating_sub(call.usec);
-        call.verdict = Verdict::of(reply);
         match reply {
-            Reply::Error(text) => self.meter.timings.errors.count(self.meter.core, text),
+            Reply::Error(text) => {
+                call.verdict = Verdict::of(reply);
+                self.meter.timings.errors.count(self.meter.core, text);
+            }
             Reply::Array(parts) if call.spec.is_some_and(|spec| spec.id == CommandId::Exec) => {
                 self.meter.count_errors(parts);
             }

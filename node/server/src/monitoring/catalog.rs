@@ -1,12 +1,15 @@
-//! The names and meanings of all metrics. A name that ends in `_total` is a counter, any other a
-//! gauge. `tests/e2e/monitoring` keeps docs/metrics.md and the files in deploy/ in step with this.
+//! The names and meanings of all metrics. Apart from the histograms, a name that ends in `_total`
+//! is a counter, and any other a gauge. `tests/e2e/monitoring` keeps docs/metrics.md and the files
+//! in deploy/ in step with this.
 
 use coracle_engine::{ClusterMap, DiskSpace, WallMillis};
 use coracle_setup::config::Config;
 use coracle_setup::output::printable;
 
 use crate::admin::ProcessUse;
-use crate::shared::{CoreSample, Health, Sample};
+use crate::histogram::Histogram;
+use crate::shared::{CoreSample, Health, Sample, Shared};
+use crate::write_trace::Stage;
 
 /// The inputs of the metrics.
 pub(super) struct Node<'a> {
@@ -19,17 +22,17 @@ pub(super) struct Node<'a> {
 
 /// A metric with all its series.
 #[derive(Debug)]
-pub(super) struct Family {
+pub(super) struct Family<T = f64> {
     pub(super) name: &'static str,
     pub(super) help: &'static str,
-    pub(super) series: Vec<Series>,
+    pub(super) series: Vec<Series<T>>,
 }
 
 /// One value of a metric.
 #[derive(Debug)]
-pub(super) struct Series {
+pub(super) struct Series<T = f64> {
     pub(super) labels: Vec<(&'static str, String)>,
-    pub(super) value: f64,
+    pub(super) value: T,
 }
 
 /// Reads a number of a core.
@@ -235,7 +238,37 @@ const WAITS: &[(&str, Number)] = &[
     ("leader", |c| c.stats.parked),
 ];
 
-/// All metrics. A value that is not known yet has no series.
+/// The stages of a write that have a histogram.
+const STAGES: [(&str, Stage); 6] = [
+    ("batch", Stage::Batch),
+    ("disk", Stage::Disk),
+    ("replicas", Stage::Replicas),
+    ("apply", Stage::Apply),
+    ("reply", Stage::Reply),
+    ("log_write", Stage::LogWrite),
+];
+
+/// All histograms. They have no label `core`, because each has over twenty series.
+pub(super) fn histograms(shared: &Shared) -> Vec<Family<Histogram>> {
+    let series =
+        |label, name: &str, value| Series { labels: vec![(label, name.to_owned())], value };
+    let (kinds, times) = (shared.timings().counters.histograms(), shared.times());
+    let stages = STAGES.map(|(name, stage)| series("stage", name, times.histogram(stage)));
+    vec![
+        Family {
+            name: "coracle_command_duration_seconds",
+            help: "Time from accepting a command until its reply is ready.",
+            series: kinds.map(|(kind, histogram)| series("kind", kind, histogram)).collect(),
+        },
+        Family {
+            name: "coracle_write_stage_duration_seconds",
+            help: "Time of sampled writes in each stage, and of all writes of the log.",
+            series: stages.into(),
+        },
+    ]
+}
+
+/// All counters and gauges. A value that is not known yet has no series.
 pub(super) fn families(node: &Node<'_>) -> Vec<Family> {
     let mut families = of_node(node);
     families.extend(of_cluster(node));

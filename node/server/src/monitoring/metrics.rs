@@ -4,7 +4,7 @@ use std::fmt;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
-    DescriptorEncoder, EncodeMetric, MetricEncoder, prometheus_text,
+    DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text,
 };
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -13,6 +13,7 @@ use prometheus_client::registry::Registry;
 
 use super::catalog::{self, Family, Node, Series};
 use crate::admin::ProcessUse;
+use crate::histogram::Histogram;
 use crate::shared::Shared;
 
 /// Renders the current values of all metrics.
@@ -24,12 +25,12 @@ pub(super) fn render(shared: &Shared) -> String {
         process: ProcessUse::now(),
         started: shared.started(),
     };
-    encode(catalog::families(&node))
+    encode(Scrape { numbers: catalog::families(&node), histograms: catalog::histograms(shared) })
 }
 
-fn encode(families: Vec<Family>) -> String {
+fn encode(scrape: Scrape) -> String {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(Scrape(families)));
+    registry.register_collector(Box::new(scrape));
     let mut text = String::new();
     prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
     text
@@ -37,11 +38,14 @@ fn encode(families: Vec<Family>) -> String {
 
 /// The cores count by themselves, so the registry holds nothing but the values of one scrape.
 #[derive(Debug)]
-struct Scrape(Vec<Family>);
+struct Scrape {
+    numbers: Vec<Family>,
+    histograms: Vec<Family<Histogram>>,
+}
 
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        for Family { name, help, series } in &self.0 {
+        for Family { name, help, series } in &self.numbers {
             // The encoder appends the suffix of counters itself.
             let (name, kind) = match name.strip_suffix("_total") {
                 Some(name) => (name, MetricType::Counter),
@@ -52,8 +56,22 @@ impl Collector for Scrape {
                 encode_value(family.encode_family(labels)?, kind, *value)?;
             }
         }
+        for Family { name, help, series } in &self.histograms {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+            for Series { labels, value } in series {
+                encode_histogram(family.encode_family(labels)?, value)?;
+            }
+        }
         Ok(())
     }
+}
+
+fn encode_histogram(mut encoder: MetricEncoder<'_>, histogram: &Histogram) -> fmt::Result {
+    let seconds = |usec: u64| usec as f64 / 1e6;
+    // The encoder accumulates the buckets, and derives the infinite one from the count.
+    let buckets: Vec<_> = Histogram::bounds_usec().map(seconds).zip(histogram.counts).collect();
+    let (sum, count) = (seconds(histogram.sum_usec), histogram.counts.iter().sum());
+    encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
 }
 
 /// Whole numbers are written without a fraction, for people and shell scripts.
@@ -81,7 +99,8 @@ mod tests {
 
     fn text(config: &Config, sample: &Sample) -> String {
         let (process, started) = (ProcessUse::default(), WallMillis(1500));
-        encode(catalog::families(&Node { sample, config, map: &config.map, process, started }))
+        let node = Node { sample, config, map: &config.map, process, started };
+        encode(Scrape { numbers: catalog::families(&node), histograms: Vec::new() })
     }
 
     /// Zeros would look like a full disk, or like counters that were reset.

@@ -236,6 +236,13 @@ impl Shared {
         lock(&self.cores[usize::from(id.0)].times).renew(times);
     }
 
+    /// The latency samples that all cores have published.
+    pub(crate) fn times(&self) -> Samples {
+        let mut times = Samples::default();
+        self.cores.iter().for_each(|core| times.merge(&lock(&core.times)));
+        times
+    }
+
     /// Measures the rate of commands if a second has passed since the last time, on whichever core
     /// notices it first.
     fn measure_rate(&self) {
@@ -306,8 +313,7 @@ impl Shared {
             hosted.extend(lock(&other.hosted).iter());
             lookups += *lock(&other.lookups);
         }
-        let mut times = Samples::default();
-        self.cores.iter().for_each(|core| times.merge(&lock(&core.times)));
+        let times = self.times();
         // Not below: the locks that are taken there are held until the value is complete.
         let health = Health::of(&self.sample()).word();
         NodeStats {

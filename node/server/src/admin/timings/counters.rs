@@ -4,15 +4,19 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use coracle_engine::command::{SPECS, Spec};
+use coracle_engine::command::{CommandId, SPECS, Spec};
 use coracle_engine::{CoreId, Reply};
 use coracle_setup::error_kind::ErrorKind;
+
+use super::kind::Kind;
+use crate::histogram::{Histogram, power_of};
 
 /// Positions in a row. From `TIMES` on, one count for each power of two of microseconds.
 const USEC: usize = 0;
 const REJECTED: usize = 1;
 const FAILED: usize = 2;
-const TIMES: usize = 3;
+const UNTIMED: usize = 3;
+const TIMES: usize = 4;
 const ROW: usize = 32;
 
 /// The outcome of a command, for `INFO commandstats`.
@@ -21,6 +25,9 @@ pub(crate) enum Verdict {
     /// Without an error.
     #[default]
     Done,
+    /// Without an error, and with no time of its own: it was queued in a transaction, or it could
+    /// block.
+    Untimed,
     /// It was executed, and answered with an error.
     Failed,
     /// It was refused before execution, and does not count as a call.
@@ -64,7 +71,7 @@ pub(crate) struct Totals([u64; ROW]);
 
 impl Totals {
     pub(crate) fn calls(&self) -> u64 {
-        self.0[TIMES..].iter().sum()
+        self.0[UNTIMED..].iter().sum()
     }
 
     /// Formats the totals for `INFO commandstats`.
@@ -81,7 +88,9 @@ impl Totals {
     /// The cumulative histogram: a bound in microseconds and the calls within it, wherever that
     /// count grows.
     pub(crate) fn histogram(&self) -> impl Iterator<Item = (u64, u64)> {
-        let counts = self.0[TIMES..].iter().enumerate().filter(|(_, count)| **count > 0);
+        let mut row = self.0;
+        row[TIMES] += row[UNTIMED];
+        let counts = row.into_iter().skip(TIMES).enumerate().filter(|(_, count)| *count > 0);
         counts.scan(0, |calls, (power, count)| {
             *calls += count;
             Some((1 << power, *calls))
@@ -110,12 +119,12 @@ impl CommandCounters {
             |at: usize, n| row[at].store(row[at].load(Ordering::Relaxed) + n, Ordering::Relaxed);
         match verdict {
             Verdict::Rejected => return add(REJECTED, 1),
+            Verdict::Untimed => return add(UNTIMED, 1),
             Verdict::Failed => add(FAILED, 1),
             Verdict::Done => {}
         }
-        let power = (u64::BITS - usec.saturating_sub(1).leading_zeros()) as usize;
         add(USEC, usec);
-        add((TIMES + power).min(ROW - 1), 1);
+        add((TIMES + power_of(usec)).min(ROW - 1), 1);
     }
 
     /// The commands that were used since the last reset.
@@ -127,6 +136,28 @@ impl CommandCounters {
         };
         let all = SPECS.iter().zip(forgotten.iter()).map(since);
         all.filter(|(_, totals)| *totals != Totals::default()).collect()
+    }
+
+    /// The name and the latency histogram of each kind of command since the start of the process,
+    /// whatever was reset.
+    pub(crate) fn histograms(&self) -> impl Iterator<Item = (&'static str, Histogram)> {
+        let mut all = [Histogram::default(); Kind::NAMED.len()];
+        for spec in SPECS {
+            let totals @ Totals(row) = self.total(spec);
+            // It waits for as long as its client asks, and its own counters include that time.
+            if spec.id == CommandId::Wait {
+                all[Kind::Other as usize].add_counts(0, totals.calls());
+                continue;
+            }
+            // As reads or writes they would pull the percentiles towards 0.
+            all[Kind::Other as usize].add_counts(0, row[UNTIMED]);
+            let histogram = &mut all[Kind::of(spec) as usize];
+            histogram.sum_usec += row[USEC];
+            for (power, &count) in row[TIMES..].iter().enumerate() {
+                histogram.add_counts(power, count);
+            }
+        }
+        Kind::NAMED.into_iter().map(move |(kind, name)| (name, all[kind as usize]))
     }
 
     /// Resets all counters (`CONFIG RESETSTAT`).
@@ -166,5 +197,23 @@ mod tests {
         let line = "calls=5,usec=13,usec_per_call=2.60,rejected_calls=1,failed_calls=1";
         assert_eq!(totals.line(), line);
         assert_eq!(totals.histogram().collect::<Vec<_>>(), [(1, 2), (4, 4), (8, 5)]);
+    }
+
+    #[test]
+    fn histograms_of_kinds_outlast_a_reset_and_leave_out_what_has_no_time() {
+        let (counters, set) = (CommandCounters::new(2), lookup(b"set").unwrap());
+        counters.count(CoreId(0), lookup(b"del").unwrap(), Verdict::Done, 100);
+        counters.reset();
+        counters.count(CoreId(1), set, Verdict::Failed, 60_000_000);
+        counters.count(CoreId(1), set, Verdict::Rejected, 7);
+        counters.count(CoreId(0), set, Verdict::Untimed, 0);
+        let mut want = [Histogram::default(); Kind::NAMED.len()];
+        want[Kind::Write as usize].record(100);
+        want[Kind::Write as usize].record(60_000_000);
+        want[Kind::Other as usize].record(0);
+        assert_eq!(counters.histograms().map(|(_, it)| it).collect::<Vec<_>>(), want);
+        let [(_, totals)] = counters.used()[..] else { panic!("one command was used") };
+        assert_eq!(totals.calls(), 2);
+        assert_eq!(totals.histogram().collect::<Vec<_>>(), [(1, 1), (1 << 26, 2)]);
     }
 }

@@ -1,10 +1,11 @@
-//! Latency and errors of a node's commands: `INFO commandstats`, `INFO errorstats`, `SLOWLOG` and
-//! `LATENCY`.
+//! Latency and errors of a node's commands: `INFO commandstats`, `INFO errorstats`,
+//! `INFO histograms`, `SLOWLOG` and `LATENCY`.
 //!
 //! Not here: the measuring itself (`clients/meter.rs`).
 
 mod counters;
 mod errors;
+mod kind;
 mod latency;
 mod slowlog;
 
