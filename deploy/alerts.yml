@@ -1,4 +1,5 @@
-# Alerting rules for Prometheus. docs/metrics.md explains the metrics.
+# Alerting rules for Prometheus. docs/metrics.md explains the metrics, and
+# docs/operations/monitor.md what to do about each alert.
 groups:
   - name: coracle
     rules:
@@ -48,6 +49,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes. Delete keys, or add disk space or nodes."
+
+      # The window is shorter than `for`, so that one failover or one slow command does not fire it.
+      - alert: CoracleCommandsSlow
+        expr: histogram_quantile(0.99, sum by (job, instance, kind, le) (rate(coracle_command_duration_seconds_bucket{kind=~"read|write|transaction"}[3m]))) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "1 % of the {{ $labels.kind }}s on {{ $labels.instance }} take over {{ $value | humanizeDuration }}. See its SLOWLOG and the stages of writes."
+
+      - alert: CoracleDiskSlow
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(coracle_write_stage_duration_seconds_bucket{stage="log_write"}[3m]))) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "1 % of the log writes on {{ $labels.instance }} take over {{ $value | humanizeDuration }}. Check its disk."
 
       - alert: CoracleMemoryNearlyFull
         expr: max by (job, instance) (coracle_data_memory_bytes / coracle_data_memory_limit_bytes) > 0.9

@@ -93,6 +93,22 @@ fn a_full_disk() {
     prometheus.expect(&["CoracleDiskFull"]);
 }
 
+#[cfg(feature = "failpoints")]
+#[test]
+fn a_slow_disk() {
+    if !Prometheus::is_installed("a_slow_disk") {
+        return;
+    }
+    let (mut cluster, ports) = super::prepare(&Options::single());
+    cluster.nodes[0].start_with(&[("FAILPOINTS", "wal_after_write=sleep(300)")]);
+    wait_until_healthy(&ports);
+    let prometheus = Prometheus::watch(&ports);
+    assert_eq!(cluster.nodes[0].client().run("SET key value"), Reply::OK);
+    prometheus.expect_if_repeated(&["CoracleCommandsSlow", "CoracleDiskSlow"]);
+    // A single slow write wakes nobody.
+    prometheus.expect(&[]);
+}
+
 #[test]
 fn an_old_backup() {
     let Some((cluster, prometheus)) = watched("an_old_backup", 1, "") else { return };

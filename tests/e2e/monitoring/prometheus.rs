@@ -49,19 +49,39 @@ impl Prometheus {
 
     /// Waits until exactly these alerts would fire if the nodes stayed as they are.
     pub(crate) fn expect(&self, alerts: &[&str]) {
+        self.wait_for(alerts, |_, now| [now; 7].join(" "));
+    }
+
+    /// The same if in each minute the histograms grew by as much as since the first scrape.
+    pub(crate) fn expect_if_repeated(&self, alerts: &[&str]) {
+        self.wait_for(alerts, |name, now| match self.first.get(name) {
+            Some(first) if name.contains("_bucket{") => {
+                let [first, last] = [first, now].map(|it| it.parse::<u64>().expect(name));
+                format!("{now}+{}x6", last - first)
+            }
+            _ => [now; 7].join(" "),
+        });
+    }
+
+    fn wait_for(&self, alerts: &[&str], future: impl Fn(&str, &str) -> String) {
         let start = Instant::now();
-        while let Err(difference) = self.evaluate(alerts) {
+        while let Err(difference) = self.evaluate(alerts, &future) {
             assert!(start.elapsed() < PATIENCE, "{difference}");
         }
     }
 
-    /// The first scrape stands for two minutes, and a new one for the six after them.
-    fn evaluate(&self, alerts: &[&str]) -> Result<(), String> {
+    /// The first scrape stands for two minutes, and a new one for the six after them. `future`
+    /// makes the values of those from the name and the new value of a series.
+    fn evaluate(
+        &self,
+        alerts: &[&str],
+        future: impl Fn(&str, &str) -> String,
+    ) -> Result<(), String> {
         let now = scrape(&self.ports);
         let names: BTreeSet<_> = self.first.keys().chain(now.keys()).collect();
         let series = names.into_iter().map(|name| {
             let before = self.first.get(name).map_or("_", String::as_str);
-            let after = now.get(name).map_or_else(|| "stale".to_owned(), |it| [&**it; 7].join(" "));
+            let after = now.get(name).map_or_else(|| "stale".to_owned(), |it| future(name, it));
             json!({"series": name, "values": format!("{before} {before} {after}")})
         });
         let firing = |name| json!({"labels": format!("{{alertname=\"{name}\"}}"), "value": 1});
