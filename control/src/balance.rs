@@ -59,13 +59,20 @@ impl Configuration {
         self.leaders = chosen.into_iter().map(|at| nodes[at]).collect();
     }
 
-    /// Chooses five controller nodes if there are enough, otherwise up to three. Prefers dedicated
-    /// nodes, then those in a zone with fewer controllers, then the current controllers.
+    /// The size of the controller: five nodes, or seven beside seven replicas, if there are enough.
+    /// Otherwise up to three.
+    pub(crate) fn controller_count(&self) -> usize {
+        let eligible = self.active_except(Role::Kv).len();
+        let sizes = [self.controllers_needed().clamp(5, 7), 5, 3];
+        sizes.into_iter().find(|&size| size <= eligible).unwrap_or(eligible)
+    }
+
+    /// Chooses the controller's nodes. Prefers dedicated nodes, then those in a zone with fewer
+    /// controllers, then the current controllers.
     pub(crate) fn choose_controllers(&mut self) {
         let mut rest = self.active_except(Role::Kv);
-        let count = if rest.len() >= 5 { 5 } else { 3 };
         let mut chosen = Vec::new();
-        for _ in 0..count {
+        for _ in 0..self.controller_count() {
             chosen.extend(rest.iter().copied().min_by_key(|id| {
                 let is_shared = self.nodes[id].role != Role::Ctrl;
                 (is_shared, self.in_zone_of(*id, &chosen), !self.controllers.contains(id))

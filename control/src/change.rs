@@ -4,7 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::configuration::ALIVE_SECONDS;
-use crate::{Configuration, InvalidConfiguration, Node, NodeState, Policy, Role};
+use crate::{
+    Configuration, FeatureLevel, InvalidConfiguration, Node, NodeState, Policy, ReplicationFactor,
+    Role,
+};
 
 /// Maximum number of nodes in a set. More would only make each write slower.
 const SET_NODES_MAX: usize = 7;
@@ -12,7 +15,7 @@ const SET_NODES_MAX: usize = 7;
 /// A change of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Creates sets, given by number, and balances the shards. From then on, sets are manual.
+    /// Creates sets, given by number, and balances the shards. Sets are then manual.
     Join(BTreeMap<u32, Vec<u32>>),
     /// Dissolves sets and ends the pins to them. Nodes that are left without a task become spares.
     Leave(Vec<u32>),
@@ -56,6 +59,13 @@ pub enum Change {
     Remove(Vec<u32>),
     /// Sets the policy for automatic changes.
     Policy(Policy),
+    /// Sets the replication factor, and computes sets of that size.
+    Replicas {
+        /// The new factor. One above three needs as many active nodes that may hold shards.
+        factor: ReplicationFactor,
+        /// Replaces manual sets, and computes the sets even if the factor stays.
+        recompute: bool,
+    },
 }
 
 /// Why a change is refused. Retrying helps only after [`Self::NotReady`].
@@ -122,6 +132,15 @@ pub enum ChangeError {
     /// With this timeout, a node could count as both alive and failed.
     #[error("a timeout of {0} s is too short: it must be at least {ALIVE_SECONDS} s")]
     ShortTimeout(u32),
+    /// Too few nodes could hold a replica. Holds the factor, and the number of those that could.
+    #[error("{0} replicas need {0} active nodes that may hold shards, and the cluster has {1}")]
+    TooFewNodes(ReplicationFactor, usize),
+    /// The replication factor has no effect on manual sets.
+    #[error("the sets are manual, so their sizes decide the number of replicas")]
+    ManualSets,
+    /// Some node may not know the replication factor. Holds the cluster's feature level.
+    #[error("more than three replicas need feature level 5, and the cluster has level {0}")]
+    LowLevel(FeatureLevel),
     /// The resulting configuration would be invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidConfiguration),
@@ -164,12 +183,16 @@ impl Configuration {
                 return Err(ChangeError::ShortTimeout(short));
             }
             Change::Policy(policy) => next.policy = *policy,
+            &Change::Replicas { factor, recompute } => next.replicate(factor, recompute)?,
         }
-        if next.active_except(Role::Kv) != self.active_except(Role::Kv) {
+        let is_placed_anew = (&next.sets, &next.shards) != (&self.sets, &self.shards);
+        if next.active_except(Role::Kv) != self.active_except(Role::Kv)
+            || (is_placed_anew && next.controller_count() != next.controllers.len())
+        {
             next.choose_controllers();
             require(!next.controllers.is_empty(), ChangeError::LastController)?;
         }
-        if (&next.sets, &next.shards) != (&self.sets, &self.shards) {
+        if is_placed_anew {
             next.balance_leaders();
         }
         next.may_follow(self)?;
@@ -201,9 +224,10 @@ impl Configuration {
         let mut idle = self.active_except(Role::Ctrl);
         idle.retain(|id| !self.sets.values().any(|nodes| nodes.contains(id)));
         idle.sort_by_key(|id| self.controllers.contains(id));
+        let needed = self.controllers_needed();
         for id in idle {
-            // The controller goes with the shards, unless that leaves it fewer than three nodes.
-            if !self.controllers.contains(&id) || self.active_except(Role::Kv).len() > 3 {
+            // The controller goes with the shards, unless that leaves it too few nodes.
+            if !self.controllers.contains(&id) || self.active_except(Role::Kv).len() > needed {
                 self.known(id)?.state = NodeState::Spare;
             }
         }
@@ -253,6 +277,21 @@ impl Configuration {
         for nodes in self.sets.values_mut().chain([&mut self.controllers]) {
             swap(nodes);
             nodes.sort_unstable();
+        }
+        Ok(())
+    }
+
+    fn replicate(&mut self, factor: ReplicationFactor, recompute: bool) -> Result<(), ChangeError> {
+        require(recompute || !self.has_manual_sets, ChangeError::ManualSets)?;
+        // Three are the default of clusters of every size and level.
+        if !factor.is_implied() {
+            require(self.level >= FeatureLevel::V5, ChangeError::LowLevel(self.level))?;
+            let nodes = self.active_except(Role::Ctrl).len();
+            require(nodes >= factor.get(), ChangeError::TooFewNodes(factor, nodes))?;
+        }
+        if recompute || factor != self.replication_factor {
+            (self.replication_factor, self.has_manual_sets) = (factor, false);
+            self.fit_sets();
         }
         Ok(())
     }

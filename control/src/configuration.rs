@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::FeatureLevel;
+use crate::{FeatureLevel, ReplicationFactor};
 
-/// The replication factor of a shard when there are enough nodes.
-pub(crate) const REPLICAS: usize = 3;
+/// The first members of a shard when there are enough founders. Every log begins with them, so this
+/// does not follow the replication factor.
+const FIRST_MEMBERS: usize = 3;
 /// Maximum number of nodes in a cluster.
 pub(crate) const NODES_MAX: usize = 1024;
 /// A node counts as alive if it was heard from within this time.
@@ -52,6 +53,9 @@ pub struct Configuration {
     /// The restore or import that is under way, during which other clients reach no keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loading: Option<Loading>,
+    /// The size of computed sets. It has no effect on manual ones.
+    #[serde(default, skip_serializing_if = "ReplicationFactor::is_implied")]
+    pub replication_factor: ReplicationFactor,
 }
 
 /// An unfinished restore or import.
@@ -170,7 +174,7 @@ impl Founders {
     /// The first members of a shard, beginning with its preferred leader.
     pub fn of_shard(&self, shard: u32) -> Vec<u32> {
         let (first, count) = (shard as usize, self.data.len());
-        (first..first + REPLICAS.min(count)).map(|at| self.data[at % count]).collect()
+        (first..first + FIRST_MEMBERS.min(count)).map(|at| self.data[at % count]).collect()
     }
 }
 
@@ -183,7 +187,8 @@ impl Configuration {
         let roles: Vec<_> = nodes.iter().map(|(&id, node)| (id, node.role)).collect();
         let founders = Founders::of(&roles);
         nodes.values_mut().for_each(|node| node.state = NodeState::Active);
-        let set_count = if founders.data.len() > REPLICAS { founders.data.len() as u32 } else { 1 };
+        let set_count =
+            if founders.data.len() > FIRST_MEMBERS { founders.data.len() as u32 } else { 1 };
         let set = |first| {
             let mut nodes = founders.of_shard(first);
             nodes.sort_unstable();
@@ -251,6 +256,8 @@ impl Configuration {
         require(self.level >= FeatureLevel::V1, "its feature level is 0")?;
         let may_load = self.loading.is_none() || self.level >= FeatureLevel::V5;
         require(may_load, "a load needs feature level 5")?;
+        let is_known = self.replication_factor.is_implied() || self.level >= FeatureLevel::V5;
+        require(is_known, "more than three replicas need feature level 5")?;
         require((1..=256).contains(&self.cores), "it needs 1 to 256 cores")?;
         require((1..=16384).contains(&self.buckets), "it needs 1 to 16384 buckets")?;
         require((1..=self.buckets.into()).contains(&shards), "each shard needs a bucket")?;

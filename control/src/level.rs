@@ -25,7 +25,8 @@ impl FeatureLevel {
     pub const V3: Self = Self(3);
     /// Blocking commands, pub/sub, sessions of cores, and batches of coordinated commands.
     pub const V4: Self = Self(4);
-    /// A follower confirms its reads in one exchange with its leader.
+    /// A follower confirms its reads in one exchange with its leader. Configurations state a
+    /// replication factor.
     pub const V5: Self = Self(5);
     /// The level of this version.
     pub const NEWEST: Self = Self::V5;

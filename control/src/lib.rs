@@ -28,6 +28,7 @@ mod change;
 mod configuration;
 mod level;
 mod policy;
+mod replication;
 mod report;
 mod sets;
 
@@ -37,4 +38,5 @@ pub use configuration::{
     Role, Start,
 };
 pub use level::FeatureLevel;
+pub use replication::{InvalidReplicationFactor, ReplicationFactor, may_fail};
 pub use report::{CoreReport, Obstacle, Resources, ShardReport};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::configuration::{ALIVE_SECONDS, REPLICAS};
+use crate::configuration::ALIVE_SECONDS;
 use crate::{Change, Configuration, NodeState, Policy, Role};
 
 impl Configuration {
@@ -52,7 +52,8 @@ impl Configuration {
         groups.all(|ids| 2 * ids.iter().filter(|&&id| is_alive(id)).count() > ids.len())
     }
 
-    /// Whether `next` keeps the number of replicas, and creates them only on live nodes.
+    /// Whether `next` keeps the number of replicas, and creates them only on live nodes. The
+    /// controller may shrink as long as it survives as many failures as the shards.
     fn gains_by(&self, next: &Self, is_alive: &dyn Fn(u32) -> bool) -> bool {
         let can_move =
             |old: &[u32], new: &[u32]| new.iter().all(|id| old.contains(id) || is_alive(*id));
@@ -61,7 +62,7 @@ impl Configuration {
             new.len() >= old.len() && can_move(old, new)
         };
         (0..self.shards.len() as u32).all(is_kept)
-            && next.controllers.len() >= self.controllers.len().min(REPLICAS)
+            && next.controllers.len() >= self.controllers.len().min(self.controllers_needed())
             && can_move(&self.controllers, &next.controllers)
             && next.has_majorities(is_alive)
     }

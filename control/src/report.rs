@@ -29,6 +29,15 @@ pub struct CoreReport {
     /// With its current settings, the node would not bootstrap a cluster on an empty directory.
     #[serde(default)]
     pub forbids_founding: bool,
+    /// The version of the node's program. Earlier versions report neither it nor the next two.
+    #[serde(default)]
+    pub version: Option<String>,
+    /// Number of keys in this core's replicas of shards.
+    #[serde(default)]
+    pub keys: Option<u64>,
+    /// Bytes of keys and values in them.
+    #[serde(default)]
+    pub data_bytes: Option<u64>,
 }
 
 /// A shard as its leader sees it.

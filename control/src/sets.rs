@@ -1,10 +1,9 @@
-//! Computes the replica sets when nodes are added or removed.
+//! Computes the replica sets when nodes are added or removed, or the replication factor changes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::assignment::assign;
-use crate::configuration::REPLICAS;
 use crate::{Configuration, Role};
 
 impl Configuration {
@@ -23,13 +22,19 @@ impl Configuration {
     }
 
     /// Gives the place of each inactive node to the active one with the fewest shards, in another
-    /// zone if possible. Without such a node, the set shrinks. One that is not manual grows back,
-    /// or a pin would keep its shard on too few nodes.
+    /// zone if possible. Without such a node, the set shrinks. One that is not manual follows the
+    /// replication factor, or a pin would keep its shard on another number of nodes.
     fn refill_sets(&mut self) {
         let active = self.active_except(Role::Ctrl);
         for (set, mut nodes) in self.sets.clone() {
-            let size = if self.has_manual_sets { nodes.len() } else { REPLICAS };
+            let size =
+                if self.has_manual_sets { nodes.len() } else { self.replication_factor.get() };
             nodes.retain(|id| active.contains(id));
+            for _ in size..nodes.len() {
+                let rank = |&id: &u32| (self.in_zone_of(id, &nodes).max(1), self.replica_count(id));
+                let surplus = nodes.iter().copied().max_by_key(rank);
+                nodes.retain(|&id| Some(id) != surplus);
+            }
             for _ in nodes.len()..size {
                 let others = active.iter().copied().filter(|id| !nodes.contains(id));
                 let rank = |&id: &u32| (self.in_zone_of(id, &nodes), self.replica_count(id));
@@ -59,8 +64,8 @@ impl Configuration {
             let allowed = (0..windows.len()).filter(|&at| !is_pinned || numbers[at] == set);
             allowed.map(|at| (at, copies(at).count() as i64)).collect()
         };
-        // The larger quotas are evenly spaced, so any three in a row, which is what a node holds,
-        // add up to the same number within one.
+        // The larger quotas are evenly spaced, so the windows in a row that a node is part of add
+        // up to the same number within one.
         let border = |at: usize| (at * shards.len()).div_ceil(windows.len());
         let quotas: Vec<_> = (0..windows.len()).map(|at| border(at + 1) - border(at)).collect();
         for (&shard, at) in shards.iter().zip(assign(&items, choices, &quotas)) {
@@ -78,14 +83,14 @@ impl Configuration {
         set
     }
 
-    /// The windows: each node of the ring with the next two, skipping a node to avoid a shared
-    /// zone.
+    /// The windows: each node of the ring with as many of the next as the replication factor asks
+    /// for, skipping a node to avoid a shared zone.
     fn windows(&self) -> Vec<Vec<u32>> {
         let mut ring = self.ring();
         let mut windows = Vec::new();
         for _ in 0..ring.len() {
             let mut window = Vec::new();
-            for _ in 0..REPLICAS {
+            for _ in 0..self.replication_factor.get() {
                 let others = ring.iter().copied().filter(|id| !window.contains(id));
                 window.extend(others.min_by_key(|&id| self.in_zone_of(id, &window)));
             }
