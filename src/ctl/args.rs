@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
-use coracle_control::{Change, ChangeError, Policy};
+use clap::{ArgGroup, Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
+use coracle_control::{Change, ChangeError, InvalidReplicationFactor, Policy, ReplicationFactor};
 use coracle_dial::Access;
 
 use super::acl::AclCommand;
@@ -45,6 +45,8 @@ pub(super) enum Command {
     },
     /// Show nodes, leaders, unhealthy shards and moving shards
     Status(StatusArgs),
+    /// Show or change the number of replicas of each shard
+    Replicas(ReplicasArgs),
     #[command(flatten)]
     Change(ChangeCommand),
     /// Import or export users
@@ -74,6 +76,20 @@ pub(super) struct StatusArgs {
     pub(super) watch: bool,
     #[command(flatten)]
     pub(super) waiting: Waiting,
+}
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("changing").multiple(true).requires("factor")
+    .args(["computed", "plan", "expect", "wait"]))]
+pub(super) struct ReplicasArgs {
+    /// 3, 5 or 7, which survive 1, 2 or 3 failed nodes; without it, nothing changes
+    #[arg(value_name = "N", value_parser = replication_factor)]
+    pub(super) factor: Option<ReplicationFactor>,
+    /// Give up manual sets, and spread the shards over all active nodes
+    #[arg(long)]
+    pub(super) computed: bool,
+    #[command(flatten)]
+    pub(super) flags: ChangeFlags,
 }
 
 #[derive(Subcommand, Debug)]
@@ -232,6 +248,10 @@ pub(crate) fn with_lower_case(mut words: Vec<OsString>) -> Vec<OsString> {
         }
     }
     words
+}
+
+fn replication_factor(text: &str) -> Result<ReplicationFactor, InvalidReplicationFactor> {
+    text.parse::<usize>().map_err(|_| InvalidReplicationFactor)?.try_into()
 }
 
 fn set_of_nodes(text: &str) -> Result<(u32, Vec<u32>), &'static str> {

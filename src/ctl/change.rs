@@ -7,9 +7,10 @@ use coracle_control::{Change, ChangeError, Configuration};
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
-use super::args::ChangeCommand;
+use super::args::{ChangeCommand, ChangeFlags};
 use super::cluster_report::ClusterReport;
 use super::plan::Plan;
+use super::redundancy::{self, Replicas};
 use super::remote::{PAUSE, outdated, without_starts};
 use super::{Remote, print, watch};
 use crate::text::ranges;
@@ -26,6 +27,16 @@ pub(super) fn run(
 ) -> Result<ExitCode, Fatal> {
     let (change, flags) =
         command.into_parts().map_err(|error| Fatal::failed(error.to_string(), "", ""))?;
+    apply(remote, &change, &flags, json)
+}
+
+/// Plans a change, stores it unless the flags say otherwise, and prints what happens.
+pub(super) fn apply(
+    remote: &mut Remote,
+    change: &Change,
+    flags: &ChangeFlags,
+    json: bool,
+) -> Result<ExitCode, Fatal> {
     let mut before = remote.known()?;
     remote.update(&mut before)?;
     let start = Instant::now();
@@ -35,8 +46,8 @@ pub(super) fn run(
         if let Some(expected) = flags.expect.filter(|&expected| expected != base) {
             return Err(outdated(format!("the newest configuration is {base}, not {expected}")));
         }
-        let next = before.changed(&change).map_err(|error| refusal(&error, &before))?;
-        let cluster = check(remote, &change, &before, &next)?;
+        let next = before.changed(change).map_err(|error| refusal(&error, &before))?;
+        let cluster = check(remote, change, &before, &next)?;
         let is_due = !flags.plan && before != Configuration { number: base, ..next.clone() };
         if !is_due || remote.store(&next)? {
             break (next, cluster, is_due);
@@ -52,7 +63,7 @@ pub(super) fn run(
             }
         };
     };
-    let (plan, base) = (Plan { change: &change, cluster, next: &next }, before.number);
+    let (plan, base) = (Plan { change, cluster, next: &next }, before.number);
     let outcome = if is_stored {
         format!("configuration {} is stored\n", next.number)
     } else if flags.plan {
@@ -61,12 +72,16 @@ pub(super) fn run(
         format!("nothing was changed: configuration {base} says this already\n")
     };
     if json {
+        let [may_fail_before, may_fail] = redundancy::before_and_after(&plan.cluster, &next);
         let all = json!({
             "config": base + u64::from(is_stored),
             "stored": is_stored,
             "shards": next.shards,
             "sets": next.sets,
             "controllers": next.controllers,
+            "replicas": Replicas::of(&next).replicas,
+            "may_fail": may_fail,
+            "may_fail_before": may_fail_before,
             "moves": plan.moves(),
             "notes": plan.notes(),
         });
@@ -108,7 +123,7 @@ pub(super) fn is_follow_up(before: &Configuration, after: &Configuration) -> boo
     let decided = |it: &Configuration| {
         let it = without_starts(it.without_leaving());
         let placement = (it.sets, it.shards, it.leaders, it.pins, it.controllers);
-        (it.nodes, it.removed, placement, it.has_manual_sets, it.policy)
+        (it.nodes, it.removed, placement, it.has_manual_sets, it.replication_factor, it.policy)
     };
     decided(before) == decided(after)
 }
@@ -120,6 +135,22 @@ fn refusal(error: &ChangeError, before: &Configuration) -> Fatal {
     let sets = has("sets", before.sets.keys().copied().collect());
     let nodes = has("nodes", before.nodes.keys().copied().collect());
     let (cause, fix) = match error {
+        ChangeError::TooFewNodes(..) if before.has_manual_sets => (
+            "with manual sets, `node add` leaves a node a spare",
+            "give the spares a set with `join`, and repeat the command",
+        ),
+        ChangeError::TooFewNodes(..) => (
+            "spare and drained nodes do not count, nor those with the role 'ctrl'",
+            "start more nodes with --join, and activate them with `node add`",
+        ),
+        ChangeError::ManualSets => (
+            "somebody has made sets with `join`",
+            "add --computed to replace them; with --plan you see the moves first",
+        ),
+        ChangeError::LowLevel(_) => (
+            "the level rises when all nodes, spares too, run this version",
+            "upgrade, start or remove the remaining nodes; `status` shows the versions",
+        ),
         ChangeError::UnknownSet(_) => (&*sets, "name one of them"),
         ChangeError::SetExists(_) => (&*sets, "give the new set another number"),
         ChangeError::UnknownNode(_) => (&*nodes, "name one of them, or start the node with --join"),

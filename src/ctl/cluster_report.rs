@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_control::{Configuration, CoreReport, Obstacle, Resources, ShardReport};
+use coracle_control::{Configuration, CoreReport, Obstacle, Resources, ShardReport, may_fail};
 use serde::Serialize;
 
 /// The reports of a node's cores, or why there are none.
@@ -83,6 +83,8 @@ pub(super) struct Shard {
     /// Summed over the new replicas that do not vote yet, as is `total_bytes`.
     pub(super) copied_bytes: u64,
     pub(super) total_bytes: u64,
+    /// How many more of its voters may fail before it stops; 0 while it has no leader.
+    pub(super) may_fail: usize,
     /// Why it is unhealthy; empty if it is not.
     pub(super) problems: Vec<String>,
 }
@@ -124,6 +126,12 @@ impl ClusterReport {
         cores.reduce(add).unwrap_or_default()
     }
 
+    /// A figure of a node, summed over its cores; `None` if it is down, or too old to report it.
+    pub(super) fn total(&self, id: u32, figure: fn(&CoreReport) -> Option<u64>) -> Option<u64> {
+        let add = |sum: Option<u64>, core: Option<u64>| Some(sum?.saturating_add(core?));
+        self.cores(id).iter().map(figure).reduce(add)?
+    }
+
     pub(super) fn is_up(&self, id: u32) -> bool {
         !self.cores(id).is_empty()
     }
@@ -157,6 +165,20 @@ impl ClusterReport {
         self.cores(id).iter().any(|core| core.filling.contains(&shard))
     }
 
+    fn has_stopped(&self, id: u32, shard: u32) -> bool {
+        self.cores(id).iter().any(|core| core.stopped.contains(&shard))
+    }
+
+    /// Whether a voter helps its shard to survive the failure of another.
+    fn is_healthy(&self, id: u32, Leader { node: leader, report, .. }: &Leader) -> bool {
+        let misses =
+            |from, to| self.conditions.get(from).is_some_and(|it| it.unreachable.contains(to));
+        let is_cut_off = misses(&id, leader) || misses(leader, &id);
+        let is_behind = self.is_filling(id, report.shard) || self.is_catching_up(id);
+        let is_unfit = self.has_stopped(id, report.shard) || report.diverged.contains(&id);
+        self.is_up(id) && !is_cut_off && !is_behind && !is_unfit
+    }
+
     pub(super) fn shard(&self, shard: u32) -> Shard {
         let target = members(&self.configuration, shard);
         let leader = self.leader(shard);
@@ -172,6 +194,7 @@ impl ClusterReport {
             target: target.to_vec(),
             copied_bytes: copied.map(|(_, bytes)| bytes).sum(),
             total_bytes: report.data_bytes.saturating_mul(new.len() as u64),
+            may_fail: leader.map_or(0, |it| may_fail(&report.voters, |id| self.is_healthy(id, it))),
             problems: self.problems(shard, target),
             voters: report.voters,
         }
@@ -242,7 +265,7 @@ impl ClusterReport {
         if report.is_undecided {
             problems.push("replicas differ, and no majority says which is right".to_owned());
         }
-        let has_stopped = |id: &&u32| self.cores(**id).iter().any(|it| it.stopped.contains(&shard));
+        let has_stopped = |id: &&u32| self.has_stopped(**id, shard);
         let stopped = report.voters.iter().chain(&report.learners).filter(has_stopped);
         problems.extend(stopped.map(|id| format!("node {id} is too old for an entry of the log")));
         for (id, obstacle) in &report.obstacles {

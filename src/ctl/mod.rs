@@ -19,7 +19,9 @@ mod logs;
 mod plan;
 mod query;
 mod rates;
+mod redundancy;
 mod remote;
+mod replicas;
 mod shell;
 mod status;
 mod watch;
@@ -51,6 +53,7 @@ fn execute(command: Command, remote: &mut Remote, json: bool) -> Result<ExitCode
     match command {
         Command::Query { number } => query::run(remote, number, json),
         Command::Status(args) => watch::run(remote, &args, json),
+        Command::Replicas(args) => replicas::run(remote, &args, json),
         Command::Change(command) => change::run(remote, command, json),
         Command::Wal(WalCommand::Dump(mut args)) => {
             args.target.json = json;

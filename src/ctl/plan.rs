@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::cluster_report::{ClusterReport, members};
 use super::query::policy;
+use super::redundancy;
 use crate::text::{counted, ids, line, named, ranges, size, table, word};
 
 pub(super) struct Plan<'a> {
@@ -54,7 +55,10 @@ impl Plan<'_> {
             let fix = "start what is down, and repeat the command";
             if cluster.has_majority(nodes) { Ok(()) } else { Err(Fatal::failed(what, cause, fix)) }
         };
-        let lacks = |set| format!("set {set} has no majority of live nodes");
+        let lacks = |set, nodes: &[u32]| match self.names_sets() {
+            true => format!("set {set} has no majority of live nodes"),
+            false => format!("the group of {} has no live majority", named("node", nodes)),
+        };
         let added = match self.change {
             Change::Add(ids) => ids,
             Change::Replace { new, .. } => std::slice::from_ref(new),
@@ -66,12 +70,12 @@ impl Plan<'_> {
         for Move { shard, from_set, to_set, from, to, .. } in self.moves() {
             // One that has a leader may be on its way to a dead set, and must be able to turn back.
             if cluster.leader(shard).is_none() {
-                require(format!("{}, so its shards cannot move", lacks(from_set)), from)?;
+                require(format!("{}, so its shards cannot move", lacks(from_set, from)), from)?;
             }
-            require(lacks(to_set), to)?;
+            require(lacks(to_set, to), to)?;
         }
         for (&set, nodes) in self.next.sets.iter().filter(|it| !before.sets.contains_key(it.0)) {
-            require(lacks(set), nodes)?;
+            require(lacks(set, nodes), nodes)?;
         }
         if self.next.controllers != before.controllers {
             let what = "the controller would have no majority of live nodes".to_owned();
@@ -133,6 +137,10 @@ impl Plan<'_> {
         for (id, node) in &before.nodes {
             compare(&format!("node {id}"), word(node.state), word(next.nodes[id].state));
         }
+        let [old, new] = [before, next].map(|it| it.replication_factor.to_string());
+        compare("replication factor", old, new);
+        let kind = |it: &Configuration| if it.has_manual_sets { "manual" } else { "computed" };
+        compare("sets", kind(before).to_owned(), kind(next).to_owned());
         compare("controller", ids(&before.controllers), ids(&next.controllers));
         compare("policy", policy(before.policy), policy(next.policy));
         for (pins, others, what) in
@@ -142,7 +150,11 @@ impl Plan<'_> {
         }
         if let Change::Add(added) = self.change {
             for id in added.iter().filter(|id| next.nodes[id].state == NodeState::Spare) {
-                notes.push(format!("node {id} is a spare: sets are manual, so use it in a `join`"));
+                notes.push(format!(
+                    "node {id} is a spare: sets are manual, so use it in a `join`, or first return \
+                     to computed sets with `{}`",
+                    redundancy::return_to_computed(next),
+                ));
             }
         }
         notes.extend(self.unguarded_founder().map(|id| {
@@ -155,15 +167,7 @@ impl Plan<'_> {
             notes
                 .push(format!("warning: node {id} is down, and moves to it wait until it is back"));
         }
-        let shrunk = self.moves().into_iter().filter(|it| it.to.len() < it.from.len().min(3));
-        let shrunk: Vec<u32> = shrunk.map(|it| it.shard).collect();
-        if !shrunk.is_empty() {
-            let shards = named("shard", &shrunk);
-            notes.push(format!("warning: with under three replicas, one failure stops {shards}"));
-        }
-        if next.controllers.len() < before.controllers.len().min(3) {
-            notes.push("warning: with under three nodes, one failure stops the controller".into());
-        }
+        notes.extend(redundancy::notes(&self.cluster, next));
         notes
     }
 
@@ -173,19 +177,34 @@ impl Plan<'_> {
         if moves.is_empty() {
             return notes + "no shard moves\n";
         }
+        let names_sets = self.names_sets();
+        let end = |set: u32, nodes| (names_sets.then_some(set), nodes);
         let mut routes = BTreeMap::<_, (u64, Vec<u32>)>::new();
         for it in &moves {
-            let route = routes.entry([(it.from_set, it.from), (it.to_set, it.to)]).or_default();
+            let route =
+                routes.entry([end(it.from_set, it.from), end(it.to_set, it.to)]).or_default();
             route.0 += it.bytes;
             route.1.push(it.shard);
         }
         let rows = routes.iter().map(|(ends, (bytes, shards))| {
-            let [from, to] = ends.map(|(set, nodes)| format!("{set} ({})", ids(nodes)));
+            let [from, to] = ends.map(|(set, nodes)| match set {
+                Some(set) => format!("{set} ({})", ids(nodes)),
+                None => ids(nodes),
+            });
             [from, to, size(*bytes), ranges(shards)]
         });
-        let table = table(["from set", "to set", "to copy", "shards"], rows.collect());
+        let [from, to] =
+            if names_sets { ["from set", "to set"] } else { ["from nodes", "to nodes"] };
+        let table = table([from, to, "to copy", "shards"], rows.collect());
         let bytes = size(moves.iter().map(|it| it.bytes).sum());
         format!("{table}{} to move, {bytes} to copy\n{notes}", counted(moves.len(), "shard"))
+    }
+
+    /// Whether the operator works with sets. To all others their numbers mean nothing.
+    fn names_sets(&self) -> bool {
+        let is_named =
+            matches!(self.change, Change::Join(_) | Change::Leave(_) | Change::Move { .. });
+        is_named || self.cluster.configuration.has_manual_sets
     }
 
     /// The sole founder, if this change lets others hold its data and nothing guards its start.

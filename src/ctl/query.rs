@@ -8,29 +8,40 @@ use coracle_dial::endpoint;
 use coracle_setup::fatal::Fatal;
 use serde_json::{Value, json};
 
+use super::redundancy::Replicas;
 use super::{Remote, print};
 use crate::cli::style::say;
 use crate::text::{counted, ids, line, named, ranges, table, word};
 
 pub(super) fn run(remote: &mut Remote, number: Option<i64>, json: bool) -> Result<ExitCode, Fatal> {
-    let mut configuration = remote.known()?;
-    match number.and_then(|number| u64::try_from(number).ok()) {
-        Some(0) => configuration = Configuration::default(),
-        Some(number) if number == configuration.number => {}
-        Some(number) => {
-            remote.update(&mut configuration)?;
-            let cause = format!("the newest one is {}", configuration.number);
-            let unknown = Fatal::failed(format!("there is no configuration {number}"), cause, "");
-            configuration = remote.read(number)?.ok_or(unknown)?;
-        }
-        None => {
-            if let Err(error) = remote.update(&mut configuration) {
-                say(&format!("warning: {}; this is one node's copy", error.what));
-            }
-        }
-    }
+    let configuration = match number.and_then(|number| u64::try_from(number).ok()) {
+        Some(number) => numbered(remote, number)?,
+        None => newest(remote)?,
+    };
     print(&if json { format!("{:#}\n", as_json(&configuration)) } else { as_text(&configuration) });
     Ok(ExitCode::SUCCESS)
+}
+
+/// The newest configuration. Without the controller it is one node's copy, with a warning.
+pub(super) fn newest(remote: &mut Remote) -> Result<Configuration, Fatal> {
+    let mut configuration = remote.known()?;
+    if let Err(error) = remote.update(&mut configuration) {
+        say(&format!("warning: {}; this is one node's copy", error.what));
+    }
+    Ok(configuration)
+}
+
+fn numbered(remote: &mut Remote, number: u64) -> Result<Configuration, Fatal> {
+    let mut configuration = remote.known()?;
+    if number == 0 {
+        return Ok(Configuration::default());
+    } else if number == configuration.number {
+        return Ok(configuration);
+    }
+    remote.update(&mut configuration)?;
+    let cause = format!("the newest one is {}", configuration.number);
+    let unknown = Fatal::failed(format!("there is no configuration {number}"), cause, "");
+    remote.read(number)?.ok_or(unknown)
 }
 
 fn as_json(configuration: &Configuration) -> Value {
@@ -57,6 +68,7 @@ fn as_json(configuration: &Configuration) -> Value {
         "controllers": configuration.controllers,
         "removed": configuration.removed,
         "manual_sets": configuration.has_manual_sets,
+        "replicas": Replicas::of(configuration).replicas,
         "policy": configuration.policy,
     })
 }
@@ -74,6 +86,7 @@ fn as_text(configuration: &Configuration) -> String {
         policy(configuration.policy),
     ));
     text += &line(&format!("set of each shard: {}", ids(shards).replace(',', " ")));
+    text += &line(&Replicas::of(configuration).to_string());
     text += &line(&format!("controller: {}", named("node", controllers)));
     for (label, noun, numbers) in
         [("pinned", "shard", &configuration.pins), ("removed", "node", &configuration.removed)]

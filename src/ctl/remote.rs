@@ -264,7 +264,7 @@ pub(super) fn without_starts(mut configuration: Configuration) -> Configuration 
     configuration
 }
 
-fn not_ready() -> Fatal {
+pub(super) fn not_ready() -> Fatal {
     Fatal::failed(
         "the cluster has no configuration yet",
         "the controller starts when all nodes of the first start have this version",

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::cluster_report::{ClusterReport, Condition, Shard};
 use super::rates::{Rates, Speed};
+use super::redundancy::{self, Replicas};
 use crate::text::{counted, duration, line, named, ranges, size, table, word};
 
 /// The status of a cluster. Its fields are those of the JSON output.
@@ -22,6 +23,11 @@ pub(super) struct Status {
     /// The controller counts too: whoever waits for 0 is about to stop the old nodes.
     moving: usize,
     unhealthy: usize,
+    #[serde(flatten)]
+    replicas: Replicas,
+    /// How many more nodes may fail, whichever they are, before a shard stops. The controller has
+    /// its own figure.
+    may_fail: usize,
     pub(super) remaining_bytes: u64,
     #[serde(flatten)]
     speed: Speed,
@@ -43,7 +49,12 @@ struct NodeStatus {
     condition: Condition,
     state: NodeState,
     config: Option<u64>,
+    version: Option<String>,
     replicas: usize,
+    /// The keys in its replicas.
+    keys: Option<u64>,
+    /// The size of those keys and their values.
+    bytes: Option<u64>,
     leads: Vec<u32>,
     #[serde(flatten)]
     resources: Resources,
@@ -83,6 +94,8 @@ impl Status {
             settled,
             moving,
             unhealthy,
+            replicas: Replicas::of(&cluster.configuration),
+            may_fail: shards.iter().map(|shard| shard.facts.may_fail).min().unwrap_or(0),
             remaining_bytes,
             speed: rates.speed(None),
             loading: cluster.configuration.loading.clone(),
@@ -135,7 +148,17 @@ impl Status {
         let ails = if problems.is_empty() { "" } else { ", unhealthy" };
         line(&format!("configuration {config}: {counts}"))
             + &line(&format!("controller: {controller}{moves}{ails}"))
+            + &self.redundancy()
             + &self.backups()
+    }
+
+    fn redundancy(&self) -> String {
+        let for_controller = self.controller.facts.may_fail;
+        let mut text = format!("{}; {}", self.replicas, redundancy::margin(self.may_fail));
+        if for_controller < self.may_fail {
+            text += &format!(", but the controller survives only {for_controller}");
+        }
+        line(&text)
     }
 
     fn backups(&self) -> String {
@@ -160,11 +183,20 @@ impl Status {
     fn nodes(&self) -> String {
         let rows = self.nodes.iter().map(|(id, node)| {
             let health = if node.up { "up" } else { "down" }.to_owned();
-            let replicas = if node.up { node.replicas.to_string() } else { "-".to_owned() };
-            let address = node.address.clone();
-            [id.to_string(), address, health, word(node.state), replicas, ranges(&node.leads)]
+            let [version, replicas, leads, keys, bytes] = [
+                node.version.clone(),
+                node.up.then(|| node.replicas.to_string()),
+                node.up.then(|| node.leads.len().to_string()),
+                node.keys.map(|keys| keys.to_string()),
+                node.bytes.map(size),
+            ]
+            .map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
+            let (id, address, state) = (id.to_string(), node.address.clone(), word(node.state));
+            [id, address, health, state, replicas, leads, keys, bytes, version]
         });
-        table(["node", "address", "health", "state", "replicas", "leads shards"], rows.collect())
+        let header =
+            ["node", "address", "health", "state", "replicas", "leads", "keys", "bytes", "version"];
+        table(header, rows.collect())
     }
 
     fn problems(&self) -> String {
@@ -235,6 +267,9 @@ impl NodeStatus {
             condition: cluster.conditions.get(&id).cloned().unwrap_or_default(),
             state: node.state,
             config: cluster.followed_by(id),
+            version: cluster.cores(id).first().and_then(|core| core.version.clone()),
+            keys: cluster.total(id, |core| core.keys),
+            bytes: cluster.total(id, |core| core.data_bytes),
             replicas: shards.clone().filter(|&shard| cluster.holds(id, shard)).count(),
             leads: shards.filter(|&shard| all[shard as usize].leader == Some(id)).collect(),
             resources: cluster.resources(id),

@@ -138,6 +138,48 @@ fn the_text_does_not_count_the_controller_as_a_shard() {
 }
 
 #[test]
+fn only_healthy_voters_count_for_the_nodes_that_may_fail() {
+    let cases: [(&str, Edit, usize); 8] = [
+        ("all is well", |_| {}, 1),
+        ("a spare is down", |it| it[3].node = 0, 1),
+        ("a learner", |it| copied(it, 900), 1),
+        ("down", |it| it[1].node = 0, 0),
+        ("no leader", |it| drop(it[0].led.remove(0)), 0),
+        ("rebuilding", |it| it[1].filling.push(0), 0),
+        ("diverged", |it| it[0].led[0].diverged.push(3), 0),
+        ("stopped", |it| it[1].stopped.push(0), 0),
+    ];
+    for (name, edit, want) in cases {
+        let status = Status::of(&cluster(before(), edit), &mut Rates::default());
+        assert_eq!(json!(status)["may_fail"], want, "{name}");
+    }
+    for info in ["coracle_health:catching_up", "coracle_node1:reachable=0"] {
+        let mut cluster = cluster(before(), |_| {});
+        cluster.conditions.entry(2).or_default().read(info);
+        assert_eq!(cluster.shard(0).may_fail, 0, "{info}");
+    }
+    let weak = cluster(before(), |it| it[1].filling.push(1));
+    let text = Status::of(&weak, &mut Rates::default()).text();
+    assert!(text.contains("1 more node may fail, but the controller survives"), "{text}");
+}
+
+/// Node 1 has this version, and the others one that reports none of this.
+#[test]
+fn a_node_shows_the_figures_that_it_reports() {
+    let edit: Edit = |it| {
+        (it[0].keys, it[0].data_bytes) = (Some(7), Some(900));
+        it[0].version = Some("1.2.3".to_owned());
+    };
+    let status = Status::of(&cluster(before(), edit), &mut Rates::default());
+    let figures = |id: &str| {
+        json!(["version", "keys", "bytes"].map(|it| json!(status)["nodes"][id][it].clone()))
+    };
+    assert_eq!([figures("1"), figures("2")], [json!(["1.2.3", 7, 900]), json!([null, null, null])]);
+    let words = status.text().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(words.contains("up active 1 1 7 900 B 1.2.3 2 :0 up active 1 0 - - -"), "{words}");
+}
+
+#[test]
 fn only_bookkeeping_is_a_follow_up() {
     let mut restarted = before();
     restarted.nodes.get_mut(&1).expect("known").start = Some(Start { disk: 1, count: 2, nonce: 3 });

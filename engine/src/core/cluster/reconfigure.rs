@@ -29,12 +29,16 @@ impl Core {
         self.controller.store(&self.ctx, next, at)
     }
 
-    /// The replicas and leaderships of this core. The driver fills in the resources.
+    /// The replicas and leaderships of this core. The driver adds the resources and the version.
     pub fn report(&self) -> CoreReport {
         let (ctx, groups) = (&self.ctx, self.ctx.groups.iter());
         let filling = groups.clone().filter(|group| !group.raft.remembers());
         let led = groups.clone().filter(|group| group.leads());
         CoreReport {
+            keys: Some(ctx.groups.shards().map(|group| group.store.keys()).sum()),
+            data_bytes: Some(
+                ctx.groups.shards().map(|group| group.store.totals().data as u64).sum(),
+            ),
             node: ctx.config.addr.node.get(),
             core: ctx.config.addr.core.0,
             configuration: ctx.config.map.number(),

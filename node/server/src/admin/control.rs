@@ -45,6 +45,7 @@ pub(super) fn status(view: &NodeView<'_>) -> Reply {
     let report = CoreReport {
         resources: (view.stats)().resources(view.me.core),
         forbids_founding: !view.config.allow_founding || !view.config.join.is_empty(),
+        version: Some(env!("CARGO_PKG_VERSION").to_owned()),
         ..(view.report)()
     };
     Reply::Bulk(serde_json::to_vec(&report).expect("plain fields become JSON"))
