@@ -35,7 +35,11 @@ pub enum Secret {
 }
 
 impl Secret {
-    pub(crate) fn read(&self) -> Result<Password, FileError> {
+    /// The password itself.
+    ///
+    /// # Errors
+    /// If its file cannot be used.
+    pub fn read(&self) -> Result<Password, FileError> {
         match self {
             Self::Given(password) => Ok(password.clone()),
             Self::File(path) => {

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 
 use anyhow::Context;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use coracle_dial::without_passwords;
+use coracle_dial::{PASSWORD_VARIABLE, Password, without_passwords};
 use coracle_text::{has_unprintable_input, printable};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -91,6 +91,11 @@ pub fn main(program: &str, args: impl IntoIterator<Item = OsString>) -> ExitCode
     }
 }
 
+/// The definition of the command line, for generators of completions and manual pages.
+pub fn definition() -> clap::Command {
+    Line::command()
+}
+
 /// Prints escaped text: servers and files supply some of it, and must not control the terminal.
 fn print(mut stream: impl Write, text: &str) -> io::Result<()> {
     stream.write_all(printable(text.as_bytes()).as_bytes())
@@ -102,7 +107,10 @@ fn parse(program: &str, args: impl IntoIterator<Item = OsString>) -> Result<Line
 }
 
 /// Runs the load. Returns the text for stdout, and the exit code.
-fn load(options: Options) -> anyhow::Result<(String, u8)> {
+fn load(mut options: Options) -> anyhow::Result<(String, u8)> {
+    if options.password.is_none() {
+        options.password = std::env::var_os(PASSWORD_VARIABLE).map(Password::new);
+    }
     let report = run(options, stop_on_signals()?)?;
     Ok((report.to_string(), report.exit_code()))
 }

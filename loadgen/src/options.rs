@@ -1,27 +1,55 @@
 //! Options of a load: the command line, its defaults and its limits.
 
-use std::fmt;
 use std::path::PathBuf;
+use std::{fmt, mem};
 
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Args, FromArgMatches};
 use coracle_dial::{Access, DEFAULT_ENDPOINT, Dialer, Password, Secret};
 use serde::Serialize;
 
 use crate::keys::Distribution;
 use crate::stamp::STAMP_BYTES;
 
-/// Everything that can be chosen. `Options::default()` is what an empty command line means.
-#[derive(Clone, Debug, PartialEq, Serialize, clap::Args)]
-pub struct Options {
-    /// Where to connect, unless `access` names endpoints; with `cluster`, where to ask for the
-    /// layout.
-    #[arg(skip = vec![DEFAULT_ENDPOINT.to_owned()])]
-    pub endpoints: Vec<String>,
+/// Declares [`Options`], and `Flags` with those of its fields that have one flag each. clap cannot
+/// derive the others: one URL may give the endpoints, the password and TLS.
+macro_rules! options {
+    ($($(#[doc = $doc:tt])* #[arg $arg:tt] pub $name:ident: $kind:ty,)*) => {
+        /// Everything that can be chosen. `Options::default()` is what an empty command line means.
+        #[derive(Clone, Debug, PartialEq, Serialize)]
+        pub struct Options {
+            /// Where to connect; with `cluster`, where to ask for the layout.
+            pub endpoints: Vec<String>,
+            /// The password, of `--requirepass-file` or of a URL.
+            #[serde(skip)]
+            pub password: Option<Password>,
+            $($(#[doc = $doc])* pub $name: $kind,)*
+            /// TLS and the user. A command line leaves its endpoints and password empty; if a
+            /// program sets them, they replace `endpoints` and `password`.
+            #[serde(skip)]
+            pub access: Access,
+        }
 
-    /// The password, unless `access` has one.
-    #[arg(skip)]
-    #[serde(skip)]
-    pub password: Option<Password>,
+        #[derive(Args)]
+        #[group(id = "Options")]
+        struct Flags {
+            $($(#[doc = $doc])* #[arg $arg] $name: $kind,)*
+        }
 
+        impl Options {
+            fn flags(&self) -> Flags {
+                let Self { $($name,)* .. } = self.clone();
+                Flags { $($name,)* }
+            }
+
+            fn set_flags(&mut self, flags: Flags) {
+                $(self.$name = flags.$name;)*
+            }
+        }
+    };
+}
+
+options! {
     /// Ask CLUSTER SLOTS and send each key straight to the endpoint that owns it.
     #[arg(long)]
     pub cluster: bool,
@@ -141,11 +169,44 @@ pub struct Options {
     /// Exit with 1 if any request failed or was dropped, also in preload and warm-up.
     #[arg(long)]
     pub fail_on_error: bool,
+}
 
-    /// Endpoints, TLS and the login, as all tools take them.
-    #[command(flatten)]
-    #[serde(skip)]
-    pub access: Access,
+impl Args for Options {
+    fn group_id() -> Option<clap::Id> {
+        Flags::group_id()
+    }
+
+    fn augment_args(command: clap::Command) -> clap::Command {
+        Access::augment_args(Flags::augment_args(command))
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        Access::augment_args_for_update(Flags::augment_args_for_update(command))
+    }
+}
+
+impl FromArgMatches for Options {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut options = Self::default();
+        options.update_from_arg_matches(matches)?;
+        Ok(options)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        let mut flags = self.flags();
+        flags.update_from_arg_matches(matches)?;
+        self.set_flags(flags);
+        let mut given = Access::of_flags(matches)?;
+        if let Some(secret) = given.password.take() {
+            let unusable = |error| clap::Error::raw(ErrorKind::Io, format!("{error}\n"));
+            self.password = Some(secret.read().map_err(unusable)?);
+        }
+        self.access = given.or(mem::take(&mut self.access));
+        if !self.access.endpoints.is_empty() {
+            self.endpoints = mem::take(&mut self.access.endpoints);
+        }
+        Ok(())
+    }
 }
 
 /// How an open loop spaces its requests.
@@ -300,11 +361,15 @@ impl Options {
 
     /// Settles the endpoints, and reads the password and the certificates.
     pub(crate) fn dialer(&mut self) -> Result<Dialer, UsageError> {
-        let (endpoints, password) = (self.endpoints.clone(), self.password.clone());
-        let rest = Access { endpoints, password: password.map(Secret::Given), ..Access::default() };
-        let access = self.access.clone().or(rest);
+        let access = self.whole_access();
         self.endpoints.clone_from(&access.endpoints);
         Dialer::new(&access).map_err(|error| UsageError(error.to_string()))
+    }
+
+    fn whole_access(&self) -> Access {
+        let (endpoints, password) = (self.endpoints.clone(), self.password.clone());
+        let rest = Access { endpoints, password: password.map(Secret::Given), ..Access::default() };
+        self.access.clone().or(rest)
     }
 
     /// The same load, but it reads and writes no file.
@@ -407,11 +472,27 @@ mod tests {
             "--endpoints a:1,b:2 --cluster --rate 5e4 --arrival poisson --dist zipf:0.8 \
              --read-ratio 0.5 --command incr --hgrm x.hgrm",
         );
-        assert_eq!(options.access.endpoints, ["a:1", "b:2"]);
+        assert_eq!(options.endpoints, ["a:1", "b:2"]);
         assert_eq!(options.rate, Some(50_000.0));
         assert_eq!(options.dist, Distribution::Zipf { exponent: 0.8 });
         assert_eq!((options.arrival, options.command), (Arrival::Poisson, Command::Incr));
         options.validate().expect("valid");
+    }
+
+    #[test]
+    fn a_program_may_read_and_replace_the_endpoints_and_the_password() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, "secret\n").expect("write");
+        let by_file = format!("--endpoints a:1 --requirepass-file {}", file.path().display());
+        for line in [&by_file, "--url redis://:secret@a:1"] {
+            let mut options = parse(line);
+            assert_eq!(options.endpoints, ["a:1"], "{line}");
+            assert_eq!(options.password, Some(Password::new("secret".into())), "{line}");
+            options.endpoints = vec!["b:2".to_owned()];
+            options.password = None;
+            let access = options.whole_access();
+            assert_eq!((access.endpoints, access.password), (options.endpoints, None), "{line}");
+        }
     }
 
     #[test]
