@@ -16,6 +16,7 @@ mod client;
 mod ctl;
 mod demo;
 mod interrupt;
+mod reference;
 mod run_node;
 mod text;
 
@@ -62,6 +63,10 @@ enum Command {
     /// Measure a cluster under load, check that it loses no write, or compare two runs
     // Only for the list of commands: the load generator reads its own command line.
     Load,
+    /// Print a script by which a shell completes commands and flags
+    Completions(reference::CompletionsArgs),
+    /// Print a manual page, or write all of them into a folder
+    Man(reference::ManArgs),
 }
 
 #[derive(Args)]
@@ -154,8 +159,21 @@ pub fn run() -> ExitCode {
         Command::Cert(args) => cert::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Demo(args) => demo::run(args),
         Command::Load => Ok(run_load(Vec::new())),
+        Command::Completions(args) => {
+            reference::print_completions(&args, definition());
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Man(args) => reference::man(&args, definition()).map(|()| ExitCode::SUCCESS),
     };
     result.unwrap_or_else(|fatal| fatal.report())
+}
+
+/// The whole command line, with the part that the load generator reads itself.
+fn definition() -> clap::Command {
+    Cli::command().mut_subcommand("load", |listed| {
+        let summary = listed.get_about().cloned().unwrap_or_default();
+        coracle_loadgen::command::definition().name("load").about(summary)
+    })
 }
 
 fn run_load(args: Vec<OsString>) -> ExitCode {

@@ -41,6 +41,7 @@ mod pipelines;
 mod pubsub;
 mod readme;
 mod redis_dumps;
+mod reference;
 mod repair;
 mod rights;
 mod salvage;
