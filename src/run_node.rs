@@ -1,19 +1,23 @@
 //! `coracle node`: from the settings to a running node.
 
+use coracle_server::{ExitOnSignal, wait_for_cluster};
 use coracle_setup::config::Config;
 use coracle_setup::fatal::Fatal;
-use coracle_setup::membership::{Member, enter};
+use coracle_setup::membership::{Member, Search, enter};
 use coracle_setup::{logging, preflight};
 
 /// Runs a node until it is told to stop. `warnings` are logged as soon as logging has started.
 pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<(), Fatal> {
+    let exit_on_signal = ExitOnSignal::install()?;
     let logging = logging::start(&config.log, config.log_format, config.id)?;
     warnings.append(&mut config.warnings);
     warnings.extend(preflight::check(&mut config)?);
     for warning in warnings {
         tracing::warn!(target: "node", "{warning}");
     }
-    let Member { data_dir, map, announcer } = enter(&mut config)?;
+    let outcome = Search::new(&config).map(|it| wait_for_cluster(&config, it)).transpose()?;
+    let Member { data_dir, map, announcer } = enter(&mut config, outcome)?;
+    logging.set_node(config.id);
     data_dir.settle_promises(config.raft.has_leases)?;
     tracing::info!(
         target: "node",
@@ -25,7 +29,8 @@ pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<
         configuration = map.number(),
         "starting"
     );
-    let result = coracle_server::run(config, &data_dir, map, announcer, logging.dropped_lines());
+    let drops = logging.dropped_lines();
+    let result = coracle_server::run(config, &data_dir, map, announcer, drops, exit_on_signal);
     tracing::info!(target: "node", "stopped");
     result
 }

@@ -10,6 +10,7 @@ use coracle_dial::Access;
 use super::acl::AclCommand;
 use super::digest::{DigestArgs, from_one};
 use super::dump::DumpArgs;
+use super::init::InitArgs;
 use super::logs::Target;
 
 /// Show and change a cluster, or examine data directories; without a command, open a prompt
@@ -36,6 +37,8 @@ pub(crate) enum Format {
 
 #[derive(Subcommand, Debug)]
 pub(super) enum Command {
+    /// Found a cluster of the empty nodes that list each other in --join; safe to repeat
+    Init(InitArgs),
     /// Show a configuration: the set of each shard, the nodes of each set
     Query {
         /// Its number; the newest without one, or with -1

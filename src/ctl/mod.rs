@@ -15,6 +15,7 @@ mod digest;
 mod dump;
 mod findings;
 mod health;
+mod init;
 mod logs;
 mod plan;
 mod query;
@@ -51,6 +52,7 @@ pub(crate) fn run(args: CtlArgs) -> Result<ExitCode, Fatal> {
 
 fn execute(command: Command, remote: &mut Remote, json: bool) -> Result<ExitCode, Fatal> {
     match command {
+        Command::Init(args) => init::run(remote, &args, json),
         Command::Query { number } => query::run(remote, number, json),
         Command::Status(args) => watch::run(remote, &args, json),
         Command::Replicas(args) => replicas::run(remote, &args, json),

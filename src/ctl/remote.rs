@@ -12,6 +12,7 @@ use coracle_dial::{Access, Dialer, advice, endpoint};
 use coracle_engine::Reply;
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
+use coracle_setup::membership::NO_CLUSTER;
 
 use super::cluster_report::{Answer, ClusterReport, Condition};
 use crate::client::{Client, ClientError, Timeouts, dialer};
@@ -60,6 +61,11 @@ impl Remote {
     /// A copy in which the values that are given here apply.
     pub(super) fn with(&self, typed: Access) -> Self {
         Self::new(typed.or(Access { endpoints: self.endpoints(), ..self.access.clone() }))
+    }
+
+    /// A copy that asks this endpoint first.
+    pub(super) fn at(&self, endpoint: &str) -> Self {
+        Self { access: self.access.clone(), learned: vec![endpoint.to_owned()] }
     }
 
     pub(super) fn endpoints(&self) -> Vec<String> {
@@ -295,6 +301,10 @@ pub(super) fn failure(outcome: Result<Reply, ClientError>) -> Fatal {
 }
 
 fn error_reply(text: String) -> Fatal {
+    if text.starts_with(NO_CLUSTER) {
+        let fix = "for a new cluster, run `coracle ctl init`; otherwise name a node that has one";
+        return Fatal::new(Exit::Unreachable, "the node waits for its cluster", text, fix);
+    }
     let (what, fix) = match ErrorKind::of(&text) {
         kind if kind.is_retryable() => (
             "the controller does not answer",

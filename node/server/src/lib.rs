@@ -44,7 +44,7 @@ mod tls;
 mod users;
 mod write_trace;
 
-pub use start::{run, unfit};
+pub use start::{ExitOnSignal, run, unfit, wait_for_cluster};
 
 /// Values are allocated and freed at the rate of writes, on cold memory: this allocator keeps its
 /// free lists out of the freed blocks. It is declared here because the default build does not

@@ -13,7 +13,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use coracle_ring::{Ring, RingConfig};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::{ByteSize, Config, cgroup_limit_bytes};
+use crate::config::{ByteSize, Config, cgroup_limit_bytes, usable_cpus};
+use crate::data_dir::is_used;
 use crate::fatal::Fatal;
 
 /// File descriptors a node needs beside its clients: logs, peers, listeners, rings.
@@ -81,23 +82,29 @@ pub fn direct_io(dir: &Path) -> Result<(), Fatal> {
 }
 
 /// Checks that the configured CPUs exist and may be used.
-fn cpus(config: &Config, warnings: &mut Vec<String>) -> Result<(), Fatal> {
-    let allowed = rustix::thread::sched_getaffinity(None).map_err(|error| {
+pub(crate) fn cpus(config: &Config, warnings: &mut Vec<String>) -> Result<(), Fatal> {
+    let usable = usable_cpus().map_err(|error| {
         Fatal::failed("cannot ask which CPUs may be used", error.to_string(), "")
     })?;
-    let usable: Vec<_> = (0..rustix::thread::CpuSet::MAX_CPU)
-        .filter(|&cpu| allowed.is_set(cpu))
-        .map(|cpu| cpu.to_string())
-        .collect();
-    for &cpu in &config.cores {
-        let cpu = usize::from(cpu);
-        if cpu >= rustix::thread::CpuSet::MAX_CPU || !allowed.is_set(cpu) {
-            return Err(Fatal::usage(
-                format!("CPU {cpu} cannot be used"),
-                format!("this process may run on CPUs {}", usable.join(",")),
-                "correct `cores` (--cores), or the CPU set of the container",
-            ));
-        }
+    let allowed = || {
+        let names: Vec<_> = usable.iter().map(u16::to_string).collect();
+        format!("this process may run on CPUs {}", names.join(","))
+    };
+    if let Some(cpu) = config.cores.iter().find(|cpu| !usable.contains(cpu)) {
+        return Err(Fatal::usage(
+            format!("CPU {cpu} cannot be used"),
+            allowed(),
+            "correct `cores` (--cores), or the CPU set of the container",
+        ));
+    }
+    // Once the number is fixed, sharing CPUs is better than not starting.
+    let count = config.cores.len();
+    if config.is_set("core_count") && count > usable.len() && !is_used(&config.data_dir) {
+        return Err(Fatal::usage(
+            format!("`core_count` is {count}, but there are not as many CPUs"),
+            allowed(),
+            "lower `core_count` (--core-count), or let cores share CPUs, as with --cores 0,0",
+        ));
     }
     let mut distinct = config.cores.clone();
     distinct.sort_unstable();

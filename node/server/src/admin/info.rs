@@ -115,6 +115,9 @@ fn server(w: &mut Writer<'_>) {
     w.line("uptime_in_days", uptime / 86_400);
     w.line("coracle_cluster", &view.config.cluster);
     w.line("coracle_node", view.me.node.get());
+    if !view.config.join.is_empty() {
+        w.line("coracle_join", view.config.join.join(","));
+    }
     w.line("coracle_core", view.me.core.0);
     w.line("coracle_cores", view.map.core_count());
     w.line("coracle_log_lines_dropped", w.stats.dropped_log_lines);

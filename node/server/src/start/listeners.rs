@@ -47,11 +47,16 @@ pub(super) fn listen(
 /// Opens the admin port on each address of the node, if it has one.
 pub(super) fn listen_for_admin(config: &Config) -> Result<Vec<TcpListener>, Fatal> {
     let Some(port) = config.admin_port else { return Ok(Vec::new()) };
+    listen_on(config, port, "/metrics and /health")
+}
+
+/// Opens a port that no core serves, on each address of the node.
+pub(super) fn listen_on(config: &Config, port: u16, what: &str) -> Result<Vec<TcpListener>, Fatal> {
     let deadline = Instant::now() + PORTS_MAX;
     let open = |address: SocketAddr| {
         retry_in_use(deadline, || coracle_ring::listener(address, false, BACKLOG))
             .map(TcpListener::from)
-            .map_err(|error| explain_bind(&address.to_string(), "/metrics and /health", &error))
+            .map_err(|error| explain_bind(&address.to_string(), what, &error))
     };
     config.bind.iter().map(|&ip| open(SocketAddr::new(ip, port))).collect()
 }

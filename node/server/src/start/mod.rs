@@ -6,6 +6,7 @@ mod readiness;
 mod recovery;
 mod reload;
 mod users;
+mod waiting;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
@@ -35,6 +36,7 @@ use crate::storage::Storage;
 use crate::tls::Handshakes;
 
 pub use self::recovery::unfit;
+pub use self::waiting::{ExitOnSignal, wait_for_cluster};
 
 /// Pause between two checks whether all leaderships are handed over.
 const RESIGN_PAUSE: Duration = Duration::from_millis(5);
@@ -70,10 +72,12 @@ pub fn run(
     map: ClusterMap,
     announcer: Announcer,
     log_drops: DroppedLines,
+    exit_on_signal: ExitOnSignal,
 ) -> Result<(), Fatal> {
     let (ending, endings) = channel();
     let (hangup, hangups) = sync_channel(1);
     watch_signals(ending.clone(), hangup)?;
+    drop(exit_on_signal);
     let security = config.security.clone();
     spawn("reload".to_owned(), move || reload::watch(&security, &hangups))?;
     let handshakes = Handshakes::start(map.core_count()).map_err(|error| {

@@ -36,6 +36,21 @@ pub(super) fn report(shared: &Shared) {
         let elapsed_ms = start.elapsed().as_millis();
         let address = host_and_port(&me.host, me.plain_port);
         tracing::info!(target: "node", elapsed_ms, "ready: clients connect to {address}");
+        if !config.has_table() {
+            tell_defaults(config);
+        }
+    }
+}
+
+/// Says what a user who has set next to nothing cannot know.
+fn tell_defaults(config: &Config) {
+    let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
+    tracing::info!(target: "node", "the data is in {}", dir.display());
+    if let Some(port) = config.admin_port {
+        let has_tls = config.security.current().for_admin.is_some();
+        let (scheme, address) =
+            (if has_tls { "https" } else { "http" }, host_and_port(&config.me().host, port));
+        tracing::info!(target: "node", "the console is at {scheme}://{address}/");
     }
 }
 

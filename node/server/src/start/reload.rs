@@ -6,7 +6,7 @@ use std::time::Duration;
 use coracle_setup::security::LiveSecurity;
 
 /// Pause between two comparisons of the files with what is in use.
-const PERIOD: Duration = Duration::from_secs(10);
+pub(super) const PERIOD: Duration = Duration::from_secs(10);
 
 /// Reloads at each request and after each period, as long as requests may come.
 pub(super) fn watch(security: &LiveSecurity, requests: &Receiver<()>) {

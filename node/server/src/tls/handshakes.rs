@@ -190,7 +190,8 @@ pub(crate) async fn accept_for_admin(
     TlsAcceptor::from(acceptor.config()).accept(stream).await.map(Ok)
 }
 
-async fn accept(
+/// Finds out whether a connection speaks TLS, and makes its handshake or refuses it.
+pub(crate) async fn accept(
     port: Port,
     mut stream: TcpStream,
     security: &Security,

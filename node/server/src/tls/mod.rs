@@ -9,6 +9,6 @@ mod stats;
 
 pub(crate) use self::channel::{Channel, Sent, send_at_once};
 pub(crate) use self::handshakes::{
-    Arrival, Handshaker, Handshakes, NO_TLS, Port, accept_for_admin,
+    Arrival, Handshaker, Handshakes, NO_TLS, Port, accept, accept_for_admin,
 };
 pub(crate) use self::stats::TlsCounts;

@@ -12,6 +12,9 @@ use super::Config;
 use super::file::FileNode;
 use crate::fatal::Fatal;
 
+/// The plain port of a node without a table of nodes.
+pub(super) const PORT_DEFAULT: u16 = 6379;
+
 /// Strips the blanks and brackets around a host.
 pub(super) fn bare(host: &str) -> &str {
     let host = host.trim();
@@ -48,14 +51,16 @@ pub(super) fn host(node: &FileNode) -> Result<String, Fatal> {
     Err(Fatal::usage(what, cause, fix))
 }
 
-/// Validates an entry of `join`, which must have the form `HOST:PORT`.
-pub(super) fn endpoint(text: &str) -> Result<String, Fatal> {
+/// Validates an entry of `join`, and returns it as `HOST:PORT`. Nodes with a table have no default
+/// port.
+pub(super) fn endpoint(text: &str, needs_port: bool) -> Result<String, Fatal> {
+    let host = |name: &str| host(&FileNode { host: name.to_owned(), ..FileNode::default() }).ok();
     let checked = text.trim().rsplit_once(':').and_then(|(name, port)| {
         let port = port.parse::<NonZeroU16>().ok()?;
-        let name = host(&FileNode { host: name.to_owned(), ..FileNode::default() }).ok()?;
-        Some(format!("{name}:{port}"))
+        Some(format!("{}:{port}", host(name)?))
     });
-    checked.ok_or_else(|| {
+    let completed = || Some(format!("{}:{PORT_DEFAULT}", host(text).filter(|_| !needs_port)?));
+    checked.or_else(completed).ok_or_else(|| {
         Fatal::usage(
             format!("`join` has an entry that is not HOST:PORT: {text:?}"),
             "each entry names a running node by its `host` and its `port`",
@@ -100,7 +105,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
 }
 
 /// Whether connections to this host stay on the machine of the client.
-fn leads_home(host: &str) -> bool {
+pub(crate) fn leads_home(host: &str) -> bool {
     match host.parse::<IpAddr>() {
         Ok(ip) => ip.to_canonical().is_loopback() || ip.is_unspecified(),
         Err(_) => {

@@ -20,18 +20,23 @@ pub struct Flags {
     /// Configuration file (TOML)
     #[arg(long, env = "CORACLE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// This node's number in the cluster, from 1
+    /// This node's number in the cluster, from 1 [default: 1; with --join, the next free one]
     #[arg(long, env = "CORACLE_ID", value_name = "N")]
     pub(super) id: Option<u32>,
     /// Name of the cluster; nodes of different clusters refuse each other
+    /// [default: coracle; with --join, that of the cluster]
     #[arg(long, env = "CORACLE_CLUSTER", value_name = "NAME")]
     pub(super) cluster: Option<String>,
-    /// Directory for everything the node writes
+    /// Directory for everything the node writes [default: coracle-data]
     #[arg(long, env = "CORACLE_DATA_DIR", value_name = "DIR")]
     pub(super) data_dir: Option<PathBuf>,
-    /// CPUs to run on, one engine core each: 0,1 or 0-3
+    /// CPUs to run on, one engine core each: 0,1 or 0-3 [default: by --core-count; with --node, 0]
     #[arg(long, env = "CORACLE_CORES", value_name = "LIST")]
     pub(super) cores: Option<CpuList>,
+    /// Number of cores, on the first CPUs that the process may use; fixed at the first start of the
+    /// cluster [default: 1; with --join, that of the cluster]
+    #[arg(long, env = "CORACLE_CORE_COUNT", value_name = "N")]
+    pub(super) core_count: Option<u16>,
     /// Number of shards, each a Raft group; fixed at the first start of the cluster
     /// [default: that of the data directory or of the other nodes; 64 for a new cluster]
     #[arg(long, env = "CORACLE_SHARD_COUNT", value_name = "N")]
@@ -49,16 +54,31 @@ pub struct Flags {
     /// Address to listen on; repeat or separate by commas
     #[arg(long, env = "CORACLE_BIND", value_name = "IP", value_delimiter = ',')]
     pub(super) bind: Option<Vec<IpAddr>>,
+    /// Address or name by which clients and other nodes reach this node
+    /// [default: the first of --bind, preferably not loopback]
+    #[arg(long, env = "CORACLE_HOST", value_name = "HOST")]
+    pub(super) host: Option<String>,
+    /// Port for Redis clients [default: 6379]
+    #[arg(long, env = "CORACLE_PORT", value_name = "PORT")]
+    pub(super) port: Option<u16>,
+    /// First of the ports for Redis Cluster clients, one per core
+    /// [default: follows from --port; 17950 for 6379]
+    #[arg(long, env = "CORACLE_CORE_PORT", value_name = "PORT")]
+    pub(super) core_port: Option<u16>,
+    /// First of the ports for other nodes, one per core
+    /// [default: follows from --port; 27950 for 6379]
+    #[arg(long, env = "CORACLE_PEER_PORT", value_name = "PORT")]
+    pub(super) peer_port: Option<u16>,
     /// Port for GET /metrics (Prometheus), /health and /live, on the addresses of --bind. It asks
-    /// for no password [default: 0, off]
+    /// for no password [default: --port + 1000; with --node, 0, which is off]
     #[arg(long, env = "CORACLE_ADMIN_PORT", value_name = "PORT")]
     pub(super) admin_port: Option<u16>,
     /// A node of the cluster: 1=127.0.0.1:7001/7101/7201 (number, host, plain port, first core
     /// port, first peer port), optionally followed by /ROLE or /ROLE/ZONE; repeat for each node
     #[arg(long = "node", env = "CORACLE_NODES", value_name = "NODE", value_delimiter = ',')]
     pub(super) nodes: Option<Vec<NodeFlag>>,
-    /// Join a running cluster as a spare: plain ports of some of its nodes. --node then names only
-    /// this node
+    /// Join a cluster as a spare: plain ports of some of its nodes. A node that is in its own list
+    /// waits for the others, or for `coracle ctl init`
     #[arg(long, env = "CORACLE_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) join: Option<Vec<String>>,
     /// What this node may be used for: kv (shards), ctrl (the controller) or all [default: all]

@@ -22,6 +22,8 @@ pub(crate) struct Listed {
     pub(super) leaders: Vec<NodeId>,
     /// The cluster may have other nodes than these.
     pub(super) is_partial: bool,
+    /// The settings have a table of nodes. Otherwise `nodes` is this node alone.
+    pub(super) has_table: bool,
     pub(super) cores: u16,
     /// The number of buckets, if it is set.
     pub(crate) buckets: Option<u16>,

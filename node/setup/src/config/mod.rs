@@ -9,6 +9,7 @@ mod file;
 mod flags;
 mod listed;
 mod memory;
+mod own;
 mod resolve;
 mod security;
 mod size;
@@ -36,6 +37,7 @@ use crate::logging::{self, LogFormat};
 use crate::password::{Login, Password};
 use crate::security::LiveSecurity;
 
+pub(crate) use addresses::leads_home;
 pub use environment::{ignore_service_links, is_service_link, misspelt};
 use file::File;
 pub use file::FollowerReads;
@@ -43,6 +45,7 @@ pub use flags::{CpuList, Flags};
 use listed::Listed;
 pub use listed::has_first_nodes;
 pub(crate) use memory::cgroup_limit_bytes;
+pub(crate) use own::usable_cpus;
 use resolve::resolve;
 pub use size::ByteSize;
 
@@ -206,7 +209,7 @@ pub struct Config {
     pub cores: Vec<u16>,
     /// Addresses to listen on. Default: 127.0.0.1.
     pub bind: Vec<IpAddr>,
-    /// The port for `/metrics` and `/health`, on the addresses of `bind`. Default: none.
+    /// The port for `/metrics` and `/health`, on the addresses of `bind`.
     pub admin_port: Option<u16>,
     /// The client password, if there is one.
     pub password: Option<Password>,
@@ -300,7 +303,9 @@ impl Config {
 
     /// The identity of this node's data directory.
     pub fn identity(&self) -> Identity {
-        Identity::new(&self.cluster, self.cluster_id(), self.id, &self.map)
+        let mut identity = Identity::new(&self.cluster, self.cluster_id(), self.id, &self.map);
+        identity.has_no_table = !self.has_table();
+        identity
     }
 
     /// The layout under a configuration. The listed addresses apply until a node is added or

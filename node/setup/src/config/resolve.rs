@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use coracle_control::Role;
@@ -11,13 +10,13 @@ use coracle_raft::NodeId;
 
 use super::file::{File, FileNode, FollowerReads};
 use super::listed::{BUCKETS_DEFAULT, Listed, shards_default};
-use super::memory::{cgroup_limit_bytes, default_bytes};
+use super::own::{Address, Own, admin_port_of, maxmemory_of, script_threads_of};
 use super::security::SecuritySource;
 use super::sources::{Resolver, word};
 use super::{
     ByteSize, CheckpointConfig, Config, Flags, RaftConfig, ScriptConfig, WalConfig, addresses,
 };
-use crate::data_dir::{Hex, Identity};
+use crate::data_dir::Hex;
 use crate::fatal::Fatal;
 use crate::logging::LogFormat;
 use crate::password::Password;
@@ -31,17 +30,10 @@ pub(super) fn resolve(
 ) -> Result<Config, Fatal> {
     let mut r = Resolver { from_environment, settings: Vec::new(), warnings: Vec::new() };
     let text = |value: &String| format!("{value:?}");
-    let path = |value: &PathBuf| format!("{:?}", value.display().to_string());
     let size = |value: &ByteSize| format!("\"{value}\"");
-    let id = r.pick("id", "id", flags.id, file.id, None, u32::to_string)?;
-    let cluster = r.pick("cluster", "cluster", flags.cluster, file.cluster, None, text)?;
-    let data_dir = r.pick("data_dir", "data_dir", flags.data_dir, file.data_dir, None, path)?;
-    let cpu_flag = flags.cores.map(|list| list.0);
-    let cpus =
-        r.pick("cores", "cores", cpu_flag, file.cores, Some(vec![0]), |v| format!("{v:?}"))?;
+    let Own { id, cluster, data_dir, cpus, stored, has_table } =
+        Own::resolve(&mut r, &flags, &file)?;
     let cores = u16::try_from(cpus.len()).unwrap_or(u16::MAX);
-    // What is wrong with the directory is reported when it is opened.
-    let stored = Identity::read(&data_dir).ok().flatten();
     r.warn_of_shards(flags.shards.is_some(), file.shards.is_some());
     let names = [
         ("bucket_count", flags.bucket_count, file.bucket_count),
@@ -59,8 +51,20 @@ pub(super) fn resolve(
     let show_bind =
         |v: &Vec<IpAddr>| format!("{:?}", v.iter().map(IpAddr::to_string).collect::<Vec<_>>());
     let bind = r.pick("bind", "bind", flags.bind, file.bind, loopback, show_bind)?;
+    let address = |host, port, core_port, peer_port| Address { host, port, core_port, peer_port };
+    let address = [
+        address(flags.host, flags.port, flags.core_port, flags.peer_port),
+        address(file.host, file.port, file.core_port, file.peer_port),
+    ];
+    let entry = if has_table {
+        Address::warn_if_set(&mut r, address);
+        None
+    } else {
+        Some(Address::resolve(&mut r, address, id, &bind)?)
+    };
     let (key, flag) = ("admin_port", flags.admin_port);
-    let admin_port = r.pick(key, key, flag, file.admin_port, Some(0), u16::to_string)?;
+    let default = Some(entry.as_ref().map_or(0, |entry| admin_port_of(entry.port)));
+    let admin_port = r.pick(key, key, flag, file.admin_port, default, u16::to_string)?;
     let secret = environment("CORACLE_REQUIREPASS");
     let login = r.password(flags.requirepass_file, file.requirepass_file, secret)?;
     let password = login.as_ref().map(|login| Password::new(&login.0));
@@ -112,12 +116,12 @@ pub(super) fn resolve(
     let (key, flag) = ("script_cache", flags.script_cache);
     let cache = r.pick(key, key, flag, file.script_cache, Some(ByteSize(16 << 20)), size)?;
     let (key, flag) = ("script_threads", flags.script_threads);
-    let threads = Some(cpus.len().clamp(2, 256) as u32);
+    let threads = Some(script_threads_of(cpus.len()));
     let threads = r.pick(key, key, flag, file.script_threads, threads, u32::to_string)?;
     let scripts = ScriptConfig { time_ms, memory_bytes: memory.0, cache_bytes: cache.0, threads };
-    let cache = flags.value_cache.or(file.value_cache).map_or(0, |it| it.0.saturating_mul(2));
-    let needed = cache.max(flags.prefault.or(file.prefault).map_or(0, |it| it.0));
-    let budget = Some(ByteSize(default_bytes(cpus.len() as u64, cgroup_limit_bytes(), needed)));
+    let (cache, prefault) =
+        (flags.value_cache.or(file.value_cache), flags.prefault.or(file.prefault));
+    let budget = Some(maxmemory_of(cpus.len(), cache, prefault));
     let memory = r.pick("maxmemory", "maxmemory", flags.maxmemory, file.maxmemory, budget, size)?;
     let cache = Some(ByteSize(memory.0 / 4));
     let flag = flags.value_cache;
@@ -262,10 +266,13 @@ pub(super) fn resolve(
         |disks| disks.iter().map(Hex::to_string).collect::<Vec<_>>().join(","),
     )?;
     let node_flags = flags.nodes.map(|nodes| nodes.into_iter().map(|node| node.0).collect());
-    let nodes =
-        r.pick("nodes", "nodes", node_flags, file.nodes, None, |nodes| show_nodes(nodes))?;
+    let nodes = match entry {
+        Some(entry) => vec![entry],
+        None => r.pick("nodes", "nodes", node_flags, file.nodes, None, |it| show_nodes(it))?,
+    };
     let join = r.pick("join", "join", flags.join, file.join, Some(vec![]), |v| format!("{v:?}"))?;
-    let join = join.iter().map(|text| addresses::endpoint(text)).collect::<Result<Vec<_>, _>>()?;
+    let join = join.iter().map(|text| addresses::endpoint(text, has_table));
+    let join = join.collect::<Result<Vec<_>, _>>()?;
     let own = nodes.iter().find(|node| node.id == id).cloned().unwrap_or_default();
     let role = r.pick("role", "role", flags.role, file.role.or(own.role), Some(Role::All), word)?;
     let zone = file.zone.or(own.zone);
@@ -288,6 +295,7 @@ pub(super) fn resolve(
         nodes: nodes.into_iter().map(node_info).collect::<Result<_, _>>()?,
         leaders: leaders.into_iter().map(NodeId::new).collect(),
         is_partial,
+        has_table,
         cores,
         buckets: buckets_set,
         shards: shards_set,

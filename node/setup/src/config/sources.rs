@@ -33,18 +33,20 @@ impl Resolver<'_> {
         } else if let Some(value) = default {
             (value, Origin::Default)
         } else {
-            return Err(Fatal::usage(
-                format!("`{key}` is not set"),
-                "a node cannot start without it",
-                format!(
-                    "set `{key}` in the configuration file, or --{0}, or CORACLE_{1}",
-                    if key == "nodes" { "node".to_owned() } else { key.replace('_', "-") },
-                    key.to_uppercase()
-                ),
-            ));
+            return Err(missing(&[key], "a node cannot start without it".to_owned()));
         };
         self.settings.push(Setting { key, value: show(&value), origin });
         Ok(value)
+    }
+
+    /// Records that the default of the last setting came from the data directory, if `is_stored`.
+    pub(super) fn credit_directory(&mut self, is_stored: bool) {
+        if let Some(last) = self.settings.last_mut()
+            && is_stored
+            && last.origin == Origin::Default
+        {
+            last.origin = Origin::Directory;
+        }
     }
 
     /// A count with two names, each with its flag and its value in the file. Returns it if it is
@@ -127,6 +129,23 @@ impl Resolver<'_> {
             })
             .transpose()
     }
+}
+
+/// The error for settings that are needed and not set.
+pub(super) fn missing(keys: &[&str], cause: String) -> Fatal {
+    let list = |spell: fn(&str) -> String| {
+        let mut names: Vec<_> = keys.iter().map(|key| spell(key)).collect();
+        let last = names.pop().unwrap_or_default();
+        if names.is_empty() { last } else { format!("{} and {last}", names.join(", ")) }
+    };
+    let names = list(|key| format!("`{key}`"));
+    let flags = list(|key| format!("--{}", key.replace("nodes", "node").replace('_', "-")));
+    let variables = list(|key| format!("CORACLE_{}", key.to_uppercase()));
+    Fatal::usage(
+        format!("{names} {} not set", if keys.len() == 1 { "is" } else { "are" }),
+        cause,
+        format!("set {names} in the configuration file, or {flags}, or {variables}"),
+    )
 }
 
 /// One of a few choices, as the file spells it.

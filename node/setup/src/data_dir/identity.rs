@@ -50,11 +50,11 @@ pub(super) fn lock_for_update() -> MutexGuard<'static, ()> {
 pub struct Identity {
     format: u32,
     /// Name of the cluster.
-    pub(super) cluster: String,
+    pub(crate) cluster: String,
     /// Number of the cluster, in hexadecimal digits.
     pub(super) cluster_id: String,
     pub(crate) node: u32,
-    pub(super) cores: u16,
+    pub(crate) cores: u16,
     pub(crate) shards: u16,
     pub(crate) groups: u32,
     pub(super) nodes: Vec<u32>,
@@ -64,6 +64,9 @@ pub struct Identity {
     /// The layout comes from a configuration, so `nodes` and `founders` do not matter.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) has_joined: bool,
+    /// The node was first started without a table of nodes, so it may start with defaults.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) has_no_table: bool,
     /// A configuration has been saved.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) has_configuration: bool,
@@ -92,6 +95,7 @@ impl Identity {
             nodes: map.nodes().iter().map(|node| node.id.get()).collect(),
             founders: has_roles(map.founders()).then(|| map.founders().clone()),
             has_joined: false,
+            has_no_table: false,
             has_configuration: false,
             random_cluster_id: None,
             has_users: false,

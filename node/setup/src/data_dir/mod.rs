@@ -83,6 +83,17 @@ impl DataDir {
         Ok(Self { path: path.to_owned(), starts: Arc::new(starts), _lock: lock })
     }
 
+    /// Records the id under which a joining node has registered. It has no logs yet, which would
+    /// name the node.
+    pub(crate) fn renumber(&self, node: u32) -> Result<(), Fatal> {
+        let mut identity = Identity::read_existing(&self.path)?;
+        if identity.node == node {
+            return Ok(());
+        }
+        (identity.node, identity.nodes) = (node, vec![node]);
+        identity.write(&self.path)
+    }
+
     /// The directory of one core's log.
     pub fn core_dir(&self, core: u16) -> PathBuf {
         core_dir(&self.path, core)

@@ -7,6 +7,8 @@ mod sink;
 
 use std::fmt;
 use std::io::IsTerminal;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use clap::ValueEnum;
 use coracle_raft::NodeId;
@@ -49,6 +51,7 @@ pub enum LogFormat {
 /// Guard of the writer thread; dropping it flushes the queued lines.
 pub struct Logging {
     dropped: DroppedLines,
+    node: Arc<AtomicU32>,
     _flush: sink::Flush,
 }
 
@@ -56,6 +59,11 @@ impl Logging {
     /// The counter of lines that were dropped because the sink was too slow.
     pub fn dropped_lines(&self) -> DroppedLines {
         self.dropped.clone()
+    }
+
+    /// Changes the id in JSON lines: a node that joins may learn it only from its cluster.
+    pub fn set_node(&self, node: NodeId) {
+        self.node.store(node.get(), Ordering::Relaxed);
     }
 }
 
@@ -65,7 +73,7 @@ pub fn start(levels: &str, format: LogFormat, node: NodeId) -> Result<Logging, F
     let failed = |cause: String| Fatal::failed("cannot start logging", cause, "");
     let (writer, flush) = sink::start(std::io::stderr(), QUEUED_LINES_MAX)
         .map_err(|error| failed(error.to_string()))?;
-    let dropped = writer.dropped();
+    let (dropped, node) = (writer.dropped(), Arc::new(AtomicU32::new(node.get())));
     let lines = tracing_subscriber::fmt::layer().with_writer(writer);
     let registry = tracing_subscriber::registry();
     let started = match format {
@@ -74,12 +82,12 @@ pub fn start(levels: &str, format: LogFormat, node: NodeId) -> Result<Logging, F
             registry.with(lines.with_ansi(color).fmt_fields(EscapedFields)).with(filter).try_init()
         }
         LogFormat::Json => {
-            let lines = lines.event_format(JsonLines { node: node.get() });
+            let lines = lines.event_format(JsonLines { node: Arc::clone(&node) });
             registry.with(lines).with(filter).try_init()
         }
     };
     started.map_err(|error| failed(error.to_string()))?;
-    Ok(Logging { dropped, _flush: flush })
+    Ok(Logging { dropped, node, _flush: flush })
 }
 
 /// Parses levels such as `info,raft=debug`. Unknown components and levels are errors.
@@ -132,7 +140,7 @@ impl<'w> FormatFields<'w> for EscapedFields {
 
 /// One JSON object per line: time, level, component, thread, node, message and fields.
 struct JsonLines {
-    node: u32,
+    node: Arc<AtomicU32>,
 }
 
 impl<S, N> FormatEvent<S, N> for JsonLines
@@ -156,7 +164,7 @@ where
         if let Some(thread) = std::thread::current().name() {
             object.insert("thread".to_owned(), thread.into());
         }
-        object.insert("node".to_owned(), self.node.into());
+        object.insert("node".to_owned(), self.node.load(Ordering::Relaxed).into());
         event.record(&mut JsonFields(&mut object));
         writeln!(writer, "{}", printable_json(&serde_json::Value::Object(object).to_string()))
     }

@@ -61,7 +61,8 @@ impl Announcer {
         }
         // The last node of a cluster has nobody to look for.
         if !has_peer && (map.nodes().len() > 1 || is_own_cluster(config, map)) {
-            endpoints.extend(config.join.iter().cloned());
+            let own = endpoint(config.me());
+            endpoints.extend(config.join.iter().filter(|&entry| *entry != own).cloned());
         }
         if is_outdated {
             endpoints.push(endpoint(config.me()));

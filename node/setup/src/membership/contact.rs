@@ -9,6 +9,7 @@ use coracle_engine::{NodeInfo, Reply};
 use coracle_net::resp::{ReplyReader, encode_request};
 use coracle_tls::Stream;
 
+use super::candidate::{Candidate, NO_CLUSTER};
 use crate::config::Config;
 use crate::error_kind::ErrorKind;
 use crate::fatal::{Exit, Fatal};
@@ -20,7 +21,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 const REPLY_MAX: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: usize = 16 << 20;
 /// How long a node waits for its cluster, whose nodes may be starting too.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const SAME_TLS: &str = "give this node a certificate, and the `tls` settings of the others";
 
@@ -49,6 +50,14 @@ pub(super) struct Contact {
     info: String,
 }
 
+/// What is at an address of a `join` list.
+pub(super) enum Probe {
+    /// A node of the cluster with this name and configuration.
+    Member(String, Box<Configuration>),
+    /// An empty node that looks for its cluster.
+    Waiting(Candidate),
+}
+
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         let is_silent = error.kind() == io::ErrorKind::WouldBlock;
@@ -72,11 +81,19 @@ pub(super) fn endpoint(node: &NodeInfo) -> String {
     format!("{}:{}", node.host, node.plain_port)
 }
 
+/// The error after [`PATIENCE`].
+pub(super) fn no_answer(cause: String) -> Fatal {
+    Fatal::failed(
+        format!("the cluster has not answered within {PATIENCE:?}"),
+        cause,
+        "start its nodes, or name plain ports of running nodes in `join` (--join)",
+    )
+}
+
 impl Contacts {
-    /// Takes the text of the password out of `config`.
-    pub(super) fn new(config: &mut Config) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         let security = config.security.clone();
-        Self { cluster: config.cluster.clone(), login: config.login.take(), security }
+        Self { cluster: config.cluster.clone(), login: config.login.clone(), security }
     }
 
     /// Retries [`Self::ask_any`] for up to [`PATIENCE`].
@@ -93,11 +110,7 @@ impl Contacts {
                 Err(Failure::Passing(cause)) => cause,
             };
             if began.elapsed() > PATIENCE {
-                return Err(Fatal::failed(
-                    format!("the cluster has not answered within {PATIENCE:?}"),
-                    cause,
-                    "start its nodes, or name plain ports of running nodes in `join` (--join)",
-                ));
+                return Err(no_answer(cause));
             }
             if cause != logged {
                 tracing::info!(target: "node", "waiting for the cluster: {cause}");
@@ -126,20 +139,40 @@ impl Contacts {
 
     /// Connects to a node, and checks that it has this cluster's name and secret.
     pub(super) fn connect(&self, endpoint: &str) -> Result<Contact, Failure> {
+        let mut contact = self.open(endpoint)?;
+        contact.read_info()?;
+        let name = contact.cluster(endpoint)?;
+        if name == self.cluster {
+            return Ok(contact);
+        }
+        let cause = format!("its cluster is {name:?}, this node's is {:?}", self.cluster);
+        Err(foreign(endpoint, cause).into())
+    }
+
+    /// Finds out whether a node waits, or which cluster it belongs to.
+    pub(super) fn probe(&self, endpoint: &str) -> Result<Probe, Failure> {
+        let mut contact = self.open(endpoint)?;
+        match contact.read_info() {
+            Err(Failure::Passing(text)) if text.starts_with(NO_CLUSTER) => {
+                let Reply::Bulk(json) = contact.call(&[b"KV.INIT", b"STATE"])? else {
+                    return Err(Failure::Passing(text));
+                };
+                Ok(Probe::Waiting(serde_json::from_slice(&json).map_err(io::Error::other)?))
+            }
+            Err(failure) => Err(failure),
+            Ok(()) => {
+                let name = contact.cluster(endpoint)?.to_owned();
+                Ok(Probe::Member(name, Box::new(contact.configuration()?)))
+            }
+        }
+    }
+
+    fn open(&self, endpoint: &str) -> Result<Contact, Failure> {
         let security = self.security.current();
         let (stream, replies) = (dial(endpoint, &security)?, ReplyReader::new(REPLY_BYTES_MAX));
         let mut contact = Contact { stream, replies, info: String::new() };
         self.log_in(&mut contact, endpoint, &security.peer_secrets)?;
-        if let Reply::Bulk(info) = contact.call(&[b"INFO"])? {
-            contact.info = String::from_utf8_lossy(&info).into_owned();
-        }
-        let cause = match contact.info("coracle_cluster") {
-            Some(name) if name == self.cluster => return Ok(contact),
-            Some(name) => format!("its cluster is {name:?}, this node's is {:?}", self.cluster),
-            None => "it is no node of coracle".to_owned(),
-        };
-        let what = format!("the node at {endpoint} belongs to another cluster");
-        Err(Fatal::new(Exit::WrongIdentity, what, cause, "correct `cluster` or `join`").into())
+        Ok(contact)
     }
 
     /// Logs in as the user `node`. The other node may be a step behind in a change of the secret,
@@ -164,6 +197,9 @@ impl Contacts {
         let mut refusal = String::new();
         for greeting in greetings {
             let Reply::Error(text) = contact.exchange(&greeting)? else { return Ok(()) };
+            if text.starts_with(NO_CLUSTER) {
+                return Ok(());
+            }
             let kind = ErrorKind::of(&text);
             if !kind.needs_password() && kind != ErrorKind::UnexpectedPassword {
                 return Err(Failure::Passing(text));
@@ -198,6 +234,11 @@ impl Contacts {
         };
         if fits { Ok(()) } else { Err(Fatal::failed(what, "its nodes use TLS", SAME_TLS)) }
     }
+}
+
+fn foreign(endpoint: &str, cause: String) -> Fatal {
+    let what = format!("the node at {endpoint} belongs to another cluster");
+    Fatal::new(Exit::WrongIdentity, what, cause, "correct `cluster` or `join`")
 }
 
 /// Connects to the plain port of a node, with TLS if this node expects that of all others.
@@ -257,6 +298,19 @@ impl Contact {
         // What was stored may name newer starts than what was sent.
         let number = next.number.to_string();
         self.read(&[b"KV.CONFIG", b"GET", number.as_bytes()])?.ok_or_else(overtaken)
+    }
+
+    fn read_info(&mut self) -> Result<(), Failure> {
+        if let Reply::Bulk(info) = self.call(&[b"INFO"])? {
+            self.info = String::from_utf8_lossy(&info).into_owned();
+        }
+        Ok(())
+    }
+
+    /// The name of the cluster of this node, which is at `endpoint`.
+    fn cluster(&self, endpoint: &str) -> Result<&str, Fatal> {
+        let name = self.info("coracle_cluster");
+        name.ok_or_else(|| foreign(endpoint, "it is no node of coracle".to_owned()))
     }
 
     fn info(&self, name: &str) -> Option<&str> {

@@ -106,7 +106,9 @@ fn shake_hands(socket: TcpStream, config: &Config) -> io::Result<Option<FormerPe
         }
     };
     let Incoming::Hello(hello) = next(&mut stream)? else { return Ok(None) };
-    if hello.cluster_id != config.cluster_id() || hello.to.node != config.id {
+    // Without a table, the id that this node had is lost with its disk.
+    let is_meant = hello.to.node == config.id || !config.has_table();
+    if hello.cluster_id != config.cluster_id() || !is_meant {
         return Ok(None);
     }
     let (mut challenge, mut answer) = (Challenge::default(), FrameBuf::new());

@@ -3,9 +3,11 @@
 
 use coracle_control::{Change, Configuration, Node, NodeState, Start};
 use coracle_net::peers::Incarnations;
+use coracle_raft::NodeId;
 
 use super::contact::{Contact, Contacts, others};
-use crate::config::{Config, has_first_nodes};
+use super::numbering::Numbering;
+use crate::config::{Config, has_first_nodes, leads_home};
 use crate::data_dir::Identity;
 use crate::fatal::{Exit, Fatal};
 
@@ -14,6 +16,7 @@ use crate::fatal::{Exit, Fatal};
 pub(super) fn fetch(
     config: &mut Config,
     found: Option<&Identity>,
+    numbering: Numbering,
     contacts: &Contacts,
 ) -> Result<Option<Configuration>, Fatal> {
     let endpoints = [config.join.clone(), others(config.map.nodes(), config)].concat();
@@ -39,8 +42,14 @@ pub(super) fn fetch(
     };
     if let Some(fetched) = &fetched {
         check_counts(config, fetched)?;
-        check_id(config, fetched, found.is_none())?;
-        check_not_running(config, fetched, contacts)?;
+        if numbering != Numbering::Given && found.is_none() {
+            config.renumber(numbering.choose(config, fetched, None)?)?;
+        }
+        // After an interrupted join, only the disk tells which id is this node's.
+        if numbering == Numbering::Given || found.is_none() {
+            check_id(config, config.id.get(), fetched, found.is_none())?;
+            check_not_running(config, fetched, contacts)?;
+        }
     }
     let buckets = fetched.as_ref().map_or(config.map.bucket_count(), |fetched| fetched.buckets);
     let shards = config.listed.shards.or(shards).unwrap_or(config.map.group_count());
@@ -54,14 +63,14 @@ pub(super) fn fetch(
 }
 
 /// Makes this node a spare of the cluster with this id, unless that knows it with this disk
-/// already. Returns a configuration that lists it.
+/// already. Returns its id, and a configuration that lists it.
 pub(super) fn register(
     config: &Config,
     cluster_id: u32,
     incarnations: &Incarnations,
+    numbering: Numbering,
     contacts: &Contacts,
-) -> Result<Configuration, Fatal> {
-    let id = config.id.get();
+) -> Result<(u32, Configuration), Fatal> {
     contacts.insist(&config.join, |contact| {
         let cluster = contact.configuration()?;
         if cluster.cluster_id != cluster_id {
@@ -69,17 +78,19 @@ pub(super) fn register(
             let cause = format!("they have the ids {cluster_id} and {}", cluster.cluster_id);
             return Err(Fatal::new(Exit::WrongIdentity, what, cause, "correct `join`").into());
         }
-        check_id(config, &cluster, false)?;
+        // Of several nodes that choose the same id, one stores the next configuration.
+        let id = numbering.choose(config, &cluster, Some(incarnations.disk()))?;
+        check_id(config, id, &cluster, false)?;
         if let Some(known) = cluster.nodes.get(&id) {
-            let is_own = |start| incarnations.check(config.id, start).is_ok();
+            let is_own = |start| incarnations.check(NodeId::new(id), start).is_ok();
             let is_own = known.start.map_or(!incarnations.replaces().is_empty(), is_own);
-            return if is_own { Ok(cluster) } else { Err(id_in_use(id, known).into()) };
+            return if is_own { Ok((id, cluster)) } else { Err(id_in_use(id, known).into()) };
         }
         let node = describe(config, Some(incarnations.last()));
         let change = Change::Register { id, node, cores: config.map.core_count() };
         let stored = contact.change(&cluster, &change)?;
-        tracing::info!(target: "node", configuration = stored.number, "joined as a spare");
-        Ok(stored)
+        tracing::info!(target: "node", id, configuration = stored.number, "joined as a spare");
+        Ok((id, stored))
     })
 }
 
@@ -126,11 +137,30 @@ pub(super) fn check_not_running(
     ))
 }
 
+/// A node that has not been told its address would register one that only its own machine reaches.
+pub(super) fn check_host(config: &Config, cluster: &Configuration) -> Result<(), Fatal> {
+    let own = &config.me().host;
+    let is_chosen = config.is_set("host") || !leads_home(own);
+    match cluster.nodes.values().find(|node| !is_chosen && !leads_home(&node.host)) {
+        Some(other) => Err(Fatal::usage(
+            format!("the cluster could not reach this node at {own}"),
+            format!("it has a node at {}, for which that address leads to itself", other.host),
+            "set `bind` (--bind) to an address of this machine that the other nodes reach",
+        )),
+        None => Ok(()),
+    }
+}
+
 fn check_counts(config: &Config, cluster: &Configuration) -> Result<(), Fatal> {
     let (cores, listed) = (config.map.core_count(), &config.listed);
     let buckets = listed.buckets.map(u32::from);
     let counts = [
-        ("cores", Some(cores.into()), cluster.cores.into(), "list as many CPUs in `cores`"),
+        (
+            "cores",
+            Some(cores.into()),
+            cluster.cores.into(),
+            "list as many CPUs in `cores`, or set `core_count`",
+        ),
         ("shards", listed.shards, cluster.shards.len() as u32, "unset `shard_count` (`groups`)"),
         ("buckets", buckets, cluster.buckets.into(), "unset `bucket_count` (`shards`)"),
     ];
@@ -147,8 +177,13 @@ fn check_counts(config: &Config, cluster: &Configuration) -> Result<(), Fatal> {
     Ok(())
 }
 
-fn check_id(config: &Config, cluster: &Configuration, is_empty: bool) -> Result<(), Fatal> {
-    let (id, lost) = (config.id.get(), &config.replaces_disk);
+fn check_id(
+    config: &Config,
+    id: u32,
+    cluster: &Configuration,
+    is_empty: bool,
+) -> Result<(), Fatal> {
+    let lost = &config.replaces_disk;
     let unknown = |cause, fix| {
         Err(Fatal::new(Exit::WrongIdentity, format!("the cluster has no node {id}"), cause, fix))
     };

@@ -7,9 +7,12 @@
 //! Not here: following later configurations (`node/server`).
 
 mod announcer;
+mod candidate;
 mod contact;
 mod founding;
 mod join;
+mod numbering;
+mod search;
 
 use std::sync::Arc;
 
@@ -17,8 +20,11 @@ use coracle_control::{Configuration, FeatureLevel};
 use coracle_engine::ClusterMap;
 
 pub use self::announcer::{Announcer, Progress};
+pub use self::candidate::{Candidate, NO_CLUSTER};
 use self::contact::Contacts;
 pub use self::founding::REDIAL_TICKS_MAX;
+use self::numbering::Numbering;
+pub use self::search::{Outcome, Round, Search};
 use crate::config::{Config, has_first_nodes};
 use crate::data_dir::{ClusterFile, DataDir, Identity, is_used};
 use crate::fatal::{Exit, Fatal};
@@ -36,15 +42,30 @@ pub struct Member {
 }
 
 /// Opens the data directory, and joins the cluster if the settings ask for it. An empty node takes
-/// the counts that `config` does not set from the others.
-pub fn enter(config: &mut Config) -> Result<Member, Fatal> {
+/// the counts that `config` does not set from the others. `outcome` is that of its [`Search`], if it
+/// has needed one.
+pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fatal> {
+    let is_told_to_found = matches!(outcome, Some(Outcome::Founds));
+    let preferred_id = match outcome {
+        Some(Outcome::Joins { name, configuration, preferred_id }) => {
+            adopt(config, name, &configuration)?;
+            preferred_id
+        }
+        _ => None,
+    };
     let contacts = Contacts::new(config);
+    // The text of the password stays only with those who dial.
+    config.login = None;
     let dir = config.data_dir.clone();
     let found = if is_used(&dir) { Identity::read(&dir)? } else { None };
     let saved = found.as_ref().map_or(Ok(None), |found| saved(found, config))?;
+    // A founder that was interrupted goes on: while it has a directory, no other node founds.
+    let founds = found.as_ref().map_or(is_told_to_found, |it| it.has_no_table && !it.has_joined);
+    let numbering = Numbering::of(config, preferred_id);
     let fetched = match saved {
         Some(_) => None,
-        None => join::fetch(config, found.as_ref(), &contacts)?,
+        None if founds && !config.has_table() => None,
+        None => join::fetch(config, found.as_ref(), numbering, &contacts)?,
     };
     match saved.as_ref().or(fetched.as_ref()) {
         Some(configuration) => check_level(configuration)?,
@@ -58,7 +79,13 @@ pub fn enter(config: &mut Config) -> Result<Member, Fatal> {
     if let Some(mut fetched) = fetched {
         if !config.join.is_empty() {
             let starts = data_dir.starts().count()?;
-            fetched = join::register(config, fetched.cluster_id, &starts, &contacts)?;
+            let id;
+            (id, fetched) =
+                join::register(config, fetched.cluster_id, &starts, numbering, &contacts)?;
+            if numbering != Numbering::Given {
+                config.renumber(id)?;
+                data_dir.renumber(id)?;
+            }
         }
         data_dir.cluster_file().write(&fetched)?;
     } else if let Some(saved) = &saved {
@@ -78,6 +105,19 @@ pub fn enter(config: &mut Config) -> Result<Member, Fatal> {
         );
     }
     Ok(Member { data_dir, map, announcer: Announcer::new(contacts) })
+}
+
+/// Takes what an empty node without a table leaves to its cluster.
+fn adopt(config: &mut Config, name: String, cluster: &Configuration) -> Result<(), Fatal> {
+    join::check_host(config, cluster)?;
+    let has_other_cores = config.map.core_count() != cluster.cores && !config.has_set_cores();
+    config.adopt(name, cluster.cores)?;
+    let mut warnings = Vec::new();
+    if has_other_cores {
+        preflight::cpus(config, &mut warnings)?;
+    }
+    warnings.iter().for_each(|warning| tracing::warn!(target: "node", "{warning}"));
+    Ok(())
 }
 
 /// Checks that this version may follow a configuration.
