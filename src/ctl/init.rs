@@ -18,6 +18,7 @@ use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::membership::{Candidate, NO_CLUSTER};
 use serde_json::json;
 
+use super::cluster_report::Shard;
 use super::digest::from_one;
 use super::remote::{PAUSE, failure};
 use super::{Remote, print, watch};
@@ -156,11 +157,8 @@ impl Init<'_> {
         if !self.remote.store(&next)? {
             return Ok(incomplete("the configuration has just changed".to_owned()));
         }
-        self.report(&format!(
-            "added: {} {}",
-            if spares.len() == 1 { "node" } else { "nodes" },
-            ranges(&spares)
-        ));
+        let noun = if spares.len() == 1 { "node" } else { "nodes" };
+        self.report(&format!("adding {noun} {}", ranges(&spares)));
         self.added = spares;
         Ok(Step::Done(next))
     }
@@ -296,14 +294,14 @@ fn is_new(configuration: &Configuration) -> bool {
             .all(|(id, node)| is_first(id) || node.state == NodeState::Spare)
 }
 
-/// Whether groups still have fewer than three voters on their way to more, as after an interrupted
-/// run.
+/// Whether the nodes that another run has added are still getting their replicas.
 fn is_growing(remote: &mut Remote, configuration: &Configuration) -> Result<bool, Fatal> {
     let cluster = remote.poll_nodes(configuration)?;
-    Ok((0..=cluster.controller()).any(|shard| {
-        let shard = cluster.shard(shard);
-        shard.leader.is_some() && shard.voters.len() < shard.target.len().min(3)
-    }))
+    let groups: Vec<_> = (0..=cluster.controller()).map(|shard| cluster.shard(shard)).collect();
+    let is_short = |it: &Shard| it.leader.is_some() && it.voters.len() < it.target.len().min(3);
+    let was_new =
+        || remote.read(configuration.number - 1).is_ok_and(|it| it.as_ref().is_some_and(is_new));
+    Ok(groups.iter().any(is_short) || (groups.iter().any(|it| it.phase.is_some()) && was_new()))
 }
 
 fn in_state(configuration: &Configuration, state: NodeState) -> Vec<u32> {

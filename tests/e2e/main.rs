@@ -48,6 +48,7 @@ mod salvage;
 mod scripts;
 mod secure_tools;
 mod security;
+mod start;
 mod status;
 mod tools;
 mod transactions;

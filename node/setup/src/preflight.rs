@@ -284,6 +284,18 @@ mod tests {
         assert_eq!(warnings, ["2 cores share 1 CPUs; latency suffers"]);
     }
 
+    /// The first start fixes the count, so a mistake in it must not pass.
+    #[test]
+    fn a_new_node_needs_a_cpu_for_each_counted_core() {
+        let count = usable_cpus().expect("known").len();
+        let check = |count: usize| {
+            let config = test_config(&format!("--data-dir /nowhere --core-count {count}"));
+            cpus(&config, &mut Vec::new()).map_err(|error| error.what)
+        };
+        assert_eq!(check(count.min(256)), Ok(()));
+        assert!(count >= 256 || check(count + 1).is_err_and(|it| it.contains("`core_count`")));
+    }
+
     #[test]
     fn a_budget_beyond_the_cgroup_is_warned_of() {
         let warning = memory(1 << 30, Some(512 << 20)).expect("too much");

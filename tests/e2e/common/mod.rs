@@ -237,6 +237,11 @@ impl Node {
         &self.args
     }
 
+    /// The value of a flag that it has.
+    pub fn flag(&self, flag: &str) -> &str {
+        &self.args[self.args.iter().position(|arg| arg == flag).expect("it was given") + 1]
+    }
+
     /// From its next start on a flag has another value. Flags that are not there are added.
     pub fn set(&mut self, flag: &str, value: &str) {
         match self.args.iter().position(|arg| arg == flag) {
@@ -314,6 +319,23 @@ impl Cluster {
         let layout = format!("--join {} --node {}", others.join(","), ports.of(index as u32 + 1));
         self.push_node(ports, &layout);
         index
+    }
+
+    /// Prepares a node that has nothing but ports and a directory. Its last core port is its admin
+    /// port, so it has fewer cores than the options say.
+    pub fn add_node_without_table(&mut self) {
+        let ports @ Ports { plain, core, peer } = self.free_ports();
+        self.push_node(ports, "");
+        let node = self.nodes.last_mut().expect("just added");
+        ["--id", "--cluster", "--cores"].into_iter().for_each(|flag| node.unset(flag));
+        for (name, port) in [("", plain), ("core-", core), ("peer-", peer), ("admin-", peer - 1)] {
+            node.set(&format!("--{name}port"), &port.to_string());
+        }
+    }
+
+    /// The directory of the nodes' data and logs.
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// Ports for one more node.

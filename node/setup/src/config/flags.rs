@@ -75,6 +75,7 @@ pub struct Flags {
     pub(super) admin_port: Option<u16>,
     /// A node of the cluster: 1=127.0.0.1:7001/7101/7201 (number, host, plain port, first core
     /// port, first peer port), optionally followed by /ROLE or /ROLE/ZONE; repeat for each node
+    /// [default: none]
     #[arg(long = "node", env = "CORACLE_NODES", value_name = "NODE", value_delimiter = ',')]
     pub(super) nodes: Option<Vec<NodeFlag>>,
     /// Join a cluster as a spare: plain ports of some of its nodes. A node that is in its own list

@@ -62,13 +62,15 @@ fn check_complete(flags: &Flags, file: &File, listed_dir: Option<&PathBuf>) -> R
         ("data_dir", flags.data_dir.is_some() || file.data_dir.is_some()),
         ("nodes", flags.nodes.is_some() || file.nodes.is_some()),
     ];
-    let [(_, has_id), .., (_, has_table)] = given;
+    let [(_, has_id), (_, has_name), _, (_, has_table)] = given;
+    let has_port = flags.port.or(file.port).is_some();
     let joins = flags.join.as_ref().or(file.join.as_ref()).is_some_and(|it| !it.is_empty());
     let cause = match listed_dir {
         _ if has_table => "a node with a table of `nodes` has no default for this".to_owned(),
         Some(dir) => format!("{} was made by a node with a table of `nodes`", dir.display()),
-        None if has_id && !joins => {
-            "`id` is for a node with a table of `nodes`, or with `join`; a single node needs none"
+        None if (has_id || has_name) && !joins && !has_port => {
+            "`id` and `cluster` go with a table of `nodes`, with `join`, or on a single node with \
+             `port`"
                 .to_owned()
         }
         None => return Ok(()),

@@ -230,7 +230,7 @@ mod tests {
         let writer = sink.clone();
         let layer = tracing_subscriber::fmt::layer()
             .with_writer(move || writer.clone())
-            .event_format(JsonLines { node: 3 });
+            .event_format(JsonLines { node: Arc::new(3.into()) });
         let subscriber =
             tracing_subscriber::registry().with(layer).with(filter(levels).expect("valid"));
         tracing::subscriber::with_default(subscriber, log);

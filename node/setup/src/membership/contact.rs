@@ -140,7 +140,9 @@ impl Contacts {
     /// Connects to a node, and checks that it has this cluster's name and secret.
     pub(super) fn connect(&self, endpoint: &str) -> Result<Contact, Failure> {
         let mut contact = self.open(endpoint)?;
-        contact.read_info()?;
+        if !contact.read_info()? {
+            return Err(Failure::Passing("it has no cluster yet".to_owned()));
+        }
         let name = contact.cluster(endpoint)?;
         if name == self.cluster {
             return Ok(contact);
@@ -152,19 +154,15 @@ impl Contacts {
     /// Finds out whether a node waits, or which cluster it belongs to.
     pub(super) fn probe(&self, endpoint: &str) -> Result<Probe, Failure> {
         let mut contact = self.open(endpoint)?;
-        match contact.read_info() {
-            Err(Failure::Passing(text)) if text.starts_with(NO_CLUSTER) => {
-                let Reply::Bulk(json) = contact.call(&[b"KV.INIT", b"STATE"])? else {
-                    return Err(Failure::Passing(text));
-                };
-                Ok(Probe::Waiting(serde_json::from_slice(&json).map_err(io::Error::other)?))
-            }
-            Err(failure) => Err(failure),
-            Ok(()) => {
-                let name = contact.cluster(endpoint)?.to_owned();
-                Ok(Probe::Member(name, Box::new(contact.configuration()?)))
-            }
+        if contact.read_info()? {
+            let name = contact.cluster(endpoint)?.to_owned();
+            let starting = || Failure::Passing("it has no configuration yet".to_owned());
+            return Ok(Probe::Member(name, Box::new(contact.followed()?.ok_or_else(starting)?)));
         }
+        let Reply::Bulk(json) = contact.call(&[b"KV.INIT", b"STATE"])? else {
+            return Err(Failure::Passing("it does not say what it waits for".to_owned()));
+        };
+        Ok(Probe::Waiting(serde_json::from_slice(&json).map_err(io::Error::other)?))
     }
 
     fn open(&self, endpoint: &str) -> Result<Contact, Failure> {
@@ -300,11 +298,15 @@ impl Contact {
         self.read(&[b"KV.CONFIG", b"GET", number.as_bytes()])?.ok_or_else(overtaken)
     }
 
-    fn read_info(&mut self) -> Result<(), Failure> {
-        if let Reply::Bulk(info) = self.call(&[b"INFO"])? {
-            self.info = String::from_utf8_lossy(&info).into_owned();
+    /// Returns `false` for a node that waits for its cluster, and so has no `INFO`.
+    fn read_info(&mut self) -> Result<bool, Failure> {
+        match self.exchange(&[b"INFO"])? {
+            Reply::Error(text) if text.starts_with(NO_CLUSTER) => return Ok(false),
+            Reply::Error(text) => return Err(Failure::Passing(text)),
+            Reply::Bulk(info) => self.info = String::from_utf8_lossy(&info).into_owned(),
+            _ => {}
         }
-        Ok(())
+        Ok(true)
     }
 
     /// The name of the cluster of this node, which is at `endpoint`.

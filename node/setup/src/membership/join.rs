@@ -221,3 +221,24 @@ fn id_in_use(id: u32, known: &Node) -> Fatal {
         ),
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::test_config;
+
+    #[test]
+    fn a_node_without_an_address_joins_only_on_its_own_machine() {
+        for (theirs, flags, is_accepted) in [
+            ("127.0.0.1", "", true),
+            ("10.0.0.1", "", false),
+            ("10.0.0.1", "--allow-insecure --bind 10.0.0.2", true),
+            ("10.0.0.1", "--host localhost", true),
+        ] {
+            let node = Node { host: theirs.to_owned(), ..Node::default() };
+            let cluster = Configuration { nodes: [(1, node)].into(), ..Configuration::default() };
+            let config = test_config(&format!("--data-dir /nowhere --join {theirs} {flags}"));
+            assert_eq!(check_host(&config, &cluster).is_ok(), is_accepted, "{theirs} {flags}");
+        }
+    }
+}

@@ -42,8 +42,8 @@ pub struct Member {
 }
 
 /// Opens the data directory, and joins the cluster if the settings ask for it. An empty node takes
-/// the counts that `config` does not set from the others. `outcome` is that of its [`Search`], if it
-/// has needed one.
+/// the counts that `config` does not set from the others. `outcome` is that of its [`Search`], if
+/// it has needed one.
 pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fatal> {
     let is_told_to_found = matches!(outcome, Some(Outcome::Founds));
     let preferred_id = match outcome {

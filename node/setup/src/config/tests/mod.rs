@@ -1,4 +1,5 @@
 mod reference;
+mod without_table;
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -37,7 +38,7 @@ fn the_nearest_source_wins() {
     assert!(shown.contains("maxclients") && shown.contains("= 7  # flag"), "{shown}");
 }
 
-/// Every setting has a default but the four that cannot have one.
+/// With a table of nodes, every setting has a default but four.
 #[test]
 fn what_must_be_given_is_named() {
     let lines = ["id = 1\n", "cluster = \"t\"\n", "data_dir = \"/d\"\n", NODES];
