@@ -9,4 +9,4 @@ rule_files: [alerts.yml]
 scrape_configs:
   - job_name: coracle
     static_configs:
-      - targets: ["10.0.0.1:7301", "10.0.0.2:7301", "10.0.0.3:7301"]
+      - targets: ["10.0.0.1:7379", "10.0.0.2:7379", "10.0.0.3:7379"]

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::io::Write as _;
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::common::{CORACLE, Cluster, Options, wait_until};
+use crate::common::{CORACLE, skip, wait_until};
 
 const README: &str = include_str!("../../README.md");
 
@@ -113,22 +114,68 @@ impl Drop for Machine {
     }
 }
 
-/// Each machine is a directory and a loopback address, and the ports are free ones.
+impl Machine {
+    /// Runs the command of a node in `dir`, until it has logged `text`. Returns that log too.
+    fn start(dir: &Path, command: &str, text: &str) -> (Self, String) {
+        let mut node = shell(dir, &format!("exec {command} 2> log"));
+        let (mut machine, mut log) = (Self(node.spawn().expect("start a node")), String::new());
+        wait_until(&format!("it logs \"{text}\""), || {
+            log = fs::read_to_string(dir.join("log")).unwrap_or_default();
+            assert!(machine.0.try_wait().expect("a child").is_none(), "{log}");
+            log.contains(text)
+        });
+        (machine, log)
+    }
+}
+
+/// Whether the default ports of a node with two cores are free. Tests must not talk to a server
+/// that they have not started.
+fn has_free_ports(host: &str) -> bool {
+    let ports = [6379, 7379, 17950, 17951, 27950, 27951];
+    ports.into_iter().all(|port| TcpListener::bind((host, port)).is_ok())
+}
+
+/// What the commands of a block print.
+fn answers(block: &str) -> String {
+    block.lines().filter(|line| !line.starts_with("$ ")).map(|line| format!("{line}\n")).collect()
+}
+
 #[test]
-fn three_machines_serve_and_survive_the_loss_of_one() {
-    let mut reserved = Cluster::prepare(&Options { cores: 2, ..Options::single() });
-    let ports = reserved.free_ports();
-    let cpus = rustix::thread::sched_getaffinity(None).expect("the CPUs of this process");
-    let cpus: Vec<_> = (0..1024).filter(|&cpu| cpus.is_set(cpu)).cycle().take(2).collect();
+fn one_node_needs_no_settings() {
+    if !has_free_ports("127.0.0.1") {
+        return skip("one_node_needs_no_settings", "a default port is in use on 127.0.0.1");
+    }
+    let (dir, steps) = (scratch(), blocks_below("Run one node"));
+    let [start, usage] = &steps[..] else { panic!("{steps:?}") };
+    let (node, log) = Machine::start(dir.path(), &script(start), "the console is at");
+    let log =
+        log.replace(&*dir.path().canonicalize().expect("it exists").to_string_lossy(), "/srv");
+    for line in answers(start).lines() {
+        assert!(log.contains(line.trim_start_matches("… ")), "'{line}' is not in: {log}");
+    }
+    assert_eq!(succeed(shell(dir.path(), &script(usage)), ""), answers(usage));
+    drop(node);
+    fs::remove_file(dir.path().join("log")).expect("remove the log");
+    let _node = Machine::start(dir.path(), &script(start), "ready: ");
+    assert_eq!(succeed(shell(dir.path(), "coracle cli get greeting"), ""), "hello\n");
+}
+
+/// Each machine is a directory and a loopback address.
+#[test]
+fn three_machines_keep_a_job_queue_through_the_loss_of_one() {
+    let pid = std::process::id();
+    let network = format!("127.{}.{}.", 1 + pid / 256 % 254, pid % 256);
+    if !(1..=3).all(|id| has_free_ports(&format!("{network}{id}"))) {
+        let test = "three_machines_keep_a_job_queue_through_the_loss_of_one";
+        return skip(test, "a default port is in use on all addresses");
+    }
+    let cpus = rustix::thread::sched_getaffinity(None).expect("the CPUs of this process").count();
     let local = |block: String| {
-        let block = block.replace("10.0.0.", "127.0.0.").replace("[0, 1]", &format!("{cpus:?}"));
-        // In two steps, because one new port may contain another old one.
-        let block = block.replace("7001", "<P>").replace("7110", "<C>").replace("7210", "<N>");
-        let new = [("<P>", ports.plain), ("<C>", ports.core), ("<N>", ports.peer)];
-        new.iter().fold(block, |block, (mark, port)| block.replace(mark, &port.to_string()))
+        let count = format!("--core-count {}", cpus.min(2));
+        block.replace("10.0.0.", &network).replace("--core-count 2", &count)
     };
     let steps: Vec<_> = blocks_below("Run three machines").into_iter().map(local).collect();
-    let [password, config, start, usage] = &steps[..] else { panic!("{steps:?}") };
+    let [password, start, init, produce, consume] = &steps[..] else { panic!("{steps:?}") };
 
     let dirs = [(); 3].map(|()| scratch());
     let first = dirs[0].path();
@@ -138,26 +185,19 @@ fn three_machines_serve_and_survive_the_loss_of_one() {
         if dir != first {
             fs::copy(first.join("password"), dir.join("password")).expect("copy the password");
         }
-        let own = format!("id = {id}\nbind = [\"127.0.0.{id}\"]");
-        let config = config.replacen("id = 1\nbind = [\"127.0.0.1\"]", &own, 1);
-        fs::write(dir.join("coracle.toml"), config).expect("write the file");
-        let mut node = shell(dir, &format!("exec {} 2> log", script(start)));
-        machines.push(Machine(node.spawn().expect("start a node")));
-        wait_until("the node listens", || {
-            let log = fs::read_to_string(dir.join("log")).unwrap_or_default();
-            let process = &mut machines.last_mut().expect("just started").0;
-            assert!(process.try_wait().expect("a child").is_none(), "{log}");
-            std::net::TcpStream::connect((format!("127.0.0.{id}"), ports.plain)).is_ok()
-        });
+        let own = format!("--bind {network}{id}");
+        let command = script(start).replace(&format!("--bind {network}1"), &own);
+        machines.push(Machine::start(dir, &command, "coracle ctl init").0);
     }
 
-    let usage = script(usage);
-    let (before, last) = usage.rsplit_once('\n').expect("several commands");
-    let out = succeed(shell(first, before), "");
-    assert!(out.contains("3 of 3 nodes up") && out.contains("\nok\n"), "{out}");
+    let init_script = script(init);
+    assert_eq!(succeed(shell(first, &init_script), ""), answers(init));
+    let exports: Vec<_> = init_script.lines().filter(|line| line.starts_with("export ")).collect();
+    let check = |block: &str| {
+        let script = format!("{}\n{}", exports.join("\n"), script(block));
+        assert_eq!(succeed(shell(first, &script), ""), answers(block));
+    };
+    check(produce);
     machines.remove(0);
-    let exports: Vec<_> = before.lines().filter(|line| line.starts_with("export ")).collect();
-    let after = format!("{}\n{last}\ncoracle cli get greeting", exports.join("\n"));
-    let out = succeed(shell(first, &after), "");
-    assert!(out.ends_with("\nhello\n"), "{out}");
+    check(consume);
 }

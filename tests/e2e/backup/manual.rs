@@ -16,7 +16,7 @@ fn the_page_on_backups_works() {
     assert!(lines.next().is_some_and(|line| line.starts_with("export CORACLE_ENDPOINTS=")));
     for line in lines {
         let local = line.replace("/var/backups/coracle", ".").replace("60s", "100ms");
-        let local = local.replace("10.0.1.1:7001", &endpoints(&new));
+        let local = local.replace("10.0.1.1:6379", &endpoints(&new));
         let mut shell = Command::new("sh");
         shell.env_clear().env("CORACLE_ENDPOINTS", endpoints(&old)).current_dir(dir.path());
         shell.args(["-c", &local.replacen("coracle", "exec \"$0\"", 1), CORACLE]);

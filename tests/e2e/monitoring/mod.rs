@@ -400,12 +400,7 @@ fn the_documented_configuration_is_valid() {
         let block = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
         block.expect("a block of TOML").to_owned()
     };
-    // The page on deployment shows the lines that replace those of the README.
-    let (base, service) = (toml("README.md"), toml("docs/operations/deploy.md"));
-    let key = |line: &str| line.split_once('=').map(|(key, _)| key.trim().to_owned());
-    let replaced: Vec<_> = service.lines().filter_map(key).collect();
-    let kept = base.lines().filter(|line| key(line).is_none_or(|key| !replaced.contains(&key)));
-    let config = kept.chain(service.lines()).collect::<Vec<_>>().join("\n");
+    let config = toml("docs/operations/deploy.md");
     let dir = tempfile::tempdir().expect("temp dir");
     let file = dir.path().join("coracle.toml");
     fs::write(&file, config).expect("write");
