@@ -133,13 +133,13 @@ pub enum ChangeError {
     #[error("a timeout of {0} s is too short: it must be at least {ALIVE_SECONDS} s")]
     ShortTimeout(u32),
     /// Too few nodes could hold a replica. Holds the factor, and the number of those that could.
-    #[error("{0} replicas need {0} active nodes that may hold shards, and the cluster has {1}")]
+    #[error("{0} replicas need {0} active data nodes, and the cluster has {1}")]
     TooFewNodes(ReplicationFactor, usize),
     /// The replication factor has no effect on manual sets.
     #[error("the sets are manual, so their sizes decide the number of replicas")]
     ManualSets,
     /// Some node may not know the replication factor. Holds the cluster's feature level.
-    #[error("more than three replicas need feature level 5, and the cluster has level {0}")]
+    #[error("5 or 7 replicas need feature level 5, and the cluster has level {0}")]
     LowLevel(FeatureLevel),
     /// The resulting configuration would be invalid.
     #[error(transparent)]

@@ -101,7 +101,7 @@ impl fmt::Display for MapError {
 impl std::error::Error for MapError {}
 
 impl ClusterMap {
-    /// Replicas per group when there are enough nodes.
+    /// Replicas per group at the first start, when there are enough nodes.
     pub const REPLICAS: u16 = 3;
 
     /// Checks the counts and builds the layout. `nodes` may come in any order.

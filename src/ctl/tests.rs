@@ -4,7 +4,9 @@ use std::io::Write as _;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use coracle_control::{Change, Configuration, CoreReport, Node, Obstacle, ShardReport, Start};
+use coracle_control::{
+    Change, Configuration, CoreReport, FeatureLevel, Node, Obstacle, Role, ShardReport, Start,
+};
 use coracle_engine::Reply;
 use coracle_net::resp::ReplyReader;
 use serde_json::json;
@@ -185,6 +187,8 @@ fn only_bookkeeping_is_a_follow_up() {
     restarted.nodes.get_mut(&1).expect("known").start = Some(Start { disk: 1, count: 2, nonce: 3 });
     assert!(is_follow_up(&before(), &restarted));
     assert!(is_follow_up(&next(), &next().without_leaving()));
+    let five = Configuration { replication_factor: 5.try_into().expect("a factor"), ..before() };
+    assert!(!is_follow_up(&before(), &five));
     let auto = Change::Policy(coracle_control::Policy::Auto { timeout_seconds: 9 });
     for change in [REPLACE, Change::Remove(vec![4]), Change::Move { shard: 0, set: 1 }, auto] {
         assert!(!is_follow_up(&before(), &before().changed(&change).expect("valid")), "{change:?}");
@@ -206,6 +210,65 @@ fn a_plan_needs_live_nodes_with_room() {
         let checked = plan.check_nodes().and_then(|()| plan.check_room());
         let got = checked.map_or_else(|error| error.what, |()| "accepted".to_owned());
         assert!(got.contains(want), "{want}: {got}");
+    }
+}
+
+/// So many nodes, all active, and one shard with five replicas.
+fn five_replicas_on(roles: &[Role]) -> Configuration {
+    let nodes = (1..).zip(roles).map(|(id, &role)| (id, Node { role, ..Node::default() }));
+    let first = Configuration::first(nodes.collect(), 1, 1, 1);
+    Configuration { level: FeatureLevel::NEWEST, ..first }.changed(&replicas(5)).expect("enough")
+}
+
+fn replicas(count: usize) -> Change {
+    Change::Replicas { factor: count.try_into().expect("a factor"), recompute: false }
+}
+
+/// The plan's text on one line, while one node is down.
+fn planned(before: &Configuration, change: &Change, down: u32) -> String {
+    let answer = |id| if id == down { Err(String::new()) } else { Ok(vec![CoreReport::default()]) };
+    let answers = before.nodes.keys().map(|&id| (id, answer(id))).collect();
+    let (cluster, next) = (ClusterReport::new(before.clone(), answers), before.changed(change));
+    let text = Plan { change, cluster, next: &next.expect("possible") }.text();
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_plan_warns_whenever_fewer_nodes_may_fail() {
+    let after = |it: &Configuration, change| it.changed(&change).expect("possible");
+    let join = |nodes: &[u32]| Change::Join([(9, nodes.to_vec())].into());
+    let (five, six) = (five_replicas_on(&[Role::All; 5]), five_replicas_on(&[Role::All; 6]));
+    let (three, manual) = (after(&six, replicas(3)), after(&five, join(&[1, 2, 3])));
+    let spare = after(&five, Change::Register { id: 6, node: Node::default(), cores: 1 });
+    let few = five_replicas_on(&[Role::All, Role::All, Role::All, Role::Kv, Role::Kv]);
+    let (fewer, shrunk) = ("warning: nodes that may fail: 2 -> 1", "two failures stop shard 0");
+    let with_node_6 = three.sets.iter().find(|it| it.1.contains(&6)).map(|it| *it.0).expect("one");
+    for (before, change, down, want) in [
+        (&five, replicas(3), 0, fewer),
+        (&five, Change::Drain(vec![5]), 0, fewer),
+        (&five, Change::Remove(vec![5]), 5, shrunk),
+        (&spare, Change::Remove(vec![5]), 0, "`node add 6` restores the replicas"),
+        (&manual, Change::Leave(vec![1]), 0, fewer),
+        (&manual, Change::Move { shard: 0, set: 9 }, 0, fewer),
+        (
+            &three,
+            Change::Move { shard: 0, set: with_node_6 },
+            6,
+            "warning: nodes that may fail: 1 -> 0",
+        ),
+        (&after(&few, replicas(3)), replicas(5), 0, "the controller survives only 1"),
+    ] {
+        let text = planned(before, &change, down);
+        assert!(text.contains(want), "{change:?}: {text}");
+    }
+    for (before, change) in [
+        (&three, replicas(5)),
+        (&three, Change::Drain(vec![5, 6])),
+        (&six, Change::Remove(vec![1])),
+        (&spare, Change::Replace { old: 5, new: 6 }),
+    ] {
+        let text = planned(before, &change, 0);
+        assert!(!text.contains("warning") && !text.contains("set"), "{change:?}: {text}");
     }
 }
 

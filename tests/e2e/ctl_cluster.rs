@@ -13,7 +13,7 @@ use crate::common::client::{Client, bulk};
 use crate::common::{CORACLE, Cluster, Options, wait_until};
 
 /// `coracle ctl` with the plain port of one node.
-struct Ctl(u16);
+pub(crate) struct Ctl(pub(crate) u16);
 
 impl Ctl {
     fn spawn(&self, line: &str) -> Child {
@@ -24,22 +24,22 @@ impl Ctl {
         command.spawn().expect("start coracle")
     }
 
-    fn run(&self, line: &str, code: i32) -> String {
+    pub(crate) fn run(&self, line: &str, code: i32) -> String {
         finish(self.spawn(line), code)
     }
 
-    fn says(&self, line: &str, code: i32, want: &str) {
+    pub(crate) fn says(&self, line: &str, code: i32, want: &str) {
         let text = self.run(line, code);
         assert!(text.contains(want), "{line}: '{want}' is not in\n{text}");
         assert!(code == 2 || text.lines().all(|line| line.len() <= 80), "too wide:\n{text}");
     }
 
-    fn json(&self, line: &str) -> Value {
+    pub(crate) fn json(&self, line: &str) -> Value {
         let text = self.run(&format!("{line} -o json"), 0);
         serde_json::from_str(&text).expect(&text)
     }
 
-    fn settle(&self, line: &str) -> Value {
+    pub(crate) fn settle(&self, line: &str) -> Value {
         self.json(&format!("{line} --wait --timeout 90"))
     }
 }
@@ -181,6 +181,10 @@ fn bad_input_is_explained_and_changes_nothing() {
         ("node remove 1,2 3", 1, "last replicas"),
         ("node drain 1 --plan", 0, "one failure stops shards 0-3"),
         ("node drain 1 --plan", 0, "one failure stops the controller"),
+        ("replicas 4", 2, "must be 3, 5 or 7"),
+        ("replicas --computed", 2, "<N>"),
+        ("replicas 5", 1, "5 replicas need 5 active data nodes"),
+        ("replicas 3", 0, "nothing was changed"),
         ("policy auto 1", 1, "too short"),
         ("policy manual", 0, "nothing was changed"),
     ] {

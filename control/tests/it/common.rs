@@ -1,6 +1,6 @@
 //! Configurations to begin with, and measures of a change.
 
-use coracle_control::{Change, Configuration, Node, Role};
+use coracle_control::{Change, Configuration, FeatureLevel, Node, Role};
 
 pub(crate) fn node(role: Role, zone: Option<&str>) -> Node {
     Node { host: "db".to_owned(), role, zone: zone.map(str::to_owned), ..Node::default() }
@@ -10,6 +10,7 @@ pub(crate) fn node(role: Role, zone: Option<&str>) -> Node {
 pub(crate) fn cluster_of(nodes: &[Node], founders: usize, shards: u32) -> Configuration {
     let mut nodes = (1..).zip(nodes.iter().cloned());
     let first = Configuration::first(nodes.by_ref().take(founders).collect(), 2, 1024, shards);
+    let first = Configuration { level: FeatureLevel::NEWEST, ..first };
     nodes.fold(first, |it, (id, node)| after(&it, [Change::Register { id, node, cores: 2 }]))
 }
 
@@ -28,6 +29,10 @@ pub(crate) fn after(
 
 pub(crate) fn join(set: u32, nodes: &[u32]) -> Change {
     Change::Join([(set, nodes.to_vec())].into())
+}
+
+pub(crate) fn replicas(count: usize, recompute: bool) -> Change {
+    Change::Replicas { factor: count.try_into().expect("3, 5 or 7"), recompute }
 }
 
 /// The node of each replica that has to be created.

@@ -5,3 +5,4 @@ mod common;
 mod format;
 mod policy;
 mod random;
+mod replicas;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use coracle_control::{Change, ChangeError, Configuration, NodeState, Policy, Role};
+use coracle_control::{Change, ChangeError, Configuration, NodeState, Policy, Role, may_fail};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use crate::common::{after, cluster_of, copies, count, join, node, spread};
+use crate::common::{after, cluster_of, copies, count, join, node, replicas, spread};
 
 fn change() -> impl Strategy<Value = Change> {
     let (id, set, shard) = (|| 1..13_u32, || 1..7_u32, || 0..8_u32);
@@ -20,6 +20,7 @@ fn change() -> impl Strategy<Value = Change> {
         2 => vec(id(), 1..3).prop_map(Change::Drain),
         1 => vec(id(), 1..2).prop_map(Change::Remove),
         1 => (id(), id()).prop_map(|(old, new)| Change::Replace { old, new }),
+        3 => (select(&[3, 5, 5, 7][..]), any::<bool>()).prop_map(|(it, anew)| replicas(it, anew)),
     ]
 }
 
@@ -27,7 +28,18 @@ fn check(before: &Configuration, change: &Change, next: &Configuration) {
     assert_eq!(next.may_follow(before), Ok(()));
     let active = next.nodes.values().filter(|node| node.state == NodeState::Active);
     let eligible = active.filter(|node| node.role != Role::Kv).count();
-    assert_eq!(next.controllers.len(), if eligible >= 5 { 5 } else { eligible.min(3) });
+    if eligible >= 7 && next.replicas_per_shard().all(|count| count == 7) {
+        assert_eq!(next.controllers.len(), 7);
+    } else {
+        assert_eq!(next.controllers.len(), if eligible >= 5 { 5 } else { eligible.min(3) });
+    }
+    let keeps_sizes = matches!(change, Change::Replace { .. } | Change::Leave(_));
+    if !next.has_manual_sets && next.sets != before.sets && !keeps_sizes {
+        let holders = next.nodes.values().filter(|node| node.state == NodeState::Active);
+        let holders = holders.filter(|node| node.role != Role::Ctrl).count();
+        let size = next.replication_factor.get().min(holders);
+        assert!(next.sets.values().all(|set| set.len() == size), "{change:?}: {next:?}");
+    }
     if matches!(change, Change::Join(_) | Change::Leave(_)) && next.pins.is_empty() {
         assert!(spread(next.sets.keys().map(|&set| count(&next.shards, set))) <= 1);
     }
@@ -40,7 +52,7 @@ fn check(before: &Configuration, change: &Change, next: &Configuration) {
     }
 }
 
-/// The policy comes to rest, and no shard loses a live replica on the way.
+/// The policy comes to rest, no shard loses a live replica on the way, and no fewer nodes may fail.
 fn check_policy(mut now: Configuration, dead: &[u32]) {
     let silence = |id| Duration::from_secs(if dead.contains(&id) { 60 } else { 0 });
     let live = |ids: &[u32]| ids.iter().filter(|id| !dead.contains(id)).count();
@@ -51,6 +63,10 @@ fn check_policy(mut now: Configuration, dead: &[u32]) {
         for shard in 0..now.shards.len() as u32 {
             assert!(live(next.replicas(shard)) >= live(now.replicas(shard)));
         }
+        let survived = |it: &Configuration| {
+            it.shards_may_fail(|_| true).min(may_fail(&it.controllers, |_| true))
+        };
+        assert!(survived(&next) >= survived(&now), "{now:?} to {next:?}");
         now = next;
     }
     panic!("the policy goes on and on: {now:?}");
@@ -61,7 +77,7 @@ proptest! {
     fn every_change_gives_a_sound_configuration_or_a_reason(
         roles in vec(select(&[Role::All, Role::All, Role::All, Role::Kv, Role::Ctrl][..]), 11),
         zones in vec(select(&[None, None, Some("a"), Some("b"), Some("c")][..]), 12),
-        founders in 1..7_usize,
+        founders in 1..10_usize,
         shards in 1..30_u32,
         steps in vec((change(), vec(1..13_u32, 0..3)), 1..40),
     ) {

@@ -6,6 +6,7 @@ mod identity;
 mod load;
 mod moves;
 mod nodes;
+mod replicas;
 mod shard_count;
 
 use crate::common::Node;
