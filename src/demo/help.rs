@@ -8,7 +8,7 @@ const FIRST: [Example; 10] = [
     ("get greeting", "read it"),
     ("del greeting", "remove it"),
     ("incr visits", "add 1 to a counter"),
-    ("status", "show which nodes are up, and which shards they lead"),
+    ("status", "show which nodes are up, and how many more may fail"),
     ("kill 1", "end node 1 at once, as a crash does"),
     ("start 1", "start it again"),
     ("add", "start another node and give it its share of shards"),
@@ -16,7 +16,7 @@ const FIRST: [Example; 10] = [
     ("exit", "stop all nodes; only --keep saves their data"),
 ];
 
-const MORE: [Example; 16] = [
+const MORE: [Example; 17] = [
     ("subscribe news", "print the messages of a channel until Ctrl-C"),
     ("publish news hi", "send one; use `coracle cli` in another terminal"),
     ("blpop jobs 0", "wait for an element of a list, or until Ctrl-C"),
@@ -25,6 +25,7 @@ const MORE: [Example; 16] = [
     ("add spare", "start another node, but give it no shards"),
     ("backup", "make a backup; `backup DIR` keeps it after the demo"),
     ("restore", "replace the cluster by a new one with the last backup"),
+    ("replicas 5", "keep five replicas of each shard; needs five nodes"),
     ("query", "show the set of each shard, and the nodes of each set"),
     ("move 7 2", "move shard 7 to set 2, and pin it there"),
     ("unpin 7", "let later changes move shard 7 again"),

@@ -21,9 +21,10 @@ const OWN: [&str; 7] = ["nodes", "kill", "start", "add", "remove", "backup", "re
 /// Commands of `ctl` that move nothing.
 const AT_ONCE: [&str; 5] = ["query", "status", "unpin", "policy", "digest"];
 /// Commands of `ctl` whose moves are shown until they are over.
-const WATCHED: [&str; 4] = ["move", "join", "leave", "node"];
+const WATCHED: [&str; 5] = ["move", "join", "leave", "node", "replicas"];
 /// Commands that store a configuration.
-const CHANGES: [&str; 8] = ["add", "remove", "unpin", "policy", "move", "join", "leave", "node"];
+const CHANGES: [&str; 9] =
+    ["add", "remove", "unpin", "policy", "move", "join", "leave", "node", "replicas"];
 
 /// How long `kill` waits for new leaders.
 const ELECTION_MAX: Duration = Duration::from_secs(10);
@@ -202,7 +203,7 @@ impl DemoShell {
     }
 
     fn ctl(&self, words: &[&str]) -> bool {
-        let wait = WATCHED.contains(&words[0]).then_some(&"--wait");
+        let wait = (WATCHED.contains(&words[0]) && words.len() > 1).then_some(&"--wait");
         let words: Vec<_> = words.iter().chain(wait).map(|word| word.as_bytes().to_vec()).collect();
         let succeeded = Console { remote: self.remote(), json: false }.execute(&words);
         if wait.is_some()
