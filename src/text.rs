@@ -56,17 +56,27 @@ pub(crate) fn line(text: &str) -> String {
 }
 
 /// Aligned columns. The last one may take several lines.
-pub(crate) fn table<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>) -> String {
+pub(crate) fn table<const N: usize>(header: [&str; N], rows: Vec<[String; N]>) -> String {
+    let (lines, last_column) = aligned(header, rows);
+    lines.iter().map(|line| wrapped(line, last_column.min(COLUMNS - 16))).collect()
+}
+
+/// Aligned columns with one line for each row, however wide: a lone cell below it would mislead.
+pub(crate) fn wide_table<const N: usize>(header: [&str; N], rows: Vec<[String; N]>) -> String {
+    aligned(header, rows).0.into_iter().map(|line| line + "\n").collect()
+}
+
+/// The rows as lines, and where their last column begins.
+fn aligned<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>) -> (Vec<String>, usize) {
     rows.iter_mut().flatten().for_each(|cell| *cell = one_line(cell.as_bytes()).into_owned());
     rows.insert(0, header.map(str::to_owned));
     let width = |at: usize| rows.iter().map(|row| row[at].chars().count() + 2).max().unwrap_or(0);
     let widths: Vec<usize> = (0..N - 1).map(width).collect();
-    let indent = widths.iter().sum::<usize>().min(COLUMNS - 16);
     let show = |row: &[String; N]| {
         let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        wrapped(&(cells.collect::<String>() + &row[N - 1]), indent)
+        cells.collect::<String>() + &row[N - 1]
     };
-    rows.iter().map(show).collect()
+    (rows.iter().map(show).collect(), widths.iter().sum())
 }
 
 fn wrapped(text: &str, indent: usize) -> String {

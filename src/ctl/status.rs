@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::cluster_report::{ClusterReport, Condition, Shard};
 use super::rates::{Rates, Speed};
 use super::redundancy::{self, Replicas};
-use crate::text::{counted, duration, line, named, ranges, size, table, word};
+use crate::text::{counted, duration, line, named, ranges, size, table, wide_table, word};
 
 /// The status of a cluster. Its fields are those of the JSON output.
 #[derive(Serialize)]
@@ -196,7 +196,7 @@ impl Status {
         });
         let header =
             ["node", "address", "health", "state", "replicas", "leads", "keys", "bytes", "version"];
-        table(header, rows.collect())
+        wide_table(header, rows.collect())
     }
 
     fn problems(&self) -> String {
