@@ -42,7 +42,10 @@ impl Plan {
         let mut rng = Rng::new(self.seed, "leases");
         let is_optional = matches!(
             profile,
-            Profile::TransactionMoves | Profile::CollectionMoves | Profile::QueueMoves
+            Profile::TransactionMoves
+                | Profile::CollectionMoves
+                | Profile::QueueMoves
+                | Profile::Replicas
         );
         if profile != Profile::Leases && !(is_optional && rng.chance(0.2)) {
             return self;

@@ -177,6 +177,10 @@ counters! {
     changes_outdated,
     /// Completed moves: times a group reached other voters that a configuration wanted.
     moves_completed,
+    /// Configurations with a higher replication factor than the one before.
+    factors_raised,
+    /// Groups that had five or more voters when a lower factor was stored.
+    large_groups_shrunk,
     /// Replicas that running cores deleted.
     replicas_deleted,
     /// Spares that were started.

@@ -62,10 +62,20 @@ impl World {
                  {leaving:?}, removed {removed:?}"
             );
             self.trace.cluster(self.now, "Configuration", detail);
+            self.count_change_of_factor(seen);
         }
         self.check_level(seen)?;
         let checked = self.invariants.configured(self.hosts[host].addr, seen);
         checked.map_err(|violation| self.violation(&violation))
+    }
+
+    fn count_change_of_factor(&mut self, next: &Configuration) {
+        let (old, new) =
+            (self.invariants.configuration().replication_factor, next.replication_factor);
+        let voters = |group| self.invariants.membership(GroupId::new(group)).voters.len();
+        let large = (0..self.plan.groups).filter(|&group| new < old && voters(group) >= 5).count();
+        self.counters.factors_raised += u64::from(new > old);
+        self.counters.large_groups_shrunk += large as u64;
     }
 
     /// Begins to save a configuration that a core has learned. A full disk may refuse.

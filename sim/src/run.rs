@@ -468,6 +468,17 @@ mod tests {
     }
 
     #[test]
+    fn groups_grow_to_five_voters_and_shrink_again() {
+        let options = Options { profile: Profile::Replicas, seconds: 5, ..MOVES };
+        let mut all = Counters::default();
+        for outcome in (0..4).map(|seed| run(seed, &options, None)) {
+            assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+            all.merge(&outcome.counters);
+        }
+        assert!(all.factors_raised.min(all.large_groups_shrunk) >= 2, "{all:?}");
+    }
+
+    #[test]
     fn sessions_learn_outcomes_and_meet_their_limits() {
         let options = Options { profile: Profile::SessionMoves, ..MOVES };
         let mut all = Counters::default();

@@ -1,6 +1,6 @@
 //! The random choice of an operator's next configuration change.
 
-use coracle_control::{Change, Configuration, Node, NodeState, Policy, Role};
+use coracle_control::{Change, Configuration, Node, NodeState, Policy, ReplicationFactor, Role};
 
 use crate::plan::ChangePlan;
 use crate::rng::Rng;
@@ -59,6 +59,9 @@ impl World {
         let lost = active.iter().copied().find(|&id| self.is_lost(id as usize - 1));
         let has_amnesiac = self.nodes.iter().any(|node| node.amnesiac);
         let rng = &mut self.operators.rng;
+        if plan.has_factors && rng.chance(0.4) {
+            return Some(change_of_factor(known, idle, rng));
+        }
         let shard = rng.below(self.plan.groups.into()) as u32;
         let set = *rng.pick(&known.sets.keys().copied().collect::<Vec<_>>());
         let count = *rng.pick(&[1, 1, 2]);
@@ -96,6 +99,17 @@ impl World {
     }
 }
 
+/// Another replication factor, or the nodes for a higher one. Some ask for the present factor.
+fn change_of_factor(known: &Configuration, idle: Vec<u32>, rng: &mut Rng) -> Change {
+    if !idle.is_empty() && !known.has_manual_sets && rng.chance(0.5) {
+        return Change::Add(idle);
+    }
+    let all = [ReplicationFactor::THREE, ReplicationFactor::FIVE, ReplicationFactor::SEVEN];
+    let mut factors = all.to_vec();
+    factors.retain(|&factor| factor != known.replication_factor || rng.chance(0.2));
+    Change::Replicas { factor: *rng.pick(&factors), recompute: rng.chance(0.7) }
+}
+
 /// The size of the smallest set, or of the controller.
 pub(super) fn fewest_replicas(configuration: &Configuration) -> usize {
     configuration.sets.values().map(Vec::len).fold(configuration.controllers.len(), usize::min)
@@ -108,6 +122,9 @@ fn reversal(change: &Change, before: &Configuration) -> Option<Change> {
         Change::Add(ids) => Change::Drain(ids.clone()),
         Change::Drain(ids) => Change::Add(ids.clone()),
         Change::Join(sets) => Change::Leave(sets.keys().copied().collect()),
+        Change::Replicas { .. } => {
+            Change::Replicas { factor: before.replication_factor, recompute: false }
+        }
         Change::Leave(sets) => {
             Change::Join(sets.iter().map(|set| (*set, before.sets[set].clone())).collect())
         }

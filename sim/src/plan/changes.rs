@@ -22,6 +22,8 @@ pub struct ChangePlan {
     pub has_manual_sets: bool,
     /// Operators turn the auto policy on and off.
     pub has_policy: bool,
+    /// Operators change the replication factor, and return to computed sets.
+    pub has_factors: bool,
     /// The founders begin with a protocol that cannot move shards.
     pub has_upgrade: bool,
     /// The index of a node that takes long to save configurations, and so leads by old ones.
@@ -49,18 +51,26 @@ impl Plan {
         let needs_copies =
             self.hits_victim() || has(&[Fault::OldValue, Fault::LostEntry, Fault::Stray]);
         let spares = rng.between(1, if self.nodes > 3 { 2 } else { 4 }) as u32;
-        let changes = ChangePlan {
+        let mut changes = ChangePlan {
             spares,
             early_spares: rng.between(1, spares.into()) as u32,
             every: *rng.pick(&[100, 250, 600]) * MS,
             replicas_min: if !needs_copies && rng.chance(0.7) { 1 } else { 3 },
             has_manual_sets: rng.chance(0.6),
             has_policy: rng.chance(0.25),
+            has_factors: profile == Profile::Replicas,
             has_upgrade: rng.chance(if has(&[Fault::Wipe]) { 0.25 } else { 0.1 }),
             laggard: rng.chance(0.4).then(|| rng.below((self.nodes + 1).into()) as usize),
             aimed_faults: *rng.pick(&[0.0, 0.03, 0.1]),
             lull: rng.chance(0.4).then(|| rng.between(500, 3000) * MS),
         };
+        if changes.has_factors {
+            // Spares take much of a short run to come, so most clusters begin large.
+            self.nodes = self.nodes.max(*rng.pick(&[3, 5, 5, 5, 6, 7]));
+            changes.spares = if self.nodes == 3 { 3 } else { 1 };
+            changes.every = changes.every.min(250 * MS);
+            (changes.early_spares, changes.replicas_min) = (changes.spares, 3);
+        }
         if changes.replicas_min == 1 && !changes.has_upgrade && rng.chance(0.2) {
             (self.nodes, self.victim) = (1, 0);
         } else if !changes.has_upgrade && rng.chance(0.3) {
@@ -111,6 +121,7 @@ impl fmt::Display for ChangePlan {
             (self.replicas_min < 3, "small sets"),
             (self.has_manual_sets, "manual sets"),
             (self.has_policy, "auto policy"),
+            (self.has_factors, "replication factors"),
             (self.has_upgrade, "upgrade"),
             (self.lull.is_some(), "lulls"),
         ];

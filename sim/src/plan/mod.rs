@@ -320,6 +320,7 @@ impl Plan {
             | Profile::Sessions
             | Profile::SessionMoves
             | Profile::Leases
+            | Profile::Replicas
             | Profile::Transactions
             | Profile::TransactionMoves
             | Profile::Collections

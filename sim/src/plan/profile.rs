@@ -45,6 +45,8 @@ pub enum Profile {
     Backups,
     /// The same with `transaction-moves`, `collection-moves` or `queue-moves`.
     BackupMoves,
+    /// As `moves` on up to eight nodes, and operators change the replication factor.
+    Replicas,
 }
 
 impl Profile {
@@ -73,6 +75,7 @@ impl Profile {
                 | Self::TransactionMoves
                 | Self::CollectionMoves
                 | Self::QueueMoves
+                | Self::Replicas
         )
     }
 }
