@@ -13,6 +13,7 @@ mod backup;
 mod cert;
 mod cli;
 mod client;
+mod console;
 mod ctl;
 mod demo;
 mod interrupt;

@@ -6,6 +6,8 @@ use coracle_setup::fatal::Fatal;
 use coracle_setup::membership::{Member, Search, enter};
 use coracle_setup::{logging, preflight};
 
+use crate::console;
+
 /// Runs a node until it is told to stop. `warnings` are logged as soon as logging has started.
 pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<(), Fatal> {
     let exit_on_signal = ExitOnSignal::install()?;
@@ -30,7 +32,15 @@ pub(crate) fn run_node(mut config: Config, mut warnings: Vec<String>) -> Result<
         "starting"
     );
     let drops = logging.dropped_lines();
-    let result = coracle_server::run(config, &data_dir, map, announcer, drops, exit_on_signal);
+    let result = coracle_server::run(
+        config,
+        &data_dir,
+        map,
+        announcer,
+        drops,
+        exit_on_signal,
+        console::start,
+    );
     tracing::info!(target: "node", "stopped");
     result
 }

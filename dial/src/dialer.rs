@@ -43,6 +43,14 @@ impl Dialer {
         })
     }
 
+    /// For a program that holds its login and its TLS already. The name in `tls` is verified in
+    /// place of the host.
+    pub fn of(login: Option<(Vec<u8>, Vec<u8>)>, tls: Option<(Connector, Option<String>)>) -> Self {
+        let ((user, password), (tls, sni)) = (login.unzip(), tls.unzip());
+        let password = password.map(Password);
+        Self { user, password, tls, sni: sni.flatten(), may_log_in_later: false }
+    }
+
     /// The same, but a server that wants a login is no error: the user may still type `AUTH`.
     #[must_use]
     pub fn for_prompt(self) -> Self {

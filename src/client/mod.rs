@@ -3,6 +3,7 @@
 //! In: commands as byte strings. Out: replies, after redirects have been followed. One command at
 //! a time; a command is sent again only if it was certainly not applied, or changes nothing.
 
+mod pool;
 mod selection;
 mod waiting;
 
@@ -19,6 +20,7 @@ use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::Fatal;
 use coracle_tls::Stream;
 
+pub(crate) use self::pool::Pool;
 use self::selection::Selection;
 use self::waiting::may_block;
 
@@ -29,7 +31,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Longest silence after a command that only reads. A healthy node gives up a read after 2.5 s and
 /// reports that, unless its ticks are longer than usual: a node that is silent for 5 s hangs.
 const READ_SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Largest reply that is accepted.
+/// Largest reply that is accepted by default.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 
 /// The timeouts of a client.
@@ -65,6 +67,14 @@ pub(crate) enum ClientError {
     Lost(String),
 }
 
+impl ClientError {
+    /// The endpoint and what has happened there.
+    pub(crate) fn into_cause(self) -> String {
+        let (Self::Unreachable(text) | Self::Refused { text, .. } | Self::Lost(text)) = self;
+        text
+    }
+}
+
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -93,10 +103,15 @@ struct Link {
 }
 
 impl Link {
-    fn open(endpoint: &str, dialer: &Dialer, timeouts: Timeouts) -> Result<Self, DialError> {
+    fn open(
+        endpoint: &str,
+        dialer: &Dialer,
+        timeouts: Timeouts,
+        reply_bytes_max: usize,
+    ) -> Result<Self, DialError> {
         let stream = dialer.open(endpoint, timeouts.connect)?;
         stream.socket().set_write_timeout(Some(timeouts.reply))?;
-        let replies = ReplyReader::new(REPLY_BYTES_MAX);
+        let replies = ReplyReader::new(reply_bytes_max);
         Ok(Self { stream, replies, selection: Selection::default(), is_spent: false })
     }
 
@@ -142,6 +157,7 @@ pub(crate) struct Client {
     /// Every connection selects it before its next command.
     database: u32,
     timeouts: Timeouts,
+    reply_bytes_max: usize,
 }
 
 impl Client {
@@ -156,6 +172,7 @@ impl Client {
             dialer,
             database: 0,
             timeouts: Timeouts::default(),
+            reply_bytes_max: REPLY_BYTES_MAX,
         }
     }
 
@@ -163,6 +180,11 @@ impl Client {
     pub(crate) fn with_timeouts(mut self, timeouts: Timeouts) -> Self {
         self.timeouts = timeouts;
         self
+    }
+
+    /// The same client, for which a longer reply ends the connection.
+    pub(crate) fn with_reply_bytes_max(self, reply_bytes_max: usize) -> Self {
+        Self { reply_bytes_max, ..self }
     }
 
     /// Sets how long a command is retried while the cluster answers "try again".
@@ -274,10 +296,7 @@ impl Client {
                     {
                         refusal = Some(fix.clone());
                     }
-                    let (ClientError::Unreachable(text)
-                    | ClientError::Refused { text, .. }
-                    | ClientError::Lost(text)) = error;
-                    errors.push(text);
+                    errors.push(error.into_cause());
                 }
             }
         }
@@ -290,7 +309,7 @@ impl Client {
 
     fn link(&mut self, endpoint: &str) -> Result<&mut Link, ClientError> {
         if !self.links.contains_key(endpoint) {
-            let link = Link::open(endpoint, &self.dialer, self.timeouts);
+            let link = Link::open(endpoint, &self.dialer, self.timeouts, self.reply_bytes_max);
             let link = link.map_err(|error| match error {
                 DialError::Unreachable(why) => {
                     ClientError::Unreachable(format!("{endpoint}: {why}"))

@@ -10,7 +10,7 @@ use serde::Serialize;
 pub(super) type Answer = Result<Vec<CoreReport>, String>;
 
 /// The reports of all nodes at one moment. The controller counts as the shard after the last one.
-pub(super) struct ClusterReport {
+pub(crate) struct ClusterReport {
     pub(super) configuration: Configuration,
     /// The controller has said that there is no newer configuration.
     pub(super) is_confirmed: bool,
@@ -112,7 +112,7 @@ impl ClusterReport {
     }
 
     /// The reports of a node; none if it is down.
-    pub(super) fn cores(&self, id: u32) -> &[CoreReport] {
+    pub(crate) fn cores(&self, id: u32) -> &[CoreReport] {
         self.answers.get(&id).and_then(|answer| answer.as_deref().ok()).unwrap_or_default()
     }
 
@@ -132,7 +132,7 @@ impl ClusterReport {
         self.cores(id).iter().map(figure).reduce(add)?
     }
 
-    pub(super) fn is_up(&self, id: u32) -> bool {
+    pub(crate) fn is_up(&self, id: u32) -> bool {
         !self.cores(id).is_empty()
     }
 

@@ -18,6 +18,7 @@ mod health;
 mod init;
 mod logs;
 mod plan;
+mod poll;
 mod query;
 mod rates;
 mod redundancy;
@@ -37,8 +38,11 @@ use args::{Command, WalCommand};
 pub(crate) use args::{CtlArgs, Format, with_lower_case};
 pub(crate) use health::Health;
 use logs::{Log, Logs, Target, progress};
+pub(crate) use poll::poll;
+pub(crate) use rates::Rates;
 pub(crate) use remote::Remote;
 pub(crate) use shell::Console;
+pub(crate) use status::Status;
 
 /// Runs `coracle ctl`.
 pub(crate) fn run(args: CtlArgs) -> Result<ExitCode, Fatal> {

@@ -10,7 +10,7 @@ const WINDOW: Duration = Duration::from_secs(5);
 
 /// The remaining bytes of each shard at recent moments, oldest first.
 #[derive(Default)]
-pub(super) struct Rates(VecDeque<(Instant, Vec<u64>)>);
+pub(crate) struct Rates(VecDeque<(Instant, Vec<u64>)>);
 
 /// Both are unknown until something has been copied between two moments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

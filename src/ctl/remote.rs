@@ -3,26 +3,24 @@
 //! Each request has a connection of its own: between two lines of a prompt, nodes come and go.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use coracle_control::{Configuration, CoreReport, Node};
+use coracle_control::Configuration;
 use coracle_dial::{Access, Dialer, advice, endpoint};
 use coracle_engine::Reply;
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
 use coracle_setup::membership::NO_CLUSTER;
 
-use super::cluster_report::{Answer, ClusterReport, Condition};
-use crate::client::{Client, ClientError, Timeouts, dialer};
+use super::cluster_report::ClusterReport;
+use super::poll::poll;
+use crate::client::{Client, ClientError, Pool, dialer};
 
 /// How long a cluster that has just started may take to store configuration 1.
 const FIRST_MAX: Duration = Duration::from_secs(5);
 /// Pause before a request is repeated.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
-/// A node that takes longer to report counts as down.
-const REPORT_MAX: Duration = Duration::from_secs(2);
 /// How often a request is sent whose answer was lost.
 const SENDS_MAX: usize = 4;
 
@@ -174,34 +172,12 @@ impl Remote {
         Ok(cluster)
     }
 
-    /// Polls all nodes in parallel, so that those that hang cause one delay and not one each.
+    /// Polls all nodes, and remembers those that answer.
     pub(super) fn poll_nodes(
         &mut self,
         configuration: &Configuration,
     ) -> Result<ClusterReport, Fatal> {
-        let dialer = self.dialer()?;
-        let ask = |id, node| -> (Answer, Condition) {
-            let mut condition = Condition::default();
-            let report = |core| {
-                report(configuration.cluster_id, id, node, core, dialer.clone(), &mut condition)
-            };
-            ((0..configuration.cores).map(report).collect(), condition)
-        };
-        let (answers, mut conditions): (BTreeMap<_, _>, BTreeMap<_, _>) = thread::scope(|scope| {
-            let nodes = configuration.nodes.iter();
-            let asked: Vec<_> =
-                nodes.map(|(&id, node)| (id, scope.spawn(move || ask(id, node)))).collect();
-            let told = asked.into_iter().map(|(id, it)| (id, it.join().expect("it only asks")));
-            told.map(|(id, (answer, condition))| ((id, answer), (id, condition))).unzip()
-        });
-        // A node that says so is not down.
-        let mut errors = answers.values().filter_map(|answer| answer.as_ref().err());
-        if let Some(text) = errors.find(|text| text.starts_with("NOPERM")) {
-            return Err(error_reply(text.clone()));
-        }
-        let mut cluster = ClusterReport::new(configuration.clone(), answers);
-        conditions.retain(|&id, _| cluster.is_up(id));
-        cluster.conditions = conditions;
+        let cluster = poll(&Pool::new(self.dialer()?), configuration).map_err(error_reply)?;
         let mut live: Vec<_> =
             configuration.nodes.iter().filter(|it| cluster.is_up(*it.0)).collect();
         let leader = cluster.leader(cluster.controller()).map(|leader| leader.node);
@@ -232,36 +208,6 @@ impl Remote {
 }
 
 const SAME_VERSION: &str = "use the same version of coracle for ctl and all nodes";
-
-/// The report of one core. What it says of its node is added to `condition`.
-fn report(
-    cluster_id: u32,
-    id: u32,
-    node: &Node,
-    core: u16,
-    dialer: Dialer,
-    condition: &mut Condition,
-) -> Result<CoreReport, String> {
-    let at = endpoint(&node.host, node.core_port.saturating_add(core));
-    let timeouts = Timeouts { connect: REPORT_MAX, reply: REPORT_MAX, retry: Duration::ZERO };
-    let mut client = Client::new(vec![at.clone()], dialer).with_timeouts(timeouts);
-    match client.call(&[b"KV.STATUS"]) {
-        Ok(Reply::Bulk(json)) => match serde_json::from_slice::<CoreReport>(&json) {
-            Ok(report) if report.cluster_id.is_some_and(|theirs| theirs != cluster_id) => {
-                Err(format!("{at}: a node of another cluster answers there"))
-            }
-            Ok(report) if report.node == id => {
-                if let Ok(Reply::Bulk(info)) = client.call(&[b"INFO", b"cluster"]) {
-                    condition.read(&String::from_utf8_lossy(&info));
-                }
-                Ok(report)
-            }
-            Ok(report) => Err(format!("{at}: node {} answers there", report.node)),
-            Err(error) => Err(format!("{at}: {error}")),
-        },
-        other => Err(failure(other).cause),
-    }
-}
 
 /// Clears the starts for a comparison: the node that stores a configuration fills in the newest
 /// that it knows.

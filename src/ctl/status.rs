@@ -14,7 +14,7 @@ use crate::text::{counted, duration, line, named, ranges, size, table, wide_tabl
 
 /// The status of a cluster. Its fields are those of the JSON output.
 #[derive(Serialize)]
-pub(super) struct Status {
+pub(crate) struct Status {
     pub(super) config: u64,
     /// The controller has said that there is no newer configuration.
     confirmed: bool,
@@ -69,7 +69,7 @@ struct ShardStatus {
 }
 
 impl Status {
-    pub(super) fn of(cluster: &ClusterReport, rates: &mut Rates) -> Self {
+    pub(crate) fn of(cluster: &ClusterReport, rates: &mut Rates) -> Self {
         let all: Vec<Shard> =
             (0..=cluster.controller()).map(|shard| cluster.shard(shard)).collect();
         let remaining = all.iter().map(|it| it.total_bytes.saturating_sub(it.copied_bytes));

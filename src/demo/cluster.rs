@@ -197,7 +197,16 @@ impl Cluster {
             "Until the demo ends, data and logs are"
         };
         let place = line(&format!("{lead} in {}", self.dir.path().display()));
-        format!("{table}\n{}", place.trim_end())
+        let console = self.console().map(|address| format!("\nWeb console: {address}"));
+        format!("{table}\n{}{}", place.trim_end(), console.unwrap_or_default())
+    }
+
+    /// The address of a web console. It is that of the last node, as people kill the first one.
+    fn console(&self) -> Option<String> {
+        let scheme = if self.security().is_some() { "https" } else { "http" };
+        let mut nodes = self.lock();
+        let port = nodes.values_mut().rev().find_map(|it| it.pid().map(|_| it.ports.admin))?;
+        Some(format!("{scheme}://127.0.0.1:{port}/"))
     }
 
     pub(super) const fn dir(&self) -> &DemoDir {
@@ -299,13 +308,15 @@ impl Cluster {
         let leaders = if common.one_leads { "[1]" } else { "[]" };
         format!(
             "id = {id}\ncluster = \"demo\"\ndata_dir = {:?}\ncores = {:?}\ngroups = {}\n\
-             log = {:?}\nprefault = {}\n{join}{security}\n[raft]\nleaders = {leaders}\n\n\
-             [wal]\ndirect_io = {direct_io}\nmin_size = {}\n{tables}",
+             log = {:?}\nprefault = {}\nadmin_port = {}\n{join}{security}\n\
+             [raft]\nleaders = {leaders}\n\n[wal]\ndirect_io = {direct_io}\n\
+             min_size = {}\n{tables}",
             node.data_dir.display().to_string(),
             self.plan.cpus_of(id, fixed.cores),
             fixed.groups,
             common.log,
             common.supplies.memory_bytes,
+            node.ports.admin,
             common.supplies.log_bytes,
         )
     }

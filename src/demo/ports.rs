@@ -22,6 +22,8 @@ pub(super) struct Ports {
     pub(super) core: u16,
     /// Peer port of core 0.
     pub(super) peer: u16,
+    /// Admin port.
+    pub(super) admin: u16,
     /// A name for each port in the abstract namespace, which is shared by exactly the processes
     /// that share ports. The kernel takes it back from a process that ends.
     _claims: Arc<[UnixListener]>,
@@ -31,14 +33,15 @@ impl Ports {
     /// A block of free ports for a node with `cores` cores, beginning at `wanted` if possible. The
     /// search starts at a place that differs from process to process.
     pub(super) fn choose(cores: u16, wanted: Option<u16>) -> Result<Self, Fatal> {
-        let width = 1 + 2 * cores;
+        let width = 2 + 2 * cores;
         let blocks = (FIRST..END - width).step_by(width.into());
         let start = std::process::id() as usize % blocks.len().max(1);
         let others = blocks.clone().cycle().skip(start).take(blocks.len());
         let wanted = wanted.filter(|plain| (FIRST..END).contains(plain));
         let free = wanted.into_iter().chain(others).find_map(|plain| {
             let claims = (plain..plain + width).map(claim).collect::<Result<_, _>>().ok()?;
-            Some(Self { plain, core: plain + 1, peer: plain + 1 + cores, _claims: claims })
+            let (core, peer, admin) = (plain + 1, plain + 1 + cores, plain + width - 1);
+            Some(Self { plain, core, peer, admin, _claims: claims })
         });
         free.ok_or_else(|| {
             Fatal::failed(

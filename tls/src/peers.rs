@@ -90,6 +90,11 @@ impl Peers {
         (Arc::clone(&self.connector.0), self.verifier.name.clone())
     }
 
+    /// The same for a client of this crate.
+    pub fn connector(&self) -> (Connector, String) {
+        (self.connector.clone(), self.verifier.name.to_str().into_owned())
+    }
+
     /// Makes the handshake of the node that dials, as [`Connector::connect`] does.
     ///
     /// # Errors

@@ -44,6 +44,7 @@ mod tls;
 mod users;
 mod write_trace;
 
+pub use monitoring::{Console, LocalNode, Observation, Visit};
 pub use start::{ExitOnSignal, run, unfit, wait_for_cluster};
 
 /// Values are allocated and freed at the rate of writes, on cold memory: this allocator keeps its

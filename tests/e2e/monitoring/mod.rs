@@ -1,6 +1,7 @@
 //! The admin port of real nodes, what they tell of their start, and the files in deploy/.
 
 mod alerts;
+mod console;
 mod latency;
 pub(crate) mod prometheus;
 
@@ -317,7 +318,7 @@ fn bad_requests_are_refused() {
     for (request, status) in [
         ("GET /health?verbose HTTP/1.0\r\n\r\n", 200),
         ("GET /health HTTP/1.1\r\nContent-Length: 999999999999\r\n\r\n", 200),
-        ("GET / HTTP/1.1\r\n\r\n", 404),
+        ("GET /nothing HTTP/1.1\r\n\r\n", 404),
         ("POST /metrics HTTP/1.1\r\n\r\n", 405),
         ("*1\r\n$4\r\nPING\r\n", 400),
         (&long, 431),

@@ -3,16 +3,19 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::future::ready;
 use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_setup::security::Requirement;
+use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use prometheus_client::encoding::prometheus_text;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -20,6 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{self, JoinHandle, LocalSet};
 
+use super::console::{Console, Visit};
 use super::metrics;
 use crate::shared::{Health, Shared};
 use crate::tls::accept_for_admin;
@@ -27,6 +31,8 @@ use crate::tls::accept_for_admin;
 /// Open connections on all addresses together. Their files are among those that the node keeps
 /// for itself beside `maxclients`.
 const CONNECTIONS_MAX: usize = 32;
+/// Requests of the console under way. They may take seconds, so they get only half of those.
+const CONSOLE_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
 /// Time in which a client must send its request and take the answer.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
 /// Bytes of a request line with its headers. Bodies are never read.
@@ -42,7 +48,13 @@ type Connections = Rc<RefCell<VecDeque<JoinHandle<()>>>>;
 pub(crate) struct AdminPort {
     runtime: Runtime,
     listeners: Vec<TcpListener>,
+    routes: Routes,
+}
+
+/// What answers requests.
+struct Routes {
     shared: Arc<Shared>,
+    console: Option<Arc<dyn Console>>,
 }
 
 impl AdminPort {
@@ -50,33 +62,39 @@ impl AdminPort {
     pub(crate) fn new(
         listeners: Vec<std::net::TcpListener>,
         shared: Arc<Shared>,
+        console: Option<Arc<dyn Console>>,
     ) -> io::Result<Self> {
-        let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
+        let runtime = Builder::new_current_thread()
+            .thread_name("console")
+            .enable_io()
+            .enable_time()
+            .build()?;
         let register = |listener: std::net::TcpListener| {
             let _context = runtime.enter();
             listener.set_nonblocking(true)?;
             TcpListener::from_std(listener)
         };
         let listeners = listeners.into_iter().map(register).collect::<io::Result<_>>()?;
-        Ok(Self { runtime, listeners, shared })
+        Ok(Self { runtime, listeners, routes: Routes { shared, console } })
     }
 
     /// Serves on the calling thread until the process ends.
     pub(crate) fn serve(self) {
         let (tasks, connections) = (LocalSet::new(), Connections::default());
+        let routes = Rc::new(self.routes);
         for listener in self.listeners {
-            tasks.spawn_local(accept(listener, Rc::clone(&connections), Arc::clone(&self.shared)));
+            tasks.spawn_local(accept(listener, Rc::clone(&connections), Rc::clone(&routes)));
         }
         self.runtime.block_on(tasks);
     }
 }
 
-async fn accept(listener: TcpListener, connections: Connections, shared: Arc<Shared>) {
+async fn accept(listener: TcpListener, connections: Connections, routes: Rc<Routes>) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => {
+            Ok((stream, from)) => {
                 make_room(&mut connections.borrow_mut());
-                let task = task::spawn_local(converse(stream, Arc::clone(&shared)));
+                let task = task::spawn_local(converse(stream, from.ip(), Rc::clone(&routes)));
                 connections.borrow_mut().push_back(task);
                 // A request that is here already is answered before later connections displace it.
                 task::yield_now().await;
@@ -101,14 +119,20 @@ fn make_room(connections: &mut VecDeque<JoinHandle<()>>) {
     }
 }
 
-async fn converse(stream: TcpStream, shared: Arc<Shared>) {
-    let security = shared.config().security.current();
+async fn converse(stream: TcpStream, from: IpAddr, routes: Rc<Routes>) {
+    let security = routes.shared.config().security.current();
+    let (routes, visit) =
+        (&routes, |is_encrypted| move |request| Visit { request, from, is_encrypted });
     let conversation = async {
-        let Some(acceptor) = &security.for_admin else { return serve(stream, Some(&shared)).await };
+        let plain = |request| routes.answer(visit(false)(request));
+        let Some(acceptor) = &security.for_admin else { return serve(stream, plain).await };
         match accept_for_admin(stream, acceptor).await {
-            Ok(Ok(encrypted)) => serve(encrypted, Some(&shared)).await,
-            Ok(Err(plain)) if security.clients == Requirement::Required => serve(plain, None).await,
-            Ok(Err(plain)) => serve(plain, Some(&shared)).await,
+            Ok(Ok(stream)) => serve(stream, |request| routes.answer(visit(true)(request))).await,
+            Ok(Err(stream)) if security.clients == Requirement::Required => {
+                let body = "This node requires TLS (tls.clients): use https://.\n";
+                serve(stream, |_| ready(respond(StatusCode::BAD_REQUEST, TEXT, body.into()))).await;
+            }
+            Ok(Err(stream)) => serve(stream, plain).await,
             Err(_) => {}
         }
     };
@@ -116,17 +140,14 @@ async fn converse(stream: TcpStream, shared: Arc<Shared>) {
     let _ = tokio::time::timeout(CONNECTION_TIME_MAX, conversation).await;
 }
 
-/// Answers one request; without `shared`, only that TLS is required.
-async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin + 'static, shared: Option<&Shared>) {
-    let service = service_fn(|request| {
-        let response = match shared {
-            Some(shared) => answer(request.method(), request.uri().path(), shared),
-            None => {
-                let body = "This node requires TLS (tls.clients): use https://.\n";
-                respond(StatusCode::BAD_REQUEST, TEXT, body.to_owned())
-            }
-        };
-        std::future::ready(Ok::<_, Infallible>(response))
+/// Answers one request.
+async fn serve<F: Future<Output = Response<String>>>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    answer: impl Fn(Request<()>) -> F,
+) {
+    let service = service_fn(|request: Request<Incoming>| {
+        let response = answer(request.map(drop));
+        async { Ok::<_, Infallible>(response.await) }
     });
     let connection = http1::Builder::new()
         .keep_alive(false)
@@ -139,13 +160,43 @@ async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin + 'static, shared: Op
     let _ = connection.await;
 }
 
+impl Routes {
+    async fn answer(&self, visit: Visit) -> Response<String> {
+        let (method, path) = (visit.request.method(), visit.request.uri().path());
+        match &self.console {
+            Some(console) if path.starts_with("/api/") => ask(console, visit).await,
+            Some(console)
+                if is_read(method)
+                    && let Some(file) = console.file(path) =>
+            {
+                file
+            }
+            _ => answer(method, path, &self.shared),
+        }
+    }
+}
+
+/// Lets another thread answer. That goes on if the connection is closed meanwhile.
+async fn ask(console: &Arc<dyn Console>, visit: Visit) -> Response<String> {
+    let fail = |status, text: &str| respond(status, TEXT, text.to_owned());
+    // Each request under way holds a reference, and so does the port.
+    if Arc::strong_count(console) > CONSOLE_REQUESTS_MAX {
+        return fail(StatusCode::SERVICE_UNAVAILABLE, "The console is busy; try again.\n");
+    }
+    let console = Arc::clone(console);
+    let answered = task::spawn_blocking(move || console.answer(&visit)).await;
+    answered.unwrap_or_else(|_| fail(StatusCode::INTERNAL_SERVER_ERROR, "The console failed.\n"))
+}
+
+fn is_read(method: &Method) -> bool {
+    method == Method::GET || method == Method::HEAD
+}
+
 fn answer(method: &Method, path: &str, shared: &Shared) -> Response<String> {
     const USAGE: &str =
         "This is the admin port of a Coracle node: GET /metrics, /health, /ready or /live.\n";
     let (status, content_type, body) = match path {
-        _ if method != Method::GET && method != Method::HEAD => {
-            (StatusCode::METHOD_NOT_ALLOWED, TEXT, USAGE.to_owned())
-        }
+        _ if !is_read(method) => (StatusCode::METHOD_NOT_ALLOWED, TEXT, USAGE.to_owned()),
         "/metrics" => (StatusCode::OK, prometheus_text::CONTENT_TYPE, metrics::render(shared)),
         "/health" => match Health::of(&shared.sample()) {
             health @ Health::Ok => (StatusCode::OK, TEXT, health.line().to_owned()),

@@ -28,7 +28,7 @@ use self::listeners::{listen, listen_for_admin};
 use self::recovery::recover;
 use crate::background::Background;
 use crate::event_loop::{EventLoop, Mailbox, Mailboxes};
-use crate::monitoring::AdminPort;
+use crate::monitoring::{AdminPort, Console, LocalNode};
 use crate::peers::Peers;
 use crate::scripts;
 use crate::shared::{Phase, RESIGN_MAX, Shared};
@@ -40,6 +40,9 @@ pub use self::waiting::{ExitOnSignal, wait_for_cluster};
 
 /// Pause between two checks whether all leaderships are handed over.
 const RESIGN_PAUSE: Duration = Duration::from_millis(5);
+
+/// Starts the web console of a node, unless its settings turn that off.
+type StartConsole = fn(LocalNode) -> std::io::Result<Option<Arc<dyn Console>>>;
 
 /// Why the main thread is woken.
 enum Ending {
@@ -65,7 +68,7 @@ struct CoreStart {
 }
 
 /// Runs a node from the layout `map` until SIGTERM or SIGINT, until it is removed, or until one of
-/// its cores cannot go on.
+/// its cores cannot go on. `console` is called if the node has an admin port.
 pub fn run(
     config: Config,
     data_dir: &DataDir,
@@ -73,6 +76,7 @@ pub fn run(
     announcer: Announcer,
     log_drops: DroppedLines,
     exit_on_signal: ExitOnSignal,
+    console: StartConsole,
 ) -> Result<(), Fatal> {
     let (ending, endings) = channel();
     let (hangup, hangups) = sync_channel(1);
@@ -85,7 +89,7 @@ pub fn run(
     })?;
     let shared = Arc::new(Shared::new(config, map, handshakes, log_drops));
     users::load(&shared, &data_dir.users_file())?;
-    start_monitoring(&shared)?;
+    start_monitoring(&shared, console)?;
     start_script_workers(&shared)?;
     let threads = start_cores(&shared, data_dir, &ending)?;
     follow_cluster(&shared, data_dir, announcer, &ending)?;
@@ -138,10 +142,11 @@ pub fn run(
 
 /// Starts the monitoring threads. They start before the cores, so that a node in recovery can say
 /// so. Nobody joins them, so no client can delay a shutdown.
-fn start_monitoring(shared: &Arc<Shared>) -> Result<(), Fatal> {
+fn start_monitoring(shared: &Arc<Shared>, console: StartConsole) -> Result<(), Fatal> {
     let listeners = listen_for_admin(shared.config())?;
     if !listeners.is_empty() {
-        let port = AdminPort::new(listeners, Arc::clone(shared))
+        let port = console(LocalNode(Arc::clone(shared)))
+            .and_then(|console| AdminPort::new(listeners, Arc::clone(shared), console))
             .map_err(|error| Fatal::failed("cannot serve the admin port", error.to_string(), ""))?;
         spawn("admin-port".to_owned(), move || port.serve())?;
     }

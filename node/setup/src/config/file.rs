@@ -40,6 +40,7 @@ pub(super) struct File {
     pub(super) core_port: Option<u16>,
     pub(super) peer_port: Option<u16>,
     pub(super) admin_port: Option<u16>,
+    pub(super) console: Option<bool>,
     pub(super) requirepass_file: Option<PathBuf>,
     pub(super) peer_secret_file: Option<PathBuf>,
     pub(super) allow_insecure: Option<bool>,

@@ -73,6 +73,9 @@ pub struct Flags {
     /// for no password [default: --port + 1000; with --node, 0, which is off]
     #[arg(long, env = "CORACLE_ADMIN_PORT", value_name = "PORT")]
     pub(super) admin_port: Option<u16>,
+    /// Serve the web console on the admin port
+    #[arg(long, env = "CORACLE_CONSOLE", value_name = "BOOL")]
+    pub(super) console: Option<bool>,
     /// A node of the cluster: 1=127.0.0.1:7001/7101/7201 (number, host, plain port, first core
     /// port, first peer port), optionally followed by /ROLE or /ROLE/ZONE; repeat for each node
     /// [default: none]

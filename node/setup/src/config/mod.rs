@@ -211,6 +211,8 @@ pub struct Config {
     pub bind: Vec<IpAddr>,
     /// The port for `/metrics` and `/health`, on the addresses of `bind`.
     pub admin_port: Option<u16>,
+    /// The admin port serves the web console.
+    pub has_console: bool,
     /// The client password, if there is one.
     pub password: Option<Password>,
     /// TLS and the peer secrets, which can change while the node runs.

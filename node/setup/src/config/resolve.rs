@@ -65,6 +65,8 @@ pub(super) fn resolve(
     let (key, flag) = ("admin_port", flags.admin_port);
     let default = Some(entry.as_ref().map_or(0, |entry| admin_port_of(entry.port)));
     let admin_port = r.pick(key, key, flag, file.admin_port, default, u16::to_string)?;
+    let (key, flag) = ("console", flags.console);
+    let has_console = r.pick(key, key, flag, file.console, Some(true), bool::to_string)?;
     let secret = environment("CORACLE_REQUIREPASS");
     let login = r.password(flags.requirepass_file, file.requirepass_file, secret)?;
     let password = login.as_ref().map(|login| Password::new(&login.0));
@@ -322,6 +324,7 @@ pub(super) fn resolve(
         cores: cpus,
         bind,
         admin_port: (admin_port != 0).then_some(admin_port),
+        has_console,
         password,
         security,
         login,

@@ -37,6 +37,8 @@ pub struct Security {
     pub generation: u64,
     /// Whether clients may or must use TLS.
     pub clients: Requirement,
+    /// Whether clients with TLS may or must show a certificate.
+    pub client_certificates: Requirement,
     /// How far the links between nodes use TLS.
     pub peers: PeerTls,
     /// For the ports of clients, unless `clients` is off.
@@ -88,6 +90,13 @@ impl Security {
         self.for_peers.as_ref().filter(|_| self.peers >= PeerTls::Dial)
     }
 
+    /// The TLS with which this node connects to the client ports of nodes, if any, and the name to
+    /// verify in place of the host.
+    pub fn connector(&self) -> Option<(Connector, Option<String>)> {
+        let as_peer = self.dials_with().map(Peers::connector).map(|(it, name)| (it, Some(name)));
+        as_peer.or_else(|| Some((self.as_client.clone()?, None)))
+    }
+
     /// Whether any port accepts TLS.
     pub const fn has_tls(&self) -> bool {
         self.for_clients.is_some() || self.for_peers.is_some()
@@ -108,6 +117,7 @@ impl Security {
         let mut security = Self {
             generation,
             clients: settings.clients,
+            client_certificates: settings.client_certificates,
             peers: settings.peers,
             for_clients: None,
             for_admin: None,

@@ -1,0 +1,112 @@
+//! The web console on the admin port (docs/operations/console.md).
+//!
+//! In: HTTP requests. Out: the files of the page, and JSON for it. The console is a client of the
+//! cluster with the login of its visitor, so the nodes check its rights as for any client. It sends
+//! only commands that read.
+//!
+//! Not here: connections and their limits (`node/server`), and the state of shards (`ctl`).
+
+mod events;
+mod http;
+mod keys;
+mod load;
+mod logins;
+mod survey;
+
+use std::io;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use coracle_server::{Console, LocalNode, Visit};
+use hyper::header::SET_COOKIE;
+use hyper::{Method, Response, StatusCode};
+use serde_json::json;
+
+use self::events::Events;
+use self::http::{Query, Refusal};
+use self::logins::Logins;
+use self::survey::Survey;
+
+/// Interval at which the node's own state is compared with the last one.
+const TICK: Duration = Duration::from_secs(1);
+
+struct WebConsole {
+    node: LocalNode,
+    logins: Arc<Logins>,
+    events: Arc<Events>,
+    survey: Arc<Survey>,
+}
+
+/// Starts the console's threads. Without visitors they send nothing.
+pub(crate) fn start(node: LocalNode) -> io::Result<Option<Arc<dyn Console>>> {
+    if !node.config().has_console {
+        return Ok(None);
+    }
+    let logins = Arc::new(Logins::new(node.clone()));
+    let (events, survey) = (Arc::<Events>::default(), Arc::new(Survey::new(node.clone())));
+    let (observed, recorded, swept) = (node.clone(), Arc::clone(&events), Arc::clone(&logins));
+    thread::Builder::new().name("console-events".to_owned()).spawn(move || {
+        loop {
+            recorded.record(observed.config().id.get(), observed.observe());
+            swept.sweep();
+            thread::sleep(TICK);
+        }
+    })?;
+    let polled = Arc::clone(&survey);
+    thread::Builder::new().name("console-survey".to_owned()).spawn(move || polled.run())?;
+    Ok(Some(Arc::new(WebConsole { node, logins, events, survey })))
+}
+
+impl Console for WebConsole {
+    fn file(&self, path: &str) -> Option<Response<String>> {
+        http::file(path)
+    }
+
+    fn answer(&self, visit: &Visit) -> Response<String> {
+        self.route(visit).unwrap_or_else(Response::from)
+    }
+}
+
+impl WebConsole {
+    fn route(&self, visit: &Visit) -> Result<Response<String>, Refusal> {
+        http::check_site(visit)?;
+        let query = Query::of(visit);
+        let with_cookie = |cookie| {
+            let mut response = http::json("{}".to_owned());
+            response.headers_mut().insert(SET_COOKIE, cookie);
+            response
+        };
+        let inspector = || keys::Inspector::new(self.logins.visitor(visit)?.for_keys()?, &query);
+        match (visit.request.method(), visit.request.uri().path()) {
+            (&Method::POST, "/api/login") => self.logins.log_in(visit).map(with_cookie),
+            (&Method::POST, "/api/logout") => Ok(with_cookie(self.logins.log_out(visit))),
+            (&Method::GET, "/api/overview") => self.overview(visit).map(http::json),
+            (&Method::GET, "/api/keys") => Ok(http::json(inspector()?.list(&query)?.to_string())),
+            (&Method::GET, "/api/key") => Ok(http::json(inspector()?.key(&query)?.to_string())),
+            _ => Err(Refusal::new(StatusCode::NOT_FOUND, "The console has no such request.")),
+        }
+    }
+
+    /// Everything on the first page. A visitor with few rights gets the reasons in place of parts.
+    fn overview(&self, visit: &Visit) -> Result<String, Refusal> {
+        let visitor = self.logins.visitor(visit)?;
+        let denials = visitor.denials()?;
+        let surveyed = denials.cluster.is_none().then(|| self.survey.latest(&visitor, &denials));
+        let surveyed = surveyed.flatten();
+        let config = self.node.config();
+        let own = json!({
+            "name": coracle_text::one_line(config.cluster.as_bytes()),
+            "node": config.id.get(),
+            "user": visitor.user(),
+            "now_ms": events::now_ms(),
+            "denials": denials,
+        });
+        // These parts are encoded once for all visitors.
+        let cluster = surveyed.as_ref().map_or("null", |it| &it.cluster);
+        let slow = surveyed.as_ref().filter(|_| denials.slow.is_none());
+        let slow = slow.map_or("[]", |it| &it.slow_commands);
+        let events = if denials.cluster.is_none() { self.events.json() } else { "[]".to_owned() };
+        Ok(format!(r#"{{"visit":{own},"cluster":{cluster},"slow":{slow},"events":{events}}}"#))
+    }
+}

@@ -1,0 +1,70 @@
+// Numbers, sizes and times as short text.
+
+const WHOLE = new Intl.NumberFormat('en');
+const SHORT = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 });
+const LIST = new Intl.ListFormat('en-GB');
+const UNKNOWN = '–';
+
+/** @param {number | null | undefined} value */
+export function number(value) {
+  return typeof value === 'number' ? WHOLE.format(value) : UNKNOWN;
+}
+
+/**
+ * @param {number} count
+ * @param {string} noun
+ */
+export function counted(count, noun) {
+  return `${number(count)} ${count === 1 ? noun : noun.replace(/ry$/, 'rie') + 's'}`;
+}
+
+/**
+ * Such as "nodes 1, 2 and 3".
+ * @param {(number | string)[]} ids
+ */
+export function nodes(ids) {
+  return `${ids.length === 1 ? 'node' : 'nodes'} ${LIST.format(ids.map(String))}`;
+}
+
+/** @param {string} text */
+export function capital(text) {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+/** @param {number | null} bytes */
+export function size(bytes) {
+  if (bytes === null) return UNKNOWN;
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'];
+  let [value, unit] = [bytes, 0];
+  while (value >= 1000 && unit < units.length - 1) [value, unit] = [value / 1024, unit + 1];
+  return `${SHORT.format(value)} ${units[unit]}`;
+}
+
+/** @param {number} usec */
+export function latency(usec) {
+  if (usec < 1000) return `${SHORT.format(usec)} µs`;
+  return usec < 1e6 ? `${SHORT.format(usec / 1e3)} ms` : `${SHORT.format(usec / 1e6)} s`;
+}
+
+/** @param {number | null} seconds */
+export function duration(seconds) {
+  if (seconds === null) return UNKNOWN;
+  if (seconds >= 2 * 86400) return `${number(Math.floor(seconds / 86400))} days`;
+  if (seconds >= 2 * 3600) return `${Math.floor(seconds / 3600)} h`;
+  return seconds >= 120
+    ? `${Math.floor(seconds / 60)} min`
+    : `${Math.max(0, Math.floor(seconds))} s`;
+}
+
+/**
+ * The local time of day, with the date unless that is today's.
+ * @param {number} unixMs
+ */
+export function time(unixMs) {
+  const date = new Date(unixMs);
+  const isToday = date.toDateString() === new Date().toDateString();
+  const day = isToday
+    ? ''
+    : `${date.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })} `;
+  return day + date.toLocaleTimeString('en-GB');
+}

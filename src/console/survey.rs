@@ -1,0 +1,244 @@
+//! Polls the cluster while the console has visitors. All of them share the result, so ten cost no
+//! more than one, and no request waits for a node that hangs.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use coracle_control::{CoreReport, Node};
+use coracle_dial::endpoint;
+use coracle_engine::Reply;
+use coracle_server::LocalNode;
+use coracle_text::one_line;
+use serde::Serialize;
+
+use super::events::now_ms;
+use super::load::{Histograms, Load};
+use super::logins::{Denials, Visitor, lock};
+use crate::client::Pool;
+use crate::ctl::{self, Rates, Status};
+
+/// Pause between two polls.
+const PAUSE: Duration = Duration::from_secs(2);
+/// A visitor has left after this time without a request.
+const VISIT_MAX: Duration = Duration::from_secs(10);
+/// How long the first visitor waits for the first poll.
+const FIRST_MAX: Duration = Duration::from_millis(1500);
+/// Slow commands that are shown, the newest of all nodes.
+const SLOW_COUNT: usize = 10;
+/// Arguments of one of them are shown until it has this many bytes.
+const SLOW_BYTES_MAX: usize = 200;
+
+pub(super) struct Survey {
+    node: LocalNode,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    sponsor: Option<Sponsor>,
+    latest: Option<Arc<Surveyed>>,
+}
+
+/// The visitor with whose login the nodes are polled: one of those with the most rights.
+#[derive(Clone)]
+struct Sponsor {
+    visitor: Visitor,
+    sees_slow_commands: bool,
+    seen: Instant,
+}
+
+/// The result of a poll, as JSON.
+pub(super) struct Surveyed {
+    pub(super) cluster: String,
+    pub(super) slow_commands: String,
+}
+
+/// What the console shows of a node beside its status. Older versions do not tell all of it.
+#[derive(Default, Serialize)]
+struct Details {
+    host: String,
+    zone: Option<String>,
+    admin_port: Option<u64>,
+    has_tls: bool,
+    uptime_seconds: Option<u64>,
+    clients: Option<u64>,
+    memory_bytes: Option<u64>,
+    maxmemory_bytes: Option<u64>,
+    disk_bytes: Option<u64>,
+    certificate_expiry: Option<u64>,
+    cores: Vec<Core>,
+    #[serde(skip)]
+    histograms: Histograms,
+    #[serde(skip)]
+    slow_commands: Vec<SlowCommand>,
+}
+
+#[derive(Serialize)]
+struct Core {
+    replicas: usize,
+    leads: usize,
+}
+
+#[derive(Serialize)]
+struct SlowCommand {
+    node: u32,
+    unix_seconds: i64,
+    usec: i64,
+    command: String,
+    client: String,
+}
+
+impl Survey {
+    pub(super) fn new(node: LocalNode) -> Self {
+        Self { node, state: Mutex::default(), changed: Condvar::new() }
+    }
+
+    /// The last result, for a visitor who may see the cluster.
+    pub(super) fn latest(&self, visitor: &Visitor, denials: &Denials) -> Option<Arc<Surveyed>> {
+        let (mut state, sees_slow_commands) = (lock(&self.state), denials.slow.is_none());
+        let gives_way = |old: &Sponsor| {
+            old.visitor.is_same_login(visitor)
+                || old.seen.elapsed() > VISIT_MAX / 2
+                || (sees_slow_commands && !old.sees_slow_commands)
+        };
+        if state.sponsor.as_ref().is_none_or(gives_way) {
+            let (visitor, seen) = (visitor.clone(), Instant::now());
+            state.sponsor = Some(Sponsor { visitor, sees_slow_commands, seen });
+            self.changed.notify_all();
+        }
+        let waited = self.changed.wait_timeout_while(state, FIRST_MAX, |it| it.latest.is_none());
+        waited.unwrap_or_else(PoisonError::into_inner).0.latest.clone()
+    }
+
+    /// Polls on the calling thread, for ever.
+    pub(super) fn run(&self) {
+        let (mut load, mut rates) = (Load::default(), Rates::default());
+        loop {
+            let idle = self.changed.wait_while(lock(&self.state), |it| it.sponsor.is_none());
+            drop(idle);
+            let Some(first) = self.sponsor() else { continue };
+            let generation = || self.node.config().security.current().generation;
+            let (made_in, pool) = (generation(), Pool::new(first.visitor.dialer()));
+            while let Some(sponsor) = self.sponsor()
+                && sponsor.visitor.is_same_login(&first.visitor)
+                && generation() == made_in
+            {
+                match self.poll(&pool, &sponsor, &mut load, &mut rates) {
+                    Some(surveyed) => lock(&self.state).latest = Some(Arc::new(surveyed)),
+                    // Its login may have ended. The next request brings one that works.
+                    None => lock(&self.state).sponsor = None,
+                }
+                self.changed.notify_all();
+                thread::sleep(PAUSE);
+            }
+        }
+    }
+
+    /// Forgets the result when all visitors have left: the next one must not take it for current.
+    fn sponsor(&self) -> Option<Sponsor> {
+        let mut state = lock(&self.state);
+        if state.sponsor.as_ref().is_none_or(|it| it.seen.elapsed() > VISIT_MAX) {
+            *state = State::default();
+        }
+        state.sponsor.clone()
+    }
+
+    /// `None` if the sponsor is refused, or there is no configuration yet.
+    fn poll(
+        &self,
+        pool: &Pool,
+        sponsor: &Sponsor,
+        load: &mut Load,
+        rates: &mut Rates,
+    ) -> Option<Surveyed> {
+        let configuration = self.node.observe().configuration;
+        let report = ctl::poll(pool, &configuration).ok().filter(|_| configuration.number > 0)?;
+        // To a user who was deleted, all nodes look down.
+        if !report.is_up(self.node.config().id.get()) {
+            sponsor.visitor.denials().ok()?;
+        }
+        let mut details = BTreeMap::new();
+        for (&id, node) in &configuration.nodes {
+            let (cores, with_slow) = (report.cores(id), sponsor.sees_slow_commands);
+            details.insert(id, Details::of(pool, id, node, cores, with_slow));
+        }
+        let now_ms = now_ms();
+        let histograms =
+            details.iter_mut().map(|(&id, it)| (id, std::mem::take(&mut it.histograms)));
+        load.record(now_ms, histograms.collect());
+        let mut slow: Vec<_> = details.values().flat_map(|it| &it.slow_commands).collect();
+        slow.sort_by_key(|command| Reverse((command.unix_seconds, command.usec)));
+        slow.truncate(SLOW_COUNT);
+        let (status, load) = (json(&Status::of(&report, rates)), load.json());
+        let details = json(&details);
+        let cluster =
+            format!(r#"{{"time_ms":{now_ms},"status":{status},"nodes":{details},"load":{load}}}"#);
+        Some(Surveyed { cluster, slow_commands: json(&slow) })
+    }
+}
+
+impl Details {
+    fn of(pool: &Pool, id: u32, node: &Node, cores: &[CoreReport], with_slow: bool) -> Self {
+        let at = endpoint(&node.host, node.core_port);
+        let call = |line: &str| {
+            let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+            (!cores.is_empty()).then(|| pool.call(&at, &args).ok()).flatten()
+        };
+        let info = match call("INFO server clients memory persistence security histograms") {
+            Some(Reply::Bulk(info)) => String::from_utf8_lossy(&info).into_owned(),
+            _ => String::new(),
+        };
+        let info: BTreeMap<_, _> = info.lines().filter_map(|line| line.split_once(':')).collect();
+        let number = |name| info.get(name).and_then(|value| value.parse().ok());
+        let slow = with_slow.then(|| call(&format!("SLOWLOG GET {SLOW_COUNT}"))).flatten();
+        let slow = if let Some(Reply::Array(entries)) = slow { entries } else { Vec::new() };
+        let core = |it: &CoreReport| Core { replicas: it.replicas.len(), leads: it.led.len() };
+        Self {
+            host: node.host.clone(),
+            zone: node.zone.as_ref().map(|zone| one_line(zone.as_bytes()).into_owned()),
+            admin_port: number("coracle_admin_port").filter(|&port| port > 0),
+            has_tls: info.get("tls_clients").is_some_and(|&mode| mode != "off"),
+            uptime_seconds: number("uptime_in_seconds"),
+            clients: number("connected_clients"),
+            memory_bytes: number("used_memory"),
+            maxmemory_bytes: number("maxmemory"),
+            disk_bytes: number("coracle_disk_used_bytes"),
+            certificate_expiry: number("tls_certificate_expiry").filter(|&time| time > 0),
+            cores: cores.iter().map(core).collect(),
+            histograms: Histograms::of(&info),
+            slow_commands: slow.iter().filter_map(|entry| SlowCommand::of(id, entry)).collect(),
+        }
+    }
+}
+
+impl SlowCommand {
+    fn of(node: u32, entry: &Reply) -> Option<Self> {
+        use Reply::{Array, Bulk, Integer};
+        let Array(fields) = entry else { return None };
+        let &[_, Integer(unix_seconds), Integer(usec), Array(ref args), Bulk(ref client), ..] =
+            &fields[..]
+        else {
+            return None;
+        };
+        // Escaping is slow, so only what is shown passes it.
+        let words =
+            args.iter().filter_map(|it| if let Bulk(word) = it { Some(word) } else { None });
+        let mut line: Vec<u8> = Vec::new();
+        for word in words {
+            if line.len() <= SLOW_BYTES_MAX {
+                line.extend_from_slice(word);
+                line.push(b' ');
+            }
+        }
+        let command = one_line(line.trim_ascii_end()).into_owned();
+        Some(Self { node, unix_seconds, usec, command, client: one_line(client).into_owned() })
+    }
+}
+
+fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("text and numbers become JSON")
+}

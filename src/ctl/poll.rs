@@ -1,0 +1,68 @@
+//! Collects the reports of all cores of a cluster.
+
+use std::collections::BTreeMap;
+use std::thread;
+
+use coracle_control::{Configuration, CoreReport, Node};
+use coracle_dial::endpoint;
+use coracle_engine::Reply;
+
+use super::cluster_report::{Answer, ClusterReport, Condition};
+use crate::client::Pool;
+
+/// Polls all nodes in parallel, so that those that hang cause one delay and not one each.
+///
+/// # Errors
+/// The reply of a node that refuses the user. It is not down.
+pub(crate) fn poll(pool: &Pool, configuration: &Configuration) -> Result<ClusterReport, String> {
+    let ask = |id, node| -> (Answer, Condition) {
+        let mut condition = Condition::default();
+        let report = |core| report(configuration.cluster_id, id, node, core, pool, &mut condition);
+        ((0..configuration.cores).map(report).collect(), condition)
+    };
+    let (answers, mut conditions): (BTreeMap<_, _>, BTreeMap<_, _>) = thread::scope(|scope| {
+        let nodes = configuration.nodes.iter();
+        let asked: Vec<_> =
+            nodes.map(|(&id, node)| (id, scope.spawn(move || ask(id, node)))).collect();
+        let told = asked.into_iter().map(|(id, it)| (id, it.join().expect("it only asks")));
+        told.map(|(id, (answer, condition))| ((id, answer), (id, condition))).unzip()
+    });
+    let mut errors = answers.values().filter_map(|answer| answer.as_ref().err());
+    if let Some(text) = errors.find(|text| text.starts_with("NOPERM")) {
+        return Err(text.clone());
+    }
+    let mut cluster = ClusterReport::new(configuration.clone(), answers);
+    conditions.retain(|&id, _| cluster.is_up(id));
+    cluster.conditions = conditions;
+    Ok(cluster)
+}
+
+/// The report of one core. What it says of its node is added to `condition`.
+fn report(
+    cluster_id: u32,
+    id: u32,
+    node: &Node,
+    core: u16,
+    pool: &Pool,
+    condition: &mut Condition,
+) -> Result<CoreReport, String> {
+    let at = endpoint(&node.host, node.core_port.saturating_add(core));
+    match pool.call(&at, &[b"KV.STATUS"]) {
+        Ok(Reply::Bulk(json)) => match serde_json::from_slice::<CoreReport>(&json) {
+            Ok(report) if report.cluster_id.is_some_and(|theirs| theirs != cluster_id) => {
+                Err(format!("{at}: a node of another cluster answers there"))
+            }
+            Ok(report) if report.node == id => {
+                if let Ok(Reply::Bulk(info)) = pool.call(&at, &[b"INFO", b"cluster"]) {
+                    condition.read(&String::from_utf8_lossy(&info));
+                }
+                Ok(report)
+            }
+            Ok(report) => Err(format!("{at}: node {} answers there", report.node)),
+            Err(error) => Err(format!("{at}: {error}")),
+        },
+        Ok(Reply::Error(text)) => Err(text),
+        Ok(other) => Err(format!("{other:?}")),
+        Err(error) => Err(error.into_cause()),
+    }
+}

@@ -1,0 +1,76 @@
+//! The requests of the web console that no browser of ours sends. `tests/clients/console.js` drives
+//! the page.
+
+use std::thread;
+
+use serde_json::Value;
+
+use super::{prepare, start, wait_until_healthy};
+use crate::common::client::text;
+use crate::common::http::{Response, exchange, get, health};
+use crate::common::{Options, wait_until};
+
+const OWN: &str = "Host: localhost";
+
+fn ask(port: u16, line: &str, headers: &str) -> Response {
+    let request = format!("{line} HTTP/1.1\r\n{headers}\r\n\r\n");
+    exchange(port, request.as_bytes()).expect("an answer")
+}
+
+fn overview(port: u16) -> Value {
+    serde_json::from_str(&ask(port, "GET /api/overview", OWN).body).unwrap_or_default()
+}
+
+#[test]
+fn other_sites_and_bad_requests_are_refused() {
+    let (mut cluster, ports) = start(&Options::single());
+    let mut client = cluster.nodes[0].client();
+    assert_eq!(text(&client.run("SET k v")), "OK");
+    let page = get(ports[0], "/").expect("an answer");
+    assert!(page.head.contains("content-security-policy: default-src 'none'"), "{}", page.head);
+    for (line, headers, status) in [
+        ("GET /api/key?id=aw", OWN, 200),
+        ("GET /api/key?id=aw&from=18446744073709551615", OWN, 400),
+        ("GET /api/key?id=aw", "Host: rebound.example.com", 403),
+        ("GET /api/key?id=aw", "Accept: */*", 403),
+        ("GET /api/key?id=aw", "Host: localhost\r\nSec-Fetch-Site: same-site", 403),
+        ("GET /api/key?id=eA", OWN, 404),
+        ("GET /api/key?id=%ff", OWN, 400),
+        ("GET /api/key?id=aw&db=16", OWN, 400),
+        ("GET /api/keys?from=-1", OWN, 400),
+        ("POST /api/login", OWN, 400),
+        ("POST /api/key?id=aw", OWN, 404),
+        ("POST /", OWN, 405),
+        ("GET /page/../../Cargo.toml", OWN, 404),
+    ] {
+        let response = ask(ports[0], line, headers);
+        assert_eq!(response.status, status, "{line}, {headers}: {}", response.body);
+    }
+
+    // The console can be turned off.
+    cluster.nodes[0].kill();
+    cluster.nodes[0].set("--console", "false");
+    cluster.nodes[0].start();
+    wait_until_healthy(&ports);
+    assert_eq!(["GET /", "GET /api/overview"].map(|it| ask(ports[0], it, OWN).status), [404; 2]);
+}
+
+/// A poll waits 2 s for a node that hangs, and a read of its keys as long.
+#[test]
+fn a_node_that_hangs_delays_neither_the_overview_nor_health_checks() {
+    let (mut cluster, ports) = prepare(&Options { groups: 2, cores: 1, ..Options::default() });
+    cluster.nodes.iter_mut().for_each(|node| node.start());
+    wait_until_healthy(&ports);
+    cluster.nodes[1..].iter().for_each(|node| node.pause());
+    thread::scope(|scope| {
+        let keys = || exchange(ports[0], b"GET /api/keys HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        let waiting: Vec<_> = (0..24).map(|_| scope.spawn(keys)).collect();
+        while !waiting.iter().all(|request| request.is_finished()) {
+            assert_ne!(health(ports[0]), "closed");
+            wait_until("the port answers", || get(ports[0], "/metrics").is_ok());
+        }
+    });
+    wait_until("the console says what is wrong", || {
+        overview(ports[0])["cluster"]["status"]["shards"][0]["problems"][0] == "no majority"
+    });
+}
