@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -64,7 +65,7 @@ class Machine(ExitStack):
         super().__init__()
         self.folder, self.next_port = folder, port
 
-    def coracle(self, program: str, count: int) -> Cluster:
+    def coracle(self, program: str, count: int, admin_ports: Sequence[int] = ()) -> Cluster:
         """Default settings, and one core for each node."""
         port, cpus = self.take_ports(), sorted(os.sched_getaffinity(0))
         nodes = "".join(
@@ -76,6 +77,7 @@ class Machine(ExitStack):
         for n in range(count):
             file = self.folder / f"{port + n}.toml"
             own = f"id = {n + 1}\ncores = [{cpus[n % len(cpus)]}]\n"
+            own += f"admin_port = {admin_ports[n]}\n" if admin_ports else ""
             file.write_text(f'cluster = "bench"\n{own}{nodes}')
             paths = ["--config", str(file), "--data-dir", str(file.with_suffix(""))]
             processes.append(self.start(port + n, [program, "node", *paths]))

@@ -34,6 +34,23 @@ pub(crate) fn run(context: &Context) -> Result<Outcome> {
     Ok(outcome)
 }
 
+/// Drives the web console in a browser. The script starts its own demos.
+pub(crate) fn console(context: &Context) -> Result<Outcome> {
+    const NAME: &str = "console.js";
+    let Some(chromium) = environment::chromium().filter(|_| environment::node_is_ready(context))
+    else {
+        let mut outcome = Outcome::default();
+        outcome.skip(NAME, "Chromium or Node packages are missing, see step environment");
+        return Ok(outcome);
+    };
+    let screenshots = context.target().join("console");
+    fs::create_dir_all(&screenshots)
+        .with_context(|| format!("cannot make {}", screenshots.display()))?;
+    let mut command = script_command(context, Path::new("node"), NAME);
+    command.env("CHROMIUM", chromium).env("SCREENSHOTS", screenshots);
+    process::run_counted(&mut command, SCRIPT_LIMIT)
+}
+
 /// This script starts its own nodes, because it restarts them.
 fn run_queues_under_faults(context: &Context) -> Result<Outcome> {
     const NAME: &str = "queues_under_faults.py";

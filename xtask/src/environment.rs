@@ -4,11 +4,11 @@
 //! directory, pinned by `tests/clients/requirements.txt` and `tests/clients/package-lock.json`.
 //! So do programs from conda-forge, if `micromamba` is there.
 
-use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use std::{env, fs};
 
 use anyhow::{Context as _, Result};
 
@@ -53,6 +53,14 @@ pub(crate) fn node_is_ready(context: &Context) -> bool {
     context.target().join("node-clients").join(STAMP).is_file()
 }
 
+/// The browser that `CHROMIUM` names, or the first one on the `PATH`.
+pub(crate) fn chromium() -> Option<PathBuf> {
+    let search = env::var_os("PATH").unwrap_or_default();
+    let names = ["chromium", "chromium-browser", "google-chrome"];
+    let mut all = env::split_paths(&search).flat_map(|dir| names.map(|name| dir.join(name)));
+    env::var_os("CHROMIUM").map(PathBuf::from).or_else(|| all.find(|path| path.is_file()))
+}
+
 /// Says what this machine is, and sets up what is missing.
 pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     describe(context);
@@ -65,6 +73,7 @@ pub(crate) fn prepare(context: &Context) -> Result<Outcome> {
     part("redis-server", redis_server(context));
     part("promtool", promtool(context));
     part("shellcheck", shellcheck(context));
+    part("Chromium", browser(context));
     part("Python packages", python_packages(context));
     part("Node packages", node_packages(context));
     for (name, package) in CONDA_PROGRAMS {
@@ -137,6 +146,14 @@ fn shellcheck(context: &Context) -> Result<()> {
         return Ok(());
     }
     install(context, &["shellcheck"])
+}
+
+/// For the tests of the web console.
+fn browser(context: &Context) -> Result<()> {
+    if chromium().is_some() {
+        return Ok(());
+    }
+    install(context, &["chromium", "fonts-dejavu-core"])
 }
 
 /// Installs a package that would start a service of its name, which is masked first.
@@ -228,7 +245,7 @@ mod tests {
 
     #[test]
     fn once_repeats_work_only_after_failure_or_change() {
-        let dir = std::env::temp_dir().join(format!("xtask-once-{}", std::process::id()));
+        let dir = env::temp_dir().join(format!("xtask-once-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let input = dir.join("input");
         let mut done = 0;

@@ -23,7 +23,8 @@ const LINT_LIMIT: Duration = Duration::from_secs(10 * 60);
 enum Kind {
     PythonSource,
     PythonTest,
-    JavaScript,
+    JavaScriptSource,
+    JavaScriptTest,
     Shell,
 }
 
@@ -57,9 +58,15 @@ const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "eslint",
-        kinds: &[Kind::JavaScript],
+        kinds: &[Kind::JavaScriptSource, Kind::JavaScriptTest],
         command: eslint,
         sample: ["undefined.js", "missing();\n", "no-undef"],
+    },
+    Tool {
+        name: "tsc",
+        kinds: &[Kind::JavaScriptSource],
+        command: tsc,
+        sample: ["untyped.js", "export const same = (x) => x;\n", "TS7006"],
     },
     Tool {
         name: "shellcheck",
@@ -80,10 +87,13 @@ pub(crate) fn run(context: &Context) -> Result<Outcome> {
         };
         check_sample(context, tool, on_sample)?;
         outcome.tally += Tally::PASSED;
-        // One file at a time: mypy refuses two scripts of the same name.
-        for (path, _) in files.iter().filter(|(_, kind)| tool.kinds.contains(kind)) {
+        let own = files.iter().filter(|(_, kind)| tool.kinds.contains(kind));
+        let paths: Vec<_> = own.map(|(path, _)| path).collect();
+        // Mypy refuses two scripts of the same name. The others take longer to start than to check.
+        let together = if tool.name == "mypy" { 1 } else { paths.len().max(1) };
+        for paths in paths.chunks(together) {
             let mut command = command().context("the tool has gone")?;
-            match process::run(command.arg(path), LINT_LIMIT) {
+            match process::run(command.args(paths), LINT_LIMIT) {
                 Ok(()) => outcome.tally += Tally::PASSED,
                 Err(error) => {
                     outcome.tally.failed += 1;
@@ -137,6 +147,15 @@ fn eslint(context: &Context) -> Option<Command> {
     environment::node_is_ready(context).then_some(command)
 }
 
+/// Checks the types in JSDoc comments. All JavaScript outside of tests is that of the web console.
+fn tsc(context: &Context) -> Option<Command> {
+    let mut command = context.command(environment::node_modules(context).join(".bin/tsc"));
+    command.args(["--noEmit", "--allowJs", "--checkJs", "--strict", "--skipDefaultLibCheck"]);
+    command.args(["--target", "es2022", "--typeRoots", "none"]);
+    command.arg(context.root().join("src/console/page/types.d.ts"));
+    environment::node_is_ready(context).then_some(command)
+}
+
 fn shellcheck(context: &Context) -> Option<Command> {
     let mut command = context.command("shellcheck");
     command.args(["--external-sources", "--source-path=SCRIPTDIR"]);
@@ -185,7 +204,8 @@ fn kind_of(path: &Path, start: &str) -> Option<Kind> {
     extension.into_iter().chain(interpreter).find_map(|word| match word {
         "py" | "pyi" | "python" | "python3" if is_test => Some(Kind::PythonTest),
         "py" | "pyi" | "python" | "python3" => Some(Kind::PythonSource),
-        "js" | "cjs" | "mjs" | "node" => Some(Kind::JavaScript),
+        "js" | "cjs" | "mjs" | "node" if is_test => Some(Kind::JavaScriptTest),
+        "js" | "cjs" | "mjs" | "node" => Some(Kind::JavaScriptSource),
         "sh" | "bash" | "dash" => Some(Kind::Shell),
         _ => None,
     })
@@ -202,7 +222,8 @@ mod tests {
             ("client/python/test_a.py", "", Some(Kind::PythonTest)),
             ("tests/clients/a.py", "", Some(Kind::PythonTest)),
             ("tool", "#!/usr/bin/env python3\n", Some(Kind::PythonSource)),
-            ("a.mjs", "", Some(Kind::JavaScript)),
+            ("a.mjs", "", Some(Kind::JavaScriptSource)),
+            ("tests/clients/a.js", "", Some(Kind::JavaScriptTest)),
             ("lib/a.sh", "", Some(Kind::Shell)),
             (".ci/run", "#!/bin/bash -e\n", Some(Kind::Shell)),
             ("main.rs", "#![forbid(unsafe_code)]\n", None),

@@ -29,6 +29,7 @@ pub(crate) const TEST: Plan = Plan(&[
         Lane::Normal(&[
             step("system", "tests on real clocks and sockets", TOOLS_AND_BUILD, rust_tests::system),
             step("clients", "Redis clients against real nodes", TOOLS_AND_BUILD, clients::run),
+            step("console", "the web console in a browser", TOOLS_AND_BUILD, clients::console),
         ]),
         Lane::Idle(&[
             step("clippy", "lints, warnings denied", &[], clippy),

@@ -1,0 +1,316 @@
+// Drives the web console in headless Chromium, against demos that it starts itself.
+// Screenshots go to the folder in SCREENSHOTS.
+'use strict';
+
+/* global document, getComputedStyle, getSelection, window */
+
+const assert = require('node:assert/strict');
+const { spawn } = require('node:child_process');
+const { once } = require('node:events');
+const fs = require('node:fs');
+const path = require('node:path');
+const { Redis } = require('ioredis');
+const { chromium } = require('playwright-core');
+
+const PATIENCE_MS = 60000;
+const MARKUP = '<img src=x onerror="window.pwned=1"><script>window.pwned=1</script>&amp;';
+
+/** A running `coracle demo`, and a browser page on the console whose address it has printed. */
+async function startDemo(browser, flags) {
+  const demo = spawn(process.env.CORACLE_BINARY, ['demo', '--cores', '0', ...flags]);
+  let output = '';
+  const ended = once(demo, 'exit');
+  const streams = [demo.stdout, demo.stderr];
+  streams.forEach((stream) => stream.on('data', (text) => (output += text)));
+  const printed = (text) =>
+    new Promise((resolve, reject) => {
+      const check = () => output.includes(text) && resolve();
+      streams.forEach((stream) => stream.on('data', check));
+      ended.then(() => reject(new Error(output)));
+      check();
+    });
+  await printed('redis-cli');
+  const url = output.match(/Web console: (\S+)/)[1];
+  const context = await browser.newContext({ ignoreHTTPSErrors: true });
+  context.setDefaultTimeout(PATIENCE_MS);
+  const page = await context.newPage();
+  const mishaps = [];
+  page.on('pageerror', (error) => mishaps.push(error.message));
+  page.on('request', (it) => it.url().startsWith(url) || mishaps.push(`asks ${it.url()}`));
+  page.on('console', (it) => /Failed to load/.test(it.text()) || mishaps.push(it.text()));
+  await page.goto(url);
+  return {
+    url,
+    page,
+    mishaps,
+    printed,
+    output: () => output,
+    type: (line) => demo.stdin.write(`${line}\n`),
+    ports: [...output.matchAll(/^ *\d +127\.0\.0\.1:(\d+)/gm)].map(([, port]) => Number(port)),
+    stop: async () => {
+      await context.close();
+      demo.stdin.end();
+      await ended;
+    },
+  };
+}
+
+const see = (page, selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
+const texts = (page, selector) => page.locator(selector).allTextContents();
+
+function shoot(page, name) {
+  const file = path.join(process.env.SCREENSHOTS, `${name}.png`);
+  return page.screenshot({ path: file, fullPage: true });
+}
+
+async function runCopied(line) {
+  const ctl = spawn(process.env.CORACLE_BINARY, line.split(' ').slice(1), { stdio: 'ignore' });
+  assert.deepEqual(await once(ctl, 'exit'), [0, null], line);
+}
+
+async function inspect(page, name) {
+  await page.getByRole('button', { name, exact: true }).click();
+  await see(page, '#value h2', name);
+  return texts(page, '#value td, #value pre');
+}
+
+async function find(page, pattern, first) {
+  await page.getByLabel('Pattern').fill(pattern);
+  await page.keyboard.press('Enter');
+  await see(page, '#found', first);
+}
+
+async function logIn(page, user, password) {
+  await page.getByLabel('User', { exact: true }).fill(user);
+  await page.getByLabel('Password').fill(password);
+  await page.keyboard.press('Enter');
+}
+
+const OPEN_CASES = {
+  async 'a healthy cluster'({ page }) {
+    await see(page, '#sentence', 'All 3 nodes are up, all shards serve, and 1 node may fail.');
+    assert.equal(await page.locator('#nodes tbody tr').count(), 3);
+    assert.equal(await page.locator('#nodes .cores svg').count(), 3);
+    await see(page, '.cell', '1');
+    assert.equal(await page.locator('.cell').count(), 12);
+  },
+
+  async 'charts, slow commands and the last backup'({ page, type, ports }, redis) {
+    const configure = async (port, usec) => {
+      const node = new Redis({ host: '127.0.0.1', port });
+      await node.config('SET', 'slowlog-log-slower-than', usec);
+      if (usec === 0) await node.set(MARKUP, MARKUP);
+      await node.config('SET', 'slowlog-log-slower-than', -1);
+      node.disconnect();
+    };
+    // On a busy machine, the polls of the console would be newer than this command.
+    for (const port of ports) await configure(port, -1);
+    await configure(ports[2], 0);
+    type('backup');
+    await see(page, '#figures .card', /Last backup\d+ sago/);
+    await see(page, '#slow code', MARKUP);
+    let isDrawn = false;
+    const drawn = Promise.all([
+      see(page, '#rate .legend', /read [1-9].*write [1-9]/),
+      see(page, '#latency .legend', /write [\d.]+ [µm]?s/),
+      page.locator('#latency path[d*="L"]').first().waitFor({ state: 'attached' }),
+    ]);
+    drawn.catch(() => {}).finally(() => (isDrawn = true));
+    while (!isDrawn) await Promise.all([redis.get('visits'), redis.incr('visits')]);
+    await drawn;
+    await shoot(page, 'healthy');
+  },
+
+  async 'the keyboard moves on the map, and a refresh keeps the focus'({ page }) {
+    await page.locator('.cell').first().focus();
+    await page.keyboard.press('End');
+    await page.keyboard.press('ArrowLeft');
+    await see(page, '#shards .detail', 'Shard 10 is on nodes 1, 2 and 3');
+    await page.waitForResponse('**/api/overview');
+    await page.keyboard.press('Tab');
+    await page.keyboard.press('Enter');
+    const copied = await page.evaluate(() => String(getSelection()));
+    assert.match(copied, /^coracle ctl \w+ --endpoints 127\.0\.0\.1:\d+$/);
+    await runCopied(copied);
+  },
+
+  async 'keys of all types, with markup and odd bytes'({ page }, redis) {
+    const jobs = Array.from({ length: 120 }, (_, index) => `job ${index}`);
+    await redis.rpush('t:list', MARKUP, ...jobs);
+    await redis.hset('t:hash', MARKUP, MARKUP);
+    await redis.sadd('t:set', MARKUP);
+    await redis.zadd('t:zset', 1.5, MARKUP);
+    await redis.xadd('t:stream', '1-1', MARKUP, 'x');
+    await redis.xgroup('CREATE', 't:stream', MARKUP, 0);
+    await redis.set(Buffer.from('t:\xff\x1b\n', 'latin1'), 'right\u202eleft', 'EX', 9000);
+    await redis.set('t:long', `${'界'.repeat(6000)}end`);
+    await page.getByRole('link', { name: 'Keys' }).click();
+    assert.deepEqual(await inspect(page, MARKUP), [MARKUP]);
+    await find(page, 't:*', 't:list');
+    await see(page, '#found tr', /^t:listlist121$/);
+    assert.deepEqual(await inspect(page, 't:hash'), [MARKUP, MARKUP]);
+    assert.deepEqual(await inspect(page, 't:set'), [MARKUP]);
+    assert.deepEqual(await inspect(page, 't:zset'), [MARKUP, '1.5']);
+    const stream = [MARKUP, '0', '0', '1', '1-1', `${MARKUP}: x`];
+    assert.deepEqual(await inspect(page, 't:stream'), stream);
+    await shoot(page, 'keys');
+    assert.deepEqual(await inspect(page, 't:\\xff\\x1b\\x0a'), ['right\\u{202e}left']);
+    await see(page, '#value', 'expires in 2 h');
+    const [start] = await inspect(page, 't:long');
+    await page.locator('#value').getByRole('button', { name: 'Next page' }).click();
+    await see(page, '#value pre', 'end');
+    assert.equal(start + (await texts(page, '#value pre')), await redis.get('t:long'));
+    assert.deepEqual((await inspect(page, 't:list')).slice(0, 4), ['0', MARKUP, '1', 'job 0']);
+    await page.locator('#value').getByRole('button', { name: 'Next page' }).click();
+    await see(page, '#value tr', '50job 49');
+    assert.equal(await page.locator('main img, main script').count(), 0);
+    assert.equal(await page.evaluate(() => window.pwned), undefined);
+  },
+
+  async 'dark, and on a narrow screen'({ page }) {
+    const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+    const light = await background();
+    await page.emulateMedia({ colorScheme: 'dark' });
+    assert.notEqual(await background(), light);
+    await page.setViewportSize({ width: 360, height: 720 });
+    await find(page, '', MARKUP);
+    for (const name of ['Keys', 'Overview']) {
+      await page.getByRole('link', { name }).click();
+      await page.locator(`#${name.toLowerCase()}`).waitFor();
+      await shoot(page, `narrow-${name.toLowerCase()}`);
+      assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, name);
+    }
+    await page.setViewportSize({ width: 1280, height: 720 });
+  },
+
+  async 'a leader is killed'({ page, type }) {
+    type('kill 1');
+    await see(page, '#sentence', 'Node 1 is down; all shards serve, and no more node may fail.');
+    assert.ok(!(await texts(page, '.cell')).includes('1'));
+    await see(page, '#events', 'Node 1 stopped answering.');
+    await shoot(page, 'one-down');
+    type('start 1');
+    await see(page, '#sentence', 'All 3 nodes are up, all shards serve, and 1 node may fail.');
+  },
+
+  async 'a node is added'({ page, type }) {
+    type('add spare');
+    await see(page, '#advice code', 'coracle ctl node add 4 --wait');
+    await runCopied((await texts(page, '#advice code'))[0].replace(' --wait', ''));
+    // Moves to a node that is down last long enough to be seen.
+    type('kill 4');
+    await see(page, '#moves', /\d shards? moving/);
+    await page.locator('.cell.moving').first().waitFor();
+    await shoot(page, 'moving');
+    type('start 4');
+    await see(page, '#sentence', 'All 4 nodes are up, all shards serve, and 1 node may fail.');
+    await see(page, '#nodes tr:last-child', /active.* of 9/);
+    await see(page, '#events', 'node 4 is now active, 9 shards to move');
+  },
+
+  async 'the majority is lost'({ page, type }) {
+    type('kill 1\nkill 2\nkill 4');
+    await page.reload();
+    await see(page, '#sentence', 'Nodes 1, 2 and 4 are down, so no shard has a majority');
+    assert.equal(await page.locator('.cell.lost').count(), 12);
+    await shoot(page, 'no-majority');
+    await page.getByRole('link', { name: 'Keys' }).click();
+    await see(page, '#found .error', /CLUSTERDOWN|TRYAGAIN|does not answer/);
+  },
+
+  async 'the node of the console is killed'({ page, type }) {
+    type('kill 3');
+    await see(page, '#sentence', /Node 3 has not reported since .* out of date/);
+    type('start 3');
+    await see(page, '#sentence', 'Nodes 1, 2 and 4 are down');
+  },
+};
+
+const SECURE_CASES = {
+  async 'a wrong password shows nothing'({ page, url }) {
+    await logIn(page, 'default', 'wrong');
+    await see(page, '#login-error', 'The user or the password is wrong.');
+    await shoot(page, 'login');
+    for (const name of ['overview', 'keys']) {
+      assert.equal((await page.request.get(`${url}api/${name}`)).status(), 401);
+    }
+  },
+
+  async 'a visitor has the rights of their user'({ page, url }, redis) {
+    await redis.mset('shop:cart', 'apples', 'bank:pin', '1234');
+    await redis.acl('SETUSER', 'ops:é', 'on', '>pä:ss', '+@role-monitoring');
+    await redis.acl('SETUSER', 'shop', 'on', '>secret', '%R~shop:*', '+@read', '+select');
+    await logIn(page, 'ops:é', 'pä:ss');
+    await see(page, '#sentence', 'All 3 nodes are up');
+    await see(page, '#figures .card', /Certificates3,6\d\d days/);
+    const [cookie] = await page.context().cookies();
+    assert.deepEqual([cookie.httpOnly, cookie.secure, cookie.sameSite], [true, true, 'Strict']);
+    await page.getByRole('link', { name: 'Keys' }).click();
+    await see(page, '#found .error', 'NOPERM');
+    await page.getByRole('button', { name: 'Log out' }).click();
+    await page.locator('#login').waitFor();
+    const headers = { Cookie: `${cookie.name}=${cookie.value}` };
+    assert.equal((await page.request.get(`${url}api/overview`, { headers })).status(), 401);
+
+    await logIn(page, 'shop', 'secret');
+    await see(page, '#sentence', 'This user may not see the state of the cluster.');
+    const { cluster, slow, events } = await (await page.request.get(`${url}api/overview`)).json();
+    assert.deepEqual([cluster, slow, events], [null, [], []]);
+    assert.deepEqual(await inspect(page, 'shop:cart'), ['apples']);
+    await page.getByRole('button', { name: 'bank:pin' }).click();
+    await see(page, '#value .error', 'NOPERM');
+    await redis.acl('DELUSER', 'shop');
+    await page.locator('#login').waitFor();
+    assert.ok(!(await page.content()).includes('bank:pin'));
+  },
+
+  async 'logging in needs no majority'({ page, type, printed }) {
+    type('kill 1\nkill 2');
+    await printed('node 2 is killed');
+    await logIn(page, 'ops:é', 'pä:ss');
+    await see(page, '#sentence', 'Nodes 1 and 2 are down, so no shard has a majority');
+  },
+};
+
+async function run(browser, flags, cases, optionsOf) {
+  const demo = await startDemo(browser, flags);
+  const redis = new Redis({ host: '127.0.0.1', port: demo.ports[2], ...optionsOf(demo.output()) });
+  redis.on('error', () => {});
+  try {
+    for (const [name, check] of Object.entries(cases)) {
+      try {
+        await check(demo, redis);
+        assert.deepEqual(demo.mishaps, []);
+        console.log(`ok console ${name}`);
+      } catch (error) {
+        await shoot(demo.page, 'failure');
+        console.log(`FAIL console ${name}: ${error.stack}\n${demo.output()}`);
+        process.exitCode = 1;
+        // Each case begins where the last one has ended.
+        return;
+      }
+    }
+  } finally {
+    redis.disconnect();
+    await demo.stop();
+  }
+}
+
+async function main() {
+  const browser = await chromium.launch({
+    executablePath: process.env.CHROMIUM,
+    args: ['--disable-gpu', '--disable-quic'],
+  });
+  try {
+    await run(browser, ['--groups', '12'], OPEN_CASES, () => ({}));
+    await run(browser, ['--groups', '3', '--secure'], SECURE_CASES, (output) => {
+      const file = (name) =>
+        fs.readFileSync(output.match(`CORACLE_${name}='?([^'\n]+)`)[1], 'utf8');
+      return { tls: { ca: file('CACERT') }, password: file('REQUIREPASS_FILE').trim() };
+    });
+  } finally {
+    await browser.close();
+  }
+}
+
+main();
