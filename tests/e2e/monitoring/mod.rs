@@ -294,7 +294,10 @@ fn a_spare_is_healthy_through_a_failover_but_not_without_a_majority() {
 /// Node 2 has the only replica of half of the shards, and node 3 is a spare.
 #[test]
 fn shards_without_a_leader_leave_the_other_nodes_ready() {
-    let (mut cluster, mut ports) = start(&Options::single());
+    // A restarted node waits 120 election timeouts for the missing leaders.
+    let flags = "--raft-tick-ms 10 --raft-election-ticks 8 --raft-heartbeat-ticks 2";
+    let flags = flags.split(' ').map(str::to_owned).collect();
+    let (mut cluster, mut ports) = start(&Options { flags, ..Options::single() });
     ports.extend([add_spare(&mut cluster), add_spare(&mut cluster)]);
     cluster.change(&Change::Join([(2, vec![2])].into()));
     cluster.settle();

@@ -4,6 +4,11 @@ use std::time::Instant;
 
 use coracle_engine::{Core, CoreAddr};
 
+/// After so many times a failover's time, a minute by default, a node stops waiting for replicas
+/// without a leader. A leader that is hidden by a stale DNS record looks the same, and Kubernetes
+/// caches records for 30 s.
+const LEADERLESS_FAILOVERS_MAX: u64 = 12;
+
 /// Whether a core reaches the leaders of all shards of the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Leaders {
@@ -25,7 +30,7 @@ pub(crate) struct Service {
     /// Its replicas have caught up and voted at some time since the start. That is never taken
     /// back: nodes that receive shards go on serving, and they may be all nodes at once.
     pub(crate) has_caught_up: bool,
-    /// The same, except for replicas whose group has had no leader for longer than a failover.
+    /// The same, except for replicas whose group has long had no leader.
     pub(crate) has_caught_up_with_leaders: bool,
     /// It reaches the leader of no shard now.
     pub(crate) is_cut_off: bool,
@@ -80,13 +85,13 @@ impl Pulse {
         Self { at, service: Service::default(), ticks: 0, available_at: 0, behind_at: 0 }
     }
 
-    /// An election must not excuse a replica that is far behind, so a failover's time must pass.
     fn note_lag(&mut self, is_behind: bool, failover_ticks: u32) {
         if is_behind {
             self.behind_at = self.ticks;
         }
+        let patience = LEADERLESS_FAILOVERS_MAX * u64::from(failover_ticks);
         self.service.has_caught_up_with_leaders =
-            self.service.has_caught_up || self.ticks - self.behind_at >= failover_ticks.into();
+            self.service.has_caught_up || self.ticks - self.behind_at >= patience;
     }
 }
 
@@ -97,7 +102,8 @@ mod tests {
     #[test]
     fn only_a_lasting_lack_of_a_leader_excuses_a_replica() {
         let mut pulse = Pulse::first(Instant::now());
-        let steps = [(9, false, false), (50, true, false), (59, false, false), (60, false, true)];
+        let steps =
+            [(119, false, false), (500, true, false), (619, false, false), (620, false, true)];
         for (ticks, is_behind, want) in steps {
             pulse.ticks = ticks;
             pulse.note_lag(is_behind, 10);
