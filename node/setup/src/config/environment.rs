@@ -17,12 +17,16 @@ pub fn is_service_link(name: &OsStr, value: &OsStr) -> bool {
         && ["tcp://", "udp://", "sctp://"].iter().any(has_scheme)
 }
 
-/// Makes the flags of a command line ignore [service links](is_service_link).
+/// Makes the flags of a command line ignore [service links](is_service_link), and an empty
+/// `CORACLE_REPLACES_DISK`: Kubernetes sets that if the annotation that it comes from is missing.
 pub fn ignore_service_links(command: Command) -> Command {
-    let is_link =
-        |name: &OsStr| std::env::var_os(name).is_some_and(|value| is_service_link(name, &value));
+    let is_ignored = |name: &OsStr| {
+        std::env::var_os(name).is_some_and(|value| {
+            is_service_link(name, &value) || (name == "CORACLE_REPLACES_DISK" && value.is_empty())
+        })
+    };
     let unlinked =
-        |flag: Arg| if flag.get_env().is_some_and(is_link) { flag.env(None) } else { flag };
+        |flag: Arg| if flag.get_env().is_some_and(is_ignored) { flag.env(None) } else { flag };
     command.mut_args(unlinked).mut_subcommands(ignore_service_links)
 }
 
