@@ -10,6 +10,8 @@ RUN cargo build --locked --profile "$PROFILE" --bin coracle \
 FROM debian:bookworm-slim
 RUN useradd --uid 10001 --user-group --home-dir /data --no-create-home coracle \
     && install -d -o coracle -g coracle -m 700 /data
+# For backups to S3.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /usr/local/bin/coracle /usr/local/bin/coracle
 USER 10001:10001
 VOLUME /data
