@@ -25,6 +25,7 @@ mod full_disk;
 mod history;
 mod keyless;
 mod keyspace;
+mod kubernetes;
 mod large_collection;
 mod leases;
 mod like_redis;

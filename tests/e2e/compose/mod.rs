@@ -29,7 +29,7 @@ fn list<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
 }
 
 /// Builds a program that runs its arguments under a seccomp profile.
-fn launcher(profile: &str, dir: &Path) -> PathBuf {
+pub(crate) fn launcher(profile: &str, dir: &Path) -> PathBuf {
     let profile: Value = serde_json::from_str(profile).expect("JSON");
     let mut rules = String::new();
     for rule in profile["syscalls"].as_array().expect("rules") {

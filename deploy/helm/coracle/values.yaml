@@ -1,0 +1,103 @@
+# docs/operations/kubernetes.md says how to install and run this chart.
+
+# An image built from the project's Dockerfile. None is published.
+image:
+  repository: coracle
+  # Default: the appVersion of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# The number of pods, at least 3. Drain nodes before you lower it.
+nodes: 3
+# The ordinal of the first pod. The ordinal of a pod is the id of its node.
+firstId: 1
+# Cores of each node. It cannot change after the first start.
+cores: 2
+# When a Job founds the cluster: onInstall, always or never. On an existing cluster it does nothing.
+init: onInstall
+
+# Further settings of the nodes, by their names in docs/settings.md:
+#   maxmemory: 8GiB
+#   raft.lease_reads: true
+settings: {}
+
+auth:
+  # A Secret with the keys `password` and `peer-secret`. Default: NAME-auth.
+  secret: ""
+
+tls:
+  # A Secret with the keys tls.crt, tls.key and ca.crt. Without one, TLS is off.
+  secret: ""
+  # The settings tls.clients and tls.peers.
+  clients: required
+  peers: required
+
+# The volume of each node. Kubernetes refuses changes of these after the installation.
+storage:
+  size: 20Gi
+  # Default: the default StorageClass.
+  className: ""
+
+# Request one CPU for each core. A node takes 1GiB for each core, unless `maxmemory` is set.
+resources:
+  requests:
+    cpu: 2
+    memory: 3Gi
+  limits:
+    memory: 3Gi
+
+# The default profiles of container runtimes forbid io_uring, which a node needs.
+seccomp:
+  # Localhost, Unconfined or RuntimeDefault.
+  type: Localhost
+  # The name of files/seccomp.json in the kubelet's folder `seccomp`.
+  profile: coracle.json
+  # A DaemonSet that puts the file there. It runs as root, and mounts that folder.
+  installer:
+    enabled: false
+    kubeletDir: /var/lib/kubelet
+
+backup:
+  enabled: false
+  schedule: "0 * * * *"
+  # A number of backups, or a time.
+  keep: 7d
+  # The target is either an existing PersistentVolumeClaim, or S3.
+  claim: ""
+  s3:
+    # s3://BUCKET/PREFIX
+    url: ""
+    # A Secret whose keys are the AWS_* variables of docs/operations/backup-s3.md.
+    secret: ""
+  # Who logs in, and a Secret with the key `password`. Default: the user `default`, and auth.secret.
+  user: ""
+  secret: ""
+  resources:
+    requests:
+      cpu: 250m
+      memory: 256Mi
+    limits:
+      memory: 1Gi
+
+# The service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# Each core has its own core port and peer port, counted from these.
+ports:
+  client: 6379
+  core: 7110
+  peer: 7210
+  admin: 7301
+
+# One pod for each value of the topology key: required, preferred or none.
+antiAffinity: required
+topologyKey: kubernetes.io/hostname
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+clusterDomain: cluster.local
