@@ -41,8 +41,11 @@ struct Recorded {
 }
 
 impl Events {
-    pub(super) fn record(&self, me: u32, now: Observation) {
+    pub(super) fn record(&self, me: u32, mut now: Observation) {
         let Recorded { last, events, json } = &mut *lock(&self.0);
+        // After its start, a node learns of the last backup before it, which is no news.
+        let known_ms = last.as_ref().map_or_else(now_ms, |last| last.last_backup_ms);
+        now.last_backup_ms = now.last_backup_ms.max(known_ms);
         let news = match last {
             Some(last) => differences(me, last, &now),
             None => vec![(Level::Plain, format!("Node {me} started."))],
@@ -91,9 +94,8 @@ fn differences(me: u32, old: &Observation, new: &Observation) -> Vec<(Level, Str
             Some((_, why)) => (Level::Bad, format!("Node {me} is not healthy: {why}.")),
         });
     }
-    // A node learns of the last backup some time after its start.
-    if new.last_backup_ms > old.last_backup_ms && old.configuration.number > 0 {
-        news.push((Level::Good, "A newer backup exists.".to_owned()));
+    if new.last_backup_ms > old.last_backup_ms {
+        news.push((Level::Good, "A backup was made.".to_owned()));
     }
     news
 }

@@ -22,6 +22,8 @@ const PAGE_BYTES: u64 = 1 << 20;
 const STRING_BYTES: u64 = 16 << 10;
 /// Bytes that are shown of a key or an element.
 const TEXT_BYTES_MAX: usize = 1024;
+/// The id of a longer key would not fit into a request.
+const KEY_BYTES_MAX: usize = 8 << 10;
 /// Time for finding keys, and again for describing them.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
@@ -75,7 +77,8 @@ impl Inspector {
         keys.sort();
         let (began, mut rows) = (Instant::now(), Vec::new());
         for key in keys {
-            let mut row = json!({ "id": URL_SAFE_NO_PAD.encode(&key), "name": cut(&key, false) });
+            let id = (key.len() <= KEY_BYTES_MAX).then(|| URL_SAFE_NO_PAD.encode(&key));
+            let mut row = json!({ "id": id, "name": cut(&key, false) });
             // A visitor may list keys that they may not read.
             if began.elapsed() < STEP_MAX
                 && let Ok(Facts { kind, length }) = self.facts(&key)

@@ -106,7 +106,7 @@ impl Logins {
             Arc::clone(login)
         });
         let login = known.or_else(|| (!self.node.needs_login()).then(|| self.anonymous.clone()));
-        self.admit(visit, login.ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, ""))?)
+        self.admit(visit, login.ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, "Log in."))?)
     }
 
     /// Forgets idle logins, and closes old connections.

@@ -21,21 +21,26 @@ use std::time::Duration;
 use coracle_server::{Console, LocalNode, Visit};
 use hyper::header::SET_COOKIE;
 use hyper::{Method, Response, StatusCode};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::events::Events;
 use self::http::{Query, Refusal};
+use self::keys::Inspector;
 use self::logins::Logins;
 use self::survey::Survey;
 
 /// Interval at which the node's own state is compared with the last one.
 const TICK: Duration = Duration::from_secs(1);
+/// Requests for keys under way. Without a majority they wait, and must leave room for overviews.
+const INSPECTIONS_MAX: usize = 4;
 
 struct WebConsole {
     node: LocalNode,
     logins: Arc<Logins>,
     events: Arc<Events>,
     survey: Arc<Survey>,
+    /// Each request for keys holds a reference.
+    inspections: Arc<()>,
 }
 
 /// Starts the console's threads. Without visitors they send nothing.
@@ -55,7 +60,7 @@ pub(crate) fn start(node: LocalNode) -> io::Result<Option<Arc<dyn Console>>> {
     })?;
     let polled = Arc::clone(&survey);
     thread::Builder::new().name("console-survey".to_owned()).spawn(move || polled.run())?;
-    Ok(Some(Arc::new(WebConsole { node, logins, events, survey })))
+    Ok(Some(Arc::new(WebConsole { node, logins, events, survey, inspections: Arc::default() })))
 }
 
 impl Console for WebConsole {
@@ -64,28 +69,46 @@ impl Console for WebConsole {
     }
 
     fn answer(&self, visit: &Visit) -> Response<String> {
-        self.route(visit).unwrap_or_else(Response::from)
+        self.route(visit).unwrap_or_else(|refusal| {
+            // The login has ended, unless this was an attempt at another one.
+            if refusal.status == StatusCode::UNAUTHORIZED && visit.request.method() == Method::GET {
+                self.logins.log_out(visit);
+            }
+            refusal.into()
+        })
     }
 }
 
 impl WebConsole {
     fn route(&self, visit: &Visit) -> Result<Response<String>, Refusal> {
         http::check_site(visit)?;
-        let query = Query::of(visit);
         let with_cookie = |cookie| {
             let mut response = http::json("{}".to_owned());
             response.headers_mut().insert(SET_COOKIE, cookie);
             response
         };
-        let inspector = || keys::Inspector::new(self.logins.visitor(visit)?.for_keys()?, &query);
         match (visit.request.method(), visit.request.uri().path()) {
             (&Method::POST, "/api/login") => self.logins.log_in(visit).map(with_cookie),
             (&Method::POST, "/api/logout") => Ok(with_cookie(self.logins.log_out(visit))),
             (&Method::GET, "/api/overview") => self.overview(visit).map(http::json),
-            (&Method::GET, "/api/keys") => Ok(http::json(inspector()?.list(&query)?.to_string())),
-            (&Method::GET, "/api/key") => Ok(http::json(inspector()?.key(&query)?.to_string())),
+            (&Method::GET, "/api/keys") => self.inspect(visit, Inspector::list),
+            (&Method::GET, "/api/key") => self.inspect(visit, Inspector::key),
             _ => Err(Refusal::new(StatusCode::NOT_FOUND, "The console has no such request.")),
         }
+    }
+
+    fn inspect(
+        &self,
+        visit: &Visit,
+        read: fn(&mut Inspector, &Query) -> Result<Value, Refusal>,
+    ) -> Result<Response<String>, Refusal> {
+        let (client, query) = (self.logins.visitor(visit)?.for_keys()?, Query::of(visit));
+        let inspection = Arc::clone(&self.inspections);
+        if Arc::strong_count(&inspection) > 1 + INSPECTIONS_MAX {
+            let text = "Too many requests for keys are under way; try again.";
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+        }
+        Ok(http::json(read(&mut Inspector::new(client, &query)?, &query)?.to_string()))
     }
 
     /// Everything on the first page. A visitor with few rights gets the reasons in place of parts.

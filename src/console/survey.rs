@@ -101,7 +101,7 @@ impl Survey {
     pub(super) fn latest(&self, visitor: &Visitor, denials: &Denials) -> Option<Arc<Surveyed>> {
         let (mut state, sees_slow_commands) = (lock(&self.state), denials.slow.is_none());
         let gives_way = |old: &Sponsor| {
-            old.visitor.is_same_login(visitor)
+            (old.visitor.is_same_login(visitor) && sees_slow_commands == old.sees_slow_commands)
                 || old.seen.elapsed() > VISIT_MAX / 2
                 || (sees_slow_commands && !old.sees_slow_commands)
         };

@@ -21,10 +21,15 @@ pub(crate) fn poll(pool: &Pool, configuration: &Configuration) -> Result<Cluster
         ((0..configuration.cores).map(report).collect(), condition)
     };
     let (answers, mut conditions): (BTreeMap<_, _>, BTreeMap<_, _>) = thread::scope(|scope| {
-        let nodes = configuration.nodes.iter();
-        let asked: Vec<_> =
-            nodes.map(|(&id, node)| (id, scope.spawn(move || ask(id, node)))).collect();
-        let told = asked.into_iter().map(|(id, it)| (id, it.join().expect("it only asks")));
+        let start = |(&id, node)| {
+            (id, node, thread::Builder::new().spawn_scoped(scope, move || ask(id, node)))
+        };
+        let asked: Vec<_> = configuration.nodes.iter().map(start).collect();
+        let told = asked.into_iter().map(|(id, node, thread)| match thread {
+            Ok(thread) => (id, thread.join().expect("it only asks")),
+            // The console polls within a node, which a limit of threads must not end.
+            Err(_) => (id, ask(id, node)),
+        });
         told.map(|(id, (answer, condition))| ((id, answer), (id, condition))).unzip()
     });
     let mut errors = answers.values().filter_map(|answer| answer.as_ref().err());

@@ -193,25 +193,29 @@ const OPEN_CASES = {
     await see(page, '#sentence', 'All 3 nodes are up, all shards serve, and 1 node may fail.');
   },
 
-  async 'a node is added'({ page, type }) {
+  async 'a node is added'({ page, type, printed, ports }) {
     type('add spare');
     await see(page, '#advice code', 'coracle ctl node add 4 --wait');
-    await runCopied((await texts(page, '#advice code'))[0].replace(' --wait', ''));
-    // Moves to a node that is down last long enough to be seen.
-    type('kill 4');
-    await see(page, '#moves', /\d shards? moving/);
-    await page.locator('.cell.moving').first().waitFor();
-    await shoot(page, 'moving');
-    type('start 4');
-    await see(page, '#sentence', 'All 4 nodes are up, all shards serve, and 1 node may fail.');
+    await runCopied((await texts(page, '#advice code'))[0]);
     await see(page, '#nodes tr:last-child', /active.* of 9/);
     await see(page, '#events', 'node 4 is now active, 9 shards to move');
+    // A move to a node that is down lasts long enough to be seen.
+    type('kill 4');
+    await printed('node 4 is killed');
+    await runCopied(`coracle ctl move 0 2 --endpoints 127.0.0.1:${ports[0]}`);
+    await see(page, '#moves', /1 shard moving.*blocked/);
+    assert.equal(await page.locator('.cell.moving').count(), 1);
+    await shoot(page, 'moving');
   },
 
   async 'the majority is lost'({ page, type }) {
-    type('kill 1\nkill 2\nkill 4');
+    type('kill 1\nkill 2');
     await page.reload();
-    await see(page, '#sentence', 'Nodes 1, 2 and 4 are down, so no shard has a majority');
+    await see(
+      page,
+      '#sentence',
+      'Node 3 does not reach nodes 1, 2 and 4, so no shard has a majority',
+    );
     assert.equal(await page.locator('.cell.lost').count(), 12);
     await shoot(page, 'no-majority');
     await page.getByRole('link', { name: 'Keys' }).click();
@@ -221,8 +225,10 @@ const OPEN_CASES = {
   async 'the node of the console is killed'({ page, type }) {
     type('kill 3');
     await see(page, '#sentence', /Node 3 has not reported since .* out of date/);
+    await page.getByRole('link', { name: 'Overview' }).click();
+    await page.locator('#overview.stale').waitFor();
     type('start 3');
-    await see(page, '#sentence', 'Nodes 1, 2 and 4 are down');
+    await see(page, '#sentence', 'Node 3 does not reach nodes 1, 2 and 4');
   },
 };
 
@@ -262,13 +268,15 @@ const SECURE_CASES = {
     await redis.acl('DELUSER', 'shop');
     await page.locator('#login').waitFor();
     assert.ok(!(await page.content()).includes('bank:pin'));
+    await redis.acl('SETUSER', 'shop', 'on', '>secret', '+@all');
+    assert.equal((await page.request.get(`${url}api/overview`)).status(), 401);
   },
 
   async 'logging in needs no majority'({ page, type, printed }) {
     type('kill 1\nkill 2');
     await printed('node 2 is killed');
     await logIn(page, 'ops:é', 'pä:ss');
-    await see(page, '#sentence', 'Nodes 1 and 2 are down, so no shard has a majority');
+    await see(page, '#sentence', 'Node 3 does not reach nodes 1 and 2, so no shard has a majority');
   },
 };
 

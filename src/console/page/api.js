@@ -29,7 +29,8 @@ export async function request(path, options) {
   }
   const isJson = response.headers.get('Content-Type') === 'application/json';
   if (!response.ok || !isJson) {
-    throw new Refusal(response.status, isJson ? JSON.parse(text).error : text.slice(0, 200));
+    const why = isJson ? JSON.parse(text).error : text.slice(0, 200);
+    throw new Refusal(response.status, why || `The request failed with status ${response.status}.`);
   }
   return JSON.parse(text);
 }

@@ -18,9 +18,10 @@ function idsOf(status, isMeant) {
 /**
  * The most serious fact first.
  * @param {Status} status
+ * @param {number} me The node of this console.
  * @returns {['good' | 'warning' | 'bad', string]}
  */
-export function sentence(status) {
+export function sentence(status, me) {
   const { shards, controller } = status;
   const down = idsOf(status, (node) => !node.up);
   const areDown = down.length ? `${nodes(down)} ${down.length > 1 ? 'are' : 'is'} down` : '';
@@ -30,10 +31,10 @@ export function sentence(status) {
     const need = isMinority ? 'majority' : 'leader';
     const some = `${lost.length} of ${shards.length} shards ${lost.length > 1 ? 'have' : 'has'} no`;
     const fact = `${lost.length < shards.length ? some : 'no shard has a'} ${need}`;
-    const effect = isMinority
-      ? `commands${lost.length < shards.length ? ' on their keys' : ''} fail`
-      : 'commands wait for an election';
-    return ['bad', capital(`${areDown && `${areDown}, so `}${fact}; ${effect}.`)];
+    if (!isMinority) return ['bad', capital(`${areDown && `${areDown}, so `}${fact} yet.`)];
+    // This node cannot tell a failure of the others from being cut off, while they serve.
+    const whose = lost.length < shards.length ? 'commands on their keys' : 'commands';
+    return ['bad', `Node ${me} does not reach ${nodes(down)}, so ${fact}; ${whose} fail here.`];
   }
   if (status.loading)
     return ['warning', 'A restore or import is under way, and clients are refused.'];
@@ -64,8 +65,8 @@ export function sentence(status) {
 export function ctl(cluster, words) {
   const address = Object.values(cluster.status.nodes).find((node) => node.up)?.address ?? '';
   // A host is any text in a node's settings, and this goes to a shell.
-  const isPlain = /^[\w.:-]+$/.test(address);
-  return command(`coracle ctl ${words}${isPlain ? ` --endpoints ${address}` : ''}`);
+  const word = /^[\w.:-]+$/.test(address) ? address : `'${address.replaceAll("'", "'\\''")}'`;
+  return command(`coracle ctl ${words}${address && ` --endpoints ${word}`}`);
 }
 
 /**
@@ -78,6 +79,7 @@ export function advice(cluster) {
   const items = [];
   const down = idsOf(status, (node) => !node.up);
   const spares = idsOf(status, (node) => node.up && node.state === 'spare');
+  const failed = down.find((id) => status.nodes[id].state === 'active');
   for (const [id, node] of Object.entries(status.nodes)) {
     if (node.error) items.push(`Node ${id}: ${node.error}`);
   }
@@ -90,12 +92,13 @@ export function advice(cluster) {
   }
   if (problems.includes('no majority')) {
     items.push(
-      `Start ${nodes(down)} again. Only if their disks are lost, recover from a backup or from a survivor.`,
+      `Start ${nodes(down)} again. If they run, look at their consoles and at the network.`,
+      'Only if their disks are lost, recover from a backup or from a survivor.',
     );
-  } else if (down.length && spares.length) {
+  } else if (failed && spares.length) {
     items.push([
-      'Start it again, or replace it: ',
-      ctl(cluster, `node replace ${down[0]} ${spares[0]} --wait`),
+      `Start node ${failed} again, or replace it: `,
+      ctl(cluster, `node replace ${failed} ${spares[0]} --wait`),
     ]);
   } else if (down.length) {
     items.push([

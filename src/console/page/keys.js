@@ -36,7 +36,7 @@ async function load(part, path, view) {
   byId(part).ariaBusy = 'true';
   const content = await request(path).then(
     (answer) => view(/** @type {T} */ (answer)),
-    (error) => el('p.error', { role: 'alert' }, messageOf(error) || 'Log in again.'),
+    (error) => el('p.error', { role: 'alert' }, messageOf(error)),
   );
   if (own !== asked[part]) return;
   show(part, content);
@@ -45,13 +45,15 @@ async function load(part, path, view) {
 
 /** Lists keys if none are listed yet. */
 export function openKeys() {
-  if (!byId('found').hasChildNodes()) form.requestSubmit();
+  const found = byId('found');
+  if (!found.hasChildNodes() && found.ariaBusy !== 'true') form.requestSubmit();
 }
 
 /** Removes what a user has seen who has logged out. */
 export function forgetKeys() {
   asked.found++;
   asked.value++;
+  byId('found').ariaBusy = byId('value').ariaBusy = 'false';
   show('found');
   show('value', el('p.empty', {}, 'Choose a key to see its value.'));
 }
@@ -63,7 +65,9 @@ function list(from) {
     `keys?${search}&${new URLSearchParams({ from })}`,
     (/** @type {KeyList} */ { keys, next }) => {
       const rows = keys.map(({ id, name, type, length }) => [
-        el('button.link', { type: 'button', 'data-key': id }, name || '(empty name)'),
+        id === null
+          ? name
+          : el('button.link', { type: 'button', 'data-key': id }, name || '(empty name)'),
         type ?? '–',
         number(length),
       ]);

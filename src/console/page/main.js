@@ -46,6 +46,7 @@ function enter(isLoggedIn) {
 }
 
 function showLogin() {
+  round++;
   last = null;
   forgetKeys();
   for (const id of ['visitor', 'name', 'slow']) show(id);
@@ -77,7 +78,8 @@ function showOverview(overview) {
     'visitor',
     visit.user === null ? `node ${visit.node}` : `${visit.user} on node ${visit.node}`,
   );
-  byId('logout').hidden = visit.user === null;
+  byId('logout').hidden = false;
+  show('logout', visit.user === null ? 'Log in' : 'Log out');
   byId('overview').classList.remove('stale');
   if (visit.denials.cluster) {
     const why = `${visit.denials.cluster}. The rule +@role-monitoring allows it.`;
@@ -86,7 +88,7 @@ function showOverview(overview) {
   if (!cluster) return showHealth('plain', 'Waiting for the nodes to report…', null);
   if (visit.now_ms - cluster.time_ms > STALE_MS)
     return showSilence(new Error('Its last poll of the nodes has not ended.'));
-  showHealth(...sentence(cluster.status), advice(cluster));
+  showHealth(...sentence(cluster.status, visit.node), advice(cluster));
   show('figures', figures(cluster));
   showCharts(cluster);
   show('nodes', nodeTable(cluster));
@@ -130,10 +132,17 @@ login.addEventListener('submit', async (event) => {
 });
 
 byId('logout').addEventListener('click', () => {
-  forgetKeys();
-  request('logout', { method: 'POST' }).then(refresh, showSilence);
+  request('logout', { method: 'POST' }).then(showLogin, showSilence);
 });
-addEventListener('hashchange', () => last && showOverview(last));
+addEventListener('hashchange', () => {
+  if (login.hidden) enter(true);
+  if (last?.cluster) showCharts(last.cluster);
+});
 addEventListener('resize', () => last?.cluster && showCharts(last.cluster));
-document.addEventListener('visibilitychange', () => login.hidden && refresh());
+document.addEventListener('visibilitychange', () => {
+  if (!login.hidden) return;
+  byId('overview').classList.add('stale');
+  showHealth('plain', 'Asking the node…', null);
+  refresh();
+});
 refresh();

@@ -104,7 +104,7 @@ interface ClusterEvent {
 }
 
 interface KeyList {
-  keys: { id: string; name: string; type?: string; length?: number }[];
+  keys: { id: string | null; name: string; type?: string; length?: number }[];
   next: string | null;
 }
 

@@ -55,20 +55,22 @@ fn other_sites_and_bad_requests_are_refused() {
     assert_eq!(["GET /", "GET /api/overview"].map(|it| ask(ports[0], it, OWN).status), [404; 2]);
 }
 
-/// A poll waits 2 s for a node that hangs, and a read of its keys as long.
+/// Each request for keys waits for seconds then.
 #[test]
-fn a_node_that_hangs_delays_neither_the_overview_nor_health_checks() {
+fn without_a_majority_keys_leave_room_for_the_overview_and_health_checks() {
     let (mut cluster, ports) = prepare(&Options { groups: 2, cores: 1, ..Options::default() });
     cluster.nodes.iter_mut().for_each(|node| node.start());
     wait_until_healthy(&ports);
     cluster.nodes[1..].iter().for_each(|node| node.pause());
     thread::scope(|scope| {
         let keys = || exchange(ports[0], b"GET /api/keys HTTP/1.1\r\nHost: localhost\r\n\r\n");
-        let waiting: Vec<_> = (0..24).map(|_| scope.spawn(keys)).collect();
+        let waiting: Vec<_> = (0..12).map(|_| scope.spawn(keys)).collect();
         while !waiting.iter().all(|request| request.is_finished()) {
             assert_ne!(health(ports[0]), "closed");
-            wait_until("the port answers", || get(ports[0], "/metrics").is_ok());
+            assert_eq!(ask(ports[0], "GET /api/overview", OWN).status, 200);
         }
+        let answers = waiting.into_iter().flat_map(|request| request.join().expect("it asks"));
+        assert!(answers.filter(|answer| answer.body.contains("Too many requests")).count() > 0);
     });
     wait_until("the console says what is wrong", || {
         overview(ports[0])["cluster"]["status"]["shards"][0]["problems"][0] == "no majority"

@@ -21,6 +21,7 @@ use prometheus_client::encoding::prometheus_text;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::oneshot;
 use tokio::task::{self, JoinHandle, LocalSet};
 
 use super::console::{Console, Visit};
@@ -64,11 +65,7 @@ impl AdminPort {
         shared: Arc<Shared>,
         console: Option<Arc<dyn Console>>,
     ) -> io::Result<Self> {
-        let runtime = Builder::new_current_thread()
-            .thread_name("console")
-            .enable_io()
-            .enable_time()
-            .build()?;
+        let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
         let register = |listener: std::net::TcpListener| {
             let _context = runtime.enter();
             listener.set_nonblocking(true)?;
@@ -178,14 +175,18 @@ impl Routes {
 
 /// Lets another thread answer. That goes on if the connection is closed meanwhile.
 async fn ask(console: &Arc<dyn Console>, visit: Visit) -> Response<String> {
-    let fail = |status, text: &str| respond(status, TEXT, text.to_owned());
+    let busy = || {
+        respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, "The console is busy; try again.\n".into())
+    };
     // Each request under way holds a reference, and so does the port.
     if Arc::strong_count(console) > CONSOLE_REQUESTS_MAX {
-        return fail(StatusCode::SERVICE_UNAVAILABLE, "The console is busy; try again.\n");
+        return busy();
     }
-    let console = Arc::clone(console);
-    let answered = task::spawn_blocking(move || console.answer(&visit)).await;
-    answered.unwrap_or_else(|_| fail(StatusCode::INTERNAL_SERVER_ERROR, "The console failed.\n"))
+    let (console, (answer, answered)) = (Arc::clone(console), oneshot::channel());
+    // Not `spawn_blocking`, which panics at a limit of threads. Here the channel closes then.
+    let thread = std::thread::Builder::new().name("console".to_owned());
+    let _ = thread.spawn(move || answer.send(console.answer(&visit)));
+    answered.await.unwrap_or_else(|_| busy())
 }
 
 fn is_read(method: &Method) -> bool {
