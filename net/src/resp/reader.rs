@@ -40,7 +40,10 @@ impl ReplyReader {
             if self.input.len() > self.reply_bytes_max {
                 return Err(invalid(format!("the reply exceeds {} bytes", self.reply_bytes_max)));
             }
-            piece.resize(PIECE_BYTES, 0);
+            if piece.is_empty() {
+                // Not `resize`, which an unoptimized caller would run byte by byte for each reply.
+                piece = vec![0; PIECE_BYTES];
+            }
             match stream.read(&mut piece) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(count) => self.input.extend_from_slice(piece.get(..count).unwrap_or_default()),
