@@ -367,29 +367,37 @@ pub(super) fn cut_torn_tail<D: Disk>(survey: &mut Survey, disk: &D) -> Option<To
     Some(Torn { file: name, offset, batches_dropped: dropped as u64 })
 }
 
+/// How far after the end of the log the remains of a torn write are looked for.
+const TORN_SEARCH_BYTES: usize = 4 * BLOCK_BYTES;
+
 /// Looks after the end of the log for remains of a torn write whose batch header is not on disk.
 pub(super) fn find_torn_write<D: Disk>(
     reader: &mut Reader<'_, D>,
     survey: &Survey,
 ) -> Result<Option<Torn>, RecoverError> {
-    const SEARCHED_BYTES: usize = 4 * BLOCK_BYTES;
     let (last, end) = survey.spans.last().map_or((0, BLOCK), |span| (span.segment, span.end));
     for (at, offset) in [(last, end), (last + 1, BLOCK)] {
         let Some(segment) = survey.segments.get(at) else { continue };
         let Some(header) = segment.header else { continue };
         let left = segment.file_bytes.min(segment.segment_bytes).saturating_sub(offset) as usize;
         // A record header may start at the last of these offsets.
-        let bytes = reader.peek(segment, at, offset, left.min(SEARCHED_BYTES + BLOCK_BYTES))?;
+        let bytes = reader.peek(segment, at, offset, left.min(TORN_SEARCH_BYTES + BLOCK_BYTES))?;
         let seed = record_seed(header.salt, segment.first_lsn.plus(offset));
-        let mut offsets = (BATCH_HEADER_BYTES..left.min(SEARCHED_BYTES)).step_by(8);
-        let is_record = |start: usize| {
-            let header = RecordHeader::decode(bytes.get(start..)?, seed, start)?.0;
-            (header.record_bytes() <= left - start).then_some(())
-        };
-        if offsets.any(|start| is_record(start).is_some()) {
+        if has_record(&bytes, seed, left) {
             let file = reader.disk.display(&segment.name);
             return Ok(Some(Torn { file, offset, batches_dropped: 0 }));
         }
     }
     Ok(None)
+}
+
+/// Whether a record starts in `bytes` that fits into the `left` bytes of its segment. Not generic,
+/// so that it is optimized also where its caller is not.
+fn has_record(bytes: &[u8], seed: u32, left: usize) -> bool {
+    let is_record = |start: usize| {
+        let header = RecordHeader::decode(bytes.get(start..)?, seed, start)?.0;
+        (header.record_bytes() <= left - start).then_some(())
+    };
+    let mut offsets = (BATCH_HEADER_BYTES..left.min(TORN_SEARCH_BYTES)).step_by(8);
+    offsets.any(|start| is_record(start).is_some())
 }
