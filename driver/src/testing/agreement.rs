@@ -41,17 +41,19 @@ impl Cluster {
                 .collect::<Vec<_>>()
         };
         let settled = |cluster: &Self| {
-            (0..cluster.options.groups).all(|group| {
-                let id = GroupId::new(group);
-                let live = cluster.machines.values().filter_map(Machine::core);
-                let mut seen = live.filter_map(|core| core.group_status(id));
+            let live = || cluster.machines.values().filter_map(Machine::core);
+            let is_applied = |id| {
+                let mut seen = live().filter_map(|core| core.group_status(id));
                 let Some(first) = seen.next() else { return true };
-                let mut live = cluster.machines.values().filter_map(Machine::core);
-                // Nowhere does a command wait for a value.
-                live.all(|core| core.group_status(id).is_none() || core.content(id).is_some())
-                    && first.applied == first.last
+                first.applied == first.last
                     && seen.all(|other| other.applied == first.applied && other.last == first.last)
-            })
+            };
+            // Nowhere does a command wait for a value. It comes last, as it looks at every key.
+            let is_whole = |id| {
+                live().all(|core| core.group_status(id).is_none() || core.content(id).is_some())
+            };
+            let groups = || (0..cluster.options.groups).map(GroupId::new);
+            groups().all(is_applied) && groups().all(is_whole)
         };
         let is_settled = self.run_until(100_000, settled);
         let all = (0..self.options.groups).map(|group| statuses(self, group));
