@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use crate::common::http::{get, health};
 use crate::common::{Cluster, Options, PATIENCE, skip, wait_until};
 
+const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/alerts.yml");
+
 /// A cluster that is not started yet, and the admin port of each node.
 pub(crate) fn prepare(options: &Options) -> (Cluster, Vec<u16>) {
     let mut cluster = Cluster::prepare(options);
@@ -79,14 +81,17 @@ impl Prometheus {
     ) -> Result<(), String> {
         let now = scrape(&self.ports);
         let names: BTreeSet<_> = self.first.keys().chain(now.keys()).collect();
-        let series = names.into_iter().map(|name| {
+        // `promtool` takes its time for each series, and the rules name few of them.
+        let rules = fs::read_to_string(RULES).expect(RULES);
+        let is_named = |name: &&String| name.split('{').next().is_some_and(|it| rules.contains(it));
+        let series = names.into_iter().filter(is_named).map(|name| {
             let before = self.first.get(name).map_or("_", String::as_str);
             let after = now.get(name).map_or_else(|| "stale".to_owned(), |it| future(name, it));
             json!({"series": name, "values": format!("{before} {before} {after}")})
         });
         let firing = |name| json!({"labels": format!("{{alertname=\"{name}\"}}"), "value": 1});
         let test = json!({
-            "rule_files": [concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/alerts.yml")],
+            "rule_files": [RULES],
             "tests": [{
                 "interval": "1m",
                 "input_series": series.collect::<Value>(),
