@@ -22,8 +22,8 @@ const VALUE: usize = 8 << 10;
 fn value_offsets(node: &Node) -> Option<BTreeMap<String, u64>> {
     let bytes = fs::read(&files(node, ".seg")[0]).expect("a segment");
     let len = u32::try_from(VALUE).expect("small").to_le_bytes();
-    let starts = (4..bytes.len() - VALUE).filter(|&at| bytes[at - 4..at] == len);
-    let starts = starts.filter(|&at| bytes[at..].starts_with(b"cold:"));
+    let starts = memchr::memmem::find_iter(&bytes[..bytes.len() - VALUE + 4], b"cold:");
+    let starts = starts.filter(|&at| bytes[..at].ends_with(&len));
     let key = |at: usize| {
         let end = bytes[at..].iter().position(|&byte| byte == b'/').expect("key/version");
         String::from_utf8(bytes[at..at + end].to_vec()).expect("text")

@@ -9,6 +9,7 @@ use coracle_control::Change;
 use coracle_engine::Reply;
 use coracle_tls::PEER_NAME;
 use coracle_tls::issue::{Authority, Validity};
+use memchr::memmem;
 
 use super::prometheus::{Prometheus, wait_until_healthy};
 use super::{add_spare, read, start};
@@ -144,10 +145,6 @@ fn a_certificate_that_is_about_to_expire_or_damaged() {
     }
 }
 
-fn position(bytes: &[u8], part: &[u8]) -> Option<usize> {
-    bytes.windows(part.len()).position(|window| window == part)
-}
-
 #[test]
 fn a_damaged_value() {
     let Some((cluster, prometheus)) = watched("a_damaged_value", 3, "--value-cache 0") else {
@@ -163,7 +160,7 @@ fn a_damaged_value() {
     let segment = &files(node, ".seg")[0];
     let mut at = None;
     wait_until("it is on disk", || {
-        at = position(&fs::read(segment).expect("read")[..1 << 20], &value.as_bytes()[..64]);
+        at = memmem::find(&fs::read(segment).expect("read")[..1 << 20], &value.as_bytes()[..64]);
         at.is_some()
     });
     flip(segment, at.expect("just seen") as u64 + 100);
@@ -208,7 +205,7 @@ fn flip_in_memory(node: &Node, value: &[u8]) -> io::Result<()> {
                 continue;
             }
             let mut from = 0;
-            while let Some(at) = position(&page[from..], value) {
+            while let Some(at) = memmem::find(&page[from..], value) {
                 memory.write_all_at(&[value[0] ^ 1], start + (from + at) as u64)?;
                 from += at + value.len();
             }

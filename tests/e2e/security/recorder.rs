@@ -69,7 +69,7 @@ fn relay(mut from: TcpStream, mut to: TcpStream, seen: &Mutex<Seen>) {
     while let Ok(count @ 1..) = from.read(&mut piece) {
         window.drain(..window.len().saturating_sub(CANARY.len() - 1));
         window.extend_from_slice(&piece[..count]);
-        let has_canary = window.windows(CANARY.len()).any(|it| it == CANARY.as_bytes());
+        let has_canary = memchr::memmem::find(&window, CANARY.as_bytes()).is_some();
         let mut seen = seen.lock().expect("lock");
         (seen.bytes, seen.canaries) = (seen.bytes + count, seen.canaries + usize::from(has_canary));
         drop(seen);
