@@ -65,8 +65,10 @@ class Machine(ExitStack):
         super().__init__()
         self.folder, self.next_port = folder, port
 
-    def coracle(self, program: str, count: int, admin_ports: Sequence[int] = ()) -> Cluster:
-        """Default settings, and one core for each node."""
+    def coracle(
+        self, program: str, count: int, admin_ports: Sequence[int] = (), flags: Sequence[str] = ()
+    ) -> Cluster:
+        """Default settings apart from `flags`, and one core for each node."""
         port, cpus = self.take_ports(), sorted(os.sched_getaffinity(0))
         nodes = "".join(
             f'[[nodes]]\nid = {n + 1}\nhost = "127.0.0.1"\nport = {port + n}\n'
@@ -80,7 +82,7 @@ class Machine(ExitStack):
             own += f"admin_port = {admin_ports[n]}\n" if admin_ports else ""
             file.write_text(f'cluster = "bench"\n{own}{nodes}')
             paths = ["--config", str(file), "--data-dir", str(file.with_suffix(""))]
-            processes.append(self.start(port + n, [program, "node", *paths]))
+            processes.append(self.start(port + n, [program, "node", *paths, *flags]))
         return self.when_serving(Cluster(port, processes))
 
     def redis(self, program: str, count: int) -> Cluster:
