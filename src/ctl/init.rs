@@ -173,7 +173,8 @@ impl Init<'_> {
                 Seen::Member(_) => {}
             }
         }
-        if self.has_founded {
+        // If all wait again, the first node has restarted before it stored anything.
+        if self.has_founded && !causes.is_empty() {
             return Ok(Fatal::failed("the first node has not started", causes.join("; "), AGAIN));
         }
         let Some((_, any)) = candidates.first() else {
@@ -197,8 +198,9 @@ impl Init<'_> {
                 Err(Fatal::failed("no cluster was founded", cause, fix))
             }
             Ok(_) => {
-                self.has_founded = true;
-                self.report(&format!("{first} founds the cluster"));
+                if !std::mem::replace(&mut self.has_founded, true) {
+                    self.report(&format!("{first} founds the cluster"));
+                }
                 Ok(Fatal::failed("the first node has not started", "", AGAIN))
             }
             Err(error) => Ok(not_all_wait(error.to_string())),

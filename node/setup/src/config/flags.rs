@@ -69,8 +69,8 @@ pub struct Flags {
     /// [default: follows from --port; 27950 for 6379]
     #[arg(long, env = "CORACLE_PEER_PORT", value_name = "PORT")]
     pub(super) peer_port: Option<u16>,
-    /// Port for GET /metrics (Prometheus), /health and /live, on the addresses of --bind. It asks
-    /// for no password [default: --port + 1000; with --node, 0, which is off]
+    /// Port for the web console, and without a password for /metrics, /health, /ready and /live
+    /// [default: --port + 1000; with --node, 0, which is off]
     #[arg(long, env = "CORACLE_ADMIN_PORT", value_name = "PORT")]
     pub(super) admin_port: Option<u16>,
     /// Serve the web console on the admin port

@@ -61,6 +61,10 @@ pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fa
     let saved = found.as_ref().map_or(Ok(None), |found| saved(found, config))?;
     // A founder that was interrupted goes on: while it has a directory, no other node founds.
     let founds = found.as_ref().map_or(is_told_to_found, |it| it.has_no_table && !it.has_joined);
+    // The directory knows the node, but not its `bind`: the default would be announced.
+    if let Some(saved) = saved.as_ref().filter(|it| !config.has_table() && it.nodes.len() > 1) {
+        join::check_host(config, saved)?;
+    }
     let numbering = Numbering::of(config, preferred_id);
     let fetched = match saved {
         Some(_) => None,

@@ -186,6 +186,12 @@ impl Search {
         if candidates[0].token != self.own.token {
             return Err(format!("only {first} founds the cluster, as the first of the list"));
         }
+        if join.len() == 1 {
+            // After the loss of its disk, it would have nobody to ask whether a cluster exists.
+            return Err(format!(
+                "`join` on {first} names only itself, but must name all first nodes"
+            ));
+        }
         if let Some(obstacle) = self.obstacle {
             return Err(format!("{first} cannot found the cluster: {obstacle}"));
         }
@@ -272,5 +278,7 @@ mod tests {
         let one = search(9, "");
         let twice = one.check(&[one.candidate(), one.candidate()]).expect_err("one node");
         assert!(twice.contains("the same node"), "{twice}");
+        let alone = search(9, "--join 127.0.0.1:9");
+        assert!(alone.check(&[alone.candidate()]).expect_err("alone").contains("only itself"));
     }
 }
