@@ -62,7 +62,9 @@ def measure(cluster: Cluster, admin_port: int, seconds: int) -> list[float]:
     nodes = [Cluster(cluster.port, [process]) for process in cluster.processes]
     before = [node.cpu_seconds() for node in nodes]
     time.sleep(seconds)
-    cpu = [100 * (node.cpu_seconds() - old) / seconds for node, old in zip(nodes, before)]
+    cpu = [
+        100 * (node.cpu_seconds() - old) / seconds for node, old in zip(nodes, before, strict=True)
+    ]
     checks = []
     for _ in range(300):
         checks.append(get(admin_port, "/health"))
@@ -95,7 +97,10 @@ def main() -> None:
                     turns[name].append(measure(cluster, ports[0], args.seconds))
     print("consoles      CPU % of nodes 1, 2, 3   P99 of writes, of /health (ms)")
     for name, rows in turns.items():
-        print(f"{name:12}", *(f"{statistics.median(column):8.2f}" for column in zip(*rows)))
+        print(
+            f"{name:12}",
+            *(f"{statistics.median(column):8.2f}" for column in zip(*rows, strict=True)),
+        )
 
 
 if __name__ == "__main__":

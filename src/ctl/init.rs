@@ -54,7 +54,7 @@ struct Member {
 
 /// The result of a step.
 enum Step {
-    Done(Configuration),
+    Done(Box<Configuration>),
     /// Another one is needed. This is the error if the time is up.
     Pending(Fatal),
 }
@@ -119,7 +119,7 @@ impl Init<'_> {
         *self.remote = self.remote.at(at);
         let mut configuration = self.remote.known()?;
         if !is_new(&configuration) {
-            return Ok(Step::Done(configuration));
+            return Ok(Step::Done(Box::new(configuration)));
         }
         let listed: BTreeSet<_> = self.given.iter().chain(&member.join).cloned().collect();
         let listed: Vec<_> = listed.into_iter().collect();
@@ -150,7 +150,7 @@ impl Init<'_> {
         let mut spares = in_state(&before, NodeState::Spare);
         spares.retain(|id| ids.contains(id));
         if spares.is_empty() || !is_new(&before) {
-            return Ok(Step::Done(before));
+            return Ok(Step::Done(Box::new(before)));
         }
         let next = before.changed(&Change::Add(spares.clone()));
         let next = next.map_err(|error| Fatal::failed(error.to_string(), "", ""))?;
@@ -160,7 +160,7 @@ impl Init<'_> {
         let noun = if spares.len() == 1 { "node" } else { "nodes" };
         self.report(&format!("adding {noun} {}", ranges(&spares)));
         self.added = spares;
-        Ok(Step::Done(next))
+        Ok(Step::Done(Box::new(next)))
     }
 
     /// Asks for a new cluster if all given nodes wait. Returns what is still missing.

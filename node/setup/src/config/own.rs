@@ -195,7 +195,6 @@ pub(super) fn script_threads_of(cores: usize) -> u32 {
     cores.clamp(2, 256) as u32
 }
 
-#[expect(clippy::ptr_arg, reason = "`Resolver::pick` shows a reference to the value")]
 fn quoted(text: &String) -> String {
     format!("{text:?}")
 }

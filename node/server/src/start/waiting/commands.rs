@@ -96,7 +96,7 @@ impl Commands {
             (b"KV.INIT", []) => self.init().await,
             (b"KV.INIT", [what]) if what.eq_ignore_ascii_case(b"STATE") => {
                 let json = serde_json::to_vec(&self.search.candidate());
-                Reply::Bulk(json.expect("plain fields become JSON").into())
+                Reply::Bulk(json.expect("plain fields become JSON"))
             }
             _ => no_cluster(),
         }
