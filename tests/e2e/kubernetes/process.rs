@@ -49,6 +49,7 @@ impl Process {
 }
 
 impl Drop for Process {
+    #[expect(clippy::print_stderr, reason = "a failed test shows the end of the log")]
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
