@@ -101,7 +101,7 @@ fn every_listed_command_exists() {
         README.lines().filter_map(|line| line.strip_prefix("| `coracle ")?.split_once('`'));
     let lines: Vec<_> = listed.map(|(words, _)| format!("coracle {words} --help")).collect();
     let help = succeed(shell(scratch().path(), &lines.join("\n")), "");
-    assert_eq!(help.matches("Usage: coracle ").count(), 11, "{help}");
+    assert_eq!(help.matches("Usage: coracle ").count(), 12, "{help}");
     assert!(help.contains("Usage: coracle load") && help.contains("--verify-acked"), "{help}");
 }
 
