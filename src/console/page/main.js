@@ -66,14 +66,23 @@ function showHealth(level, text, details) {
   byId('health').className = `card ${level}`;
   show('sentence', text);
   show('advice', details);
-  document.title = `${level === 'bad' || level === 'warning' ? '(!) ' : ''}${last ? `${last.visit.name} · ` : ''}Coracle`;
+  const title = [last && nameOf(last.visit), 'Coracle'].filter(Boolean).join(' · ');
+  document.title = level === 'bad' || level === 'warning' ? `(!) ${title}` : title;
+}
+
+/**
+ * The cluster's name, unless that is the default, which would only repeat the product's.
+ * @param {Visit} visit
+ */
+function nameOf({ name }) {
+  return name === 'coracle' ? '' : name;
 }
 
 /** @param {Overview} overview */
 function showOverview(overview) {
   const { visit, cluster } = overview;
   enter(true);
-  show('name', visit.name);
+  show('name', nameOf(visit));
   show(
     'visitor',
     visit.user === null ? `node ${visit.node}` : `${visit.user} on node ${visit.node}`,
