@@ -27,7 +27,7 @@ pub struct Flags {
     /// [default: coracle; with --join, that of the cluster]
     #[arg(long, env = "CORACLE_CLUSTER", value_name = "NAME")]
     pub(super) cluster: Option<String>,
-    /// Directory for everything the node writes [default: coracle-data]
+    /// Directory for everything the node writes; required with --config [default: coracle-data]
     #[arg(long, env = "CORACLE_DATA_DIR", value_name = "DIR")]
     pub(super) data_dir: Option<PathBuf>,
     /// CPUs to run on, one engine core each: 0,1 or 0-3 [default: by --core-count; with --node, 0]

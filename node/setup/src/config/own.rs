@@ -62,7 +62,7 @@ fn check_complete(flags: &Flags, file: &File, listed_dir: Option<&PathBuf>) -> R
         ("data_dir", flags.data_dir.is_some() || file.data_dir.is_some()),
         ("nodes", flags.nodes.is_some() || file.nodes.is_some()),
     ];
-    let [(_, has_id), (_, has_name), _, (_, has_table)] = given;
+    let [(_, has_id), (_, has_name), (_, has_dir), (_, has_table)] = given;
     let has_port = flags.port.or(file.port).is_some();
     let joins = flags.join.as_ref().or(file.join.as_ref()).is_some_and(|it| !it.is_empty());
     let cause = match listed_dir {
@@ -72,6 +72,10 @@ fn check_complete(flags: &Flags, file: &File, listed_dir: Option<&PathBuf>) -> R
             "`id` and `cluster` go with a table of `nodes`, with `join`, or on a single node with \
              `port`"
                 .to_owned()
+        }
+        // A file that was emptied or cut short must not lead to a new, empty directory.
+        None if flags.config.is_some() && !has_dir => {
+            return Err(missing(&["data_dir"], "it has no default with `--config`".to_owned()));
         }
         None => return Ok(()),
     };

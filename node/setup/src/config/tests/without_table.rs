@@ -84,6 +84,8 @@ fn all_missing_settings_are_named_at_once() {
     for (text, what) in cases {
         assert_eq!(from(text, Flags::default(), &[]).expect_err(text).what, what);
     }
+    let with_file = Flags { config: Some("emptied.toml".into()), ..Flags::default() };
+    assert_eq!(from("", with_file, &[]).expect_err("empty").what, "`data_dir` is not set");
     bare("id = 2\njoin = [\"db1\"]").expect("it joins");
     bare("cluster = \"t\"\nport = 6379").expect("earlier versions have no `port`");
 }
