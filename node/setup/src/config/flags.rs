@@ -60,15 +60,15 @@ pub struct Flags {
     pub(super) host: Option<String>,
     /// Port for Redis clients [default: 6379]
     #[arg(long, env = "CORACLE_PORT", value_name = "PORT")]
-    pub(super) port: Option<u16>,
+    pub(super) port: Option<String>,
     /// First of the ports for Redis Cluster clients, one per core
     /// [default: follows from --port; 17950 for 6379]
     #[arg(long, env = "CORACLE_CORE_PORT", value_name = "PORT")]
-    pub(super) core_port: Option<u16>,
+    pub(super) core_port: Option<String>,
     /// First of the ports for other nodes, one per core
     /// [default: follows from --port; 27950 for 6379]
     #[arg(long, env = "CORACLE_PEER_PORT", value_name = "PORT")]
-    pub(super) peer_port: Option<u16>,
+    pub(super) peer_port: Option<String>,
     /// Port for the web console, and without a password for /metrics, /health, /ready and /live
     /// [default: --port + 1000; with --node, 0, which is off]
     #[arg(long, env = "CORACLE_ADMIN_PORT", value_name = "PORT")]

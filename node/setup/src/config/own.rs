@@ -63,7 +63,7 @@ fn check_complete(flags: &Flags, file: &File, listed_dir: Option<&PathBuf>) -> R
         ("nodes", flags.nodes.is_some() || file.nodes.is_some()),
     ];
     let [(_, has_id), (_, has_name), (_, has_dir), (_, has_table)] = given;
-    let has_port = flags.port.or(file.port).is_some();
+    let has_port = flags.port.is_some() || file.port.is_some();
     let joins = flags.join.as_ref().or(file.join.as_ref()).is_some_and(|it| !it.is_empty());
     let cause = match listed_dir {
         _ if has_table => "a node with a table of `nodes` has no default for this".to_owned(),
@@ -92,7 +92,13 @@ fn cpus(
     stored: Option<u16>,
 ) -> Result<Vec<u16>, Fatal> {
     let (flag, in_file) = (flags.cores.clone().map(|list| list.0), file.cores.clone());
-    let count = flags.core_count.or(file.core_count);
+    let mut flag_count = flags.core_count;
+    // Earlier versions ignore the variable, and the number of cores must not change by an upgrade.
+    if has_table && (r.from_environment)("core_count") && flag_count.take().is_some() {
+        let warning = "CORACLE_CORE_COUNT is ignored beside a table of `nodes`: use --core-count";
+        r.warnings.push(warning.to_owned());
+    }
+    let count = flag_count.or(file.core_count);
     let default = match (flag.as_ref().or(in_file.as_ref()), count) {
         (Some(_), Some(_)) => {
             return Err(Fatal::usage(
@@ -111,7 +117,7 @@ fn cpus(
     let is_stored = stored.is_some() && flag.is_none() && in_file.is_none();
     let cpus = r.pick("cores", "cores", flag, in_file, Some(default), |it| format!("{it:?}"))?;
     let (key, default) = ("core_count", u16::try_from(cpus.len()).unwrap_or(u16::MAX));
-    r.pick(key, key, flags.core_count, file.core_count, Some(default), u16::to_string)?;
+    r.pick(key, key, flag_count, file.core_count, Some(default), u16::to_string)?;
     r.credit_directory(is_stored);
     Ok(cpus)
 }
@@ -131,13 +137,14 @@ pub(crate) fn usable_cpus() -> std::io::Result<Vec<u16>> {
     Ok(cpus.filter_map(|cpu| u16::try_from(cpu).ok()).collect())
 }
 
-/// The address settings of one source.
+/// The address settings of one source. Ports are text, because only a node without a table reads
+/// them.
 #[derive(Clone, Debug)]
 pub(super) struct Address {
     pub(super) host: Option<String>,
-    pub(super) port: Option<u16>,
-    pub(super) core_port: Option<u16>,
-    pub(super) peer_port: Option<u16>,
+    pub(super) port: Option<String>,
+    pub(super) core_port: Option<String>,
+    pub(super) peer_port: Option<String>,
 }
 
 impl Address {
@@ -156,8 +163,13 @@ impl Address {
             return Err(missing(&["host"], cause.to_owned()));
         }
         let host = r.pick("host", "host", flags.host, file.host, default, quoted)?;
-        let mut pick =
-            |key, flag, file, default| r.pick(key, key, flag, file, Some(default), u16::to_string);
+        let mut pick = |key, flag, file, default: u16| {
+            let text = r.pick(key, key, flag, file, Some(default.to_string()), String::clone)?;
+            text.parse().map_err(|_| {
+                let what = format!("`{key}` is {text:?}");
+                Fatal::usage(what, "ports are 1 to 65535", "set it to the number of a port")
+            })
+        };
         let port = pick("port", flags.port, file.port, addresses::PORT_DEFAULT)?;
         let (cores, peers) = first_ports(port);
         let core_port = pick("core_port", flags.core_port, file.core_port, cores)?;

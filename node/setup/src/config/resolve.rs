@@ -52,9 +52,10 @@ pub(super) fn resolve(
         |v: &Vec<IpAddr>| format!("{:?}", v.iter().map(IpAddr::to_string).collect::<Vec<_>>());
     let bind = r.pick("bind", "bind", flags.bind, file.bind, loopback, show_bind)?;
     let address = |host, port, core_port, peer_port| Address { host, port, core_port, peer_port };
+    let digits = |port: Option<u16>| port.map(|port| port.to_string());
     let address = [
         address(flags.host, flags.port, flags.core_port, flags.peer_port),
-        address(file.host, file.port, file.core_port, file.peer_port),
+        address(file.host, digits(file.port), digits(file.core_port), digits(file.peer_port)),
     ];
     let entry = if has_table {
         Address::warn_if_set(&mut r, address);

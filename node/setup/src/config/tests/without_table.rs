@@ -97,6 +97,18 @@ fn a_table_wins_over_the_address_settings() {
     assert_eq!(config.warnings, ["`port` is ignored: this node's entry in `nodes` applies"]);
 }
 
+/// Scripts for earlier versions may have their own use for these variables.
+#[test]
+fn variables_that_earlier_versions_ignore_stop_no_node_with_a_table() {
+    let port = Some("db1:7001".to_owned());
+    let flags = || Flags { port: port.clone(), core_count: Some(4), ..Flags::default() };
+    let text = format!("id = 1\ncluster = \"t\"\ndata_dir = \"/d\"\ncores = [0]\n{NODES}");
+    let config = from(&text, flags(), &["port", "core_count"]).expect("as before");
+    assert_eq!((ports(&config), config.warnings.len()), (vec![7001, 7101, 7201], 2));
+    let error = from("data_dir = \"/nowhere\"", flags(), &["port"]).expect_err("no table");
+    assert_eq!(error.what, "`port` is \"db1:7001\"");
+}
+
 #[test]
 fn a_restart_takes_its_identity_from_the_directory() {
     let restart = |flags: &str| {
