@@ -174,7 +174,7 @@ impl Visitor {
         self.barrier.map_or(Ok(self.client()), |why| Err(Refusal::new(StatusCode::FORBIDDEN, why)))
     }
 
-    /// All visitors share one survey, so this node is asked whether each may send its commands.
+    /// All visitors share one poll, so this node is asked whether each may send its commands.
     pub(super) fn denials(&self) -> Result<Denials, Refusal> {
         let mut kept = lock(&self.login.connection).take();
         kept.take_if(|(made, _)| made.elapsed() >= CONNECTION_AGE_MAX);

@@ -11,7 +11,7 @@ mod http;
 mod keys;
 mod load;
 mod logins;
-mod survey;
+mod poller;
 
 use std::io;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use self::events::Events;
 use self::http::{Query, Refusal};
 use self::keys::Inspector;
 use self::logins::Logins;
-use self::survey::Survey;
+use self::poller::Poller;
 
 /// Interval at which the node's own state is compared with the last one.
 const TICK: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ struct WebConsole {
     node: LocalNode,
     logins: Arc<Logins>,
     events: Arc<Events>,
-    survey: Arc<Survey>,
+    poller: Arc<Poller>,
     /// Each request for keys holds a reference.
     inspections: Arc<()>,
 }
@@ -49,7 +49,7 @@ pub(crate) fn start(node: LocalNode) -> io::Result<Option<Arc<dyn Console>>> {
         return Ok(None);
     }
     let logins = Arc::new(Logins::new(node.clone()));
-    let (events, survey) = (Arc::<Events>::default(), Arc::new(Survey::new(node.clone())));
+    let (events, poller) = (Arc::<Events>::default(), Arc::new(Poller::new(node.clone())));
     let (observed, recorded, swept) = (node.clone(), Arc::clone(&events), Arc::clone(&logins));
     thread::Builder::new().name("console-events".to_owned()).spawn(move || {
         loop {
@@ -58,9 +58,9 @@ pub(crate) fn start(node: LocalNode) -> io::Result<Option<Arc<dyn Console>>> {
             thread::sleep(TICK);
         }
     })?;
-    let polled = Arc::clone(&survey);
-    thread::Builder::new().name("console-survey".to_owned()).spawn(move || polled.run())?;
-    Ok(Some(Arc::new(WebConsole { node, logins, events, survey, inspections: Arc::default() })))
+    let running = Arc::clone(&poller);
+    thread::Builder::new().name("console-poller".to_owned()).spawn(move || running.run())?;
+    Ok(Some(Arc::new(WebConsole { node, logins, events, poller, inspections: Arc::default() })))
 }
 
 impl Console for WebConsole {
@@ -115,8 +115,8 @@ impl WebConsole {
     fn overview(&self, visit: &Visit) -> Result<String, Refusal> {
         let visitor = self.logins.visitor(visit)?;
         let denials = visitor.denials()?;
-        let surveyed = denials.cluster.is_none().then(|| self.survey.latest(&visitor, &denials));
-        let surveyed = surveyed.flatten();
+        let poll = denials.cluster.is_none().then(|| self.poller.latest(&visitor, &denials));
+        let poll = poll.flatten();
         let config = self.node.config();
         let own = json!({
             "name": coracle_text::one_line(config.cluster.as_bytes()),
@@ -126,8 +126,8 @@ impl WebConsole {
             "denials": denials,
         });
         // These parts are encoded once for all visitors.
-        let cluster = surveyed.as_ref().map_or("null", |it| &it.cluster);
-        let slow = surveyed.as_ref().filter(|_| denials.slow.is_none());
+        let cluster = poll.as_ref().map_or("null", |it| &it.cluster);
+        let slow = poll.as_ref().filter(|_| denials.slow.is_none());
         let slow = slow.map_or("[]", |it| &it.slow_commands);
         let events = if denials.cluster.is_none() { self.events.json() } else { "[]".to_owned() };
         Ok(format!(r#"{{"visit":{own},"cluster":{cluster},"slow":{slow},"events":{events}}}"#))

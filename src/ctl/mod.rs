@@ -41,7 +41,7 @@ use logs::{Log, Logs, Target, progress};
 pub(crate) use poll::poll;
 pub(crate) use rates::Rates;
 pub(crate) use remote::Remote;
-pub(crate) use shell::Console;
+pub(crate) use shell::CtlShell;
 pub(crate) use status::Status;
 
 /// Runs `coracle ctl`.
@@ -50,7 +50,7 @@ pub(crate) fn run(args: CtlArgs) -> Result<ExitCode, Fatal> {
     let mut remote = Remote::new(args.access);
     match args.command {
         Some(command) => execute(command, &mut remote, json),
-        None => Console { remote, json }.run(),
+        None => CtlShell { remote, json }.run(),
     }
 }
 

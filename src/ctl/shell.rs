@@ -13,12 +13,12 @@ use crate::cli::{Label, Shell, prompt, style};
 use crate::interrupt::catch_ctrl_c;
 
 /// The defaults that apply to each line of the prompt.
-pub(crate) struct Console {
+pub(crate) struct CtlShell {
     pub(crate) remote: Remote,
     pub(crate) json: bool,
 }
 
-impl Console {
+impl CtlShell {
     pub(super) fn run(mut self) -> Result<ExitCode, Fatal> {
         catch_ctrl_c()?;
         prompt(&mut self)
@@ -37,7 +37,7 @@ impl Console {
     }
 }
 
-impl Shell for Console {
+impl Shell for CtlShell {
     fn label(&self) -> Label {
         Label::from("ctl")
     }

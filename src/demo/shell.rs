@@ -14,7 +14,7 @@ use super::{backups, help};
 use crate::cli::style::{report, say};
 use crate::cli::{self, Failure, Label, Mood, News, Shell};
 use crate::client::{Client, Timeouts};
-use crate::ctl::{Console, Health, Remote};
+use crate::ctl::{CtlShell, Health, Remote};
 use crate::text::{counted, named};
 
 const OWN: [&str; 7] = ["nodes", "kill", "start", "add", "remove", "backup", "restore"];
@@ -205,7 +205,7 @@ impl DemoShell {
     fn ctl(&self, words: &[&str]) -> bool {
         let wait = (WATCHED.contains(&words[0]) && words.len() > 1).then_some(&"--wait");
         let words: Vec<_> = words.iter().chain(wait).map(|word| word.as_bytes().to_vec()).collect();
-        let succeeded = Console { remote: self.remote(), json: false }.execute(&words);
+        let succeeded = CtlShell { remote: self.remote(), json: false }.execute(&words);
         if wait.is_some()
             && let Ok(known) = self.remote().known()
         {

@@ -31,7 +31,7 @@ const SLOW_COUNT: usize = 10;
 /// Arguments of one of them are shown until it has this many bytes.
 const SLOW_BYTES_MAX: usize = 200;
 
-pub(super) struct Survey {
+pub(super) struct Poller {
     node: LocalNode,
     state: Mutex<State>,
     changed: Condvar,
@@ -40,7 +40,7 @@ pub(super) struct Survey {
 #[derive(Default)]
 struct State {
     sponsor: Option<Sponsor>,
-    latest: Option<Arc<Surveyed>>,
+    latest: Option<Arc<Poll>>,
 }
 
 /// The visitor with whose login the nodes are polled: one of those with the most rights.
@@ -52,7 +52,7 @@ struct Sponsor {
 }
 
 /// The result of a poll, as JSON.
-pub(super) struct Surveyed {
+pub(super) struct Poll {
     pub(super) cluster: String,
     pub(super) slow_commands: String,
 }
@@ -92,13 +92,13 @@ struct SlowCommand {
     client: String,
 }
 
-impl Survey {
+impl Poller {
     pub(super) fn new(node: LocalNode) -> Self {
         Self { node, state: Mutex::default(), changed: Condvar::new() }
     }
 
     /// The last result, for a visitor who may see the cluster.
-    pub(super) fn latest(&self, visitor: &Visitor, denials: &Denials) -> Option<Arc<Surveyed>> {
+    pub(super) fn latest(&self, visitor: &Visitor, denials: &Denials) -> Option<Arc<Poll>> {
         let (mut state, sees_slow_commands) = (lock(&self.state), denials.slow.is_none());
         let gives_way = |old: &Sponsor| {
             (old.visitor.is_same_login(visitor) && sees_slow_commands == old.sees_slow_commands)
@@ -128,7 +128,7 @@ impl Survey {
                 && generation() == made_in
             {
                 match self.poll(&pool, &sponsor, &mut load, &mut rates) {
-                    Some(surveyed) => lock(&self.state).latest = Some(Arc::new(surveyed)),
+                    Some(poll) => lock(&self.state).latest = Some(Arc::new(poll)),
                     // Its login may have ended. The next request brings one that works.
                     None => lock(&self.state).sponsor = None,
                 }
@@ -154,7 +154,7 @@ impl Survey {
         sponsor: &Sponsor,
         load: &mut Load,
         rates: &mut Rates,
-    ) -> Option<Surveyed> {
+    ) -> Option<Poll> {
         let configuration = self.node.observe().configuration;
         let report = ctl::poll(pool, &configuration).ok().filter(|_| configuration.number > 0)?;
         // To a user who was deleted, all nodes look down.
@@ -177,7 +177,7 @@ impl Survey {
         let details = json(&details);
         let cluster =
             format!(r#"{{"time_ms":{now_ms},"status":{status},"nodes":{details},"load":{load}}}"#);
-        Some(Surveyed { cluster, slow_commands: json(&slow) })
+        Some(Poll { cluster, slow_commands: json(&slow) })
     }
 }
 
