@@ -28,8 +28,10 @@ impl FeatureLevel {
     /// A follower confirms its reads in one exchange with its leader. Configurations state a
     /// replication factor.
     pub const V5: Self = Self(5);
+    /// Replicas have incarnations, and followers report that their memory is full.
+    pub const V6: Self = Self(6);
     /// The level of this version.
-    pub const NEWEST: Self = Self::V5;
+    pub const NEWEST: Self = Self::V6;
 
     /// The level with this number, which may be one of a later version.
     pub const fn new(number: u16) -> Self {
