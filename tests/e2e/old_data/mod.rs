@@ -2,6 +2,8 @@
 //! about.
 //! `tests/fixtures/README.md` says how they were made.
 
+mod recordings;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -163,17 +165,19 @@ fn read_back(cluster: &Cluster, keys: &[Key]) {
         });
     }
     compare_replicas(cluster);
-    for node in &cluster.nodes {
-        for name in WORRIES {
-            assert_eq!(info(&mut node.client(), name), 0, "{name} of node {}", node.id);
-        }
-        let log = node.log();
-        // What warnings of other components tell of may come from a machine that is busy.
-        let mut lines = log.lines().filter(|line| {
-            [" ERROR ", " WARN wal: ", " WARN engine: "].iter().any(|mark| line.contains(mark))
-        });
-        assert_eq!(lines.next(), None, "node {}", node.id);
+    cluster.nodes.iter().for_each(expect_no_worries);
+}
+
+fn expect_no_worries(node: &Node) {
+    for name in WORRIES {
+        assert_eq!(info(&mut node.client(), name), 0, "{name} of node {}", node.id);
     }
+    let log = node.log();
+    // What warnings of other components tell of may come from a machine that is busy.
+    let mut lines = log.lines().filter(|line| {
+        [" ERROR ", " WARN wal: ", " WARN engine: "].iter().any(|mark| line.contains(mark))
+    });
+    assert_eq!(lines.next(), None, "node {}", node.id);
 }
 
 fn compare_replicas(cluster: &Cluster) {
@@ -265,15 +269,23 @@ fn check(node: &Node) {
     assert!(told.ends_with("\nok: nothing is damaged\n"), "{told}");
 }
 
+fn extract(archive: &Path, dir: &Path) {
+    fs::create_dir(dir).expect("create");
+    quiet(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir));
+}
+
+fn clock_after_the_stop(cluster: &Cluster) -> Clock {
+    let now = UNIX_EPOCH.elapsed().expect("after 1970").as_secs().cast_signed();
+    Clock::new(cluster.dir(), AFTER_THE_STOP - now)
+}
+
 /// Nodes on copies of a release's directories, with its configuration but for ports and CPUs.
 fn unpack(release: &Path) -> Cluster {
     let mut cluster = Cluster::prepare(&Options { cores: 2, ..Options::default() });
     let config = release.join("coracle.toml").into_os_string().into_string().expect("UTF-8");
     for node in &mut cluster.nodes {
         let (id, data_dir) = (node.id.to_string(), &node.data_dir);
-        fs::create_dir(data_dir).expect("create");
-        let archive = release.join(format!("node-{id}.tar.gz"));
-        quiet(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(data_dir));
+        extract(&release.join(format!("node-{id}.tar.gz")), data_dir);
         let data_dir = data_dir.to_str().expect("UTF-8");
         let flags = ["--config", &config, "--id", &id, "--data-dir", data_dir];
         coracle(&[&["node", "check-config"], &flags[..]].concat());
@@ -345,9 +357,7 @@ fn sessions_and_times_to_live_outlast_an_upgrade() {
     assert!(!with_sessions.is_empty(), "nothing to open");
     for release in with_sessions {
         let mut cluster = unpack(&release);
-        let now = UNIX_EPOCH.elapsed().expect("after 1970").as_secs().cast_signed();
-        let dir = cluster.nodes[0].data_dir.parent().expect("a directory");
-        let clock = Clock::new(dir, AFTER_THE_STOP - now);
+        let clock = clock_after_the_stop(&cluster);
         cluster.nodes.iter_mut().for_each(|node| node.start_with(&clock.environment()));
         cluster.wait_until_ready();
         for node in &cluster.nodes {
