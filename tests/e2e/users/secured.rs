@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Output};
 
-use coracle_engine::Reply;
+use coracle_engine::{FeatureLevel, Reply};
 use tempfile::TempDir;
 
 use crate::common::client::{Client, text};
@@ -34,7 +34,8 @@ impl Secured {
         cluster.nodes.iter_mut().for_each(Node::start);
         for node in &cluster.nodes {
             wait_until("the node is ready for users", || {
-                info(node, "health") == "ok" && info(node, "feature_level") == "5"
+                info(node, "health") == "ok"
+                    && info(node, "feature_level") == FeatureLevel::NEWEST.to_string()
             });
         }
         Self { cluster, dir }
