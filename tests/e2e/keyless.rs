@@ -38,13 +38,14 @@ fn commands_without_keys_are_executed_with_their_transaction_or_not_at_all() {
         assert_eq!(transaction(&mut client, commands, "EXEC"), (Reply::Null, bulk("b")));
     }
     assert_eq!(transaction(&mut client, &[rename], "DISCARD"), (Reply::OK, bulk("b")));
-    for refused in ["NOSUCH", "ECHO", "HELLO 3"] {
+    let long_name = format!("CLIENT SETNAME {}", "n".repeat(257));
+    for refused in ["NOSUCH", "ECHO", "HELLO 3", "CLIENT LIST", "CLIENT PAUSE 1", &long_name] {
         let (reply, name) = transaction(&mut client, &[rename, refused], "EXEC");
         assert!(text(&reply).starts_with("EXECABORT"), "{refused}: {reply:?}");
         assert_eq!(name, bulk("b"));
     }
 
-    let (reply, _) = transaction(&mut client, &["SELECT 16", "CLIENT LIST", "GET n"], "EXEC");
+    let (reply, _) = transaction(&mut client, &["SELECT 16", "PING a b", "GET n"], "EXEC");
     let Reply::Array(replies) = reply else { panic!("{reply:?}") };
     assert!(matches!(replies[..], [Reply::Error(_), Reply::Error(_), _]), "{replies:?}");
     assert_eq!(replies[2], bulk("3"));
@@ -60,6 +61,36 @@ fn commands_without_keys_are_executed_with_their_transaction_or_not_at_all() {
         let (reply, _) = transaction(&mut client, &["PING", "INCR n"], &end);
         assert_eq!(reply, Reply::Array(vec![PONG, Reply::Integer(4)]));
     }
+}
+
+/// Commands without keys are executed after the commit, when nothing can be refused any more.
+#[test]
+fn limits_of_commands_without_keys_refuse_the_whole_transaction() {
+    let cluster = Cluster::start(&Options::single());
+    let mut client = cluster.nodes[0].client();
+    common::wait_until("pub/sub works", || client.run("PUBLISH c m") == Reply::Integer(0));
+    for (line, count_max) in [("PUBSUB NUMPAT", 16), ("COMMAND COUNT", 64), ("PING", 1024)] {
+        client.run("DEL n");
+        let mut with = |count| {
+            transaction(&mut client, &[vec!["INCR n"], vec![line; count]].concat(), "EXEC").0
+        };
+        assert!(matches!(with(count_max + 1), Reply::Error(_)), "{line}");
+        let replies = list(with(count_max));
+        assert_eq!(replies[0], Reply::Integer(1), "{line}");
+        assert!(!replies.iter().any(|it| matches!(it, Reply::Error(_))), "{line}");
+    }
+
+    // Celery stores and publishes a result in one transaction.
+    let result = "r".repeat(5 << 20);
+    client.run("MULTI");
+    for name in ["SET", "PUBLISH"] {
+        client.call(&[name, "result", &result]).expect("an answer");
+    }
+    assert_eq!(list(client.run("EXEC")), [Reply::OK, Reply::Integer(0)]);
+
+    client.call(&["WATCH", &result]).expect("an answer");
+    let (reply, _) = transaction(&mut client, &["INCR n"], "EXEC");
+    assert!(text(&reply).starts_with("EXECABORT"), "nothing is watched: {reply:?}");
 }
 
 #[test]

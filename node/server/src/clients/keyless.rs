@@ -14,9 +14,6 @@ use crate::access::authorize;
 use crate::admin::{self, NodeView, Outcome};
 use crate::scripts::Action;
 
-/// Bytes of the replies to the commands without keys of one transaction.
-const REPLY_BYTES_MAX: usize = 15 << 20;
-
 /// Executes a command of the node.
 pub(super) fn execute(
     spec: &'static Spec,
@@ -86,18 +83,10 @@ fn execute_parts(
     effects: &mut pubsub::Effects,
     context: &mut Context<'_>,
 ) -> Vec<Reply> {
-    let (mut on_keys, mut replies, mut bytes) = (on_keys.into_iter(), Vec::new(), 0);
+    let (mut on_keys, mut replies) = (on_keys.into_iter(), Vec::new());
     for command in keyless {
         replies.extend(on_keys.by_ref().take(command.position - replies.len()));
-        let reply = if bytes <= REPLY_BYTES_MAX {
-            execute_part(command, connection, effects, context)
-        } else {
-            Reply::Error(format!(
-                "ERR not executed: the transaction answers with more than {REPLY_BYTES_MAX} bytes"
-            ))
-        };
-        bytes += reply.bytes();
-        replies.push(reply);
+        replies.push(execute_part(command, connection, effects, context));
     }
     replies.extend(on_keys);
     replies
@@ -140,6 +129,6 @@ fn execute_part(
     }
     match execute(command.spec, &args, &mut connection.state, context) {
         Outcome::Reply(reply) => reply,
-        _ => Reply::error("ERR this subcommand waits for other cores; send it outside of MULTI"),
+        _ => admin::waits_for_cores(),
     }
 }

@@ -22,7 +22,7 @@ use crate::access::{Caller, Identity};
 use crate::scripts::Pins;
 
 /// Longest name a client may give itself or its library.
-const NAME_BYTES_MAX: usize = 256;
+pub(crate) const NAME_BYTES_MAX: usize = 256;
 
 /// The session state of one client connection.
 #[derive(Clone, Debug)]

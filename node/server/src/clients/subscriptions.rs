@@ -80,16 +80,19 @@ impl Index {
         self.bytes
     }
 
-    /// Checks that a connection may subscribe to all of `names`. The error is the reply.
+    /// Checks that a connection may subscribe to all of `names`, beside subscriptions of
+    /// `planned_bytes`. Returns the bytes of both. The error is the reply.
     pub(super) fn check_room(
         &self,
         own: &Subscriptions,
         space: Space,
         names: &[&[u8]],
-    ) -> Result<(), Reply> {
+        planned_bytes: usize,
+    ) -> Result<usize, Reply> {
         let new = names.iter().filter(|name| !own.of(space).contains(**name));
-        if self.bytes + new.map(|name| name.len() + EACH_BYTES).sum::<usize>() <= self.bytes_max {
-            return Ok(());
+        let bytes = planned_bytes + new.map(|name| name.len() + EACH_BYTES).sum::<usize>();
+        if self.bytes + bytes <= self.bytes_max {
+            return Ok(bytes);
         }
         Err(Reply::Error(format!(
             "OOM the subscriptions of this core would take more than {} bytes, so none was added; \

@@ -1,6 +1,8 @@
 //! `MULTI`, `EXEC`, `DISCARD`, `WATCH`, `UNWATCH` (Redis, "Transactions"): a connection keeps the
 //! commands, and the engine executes them as one.
 
+use std::collections::BTreeSet;
+
 use coracle_acl::UserId;
 use coracle_engine::command::{
     self, COMMAND_BYTES_MAX, Command, CommandId, Once, ReplyShape, Scope, Selection, Spec, Wait,
@@ -9,7 +11,7 @@ use coracle_engine::command::{
 use coracle_engine::{Database, Publication, Reply, Token, WallMillis};
 
 use crate::access::Caller;
-use crate::scripts;
+use crate::{admin, scripts};
 
 /// Memory that an argument or a watched key takes in addition to its own bytes.
 const EACH_BYTES: usize = 48;
@@ -24,6 +26,8 @@ const WATCH_FRAME_BYTES: usize = 44;
 /// Commands without keys in one transaction: all of them are executed in one turn of the core.
 /// Messages do not count, as they are only queued then.
 const KEYLESS_MAX: usize = 1024;
+/// How many of them may be [reports](is_report). This bounds the reply before anything is executed.
+const REPORTS_MAX: usize = 64;
 /// What a `WAIT` in a transaction becomes. As in Redis it waits for no replica, and counts those
 /// that have the writes before the transaction; so it is asked when it is queued.
 const QUEUED_WAIT: Wait = Wait { replicas: 0, timeout_ms: 1000 };
@@ -67,6 +71,8 @@ pub(crate) struct Keyless {
 struct Size {
     arguments: usize,
     bytes: usize,
+    /// Messages reach no log, so they have as much room again.
+    message_bytes: usize,
 }
 
 impl Size {
@@ -80,7 +86,7 @@ impl Size {
                  commands and watched keys; split it"
             )));
         }
-        if FRAME_BYTES + self.bytes > COMMAND_BYTES_MAX {
+        if FRAME_BYTES + self.bytes.max(self.message_bytes) > COMMAND_BYTES_MAX {
             return Err(Reply::Error(format!(
                 "ERR the transaction is larger than {COMMAND_BYTES_MAX} bytes, counting about 40 \
                  more for each command and watched key; split it"
@@ -99,6 +105,7 @@ pub(crate) struct Transaction {
     keyless: Vec<Keyless>,
     /// How many of them count against [`KEYLESS_MAX`].
     keyless_count: usize,
+    report_count: usize,
     /// The database of the next command, once a `SELECT` is queued. That of the connection changes
     /// only if the transaction is executed.
     selection: Option<Selection>,
@@ -106,6 +113,8 @@ pub(crate) struct Transaction {
     /// A command was refused, so `EXEC` will execute none.
     failed: bool,
     watched: Vec<Watched>,
+    /// Keys that `WATCH` has failed to watch. A pipelined `EXEC` must not go ahead without them.
+    unwatched: BTreeSet<Vec<u8>>,
     /// Keys whose versions are being asked for, with the prefix of their database.
     watching: Vec<Vec<u8>>,
     /// The last of `keyless` is a `WAIT` whose reply is being asked for.
@@ -120,6 +129,12 @@ fn bytes_of(args: &[&[u8]]) -> usize {
 
 const fn is_message(spec: &Spec) -> bool {
     matches!(spec.id, CommandId::Publish | CommandId::SPublish)
+}
+
+/// Whether a command without keys may have a reply that is far longer than its arguments.
+const fn is_report(spec: &Spec) -> bool {
+    use CommandId::{Acl, Cluster, Command, KvStatus, Latency, SlowLog};
+    matches!(spec.id, Acl | Cluster | Command | KvStatus | Latency | SlowLog)
 }
 
 fn is_named(name: &[u8], id: CommandId) -> bool {
@@ -177,13 +192,13 @@ impl Transaction {
 
     /// Bytes that the transaction holds.
     pub(crate) const fn bytes(&self) -> usize {
-        self.size.bytes + EACH_BYTES * self.size.arguments
+        self.size.bytes + self.size.message_bytes + EACH_BYTES * self.size.arguments
     }
 
     /// Records that a command was refused before it was queued. Within `MULTI`, this aborts the
     /// `EXEC`.
     pub(crate) const fn refused(&mut self) {
-        self.failed = self.queue.is_some();
+        self.failed |= self.queue.is_some();
     }
 
     /// Queues or executes a command of `caller` for which [`Transaction::takes`] is true.
@@ -196,7 +211,7 @@ impl Transaction {
     ) -> Step {
         if !spec.accepts(args.len()) {
             self.refused();
-            if spec.id == CommandId::Exec && self.failed {
+            if spec.id == CommandId::Exec && self.queue.is_some() {
                 *self = Self::default();
                 let text = "EXECABORT Transaction discarded because of: wrong number of arguments";
                 return Step::Answer(Reply::error(text));
@@ -290,11 +305,7 @@ impl Transaction {
 
     /// Keeps a command without keys for `EXEC`.
     fn push_keyless(&mut self, spec: &'static Spec, args: &[&[u8]]) -> Reply {
-        self.keyless_count += usize::from(!is_message(spec));
-        let fits = (self.keyless_count <= KEYLESS_MAX).then_some(()).ok_or_else(|| {
-            Reply::Error(format!("ERR a transaction may have {KEYLESS_MAX} commands without keys"))
-        });
-        if let Err(refusal) = fits.and_then(|()| self.size.grow(args.len(), bytes_of(args))) {
+        if let Err(refusal) = self.admit_keyless(spec, args) {
             self.failed = true;
             return refusal;
         }
@@ -302,6 +313,28 @@ impl Transaction {
         let args = args.iter().map(|&arg| arg.into()).collect();
         self.keyless.push(Keyless { position, spec, args, reply: None });
         Reply::Status("QUEUED")
+    }
+
+    /// Counts a command without keys. After the commit it would be too late to refuse it.
+    fn admit_keyless(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<(), Reply> {
+        if is_message(spec) {
+            self.size.message_bytes += bytes_of(args);
+            return self.size.grow(args.len(), 0);
+        }
+        self.keyless_count += 1;
+        if self.keyless_count > KEYLESS_MAX {
+            let text = format!("ERR a transaction may have {KEYLESS_MAX} commands without keys");
+            return Err(Reply::Error(text));
+        }
+        self.report_count += usize::from(is_report(spec));
+        if self.report_count > REPORTS_MAX {
+            return Err(Reply::Error(format!(
+                "ERR a transaction may have {REPORTS_MAX} calls of ACL, CLUSTER, COMMAND, \
+                 KV.STATUS, LATENCY and SLOWLOG; split it"
+            )));
+        }
+        admin::check_in_transaction(spec, args)?;
+        self.size.grow(args.len(), bytes_of(args))
     }
 
     /// Takes out the commands without keys if this is the answer to their `EXEC`. `token` is `None`
@@ -359,6 +392,9 @@ impl Transaction {
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
+        if !self.unwatched.is_empty() {
+            return Err(Reply::error("EXECABORT Transaction discarded because WATCH has failed."));
+        }
         self.queue.iter().flatten().map(|queued| queued.decode(user, now)).collect()
     }
 
@@ -402,10 +438,16 @@ impl Transaction {
         match grown.and_then(|()| command::decode_in(selection, spec, args, now)) {
             Ok(command) => {
                 self.watching = command.keys().map(<[u8]>::to_vec).collect();
+                // Cluster clients expect `WATCH` to be redirected, and go on using the connection.
+                if selection != Selection::CLUSTER {
+                    self.unwatched.extend(self.watching.iter().cloned());
+                }
                 Step::Submit(command)
             }
-            // The bytes stay counted, so the next transaction fails as well if this was too much.
-            Err(refusal) => Step::Answer(refusal),
+            Err(refusal) => {
+                self.failed = true;
+                Step::Answer(refusal)
+            }
         }
     }
 
@@ -435,6 +477,7 @@ impl Transaction {
         let Reply::Array(versions) = reply else { return reply };
         for (key, version) in keys.into_iter().zip(versions) {
             let Reply::Integer(version) = version else { continue };
+            self.unwatched.remove(&key);
             self.watched.push(Watched { key, version });
         }
         Reply::OK

@@ -12,6 +12,7 @@ use crate::clients::connection::Connection;
 use crate::clients::context::Context;
 use crate::clients::state::ClientState;
 use crate::clients::subscriptions::Space;
+use crate::clients::transaction::Transaction;
 
 const NOT_UPGRADED: &str = "TRYAGAIN pub/sub works once all nodes have started with this version; \
                             see 'coracle ctl status'";
@@ -140,10 +141,15 @@ fn execute(
     args: &[&[u8]],
     context: &mut Context<'_>,
 ) -> bool {
-    if spec.id != CommandId::Exec
-        && let Err(refusal) = check(spec, args, context.pubsub)
-    {
-        connection.state.transaction.refused();
+    let state = &mut connection.state;
+    let checked = match spec.id {
+        CommandId::Exec => check_transaction(state, context.pubsub)
+            .inspect_err(|_| state.transaction = Transaction::default()),
+        _ => check(spec, args, context.pubsub)
+            .and_then(|()| check_room(spec, args, state, context.pubsub, 0).map(drop)),
+    };
+    if let Err(refusal) = checked {
+        state.transaction.refused();
         connection.answer(refusal);
         return true;
     }
@@ -190,6 +196,31 @@ fn check(spec: &Spec, args: &[&[u8]], pubsub: &PubSub) -> Result<(), Reply> {
     Err(Reply::Error(format!("ERR {what} may have at most {max} bytes")))
 }
 
+/// Checks the limits that the commands of a transaction share. After its commit none is refused.
+fn check_transaction(state: &ClientState, pubsub: &PubSub) -> Result<(), Reply> {
+    let (mut queries, mut bytes) = (0, 0);
+    for (spec, args) in state.transaction.calls() {
+        queries += usize::from(spec.id == CommandId::PubSub);
+        bytes = check_room(spec, &args, state, pubsub, bytes)?;
+    }
+    if queries > QUERIES_MAX {
+        return Err(Reply::Error(format!("ERR a transaction may call PUBSUB {QUERIES_MAX} times")));
+    }
+    Ok(())
+}
+
+/// Checks that the subscriptions of a command fit beside `planned_bytes`. Returns the sum.
+fn check_room(
+    spec: &Spec,
+    args: &[&[u8]],
+    state: &ClientState,
+    pubsub: &PubSub,
+    planned_bytes: usize,
+) -> Result<usize, Reply> {
+    let Some((space, true)) = change_of(spec) else { return Ok(planned_bytes) };
+    pubsub.index.check_room(&state.subscriptions, space, &args[1..], planned_bytes)
+}
+
 /// The space that a command changes, and whether it subscribes.
 const fn change_of(spec: &Spec) -> Option<(Space, bool)> {
     Some(match spec.id {
@@ -220,9 +251,6 @@ fn run(
         return request.map_or_else(Outcome::Reply, Outcome::Broadcast);
     };
     let (own, mut names) = (&mut state.subscriptions, args[1..].to_vec());
-    if subscribes && let Err(refusal) = pubsub.index.check_room(own, space, &names) {
-        return Outcome::Reply(refusal);
-    }
     let all: Vec<_>;
     if names.is_empty() {
         all = own.of(space).iter().cloned().collect();
@@ -249,7 +277,6 @@ fn run(
 pub(in crate::clients) struct Effects {
     /// With their positions in the reply.
     requests: Vec<(usize, Request)>,
-    queries: usize,
     /// A command has one place in the reply, so its further confirmations follow that.
     confirmations: Vec<Reply>,
 }
@@ -268,11 +295,6 @@ pub(in crate::clients) fn execute_part(
             confirmations.swap_remove(0)
         }
         Outcome::Broadcast(request) => {
-            effects.queries += usize::from(spec.id == CommandId::PubSub);
-            if spec.id == CommandId::PubSub && effects.queries > QUERIES_MAX {
-                let text = format!("ERR a transaction may call PUBSUB {QUERIES_MAX} times");
-                return Reply::Error(text);
-            }
             effects.requests.push((position, request));
             Reply::Null
         }
