@@ -77,6 +77,8 @@ pub use api::{
 };
 pub use cluster_map::{ClusterMap, MapError, NodeInfo};
 pub use command::glob::matches_name;
+#[cfg(feature = "tiny-limits")]
+pub use command::tiny_limits::set_tiny_limits;
 pub use command::users::StoredUsers;
 pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
 pub use coracle_control::FeatureLevel;

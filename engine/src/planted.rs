@@ -293,6 +293,13 @@ coracle_raft::planted_bugs! {
     CheckpointLosesRows "checkpoint-loses-rows"
         "A checkpoint has only the first part of a collection that spans pieces (Raft paper §7).";
 
+    // Limits.
+    LimitCaughtByPcall "limit-caught-by-pcall"
+        "A script that meets a limit keeps its other writes (docs/limits.md).";
+    UnboundedExecLogged "unbounded-exec-logged"
+        "A transaction on one bucket is logged although it may meet a limit halfway \
+         (docs/internals/decisions/limits.md).";
+
     // Queues.
     PushOvertakes "push-overtakes"
         "A push does not wait for the earlier writes of its connection in other buckets \

@@ -43,7 +43,7 @@ pub enum Stopped {
     ReplySize,
     /// The reply is nested deeper than [`REPLY_DEPTH_MAX`].
     ReplyDepth,
-    /// The interpreter failed, with this message.
+    /// The script met another limit, or the interpreter failed. The text says which.
     Failed(String),
 }
 
@@ -67,7 +67,7 @@ impl Stopped {
             Self::ReplyDepth => format!(
                 "the reply of the script has more than {REPLY_DEPTH_MAX} tables inside each other"
             ),
-            Self::Failed(text) => format!("the Lua interpreter failed: {text}"),
+            Self::Failed(text) => text.clone(),
         };
         Reply::Error(format!("ERR {why}; nothing was written"))
     }
@@ -145,6 +145,11 @@ impl Budget {
     /// Stops the run for lack of memory.
     pub(crate) fn out_of_memory(&self) -> mlua::Error {
         self.stop(Stopped::Memory(self.limits.memory_bytes))
+    }
+
+    /// Stops the run at a limit that Redis does not have, so that it keeps none of its writes.
+    pub(crate) fn refuse(&self, why: impl Into<String>) -> mlua::Error {
+        self.stop(Stopped::Failed(why.into()))
     }
 
     /// Stops the run; the first reason is kept. Returns the error that unwinds the script.

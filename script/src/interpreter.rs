@@ -47,6 +47,10 @@ pub trait Host {
     fn allows(&self, _args: &[&[u8]]) -> bool {
         true
     }
+    /// Whether the error of the last call stops the script, even under `pcall`.
+    fn is_refused(&self) -> bool {
+        false
+    }
     /// Takes a line of `redis.log`.
     fn log(&mut self, level: LogLevel, line: &str);
     /// The seed of `math.random`, asked for once per run. A host that repeats a run gives the same
@@ -110,7 +114,9 @@ impl Interpreter {
         started: Instant,
         act: impl FnOnce(&mut Machine) -> mlua::Result<T>,
     ) -> Result<T, Stopped> {
-        let failed = |error: &Error| Stopped::Failed(cause(error).to_string());
+        let failed = |error: &Error| {
+            Stopped::Failed(format!("the Lua interpreter failed: {}", cause(error)))
+        };
         let mut machine = match self.machine.take() {
             Some(machine) => machine,
             None => Machine::new(Budget::new(self.limits, Arc::clone(&self.kill)))
@@ -184,10 +190,14 @@ impl Machine {
                 let (args, count, level, only_checks) = call;
                 run.budget.check()?;
                 let Some::<f64>(level) = level else {
-                    let reply = with_command(&args, count, |args| match only_checks {
-                        true => Reply::Integer(host.allows(args).into()),
-                        false => execute(host, args, run.is_resp3.get()),
-                    })?;
+                    let reply =
+                        with_command(&args, count, &run.budget, |args| match only_checks {
+                            true => Reply::Integer(host.allows(args).into()),
+                            false => execute(host, args, run.is_resp3.get()),
+                        })?;
+                    if host.is_refused() {
+                        return Err(run.budget.refuse("a command of the script was refused"));
+                    }
                     let converter = Converter::new(lua, &run.budget, run.is_resp3.get());
                     let value = run.budget.build(lua, reply.bytes(), || converter.value(&reply))?;
                     return Ok((value, matches!(reply, Reply::Error(_))));
@@ -235,6 +245,7 @@ fn execute(host: &mut dyn Host, args: &[&[u8]], is_resp3: bool) -> Reply {
 fn with_command(
     args: &Table,
     count: usize,
+    budget: &Budget,
     then: impl FnOnce(&[&[u8]]) -> Reply,
 ) -> mlua::Result<Reply> {
     let (mut bytes, mut ranges) = (Vec::with_capacity(256), Vec::with_capacity(count));
@@ -245,8 +256,8 @@ fn with_command(
             return Ok(Reply::error(text));
         }
         if bytes.len() > COMMAND_BYTES_MAX {
-            let text = format!("ERR the command is larger than {COMMAND_BYTES_MAX} bytes");
-            return Ok(Reply::Error(text));
+            let text = format!("the command is larger than {COMMAND_BYTES_MAX} bytes");
+            return Err(budget.refuse(text));
         }
         ranges.push(start..bytes.len());
     }

@@ -57,7 +57,7 @@ impl Encoder<'_> {
             Value::String(text) => self.string(&text.as_bytes())?,
             Value::Table(_) if depth == self.settings.encode_depth_max.min(DEPTH_MAX) => {
                 let text = format!("Cannot serialise, excessive nesting ({})", depth + 1);
-                return Err(Error::runtime(text));
+                return Err(too_deep(text, self.settings.encode_depth_max, self.budget));
             }
             Value::Table(table) => match self.array_length(table)? {
                 None => self.object(table, depth + 1)?,
@@ -205,11 +205,12 @@ impl Decoder<'_> {
         self.budget.step()?;
         let depth_max = self.settings.decode_depth_max.min(DEPTH_MAX);
         match self.peek() {
-            Some(b'[' | b'{') if depth == depth_max => Err(Error::runtime(format!(
-                "Found too many nested data structures ({}) at character {}",
-                depth + 1,
-                self.at + 1
-            ))),
+            Some(b'[' | b'{') if depth == depth_max => {
+                let (depth, at) = (depth + 1, self.at + 1);
+                let text =
+                    format!("Found too many nested data structures ({depth}) at character {at}");
+                Err(too_deep(text, self.settings.decode_depth_max, self.budget))
+            }
             Some(b'[') => self.array(depth + 1).map(Value::Table),
             Some(b'{') => self.object(depth + 1).map(Value::Table),
             Some(b'"') => self.string().map(Value::String),
@@ -351,4 +352,9 @@ fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
     });
     let letter = char::decode_utf16(units).next()?.ok()?;
     Some((letter, 6 * letter.len_utf16()))
+}
+
+/// The error for too deep a value. Redis goes on up to the depth that the script has set.
+fn too_deep(text: String, wanted_depth: usize, budget: &Budget) -> Error {
+    if wanted_depth > DEPTH_MAX { budget.refuse(text) } else { Error::runtime(text) }
 }

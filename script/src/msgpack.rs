@@ -180,8 +180,8 @@ impl Unpacker<'_> {
 
     fn table(&self, depth: usize) -> Result<Table> {
         if depth > UNPACK_DEPTH_MAX {
-            return Err(Error::runtime(format!(
-                "The input has more than {UNPACK_DEPTH_MAX} arrays or maps inside each other."
+            return Err(self.budget.refuse(format!(
+                "The input has more than {UNPACK_DEPTH_MAX} arrays or maps inside each other"
             )));
         }
         self.lua.create_table()

@@ -56,7 +56,7 @@ impl<'a> Matcher<'a> {
     /// Matches `pattern` at offset `at`, and returns the end of the match.
     fn rest(&mut self, mut at: usize, mut pattern: &[u8], depth: usize) -> Result<Option<usize>> {
         if depth > DEPTH_MAX {
-            return Err(Error::runtime("pattern too complex"));
+            return Err(self.budget.refuse("pattern too complex"));
         }
         loop {
             self.spend(1)?;

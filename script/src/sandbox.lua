@@ -56,7 +56,7 @@ end
 local function check_index(name, index)
   index = tonumber(index)
   if index and not (index > -2^24 and index < 2^24) then
-    error("bad argument to '" .. name .. "' (index out of range)", 3)
+    native.refuse("bad argument to '" .. name .. "' (index out of range)")
   end
 end
 local insert = table.insert
@@ -237,7 +237,10 @@ local on_first_use = {
   __index = function(globals, name)
     local value = functions[name] or libraries[name] and setmetatable({}, libraries[name])
     if not value then
-      error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+      local why = "Script attempted to access nonexistent global variable '" .. tostring(name)
+      -- Redis has these two, so the script must not keep what it has written so far.
+      if name == 'load' or name == 'loadstring' then native.refuse(why .. "'") end
+      error(why .. "'", 2)
     end
     globals[name] = value
     return value

@@ -2,6 +2,7 @@
 //! the same, and 0.1 + 0.2 is 0.3.
 
 use crate::command::Command;
+use crate::command::double::parse_double;
 use crate::command::error::CommandError;
 use crate::command::flags::ROUNDS;
 use crate::command::table::Op;
@@ -11,6 +12,9 @@ const SCALE: u32 = 17;
 const ONE: i128 = 10i128.pow(SCALE);
 /// Digits before the point that fit beside them.
 const EXPONENT_MAX: i64 = 20;
+
+/// Length from which Redis reads no text as a number.
+pub(crate) const DECIMAL_BYTES_MAX: usize = 5 << 10;
 
 /// The first number that has more, in its last digits.
 const LIMIT: i128 = 10i128.pow(38);
@@ -104,11 +108,24 @@ pub(super) fn check_increment(text: &[u8]) -> Result<(), CommandError> {
     let size = str::from_utf8(text).ok().and_then(|text| text.parse().ok()).map_or(0.0, f64::abs);
     Err(match size {
         f64::INFINITY if !text.iter().any(u8::is_ascii_digit) => CommandError::NotFinite,
-        1e21.. => CommandError::other(
+        1e21.. => CommandError::limit(
             "increment is out of range: at most 21 digits before the point are supported",
         ),
-        _ => CommandError::NotAFloat,
+        _ => CommandError::NotAFloat.limit_if(is_number_in_redis(text)),
     })
+}
+
+/// The error for a sum that [`Decimal::add`] refuses. Sessions have saved its text.
+pub(crate) fn sum_out_of_range() -> CommandError {
+    CommandError::Limit(CommandError::NotFinite.to_string())
+}
+
+/// Whether Redis can add to this text. It also reads larger and hexadecimal numbers.
+pub(crate) fn is_number_in_redis(text: &[u8]) -> bool {
+    let is_decimal = || str::from_utf8(text).is_ok_and(|text| text.parse::<f64>().is_ok());
+    text.len() < DECIMAL_BYTES_MAX
+        && text.iter().any(u8::is_ascii_digit)
+        && (is_decimal() || parse_double(text).is_some())
 }
 
 impl Command {

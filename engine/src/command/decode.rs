@@ -8,6 +8,7 @@ use crate::command::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::command::row::Mark;
 use crate::command::selection::Selection;
 use crate::command::tag::{SessionTag, TAG_BYTES};
+use crate::command::tiny_limits::effective;
 use crate::command::{Command, CommandId, Once, Scope, Spec, lookup, parse};
 use crate::{Database, Reply, SlotId, WallMillis};
 
@@ -46,6 +47,16 @@ pub fn decode_in(
         return once_in(selection, &Once::parse(args)?, at);
     }
     encode(selection, spec, args, at, None).map_err(Reply::from)
+}
+
+/// [`decode_in`] for a command on keys or on the keyspace that a script calls with the right arity.
+pub(crate) fn decode_call(
+    selection: Selection,
+    spec: &Spec,
+    args: &[&[u8]],
+    at: WallMillis,
+) -> Result<Command, CommandError> {
+    encode(selection, spec, args, at, None)
 }
 
 /// [`decode`] for a write of a session.
@@ -101,7 +112,9 @@ fn encode(
     let header = Header { flags: row.flags, tag, ..Header::new(op, slot, at) };
     let command = parse::parse(Arguments::new(spec, selection, args), header)?;
     // Only the parser knows where such a command has its keys.
-    if row.marks.has(Mark::MovableKeys) && command.keys().any(|key| key.len() > KEY_BYTES_MAX) {
+    if row.marks.has(Mark::MovableKeys)
+        && command.keys().any(|key| key.len() > effective(KEY_BYTES_MAX))
+    {
         return Err(CommandError::KeyTooLong);
     }
     if has_own_databases(spec) { Ok(command) } else { selection.place(command, &args[1..]) }
@@ -147,19 +160,23 @@ fn first_key<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
 
 fn check_sizes(spec: &Spec, args: &[&[u8]], tag_bytes: usize) -> Result<(), CommandError> {
     let total = HEADER_BYTES + tag_bytes + args[1..].iter().map(|arg| 4 + arg.len()).sum::<usize>();
-    if total <= KEY_BYTES_MAX {
+    if total <= effective(KEY_BYTES_MAX) {
         return Ok(());
     }
     let mut keys = spec.key_positions(args.len()).peekable();
     // The parser checks the strings inside a payload.
     let has_dump = spec.row().signature.has_dump;
     for (i, arg) in args.iter().enumerate().skip(1) {
-        if keys.next_if_eq(&i).is_some() && arg.len() > KEY_BYTES_MAX {
+        if keys.next_if_eq(&i).is_some() && arg.len() > effective(KEY_BYTES_MAX) {
             return Err(CommandError::KeyTooLong);
         }
-        if arg.len() > VALUE_BYTES_MAX && !has_dump {
+        if arg.len() > effective(VALUE_BYTES_MAX) && !has_dump {
             return Err(CommandError::ValueTooLong);
         }
     }
-    if total > COMMAND_BYTES_MAX { Err(CommandError::CommandTooLong(total)) } else { Ok(()) }
+    if total > effective(COMMAND_BYTES_MAX) {
+        Err(CommandError::CommandTooLong(total))
+    } else {
+        Ok(())
+    }
 }

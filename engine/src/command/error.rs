@@ -21,6 +21,7 @@ pub(crate) enum CommandError {
     OffsetOutOfRange,
     KeyTooLong,
     ValueTooLong,
+    ValueTooLongForRedis,
     /// With the bytes of the encoded command.
     CommandTooLong(usize),
     NoSuchKey,
@@ -32,6 +33,8 @@ pub(crate) enum CommandError {
     Coded(Cow<'static, str>),
     /// An error that only one command has, with its text after `ERR`.
     Other(Cow<'static, str>),
+    /// A limit that only one command has, or a feature that Coracle lacks: its whole text.
+    Limit(String),
     /// A `HELP` subcommand. It names no key, so its parser ends with these lines as the reply.
     Help(&'static [&'static str]),
 }
@@ -40,6 +43,25 @@ impl CommandError {
     /// Makes a [`CommandError::Other`].
     pub(crate) fn other(text: impl Into<Cow<'static, str>>) -> Self {
         Self::Other(text.into())
+    }
+
+    /// Makes a [`CommandError::Limit`] of the text after `ERR`.
+    pub(crate) fn limit(text: impl fmt::Display) -> Self {
+        Self::Limit(format!("ERR {text}"))
+    }
+
+    /// The same text, as a limit if `is_limit`.
+    pub(crate) fn limit_if(self, is_limit: bool) -> Self {
+        if is_limit { Self::Limit(self.to_string()) } else { self }
+    }
+
+    /// Whether Redis would have executed the command. No application expects such an error, so it
+    /// refuses the whole transaction or script.
+    pub(crate) const fn is_limit(&self) -> bool {
+        matches!(
+            self,
+            Self::KeyTooLong | Self::ValueTooLong | Self::CommandTooLong(_) | Self::Limit(_)
+        )
     }
 
     /// The command `name` has no such subcommand.
@@ -71,7 +93,7 @@ impl fmt::Display for CommandError {
             Self::Overflow => f.write_str("ERR increment or decrement would overflow"),
             Self::OffsetOutOfRange => f.write_str("ERR offset is out of range"),
             Self::KeyTooLong => write!(f, "ERR key is longer than {KEY_BYTES_MAX} bytes"),
-            Self::ValueTooLong => {
+            Self::ValueTooLong | Self::ValueTooLongForRedis => {
                 f.write_str("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
             }
             Self::CommandTooLong(bytes) => {
@@ -84,6 +106,7 @@ impl fmt::Display for CommandError {
                 f.write_str("WRONGTYPE Operation against a key holding the wrong kind of value")
             }
             Self::Coded(text) => f.write_str(text),
+            Self::Limit(text) => f.write_str(text),
             Self::Other(text) => write!(f, "ERR {text}"),
             Self::Help(lines) => f.write_str(&lines.join(" ")),
         }

@@ -219,6 +219,9 @@ pub(crate) mod stream {
     pub(crate) const LAST_IDS: u8 = 4;
     /// `Op::XReadGroup`: new entries do not become pending.
     pub(crate) const NO_ACK: u8 = 2;
+    /// `Op::XRead`, `Op::XReadGroup`: in place of meeting a limit, return the first entries. From
+    /// feature level 6 on.
+    pub(crate) const PAGED: u8 = 8;
     /// `Op::XPending`: reply with counts.
     pub(crate) const SUMMARY: u8 = 1;
     /// `Op::XAutoClaim`: reply with ids, and count no delivery.

@@ -9,3 +9,5 @@ pub const VALUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub const COMMAND_BYTES_MAX: usize = VALUE_BYTES_MAX + 1024 * 1024;
 /// Bytes of a HyperLogLog in the dense encoding.
 pub(crate) const HYPERLOGLOG_BYTES: usize = 12_304;
+/// Longest value of Redis with its default settings.
+pub(super) const REDIS_VALUE_BYTES_MAX: usize = 512 * 1024 * 1024;

@@ -4,6 +4,7 @@
 //! Not here: what a command does to keys, which is in `execute`.
 
 mod arguments;
+pub(crate) mod backlog;
 pub(crate) mod backup;
 pub(crate) mod blocking;
 mod controller;
@@ -38,6 +39,7 @@ mod spec;
 pub(crate) mod stream_id;
 pub(crate) mod table;
 mod tag;
+pub(crate) mod tiny_limits;
 mod transaction;
 pub(crate) mod transaction_id;
 pub(crate) mod two_phase;
@@ -53,6 +55,7 @@ pub use controller::{
     parse_users, read_client_count, read_configuration, read_load_progress, read_users,
     store_last_backup, store_load_progress, store_users,
 };
+pub(crate) use decode::decode_call;
 pub use decode::{decode, decode_in, decode_once, decode_spec, unknown_command, wrong_arity};
 pub use double::format_double;
 pub use glob::matches as matches_pattern;
@@ -71,6 +74,7 @@ pub(crate) use tag::client_id;
 pub use tag::{CLIENT_CHECK_BITS, SessionLimits, SessionTag, is_client_id};
 pub use transaction::{Watched, transaction, transaction_once};
 pub(crate) use transaction::{batch, mixed_run};
+pub(crate) use unsupported::is_for_scripts_of_redis;
 pub use unsupported::is_of_redis;
 pub use wait::Wait;
 

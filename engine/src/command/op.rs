@@ -81,6 +81,9 @@ impl CommandView<'_> {
 
     /// The feature level from which all nodes know it and its parts.
     pub(crate) fn level(&self) -> FeatureLevel {
+        if self.is_paged() {
+            return FeatureLevel::V6;
+        }
         if self.op == Op::Backup || self.dumps_any_type() {
             return FeatureLevel::V5;
         }

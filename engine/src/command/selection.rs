@@ -75,7 +75,7 @@ impl Selection {
 pub(super) fn stored_key(database: Database, name: &[u8]) -> Result<Cow<'_, [u8]>, CommandError> {
     if database == Database::FIRST && is_reserved(name) {
         let text = "the key begins with bytes that are reserved for databases 1 to 15";
-        return Err(CommandError::other(text));
+        return Err(CommandError::limit(text));
     }
     Ok(database.key(name))
 }

@@ -29,6 +29,9 @@ pub(crate) const AGAIN: u8 = 2;
 /// Flag of [`Op::Prepare`], with [`AGAIN`]: it may have buckets that the earlier one had not. From
 /// feature level 4 on.
 pub(crate) const EXTENDS: u8 = 4;
+/// Flag of [`Op::Apply`] and [`Op::Prepare`]: a full node takes it although it adds memory.
+/// Applying ignores it. From feature level 6 on.
+pub(crate) const ALLOWS_OOM: u8 = 8;
 /// Flag of [`Op::Decide`] and [`Op::Finish`]; without it they abort.
 pub(crate) const COMMIT: u8 = 1;
 /// Flag of [`Op::Forget`]: the coordinator may not know the decisions yet.
@@ -39,6 +42,11 @@ impl<'a> CommandView<'a> {
     pub(crate) fn txn_id(&self) -> Option<TransactionId> {
         let has_one = self.op.is_two_phase() || self.op == Op::Fetch;
         has_one.then(|| TransactionId::decode(self.arg(0))).flatten()
+    }
+
+    /// Whether it has the flag [`ALLOWS_OOM`].
+    pub(crate) const fn allows_oom(&self) -> bool {
+        matches!(self.op, Op::Apply | Op::Prepare) && self.flags & ALLOWS_OOM != 0
     }
 
     /// For [`Op::Decide`] in a session: the tag, the fingerprint, and the encoded reply to save.
@@ -134,9 +142,9 @@ pub(crate) fn lock(key: &[u8]) -> Command {
 }
 
 /// Its answer is a [`Vote`].
-pub(crate) fn apply(holder: Option<TransactionId>, parts: &[Command]) -> Command {
+pub(crate) fn apply(holder: Option<TransactionId>, flags: u8, parts: &[Command]) -> Command {
     let bytes = parts.iter().map(|part| part.payload().bytes());
-    with_txn_id(timed(Op::Apply, 0, parts[0].slot()), holder, bytes)
+    with_txn_id(timed(Op::Apply, flags, parts[0].slot()), holder, bytes)
 }
 
 /// Its answer is a [`Vote`].

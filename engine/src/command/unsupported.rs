@@ -15,3 +15,9 @@ pub fn is_of_redis(name: &[u8]) -> bool {
     let mut names = NAMES.iter().flat_map(|names| names.split(' '));
     names.any(|known| known.as_bytes().eq_ignore_ascii_case(name))
 }
+
+/// Whether it is one of those, and Redis lets scripts call it.
+pub(crate) fn is_for_scripts_of_redis(name: &[u8]) -> bool {
+    let mut names = "pfdebug pfselftest migrate restore-asking swapdb lastsave lolwut".split(' ');
+    names.any(|known| known.as_bytes().eq_ignore_ascii_case(name))
+}

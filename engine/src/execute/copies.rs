@@ -7,6 +7,7 @@ use coracle_raft::LogIndex;
 
 use crate::command::encoding::{Header, Op};
 use crate::command::flags::{TIMED, set, splice};
+use crate::command::tiny_limits::effective;
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::execute::carried_expiry::{CarriedExpiries, ShardTime};
 use crate::execute::fetch::{Found, Probed};
@@ -201,7 +202,8 @@ impl Copies {
     pub(super) fn changes(&self) -> Result<Vec<Command>, Reply> {
         // Before anything is copied: a renamed collection may have any size.
         let sizes = self.keys.values().filter_map(Copied::whole).map(Collection::packed_bytes);
-        if sizes.clone().any(|bytes| bytes > COMMAND_BYTES_MAX) || sizes.sum::<usize>() > BYTES_MAX
+        if sizes.clone().any(|bytes| bytes > effective(COMMAND_BYTES_MAX))
+            || sizes.sum::<usize>() > effective(BYTES_MAX)
         {
             return Err(Reply::Error(format!(
                 "ERR not executed: a collection that is renamed, copied or stored as a result may \

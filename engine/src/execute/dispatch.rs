@@ -36,6 +36,7 @@ pub(super) fn read(
     }
     match result {
         Ok(reply) | Err(Stop::Reply(reply)) => Ok(reply),
+        Err(Stop::Limit(reply)) => Ok(budget.note_limit(reply)),
         Err(Stop::Blocked(blocked)) => Err(blocked),
     }
 }
@@ -69,6 +70,7 @@ pub(super) fn write(
 ) -> Reply {
     match call_write(&mut Keys::for_write(items, values, command, budget), &command.view) {
         Ok(reply) | Err(Stop::Reply(reply)) => reply,
+        Err(Stop::Limit(reply)) => budget.note_limit(reply),
         Err(Stop::Blocked(blocked)) => unreachable!("a write is blocked: {blocked:?}"),
     }
 }

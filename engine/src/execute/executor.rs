@@ -42,7 +42,7 @@ impl Executor {
         let source = (view.op == Op::Ttl).then(|| copies.expiry_source(view.key())).flatten();
         let (items, clock) = (Items::Copies(copies), self.clock);
         if let Err(refusal) = dispatch::count_strings(&items, clock, view, budget) {
-            return refusal.into();
+            return budget.note_limit(refusal.into());
         }
         budget.begin_reply(0);
         let fetched = Fetched::new();

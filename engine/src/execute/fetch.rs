@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
+use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{HAS_REPLICA, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
 use crate::execute::carried_expiry::ShardTime;
 use crate::execute::partial_reply::PartialReply;
@@ -92,6 +93,7 @@ pub(crate) struct Probed {
     pub(super) edits: Vec<u8>,
     pub(super) exists: bool,
     pub(super) has_grown: bool,
+    pub(super) has_met_limit: bool,
 }
 
 /// The fetched state of one shard.
@@ -158,7 +160,7 @@ pub(super) fn fetch(
             let kind = Reply::Integer(collection.kind() as i64);
             collections.push(Reply::Array(vec![Reply::count(number), kind, rows]));
         }
-        if bytes > REPLY_BYTES_MAX {
+        if bytes > effective(REPLY_BYTES_MAX) {
             return Ok(too_long_to_fetch());
         }
     }
@@ -178,7 +180,7 @@ fn encoded_rows(collection: &Collection, flags: u8) -> Reply {
         _ if flags & MAY_PROBE != 0 => small_bytes,
         _ => REPLY_BYTES_MAX,
     };
-    if collection.packed_bytes() > bytes_max {
+    if collection.packed_bytes() > effective(bytes_max) {
         return Reply::Null;
     }
     let mut rows = Vec::with_capacity(collection.packed_bytes());

@@ -114,7 +114,7 @@ pub(super) fn dump(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult {
             return Ok(restore::dump(collection, keys.budget())?);
         }
         let name = collection.kind().name();
-        Err(CommandError::other(format!("DUMP of a {name} is not supported; only strings are")))?;
+        Err(CommandError::limit(format!("DUMP of a {name} is not supported; only strings are")))?;
     }
     match keys.string(key)? {
         None => Ok(Reply::Null),
@@ -129,7 +129,7 @@ pub(super) fn describe(keys: &Keys<'_>, key: &[u8], flags: u8) -> CommandResult 
     match flags {
         describe::ENCODING => Ok(Reply::Bulk(encoding(entry).into())),
         describe::REFCOUNT => Ok(Reply::Integer(1)),
-        describe::IDLETIME => Err(CommandError::other(
+        describe::IDLETIME => Err(CommandError::limit(
             "'object|idletime' is not supported by Coracle, which does not track accesses",
         ))?,
         describe::FREQ => Err(CommandError::other(

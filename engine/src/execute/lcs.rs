@@ -4,6 +4,7 @@
 use crate::Reply;
 use crate::command::error::CommandError;
 use crate::command::flags::lcs::{IDX, LEN, WITH_MATCH_LEN};
+use crate::command::tiny_limits::effective;
 use crate::execute::keys::Keys;
 use crate::execute::stop::{CommandResult, Stop};
 
@@ -32,8 +33,8 @@ pub(super) fn lcs(
     };
     let (first, second) = (string(first)?, string(second)?);
     let (first, second) = (keys.bytes(first)?, keys.bytes(second)?);
-    if first.len() * second.len() > PAIRS_MAX {
-        Err(CommandError::other(format!(
+    if first.len() * second.len() > effective(PAIRS_MAX) {
+        Err(CommandError::limit(format!(
             "values of {} and {} bytes are too long for LCS: the product of their lengths may be \
              at most {PAIRS_MAX}",
             first.len(),

@@ -5,6 +5,7 @@
 //! entry, a read, a transaction, or on a coordinator's copies of keys.
 
 mod bitmap;
+pub(crate) mod bounds;
 mod carried_expiry;
 pub(crate) mod collections;
 mod copies;

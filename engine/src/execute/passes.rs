@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
+use crate::command::tiny_limits::effective;
 use crate::execute::copies::Copies;
 use crate::execute::fetch::Need;
 use crate::execute::lookups::KeyLookups;
@@ -16,6 +17,7 @@ use crate::execute::script_calls::Running;
 use crate::execute::work_budget::WorkBudget;
 use crate::execute::workspace::{Known, ScriptRunner, Workspace};
 use crate::execute::{REPLY_BYTES_MAX, version};
+use crate::planted::{Bug, planted};
 use crate::store::stable_hash;
 use crate::{Publication, Reply};
 
@@ -61,6 +63,10 @@ pub(super) struct Pass {
     /// Bytes of all messages, and of the calls without an answer.
     pub(super) bytes: usize,
     pub(super) is_cancelled: bool,
+    /// The first limit that the running command has met. It writes nothing, and ends the pass.
+    pub(super) refusal: Option<Reply>,
+    /// See [`Evaluation::needs_memory`].
+    pub(super) needs_memory: bool,
     /// A watched key has changed.
     is_watch_broken: bool,
 }
@@ -98,6 +104,9 @@ pub(crate) struct Evaluation {
     pub(crate) is_certain: bool,
     /// The last command was cancelled. Its reply is final, and nothing else counts.
     pub(crate) is_cancelled: bool,
+    /// Redis would refuse one of the commands at `maxmemory`. Otherwise a full node takes their
+    /// changes, even those that add memory.
+    pub(crate) needs_memory: bool,
     pub(crate) lookups: KeyLookups,
 }
 
@@ -112,6 +121,7 @@ impl Evaluation {
             is_guess: false,
             is_certain: true,
             is_cancelled: false,
+            needs_memory: false,
             lookups: KeyLookups::default(),
         }
     }
@@ -152,7 +162,8 @@ impl Workspace {
             true if !is_guess => Ok(Vec::new()),
             _ => self.copies.changes(),
         };
-        let Pass { mut questions, remote, is_cancelled, is_watch_broken, .. } = self.pass;
+        let Pass { mut questions, remote, is_cancelled, is_watch_broken, needs_memory, .. } =
+            self.pass;
         questions.extend(remote.into_iter().filter_map(|(key, calls)| {
             Some((calls.unanswered_from?, Question::Probe(key, calls.commands)))
         }));
@@ -169,6 +180,7 @@ impl Workspace {
             is_guess,
             is_certain,
             is_cancelled,
+            needs_memory,
             lookups,
         };
         (evaluation, self.known)
@@ -225,19 +237,30 @@ impl Workspace {
         }
         let (mut replies, mut bytes) = (Vec::new(), 0);
         for step in view.steps().filter(|step| step.op != Op::Unchanged) {
-            let reply = match step.op {
+            let result = match step.op {
                 Op::Script => {
                     self.script.begin(&step);
-                    run(step.script(), self)?
+                    run(step.script(), self)
                 }
-                _ => self.execute(&step),
+                _ => {
+                    self.pass.needs_memory |= step.adds_memory();
+                    Ok(self.execute(&step))
+                }
             };
             self.check_size()?;
+            let is_caught = planted(Bug::LimitCaughtByPcall) && step.op == Op::Script;
+            let reply = match self.pass.refusal.take().filter(|_| !is_caught) {
+                Some(Reply::Error(text)) if matches!(view.op, Op::Exec | Op::Script) => {
+                    Err(Reply::Error(format!("{text}; nothing was written")))
+                }
+                Some(refusal) => Err(refusal),
+                None => result,
+            }?;
             if view.op != Op::Exec {
                 return Ok(reply);
             }
             bytes += reply.bytes();
-            if bytes > REPLY_BYTES_MAX {
+            if bytes > effective(REPLY_BYTES_MAX) {
                 return Err(Reply::Error(format!(
                     "ERR the transaction would answer with more than {REPLY_BYTES_MAX} bytes, and \
                      was not executed; ask for fewer values at once"

@@ -11,6 +11,7 @@ use crate::Reply;
 use crate::command::Command;
 use crate::command::encoding::CommandView;
 use crate::command::properties::Role;
+use crate::command::tiny_limits::effective;
 use crate::execute::copies::Copies;
 use crate::execute::executor::Executor;
 use crate::execute::fetch::{Found, Probed};
@@ -24,8 +25,10 @@ use crate::store::{Bucket, decode_reply, encode_reply};
 const EXISTS: u8 = 1;
 /// Its collection is larger than the fetched one.
 const GROWN: u8 = 2;
+/// The command has met a limit. Leaders below feature level 6 do not tell that.
+const LIMIT: u8 = 4;
 /// Work after which a probe begins no further command, in elements that are looked at.
-const WORK_MAX: u64 = 4_000_000;
+const WORK_MAX: usize = 4_000_000;
 
 /// Whether a leader can execute a command on the collection of this key.
 pub(super) fn accepts(view: &CommandView<'_>, key: &[u8]) -> bool {
@@ -50,17 +53,19 @@ pub(super) fn answer(bucket: &Bucket, values: &mut Values<'_>, probe: &CommandVi
         let Some(view) = CommandView::parse(command).filter(|view| accepts(view, key)) else {
             return Reply::error("ERR malformed command");
         };
-        if values.work > WORK_MAX {
+        if values.work > effective(WORK_MAX) as u64 {
             return too_much();
         }
         let budget = WorkBudget::new(probe.number(2).cast_unsigned() ^ seed);
         let reply = encode_reply(&executor.execute(&mut copies, &view, &budget));
         values.work += budget.work();
         let (exists, (edits, has_grown)) = (copies.get(key).is_some(), copies.take_edits(key));
-        let flags = (u8::from(exists) * EXISTS) | (u8::from(has_grown) * GROWN);
+        let flags = (u8::from(exists) * EXISTS)
+            | (u8::from(has_grown) * GROWN)
+            | (u8::from(budget.has_met_limit()) * LIMIT);
         let answer = [Reply::Bulk(reply), Reply::Bulk([&[flags], &edits[..]].concat())];
         bytes += answer.iter().map(Reply::bytes).sum::<usize>();
-        if bytes > REPLY_BYTES_MAX {
+        if bytes > effective(REPLY_BYTES_MAX) {
             return too_much();
         }
         answers.extend(answer);
@@ -99,7 +104,8 @@ impl Probed {
             let (reply, (flags, edits)) =
                 (decode_reply(bytes(reply))?, bytes(change).split_first()?);
             let (exists, has_grown) = (flags & EXISTS != 0, flags & GROWN != 0);
-            Some(Self { command, reply, edits: edits.to_vec(), exists, has_grown })
+            let has_met_limit = flags & LIMIT != 0;
+            Some(Self { command, reply, edits: edits.to_vec(), exists, has_grown, has_met_limit })
         };
         let all: Option<_> = commands.into_iter().zip(answers.as_chunks().0).map(probed).collect();
         all.map(Some).ok_or_else(|| Reply::error("ERR a node of another version answers"))

@@ -15,7 +15,7 @@ use crate::execute::passes::Question;
 use crate::execute::probe;
 use crate::execute::workspace::Workspace;
 use crate::store::Kind;
-use crate::{Reply, SlotId};
+use crate::{FeatureLevel, Reply, SlotId};
 
 impl Workspace {
     /// Whether a key has a collection without its rows.
@@ -51,7 +51,15 @@ impl Workspace {
             Some(probed) => {
                 calls.commands.push(probed.command.clone());
                 self.copies.replay(key, probed);
-                probed.reply.clone()
+                let reply = probed.reply.clone();
+                if probed.has_met_limit {
+                    return self.budget.note_limit(reply);
+                }
+                if matches!(reply, Reply::Error(_)) && self.setting.level < FeatureLevel::V6 {
+                    // It may be a limit, which the next pass finds out with all rows.
+                    self.ask(Question::Key(key.into(), Need::Whole));
+                }
+                reply
             }
             None => {
                 let payload = Payload::new(view.bytes(), crc32c::crc32c(view.bytes()));

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::command::encoding::{CommandView, Op};
+use crate::command::error::{CommandError, excerpt};
 use crate::command::{
-    Command, CommandId, Scope, Selection, Spec, decode_in, glob, lookup, wrong_arity,
+    Command, CommandId, KEY_BYTES_MAX, Scope, Selection, Spec, VALUE_BYTES_MAX, decode_call, glob,
+    is_for_scripts_of_redis, lookup, wrong_arity,
 };
 use crate::execute::passes::{Listing, Question};
 use crate::execute::workspace::Workspace;
@@ -17,10 +19,14 @@ const PATTERN_FUEL: u32 = 100_000_000;
 /// Bytes accounted for a message, beside its content.
 const PUBLICATION_BYTES: usize = 64;
 
+const NOT_ALLOWED: &str = "This Redis command is not allowed from script";
+
 /// The script that runs, and what its command knows.
 #[derive(Debug)]
 pub(super) struct Running {
     is_read_only: bool,
+    /// Whether it runs on a full node. Without a shebang line its first write decides, as in Redis.
+    allows_oom: Option<bool>,
     /// On whose behalf it runs.
     caller: u64,
     /// Its database. Its `SELECT` ends with it.
@@ -37,13 +43,20 @@ impl Default for Running {
 
 impl Running {
     pub(super) const fn new(seed: u64, listings: Vec<Arc<Listing>>) -> Self {
-        Self { is_read_only: false, caller: 0, selection: Selection::CLUSTER, seed, listings }
+        Self {
+            is_read_only: false,
+            allows_oom: None,
+            caller: 0,
+            selection: Selection::CLUSTER,
+            seed,
+            listings,
+        }
     }
 
     /// A script of the command begins.
     pub(super) fn begin(&mut self, step: &CommandView<'_>) {
         (self.is_read_only, self.caller) = (!step.may_write(), step.at.0);
-        self.selection = step.script_selection();
+        (self.selection, self.allows_oom) = (step.script_selection(), None);
         self.seed = stable_hash(b"next script", self.seed);
     }
 }
@@ -66,27 +79,49 @@ impl Workspace {
         self.pass.is_cancelled = true;
     }
 
+    /// Tells whether the shebang line of the running script has `allow-oom`, if it has such a line.
+    pub const fn declare_allow_oom(&mut self, is_allowed: bool) {
+        self.script.allows_oom = Some(is_allowed);
+    }
+
+    /// Whether a call has met a limit that Redis does not have. Then the script writes nothing,
+    /// and its client gets that error whatever the script returns, so it should be stopped.
+    pub const fn is_refused(&self) -> bool {
+        self.pass.refusal.is_some()
+    }
+
     /// Executes a command of a script. `args[0]` is its name.
     pub fn call(&mut self, args: &[&[u8]]) -> Reply {
-        let Some(spec) = args.first().and_then(|name| lookup(name)) else {
+        if let Some(refusal) = self.pass.refusal.clone().or_else(|| self.check_size().err()) {
+            return self.refuse(refusal);
+        }
+        let name = args.first().copied().unwrap_or_default();
+        let Some(spec) = lookup(name) else {
+            if is_for_scripts_of_redis(name) {
+                return self.refuse(unsupported(name).into());
+            }
             return Reply::error("ERR Unknown Redis command called from script");
         };
         if !spec.accepts(args.len()) {
             return Reply::error("ERR Wrong number of args calling Redis command from script");
         }
-        let reply = self.check_size().and_then(|()| match spec.scope {
-            Scope::Data if !spec.has_flag("noscript") => self.call_on_keys(spec, args),
+        let result = match spec.scope {
+            _ if spec.has_flag("noscript") || spec.id == CommandId::KvOnce => {
+                Err(CommandError::other(NOT_ALLOWED))
+            }
+            Scope::Data => self.call_on_keys(spec, args),
             _ => self.call_without_keys(spec, args),
-        });
-        reply.unwrap_or_else(|refusal| refusal)
+        };
+        match result {
+            Ok(reply) => reply,
+            Err(error) if error.is_limit() => self.refuse(error.into()),
+            Err(error) => error.into(),
+        }
     }
 
-    fn call_on_keys(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<Reply, Reply> {
+    fn call_on_keys(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<Reply, CommandError> {
         let mut command =
-            decode_in(self.script.selection, spec, args, WallMillis(self.setting.wall))?;
-        if command.has_tag() {
-            return Err(not_allowed());
-        }
+            decode_call(self.script.selection, spec, args, WallMillis(self.setting.wall))?;
         // Only the result is logged, so this needs no feature level.
         command.round_decimals();
         if self.setting.level >= FeatureLevel::V5 {
@@ -102,16 +137,23 @@ impl Workspace {
                 )?;
             }
         }
-        self.check_write(view.may_write())?;
+        if view.may_write() {
+            self.check_write()?;
+            let allows_oom = *self.script.allows_oom.get_or_insert_with(|| !view.adds_memory());
+            self.pass.needs_memory |= !allows_oom;
+        }
         Ok(self.execute(&view))
     }
 
-    fn call_without_keys(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<Reply, Reply> {
+    fn call_without_keys(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<Reply, CommandError> {
         Ok(match (spec.id, args) {
-            (CommandId::Select, [_, index]) => {
-                self.script.selection = self.script.selection.select(index)?;
-                Reply::OK
-            }
+            (CommandId::Select, [_, index]) => match self.script.selection.select(index) {
+                Ok(selection) => {
+                    self.script.selection = selection;
+                    Reply::OK
+                }
+                Err(error) => error,
+            },
             (CommandId::Ping, [_]) => Reply::Status("PONG"),
             (CommandId::Ping | CommandId::Echo, [_, text]) => Reply::Bulk(text.to_vec()),
             (CommandId::Ping, _) => wrong_arity(spec),
@@ -124,11 +166,16 @@ impl Workspace {
             (CommandId::Wait, _) => Reply::Integer(0),
             (CommandId::Keys | CommandId::Scan | CommandId::DbSize | CommandId::RandomKey, _) => {
                 self.check_level(FeatureLevel::V4, "scripts can list keys")?;
-                self.list(decode_in(self.script.selection, spec, args, WallMillis(0))?)?
+                self.list(decode_call(self.script.selection, spec, args, WallMillis(0))?)?
             }
             (CommandId::Publish | CommandId::SPublish, [_, channel, message]) => {
                 self.check_level(FeatureLevel::V4, "this command works")?;
-                self.check_write(true)?;
+                self.check_write()?;
+                if channel.len() > KEY_BYTES_MAX || message.len() > VALUE_BYTES_MAX {
+                    return Err(CommandError::limit(format_args!(
+                        "a channel may have {KEY_BYTES_MAX} bytes, and a message {VALUE_BYTES_MAX}"
+                    )));
+                }
                 self.pass.bytes += PUBLICATION_BYTES + channel.len() + message.len();
                 let (channel, message) = ((*channel).into(), (*message).into());
                 let is_sharded = spec.id == CommandId::SPublish;
@@ -136,12 +183,12 @@ impl Workspace {
                 // It is sent after the commit, so nobody has received it.
                 Reply::Integer(0)
             }
-            _ => not_allowed(),
+            _ => return Err(unsupported(args[0])),
         })
     }
 
     /// A read of the whole keyspace. It is made between two attempts, and is not atomic with them.
-    fn list(&mut self, command: Command) -> Result<Reply, Reply> {
+    fn list(&mut self, command: Command) -> Result<Reply, CommandError> {
         let listing = self.script.listings.iter().find(|listing| listing.command == command);
         let view = command.view();
         let Some(reply) = listing.map(|listing| listing.reply.clone()) else {
@@ -161,7 +208,11 @@ impl Workspace {
     }
 
     /// Corrects the reply of `KEYS` by what the pass has written so far.
-    fn with_own_changes(&self, view: &CommandView<'_>, listed: Vec<Reply>) -> Result<Reply, Reply> {
+    fn with_own_changes(
+        &self,
+        view: &CommandView<'_>,
+        listed: Vec<Reply>,
+    ) -> Result<Reply, CommandError> {
         let name = |reply| match reply {
             Reply::Bulk(name) => Some(name),
             Reply::Value(name) => Some(name.bytes().to_vec()),
@@ -172,7 +223,7 @@ impl Workspace {
         for (key, exists) in self.copies.written() {
             let (database, name) = Database::split(key);
             let too_complex =
-                || Reply::error("ERR the pattern takes too long to match; simplify it");
+                || CommandError::limit("the pattern takes too long to match; simplify it");
             if database != view.database() {
                 continue;
             } else if !exists {
@@ -185,24 +236,28 @@ impl Workspace {
     }
 
     /// `what` is a subject with its verb.
-    fn check_level(&self, needed: FeatureLevel, what: &str) -> Result<(), Reply> {
+    fn check_level(&self, needed: FeatureLevel, what: &str) -> Result<(), CommandError> {
         match needed <= self.setting.level.max(FeatureLevel::V2) {
             true => Ok(()),
-            false => Err(Reply::Error(format!(
+            false => Err(CommandError::Limit(format!(
                 "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl \
                  status'"
             ))),
         }
     }
 
-    fn check_write(&self, writes: bool) -> Result<(), Reply> {
-        match writes && self.script.is_read_only {
-            true => Err(Reply::error("ERR Write commands are not allowed from read-only scripts.")),
+    fn check_write(&self) -> Result<(), CommandError> {
+        match self.script.is_read_only {
+            true => {
+                Err(CommandError::other("Write commands are not allowed from read-only scripts."))
+            }
             false => Ok(()),
         }
     }
 }
 
-fn not_allowed() -> Reply {
-    Reply::error("ERR This Redis command is not allowed from script")
+/// The error for a command that only the scripts of Redis can call.
+fn unsupported(name: &[u8]) -> CommandError {
+    let name = excerpt(name);
+    CommandError::limit(format_args!("{NOT_ALLOWED}: Coracle does not support '{name}' there"))
 }

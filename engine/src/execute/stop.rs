@@ -13,6 +13,8 @@ pub(super) type CommandResult = Result<Reply, Stop>;
 pub(super) enum Stop {
     /// The command has failed, with this reply.
     Reply(Reply),
+    /// The same, for a [limit](CommandError::is_limit).
+    Limit(Reply),
     /// Only a read is ever blocked.
     Blocked(ReadBlocked),
 }
@@ -30,7 +32,7 @@ pub(crate) enum ReadBlocked {
 
 impl From<CommandError> for Stop {
     fn from(error: CommandError) -> Self {
-        Self::Reply(error.into())
+        if error.is_limit() { Self::Limit(error.into()) } else { Self::Reply(error.into()) }
     }
 }
 

@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use crate::Reply;
-use crate::command::decimal::Decimal;
+use crate::command::decimal::{Decimal, sum_out_of_range};
 use crate::command::error::CommandError;
 use crate::command::flags::{ROUNDS, TIMED, getex, set};
+use crate::command::tiny_limits::effective;
 use crate::command::{VALUE_BYTES_MAX, parse_integer};
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::keys::Keys;
@@ -23,8 +24,8 @@ pub(super) fn mget(keys: &Keys<'_>, list: KeyList<'_>) -> CommandResult {
     for key in list {
         let value = keys.entry(key)?.and_then(Entry::string);
         bytes += value.map_or(0, StringValue::len);
-        if bytes > REPLY_BYTES_MAX {
-            Err(CommandError::other(format!(
+        if bytes > effective(REPLY_BYTES_MAX) {
+            Err(CommandError::limit(format!(
                 "the values of these keys are too long for one reply, which holds \
                  {REPLY_BYTES_MAX} bytes of them; ask for fewer keys at once"
             )))?;
@@ -146,7 +147,7 @@ fn overwrite(
     part: &[u8],
 ) -> CommandResult {
     let end = start.saturating_add(part.len());
-    if end > VALUE_BYTES_MAX {
+    if end > effective(VALUE_BYTES_MAX) {
         Err(CommandError::ValueTooLong)?;
     }
     keys.edit_string(key, len.max(end), |value| value[start..end].copy_from_slice(part));
@@ -167,9 +168,9 @@ pub(super) fn incr_by_float(
     flags: u8,
 ) -> CommandResult {
     let parse = if flags & ROUNDS == 0 { Decimal::parse } else { Decimal::parse_rounded };
-    let old = keys.string(key)?.map_or(Some(Decimal::ZERO), |old| old.short().and_then(parse));
-    let (old, increment) = old.zip(parse(increment)).ok_or(CommandError::NotAFloat)?;
-    let text = old.add(increment).ok_or(CommandError::NotFinite)?.to_text().into_bytes();
+    let old = keys.string(key)?.map_or(Ok(Decimal::ZERO), |old| old.decimal(parse))?;
+    let increment = parse(increment).ok_or(CommandError::NotAFloat)?;
+    let text = old.add(increment).ok_or_else(sum_out_of_range)?.to_text().into_bytes();
     keys.put_string(key, text.clone());
     Ok(Reply::Bulk(text))
 }

@@ -2,7 +2,9 @@
 //! if a watched key has changed (Redis, "Transactions").
 //!
 //! What must be read from the disk is read before the first of them changes anything. Nothing is
-//! undone: one that fails leaves the others as they are, as in Redis.
+//! undone: one that fails leaves the others as they are, as in Redis. So a core sends only
+//! transactions that meet no limit, see [`super::bounds`]. Earlier releases sent any, and their
+//! entries are applied as they were then.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +13,7 @@ use coracle_raft::Payload;
 use crate::Reply;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Old;
+use crate::command::tiny_limits::effective;
 use crate::command::{Access, VALUE_BYTES_MAX};
 use crate::execute::keys::Items;
 use crate::execute::log_command::LogCommand;
@@ -51,7 +54,7 @@ pub(super) fn execute(
     let (reads, writes) = (WorkBudget::new(!command.seed()), WorkBudget::new(command.seed()));
     let (mut results, mut bytes, mut taken_bytes) = (Vec::new(), 0, 0);
     for part in command.view.parts().filter(|part| part.op != Op::Unchanged) {
-        let needs_reply = command.needs_reply && bytes <= REPLY_BYTES_MAX;
+        let needs_reply = command.needs_reply && bytes <= effective(REPLY_BYTES_MAX);
         let (reply, kind) = match part.op.access() {
             Access::Write => {
                 writes.begin_reply(taken_bytes);
@@ -87,7 +90,7 @@ fn fit(results: Vec<PartResult>, taken_bytes: usize, kinds: &mut ErrorKinds) -> 
     let reply = |(position, PartResult { mut reply, mut kind, has_taken })| {
         if !has_taken {
             bytes += reply.bytes();
-            if bytes > REPLY_BYTES_MAX {
+            if bytes > effective(REPLY_BYTES_MAX) {
                 (reply, kind) = (too_long(), Some(ErrorKind::ReplyTooLong));
             }
         }
@@ -171,7 +174,7 @@ fn gather(
                 Err(wanted) => missing.push(wanted),
             }
         }
-        if bytes > OLD_BYTES_MAX {
+        if bytes > effective(OLD_BYTES_MAX) {
             return Ok(None);
         }
     }

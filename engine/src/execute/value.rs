@@ -2,6 +2,7 @@
 
 use std::ops::{Deref, Range};
 
+use crate::command::decimal::{Decimal, is_number_in_redis};
 use crate::command::error::CommandError;
 use crate::command::parse_integer;
 use crate::store::{Collection, Item, SMALL_VALUE_BYTES, Totals, ValueRef};
@@ -59,6 +60,18 @@ impl<'a> StringValue<'a> {
             ValueRef::Memory(bytes) if bytes.len() <= SMALL_VALUE_BYTES => Some(bytes),
             _ => None,
         }
+    }
+
+    /// The text of the error is the same on every replica. Whether it is a limit matters only to a
+    /// coordinator, which has all values in memory.
+    pub(super) fn decimal(
+        self,
+        parse: fn(&[u8]) -> Option<Decimal>,
+    ) -> Result<Decimal, CommandError> {
+        self.short().and_then(parse).ok_or_else(|| {
+            let is_limit = matches!(self.0.value(), ValueRef::Memory(it) if is_number_in_redis(it));
+            CommandError::NotAFloat.limit_if(is_limit)
+        })
     }
 
     pub(super) fn integer(self) -> Result<i64, CommandError> {

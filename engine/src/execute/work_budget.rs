@@ -8,6 +8,7 @@ use std::cell::Cell;
 
 use crate::Reply;
 use crate::command::error::CommandError;
+use crate::command::tiny_limits::effective;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::planted::{Bug, planted};
 use crate::store::mix;
@@ -33,6 +34,7 @@ pub(super) struct WorkBudget {
     /// Bytes of the elements in the reply.
     reply_bytes: Cell<usize>,
     dice: Cell<u64>,
+    has_met_limit: Cell<bool>,
 }
 
 impl WorkBudget {
@@ -45,6 +47,7 @@ impl WorkBudget {
             searched: Cell::new(0),
             reply_bytes: Cell::new(0),
             dice: Cell::new(seed),
+            has_met_limit: Cell::new(false),
         }
     }
 
@@ -52,6 +55,25 @@ impl WorkBudget {
     #[inline]
     pub(super) const fn work(&self) -> u64 {
         (self.searched.get() + CHANGE_WEIGHT * self.changed.get()) as u64
+    }
+
+    /// Records that a command fails with a [limit](CommandError::is_limit), and returns its reply.
+    #[cold]
+    pub(super) fn note_limit(&self, reply: Reply) -> Reply {
+        self.has_met_limit.set(true);
+        reply
+    }
+
+    /// Whether a command has failed with a limit.
+    pub(super) const fn has_met_limit(&self) -> bool {
+        self.has_met_limit.get()
+    }
+
+    /// Runs `work`, which counts only if it succeeds.
+    pub(super) fn attempt<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        let counters = [&self.string_bytes, &self.changed, &self.searched, &self.reply_bytes];
+        let before = counters.map(Cell::get);
+        work().inspect_err(|_| counters.iter().zip(before).for_each(|(it, old)| it.set(old)))
     }
 
     /// Begins the reply of another command, of whose room `used_bytes` are taken.
@@ -62,7 +84,7 @@ impl WorkBudget {
     /// Counts bytes of strings that a command is about to go through.
     pub(super) fn scan_strings(&self, bytes: usize) -> Result<(), CommandError> {
         self.string_bytes.update(|before| before + bytes);
-        if self.string_bytes.get() <= STRING_BYTES_MAX {
+        if self.string_bytes.get() <= effective(STRING_BYTES_MAX) {
             return Ok(());
         }
         Err(exceeded(format_args!("go through {STRING_BYTES_MAX} bytes of values")))
@@ -79,7 +101,7 @@ impl WorkBudget {
     /// Refuses at once what would change at least so many elements. It counts nothing.
     #[inline]
     pub(super) fn check_change(&self, count: usize) -> Result<(), CommandError> {
-        if self.changed.get().saturating_add(count) > CHANGED_MAX {
+        if self.changed.get().saturating_add(count) > effective(CHANGED_MAX) {
             return Err(exceeded(format_args!("change {CHANGED_MAX} elements")));
         }
         Ok(())
@@ -101,7 +123,7 @@ impl WorkBudget {
     #[inline]
     pub(super) fn search_many(&self, count: usize, bytes: usize) -> Result<(), CommandError> {
         self.searched.update(|before| before + count + bytes / ELEMENT_BYTES);
-        if self.searched.get() <= SEARCHED_MAX {
+        if self.searched.get() <= effective(SEARCHED_MAX) {
             return Ok(());
         }
         Err(exceeded(format_args!(
@@ -112,7 +134,7 @@ impl WorkBudget {
     /// Refuses at once a reply that cannot hold so many elements. It counts nothing.
     pub(super) fn check_elements(&self, count: usize) -> Result<(), CommandError> {
         let bytes = count.saturating_mul(Reply::Null.bytes());
-        if bytes.saturating_add(self.reply_bytes.get()) > REPLY_BYTES_MAX {
+        if bytes.saturating_add(self.reply_bytes.get()) > effective(REPLY_BYTES_MAX) {
             return Err(reply_too_long());
         }
         Ok(())
@@ -124,7 +146,8 @@ impl WorkBudget {
         let bytes = element.bytes();
         self.reply_bytes.update(|before| before + bytes);
         self.search_bytes(bytes)?;
-        let fits = self.reply_bytes.get() <= REPLY_BYTES_MAX || planted(Bug::PopOutgrowsReply);
+        let fits =
+            self.reply_bytes.get() <= effective(REPLY_BYTES_MAX) || planted(Bug::PopOutgrowsReply);
         if fits { Ok(element) } else { Err(reply_too_long()) }
     }
 
@@ -145,12 +168,12 @@ impl WorkBudget {
 #[cold]
 fn exceeded(limit: std::fmt::Arguments<'_>) -> CommandError {
     let text = format!("not executed: one command, transaction or script may {limit}; split it");
-    CommandError::other(text)
+    CommandError::limit(text)
 }
 
 #[cold]
 fn reply_too_long() -> CommandError {
-    CommandError::other(format!(
+    CommandError::limit(format!(
         "not executed: the reply would be longer than {REPLY_BYTES_MAX} bytes, counting 16 more \
          for each element; ask for fewer elements at once, or scan"
     ))

@@ -8,6 +8,7 @@ use std::fmt;
 
 use crate::command::Script;
 use crate::command::encoding::CommandView;
+use crate::command::tiny_limits::effective;
 use crate::execute::copies::{BYTES_MAX, Copies};
 use crate::execute::executor::Executor;
 use crate::execute::fetch::{Found, Need};
@@ -93,11 +94,18 @@ impl Workspace {
             }
             is_remote |= need >= Need::Rows && self.is_remote(key);
         }
-        match () {
+        let reply = match () {
             () if is_short => self.assume_empty(view),
             () if is_remote => self.execute_remotely(view),
             () => self.executor.execute(&mut self.copies, view, &self.budget),
-        }
+        };
+        if self.budget.has_met_limit() { self.refuse(reply) } else { reply }
+    }
+
+    /// Refuses the whole transaction or script, one of whose commands has met a limit.
+    #[cold]
+    pub(super) fn refuse(&mut self, error: Reply) -> Reply {
+        self.pass.refusal.get_or_insert(error).clone()
     }
 
     /// Makes the copy of a key. One that was not fetched is asked for, and taken to be missing.
@@ -127,10 +135,10 @@ impl Workspace {
     }
 
     pub(super) fn check_size(&self) -> Result<(), Reply> {
-        if self.copies.key_count().max(self.pass.questions.len()) > KEYS_MAX {
+        if self.copies.key_count().max(self.pass.questions.len()) > effective(KEYS_MAX) {
             return Err(too_many_keys());
         }
-        if self.copies.bytes() + self.pass.bytes <= BYTES_MAX {
+        if self.copies.bytes() + self.pass.bytes <= effective(BYTES_MAX) {
             return Ok(());
         }
         Err(Reply::Error(format!(

@@ -90,7 +90,7 @@ fn a_refused_batch_is_tried_command_by_command() {
     let mut cluster = cluster_of(1, 1);
     call(&mut cluster, 1, &format!("RPUSH {A} 1 2 3"));
     cluster.core_mut(addr(1, 0)).set_memory_budget(1);
-    let bodies = [format!("LPOP {A}"), format!("LPOP {A};SET {B} $"), format!("LPOP {A}")];
+    let bodies = [format!("LPOP {A}"), format!("SET {B} 1;LPOP {A}"), format!("LPOP {A}")];
     let commands = bodies.map(|body| eval(&cluster, &body, &[A], false)).into();
     let tokens = cluster.submit_all(addr(1, 0), Via::Plain, ReadMode::Leader, None, commands);
     let replies: Vec<_> = tokens.into_iter().map(|it| show(&cluster.wait(it))).collect();

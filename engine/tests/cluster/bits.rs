@@ -123,8 +123,9 @@ fn work_on_whole_values_is_limited() {
     parts.push(decode(&cluster, "EXISTS k d{k}"));
     let transaction = command::transaction(&[], &parts, cluster.wall());
     let replies = show(&run(&mut cluster, 2, vec![transaction])[0]);
-    assert!(replies.starts_with(&format!("[{}-ERR not executed", ":0 ".repeat(512))), "{replies}");
-    assert!(replies.ends_with("split it :1]"), "{replies}");
+    assert!(replies.starts_with("-ERR not executed: one command"), "{replies}");
+    let shorter = command::transaction(&[], &parts[1..], cluster.wall());
+    assert_eq!(show(&run(&mut cluster, 2, vec![shorter])[0]), format!("[{}:1]", ":0 ".repeat(512)));
 }
 
 /// A new cluster serves `SET` a moment before it has its configuration.

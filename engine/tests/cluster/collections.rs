@@ -106,10 +106,8 @@ pub(super) fn a_pop_takes_no_more_than_its_reply_holds() {
     assert!(is_refusal(&reply));
     let twice = multi(&cluster, &[], &["LPOP list 10", "LPOP list 10"].map(str::to_owned));
     let token = submit(&mut cluster, 1, twice);
-    let Reply::Array(replies) = cluster.wait(token) else { panic!("it is not executed") };
-    assert!(matches!(&replies[0], Reply::Array(popped) if popped.len() == 10));
-    assert!(is_refusal(&replies[1]));
-    assert_eq!(call(&mut cluster, 1, "LLEN list"), ":10");
+    assert!(is_refusal(&cluster.wait(token)));
+    assert_eq!(call(&mut cluster, 1, "LLEN list"), ":20");
 }
 
 /// Views, as checkpoints have them, keep the rows of a hash that is changed, or deleted.

@@ -234,7 +234,8 @@ fn scripts_write_all_or_nothing() {
         (format!("{both};STOP"), false, "-ERR stopped"),
         (both.clone(), true, "[-ERR Write commands are not allowed from read-only scripts."),
         (format!("GET {C}"), false, "[_]"),
-        ("FLUSHALL".to_owned(), false, "[-ERR This Redis command is not allowed from script]"),
+        ("FLUSHALL".to_owned(), false, "-ERR This Redis command is not allowed from script: "),
+        ("MULTI".to_owned(), false, "[-ERR This Redis command is not allowed from script]"),
         (format!("MGET {A} {B}"), true, "[[_ _]]"),
         (both, false, "[:1 +OK]"),
     ] {

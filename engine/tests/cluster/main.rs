@@ -6,6 +6,8 @@
 // All of this is test code, also what is in no function marked as a test.
 #![allow(clippy::unwrap_used)]
 
+mod all_or_nothing;
+mod backlogs;
 mod backups;
 mod batches;
 mod bits;

@@ -49,7 +49,8 @@ pub(super) fn scripts_use_keys_that_they_do_not_declare() {
 fn undeclared_keys_wait_for_their_feature_level() {
     let mut cluster = cluster_at(FeatureLevel::V3, 3, 1);
     let reply = script(&mut cluster, 1, &format!("INCR {A};INCR {B}"), &[A]);
-    assert!(reply.starts_with("[:1 -TRYAGAIN scripts can use keys that they do not"), "{reply}");
+    assert!(reply.starts_with("-TRYAGAIN scripts can use keys that they do not"), "{reply}");
+    assert_eq!(call(&mut cluster, 1, &format!("EXISTS {A}")), ":0");
 }
 
 #[test]

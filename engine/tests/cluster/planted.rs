@@ -41,6 +41,15 @@ fn check<B: Copy + Into<&'static str>>(cases: &[(B, fn(), &str)]) {
     assert_eq!(missed.collect::<Vec<_>>(), [] as [String; 0]);
 }
 
+#[test]
+fn limits_find_planted_bugs() {
+    use crate::all_or_nothing::*;
+    check(&[
+        (Bug::LimitCaughtByPcall, a_limit_undoes_a_script, "half of it"),
+        (Bug::UnboundedExecLogged, a_limit_undoes_a_transaction, "half of it"),
+    ]);
+}
+
 /// One for each step of the proofs in `docs/internals/reads.md`.
 #[test]
 fn follower_reads_find_planted_bugs() {

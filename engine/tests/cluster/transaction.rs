@@ -174,7 +174,7 @@ fn a_value_that_is_given_up_holds_nothing_up() {
     cluster.call(at, &format!("SET {{t}}bad bad{}", long(1)));
     cluster.run(200);
     cluster.damage_values(at, b"bad0");
-    let reply = exec(&mut cluster, at, &[], &["APPEND {t}bad x"]);
+    let reply = exec(&mut cluster, at, &[], &["SETRANGE {t}bad 0 x"]);
     assert!(reply.starts_with("-UNCERTAIN"), "{reply}");
     let write = |cluster: &mut Cluster| {
         for n in 0..1000 {

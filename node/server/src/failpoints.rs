@@ -58,3 +58,8 @@ pub(crate) fn sending(message: &PeerMessage) {
         _ => {}
     }
 }
+
+/// Whether a test wants all size limits to be so small that little data reaches them.
+pub(crate) fn has_tiny_limits() -> bool {
+    std::env::var_os("TINY_LIMITS").is_some()
+}

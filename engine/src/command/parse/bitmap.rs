@@ -10,6 +10,7 @@ use crate::command::flags::{combine, search};
 use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::parse::Parsed;
 use crate::command::table::Op;
+use crate::command::tiny_limits::effective;
 
 /// `GETBIT key offset`.
 pub(super) fn get_bit(mut args: Arguments<'_>, header: Header) -> Parsed {
@@ -113,7 +114,7 @@ pub(super) fn combine(mut args: Arguments<'_>, header: Header) -> Parsed {
 }
 
 fn encode_fields(key: &[u8], fields: &[Field], header: Header) -> Parsed {
-    if !fields.iter().all(|field| field.fits(VALUE_BYTES_MAX)) {
+    if !fields.iter().all(|field| field.fits(effective(VALUE_BYTES_MAX))) {
         return Err(CommandError::ValueTooLong);
     }
     let mut encoded = Vec::with_capacity(fields.len() * Field::BYTES);

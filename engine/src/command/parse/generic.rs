@@ -119,7 +119,7 @@ pub(super) fn memory(mut args: Arguments<'_>, header: Header) -> Parsed {
     let unsupported = ["doctor", "stats", "malloc-stats", "purge"].map(|name| (name, name));
     if let Some(name) = args.choice(&unsupported) {
         let text = format!("'memory|{name}' is not supported by Coracle; use INFO memory");
-        return Err(CommandError::other(text));
+        return Err(CommandError::limit(text));
     }
     check_subcommand(&args)?;
     if !args.keyword("usage") {

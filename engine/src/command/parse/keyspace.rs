@@ -102,6 +102,6 @@ pub(super) fn scan_options<'a>(
 
 fn pattern<'a>(args: &mut Arguments<'a>) -> Result<&'a [u8], CommandError> {
     let too_long =
-        || CommandError::other(format!("pattern is longer than {PATTERN_BYTES_MAX} bytes"));
+        || CommandError::limit(format!("pattern is longer than {PATTERN_BYTES_MAX} bytes"));
     Some(args.bytes()?).filter(|pattern| pattern.len() <= PATTERN_BYTES_MAX).ok_or_else(too_long)
 }

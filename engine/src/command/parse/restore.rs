@@ -73,11 +73,11 @@ fn decode(payload: &[u8]) -> Result<Value, CommandError> {
         Error::Checksum | Error::Version(_) => {
             CommandError::other("DUMP payload version or checksum are wrong")
         }
-        Error::TooLarge => CommandError::other(format!(
+        Error::TooLarge => CommandError::limit(format!(
             "the value exceeds maximum allowed size: a payload may hold {COMMAND_BYTES_MAX} bytes, \
              counting 4 more for each string; use 'coracle import'"
         )),
-        Error::Unsupported(_) => CommandError::other(format!("Bad data format: {error}")),
+        Error::Unsupported(_) => CommandError::limit(format!("Bad data format: {error}")),
         _ => CommandError::BadPayload,
     })
 }

@@ -41,7 +41,7 @@ pub(super) fn sort(mut args: Arguments<'_>, mut header: Header) -> Parsed {
 /// Takes a pattern that names no other keys: those would not be known before the command runs.
 fn constant<'a>(args: &mut Arguments<'a>, option: &str) -> Result<&'a [u8], CommandError> {
     Some(args.bytes()?).filter(|pattern| !pattern.contains(&b'*')).ok_or_else(|| {
-        CommandError::other(format!(
+        CommandError::limit(format!(
             "{option} option of SORT denied in Cluster mode: patterns with '*' are not supported \
              by Coracle"
         ))

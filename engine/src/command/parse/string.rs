@@ -5,10 +5,12 @@ use crate::command::decimal;
 use crate::command::encoding::Header;
 use crate::command::error::CommandError;
 use crate::command::flags::{getex, lcs, set};
+use crate::command::limits::REDIS_VALUE_BYTES_MAX;
 use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::parse::Parsed;
 use crate::command::parse::expiry::Unit;
 use crate::command::table::Op;
+use crate::command::tiny_limits::effective;
 
 /// `SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
 pub(super) fn set(mut args: Arguments<'_>, mut header: Header) -> Parsed {
@@ -80,7 +82,10 @@ pub(super) fn get_ex(mut args: Arguments<'_>, header: Header) -> Parsed {
 pub(super) fn set_range(mut args: Arguments<'_>, header: Header) -> Parsed {
     let (key, offset, value) = (args.bytes()?, args.integer()?, args.bytes()?);
     let start = usize::try_from(offset).map_err(|_| CommandError::OffsetOutOfRange)?;
-    if !value.is_empty() && start.saturating_add(value.len()) > VALUE_BYTES_MAX {
+    let end = if value.is_empty() { 0 } else { start.saturating_add(value.len()) };
+    if end > REDIS_VALUE_BYTES_MAX {
+        return Err(CommandError::ValueTooLongForRedis);
+    } else if end > effective(VALUE_BYTES_MAX) {
         return Err(CommandError::ValueTooLong);
     }
     Ok(header.encode(&[key, &offset.to_le_bytes(), value]))

@@ -418,6 +418,9 @@ impl Attempt {
             for command in &mut self.batch {
                 (command.is_alone, command.is_begun) = (true, false);
             }
+        } else if let Some(shorter) = self.batch[0].task.command.with_shorter_page() {
+            (self.batch[0].task.command, self.batch[0].is_begun) = (shorter, false);
+            self.made_progress(work);
         } else if !self.has_tag() {
             return self.fail(&refusal, work);
         } else if self.batch[0].ending.replace(refusal).is_some() {

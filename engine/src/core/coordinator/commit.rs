@@ -4,7 +4,8 @@ use std::mem;
 
 use coracle_raft::GroupId;
 
-use crate::command::two_phase::{self, AGAIN, EXTENDS, Verdict, Vote};
+use crate::command::tiny_limits::effective;
+use crate::command::two_phase::{self, AGAIN, ALLOWS_OOM, EXTENDS, Verdict, Vote};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
@@ -37,17 +38,21 @@ impl Attempt {
             participants.insert(map.group_of_slot(slot), slot);
         }
         self.participants = participants.values().copied().collect();
+        let needs_memory = self.evaluation.as_ref().expect("a pass counts").needs_memory;
+        let flags = u8::from(!needs_memory && level >= FeatureLevel::V6) * ALLOWS_OOM;
         let is_there = |shard: &ShardKeys| shards.contains_key(&shard.group);
         if shards.len() == 1 && self.locks.iter().all(is_there) && !self.has_tag() {
             self.stage = Stage::Applying;
-            let apply = two_phase::apply(self.holder(), shards.values().next().expect("one"));
+            let apply =
+                two_phase::apply(self.holder(), flags, shards.values().next().expect("one"));
             let was_locked = self.holder().is_some();
             return self.ask(Ask::Vote { slot: first, was_locked }, apply, work);
         }
         self.stage = Stage::Preparing;
         let again = if level >= FeatureLevel::V4 { AGAIN | EXTENDS } else { AGAIN };
         for (group, parts) in shards.iter() {
-            self.prepare(if self.involved.contains_key(group) { again } else { 0 }, parts, work);
+            let again = if self.involved.contains_key(group) { again } else { 0 };
+            self.prepare(flags | again, parts, work);
         }
     }
 
@@ -85,14 +90,14 @@ impl Attempt {
             (found.value, found.collection, found.probed) = Default::default();
         }
         let bytes = |parts: &Vec<Command>| parts.iter().map(|part| 4 + part.payload().len()).sum();
-        if shards.values().map(bytes).any(|bytes: usize| bytes > COMMAND_BYTES_MAX) {
+        if shards.values().map(bytes).any(|bytes: usize| bytes > effective(COMMAND_BYTES_MAX)) {
             return Err(Reply::Error(format!(
                 "ERR the transaction would write more than {COMMAND_BYTES_MAX} bytes to one shard, \
                  counting whole values, each key twice and up to 80 more for it, and was not \
                  executed; use fewer keys at once"
             )));
         }
-        if first.has_tag() && pass.results[0].reply.bytes() > COMMAND_BYTES_MAX {
+        if first.has_tag() && pass.results[0].reply.bytes() > effective(COMMAND_BYTES_MAX) {
             return Err(Reply::Error(format!(
                 "ERR the transaction would answer with more than the {COMMAND_BYTES_MAX} bytes \
                  that a session saves, and was not executed; ask for fewer values at once"

@@ -5,6 +5,7 @@ use std::mem;
 
 use coracle_raft::GroupId;
 
+use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{self, HAS_REPLICA, LOCAL, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
@@ -109,7 +110,7 @@ impl Attempt {
             }
         }
         let (reading, limit) = (&mut self.reading, work.ctx.config.inflight_bytes_max);
-        if reading.bytes + state.bytes > REPLY_BYTES_MAX {
+        if reading.bytes + state.bytes > effective(REPLY_BYTES_MAX) {
             return Err(Failure::Refused(too_long_to_fetch().into()));
         } else if state.bytes > 0 && work.shared.fetched_bytes > limit {
             return Err(Failure::Refused(overloaded("bytes of transactions and scripts", limit)));
@@ -140,7 +141,7 @@ impl Attempt {
         let bytes = |all: &[Probed]| all.iter().map(Probed::bytes).sum::<usize>();
         self.reading.bytes = self.reading.bytes + bytes(&probed) - bytes(&found.probed);
         found.probed = probed;
-        match self.reading.bytes <= 2 * REPLY_BYTES_MAX {
+        match self.reading.bytes <= 2 * effective(REPLY_BYTES_MAX) {
             true => Ok(()),
             false => Err(Failure::Refused(probe::too_much().into())),
         }
@@ -243,7 +244,7 @@ impl Attempt {
             self.batch[*position].groups.insert(map.group_of_slot(SlotId::of_key(key)));
             plan.add(key, *need);
         }
-        if self.reading.known.len() + plan.len() > KEYS_MAX {
+        if self.reading.known.len() + plan.len() > effective(KEYS_MAX) {
             return Err(too_many_keys());
         }
         for (position, question) in others {
@@ -252,7 +253,7 @@ impl Attempt {
                 // The fetch may bring another version.
                 Question::Probe(key, commands) if !plan.has(&key) => {
                     let bytes = commands.iter().map(|it| 4 + it.payload().len()).sum::<usize>();
-                    if bytes > COMMAND_BYTES_MAX {
+                    if bytes > effective(COMMAND_BYTES_MAX) {
                         return Err(probe::too_much());
                     }
                     probes.push((key, commands));
@@ -299,7 +300,9 @@ impl Attempt {
         let no_error = |reply| if let Reply::Error(_) = reply { Err(reply) } else { Ok(reply) };
         let reply = outcome.parse(no_error).map_err(Failure::Refused)?;
         let listings = self.batch[position].listings.iter();
-        if listings.map(|it| it.reply.bytes()).sum::<usize>() + reply.bytes() > REPLY_BYTES_MAX {
+        if listings.map(|it| it.reply.bytes()).sum::<usize>() + reply.bytes()
+            > effective(REPLY_BYTES_MAX)
+        {
             return Err(Failure::Refused(too_long_to_fetch().into()));
         }
         work.queues.add_listing(&mut self.batch[position], Listing { command, reply });

@@ -19,6 +19,7 @@ use crate::core::requests::claims::{Claim, Turn};
 use crate::core::requests::forwarded_batch::Sent;
 use crate::core::requests::lanes::{Lane, Order, Retry, Waiting};
 use crate::core::requests::{admission, mixed_run};
+use crate::execute::bounds;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome};
@@ -51,6 +52,9 @@ impl Core {
         }
         if self.ctx.config.map.level() >= FeatureLevel::V5 {
             request.command.dump_any_type();
+        }
+        if self.ctx.config.map.level() >= FeatureLevel::V6 {
+            request.command.allow_paging();
         }
         if request.command.slot() == SlotId::CONTROLLER {
             // It has no slot that a client could be redirected to.
@@ -346,15 +350,25 @@ impl Core {
         }
     }
 
-    /// `None` for a command that concerns several buckets, or all, that blocks, or that has a
-    /// script, which may use any.
+    /// `None` for a command that concerns several buckets, or all, that blocks, that has a
+    /// script, which may use any, or that may have to be undone.
     fn bucket_of(&self, request: &Request) -> Option<BucketId> {
         let command = &request.command;
         let is_in_one = !command.is_keyspace_wide()
             && !command.blocks()
             && !command.has_script()
-            && !self.ctx.spans_buckets(command);
+            && !self.ctx.spans_buckets(command)
+            && !self.may_meet_limit(command);
         is_in_one.then(|| self.ctx.config.map.bucket_of(command.slot()))
+    }
+
+    /// Whether a transaction needs a coordinator to be refused as a whole. There are none below
+    /// feature level 1.
+    fn may_meet_limit(&self, command: &Command) -> bool {
+        command.is_transaction()
+            && command.slot() != SlotId::CONTROLLER
+            && self.ctx.config.map.level() >= FeatureLevel::V1
+            && !(bounds::always_fits(&command.view()) || planted(Bug::UnboundedExecLogged))
     }
 
     /// The buckets of such a command.

@@ -180,7 +180,7 @@ impl Core {
         let early = view.replies_at_commit();
         let ctx = &mut self.ctx;
         let is_full = || ctx.memory_bytes() >= ctx.config.memory_budget_bytes as u64;
-        if (adds_memory || saves_values) && is_full() {
+        if (adds_memory || saves_values) && !view.allows_oom() && is_full() {
             ctx.counters.refused_memory += 1;
             return self.refuse_for_room(id, task, out_of_memory());
         }

@@ -1,7 +1,7 @@
 //! Handlers of the commands on hashes. A row is a field with its value as the payload.
 
 use crate::Reply;
-use crate::command::decimal::Decimal;
+use crate::command::decimal::{DECIMAL_BYTES_MAX, Decimal, is_number_in_redis, sum_out_of_range};
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::hash::{FIELDS, NX, OK, VALUES};
@@ -13,8 +13,6 @@ use crate::execute::stop::{CommandResult, Stop};
 use crate::store::Kind;
 
 const ROWS: FieldRows = FieldRows::UNTAGGED;
-/// Longest value that is read as a decimal number.
-const DECIMAL_BYTES_MAX: usize = 5 << 10;
 
 pub(in crate::execute) fn set(
     keys: &mut Keys<'_>,
@@ -80,10 +78,12 @@ pub(in crate::execute) fn incr_by_float(
     let parse =
         |text: &[u8]| Decimal::parse_rounded(text.get(..DECIMAL_BYTES_MAX).map_or(text, |_| b""));
     update(keys, key, field, |old| {
-        let old = old.map_or(Some(Decimal::ZERO), parse);
-        let old = old.ok_or_else(|| CommandError::other("hash value is not a float"))?;
+        let old = old.map_or(Some(Decimal::ZERO), parse).ok_or_else(|| {
+            let error = CommandError::other("hash value is not a float");
+            error.limit_if(old.is_some_and(is_number_in_redis))
+        })?;
         let increment = parse(increment).ok_or(CommandError::NotAFloat)?;
-        let text = old.add(increment).ok_or(CommandError::NotFinite)?.to_text();
+        let text = old.add(increment).ok_or_else(sum_out_of_range)?.to_text();
         Ok((text.clone(), Reply::Bulk(text.into_bytes())))
     })
 }

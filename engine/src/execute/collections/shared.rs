@@ -102,7 +102,7 @@ impl FieldRows {
             let ((field, payload), mut fuel) = (self.split(row), PATTERN_FUEL);
             let is_wanted = pattern == b"*"
                 || glob::matches(pattern, field, &mut fuel).ok_or_else(|| {
-                    CommandError::other("the pattern takes too long on one field")
+                    CommandError::limit("the pattern takes too long on one field")
                 })?;
             let steps = (PATTERN_FUEL - fuel) as usize;
             budget.search_bytes(steps)?;

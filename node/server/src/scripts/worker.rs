@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use coracle_acl::UserId;
 use coracle_engine::command::{Script, lookup};
 use coracle_engine::{Job, JobDone, Reply, Workspace};
-use coracle_script::{Call, Host, Interpreter, LogLevel, Sha, Stopped};
+use coracle_script::{Call, Flags, Host, Interpreter, LogLevel, Sha, Stopped};
 use coracle_setup::fatal::contain_panic;
 
 use super::cache::Origin;
@@ -34,6 +34,8 @@ impl Scripts {
         if let Err(error) = rustix::process::nice(NICE) {
             tracing::warn!(target: "node", "the script threads are not nice: {error}");
         }
+        #[cfg(feature = "failpoints")]
+        coracle_engine::set_tiny_limits(crate::failpoints::has_tiny_limits());
         let state = &self.workers[number];
         let interpreter = Interpreter::new(self.limits, Arc::clone(&state.kill));
         let mut worker = Worker { scripts: self, users, denials, state, interpreter };
@@ -88,6 +90,9 @@ impl Worker<'_> {
             None => (Sha::of(script.body), None),
         };
         let body = source.as_deref().unwrap_or(script.body);
+        if let Some(is_allowed) = Flags::allows_oom(body) {
+            workspace.declare_allow_oom(is_allowed);
+        }
         let call = Call { body, keys: &script.keys, args: &script.args, started };
         let user = Identity::of_id(&self.users.current(), UserId(workspace.caller()));
         let mut host = Keys { workspace, user, denials: self.denials };
@@ -120,8 +125,9 @@ impl Worker<'_> {
         &mut self,
         act: impl FnOnce(&mut Interpreter) -> Result<T, Stopped>,
     ) -> Result<T, Stopped> {
+        let why = "the Lua interpreter failed: see the log of the node";
         contain_panic(|| act(&mut self.interpreter))
-            .unwrap_or_else(|| Err(Stopped::Failed("see the log of the node".to_owned())))
+            .unwrap_or_else(|| Err(Stopped::Failed(why.to_owned())))
     }
 }
 
@@ -146,6 +152,10 @@ impl Host for Keys<'_> {
     fn allows(&self, args: &[&[u8]]) -> bool {
         let spec = args.first().and_then(|name| lookup(name));
         spec.is_some_and(|spec| authorize(&self.user, spec, args).is_ok())
+    }
+
+    fn is_refused(&self) -> bool {
+        self.workspace.is_refused()
     }
 
     fn seed(&self) -> u64 {

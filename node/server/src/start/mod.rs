@@ -245,6 +245,8 @@ fn start_cores(
         };
         let ending = ending.clone();
         threads.push(spawn(format!("core-{core}"), move || {
+            #[cfg(feature = "failpoints")]
+            coracle_engine::set_tiny_limits(crate::failpoints::has_tiny_limits());
             let core = start.me.core;
             let (event_loop, result) = match start_core(start) {
                 Ok(mut event_loop) => {

@@ -10,6 +10,7 @@ use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
 use crate::command::flags::restore::{KIND, REPLACE};
 use crate::command::span::Score;
+use crate::command::tiny_limits::effective;
 use crate::command::{COMMAND_BYTES_MAX, KEY_BYTES_MAX};
 use crate::execute::collections::pieces::{Room, cut};
 use crate::execute::collections::shared::{FieldRows, to_count};
@@ -32,10 +33,12 @@ pub(in crate::execute) fn dump(
     let mut room = Room::new(CHANGED_MAX, DUMP_BYTES_MAX);
     let (value, next) = cut(collection, 0, &mut room);
     budget.search_many(room.elements, room.bytes)?;
-    let is_whole = next.is_none() && room.bytes <= DUMP_BYTES_MAX;
+    let is_whole = next.is_none() && room.bytes <= effective(DUMP_BYTES_MAX);
     match is_whole.then(|| coracle_rdb::payload::encode(&value)) {
-        Some(payload) if payload.len() <= DUMP_BYTES_MAX => budget.element(Reply::Bulk(payload)),
-        _ => Err(CommandError::other(format!(
+        Some(payload) if payload.len() <= effective(DUMP_BYTES_MAX) => {
+            budget.element(Reply::Bulk(payload))
+        }
+        _ => Err(CommandError::limit(format!(
             "the {} is too large for DUMP, which returns at most {CHANGED_MAX} elements and \
              {DUMP_BYTES_MAX} bytes; use 'coracle export'",
             collection.kind().name()

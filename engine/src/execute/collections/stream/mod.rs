@@ -9,6 +9,7 @@ mod entries;
 mod groups;
 mod info;
 mod lag;
+mod page;
 mod pieces;
 mod read;
 mod restore;

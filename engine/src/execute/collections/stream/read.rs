@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::edit::{StreamEditor, edit};
 use super::lag::History;
+use super::page::Quota;
 use super::rows::{Delivery, Entry, Group, Pending};
 use super::view::{Stream, after};
-use super::{at_most, list, no_key_or_group, now_ms};
+use super::{list, no_key_or_group, now_ms};
 use crate::Reply;
 use crate::command::error::CommandError;
 use crate::command::flags::stream::{LAST_IDS, NO_ACK};
 use crate::command::stream_id::StreamId;
 use crate::execute::keys::Keys;
 use crate::execute::operands::Pairs;
-use crate::execute::stop::CommandResult;
+use crate::execute::stop::{CommandResult, Stop};
 use crate::execute::work_budget::WorkBudget;
 use crate::store::Collection;
 
@@ -32,6 +33,11 @@ pub(in crate::execute) fn read(
     count: i64,
     streams: Pairs<'_>,
 ) -> CommandResult {
+    let asked = (flags, count, streams.clone().count());
+    Quota::plan(asked, keys.budget(), |quota| read_within(keys, flags, quota, streams.clone()))
+}
+
+fn read_within(keys: &Keys<'_>, flags: u8, mut quota: Quota, streams: Pairs<'_>) -> CommandResult {
     let (budget, mut found, mut last_ids) = (keys.budget(), Vec::new(), Vec::new());
     for (key, id) in streams {
         let stream = Stream::of(keys, key)?;
@@ -44,7 +50,8 @@ pub(in crate::execute) fn read(
             b">" => return Err(CommandError::other(ONLY_IN_GROUP).into()),
             id => StreamId::parse(id)?,
         };
-        let entries = stream.entries(after(last_seen)).take(at_most(count));
+        let entries = || stream.entries(after(last_seen));
+        let entries = entries().take(quota.take(keys.name(key), entries().map(Entry::reply)));
         if entries.len() > 0 {
             found.push((budget.bulk(keys.name(key))?, list(budget, entries.map(Entry::reply))?));
         }
@@ -64,28 +71,15 @@ pub(in crate::execute) fn read_group(
     count: i64,
     streams: Pairs<'_>,
 ) -> CommandResult {
-    let (count, is_acknowledged) = (at_most(count), flags & NO_ACK == 0);
-    let reader = Reader { group, consumer, count, is_acknowledged, now_ms: now_ms(keys) };
-    let (budget, mut plans, mut found) = (keys.budget(), BTreeMap::new(), Vec::new());
-    for (key, id) in streams {
-        let stream = Stream::of(keys, key)?;
-        let missing = || no_key_or_group(keys.name(key), group, " in XREADGROUP with GROUP option");
-        let group = stream.group(group).ok_or_else(missing)?;
-        // The names are sent once, and written to each stream.
-        budget.change(1 + (reader.group.len() + consumer.len()) / NAME_BYTES_PER_CHANGE)?;
-        let plan = plans.entry(key).or_insert_with(|| Plan::new(group));
-        let entries = match history_start(id.bytes)? {
-            Some(last_seen) => Some(reader.plan_history(stream, last_seen, plan, budget)?),
-            None => reader.plan_new(stream, plan, budget)?,
-        };
-        if let Some(entries) = entries {
-            found.push((budget.bulk(keys.name(key))?, entries));
-        }
-    }
+    let is_acknowledged = flags & NO_ACK == 0;
+    let reader = Reader { group, consumer, is_acknowledged, now_ms: now_ms(keys) };
+    let asked = (flags, count, streams.clone().count());
+    let (plans, reply) =
+        Quota::plan(asked, keys.budget(), |quota| reader.plan(keys, quota, streams.clone()))?;
     for (key, plan) in plans {
         edit(keys, key, |stream| reader.apply(stream, &plan))?;
     }
-    Ok(reply(found))
+    Ok(reply)
 }
 
 /// The id after which a consumer reads its pending entries again; `None` if it wants new ones.
@@ -96,6 +90,11 @@ fn history_start(id: &[u8]) -> Result<Option<StreamId>, CommandError> {
         // Redis takes the greatest id for `>`.
         id => Ok(Some(StreamId::parse(id)?).filter(|&id| id != StreamId::MAX)),
     }
+}
+
+/// The reply for a pending entry that was deleted.
+fn deleted(id: StreamId) -> Reply {
+    Reply::Array(vec![id.into(), Reply::Null])
 }
 
 fn reply(found: Vec<(Reply, Reply)>) -> Reply {
@@ -116,7 +115,6 @@ pub(in crate::execute) fn count_undelivered(rows: &Collection, group: &[u8]) -> 
 struct Reader<'a> {
     group: &'a [u8],
     consumer: &'a [u8],
-    count: usize,
     /// Entries stay pending until `XACK`.
     is_acknowledged: bool,
     now_ms: i64,
@@ -142,14 +140,60 @@ impl Plan {
 }
 
 impl Reader<'_> {
+    /// Returns the changes of each stream, and the reply.
+    fn plan<'k>(
+        &self,
+        keys: &Keys<'_>,
+        mut quota: Quota,
+        streams: Pairs<'k>,
+    ) -> Result<(BTreeMap<&'k [u8], Plan>, Reply), Stop> {
+        let (budget, mut plans, mut found) = (keys.budget(), BTreeMap::new(), Vec::new());
+        for (key, id) in streams {
+            let (stream, name) = (Stream::of(keys, key)?, keys.name(key));
+            let missing = || no_key_or_group(name, self.group, " in XREADGROUP with GROUP option");
+            let group = stream.group(self.group).ok_or_else(missing)?;
+            // The names are sent once, and written to each stream.
+            budget.change(1 + (self.group.len() + self.consumer.len()) / NAME_BYTES_PER_CHANGE)?;
+            let plan = plans.entry(key).or_insert_with(|| Plan::new(group));
+            let entries = if let Some(last_seen) = history_start(id.bytes)? {
+                let pending = self.pending(stream, group, last_seen).into_iter().flatten();
+                let show = |id| stream.entry(id).map_or_else(|| deleted(id), Entry::reply);
+                match quota.take(name, pending.map(show)) {
+                    // An empty list would say that nothing is pending.
+                    0 => None,
+                    count => Some(self.plan_history(stream, (last_seen, count), plan, budget)?),
+                }
+            } else {
+                let new = stream.entries(after(plan.group.last_delivered_id));
+                self.plan_new(stream, quota.take(name, new.map(Entry::reply)), plan, budget)?
+            };
+            if let Some(entries) = entries {
+                found.push((budget.bulk(name)?, entries));
+            }
+        }
+        Ok((plans, reply(found)))
+    }
+
+    /// The ids of the consumer's pending entries after `last_seen`; `None` for a new consumer.
+    fn pending(
+        &self,
+        stream: Stream<'_>,
+        group: Group,
+        last_seen: StreamId,
+    ) -> Option<impl ExactSizeIterator<Item = StreamId>> {
+        let consumer = stream.consumer(group.serial, self.consumer)?;
+        Some(stream.pending_for(group.serial, consumer.serial, after(last_seen)).map(|it| it.id))
+    }
+
     /// Returns the entries that the group has not had yet; `None` if there are none.
     fn plan_new(
         &self,
         stream: Stream<'_>,
+        count: usize,
         plan: &mut Plan,
         budget: &WorkBudget,
     ) -> Result<Option<Reply>, CommandError> {
-        let entries = stream.entries(after(plan.group.last_delivered_id)).take(self.count);
+        let entries = stream.entries(after(plan.group.last_delivered_id)).take(count);
         if entries.len() == 0 {
             return Ok(None);
         }
@@ -168,31 +212,29 @@ impl Reader<'_> {
         list(budget, entries.map(deliver)).map(Some)
     }
 
-    /// Returns the consumer's pending entries after `last_seen`. A deleted one has null for fields.
+    /// Returns the consumer's pending entries after `last_seen`.
     fn plan_history(
         &self,
         stream: Stream<'_>,
-        last_seen: StreamId,
+        (last_seen, count): (StreamId, usize),
         plan: &mut Plan,
         budget: &WorkBudget,
     ) -> Result<Reply, CommandError> {
-        let planned = plan.deliveries.range(after(last_seen)).take(self.count);
+        let planned = plan.deliveries.range(after(last_seen)).take(count);
         let mut ids: BTreeSet<_> = planned.map(|(&id, _)| id).collect();
         budget.change(ids.len())?;
-        let group = plan.group.serial;
-        if let Some(consumer) = stream.consumer(group, self.consumer) {
-            let stored = stream.pending_for(group, consumer.serial, after(last_seen));
-            budget.change(stored.len().min(self.count))?;
-            ids.extend(stored.take(self.count).map(|pending| pending.id));
+        if let Some(stored) = self.pending(stream, plan.group, last_seen) {
+            budget.change(stored.len().min(count))?;
+            ids.extend(stored.take(count));
         }
         let deliver = |id| match stream.entry(id).zip(plan.delivery(stream, id)) {
             Some((entry, before)) => {
                 plan.deliveries.insert(id, before.repeated(self.now_ms));
                 entry.reply()
             }
-            None => Reply::Array(vec![id.into(), Reply::Null]),
+            None => deleted(id),
         };
-        list(budget, ids.into_iter().take(self.count).map(deliver))
+        list(budget, ids.into_iter().take(count).map(deliver))
     }
 
     fn apply(&self, stream: &mut StreamEditor<'_, '_>, plan: &Plan) {
