@@ -11,6 +11,8 @@ use crate::reads::Log;
 
 /// Bits of a read's id that number the pieces of one load.
 const PIECE_BITS: u32 = 16;
+/// Bytes that a load may read, however few it asks for.
+const READ_BYTES_MIN: usize = 64 << 10;
 
 /// The result of [`LogDriver::load`](crate::LogDriver::load).
 #[derive(Debug)]
@@ -54,7 +56,14 @@ impl Loads {
             Ok(ops) => ops,
             Err(error) => return Some(Loaded { group, first, entries: Err(error.to_string()) }),
         };
-        let pieces = ops.into_iter().take((1 << PIECE_BITS) - 1);
+        // Reads are of whole blocks, so scattered short entries need many times their own bytes.
+        let mut left_bytes = bytes_max.saturating_mul(2).max(READ_BYTES_MIN);
+        let fits = |op: &ReadOp| {
+            let has_room = left_bytes > 0;
+            left_bytes = left_bytes.saturating_sub(op.len);
+            has_room
+        };
+        let pieces = ops.into_iter().take((1 << PIECE_BITS) - 1).take_while(fits);
         let pieces: Vec<_> = pieces
             .map(|op| {
                 let around = ReadAround::new(op.offset, op.len);

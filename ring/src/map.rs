@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Deref;
 
-use memmap2::Mmap;
+use memmap2::{Mmap, UncheckedAdvice};
 
 /// The bytes of a file, mapped into memory for reading. Starts at a page, so offsets in the file
 /// keep their alignment up to 4 KiB.
@@ -32,6 +32,14 @@ impl FileMap {
         // by removal, which leaves the pages of a map alone.
         let map = unsafe { Mmap::map(file)? };
         Ok(Self { map })
+    }
+
+    /// Takes the pages that were read out of the resident memory of the process. The bytes stay
+    /// readable.
+    pub fn release_pages(&self) {
+        // SAFETY: the map is shared and read-only, and its file does not change, so the next access
+        // finds the same bytes. If the call fails, the pages only stay resident.
+        let _ = unsafe { self.map.unchecked_advise(UncheckedAdvice::DontNeed) };
     }
 }
 

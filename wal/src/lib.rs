@@ -79,7 +79,7 @@ mod recovery;
 pub use checkpoint::{
     CheckpointError, CheckpointRead, CheckpointReport, CheckpointWriter, DamagedFile,
     DamagedSection, FileDamage, Finished, SECTIONS_MAX, SectionDamage, SectionRead,
-    read_checkpoints,
+    read_checkpoints, read_checkpoints_releasing,
 };
 pub use coracle_ring::AlignedBuf;
 #[expect(deprecated, reason = "exported for old programs")]

@@ -4,6 +4,9 @@ use std::collections::VecDeque;
 
 use coracle_raft::{LogIndex, LogLocation, LogPosition, Term, queue_ends};
 
+/// Room for more locations is given back: recovery needs it for all entries of the log.
+const KEPT_CAPACITY: usize = 4096;
+
 /// Locations of consecutive entries. An entry is known by its term as well: another may have
 /// stood at its index before.
 #[derive(Debug, Default)]
@@ -50,6 +53,9 @@ impl EntryLocations {
         let applied = index.next().since(self.first) as usize;
         self.locations.drain(..applied.min(self.locations.len()));
         self.first = self.first.max(index.next());
+        if self.locations.capacity() > KEPT_CAPACITY.max(4 * self.locations.len()) {
+            self.locations.shrink_to_fit();
+        }
     }
 }
 

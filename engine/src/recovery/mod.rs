@@ -103,11 +103,17 @@ impl Recovery {
     /// newest file come first; of those of older ones only what they are about is looked at, unless
     /// the newer one is missing.
     pub fn section(&mut self, file: u64, bytes: &[u8]) {
-        let understood = self.read_section(file, bytes).is_some();
+        self.section_with_progress(file, bytes, &|| ());
+    }
+
+    /// Like [`Self::section`]. Calls `progress` every few megabytes, so that the caller can release
+    /// the pages of a mapped file.
+    pub fn section_with_progress(&mut self, file: u64, bytes: &[u8], progress: &dyn Fn()) {
+        let understood = self.read_section(file, bytes, progress).is_some();
         self.ignored += u64::from(!understood);
     }
 
-    fn read_section(&mut self, file: u64, bytes: &[u8]) -> Option<()> {
+    fn read_section(&mut self, file: u64, bytes: &[u8], progress: &dyn Fn()) -> Option<()> {
         let About { group: id, bucket, at, clock, values_from } = section::about(bytes).ok()?;
         if !self.hosts(id) || !self.map.buckets_of(id).contains(&bucket.0) {
             return None;
@@ -118,7 +124,7 @@ impl Recovery {
             newer.snapshots.older = snapshot;
         } else {
             let mut content = Bucket::new(bucket, &self.map, self.hasher.clone());
-            section::decode(bytes, &mut content).ok()?;
+            section::decode(bytes, &mut content, progress).ok()?;
             (content.base, content.base_clock) = (at, clock);
             self.collection_bytes += content.totals().collections as u64;
             // Until an older file is read the log must give what came before.

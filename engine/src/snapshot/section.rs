@@ -4,7 +4,7 @@
 //! memory stand behind them, in the same order. A section is put together part by part; what it
 //! takes to make bytes of a long one at once is left to whoever writes files.
 //!
-//! Offsets in an archive have 32 bits, so a section of tens of millions of keys has
+//! Encoding an archive takes three times its memory, so a section of many keys has
 //! several: one after the other, each at a multiple of 16; then where each ends, u64; how many
 //! there are, u32; and [`SEVERAL`], u32, where a single archive has the length of its last list.
 //!
@@ -26,7 +26,7 @@ use crate::planted::{Bug, planted};
 pub(crate) use crate::snapshot::items::Malformed;
 use crate::snapshot::items::{Items, PieceItem, PieceValue, write_rows};
 use crate::store::chunked_vec::Chunks;
-use crate::store::{Bucket, Item, LogClock, Pair, Tables, Value, ValueRef, item_digest};
+use crate::store::{Bucket, Item, LogClock, Pair, Tables, Totals, Value, ValueRef, item_digest};
 use crate::values::located::Located;
 use crate::{BucketId, Database};
 
@@ -46,7 +46,9 @@ const PIECE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 256 << 10 };
 /// Bytes of an item of a collection beside its key and its rows.
 const COLLECTION_BYTES: usize = 33;
 /// Bytes of an archive, about; tests meet more than one.
-const ARCHIVE_BYTES: usize = if cfg!(test) { 2 << 10 } else { 1 << 30 };
+const ARCHIVE_BYTES: usize = if cfg!(test) { 2 << 10 } else { 4 << 20 };
+/// Bytes that are decoded between two reports of progress.
+const PROGRESS_BYTES: usize = 2 << 20;
 /// Where archives may begin.
 const ALIGN: usize = 16;
 
@@ -290,8 +292,21 @@ pub(crate) fn about(bytes: &[u8]) -> Result<About, Malformed> {
     with(first?, |section| Ok(section.about(ahead)))
 }
 
-/// Puts the items and tables of a section into `bucket`.
-pub(crate) fn decode(bytes: &[u8], bucket: &mut Bucket) -> Result<(), Malformed> {
+/// Puts the items and tables of a section into `bucket`. Calls `progress` after about each
+/// [`PROGRESS_BYTES`].
+pub(crate) fn decode(
+    bytes: &[u8],
+    bucket: &mut Bucket,
+    progress: &dyn Fn(),
+) -> Result<(), Malformed> {
+    let mut unreported = 0;
+    let mut advance = |bytes: usize| {
+        unreported += bytes;
+        if unreported >= PROGRESS_BYTES {
+            unreported = 0;
+            progress();
+        }
+    };
     let found = tables(bytes)?;
     bucket.change_tables(|tables| *tables = found);
     let insert = |bucket: &mut Bucket, item: Item| {
@@ -306,11 +321,12 @@ pub(crate) fn decode(bytes: &[u8], bucket: &mut Bucket) -> Result<(), Malformed>
                 if let Some(count) = count.take() {
                     bucket.reserve(Database::of_key(item.key()), count);
                 }
+                advance(Totals::of(&item).memory);
                 insert(bucket, item)
             })
         })?;
     }
-    each_collection(bytes, &mut |item| insert(bucket, item))
+    each_collection(bytes, &mut advance, &mut |item| insert(bucket, item))
 }
 
 /// Calls `take` with every item of a section.
@@ -319,15 +335,19 @@ pub(crate) fn each(
     take: &mut dyn FnMut(Item) -> Result<(), Malformed>,
 ) -> Result<(), Malformed> {
     archives(bytes)?.try_for_each(|archive| with(archive?, |section| section.each(take)))?;
-    each_collection(bytes, take)
+    each_collection(bytes, &mut drop, take)
 }
 
+/// `advance` gets the length of each part of a collection.
 fn each_collection(
     bytes: &[u8],
+    advance: &mut dyn FnMut(usize),
     take: &mut dyn FnMut(Item) -> Result<(), Malformed>,
 ) -> Result<(), Malformed> {
     let (mut items, mut open) = (Items { rest: split_off(bytes, WITH_COLLECTIONS)?.1 }, None);
+    let mut left = items.rest.len();
     while let Some(item) = items.next()? {
+        advance(mem::replace(&mut left, items.rest.len()) - left);
         let PieceValue::Rows { kind, rows, are_first } = item.value else { return Err(Malformed) };
         if are_first {
             open.replace(item.with_rows(kind, rows)?).map_or(Ok(()), &mut *take)?;
@@ -517,7 +537,7 @@ mod tests {
             moved.extend_from_slice(&bytes);
             prop_assert_eq!(about(&moved[shift..]), Ok(about_any(ahead)));
             let mut back = blank();
-            prop_assert_eq!(decode(&moved[shift..], &mut back), Ok(()));
+            prop_assert_eq!(decode(&moved[shift..], &mut back, &|| ()), Ok(()));
             prop_assert_eq!(back.digest(), bucket.digest());
             prop_assert_eq!(back.totals(), bucket.totals());
             for item in bucket.items() {
@@ -540,7 +560,7 @@ mod tests {
             let len = bytes.len();
             bytes[at % len] = with;
             bytes.truncate(len - cut % len);
-            let _ = (about(&bytes), decode(&bytes, &mut blank()));
+            let _ = (about(&bytes), decode(&bytes, &mut blank(), &|| ()));
         }
     }
 }

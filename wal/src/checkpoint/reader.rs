@@ -16,7 +16,7 @@ const KEPT: usize = 2;
 const WINDOW_BYTES: u64 = 4 << 20;
 /// A longer section is passed on through a memory map. In a buffer it would take as much memory
 /// again as what is built from it, while the system can take mapped pages back.
-const BUFFERED_BYTES_MAX: u64 = 32 << 20;
+const BUFFERED_BYTES_MAX: u64 = WINDOW_BYTES;
 
 /// A section whose checksum has been verified.
 #[derive(Clone, Copy, Debug)]
@@ -127,7 +127,7 @@ pub enum SectionDamage {
 
 /// Reads the two newest usable checkpoints, newest first, and calls `visit` with every section
 /// whose checksum matches. Returns the checkpoints in the same order. Modifies no file, and needs
-/// at most 32 MiB of memory for sections: longer ones are checked, and then mapped.
+/// about 4 MiB of memory for sections: longer ones are checked, and then mapped.
 ///
 /// # Errors
 /// See [`CheckpointError`]. Damage is not an error: see [`CheckpointReport`].
@@ -135,6 +135,22 @@ pub fn read_checkpoints<D: Disk>(
     disk: &D,
     identity: Identity,
     visit: &mut dyn FnMut(SectionRead<'_>),
+) -> Result<(Vec<CheckpointRead>, CheckpointReport), CheckpointError> {
+    read_checkpoints_releasing(disk, identity, &mut |section, _| visit(section))
+}
+
+/// Takes a section, and a function that releases its pages.
+type Visit<'a> = dyn FnMut(SectionRead<'_>, &dyn Fn()) + 'a;
+
+/// Like [`read_checkpoints`]. `visit` also gets a function to call now and then: it takes what was
+/// read of a mapped section out of the resident memory of the process.
+///
+/// # Errors
+/// See [`CheckpointError`].
+pub fn read_checkpoints_releasing<D: Disk>(
+    disk: &D,
+    identity: Identity,
+    visit: &mut Visit<'_>,
 ) -> Result<(Vec<CheckpointRead>, CheckpointReport), CheckpointError> {
     let mut window = Window::default();
     let mut damaged = Vec::new();
@@ -250,7 +266,7 @@ fn read_sections<D: Disk>(
     number: u64,
     window: &mut Window,
     damaged: &mut Vec<DamagedSection>,
-    visit: &mut dyn FnMut(SectionRead<'_>),
+    visit: &mut Visit<'_>,
 ) -> Result<Result<CheckpointRead, FileDamage>, CheckpointError> {
     let name = file_name(number);
     let bulk = disk.open_for_bulk(&name).map_err(io(disk, &name, "open"))?;
@@ -262,23 +278,24 @@ fn read_sections<D: Disk>(
     for section in order {
         let &Section { group, bucket, offset, len, crc } = section;
         let seed = Section::seed(frame.seed, number, group, bucket, len);
-        let map;
-        let intact = if len <= BUFFERED_BYTES_MAX {
+        let map = (len > BUFFERED_BYTES_MAX).then(|| disk.map(&name));
+        let map = map.transpose().map_err(io(disk, &name, "map"))?;
+        let intact = if let Some(map) = &map {
+            let bytes = map.get(offset as usize..(offset + len) as usize);
+            let found = window.checksum(disk, &frame.file, section, seed);
+            found.map(|found| bytes.filter(|_| found == crc))
+        } else {
             let bytes = window.get(disk, (&bulk, &frame.file), section, frame.file_bytes);
             let is_intact = |bytes: &&[u8]| {
                 bytes.len() as u64 == len && crc32c::crc32c_append(seed, bytes) == crc
             };
             bytes.map(|bytes| Some(bytes).filter(is_intact))
-        } else {
-            map = disk.map(&name).map_err(io(disk, &name, "map"))?;
-            let bytes = map.get(offset as usize..(offset + len) as usize);
-            let found = window.checksum(disk, &frame.file, section, seed);
-            found.map(|found| bytes.filter(|_| found == crc))
         };
         let damage = match intact {
             Ok(Some(bytes)) => {
                 read.section_bytes += len;
-                visit(SectionRead { checkpoint: number, file: &file, group, bucket, bytes });
+                let section = SectionRead { checkpoint: number, file: &file, group, bucket, bytes };
+                visit(section, &|| map.iter().for_each(|map| disk.release_pages(map)));
                 continue;
             }
             Ok(None) => SectionDamage::Checksum,

@@ -116,6 +116,9 @@ pub trait Disk: Clone + Send + 'static {
     /// Any I/O error.
     fn map(&self, name: &str) -> io::Result<Self::Map>;
 
+    /// Takes the pages of a map out of the resident memory of the process, where that is possible.
+    fn release_pages(&self, _: &Self::Map) {}
+
     /// Truncates the file to `len` bytes.
     ///
     /// # Errors

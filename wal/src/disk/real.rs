@@ -216,6 +216,10 @@ impl Disk for RealDisk {
         FileMap::of(&File::open(self.dir.join(name))?)
     }
 
+    fn release_pages(&self, map: &FileMap) {
+        map.release_pages();
+    }
+
     fn truncate(&self, name: &str, len: u64) -> io::Result<()> {
         self.check_writable()?;
         let file = OpenOptions::new().write(true).open(self.dir.join(name))?;

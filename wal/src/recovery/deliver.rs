@@ -90,9 +90,9 @@ fn reload<'a, D: Disk>(
         std::io::Error::new(std::io::ErrorKind::InvalidData, text)
     };
     let error = reader.error("read again", name, changed());
-    let bytes = reader.load(segments, batch.segment)?;
-    let start = batch.offset as usize + header.offset as usize + RECORD_HEADER_BYTES;
-    let payload = bytes.get(start..start + header.payload_len as usize);
+    let start = batch.offset + u64::from(header.offset) + RECORD_HEADER_BYTES as u64;
+    let len = header.payload_len as usize;
+    let payload = reader.bytes(segments, batch.segment, start, len)?.get(..len);
     match payload.filter(|payload| crc32c::crc32c(payload) == header.payload_crc) {
         Some(payload) => Ok(payload),
         None => Err(error),

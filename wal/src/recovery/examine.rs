@@ -116,8 +116,7 @@ impl<'a, D: Disk> Examination<'a, D> {
             let (number, file_bytes) = (segment.id.number(), segment.file_bytes);
             visit(Found::Segment { number, file_bytes, values_only });
             let spans: Vec<Span> = if values_only {
-                let bytes = self.reader.load(&self.survey.segments, at)?;
-                scan_segment(at, &self.survey.segments[at], bytes).0
+                scan_segment(&mut self.reader, &self.survey.segments, at)?.0
             } else {
                 let spans = self.survey.spans.iter();
                 spans.filter(|span| span.segment == at).cloned().collect()

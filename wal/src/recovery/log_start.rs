@@ -97,10 +97,10 @@ fn scan<'a, D: Disk>(
     scanned: &'a mut [Option<Scanned>],
 ) -> Result<&'a Scanned, RecoverError> {
     if scanned[at].is_none() {
-        let bytes = reader.load(segments, at)?;
-        let (spans, headers) = scan_segment(at, &segments[at], bytes);
-        let log_start = named_log_start(&segments[at], bytes);
-        scanned[at] = Some(Scanned { spans, headers: reader.keep(headers), log_start });
+        let start = reader.bytes(segments, at, 0, 2 * BLOCK_BYTES)?;
+        let log_start = named_log_start(&segments[at], start);
+        let (spans, headers) = scan_segment(reader, segments, at)?;
+        scanned[at] = Some(Scanned { spans, headers, log_start });
     }
     Ok(scanned[at].as_ref().expect("it was scanned just now"))
 }

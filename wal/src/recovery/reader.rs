@@ -1,97 +1,105 @@
-//! Reads segments for recovery: one at a time, while a second thread reads the next one.
+//! Reads segments for recovery in chunks, so that its memory does not depend on their length. A
+//! second thread reads the next chunk.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::ops::Range;
 use std::thread::JoinHandle;
 
 use coracle_ring::AlignedBuf;
 
-use super::header_cache::HeaderCache;
 use super::survey::{SegmentFile, Span, SpanKind, Survey};
 use crate::format::BLOCK_BYTES;
 use crate::read::records::{Frame, Piece, pieces};
 use crate::{Disk, RecoverError};
 
 /// Bytes of one read. Disks are slower with smaller reads.
-const CHUNK_BYTES: usize = 4 << 20;
+const CHUNK_BYTES_MAX: usize = 4 << 20;
 
-/// The bytes of one segment, with zeros in place of blocks that cannot be read.
-struct SegmentBytes {
+/// The index of a segment, and the offset of a chunk in it.
+type ChunkId = (usize, usize);
+
+impl SegmentFile {
+    /// The bytes of the file that belong to the log.
+    pub(super) fn readable_bytes(&self) -> usize {
+        self.file_bytes.min(self.segment_bytes) as usize
+    }
+
+    /// Short segments have several chunks too, so that all tests cross their borders.
+    fn chunk_bytes(&self) -> usize {
+        (self.readable_bytes() / 4).clamp(1, CHUNK_BYTES_MAX).next_multiple_of(BLOCK_BYTES)
+    }
+}
+
+/// A part of a segment, with zeros in place of blocks that cannot be read.
+struct Chunk {
     buffer: AlignedBuf,
-    len: usize,
-    /// Offsets of the blocks that cannot be read.
+    /// Offsets in the segment of the blocks that cannot be read.
     unreadable: Vec<u64>,
 }
 
-impl SegmentBytes {
-    const fn new(buffer: AlignedBuf) -> Self {
-        Self { buffer, len: 0, unreadable: Vec::new() }
-    }
-
-    fn get(&self) -> &[u8] {
-        &self.buffer[..self.len]
-    }
-
-    /// Reads a segment into `buffer`, or into a new one if that is too short.
-    fn read<D: Disk>(disk: &D, segment: &SegmentFile, buffer: AlignedBuf) -> std::io::Result<Self> {
+impl Chunk {
+    /// Reads the chunk at `start` into `buffer`, or into a new one if that is too short.
+    fn read<D: Disk>(
+        disk: &D,
+        segment: &SegmentFile,
+        start: usize,
+        mut buffer: AlignedBuf,
+    ) -> std::io::Result<Self> {
         let file = disk.open_for_bulk(&segment.name)?;
-        let mut bytes = Self::new(buffer);
-        bytes.len = segment.file_bytes.min(segment.segment_bytes) as usize;
-        if bytes.buffer.len() < bytes.len {
-            bytes.buffer = AlignedBuf::zeroed(bytes.len);
+        if buffer.len() < segment.chunk_bytes() {
+            buffer = AlignedBuf::zeroed(segment.chunk_bytes());
         }
-        bytes.fill(disk, &file);
-        Ok(bytes)
-    }
-
-    fn fill<D: Disk>(&mut self, disk: &D, file: &D::File) {
-        let bytes = &mut self.buffer[..self.len.next_multiple_of(BLOCK_BYTES)];
-        for (number, chunk) in bytes.chunks_mut(CHUNK_BYTES).enumerate() {
-            let start = number * CHUNK_BYTES;
-            if let Ok(read) = disk.read_at(file, start as u64, chunk) {
-                chunk[read..].fill(0);
-                continue;
-            }
-            for (block_number, block) in chunk.chunks_mut(BLOCK_BYTES).enumerate() {
-                let offset = (start + block_number * BLOCK_BYTES) as u64;
-                match disk.read_at(file, offset, block) {
-                    Ok(read) => block[read..].fill(0),
-                    Err(_) => {
-                        block.fill(0);
-                        self.unreadable.push(offset);
-                    }
+        let len = segment.chunk_bytes().min(segment.readable_bytes() - start);
+        let (bytes, mut unreadable) =
+            (&mut buffer[..len.next_multiple_of(BLOCK_BYTES)], Vec::new());
+        if let Ok(read) = disk.read_at(&file, start as u64, bytes) {
+            bytes[read..].fill(0);
+            return Ok(Self { buffer, unreadable });
+        }
+        for (number, block) in bytes.chunks_mut(BLOCK_BYTES).enumerate() {
+            let offset = (start + number * BLOCK_BYTES) as u64;
+            match disk.read_at(&file, offset, block) {
+                Ok(read) => block[read..].fill(0),
+                Err(_) => {
+                    block.fill(0);
+                    unreadable.push(offset);
                 }
             }
         }
+        Ok(Self { buffer, unreadable })
     }
 }
 
-/// Reads segments, one at a time.
+/// Reads ranges of segments, fastest in ascending order.
 pub(super) struct Reader<'a, D: Disk> {
     pub(super) disk: &'a D,
-    bytes: SegmentBytes,
-    /// Index of the segment in `bytes`.
-    loaded: Option<usize>,
-    /// The segment that is being read ahead, and the thread that reads it.
-    ahead: Option<(usize, JoinHandle<std::io::Result<SegmentBytes>>)>,
-    /// Buffer for the next segment that is read ahead.
+    buffer: AlignedBuf,
+    /// The chunk in `buffer`.
+    loaded: Option<ChunkId>,
+    /// The chunk that is being read ahead, and the thread that reads it.
+    ahead: Option<(ChunkId, JoinHandle<std::io::Result<Chunk>>)>,
+    /// Buffer for the next chunk that is read ahead.
     spare: AlignedBuf,
+    /// A copy of the last range that lay in several chunks.
+    joined: Vec<u8>,
     unreadable: BTreeSet<(usize, u64)>,
-    /// Segments whose unreadable blocks are known.
-    known: BTreeSet<usize>,
+    /// Chunks whose unreadable blocks are known.
+    known: BTreeSet<ChunkId>,
     bytes_read: u64,
     /// Number of headers that may still be cached.
-    headers_left: usize,
+    pub(super) headers_left: usize,
 }
 
 impl<'a, D: Disk> Reader<'a, D> {
-    pub(super) fn new(disk: &'a D, headers_max: usize) -> Self {
+    pub(super) const fn new(disk: &'a D, headers_max: usize) -> Self {
         Self {
             disk,
-            bytes: SegmentBytes::new(AlignedBuf::zeroed(0)),
+            buffer: AlignedBuf::empty(),
             loaded: None,
             ahead: None,
-            spare: AlignedBuf::zeroed(0),
+            spare: AlignedBuf::empty(),
+            joined: Vec::new(),
             unreadable: BTreeSet::new(),
             known: BTreeSet::new(),
             bytes_read: 0,
@@ -109,7 +117,12 @@ impl<'a, D: Disk> Reader<'a, D> {
         segments: &[SegmentFile],
         at: usize,
     ) -> Result<(), RecoverError> {
-        if self.known.contains(&at) { Ok(()) } else { self.load(segments, at).map(|_| ()) }
+        for start in (0..segments[at].readable_bytes()).step_by(segments[at].chunk_bytes()) {
+            if !self.known.contains(&(at, start)) {
+                self.load(segments, (at, start))?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether the disk refused to read some of these bytes of a segment.
@@ -123,80 +136,76 @@ impl<'a, D: Disk> Reader<'a, D> {
         self.bytes_read
     }
 
-    /// Returns the cached headers of a segment, or `None` if the limit is reached.
-    pub(super) fn keep(&mut self, headers: HeaderCache) -> Option<HeaderCache> {
-        self.headers_left = self.headers_left.checked_sub(headers.len())?;
-        Some(headers)
-    }
-
-    /// The bytes of a segment. Blocks that cannot be read are zeros, which are never valid.
-    pub(super) fn load(
+    /// `len` bytes of a segment, or fewer at its end. Blocks that cannot be read are zeros, which
+    /// are never valid.
+    pub(super) fn bytes(
         &mut self,
         segments: &[SegmentFile],
         at: usize,
-    ) -> Result<&[u8], RecoverError> {
-        if self.loaded != Some(at) {
-            let segment = &segments[at];
-            let is_next = at > 0 && self.loaded.take() == Some(at - 1);
-            let old = std::mem::replace(&mut self.bytes.buffer, AlignedBuf::zeroed(0));
-            let read = match self.ahead.take_if(|(ahead, _)| *ahead == at) {
-                Some((_, reading)) => {
-                    self.spare = old;
-                    reading.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-                }
-                None => SegmentBytes::read(self.disk, segment, old),
-            };
-            self.bytes = read.map_err(|source| self.error("open", &segment.name, source))?;
-            let unreadable = self.bytes.unreadable.iter().map(|&offset| (at, offset));
-            self.unreadable.extend(unreadable);
-            self.known.insert(at);
-            self.bytes_read += self.bytes.len as u64;
-            self.loaded = Some(at);
-            if is_next && let Some(next) = segments.get(at + 1) {
-                self.read_ahead(at + 1, next);
-            }
-        }
-        Ok(self.bytes.get())
-    }
-
-    /// Starts to read a segment while recovery checks the one before it.
-    fn read_ahead(&mut self, at: usize, segment: &SegmentFile) {
-        if !self.disk.reads_ahead() || self.ahead.is_some() {
-            return;
-        }
-        let (disk, segment) = (self.disk.clone(), segment.clone());
-        let buffer = std::mem::replace(&mut self.spare, AlignedBuf::zeroed(0));
-        let read = move || SegmentBytes::read(&disk, &segment, buffer);
-        // If no thread can be started, `load` reads the segment later.
-        let thread = std::thread::Builder::new().name("read-ahead".to_owned());
-        self.ahead = thread.spawn(read).ok().map(|reading| (at, reading));
-    }
-
-    /// A few bytes of a segment that was loaded before; `offset` is a multiple of a block.
-    pub(super) fn peek(
-        &mut self,
-        segment: &SegmentFile,
-        at: usize,
         offset: u64,
         len: usize,
-    ) -> Result<Vec<u8>, RecoverError> {
-        if self.loaded == Some(at) {
-            let bytes = self.bytes.get();
-            let from = (offset as usize).min(bytes.len());
-            return Ok(bytes[from..bytes.len().min(from + len)].to_vec());
+    ) -> Result<&[u8], RecoverError> {
+        let (from, chunk_bytes) = (offset as usize, segments[at].chunk_bytes());
+        let (first, end) =
+            (from - from % chunk_bytes, segments[at].readable_bytes().min(from + len));
+        if from >= end {
+            return Ok(&[]);
         }
-        let file = self.disk.open_for_bulk(&segment.name);
-        let file = file.map_err(|source| self.error("open", &segment.name, source))?;
-        let mut block = AlignedBuf::zeroed(BLOCK_BYTES);
-        let mut bytes = Vec::with_capacity(len);
-        for part in (0..len).step_by(BLOCK_BYTES) {
-            // `load` has counted the unreadable blocks.
-            let read = self.disk.read_at(&file, offset + part as u64, &mut block).unwrap_or(0);
-            block[read..].fill(0);
-            bytes.extend_from_slice(&block[..(len - part).min(BLOCK_BYTES)]);
+        if end <= first + chunk_bytes {
+            self.load(segments, (at, first))?;
+            return Ok(&self.buffer[from - first..end - first]);
         }
-        self.bytes_read += len as u64;
-        Ok(bytes)
+        self.joined.clear();
+        self.joined.reserve(end - from);
+        for start in (first..end).step_by(chunk_bytes) {
+            self.load(segments, (at, start))?;
+            let part = from.saturating_sub(start)..chunk_bytes.min(end - start);
+            self.joined.extend_from_slice(&self.buffer[part]);
+        }
+        Ok(&self.joined)
+    }
+
+    fn load(&mut self, segments: &[SegmentFile], id: ChunkId) -> Result<(), RecoverError> {
+        if self.loaded == Some(id) {
+            return Ok(());
+        }
+        let ((at, start), segment) = (id, &segments[id.0]);
+        let is_next = self.loaded.take().and_then(|last| next_chunk(segments, last)) == Some(id);
+        let old = mem::replace(&mut self.buffer, AlignedBuf::empty());
+        let ahead = self.ahead.take().map(|(ahead, reading)| {
+            (ahead, reading.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        });
+        let read = match ahead {
+            Some((ahead, read)) if ahead == id => {
+                self.spare = old;
+                read
+            }
+            Some((_, Ok(unwanted))) => {
+                self.spare = unwanted.buffer;
+                Chunk::read(self.disk, segment, start, old)
+            }
+            _ => Chunk::read(self.disk, segment, start, old),
+        };
+        let chunk = read.map_err(|source| self.error("open", &segment.name, source))?;
+        self.unreadable.extend(chunk.unreadable.iter().map(|&offset| (at, offset)));
+        self.known.insert(id);
+        self.bytes_read += segment.chunk_bytes().min(segment.readable_bytes() - start) as u64;
+        (self.buffer, self.loaded) = (chunk.buffer, Some(id));
+        if let Some(next) = next_chunk(segments, id).filter(|_| is_next && self.disk.reads_ahead())
+        {
+            self.read_ahead(&segments[next.0], next);
+        }
+        Ok(())
+    }
+
+    /// Starts to read a chunk while recovery checks the one before it.
+    fn read_ahead(&mut self, segment: &SegmentFile, id: ChunkId) {
+        let (disk, segment) = (self.disk.clone(), segment.clone());
+        let buffer = mem::replace(&mut self.spare, AlignedBuf::empty());
+        let read = move || Chunk::read(&disk, &segment, id.1, buffer);
+        // If no thread can be started, `load` reads the chunk later.
+        let thread = std::thread::Builder::new().name("read-ahead".to_owned());
+        self.ahead = thread.spawn(read).ok().map(|reading| (id, reading));
     }
 
     /// Calls `each` with the records of a span whose headers are valid, and with the bytes between
@@ -216,12 +225,12 @@ impl<'a, D: Disk> Reader<'a, D> {
             // The salt may be that of an earlier use of the file, whose records do not count.
             SpanKind::NoHeader => return Ok(()),
         };
-        let bytes = self.load(&survey.segments, span.segment)?;
-        let Some(bytes) = bytes.get(span.offset as usize..) else {
+        if span.offset as usize > segment.readable_bytes() {
             // The file ends before this batch.
             each(Piece::Lost(0..len));
             return Ok(());
-        };
+        }
+        let bytes = self.bytes(&survey.segments, span.segment, span.offset, len)?;
         let frame = Frame { salt: header.salt, lsn: span.lsn, len, verified };
         pieces(bytes, &frame, each);
         Ok(())
@@ -235,4 +244,10 @@ impl<'a, D: Disk> Reader<'a, D> {
     ) -> RecoverError {
         RecoverError::Io { file: self.disk.display(name), action, source }
     }
+}
+
+fn next_chunk(segments: &[SegmentFile], (at, start): ChunkId) -> Option<ChunkId> {
+    let exists =
+        |&(at, start): &ChunkId| segments.get(at).is_some_and(|it| start < it.readable_bytes());
+    [(at, start + segments[at].chunk_bytes()), (at + 1, 0)].into_iter().find(exists)
 }

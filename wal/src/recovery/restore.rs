@@ -270,17 +270,16 @@ fn salvage<D: Disk>(
 ) -> Result<(), RecoverError> {
     let (segment, file) = (span.segment, &survey.segments[span.segment]);
     let Some(segment_header) = file.header else { return Ok(()) };
-    let bytes = reader.load(&survey.segments, segment)?;
     let mut at = span.offset + BATCH_HEADER_BYTES as u64;
     while at < span.end {
-        let record = bytes.get(at as usize..).unwrap_or_default();
+        let record = reader.bytes(&survey.segments, segment, at, RECORD_HEADER_BYTES)?;
         let Some(header) = self_located(&segment_header, at, record) else {
             at += 8;
             continue;
         };
-        let payload = &record[RECORD_HEADER_BYTES..];
-        let payload = payload.get(..header.payload_len as usize);
-        let is_whole = payload.is_some_and(|bytes| crc32c::crc32c(bytes) == header.payload_crc);
+        let (start, len) = (at + RECORD_HEADER_BYTES as u64, header.payload_len as usize);
+        let payload = reader.bytes(&survey.segments, segment, start, len)?;
+        let is_whole = payload.len() == len && crc32c::crc32c(payload) == header.payload_crc;
         let (batch, lsn) = (at - u64::from(header.offset), file.first_lsn.plus(at));
         take(Restored { header, segment, batch, lsn, is_found: true, is_whole });
         at += header.record_bytes() as u64;

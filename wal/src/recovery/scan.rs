@@ -193,12 +193,13 @@ fn drop_header(segment: &mut SegmentFile) {
 }
 
 /// Finds the batches of one segment. Bytes after the last valid batch belong to no span.
-pub(super) fn scan_segment(
+/// Also returns their record headers, if the reader may cache so many.
+pub(super) fn scan_segment<D: Disk>(
+    reader: &mut Reader<'_, D>,
+    segments: &[SegmentFile],
     at: usize,
-    segment: &SegmentFile,
-    bytes: &[u8],
-) -> (Vec<Span>, HeaderCache) {
-    let mut cache = HeaderCache::default();
+) -> Result<(Vec<Span>, Option<HeaderCache>), RecoverError> {
+    let (segment, mut cache) = (&segments[at], Some(HeaderCache::default()));
     let span = |range: Range<u64>, kind| Span {
         segment: at,
         offset: range.start,
@@ -207,16 +208,19 @@ pub(super) fn scan_segment(
         kind,
     };
     let Some(header) = segment.header else {
-        let spans =
-            if is_unused(segment, bytes) { Vec::new() } else { vec![no_header(at, segment)] };
-        return (spans, cache);
+        let spans = if is_unused(reader, segments, at)? {
+            Vec::new()
+        } else {
+            vec![no_header(at, segment)]
+        };
+        return Ok((spans, cache));
     };
     let mut spans: Vec<Span> = Vec::new();
     let (mut hole, mut headers) = (None, Vec::new());
     let mut offset = BLOCK;
-    while (offset as usize) < bytes.len() {
+    while (offset as usize) < segment.readable_bytes() {
         let lsn = segment.first_lsn.plus(offset);
-        let here = &bytes[offset as usize..];
+        let here = reader.bytes(segments, at, offset, BATCH_HEADER_BYTES)?;
         let follows = |batch: &BatchHeader| match spans.last() {
             Some(last) if hole.is_none() => batch.prev == last.lsn,
             _ => true,
@@ -234,8 +238,10 @@ pub(super) fn scan_segment(
         }
         let frame = Frame { salt: header.salt, lsn, len: batch.len as usize, verified: false };
         headers.clear();
-        let kind = if is_whole(here, &frame, &batch, &mut headers) {
-            cache.add(offset, &headers);
+        let bytes = reader.bytes(segments, at, offset, frame.len)?;
+        let kind = if is_whole(bytes, &frame, &batch, &mut headers) {
+            cache.iter_mut().for_each(|cache| cache.add(offset, &headers));
+            cache.take_if(|cache| cache.len() > reader.headers_left);
             SpanKind::Whole(batch)
         } else {
             SpanKind::Damaged(batch)
@@ -244,7 +250,8 @@ pub(super) fn scan_segment(
         spans.push(span(offset..end, kind));
         offset = end;
     }
-    (spans, cache)
+    reader.headers_left -= cache.as_ref().map_or(0, HeaderCache::len);
+    Ok((spans, cache))
 }
 
 /// Joins the spans of the segments. Each batch names the one before it: this shows whether batches
@@ -299,12 +306,18 @@ pub(super) fn join_segments(
 
 /// Whether a segment without a valid header was prepared ahead and never written to, so that it
 /// lost nothing but its header.
-fn is_unused(segment: &SegmentFile, bytes: &[u8]) -> bool {
-    let is_of_this_use = |offset: usize| {
-        let batch = BatchHeader::decode_anywhere(&bytes[offset..]);
-        batch.is_some_and(|batch| batch.lsn == segment.first_lsn.plus(offset as u64))
-    };
-    segment.has_sound_start && !(BLOCK_BYTES..bytes.len()).step_by(BLOCK_BYTES).any(is_of_this_use)
+fn is_unused<D: Disk>(
+    reader: &mut Reader<'_, D>,
+    segments: &[SegmentFile],
+    at: usize,
+) -> Result<bool, RecoverError> {
+    let (segment, mut is_used) = (&segments[at], false);
+    for offset in (BLOCK..segment.readable_bytes() as u64).step_by(BLOCK_BYTES) {
+        let batch =
+            BatchHeader::decode_anywhere(reader.bytes(segments, at, offset, BLOCK_BYTES)?);
+        is_used |= batch.is_some_and(|batch| batch.lsn == segment.first_lsn.plus(offset));
+    }
+    Ok(segment.has_sound_start && !is_used)
 }
 
 /// The span of a segment without a header, in which nothing can be checked.
@@ -381,9 +394,9 @@ pub(super) fn find_torn_write<D: Disk>(
         let Some(header) = segment.header else { continue };
         let left = segment.file_bytes.min(segment.segment_bytes).saturating_sub(offset) as usize;
         // A record header may start at the last of these offsets.
-        let bytes = reader.peek(segment, at, offset, left.min(TORN_SEARCH_BYTES + BLOCK_BYTES))?;
+        let bytes = reader.bytes(&survey.segments, at, offset, TORN_SEARCH_BYTES + BLOCK_BYTES)?;
         let seed = record_seed(header.salt, segment.first_lsn.plus(offset));
-        if has_record(&bytes, seed, left) {
+        if has_record(bytes, seed, left) {
             let file = reader.disk.display(&segment.name);
             return Ok(Some(Torn { file, offset, batches_dropped: 0 }));
         }
