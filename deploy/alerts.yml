@@ -66,7 +66,7 @@ groups:
           summary: "1 % of the log writes on {{ $labels.instance }} take over {{ $value | humanizeDuration }}. Check its disk."
 
       - alert: CoracleMemoryNearlyFull
-        expr: max by (job, instance) (coracle_data_memory_bytes / coracle_data_memory_limit_bytes) > 0.9
+        expr: sum by (job, instance) (coracle_data_memory_bytes) / sum by (job, instance) (coracle_data_memory_limit_bytes) > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -83,7 +83,7 @@ pub use command::users::StoredUsers;
 pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
 pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
-pub use core::{Core, SpaceGauge};
+pub use core::{Core, Defragmentation, MemoryBudget, SpaceGauge};
 #[expect(deprecated, reason = "exported for old programs")]
 pub use deprecated::{ShardId, offline};
 pub use execute::lookups::KeyLookups;

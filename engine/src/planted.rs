@@ -300,6 +300,14 @@ coracle_raft::planted_bugs! {
         "A transaction on one bucket is logged although it may meet a limit halfway \
          (docs/internals/decisions/limits.md).";
 
+    // Memory.
+    FreeMemorySpentTwice "free-memory-spent-twice"
+        "Each core takes all free memory of its node, whatever the others take \
+         (docs/internals/decisions/memory.md).";
+    DeadFollowerStaysFull "dead-follower-stays-full"
+        "The report of a full follower stops growth even after the follower has fallen silent \
+         (docs/internals/decisions/memory.md).";
+
     // Queues.
     PushOvertakes "push-overtakes"
         "A push does not wait for the earlier writes of its connection in other buckets \

@@ -142,7 +142,7 @@ fn check_memory(memory: NodeMemory, screen: &Screen) -> Result<(), Fatal> {
         let what = "the data does not fit into memory, so nothing was imported";
         return Err(Fatal::failed(what, text, "raise maxmemory, or add nodes"));
     }
-    // The value cache takes a quarter, and buffers take more.
+    // An eighth is kept for clients, and buffers take more.
     if needed_bytes > limit_bytes / 3 * 2 {
         screen.warn(&format!("{text}; with its cache and buffers that may be too little"));
     }

@@ -94,22 +94,20 @@ impl Plan<'_> {
                 let comes =
                     self.next.replicas(shard).contains(&id) && !self.cluster.holds(id, shard);
                 if let Some(leader) = self.cluster.leader(shard).filter(|_| comes) {
-                    if shard % u32::from(self.next.cores) == u32::from(core.core) {
-                        memory = memory.saturating_add(leader.report.memory_bytes);
-                    }
+                    memory = memory.saturating_add(leader.report.memory_bytes);
                     disk = disk.saturating_add(leader.report.data_bytes);
                 }
             }
-            let on_core = format!(" on core {}", core.core);
-            for (what, setting, place, needed, free) in [
-                ("memory", "maxmemory", &*on_core, memory, core.resources.memory_free_bytes),
-                ("disk space", "maxdisk", "", disk, core.resources.disk_free_bytes),
+            let memory_free = self.cluster.resources(id).memory_free_bytes;
+            for (what, setting, needed, free) in [
+                ("memory", "maxmemory", memory, memory_free),
+                ("disk space", "maxdisk", disk, core.resources.disk_free_bytes),
             ] {
                 if let Some(free) = free.filter(|&free| free < needed) {
                     return Err(Fatal::failed(
                         format!("node {id} has too little {what} for its share"),
                         format!(
-                            "its new shards{place} need {}, and it has {} free",
+                            "its new shards need {}, and it has {} free",
                             size(needed),
                             size(free)
                         ),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use comfy_table::{Table, presets};
 use coracle_dial::{Access, Dialer};
 use coracle_engine::Reply;
+use coracle_setup::config::default_maxmemory_bytes;
 use coracle_setup::fatal::Fatal;
 use coracle_setup::preflight;
 
@@ -306,9 +307,16 @@ impl Cluster {
         };
         let security = self.security().map(Security::settings).unwrap_or_default();
         let leaders = if common.one_leads { "[1]" } else { "[]" };
+        // The nodes share one machine.
+        let maxmemory = default_maxmemory_bytes(
+            fixed.nodes.into(),
+            fixed.cores.into(),
+            common.supplies.memory_bytes,
+        );
         format!(
             "id = {id}\ncluster = \"demo\"\ndata_dir = {:?}\ncores = {:?}\ngroups = {}\n\
-             log = {:?}\nprefault = {}\nadmin_port = {}\n{join}{security}\n\
+             log = {:?}\nmaxmemory = {maxmemory}\nprefault = {}\n\
+             admin_port = {}\n{join}{security}\n\
              [raft]\nleaders = {leaders}\n\n[wal]\ndirect_io = {direct_io}\n\
              min_size = {}\n{tables}",
             node.data_dir.display().to_string(),

@@ -304,14 +304,14 @@ fn a_change_is_repeated_only_after_the_clusters_own_follow_up() {
     }
 }
 
-/// All keys are in one shard. They would fit into the node, but not into the part of one core.
+/// The keys need more than the whole node has.
 #[test]
 fn a_node_with_too_little_memory_is_refused() {
-    let (mut cluster, ctl) = with_spares(&Options { cores: 4, ..Options::single() }, 0);
+    let (mut cluster, ctl) = with_spares(&Options::single(), 0);
     let keys = Cluster::keys(&format!("{{tag}}{}", "k".repeat(4000)), 17_000);
     common::stored::write(&mut cluster.nodes[0].client(), &keys, 0, 1);
     let small = cluster.add_node();
-    cluster.nodes[small].set("--maxmemory", "256MiB");
+    cluster.nodes[small].set("--maxmemory", "64MiB");
     cluster.nodes[small].start();
     cluster.nodes[small].wait_for_configuration(2);
     let before = ctl.json("query");

@@ -32,6 +32,7 @@ mod like_redis;
 mod links;
 mod loading;
 mod log_size;
+mod maxmemory;
 mod memory;
 mod monitoring;
 mod old_data;

@@ -40,7 +40,7 @@ storage:
   # Default: the default StorageClass.
   className: ""
 
-# Request one CPU for each core. A node takes 1GiB for each core, unless `maxmemory` is set.
+# Request one CPU for each core. `maxmemory` defaults to three quarters of the memory limit.
 resources:
   requests:
     cpu: 2

@@ -10,6 +10,7 @@ use crate::api::stats::CoreStats;
 use crate::command::Command;
 use crate::command::properties::Old;
 use crate::core::groups::{Groups, Memo};
+use crate::core::maintenance::memory::MemoryReports;
 use crate::core::outgoing::Outgoing;
 use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;
@@ -58,6 +59,7 @@ pub(super) struct Context {
     pub(super) space: DiskSpace,
     /// The tick in which another core last said that its disk is filling up.
     pub(super) short_of_space_at: Option<u64>,
+    pub(super) memory_reports: MemoryReports,
     /// The next batch of the log.
     pub(super) next_batch: BatchSeq,
     /// The newest durable batch.

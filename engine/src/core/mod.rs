@@ -23,7 +23,9 @@ mod status;
 mod tick;
 mod values;
 
+pub use self::maintenance::defragmentation::Defragmentation;
 pub use self::maintenance::disk_space::SpaceGauge;
+pub use self::maintenance::memory::MemoryBudget;
 
 use std::collections::VecDeque;
 use std::mem;
@@ -47,6 +49,7 @@ use crate::core::groups::Groups;
 use crate::core::lookahead::Lookahead;
 use crate::core::maintenance::checkpoint::Checkpoints;
 use crate::core::maintenance::gc::Gc;
+use crate::core::maintenance::memory::MemoryReports;
 use crate::core::maintenance::{disk_space, log_release};
 use crate::core::outgoing::Outgoing;
 use crate::core::peer_table::PeerTable;
@@ -157,6 +160,7 @@ impl Core {
             peers: PeerTable::new(&config, hasher.clone()),
             space: DiskSpace::Ample,
             short_of_space_at: None,
+            memory_reports: MemoryReports::default(),
             next_batch: BatchSeq::new(1),
             persisted_batch: BatchSeq::default(),
             newest_segment: recovery.newest_segment(),

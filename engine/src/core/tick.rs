@@ -4,7 +4,7 @@ use coracle_raft::{Drain, GroupId};
 
 use crate::core::Core;
 use crate::core::cluster::{quiescence, time};
-use crate::core::maintenance::{backups, disk_space};
+use crate::core::maintenance::{backups, disk_space, memory};
 use crate::core::reads::leases;
 use crate::core::repair::consistency_check;
 use crate::core::requests::leader_change;
@@ -54,6 +54,7 @@ impl Core {
         self.value_repairs.tick(ctx);
         self.entry_repairs.tick(ctx);
         disk_space::tick_space(ctx);
+        memory::tick_memory(ctx);
         self.keyspace.scans.tick(ctx);
         self.checkpoints.release_values(ctx);
         for group in self.parked.groups() {

@@ -189,11 +189,13 @@ pub(crate) fn unreadable(why: &str) -> TaskOutcome {
     refused(format!("UNREADABLE this replica cannot read the value: {why}"))
 }
 
-/// The command was not appended: memory is used up.
-pub(crate) fn out_of_memory() -> TaskOutcome {
-    refused(
-        "OOM command not allowed when used memory > 'maxmemory', of which each core has its part.",
-    )
+/// The command was not appended: the memory of a node with a replica is used up.
+pub(crate) fn out_of_memory(node: NodeId) -> TaskOutcome {
+    refused(format!(
+        "OOM command not allowed when used memory > 'maxmemory', of which node {} has no more for \
+         data: delete something, or raise it there",
+        node.get()
+    ))
 }
 
 /// The command was not appended: the disks have no space for it. Clients know the code: it is

@@ -93,7 +93,7 @@ mod tests {
             TaskOutcome::given_up(),
             cross_slot(),
             unreadable("bad checksum"),
-            out_of_memory(),
+            out_of_memory(coracle_raft::NodeId::new(1)),
             disk_full(true),
             disk_full(false),
         ]

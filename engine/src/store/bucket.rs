@@ -18,6 +18,7 @@ use crate::store::deferred_drop::DropQueue;
 use crate::store::digest::item_digest;
 use crate::store::item::Item;
 use crate::store::live_bytes::LiveBytes;
+use crate::store::reallocation::Reallocation;
 use crate::store::sessions::Sessions;
 use crate::store::table::{Place, Probe, SlotTable, Walk};
 use crate::store::tables::Tables;
@@ -106,6 +107,11 @@ impl Bucket {
             table.reserve(each, hasher);
         }
         self.totals.databases = self.databases.other_count();
+    }
+
+    /// Moves the next part to new allocations. Returns false if none was left.
+    pub(crate) fn reallocate(&mut self, cursor: &mut Reallocation) -> bool {
+        cursor.step(&mut self.databases, &self.hasher)
     }
 
     /// The item of `key`, unless it is expired at `clock`.

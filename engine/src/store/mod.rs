@@ -18,6 +18,7 @@ mod item;
 mod live_bytes;
 mod pair;
 mod prefetch;
+mod reallocation;
 mod sessions;
 mod table;
 mod tables;
@@ -39,6 +40,7 @@ pub(crate) use self::pair::{Pair, Value, ValueRef};
 pub(crate) use self::prefetch::{
     PREFETCHED_KEYS, prefetch, prefetch_keys, prefetch_line, prefetch_value,
 };
+pub(crate) use self::reallocation::Reallocation;
 pub(crate) use self::sessions::receipts::{RECEIPT_BYTES, RECEIPT_LIFE_MS};
 pub(crate) use self::sessions::{
     Attempt, REPLY_BYTES, decode_reply, encode_reply, is_reply_of_collections,

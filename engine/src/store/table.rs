@@ -62,6 +62,16 @@ impl Walk {
         Some(part)
     }
 
+    /// Like [`Self::next_part`], but returns the slot of the table and a position in it.
+    pub(super) fn next_place<'a>(
+        &mut self,
+        slots: &dyn Fn(Database) -> &'a [SlotTable],
+    ) -> Option<(Place, u64)> {
+        self.next_slot(slots)?;
+        let found = ((Database::new(self.database)?, self.slot), self.from);
+        self.next_part(slots).map(|_| found)
+    }
+
     /// Whether the walk is at its end.
     pub(super) fn is_over<'a>(mut self, slots: &dyn Fn(Database) -> &'a [SlotTable]) -> bool {
         self.next_slot(slots).is_none()
@@ -199,6 +209,19 @@ impl SlotTable {
         let is_whole = start == from;
         let items = table.iter().map(|item| &**item);
         (items.filter(move |item| is_whole || position(item.key()) >= from), next)
+    }
+
+    /// Replaces the table that a position is in by a copy without spare room. Returns its items.
+    pub(super) fn reallocate(
+        &mut self,
+        from: u64,
+        hasher: &RandomState,
+    ) -> impl Iterator<Item = &Item> {
+        let covering = self.rest.as_ref().and_then(|rest| rest.range(..=from).next_back());
+        let table = self.starting_mut(covering.map_or(0, |(&start, _)| start));
+        table.shrink_to_fit(|held| hasher.hash_one(held.key()));
+        *table = table.clone();
+        table.iter().map(|item| &**item)
     }
 
     /// The item of this number, in any order that lasts until something changes.

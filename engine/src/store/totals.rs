@@ -94,6 +94,12 @@ impl Totals {
         Self { memory, dirty, data, collections, keys: 1, expiring, long, ..Self::default() }
     }
 
+    /// About how many bytes a checkpoint copies of a bucket: all but the rows of collections, with
+    /// shorter items.
+    pub(crate) const fn checkpoint_copy_bytes(&self) -> usize {
+        self.memory.saturating_sub(self.collections / 4 * 5 + self.keys * (ITEM_BYTES / 3))
+    }
+
     /// Bytes of memory that a view's copy of an item takes. The rows of a large collection are
     /// shared with the bucket, or count as [`Garbage`](crate::store::Garbage).
     pub(super) fn saved_bytes(item: &Item) -> usize {

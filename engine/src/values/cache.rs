@@ -18,6 +18,8 @@ use hashbrown::{HashMap, HashSet};
 const RECORD_OVERHEAD_BYTES: usize = 128;
 /// The small queue's part of all bytes is one in this many.
 const SMALL_PART: usize = 10;
+/// Bytes that a lower limit evicts at once: a few milliseconds of work if records are short.
+const SHRINK_BYTES_MAX: usize = 8 << 20;
 /// Reads that count.
 const READS_MAX: u8 = 3;
 
@@ -63,6 +65,14 @@ impl Cache {
             ghosts: VecDeque::new(),
             ghost_set: HashSet::with_hasher(hasher),
             txn_id: 0,
+        }
+    }
+
+    /// Moves the limit towards `bytes_max`, and evicts what is above it.
+    pub(crate) fn resize(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max.max(self.bytes.saturating_sub(SHRINK_BYTES_MAX));
+        while self.bytes > self.bytes_max {
+            self.evict();
         }
     }
 

@@ -33,6 +33,7 @@ mod levels;
 mod limits;
 mod locked_reads;
 mod lost;
+mod memory;
 mod mixed_runs;
 mod moves;
 mod nemesis;

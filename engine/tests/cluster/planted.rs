@@ -14,8 +14,8 @@ use coracle_raft::{Body, Bug as RaftBug, GroupId, LogIndex, Message, NodeId, Ter
 use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
     Nowhere, backups, batches, checkpoint, collections, divergence, faults, follower_reads,
-    keyspace, large_collections, late_steps, leases, moves, nemesis, outcomes, passes, pipeline,
-    read_rounds, refetch, repair, sessions, soak_seed, two_phase, values, views,
+    keyspace, large_collections, late_steps, leases, memory, moves, nemesis, outcomes, passes,
+    pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase, values, views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -159,6 +159,27 @@ fn collections_find_planted_bugs() {
             Bug::SnapshotLosesRows,
             large_collections::an_arriving_collection_counts_once,
             "bytes / 2",
+        ),
+    ]);
+}
+
+#[test]
+fn memory_finds_planted_bugs() {
+    check(&[
+        (
+            Bug::FreeMemorySpentTwice,
+            memory::one_core_or_two_can_spend_the_budget_once as fn(),
+            "that fit",
+        ),
+        (
+            Bug::DeadFollowerStaysFull,
+            memory::a_full_follower_that_dies_or_hangs_stops_nothing,
+            "OOM",
+        ),
+        (
+            Bug::FullNodeRefusesPops,
+            memory::a_full_follower_refuses_what_a_full_leader_refuses,
+            "OOM",
         ),
     ]);
 }

@@ -6,7 +6,8 @@
 //! drives them. `admin` answers commands that concern the node rather than the data. A module
 //! imports only those before it in this order:
 //!
-//! `denials`, `notices`, `users` → `access`, `broadcast`, `clock`, `keepalive`, `ring_key`,
+//! `denials`, `memory`, `notices`, `users` →
+//! `access`, `broadcast`, `clock`, `keepalive`, `ring_key`,
 //! `storage`, `tls`, `write_trace` → `scripts` → `clients::subscriptions`, `clients::transaction` →
 //! `clients::state` → `admin` → `shared` → `peers` → the rest of `clients` → `event_loop` →
 //! `monitoring` → `start`.
@@ -32,6 +33,7 @@ mod event_loop;
 mod failpoints;
 mod histogram;
 mod keepalive;
+mod memory;
 mod monitoring;
 mod notices;
 mod peers;

@@ -13,7 +13,7 @@ use crate::group::term_ends::TermEnd;
 const OBSTACLES: [Option<Obstacle>; 4] =
     [None, Some(Obstacle::Busy), Some(Obstacle::Memory), Some(Obstacle::Disk)];
 
-/// A message between cores about configurations, shard moves and users.
+/// A message between cores about configurations, shard moves, users and memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::core) enum Control {
     /// The sender follows this configuration. `is_unborn`: it has never seen a term of the
@@ -52,6 +52,10 @@ pub(in crate::core) enum Control {
     Users {
         cluster_id: u32,
         users: StoredUsers,
+    },
+    /// Whether the sender has no memory for more data. From feature level 6 on.
+    Memory {
+        is_full: bool,
     },
 }
 
@@ -99,6 +103,7 @@ impl Control {
                 (6, vec![id(group), last.term.get(), last.index.get(), next.get(), known_in.get()])
             }
             Self::LastBackup { unix_ms } => (7, vec![*unix_ms]),
+            Self::Memory { is_full } => (10, vec![u64::from(*is_full)]),
             Self::UsersVersion { version } => (8, vec![*version]),
             Self::Users { cluster_id, users } => {
                 (9, vec![u64::from(*cluster_id), users.version, users.bytes.len() as u64])
@@ -155,6 +160,7 @@ impl Control {
                 cluster_id: cluster_id.try_into().ok()?,
                 users: StoredUsers { version, bytes: tail.into() },
             },
+            (10, &[is_full]) => Self::Memory { is_full: is_full != 0 },
             _ => return None,
         })
     }
@@ -181,6 +187,7 @@ mod tests {
             Control::TermEndWanted { group, term: Term::new(2) },
             Control::TermEnd { group, end },
             Control::LastBackup { unix_ms: 5 },
+            Control::Memory { is_full: true },
             Control::UsersVersion { version: 6 },
             Control::Users { cluster_id: 8, users: StoredUsers { version: 6, bytes: [1].into() } },
             Control::Status { number: 3, is_unborn: true },

@@ -8,7 +8,7 @@ use crate::api::peer::PeerMessage;
 use crate::core::Core;
 use crate::core::cluster::{level_gate, time};
 use crate::core::context::Context;
-use crate::core::maintenance::disk_space;
+use crate::core::maintenance::{disk_space, memory};
 use crate::core::peer_table::Link;
 use crate::core::repair::consistency_check;
 use crate::group::snapshot_resume::Held;
@@ -77,6 +77,7 @@ impl Core {
         }
         if addr.core == ctx.config.addr.core {
             ctx.clocks.forget(addr.node);
+            memory::note_memory(ctx, addr.node, false);
         }
         self.value_repairs.peer_lost(ctx, addr);
         self.entry_repairs.peer_lost(ctx, addr);

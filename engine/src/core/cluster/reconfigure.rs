@@ -7,6 +7,7 @@ use crate::command::Command;
 use crate::core::Core;
 use crate::core::cluster::controller;
 use crate::core::cluster::message::Control;
+use crate::core::maintenance::memory;
 use crate::core::reads::leases;
 use crate::core::requests::deposed;
 use crate::core::values::value_waiters;
@@ -140,6 +141,7 @@ impl Core {
             }
             Some(Control::TermEnd { group, end }) => deposed::on_term_end(ctx, group, end),
             Some(Control::LastBackup { unix_ms }) => self.controller.last_backup_ms = Some(unix_ms),
+            Some(Control::Memory { is_full }) => memory::note_memory(ctx, from.node, is_full),
             Some(Control::UsersVersion { version }) => self.users.on_version(ctx, from, version),
             Some(Control::Users { cluster_id, users }) => {
                 self.users.on_users(ctx, cluster_id, users);

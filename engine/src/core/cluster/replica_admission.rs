@@ -61,14 +61,27 @@ impl ReplicaAdmission {
         self.reserved.values().any(|reservation| reservation.until > now)
     }
 
-    fn lacks_memory(&self, ctx: &Context, poll: Poll) -> bool {
-        let still_to_come = |(id, bytes): (GroupId, u64)| {
-            let group = ctx.groups.get(id);
-            let here = group.map_or(0, |it| it.store.totals().memory + it.arriving_bytes());
-            bytes.saturating_sub(here as u64)
-        };
-        let others = self.reserved.iter().map(|(&id, reserved)| (id, reserved.memory_bytes));
-        let coming = others.chain([(poll.group, poll.memory_bytes)]).map(still_to_come);
-        coming.fold(ctx.memory_bytes(), u64::saturating_add) > ctx.config.memory_budget_bytes as u64
+    /// The memory that the admitted replicas will take beyond what they have.
+    pub(in crate::core) fn reserved_bytes(&self, ctx: &Context) -> u64 {
+        let current = self.reserved.iter().filter(|(_, it)| it.until > ctx.ticks);
+        current
+            .map(|(&id, it)| still_to_come(ctx, id, it.memory_bytes))
+            .fold(0, u64::saturating_add)
     }
+
+    fn lacks_memory(&self, ctx: &Context, poll: Poll) -> bool {
+        let coming = [
+            still_to_come(ctx, poll.group, poll.memory_bytes),
+            self.reserved_bytes(ctx),
+            ctx.memory_reports.reserved_elsewhere_bytes,
+        ];
+        let needed = coming.into_iter().fold(ctx.memory_bytes(), u64::saturating_add);
+        needed > ctx.config.memory_budget_bytes as u64
+    }
+}
+
+/// The part of a replica of `memory_bytes` that has not arrived yet.
+fn still_to_come(ctx: &Context, id: GroupId, memory_bytes: u64) -> u64 {
+    let here = ctx.groups.get(id).map_or(0, |it| it.store.totals().memory + it.arriving_bytes());
+    memory_bytes.saturating_sub(here as u64)
 }

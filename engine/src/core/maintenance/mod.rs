@@ -1,8 +1,10 @@
-//! Background work that bounds the size of the log: checkpoints, log compaction, garbage
-//! collection of old segments, and backpressure when a disk fills up.
+//! Background work that bounds the log and the memory: checkpoints, log compaction, garbage
+//! collection of old segments, defragmentation, and backpressure when a disk or memory fills up.
 
 pub(super) mod backups;
 pub(super) mod checkpoint;
+pub(super) mod defragmentation;
 pub(super) mod disk_space;
 pub(super) mod gc;
 pub(super) mod log_release;
+pub(super) mod memory;

@@ -130,7 +130,9 @@ mod tests {
 
     #[test]
     fn a_run_is_split_unless_its_time_is_over() {
-        for refusal in [out_of_memory(), Reply::error("ERR too long").into()] {
+        for refusal in
+            [out_of_memory(coracle_raft::NodeId::new(1)), Reply::error("ERR too long").into()]
+        {
             assert!(must_split(&refusal), "{refusal:?}");
         }
         for other in [overloaded("x", 1), not_served(), TaskOutcome::unknown("x"), Reply::OK.into()]

@@ -9,7 +9,7 @@ use crate::core::Core;
 use crate::core::blocking::leader;
 use crate::core::cluster::time;
 use crate::core::context::Context;
-use crate::core::maintenance::disk_space;
+use crate::core::maintenance::{disk_space, memory};
 use crate::core::reads::follower_reads;
 use crate::core::requests::{admission, mixed_run};
 use crate::group::Group;
@@ -179,10 +179,12 @@ impl Core {
         let saves_values = task.command.has_tag() && view.returns_values();
         let early = view.replies_at_commit();
         let ctx = &mut self.ctx;
-        let is_full = || ctx.memory_bytes() >= ctx.config.memory_budget_bytes as u64;
-        if (adds_memory || saves_values) && !view.allows_oom() && is_full() {
+        if (adds_memory || saves_values)
+            && !view.allows_oom()
+            && let Some(node) = memory::full_node(ctx, id)
+        {
             ctx.counters.refused_memory += 1;
-            return self.refuse_for_room(id, task, out_of_memory());
+            return self.refuse_for_room(id, task, out_of_memory(node));
         }
         if let Some(reply) = admission::admit_write(ctx, &task) {
             return ctx.refuse(&task, reply);

@@ -41,6 +41,15 @@ impl Leaf {
         Arc::strong_count(&self.0) > 1
     }
 
+    /// Moves it to a new allocation, if that may free a page of the allocator.
+    pub(super) fn reallocate(&mut self) {
+        /// Longer allocations have pages of their own.
+        const BYTES_MAX: usize = 512 << 10;
+        if !self.is_shared() && self.0.len() <= BYTES_MAX {
+            self.0 = Arc::from(&*self.0);
+        }
+    }
+
     fn join(old: Packed<'_>, ranks: Range<usize>, rows: &[&[u8]]) -> Self {
         let count = old.count - ranks.len() + rows.len();
         assert!(count > 0, "a leaf has rows");

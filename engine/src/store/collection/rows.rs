@@ -69,6 +69,12 @@ impl Collection {
         Self { kind, tree: None }
     }
 
+    /// Moves the leaf with this rank to a new allocation. Returns where the next leaf begins.
+    pub(crate) fn reallocate(&mut self, rank: usize) -> Option<usize> {
+        let tree = self.tree.as_mut()?;
+        Some(tree.reallocate(rank)).filter(|&next| next < tree.summary.rows)
+    }
+
     /// What a missing key stands for.
     pub(crate) fn empty(kind: Kind) -> &'static Self {
         static EMPTY: [Collection; 5] = [

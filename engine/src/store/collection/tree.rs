@@ -119,6 +119,30 @@ impl Change {
     }
 }
 
+/// Defragmentation.
+impl Tree {
+    /// Moves the leaf with this rank, and the branches that begin there, to new allocations. Skips
+    /// what a clone shares. Returns the rank after what was moved or skipped.
+    pub(super) fn reallocate(&mut self, rank: usize) -> usize {
+        match &mut self.node {
+            Node::Leaf(leaf) => leaf.reallocate(),
+            Node::Branch(children) => {
+                if rank == 0 && Arc::strong_count(children) == 1 {
+                    *children = Arc::new(children.to_vec());
+                }
+                let mut start = 0;
+                for Child { tree, .. } in Arc::get_mut(children).into_iter().flatten() {
+                    if rank < start + tree.summary.rows {
+                        return start + tree.reallocate(rank - start);
+                    }
+                    start += tree.summary.rows;
+                }
+            }
+        }
+        self.summary.rows
+    }
+}
+
 /// Reading.
 impl Tree {
     pub(super) const fn is_leaf(&self) -> bool {

@@ -1,16 +1,17 @@
-//! `CONFIG`: settings under the names that Redis clients ask for. Those of the slow log can be
-//! set, and so can the encoding thresholds, which have no effect. For others, change the
+//! `CONFIG`: settings under the names that Redis clients ask for. `maxmemory` and those of the slow
+//! log can be set, and so can the encoding thresholds, which have no effect. For others, change the
 //! configuration file and restart the node.
 
 use std::sync::atomic::Ordering;
 
 use coracle_engine::command::parse_integer;
 use coracle_engine::{Database, Reply, matches_name};
-use coracle_setup::config::SLOWLOG_LEN_MAX;
+use coracle_setup::config::{ByteSize, SLOWLOG_LEN_MAX};
 
 use super::node_view::NodeView;
 use super::replies::{bulk, help, printable, unknown_sub, wrong_sub_arity};
 
+const MAXMEMORY: &str = "maxmemory";
 const SLOWER_THAN: &str = "slowlog-log-slower-than";
 const MAX_LEN: &str = "slowlog-max-len";
 
@@ -19,7 +20,8 @@ const HELP: &[&str] = &[
     "GET <pattern> [<pattern> ...]",
     "    Return settings whose names match.",
     "SET <name> <value> [<name> <value> ...]",
-    "    Change slowlog-* until the node restarts. Other settings are accepted if nothing changes.",
+    "    Change maxmemory or slowlog-* on this node, until it restarts.",
+    "    Other settings are accepted if nothing changes.",
     "    Encoding thresholds, such as hash-max-listpack-entries, are kept and have no effect.",
     "RESETSTAT",
     "    Reset the statistics of commands and errors. All else is counted since the start.",
@@ -49,8 +51,6 @@ pub(super) fn answer(args: &[&[u8]], view: &NodeView<'_>) -> Reply {
 fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
     let config = view.config;
     let bind: Vec<_> = config.bind.iter().map(|ip| ip.to_string()).collect();
-    let cores = usize::from(config.map.core_count());
-    let client_memory = config.client_memory_per_core_bytes() * cores;
     let mut settings = vec![
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
@@ -59,8 +59,8 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
         ("databases", Database::COUNT.to_string()),
         ("dir", config.data_dir.display().to_string()),
         ("maxclients", config.maxclients.to_string()),
-        ("maxmemory", config.maxmemory_bytes.to_string()),
-        ("maxmemory-clients", client_memory.to_string()),
+        (MAXMEMORY, view.memory.limit_bytes().to_string()),
+        ("maxmemory-clients", view.memory.client_bytes_max().to_string()),
         ("maxmemory-policy", "noeviction".to_owned()),
         ("notify-keyspace-events", String::new()),
         ("port", config.me().plain_port.to_string()),
@@ -83,7 +83,7 @@ fn get(patterns: &[&[u8]], view: &NodeView<'_>) -> Reply {
 
 fn set(pairs: &[&[u8]], view: &NodeView<'_>) -> Reply {
     let settings = settings(view);
-    let (mut slower_than, mut max_len) = (None, None);
+    let (mut slower_than, mut max_len, mut maxmemory) = (None, None, None);
     // Nothing changes until all values are known to be valid.
     let mut thresholds = Vec::new();
     for pair in pairs.as_chunks::<2>().0 {
@@ -99,6 +99,10 @@ fn set(pairs: &[&[u8]], view: &NodeView<'_>) -> Reply {
             continue;
         }
         match settings.iter().find(is_meant) {
+            Some((MAXMEMORY, _)) => match parse_maxmemory(value, view) {
+                Ok(bytes) => maxmemory = Some(bytes),
+                Err(refusal) => return refusal,
+            },
             Some((SLOWER_THAN, _)) => {
                 slower_than = parse_integer(value).filter(|&usec| usec >= -1);
                 if slower_than.is_none() {
@@ -128,8 +132,25 @@ fn set(pairs: &[&[u8]], view: &NodeView<'_>) -> Reply {
     }
     thresholds.into_iter().for_each(|(kept, value)| kept.store(value, Ordering::Relaxed));
     slower_than.into_iter().for_each(|usec| view.timings.slowlog.set_slower_than_us(usec));
+    maxmemory.into_iter().for_each(|bytes| view.memory.set_limit_bytes(bytes));
     max_len.into_iter().for_each(|len| view.timings.slowlog.set_max_len(len));
     Reply::OK
+}
+
+fn parse_maxmemory(value: &[u8], view: &NodeView<'_>) -> Result<u64, Reply> {
+    let size = str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+    let range = view.config.maxmemory_range();
+    let why = match size.map(ByteSize::bytes) {
+        Some(bytes) if bytes == 0 || range.contains(&bytes) => return Ok(bytes),
+        Some(bytes) if bytes < *range.start() => {
+            format!("this node needs at least {}mb to run and to restart", range.start() >> 20)
+        }
+        Some(_) => format!("it must be at most {}gb", range.end() >> 30),
+        None => "argument must be a memory value".to_owned(),
+    };
+    Err(Reply::error(format!(
+        "ERR CONFIG SET failed (possibly related to argument '{MAXMEMORY}') - {why}"
+    )))
 }
 
 fn out_of_range(name: &str, min: i64, max: i64) -> Reply {

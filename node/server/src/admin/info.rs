@@ -156,7 +156,7 @@ fn security(w: &mut Writer<'_>) {
 fn memory(w: &mut Writer<'_>) {
     let data = w.stats.sum(|core| core.memory_bytes);
     let used = data + w.stats.overhead_bytes;
-    let limit = w.view.config.maxmemory_bytes;
+    let limit = w.view.memory.limit_bytes();
     w.line("used_memory", used);
     w.line("used_memory_human", mebibytes(used));
     w.line("used_memory_rss", w.stats.process.resident_bytes);

@@ -11,6 +11,7 @@ use super::stats::NodeStats;
 use super::thresholds::Thresholds;
 use super::timings::Timings;
 use crate::denials::Denials;
+use crate::memory::NodeMemory;
 use crate::users::CurrentUsers;
 
 /// The Redis version that the node reports, and whose commands and replies it follows.
@@ -36,6 +37,8 @@ pub(crate) struct NodeView<'a> {
     pub(crate) timings: &'a Timings,
     /// The encoding thresholds of Redis, as `CONFIG SET` has left them.
     pub(crate) thresholds: &'a Thresholds,
+    /// The memory budget.
+    pub(crate) memory: &'a NodeMemory,
     /// Wall time.
     pub(crate) now: WallMillis,
     /// When the process started.

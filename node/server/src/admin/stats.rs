@@ -113,8 +113,8 @@ impl NodeStats {
         self.cores.iter().map(number).sum()
     }
 
-    /// The free memory of a core, and the free disk space of the node; `None` until they are
-    /// measured.
+    /// A core's part of the free memory, and the free disk space of the node; `None` until they
+    /// are measured.
     pub(super) fn resources(&self, core: CoreId) -> Resources {
         let is_known = self.disks.iter().all(|disk| disk.log_bytes > 0);
         let core = self.cores.get(usize::from(core.0)).filter(|_| is_known);

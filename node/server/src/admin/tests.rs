@@ -14,6 +14,7 @@ use crate::access::authorize;
 use crate::clients::state::ClientState;
 use crate::clients::state::tests::state;
 use crate::denials::{Denials, Place};
+use crate::memory::NodeMemory;
 use crate::users::CurrentUsers;
 
 /// A node with its configuration; views of it are made per call.
@@ -63,6 +64,7 @@ impl Fixture {
             denials: &self.denials,
             timings: &self.timings,
             thresholds: &self.thresholds,
+            memory: &NodeMemory::new(&self.config),
             now: WallMillis(1_700_000_012_345),
             started: WallMillis(1_700_000_000_000),
             leader_of,
@@ -323,8 +325,8 @@ fn config_shows_names_of_redis_and_changes_nothing() {
     let all = get(&mut state, "CONFIG GET *");
     assert!(all.is_sorted() && all.len() > 8, "{all:?}");
     assert!(!format!("{all:?}").contains("canary"), "{all:?}");
-    let set = text(fixture.run(&mut state, "CONFIG SET maxmemory 1"));
-    assert!(set.contains("immutable") && set.contains("'maxmemory'"), "{set}");
+    let set = text(fixture.run(&mut state, "CONFIG SET maxclients 1"));
+    assert!(set.contains("immutable") && set.contains("'maxclients'"), "{set}");
     for line in ["CONFIG SET maxmemory-policy NoEviction databases 16", "CONFIG RESETSTAT"] {
         assert_eq!(fixture.run(&mut state, line), Reply::OK, "{line}");
     }

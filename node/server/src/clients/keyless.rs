@@ -32,6 +32,7 @@ pub(super) fn execute(
         denials: context.shared.denials(),
         timings: context.shared.timings(),
         thresholds: context.shared.thresholds(),
+        memory: context.shared.memory(),
         now: context.now,
         started: context.shared.started(),
         leader_of: &|group| core.leader_of(group),

@@ -37,6 +37,11 @@ impl ClientMemory {
         Self { used: 0, max, admitted: None, paused: VecDeque::new() }
     }
 
+    /// Changes the budget. It may be less than what is in use.
+    pub(super) const fn set_max(&mut self, max: usize) {
+        self.max = max;
+    }
+
     /// Bytes in use.
     pub(super) const fn used(&self) -> usize {
         self.used

@@ -114,6 +114,11 @@ impl Clients {
         }
     }
 
+    /// Sets this core's part of the node's pool for input and replies.
+    pub(crate) const fn set_memory_max(&mut self, bytes: usize) {
+        self.memory.set_max(bytes);
+    }
+
     /// Number of open connections.
     pub(crate) const fn open(&self) -> usize {
         self.open

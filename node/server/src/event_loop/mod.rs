@@ -8,6 +8,7 @@ mod arrivals;
 mod clock_warnings;
 mod held_clients;
 mod mailbox;
+mod memory;
 mod shutdown;
 mod unknown_entries;
 
@@ -21,6 +22,7 @@ use coracle_setup::fatal::{Exit, Fatal};
 
 use self::clock_warnings::ClockWarnings;
 use self::held_clients::HeldClients;
+use self::memory::CoreMemory;
 use self::shutdown::Shutdown;
 use self::unknown_entries::UnknownEntries;
 use crate::clients::{self, Clients, Meter, PubSub, UserChanges};
@@ -67,6 +69,7 @@ pub(crate) struct EventLoop {
     effects: Effects,
     /// More work is known to wait than this turn took: do not sleep before the next.
     again: bool,
+    memory: CoreMemory,
     shutdown: Shutdown,
     clock_warnings: ClockWarnings,
     unknown_entries: UnknownEntries,
@@ -106,6 +109,7 @@ impl EventLoop {
             shared,
             effects: Effects::default(),
             again: false,
+            memory: CoreMemory::default(),
             shutdown: Shutdown::default(),
             clock_warnings: ClockWarnings::default(),
             unknown_entries: UnknownEntries::default(),
@@ -167,6 +171,8 @@ impl EventLoop {
         let before = Instant::now();
         let timeout = self.timeout(before, next_tick);
         self.ring.wait(Some(timeout), events).map_err(Fatal::ring)?;
+        // Other cores may have taken or freed memory while this one slept.
+        self.core.share_memory(self.shared.memory().data());
         let now = Instant::now();
         self.trace.begin_turn(now);
         self.meter.set_time(now);
@@ -275,6 +281,8 @@ impl EventLoop {
         self.core.drain(drain, &mut self.storage, &mut effects);
         failpoint!("apply_after_batch");
         effects.batch.into_iter().for_each(|batch| self.trace.sealed(batch, Instant::now));
+        self.core.share_memory(self.shared.memory().data());
+        memory::limit_loads(&mut effects, &self.core, &self.shared);
         self.storage.execute(&mut effects);
         self.storage.submit(&mut self.ring);
         for (to, message) in effects.sends.drain(..) {
@@ -416,7 +424,8 @@ impl EventLoop {
         self.shared.publish(self.me.core, &self.core, self.clients.open(), clients, disk);
         self.shared.publish_service(&mut self.core, |addr| self.peers.reaches(addr));
         self.shared.publish_times(self.me.core, &mut self.trace.samples);
-        self.core.set_memory_budget(self.shared.data_budget_bytes());
+        let client_bytes_max = self.memory.tick(&mut self.core, clients.bytes, &self.shared);
+        self.clients.set_memory_max(client_bytes_max);
     }
 
     fn tick_users(&mut self, now: WallMillis) -> Result<(), Fatal> {

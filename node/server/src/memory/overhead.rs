@@ -2,14 +2,9 @@
 //! lack, free space in tables and blocks, the program itself. It reduces what `maxmemory` leaves
 //! for data.
 
-use coracle_setup::config::Config;
-
 /// Growth by less than this fraction of the limit is ignored: resident memory always varies a
 /// little.
 const NOISE_PART: u64 = 32;
-
-/// Ticks between two measurements: clients can write many MiB in that time.
-const INTERVAL_TICKS: u8 = 4;
 
 /// The difference between the resident memory of the process and the data that its cores count.
 ///
@@ -21,8 +16,6 @@ const INTERVAL_TICKS: u8 = 4;
 pub(super) struct Overhead {
     /// One for each time that the process has grown without shrinking again, the latest last.
     measured: Vec<Measured>,
-    /// Ticks until the next measurement.
-    wait_ticks: u8,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,22 +32,9 @@ impl Overhead {
         self.measured.last().map_or(0, |last| last.overhead_bytes)
     }
 
-    /// Counts a tick, and returns whether a measurement is due.
-    pub(super) const fn is_due(&mut self) -> bool {
-        let is_due = self.wait_ticks == 0;
-        self.wait_ticks = if is_due { INTERVAL_TICKS } else { self.wait_ticks } - 1;
-        is_due
-    }
-
     /// Records a measurement: the process has `resident_bytes`, and all cores together count
     /// `data_bytes`.
-    pub(super) fn measure(&mut self, resident_bytes: u64, data_bytes: u64, config: &Config) {
-        // Memory that was touched before the node serves is meant for data.
-        let prefault = if self.measured.is_empty() { config.prefault_bytes } else { 0 };
-        self.update(resident_bytes, data_bytes.max(prefault), config.maxmemory_bytes);
-    }
-
-    fn update(&mut self, resident_bytes: u64, data_bytes: u64, limit_bytes: u64) {
+    pub(super) fn update(&mut self, resident_bytes: u64, data_bytes: u64, limit_bytes: u64) {
         let mut now =
             Measured { resident_bytes, overhead_bytes: resident_bytes.saturating_sub(data_bytes) };
         let has_grown_since =
@@ -78,13 +58,6 @@ impl Overhead {
             _ => self.measured.push(now),
         }
     }
-}
-
-/// How much data a core may hold, the value cache included, when its part of the memory is
-/// `part_bytes` and overhead takes `overhead_bytes` of that. Whatever the overhead, a quarter of
-/// what the cache leaves remains for keys.
-pub(super) fn data_budget_bytes(part_bytes: u64, cache_bytes_max: u64, overhead_bytes: u64) -> u64 {
-    part_bytes - overhead_bytes.min((part_bytes - cache_bytes_max) / 4 * 3)
 }
 
 #[cfg(test)]
@@ -142,13 +115,5 @@ mod tests {
     #[test]
     fn growth_that_is_partly_over_counts_in_part() {
         follows(&[(305, 200, 105), (370, 200, 170), (370, 150, 170), (320, 150, 120)]);
-    }
-
-    /// Even a small node with the largest possible cache accepts keys.
-    #[test]
-    fn keys_have_room() {
-        assert_eq!(data_budget_bytes(64, 16, 10), 54);
-        assert_eq!(data_budget_bytes(64, 16, 100), 28);
-        assert_eq!(data_budget_bytes(64, 32, 100), 40);
     }
 }

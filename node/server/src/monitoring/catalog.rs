@@ -178,7 +178,7 @@ const OF_CORES: &[(&str, &str, Number)] = &[
     ),
     (
         "coracle_data_memory_limit_bytes",
-        "The data memory at which the core refuses more data.",
+        "The data memory of the core, plus an equal part of what the node has free for data.",
         |c| c.stats.memory_budget_bytes,
     ),
     ("coracle_value_cache_bytes", "Memory for values that were read from the log.", |c| {
@@ -305,7 +305,7 @@ fn of_node(&Node { sample, config, process, started, .. }: &Node<'_>) -> Vec<Fam
             "Memory that counts against maxmemory.",
             data_bytes + sample.overhead_bytes,
         ),
-        whole("coracle_memory_limit_bytes", "The setting maxmemory.", config.maxmemory_bytes),
+        whole("coracle_memory_limit_bytes", "The setting maxmemory.", sample.maxmemory_bytes),
         whole("coracle_clients_limit", "The setting maxclients.", config.maxclients.into()),
         whole("coracle_clients_accepted_total", "Connections accepted.", sample.clients_received),
         whole(

@@ -3,7 +3,6 @@
 
 mod health;
 mod layouts;
-mod overhead;
 mod sample;
 mod service;
 mod stop;
@@ -22,7 +21,6 @@ use coracle_setup::config::Config;
 use coracle_setup::logging::DroppedLines;
 use coracle_setup::password::PeerSecrets;
 
-use self::overhead::{Overhead, data_budget_bytes};
 use self::sample::Neighbours;
 use self::service::Pulse;
 use crate::admin::{
@@ -30,6 +28,7 @@ use crate::admin::{
 };
 use crate::clock::wall;
 use crate::denials::Denials;
+use crate::memory::NodeMemory;
 use crate::scripts::Scripts;
 use crate::storage::DiskUse;
 use crate::tls::{Handshakes, TlsCounts};
@@ -85,7 +84,7 @@ pub(crate) struct Shared {
     client_ids: AtomicU64,
     rejected_clients: AtomicU64,
     rate: Mutex<Rate>,
-    overhead: Mutex<Overhead>,
+    memory: NodeMemory,
     neighbours: Mutex<Neighbours>,
     /// As the core that would hold the controller knows it, like `last_backup_ms`.
     configuration_of_all: AtomicU64,
@@ -115,6 +114,7 @@ impl Shared {
             thresholds: Thresholds::default(),
             scripts: Scripts::new(config.scripts, map.core_count()),
             users: CurrentUsers::new(config.password.as_ref()),
+            memory: NodeMemory::new(&config),
             config,
             stop: Stop::new(map.core_count()),
             denials: Denials::default(),
@@ -131,7 +131,6 @@ impl Shared {
             client_ids: AtomicU64::new(1),
             rejected_clients: AtomicU64::new(0),
             rate: Mutex::new(Rate { since: Instant::now(), commands: 0, per_second: 0 }),
-            overhead: Mutex::default(),
             neighbours: Mutex::default(),
             configuration_of_all: AtomicU64::new(0),
             last_backup_ms: AtomicU64::new(0),
@@ -208,7 +207,7 @@ impl Shared {
         let published = &self.cores[usize::from(id.0)];
         published.clients.store(open, Ordering::Relaxed);
         *lock(&published.lookups) = core.key_lookups();
-        let stats = core.stats();
+        let stats = self.core_stats(core);
         let (before, ..) = std::mem::replace(&mut *lock(&published.stats), (stats, clients, disk));
         // An idle core does no work per group.
         if stats != before {
@@ -221,7 +220,6 @@ impl Shared {
         self.watch_leaders(id, core, stats.leaderless);
         self.measure_rate();
         if id.0 == 0 {
-            self.measure_memory();
             self.publish_neighbours(core);
         }
         let map = &core.config().map;
@@ -255,24 +253,17 @@ impl Shared {
         }
     }
 
-    fn measure_memory(&self) {
-        let cores: Vec<_> = self.cores.iter().map(|core| lock(&core.stats).0).collect();
-        // The data of a core that is still starting are not published yet.
-        let all_serve = cores.iter().all(|core| core.memory_budget_bytes > 0);
-        if all_serve && lock(&self.overhead).is_due() {
-            let data = cores.iter().map(|core| core.memory_bytes).sum();
-            // Read without the lock, because other cores may wait for it.
-            let resident = ProcessUse::now().resident_bytes;
-            lock(&self.overhead).measure(resident, data, &self.config);
-        }
+    /// The memory budget.
+    pub(crate) const fn memory(&self) -> &NodeMemory {
+        &self.memory
     }
 
-    /// How much data each core may hold, so that the process stays below `maxmemory`.
-    pub(crate) fn data_budget_bytes(&self) -> u64 {
-        let (part, cache) =
-            (self.config.memory_per_core_bytes(), self.config.value_cache_per_core_bytes());
-        let overhead = lock(&self.overhead).bytes() / u64::from(self.config.map.core_count());
-        data_budget_bytes(part, cache, overhead)
+    /// Each core may use all free memory, but reports an equal part, so that sums are right.
+    fn core_stats(&self, core: &Core) -> CoreStats {
+        let mut stats = core.stats();
+        let free = stats.memory_budget_bytes.saturating_sub(stats.memory_bytes);
+        stats.memory_budget_bytes = stats.memory_bytes + free / self.cores.len() as u64;
+        stats
     }
 
     /// Logs when a core has had groups without a leader for too long, and when all of them have one
@@ -304,7 +295,7 @@ impl Shared {
     pub(crate) fn stats(&self, id: CoreId, core: &Core) -> NodeStats {
         let published = self.cores.iter().map(|core| *lock(&core.stats));
         let (mut cores, client_uses, disks): (Vec<_>, _, _) = published.collect();
-        cores[usize::from(id.0)] = core.stats();
+        cores[usize::from(id.0)] = self.core_stats(core);
         let mut databases: Vec<_> = self.cores.iter().map(|core| *lock(&core.databases)).collect();
         databases[usize::from(id.0)] = core.database_stats();
         let mut hosted: BTreeSet<_> = core.groups_hosted().collect();
@@ -330,7 +321,7 @@ impl Shared {
             clients_rejected: self.rejected_clients.load(Ordering::Relaxed),
             commands_per_second: lock(&self.rate).per_second,
             dropped_log_lines: self.log_drops.count(),
-            overhead_bytes: lock(&self.overhead).bytes(),
+            overhead_bytes: self.memory.overhead_bytes(),
             cached_scripts: self.scripts.cached_count() as u64,
             process: ProcessUse::now(),
             health,

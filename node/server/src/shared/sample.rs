@@ -43,6 +43,8 @@ pub(crate) struct Sample {
     pub(crate) dropped_log_lines: u64,
     /// Memory of the process beyond the data that the cores count.
     pub(crate) overhead_bytes: u64,
+    /// The current `maxmemory`.
+    pub(crate) maxmemory_bytes: u64,
 }
 
 /// The statistics of a core at its last tick.
@@ -95,7 +97,8 @@ impl Shared {
             clients_received: self.client_ids.load(Ordering::Relaxed) - 1,
             clients_rejected: self.rejected_clients.load(Ordering::Relaxed),
             dropped_log_lines: self.log_drops.count(),
-            overhead_bytes: lock(&self.overhead).bytes(),
+            overhead_bytes: self.memory.overhead_bytes(),
+            maxmemory_bytes: self.memory.limit_bytes(),
         }
     }
 
@@ -173,6 +176,7 @@ impl Sample {
             clients_rejected: 0,
             dropped_log_lines: 0,
             overhead_bytes: 0,
+            maxmemory_bytes: 1 << 30,
         }
     }
 }

@@ -89,6 +89,8 @@ pub fn run(
     })?;
     let shared = Arc::new(Shared::new(config, map, handshakes, log_drops));
     users::load(&shared, &data_dir.users_file())?;
+    let node = Arc::clone(&shared);
+    spawn("memory".to_owned(), move || node.memory().watch())?;
     start_monitoring(&shared, console)?;
     start_script_workers(&shared)?;
     let threads = start_cores(&shared, data_dir, &ending)?;

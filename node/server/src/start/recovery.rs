@@ -20,6 +20,10 @@ use crate::storage::Newest;
 
 /// Log writes in flight per core: four instead of two gave 6 % more writes/s at saturation.
 const WRITES_IN_FLIGHT: usize = 4;
+/// Memory of a record header that recovery caches.
+const HEADER_BYTES: usize = 64;
+/// The end of the log whose entries stay in memory, if the core has room for it.
+const TAIL_BYTES_MAX: u64 = 32 << 20;
 
 /// Reads the files of a core. Returns the core, its log, and its newest checkpoint. On a disk that
 /// replaces a lost one, groups without any data are rebuilt from other replicas.
@@ -37,8 +41,13 @@ pub(super) fn recover(
     let usual = config.wal.options(identity);
     // The controller comes on top, and every shard may move here.
     let groups_max = usual.groups_max.max(map.groups_of(me.core).count());
-    let options = Options { inflight_max: WRITES_IN_FLIGHT, groups_max, ..usual };
-    let mut recovery = Recovery::new(map.clone(), me).on_replacement(starts.is_replacement());
+    let replay_bytes = config.replay_per_core_bytes();
+    let recovery_headers_max = usual.recovery_headers_max.min(replay_bytes as usize / HEADER_BYTES);
+    let options =
+        Options { inflight_max: WRITES_IN_FLIGHT, groups_max, recovery_headers_max, ..usual };
+    let mut recovery = Recovery::new(map.clone(), me)
+        .on_replacement(starts.is_replacement())
+        .with_tail_of(replay_bytes.min(TAIL_BYTES_MAX));
     let began = Instant::now();
     let newest = read_checkpoints(shared, &disk, identity, me, &mut recovery)?;
     let log_began = Instant::now();
@@ -106,9 +115,10 @@ fn read_checkpoints(
     recovery: &mut Recovery,
 ) -> Result<Option<Newest>, Fatal> {
     let began = Instant::now();
-    let (checkpoints, report) = coracle_wal::read_checkpoints(disk, identity, &mut |section| {
-        recovery.section(section.checkpoint, section.bytes);
-    })?;
+    let (checkpoints, report) =
+        coracle_wal::read_checkpoints_releasing(disk, identity, &mut |section, release| {
+            recovery.section_with_progress(section.checkpoint, section.bytes, release);
+        })?;
     let CheckpointReport { newest_number, damaged_files, damaged_sections } = report;
     if !damaged_files.is_empty() || !damaged_sections.is_empty() {
         shared.publish_damage();
@@ -144,7 +154,6 @@ fn core_config(shared: &Shared, map: &ClusterMap, me: CoreAddr) -> CoreConfig {
         has_leases: config.raft.has_leases,
         check_interval_ticks: config.raft.ticks(config.raft.check_seconds),
         scrub_interval_ticks: config.raft.ticks(config.wal.scrub_seconds),
-        memory_budget_bytes: usize::try_from(config.memory_per_core_bytes()).unwrap_or(usize::MAX),
         inflight_bytes_max: config.inflight_per_core_bytes(),
         value_cache_bytes_max: usize::try_from(config.value_cache_per_core_bytes())
             .unwrap_or(usize::MAX),

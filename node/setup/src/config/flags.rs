@@ -154,11 +154,12 @@ pub struct Flags {
     /// Threads that run Lua scripts [default: one per core, at least 2]
     #[arg(long, env = "CORACLE_SCRIPT_THREADS", value_name = "N")]
     pub(super) script_threads: Option<u32>,
-    /// Memory budget of the node: writes that add data are refused when the process has so much,
-    /// for example 4GiB [default: 1GiB per core, at most three quarters of the cgroup's limit]
+    /// Memory budget of the node, for example 4GiB or 4gb: writes that add data are refused at
+    /// seven eighths of it; 0 for the default [default: half of the machine's memory and at least
+    /// 1GiB per core, or three quarters of the cgroup's limit]
     #[arg(long, env = "CORACLE_MAXMEMORY", value_name = "SIZE")]
     pub(super) maxmemory: Option<ByteSize>,
-    /// Part of the memory budget for values that were read from the log
+    /// Most memory for values that were read from the log; data and clients come first
     /// [default: a quarter of maxmemory]
     #[arg(long, env = "CORACLE_VALUE_CACHE", value_name = "SIZE")]
     pub(super) value_cache: Option<ByteSize>,

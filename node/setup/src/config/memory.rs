@@ -1,21 +1,66 @@
-//! The default of `maxmemory`, and the memory limit of the cgroup that it respects.
+//! `maxmemory`: its default on this machine or in this cgroup, and the bounds that follow from it.
 //!
 //! Sources: cgroups(7), proc_pid_mountinfo(5), and the kernel's pages on the memory controller.
 
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
-/// The smallest budget of a core.
-pub(super) const CORE_BYTES_MIN: u64 = 64 << 20;
-/// The budget of a core where memory is not short.
+use super::Config;
+
+/// The smallest budget of a core. With less, its buffers and those of a restart do not fit.
+const CORE_BYTES_MIN: u64 = 64 << 20;
+/// The default budget of a core is at least this, unless a cgroup allows less.
 const CORE_BYTES_DEFAULT: u64 = 1 << 30;
 
-/// The budget of a node under a cgroup's limit. A quarter of that is left for what the budget does
-/// not count: sockets, rings, and growth between two measurements. `needed_bytes` is what other
-/// settings require; settings that are valid without a limit stay valid under one.
-pub(super) fn default_bytes(cores: u64, limit_bytes: Option<u64>, needed_bytes: u64) -> u64 {
+impl Config {
+    /// The valid values of `maxmemory`.
+    pub fn maxmemory_range(&self) -> RangeInclusive<u64> {
+        u64::from(self.map.core_count()) * CORE_BYTES_MIN..=1 << 50
+    }
+
+    /// The largest value cache under a `maxmemory` that may have changed since the start.
+    pub fn value_cache_bytes_at(&self, maxmemory_bytes: u64) -> u64 {
+        match self.is_set("value_cache") {
+            true => self.value_cache_bytes.min(maxmemory_bytes / 2),
+            false => maxmemory_bytes / 4,
+        }
+    }
+
+    /// The bound of each kind of buffer with which a core reads its log. A full node must restart
+    /// within the memory that its data leaves.
+    pub fn replay_per_core_bytes(&self) -> u64 {
+        self.memory_per_core_bytes() / 32
+    }
+}
+
+/// The default of `maxmemory` for each of `nodes` that share this machine or container.
+/// `needed_bytes` is what other settings require.
+pub fn default_maxmemory_bytes(nodes: u64, cores: u64, needed_bytes: u64) -> u64 {
+    let machine = machine_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default());
+    let limit = cgroup_limit_bytes();
+    let share = (usable_bytes(machine, limit) / nodes.max(1)) >> 20 << 20;
+    share.max(least_default_bytes(cores, limit, needed_bytes))
+}
+
+/// Half of a machine, which has other processes too, or three quarters of a cgroup's limit. The
+/// last quarter is for what the budget does not count: sockets, rings, and growth between two
+/// measurements.
+fn usable_bytes(machine_bytes: u64, limit_bytes: Option<u64>) -> u64 {
+    let limit = limit_bytes.filter(|&limit| limit < machine_bytes);
+    limit.map_or(machine_bytes / 2, |limit| limit / 4 * 3)
+}
+
+/// The default of earlier releases: settings and data that fitted it must still fit.
+fn least_default_bytes(cores: u64, limit_bytes: Option<u64>, needed_bytes: u64) -> u64 {
     let fitting = limit_bytes.map_or(u64::MAX, |limit| (limit / 4 * 3) >> 20 << 20);
     fitting.max(cores * CORE_BYTES_MIN).max(needed_bytes).min(cores * CORE_BYTES_DEFAULT)
+}
+
+/// The memory of the machine by proc_meminfo(5); 0 if it is unknown.
+fn machine_bytes(meminfo: &str) -> u64 {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
+    line.and_then(|it| it.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0) << 10
 }
 
 /// The lowest memory limit of this process's cgroup and its parents. Version 1 gives a huge number
@@ -103,6 +148,15 @@ mod tests {
     }
 
     #[test]
+    fn half_of_a_machine_or_three_quarters_of_a_container_are_usable() {
+        let machine = machine_bytes("MemTotal:       25165824 kB\nMemFree: 1 kB\n");
+        for (limit, want_gib) in [(None, 12), (Some(8 << 30), 6), (Some(u64::MAX >> 1), 12)] {
+            assert_eq!(usable_bytes(machine, limit), want_gib << 30, "{limit:?}");
+        }
+        assert_eq!(usable_bytes(machine_bytes(""), Some(u64::MAX >> 1)), 0);
+    }
+
+    #[test]
     fn the_default_fits_the_limit_and_stays_valid() {
         for (limit_mib, needed_mib, want_mib) in [
             (None, 0, 2048),
@@ -111,7 +165,7 @@ mod tests {
             (Some(100), 0, 128),
             (Some(512), 600, 600),
         ] {
-            let bytes = default_bytes(2, limit_mib.map(|it: u64| it << 20), needed_mib << 20);
+            let bytes = least_default_bytes(2, limit_mib.map(|it: u64| it << 20), needed_mib << 20);
             assert_eq!(bytes, want_mib << 20, "{limit_mib:?}");
         }
     }

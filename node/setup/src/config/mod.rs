@@ -45,6 +45,7 @@ pub use flags::{CpuList, Flags};
 use listed::Listed;
 pub use listed::has_first_nodes;
 pub(crate) use memory::cgroup_limit_bytes;
+pub use memory::default_maxmemory_bytes;
 pub(crate) use own::usable_cpus;
 use resolve::resolve;
 pub use size::ByteSize;
@@ -231,8 +232,8 @@ pub struct Config {
     pub slowlog_max_len: u32,
     /// Lua scripts.
     pub scripts: ScriptConfig,
-    /// Memory budget of the process, split over its cores. Default: 1 GiB per core, at most
-    /// three quarters of the cgroup's limit. At least 64 MiB per core.
+    /// Memory budget of the process at its start. Default: [`default_maxmemory_bytes`]. At least
+    /// 64 MiB per core.
     pub maxmemory_bytes: u64,
     /// Part of the memory budget for values that were read from the log, split over the cores.
     /// Default: a quarter of `maxmemory_bytes`. At most half of it.
@@ -336,7 +337,7 @@ impl Config {
         coracle_engine::CoreAddr { node: self.id, core: coracle_engine::CoreId(core) }
     }
 
-    /// Memory budget of one core.
+    /// One core's equal share of `maxmemory`, by which its buffers are sized.
     pub fn memory_per_core_bytes(&self) -> u64 {
         self.maxmemory_bytes / u64::from(self.map.core_count())
     }
@@ -356,9 +357,12 @@ impl Config {
     }
 
     /// The checkpoint settings of one core. Only checkpoints free disk space, so a small disk
-    /// budget makes them more frequent.
+    /// budget makes them more frequent. So does little memory, which a long replay would exceed.
     pub fn checkpoint_per_core(&self) -> CheckpointConfig {
         let mut checkpoint = self.checkpoint;
+        if !self.is_set("checkpoint.bytes") {
+            checkpoint.bytes = checkpoint.bytes.min(self.memory_per_core_bytes() / 4);
+        }
         if self.maxdisk_bytes > 0 {
             let share = self.maxdisk_bytes / u64::from(self.map.core_count()) / 8;
             checkpoint.bytes = checkpoint.bytes.min(share);
@@ -440,7 +444,8 @@ impl Config {
         size_in_range("script_memory", self.scripts.memory_bytes, 1 << 20, 4 << 30)?;
         size_in_range("script_cache", self.scripts.cache_bytes, 2 << 20, 4 << 30)?;
         in_range("script_threads", self.scripts.threads, 1, 256)?;
-        size_in_range("maxmemory", self.maxmemory_bytes, cores * memory::CORE_BYTES_MIN, 1 << 50)?;
+        let (least, most) = self.maxmemory_range().into_inner();
+        size_in_range("maxmemory", self.maxmemory_bytes, least, most)?;
         let cache = "value_cache (at most half of maxmemory)";
         size_in_range(cache, self.value_cache_bytes, 0, self.maxmemory_bytes / 2)?;
         size_in_range(

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use coracle_raft::NodeId;
 
 use super::file::{File, FileNode};
-use super::memory::{cgroup_limit_bytes, default_bytes};
+use super::memory::default_maxmemory_bytes;
 use super::sources::{Resolver, missing};
 use super::{ByteSize, Config, Flags, Origin, addresses, in_range};
 use crate::data_dir::Identity;
@@ -276,5 +276,5 @@ pub(super) fn maxmemory_of(
 ) -> ByteSize {
     let cache = value_cache.map_or(0, |it| it.0.saturating_mul(2));
     let needed = cache.max(prefault.map_or(0, |it| it.0));
-    ByteSize(default_bytes(cores as u64, cgroup_limit_bytes(), needed))
+    ByteSize(default_maxmemory_bytes(1, cores as u64, needed))
 }

@@ -125,7 +125,11 @@ pub(super) fn resolve(
     let (cache, prefault) =
         (flags.value_cache.or(file.value_cache), flags.prefault.or(file.prefault));
     let budget = Some(maxmemory_of(cpus.len(), cache, prefault));
-    let memory = r.pick("maxmemory", "maxmemory", flags.maxmemory, file.maxmemory, budget, size)?;
+    // In Redis 0 is the default too.
+    let is_limit = |size: &ByteSize| size.0 > 0;
+    let in_file = file.maxmemory.filter(|it| is_limit(it) && flags.maxmemory.is_none());
+    let flag = flags.maxmemory.filter(is_limit);
+    let memory = r.pick("maxmemory", "maxmemory", flag, in_file, budget, size)?;
     let cache = Some(ByteSize(memory.0 / 4));
     let flag = flags.value_cache;
     let cache = r.pick("value_cache", "value_cache", flag, file.value_cache, cache, size)?;

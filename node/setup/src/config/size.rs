@@ -1,4 +1,4 @@
-//! Byte sizes with binary units: `64MiB`, `4GiB`, `4096`.
+//! Byte sizes with binary units or those of Redis: `64MiB`, `4gb`, `4096`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,9 +9,18 @@ use serde::de::{Deserialize, Deserializer, Error, Visitor};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub(crate) u64);
 
-/// Suffixes from the longest; binary ones only, because "MB" means two things.
+/// The units in which sizes are shown, from the largest.
 const UNITS: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+/// The units of `redis.conf`.
+const REDIS_UNITS: [(&str, u64); 6] = [
+    ("gb", 1 << 30),
+    ("mb", 1 << 20),
+    ("kb", 1 << 10),
+    ("g", 1_000_000_000),
+    ("m", 1_000_000),
+    ("k", 1000),
+];
 
 impl ByteSize {
     /// The number.
@@ -25,14 +34,12 @@ impl FromStr for ByteSize {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let trimmed = text.trim();
-        let (digits, unit) = UNITS
-            .iter()
-            .find_map(|&(suffix, unit)| Some((trimmed.strip_suffix(suffix)?.trim_end(), unit)))
-            .unwrap_or((trimmed, 1));
-        digits
-            .parse::<u64>()
-            .ok()
-            .and_then(|number| number.checked_mul(unit))
+        let (digits, suffix) =
+            trimmed.split_at(trimmed.trim_end_matches(char::is_alphabetic).len());
+        let mut units = UNITS.into_iter().chain(REDIS_UNITS).chain([("", 1)]);
+        units
+            .find(|(name, _)| name.eq_ignore_ascii_case(suffix))
+            .and_then(|(_, unit)| digits.trim_end().parse::<u64>().ok()?.checked_mul(unit))
             .map(Self)
             .ok_or_else(|| format!("'{text}' is not a size; write for example 64MiB or 4GiB"))
     }
@@ -88,6 +95,13 @@ mod tests {
             ("64MiB", 64 << 20, "64MiB"),
             ("1 GiB", 1 << 30, "1GiB"),
             ("1000B", 1000, "1000B"),
+            ("4gb", 4 << 30, "4GiB"),
+            ("64MB", 64 << 20, "64MiB"),
+            ("2 Kb", 2048, "2KiB"),
+            ("1G", 1_000_000_000, "1000000000B"),
+            ("3m", 3_000_000, "3000000B"),
+            ("1k", 1000, "1000B"),
+            ("2gib", 2 << 30, "2GiB"),
         ];
         for &(text, bytes, shown) in cases {
             let size: ByteSize = text.parse().expect(text);
@@ -95,7 +109,9 @@ mod tests {
             assert_eq!(size.to_string(), shown);
             assert_eq!(shown.parse(), Ok(size));
         }
-        for bad in ["", "MiB", "-1", "64MB", "1.5GiB", "99999999999GiB"] {
+        for bad in
+            ["", "MiB", "-1", "64Mbit", "1,024mb", "1e9", "4 g b", "1.5GiB", "99999999999GiB"]
+        {
             assert!(bad.parse::<ByteSize>().is_err(), "{bad}");
         }
     }

@@ -146,8 +146,8 @@ fn a_joining_node_needs_no_whole_cluster() {
 #[test]
 fn the_value_cache_is_a_part_of_the_budget() {
     let cases = [
-        ("", 256),
-        ("cores = [0, 1]", 512),
+        ("maxmemory = \"1gb\"", 256),
+        ("cores = [0, 1]\nmaxmemory = \"2GB\"", 512),
         ("maxmemory = \"100MiB\"", 25),
         ("value_cache = 0", 0),
         ("maxmemory = \"100MiB\"\nvalue_cache = \"50MiB\"", 50),
@@ -298,4 +298,11 @@ fn queues_shrink_with_a_small_maxmemory() {
         let config = super::test_config(&format!("{node} --maxmemory {maxmemory}"));
         assert_eq!(config.inflight_per_core_bytes(), want_mib << 20, "{maxmemory}");
     }
+}
+
+#[test]
+fn a_maxmemory_of_zero_is_the_default() {
+    let node = "--id 1 --cluster t --data-dir /d --node 1=127.0.0.1:7001/7102/7202";
+    let bytes = |flags| super::test_config(&format!("{node} {flags}")).maxmemory_bytes;
+    assert_eq!(bytes("--maxmemory 0"), bytes(""));
 }

@@ -1,0 +1,152 @@
+//! Backpressure when the memory of a node, or that of a follower, is full.
+//!
+//! The cores of a node spend one [`MemoryBudget`]. Applying an entry never fails, so a full core
+//! tells the cores with the same groups, and their leaders refuse growth as if they were full.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use coracle_raft::{GroupId, NodeId};
+
+use crate::FeatureLevel;
+use crate::core::Core;
+use crate::core::cluster::message::{Control, send_control};
+use crate::core::context::Context;
+use crate::planted::{Bug, planted};
+
+/// A core publishes no smaller change, so that most turns write nothing that other CPUs read.
+const PUBLISHED_STEP_BYTES: u64 = 16 << 10;
+/// A follower counts as full until so many of its reports are missing.
+const REPORTS_MISSED_MAX: u64 = 3;
+
+/// The memory for data that the cores of one node share, see [`Core::share_memory`]. Value caches
+/// are no part of it.
+#[derive(Debug)]
+pub struct MemoryBudget {
+    capacity_bytes: AtomicU64,
+    used_bytes: AtomicU64,
+    reserved_bytes: AtomicU64,
+}
+
+impl MemoryBudget {
+    /// An unused budget.
+    pub const fn new(capacity_bytes: u64) -> Self {
+        Self {
+            capacity_bytes: AtomicU64::new(capacity_bytes),
+            used_bytes: AtomicU64::new(0),
+            reserved_bytes: AtomicU64::new(0),
+        }
+    }
+
+    /// The use from which all cores refuse commands that add data.
+    pub fn capacity_bytes(&self) -> u64 {
+        self.capacity_bytes.load(Relaxed)
+    }
+
+    /// Changes the capacity. It may be less than what is used.
+    pub fn set_capacity_bytes(&self, bytes: u64) {
+        self.capacity_bytes.store(bytes, Relaxed);
+    }
+
+    /// The data of all cores, to within 16 KiB for each.
+    pub fn used_bytes(&self) -> u64 {
+        self.used_bytes.load(Relaxed)
+    }
+}
+
+/// What a core has told others about its memory, and has heard about theirs.
+#[derive(Debug, Default)]
+pub(in crate::core) struct MemoryReports {
+    /// This core's terms in the sums of the [`MemoryBudget`].
+    used_bytes: u64,
+    reserved_bytes: u64,
+    /// What the other cores of this node have set aside for replicas that move there.
+    pub(in crate::core) reserved_elsewhere_bytes: u64,
+    /// The last report to other nodes.
+    is_full: bool,
+    /// The nodes that are full, each with the tick of its last report.
+    full_nodes: Vec<(NodeId, u64)>,
+}
+
+impl Core {
+    /// Publishes this core's use of its node's memory, and takes what the other cores leave as its
+    /// budget. Call it in every turn, always with the same `budget`, in place of
+    /// [`Core::set_memory_budget`].
+    pub fn share_memory(&mut self, budget: &MemoryBudget) {
+        let (ctx, cached) = (&self.ctx, self.ctx.cache.bytes() as u64);
+        let (used, reserved) =
+            (ctx.memory_bytes() - cached, self.replica_admission.reserved_bytes(ctx));
+        let reports = &mut self.ctx.memory_reports;
+        reports.reserved_elsewhere_bytes =
+            publish(&budget.reserved_bytes, &mut reports.reserved_bytes, reserved);
+        let others = publish(&budget.used_bytes, &mut reports.used_bytes, used);
+        let others = if planted(Bug::FreeMemorySpentTwice) { 0 } else { others };
+        self.set_memory_budget(
+            budget.capacity_bytes().saturating_sub(others).saturating_add(cached),
+        );
+        report(&mut self.ctx, false);
+    }
+
+    /// An estimate of the memory that a checkpoint needs: it copies one bucket at a time. This looks
+    /// at every bucket.
+    pub fn checkpoint_copy_bytes(&self) -> u64 {
+        let buckets = self.ctx.groups.shards().flat_map(|group| group.store.buckets());
+        buckets.map(|it| it.totals().checkpoint_copy_bytes() as u64).max().unwrap_or(0)
+    }
+
+    /// Changes the limit of the value cache. One call evicts only a few megabytes, so call it in
+    /// every tick.
+    pub fn resize_value_cache(&mut self, bytes_max: u64) {
+        self.ctx.cache.resize(usize::try_from(bytes_max).unwrap_or(usize::MAX));
+    }
+}
+
+/// Updates one term of a sum. Returns the sum of the others.
+fn publish(sum: &AtomicU64, published: &mut u64, bytes: u64) -> u64 {
+    if bytes.abs_diff(*published) >= PUBLISHED_STEP_BYTES {
+        sum.fetch_add(bytes.wrapping_sub(*published), Relaxed);
+        *published = bytes;
+    }
+    sum.load(Relaxed).saturating_sub(*published)
+}
+
+/// A node with a replica of the group that has no memory for more data; this one first.
+pub(in crate::core) fn full_node(ctx: &Context, id: GroupId) -> Option<NodeId> {
+    if is_full(ctx) {
+        return Some(ctx.config.addr.node);
+    }
+    let mut nodes = ctx.memory_reports.full_nodes.iter().map(|&(node, _)| node);
+    nodes.find(|&node| ctx.groups[id].has_member(node))
+}
+
+const fn is_full(ctx: &Context) -> bool {
+    ctx.memory_bytes() >= ctx.config.memory_budget_bytes as u64
+}
+
+/// Repeats this core's report, and forgets those of silent nodes.
+pub(in crate::core) fn tick_memory(ctx: &mut Context) {
+    let (now, interval) = (ctx.ticks, u64::from(ctx.config.leads_interval_ticks));
+    ctx.memory_reports.full_nodes.retain(|&(_, tick)| {
+        now - tick <= REPORTS_MISSED_MAX * interval || planted(Bug::DeadFollowerStaysFull)
+    });
+    report(ctx, now.is_multiple_of(interval));
+}
+
+/// Tells the cores with the same groups of a change, and if it `repeats`, that this one is full.
+fn report(ctx: &mut Context, repeats: bool) {
+    let is_full = is_full(ctx);
+    let is_due = is_full != ctx.memory_reports.is_full || (is_full && repeats);
+    if is_due && ctx.config.map.level() >= FeatureLevel::V6 {
+        ctx.memory_reports.is_full = is_full;
+        for to in ctx.peer_cores() {
+            send_control(ctx, to, &Control::Memory { is_full });
+        }
+    }
+}
+
+/// Records whether another node is full.
+pub(in crate::core) fn note_memory(ctx: &mut Context, node: NodeId, is_full: bool) {
+    let nodes = &mut ctx.memory_reports.full_nodes;
+    nodes.retain(|&(known, _)| known != node);
+    nodes.extend(is_full.then_some((node, ctx.ticks)));
+}
