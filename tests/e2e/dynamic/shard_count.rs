@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use coracle_control::Change;
+use coracle_control::{Change, FeatureLevel};
 use coracle_engine::Reply;
 
 use super::load::Load;
@@ -50,8 +50,8 @@ fn start_released(node: &mut Node) {
     node.start_by(command);
 }
 
-/// Node 3 loses its disk before any other is upgraded, and node 2 goes back once. The release is
-/// one without collections: they begin with the last node, and then it cannot come back.
+/// Node 3 loses its disk before any other is upgraded, and node 2 goes back once. The feature
+/// level rises with the last node, and then the release cannot come back.
 #[test]
 fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
     let _alone = alone();
@@ -59,6 +59,7 @@ fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
     let has_release = std::env::var_os("RELEASED_CORACLE").is_some();
     cluster.nodes.iter_mut().for_each(start_released);
     cluster.wait_until_ready();
+    let has_collections = !text(&cluster.nodes[0].client().run("HLEN hash")).starts_with("ERR");
     let load = Load::start(&cluster.nodes);
     let lost = lose_disk(&mut cluster.nodes[2]);
     cluster.nodes[2].set("--replaces-disk", &lost);
@@ -70,7 +71,9 @@ fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
     let upgrade: fn(&mut Node) = Node::start;
     for (index, start) in [(1, upgrade), (1, start_released), (1, upgrade), (0, upgrade)] {
         load.wait_for_writes();
-        if has_release {
+        let level = cluster.nodes[2].configuration().level;
+        assert!(!has_release || level < FeatureLevel::NEWEST, "level {level} beside a release");
+        if has_release && !has_collections {
             let reply = text(&cluster.nodes[2].client().run("HSET hash early value"));
             assert!(reply.starts_with("TRYAGAIN "), "{reply}");
         }
@@ -81,6 +84,7 @@ fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
     wait_until("collections work", || {
         matches!(cluster.nodes[2].client().run("HSET hash field value"), Reply::Integer(_))
     });
+    wait_until("the level is raised", || cluster.configuration().level == FeatureLevel::NEWEST);
     assert_eq!(cluster.settle().shards, [1; 8]);
     cluster.join(1);
     cluster.change(&Change::Replace { old: 1, new: 4 });
@@ -93,6 +97,7 @@ fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
         let node = &mut cluster.nodes[1];
         start_released(node);
         assert_eq!(node.wait_for_exit().code(), Some(UNKNOWN_FORMAT));
-        assert!(node.log().contains("this version of coracle reads format 1"), "{}", node.log());
+        let why = if has_collections { "reads formats up to" } else { "reads format 1" };
+        assert!(node.log().contains(&format!("this version of coracle {why}")), "{}", node.log());
     }
 }
