@@ -1,6 +1,6 @@
 //! Pipelined connections to the plain ports of a cluster.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -118,7 +118,7 @@ pub(crate) fn is_transient(error: &str) -> bool {
     kind.is_retryable() || kind == ErrorKind::Uncertain
 }
 
-/// A connection to one node. After an error it is of no further use.
+/// A connection to one node. After an error it sends nothing more, and returns only errors.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
@@ -149,11 +149,9 @@ impl Connection {
     /// # Errors
     /// If the connection ends or stays silent.
     pub fn receive(&mut self) -> io::Result<Reply> {
-        if !self.unsent.is_empty() {
-            self.stream.write_all(&self.unsent)?;
-            self.unsent.clear();
-        }
-        self.replies.read(&mut self.stream)
+        let reply = self.replies.exchange(&mut self.stream, &self.unsent);
+        self.unsent.clear();
+        reply
     }
 
     /// Executes one command.

@@ -327,8 +327,8 @@ impl Reader {
                 entry.insert(Client::connect(owner, timeout, &self.dialer)?)
             }
         };
-        client.send(&requests)?;
-        numbers.iter().map(|_| client.receive()).collect()
+        // All requests leave before the first reply is read.
+        numbers.iter().map(|_| client.exchange(&std::mem::take(&mut requests))).collect()
     }
 
     /// Follows a `MOVED` redirection. Returns whether the error was one.

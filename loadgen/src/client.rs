@@ -2,12 +2,12 @@
 //! for lost writes.
 
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io;
 use std::time::Duration;
 
 use coracle_dial::{DialError, Dialer};
 use coracle_engine::Reply;
-use coracle_net::resp::{self, ReplyParser};
+use coracle_net::resp::{self, ReplyReader};
 use coracle_tls::Stream;
 
 use crate::address::Address;
@@ -15,6 +15,8 @@ use crate::options::UsageError;
 
 /// How long an endpoint may take to answer a greeting.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+/// More than the longest string of Redis.
+const REPLY_BYTES_MAX: usize = 1 << 30;
 
 /// Error: the endpoints do not answer. The text says which, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,57 +53,35 @@ pub(crate) fn greet(
     Ok((answering, silent))
 }
 
-/// One blocking connection.
+/// One blocking connection. After an error it returns only errors.
 #[derive(Debug)]
 pub(crate) struct Client {
     stream: Stream,
-    parser: ReplyParser,
-    input: Vec<u8>,
-    consumed: usize,
+    replies: ReplyReader,
 }
 
 impl Client {
     /// Connects and logs in; `timeout` also bounds every later wait for an answer.
     pub(crate) fn connect(to: &Address, timeout: Duration, dialer: &Dialer) -> io::Result<Self> {
         let stream = dialer.open_at(to.socket, &to.host, timeout).map_err(io::Error::other)?;
-        Ok(Self { stream, parser: ReplyParser::new(), input: Vec::new(), consumed: 0 })
+        Ok(Self { stream, replies: ReplyReader::new(REPLY_BYTES_MAX) })
     }
 
     /// Sends one request and waits for its reply.
     pub(crate) fn call(&mut self, args: &[&[u8]]) -> io::Result<Reply> {
         let mut request = Vec::new();
         resp::encode_request(args, &mut request);
-        self.send(&request)?;
-        self.receive()
+        self.exchange(&request)
     }
 
-    /// Sends encoded requests.
-    pub(crate) fn send(&mut self, requests: &[u8]) -> io::Result<()> {
-        self.stream.write_all(requests)
-    }
-
-    /// Waits for the next reply.
-    pub(crate) fn receive(&mut self) -> io::Result<Reply> {
-        loop {
-            let parsed = self.parser.parse_reply(&self.input[self.consumed..]);
-            let parsed = parsed.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
-            if let Some((reply, bytes)) = parsed {
-                self.consumed += bytes;
-                return Ok(reply);
+    /// Sends encoded requests, if there are any, and waits for the next reply.
+    pub(crate) fn exchange(&mut self, requests: &[u8]) -> io::Result<Reply> {
+        self.replies.exchange(&mut self.stream, requests).map_err(|error| match error.kind() {
+            // The kernel reports a socket timeout as `EAGAIN`, whose text would mislead.
+            io::ErrorKind::WouldBlock => {
+                io::Error::new(io::ErrorKind::TimedOut, "no answer in time")
             }
-            self.input.drain(..self.consumed);
-            self.consumed = 0;
-            let mut more = [0; 1 << 16];
-            match self.stream.read(&mut more) {
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(count) => self.input.extend_from_slice(&more[..count]),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // The kernel reports a socket timeout as `EAGAIN`, whose text would mislead.
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    return Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time"));
-                }
-                Err(error) => return Err(error),
-            }
-        }
+            _ => error,
+        })
     }
 }

@@ -106,7 +106,7 @@ impl<'a> Hold<'a> {
         Ok(Ok(confirmed))
     }
 
-    pub(super) const fn link(&self) -> Link<'a> {
+    pub(super) fn link(&self) -> Link<'a> {
         Link::new(self.cluster, Some(self.loading.loader))
     }
 

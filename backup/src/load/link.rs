@@ -1,5 +1,6 @@
 //! A connection that executes batches of commands through elections and restarts.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -59,13 +60,15 @@ pub(super) struct Link<'a> {
     loader: Option<u64>,
     /// With the database that it has selected.
     connection: Option<(Connection, u32)>,
+    /// The databases that the user is known to be allowed.
+    allowed: BTreeSet<u32>,
     retry_max: Duration,
 }
 
 impl<'a> Link<'a> {
     /// A link of this loader, or of an ordinary client.
-    pub(super) const fn new(cluster: &'a Cluster, loader: Option<u64>) -> Self {
-        Self { cluster, loader, connection: None, retry_max: RETRY_MAX }
+    pub(super) fn new(cluster: &'a Cluster, loader: Option<u64>) -> Self {
+        Self { cluster, loader, connection: None, allowed: [0].into(), retry_max: RETRY_MAX }
     }
 
     /// The same, but it tries each command only once.
@@ -88,11 +91,11 @@ impl<'a> Link<'a> {
             let Err(cause) = self.attempt(batch, &mut replies) else {
                 return Ok(replies.into_iter().flatten().collect());
             };
+            // Replies may be unread, and the node may be cut off from the others.
+            self.connection = None;
             if cause.starts_with("NOPERM") {
                 return Err(unexpected("the cluster refuses the load", Reply::Error(cause)));
             }
-            // The node may be cut off from the others, so the next attempt goes to another one.
-            self.connection = None;
             if ErrorKind::of(&cause) == ErrorKind::Loading {
                 // A node that is behind says the same.
                 require_loader(&newest_configuration(self.cluster)?, self.loader)?;
@@ -115,6 +118,14 @@ impl<'a> Link<'a> {
             Some(open) => open,
             closed => closed.insert((connect(self.cluster, self.loader)?, 0)),
         };
+        // Behind a refused `SELECT`, a pipeline would go on in the wrong database.
+        for &(database, ..) in &batch.commands {
+            if !self.allowed.contains(&database) {
+                expect_ok(connection, &[b"SELECT", database.to_string().as_bytes()])?;
+                *selected = database;
+                self.allowed.insert(database);
+            }
+        }
         // For each reply that is to come, its command; `None` for a `SELECT`.
         let mut expected = Vec::with_capacity(batch.len());
         for (index, &(database, start, end)) in batch.commands.iter().enumerate() {
@@ -147,10 +158,7 @@ impl<'a> Link<'a> {
 
 fn connect(cluster: &Cluster, loader: Option<u64>) -> Result<Connection, String> {
     let mut connection = cluster.connect().map_err(|fatal| fatal.cause)?;
-    let mut greet = |args: &[&[u8]]| match connection.call(args) {
-        Ok(Reply::Error(text)) => Err(text),
-        reply => reply.map(drop).map_err(|error: io::Error| error.to_string()),
-    };
+    let mut greet = |args: &[&[u8]]| expect_ok(&mut connection, args);
     // A core's port refuses this. Later it would execute the commands behind it in database 0.
     greet(&[b"SELECT", b"1"])?;
     greet(&[b"SELECT", b"0"])?;
@@ -158,6 +166,13 @@ fn connect(cluster: &Cluster, loader: Option<u64>) -> Result<Connection, String>
         greet(&[b"KV.LOAD", b"ATTACH", loader.to_string().as_bytes()])?;
     }
     Ok(connection)
+}
+
+fn expect_ok(connection: &mut Connection, args: &[&[u8]]) -> Result<(), String> {
+    match connection.call(args) {
+        Ok(Reply::Error(text)) => Err(text),
+        reply => reply.map(drop).map_err(|error: io::Error| error.to_string()),
+    }
 }
 
 /// The newest configuration, as the controller confirms it.
@@ -206,7 +221,51 @@ pub(super) fn unexpected(what: impl Into<String>, reply: Reply) -> Fatal {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+    use std::net::TcpListener;
+    use std::sync::mpsc::{Sender, channel};
+
+    use coracle_dial::Dialer;
+    use coracle_net::resp::ReplyReader;
+
     use super::*;
+
+    /// Answers with the last argument, and reports those of `ECHO`. Database 2 is never allowed,
+    /// and database 3 only once.
+    fn serve(listener: &TcpListener, echoed: &Sender<String>) {
+        let mut is_revoked = false;
+        for mut stream in listener.incoming().flatten() {
+            let mut requests = ReplyReader::new(1024);
+            while let Ok(Reply::Array(words)) = requests.read(&mut stream) {
+                let Some(Reply::Bulk(last)) = words.last() else { return };
+                let last = String::from_utf8_lossy(last).into_owned();
+                let is_refused = last == "2" || (last == "3" && is_revoked);
+                is_revoked |= last == "3";
+                let reply = format!("{}{last}\r\n", if is_refused { "-NOPERM " } else { "+" });
+                if words[0] == Reply::Bulk(b"ECHO".to_vec()) {
+                    echoed.send(last).expect("the test runs");
+                }
+                let _ = stream.write_all(reply.as_bytes());
+            }
+        }
+    }
+
+    #[test]
+    fn a_refused_select_leaves_no_reply_for_the_next_command() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+        let endpoint = listener.local_addr().expect("bound").to_string();
+        let (sender, echoed) = channel();
+        std::thread::spawn(move || serve(&listener, &sender));
+        let cluster = Cluster::new(vec![endpoint], Dialer::default());
+        let mut link = Link::new(&cluster, None);
+        link.call(2, &[b"ECHO", b"misplaced"]).expect_err("not allowed");
+        for database in [3, 0] {
+            assert_eq!(link.call(database, &[b"ECHO", b"OK"]), Ok(Reply::OK));
+        }
+        assert_eq!(echoed.try_iter().collect::<Vec<_>>(), ["OK", "OK"]);
+        link.call(3, &[b"ECHO", b"unread"]).expect_err("no longer allowed");
+        assert_eq!(link.call(0, &[b"ECHO", b"OK"]), Ok(Reply::OK));
+    }
 
     #[test]
     fn a_batch_finds_its_keys_again() {

@@ -1,6 +1,6 @@
 //! Reading complete replies from a blocking stream, for simple clients.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 
 use coracle_engine::Reply;
 
@@ -16,15 +16,37 @@ pub struct ReplyReader {
     /// Bytes that were read and not parsed yet.
     input: Vec<u8>,
     reply_bytes_max: usize,
+    /// An exchange has failed, so the next reply could be that of an earlier request.
+    has_failed: bool,
 }
 
 impl ReplyReader {
     /// A reader for a new connection. Replies longer than about `reply_bytes_max` are refused.
     pub const fn new(reply_bytes_max: usize) -> Self {
-        Self { parser: ReplyParser::new(), input: Vec::new(), reply_bytes_max }
+        Self { parser: ReplyParser::new(), input: Vec::new(), reply_bytes_max, has_failed: false }
     }
 
-    /// Waits for the next reply.
+    /// Sends `requests`, which may be empty, and waits for the next reply.
+    ///
+    /// # Errors
+    /// As [`Self::read`]. After any error, also a timeout, all later calls fail with `NotConnected`
+    /// and send nothing.
+    pub fn exchange(
+        &mut self,
+        stream: &mut (impl Read + Write),
+        requests: &[u8],
+    ) -> io::Result<Reply> {
+        if std::mem::replace(&mut self.has_failed, true) {
+            let text = "the connection has lost an earlier reply; open a new one";
+            return Err(io::Error::new(io::ErrorKind::NotConnected, text));
+        }
+        stream.write_all(requests)?;
+        let reply = self.read(stream)?;
+        self.has_failed = false;
+        Ok(reply)
+    }
+
+    /// Waits for the next reply. After a timeout, another call waits for the same one.
     ///
     /// # Errors
     /// The stream's errors; `UnexpectedEof` at its end, `InvalidData` for an invalid reply.
@@ -92,6 +114,50 @@ mod tests {
                 assert_eq!(reader.read(&mut stream).expect("a reply"), want);
             }
             assert_eq!(reader.take_rest(), rest);
+        }
+    }
+
+    /// A server that takes `room` bytes, and whose input times out at each empty piece.
+    struct Mock {
+        pieces: Vec<&'static str>,
+        room: usize,
+    }
+
+    impl Read for Mock {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            match self.pieces.remove(0) {
+                "" => Err(io::ErrorKind::WouldBlock.into()),
+                piece => piece.as_bytes().read(buffer),
+            }
+        }
+    }
+
+    impl Write for Mock {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            let count = bytes.len().min(self.room);
+            self.room -= count;
+            Ok(count)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn nothing_is_exchanged_after_a_failure() {
+        for (name, pieces, room) in [
+            ("late", vec!["", ":1\r\n"], 99),
+            ("half late", vec!["*2\r\n:1\r\n", "", ":1\r\n"], 99),
+            ("too long", vec!["$12\r\n0123456789", "ab\r\n"], 99),
+            ("malformed", vec!["?\r\n", ":1\r\n"], 99),
+            ("partly sent", vec![":1\r\n"], 3),
+        ] {
+            let (mut reader, mut server) = (ReplyReader::new(10), Mock { pieces, room });
+            reader.exchange(&mut server, b"INCR a\r\n").expect_err(name);
+            server.room = 99;
+            let error = reader.exchange(&mut server, b"INCR b\r\n").expect_err(name);
+            assert_eq!((error.kind(), server.room), (io::ErrorKind::NotConnected, 99), "{name}");
         }
     }
 
