@@ -5,6 +5,7 @@
 
 mod pool;
 mod selection;
+mod transaction;
 mod waiting;
 
 use std::collections::HashMap;
@@ -22,6 +23,7 @@ use coracle_tls::Stream;
 
 pub(crate) use self::pool::Pool;
 use self::selection::Selection;
+use self::transaction::{LOST, Transaction};
 use self::waiting::may_block;
 
 /// Redirects followed for one command.
@@ -156,6 +158,7 @@ pub(crate) struct Client {
     dialer: Dialer,
     /// Every connection selects it before its next command.
     database: u32,
+    transaction: Transaction,
     timeouts: Timeouts,
     reply_bytes_max: usize,
 }
@@ -171,6 +174,7 @@ impl Client {
             links: HashMap::new(),
             dialer,
             database: 0,
+            transaction: Transaction::None,
             timeouts: Timeouts::default(),
             reply_bytes_max: REPLY_BYTES_MAX,
         }
@@ -214,8 +218,18 @@ impl Client {
 
     /// Executes one command: follows `MOVED`, and waits a while for a cluster that refuses with an
     /// error that means "certainly not applied". A command that only reads is sent again when the
-    /// reply is lost, once for each endpoint.
+    /// reply is lost, once for each endpoint. None of this happens after `MULTI`.
     pub(crate) fn call(&mut self, args: &[&[u8]]) -> Result<Reply, ClientError> {
+        let outcome = match self.transaction {
+            Transaction::None | Transaction::Watching => self.call_with_retries(args),
+            Transaction::Open => self.entry().and_then(|endpoint| self.call_at(&endpoint, args)),
+            Transaction::Lost => Ok(Reply::error(LOST)),
+        };
+        self.transaction.note(args, outcome.as_ref().ok());
+        outcome
+    }
+
+    fn call_with_retries(&mut self, args: &[&[u8]]) -> Result<Reply, ClientError> {
         // A single endpoint gets a read twice: the lost connection may be that to the leader it
         // named.
         let mut sends_left = if only_reads(args) { self.endpoints.len().max(2) } else { 1 };
@@ -263,12 +277,12 @@ impl Client {
         let mut database = self.database;
         let link = self.link(endpoint)?;
         let reply = link.call_in(&mut database, args, silence_max);
-        if link.is_spent {
+        if link.is_spent || reply.is_err() {
             self.links.remove(endpoint);
+            self.transaction.lose();
         }
         self.database = database;
         reply.map_err(|error| {
-            self.links.remove(endpoint);
             // The node may hang and still accept connections: the next command begins at another
             // endpoint.
             if endpoint == self.endpoint() {
@@ -434,6 +448,37 @@ mod tests {
             assert_eq!(client.call(&[b"INCR", b"a"]).expect("reply"), want);
         }
         assert_eq!(client.database(), 3);
+    }
+
+    #[test]
+    fn the_rest_of_a_bad_reply_goes_to_no_later_command() {
+        let script = &["?\r\n:1\r\n", ":2\r\n", "*9\r\n:1\r\n:1\r\n:1\r\n", ":2\r\n"];
+        let mut client = quick(vec![scripted(script)]).with_reply_bytes_max(10);
+        for why in ["malformed", "too long"] {
+            client.call(&[b"INCR", b"a"]).expect_err(why);
+            assert_eq!(client.call(&[b"INCR", b"b"]).expect(why), Reply::Integer(2));
+        }
+    }
+
+    /// The last reply of each script would go to any command that is sent by mistake.
+    #[test]
+    fn a_transaction_stays_on_its_connection() {
+        let cases: [(&str, &[&str], &str); 5] = [
+            ("MULTI,GET a,DEL a,EXEC", &["+OK\r\n", "close"], LOST),
+            ("MULTI,DEL a,KV.ONCE a 1 1 0 EXEC", &["close"], LOST),
+            ("WATCH a,GET a,MULTI,DEL a,EXEC", &["+OK\r\n", "close", "$-1\r\n"], LOST),
+            ("MULTI,EXEC", &["+OK\r\n", "-TRYAGAIN x\r\n"], "TRYAGAIN x"),
+            ("MULTI,DEL a", &["+OK\r\n", "-MOVED 1 nowhere\r\n"], "MOVED 1 nowhere"),
+        ];
+        for (lines, script, want) in cases {
+            let mut client = quick(vec![scripted([script, &[":7\r\n"]].concat().leak())]);
+            let mut last = None;
+            for line in lines.split(',') {
+                last = client.call(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()).ok();
+            }
+            assert_eq!(last, Some(Reply::error(want)), "{lines}");
+            assert_eq!(client.call(&[b"INCR", b"b"]).expect(lines), Reply::Integer(7), "{lines}");
+        }
     }
 
     /// `MOVED` leads to the owner.

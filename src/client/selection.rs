@@ -48,7 +48,7 @@ impl Selection {
     }
 }
 
-fn id(args: &[&[u8]]) -> Option<CommandId> {
+pub(super) fn id(args: &[&[u8]]) -> Option<CommandId> {
     Some(lookup(args.first()?)?.id)
 }
 

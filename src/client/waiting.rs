@@ -65,6 +65,8 @@ impl Client {
     ) -> Result<(), String> {
         let endpoint = self.endpoint().to_owned();
         let Some(mut link) = self.links.remove(&endpoint) else { return Ok(()) };
+        let transaction = self.transaction;
+        self.transaction.lose();
         for _ in 0..count {
             let reply = link.read_during(wait);
             let reply = reply.map_err(|error| format!("{endpoint} ({})", explain(&error)))?;
@@ -73,6 +75,7 @@ impl Client {
             }
         }
         self.links.insert(endpoint, link);
+        self.transaction = transaction;
         Ok(())
     }
 }
