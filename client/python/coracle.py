@@ -51,7 +51,8 @@ def _stream_options(command: tuple[Any, ...]) -> tuple[int, bool]:
 def _check_alone(command: tuple[Any, ...]) -> None:
     name = _word(command[0])
     blocks = name in ("XREAD", "XREADGROUP") and _stream_options(command)[1]
-    if blocks or name in BLOCKING or name.endswith(PUBSUB):
+    # After MULTI, later calls would get QUEUED in place of their replies.
+    if blocks or name in BLOCKING or name.endswith(PUBSUB) or name == "MULTI":
         raise redis.DataError(f"{name} cannot be retried safely; send it with `redis.Redis`")
 
 
@@ -92,6 +93,9 @@ class Client:
         self.nodes: list[Any] = [_connection(node, options) for node in nodes]
         self.timeout, self.id, self.number, self.renew_at = timeout, 0, 0, 0.0
         self.pid = os.getpid()
+        # Connections that may owe replies. An exception such as KeyboardInterrupt can come between
+        # any two steps, even in a handler, so each is listed before its use and until it is done.
+        self._unfinished: set[Any] = set()
 
     def read(self, *command: Any) -> Any:
         _check_alone(command)
@@ -141,11 +145,16 @@ class Client:
         while True:
             node, sent = self.nodes[0], False
             request = node.pack_commands(commands)
+            if node in self._unfinished:
+                node.disconnect()
+            self._unfinished.add(node)
             try:
                 node.connect()
                 sent = writes
                 node.send_packed_command(request)
-                return [node.read_response() for _ in commands][-1]
+                replies = [node.read_response() for _ in commands]
+                self._unfinished.remove(node)
+                return replies[-1]
             except redis.RedisError as error:
                 node.disconnect()
                 self.nodes.append(self.nodes.pop(0))

@@ -1,5 +1,6 @@
 """The client in client/python, with lost replies and a killed leader. It kills a node."""
 
+import itertools
 import os
 import signal
 import socket
@@ -8,8 +9,10 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from types import FrameType
 
 import redis
 
@@ -22,7 +25,8 @@ from coracle import Client, SessionLost, Unavailable, Uncertain  # noqa: E402
 HOST = "127.0.0.1"
 LOSE = object()
 
-# What happens to the next requests with each name: LOSE the reply, or refuse with a code.
+# What happens to the next requests with each name: LOSE the reply, refuse with a code, or put
+# bytes before the reply.
 faults = {}
 
 
@@ -47,7 +51,7 @@ class Relay(socketserver.StreamRequestHandler):
                 reply = read_message(back)
                 if fault is LOSE:
                     return
-                self.wfile.write(reply)
+                self.wfile.write((fault or b"") + reply)
 
 
 proxy = socketserver.ThreadingTCPServer((HOST, 0), Relay)
@@ -89,6 +93,51 @@ def _():
     faults.update({"KV.ONCE": [LOSE], "GET": [LOSE]})
     equal(client.write("GETDEL", "n"), b"2x")
     equal(client.read("GET", "n"), None)
+
+
+def is_interrupted(call: partial[object], lines: int) -> bool:
+    """Raises KeyboardInterrupt after so many lines of the client and of redis-py's connection."""
+    count = itertools.count()
+
+    def trace(frame: FrameType, event: str, _: object) -> object:
+        is_counted = frame.f_code.co_filename.endswith(("coracle.py", "redis/connection.py"))
+        if event == "line" and is_counted and next(count) == lines:
+            raise KeyboardInterrupt
+        return trace
+
+    sys.settrace(trace)
+    try:
+        call()
+    except KeyboardInterrupt:
+        return True
+    finally:
+        sys.settrace(None)
+    return False
+
+
+@case("an interrupt at any line leaves no reply for the next call")
+def _():
+    client = Client([(HOST, PLAIN_PORTS[0])], db=1)
+    client.write("SET", "mine", "right")
+    calls = partial(client.transaction, ("INCR", "n")), partial(client.read, "GET", "n")
+    for call, connects in zip(calls, (False, True)):
+        for lines in itertools.count():
+            if connects:
+                client.nodes[0].disconnect()
+            if not is_interrupted(call, lines):
+                break
+            equal(client.read("GET", "mine"), b"right", f"after {lines} lines")
+        true(lines > 20, "it was interrupted")
+
+
+@case("the rest of a malformed reply goes to no later call")
+def _():
+    client = proxied()
+    for count, garbage in enumerate((b"?\r\n", b":x\r\n", b"*2\r\n$x\r\n"), 1):
+        faults["KV.ONCE"] = [garbage]
+        with suppress(ValueError):  # redis-py raises it for a malformed number.
+            equal(client.write("INCR", "n"), count)
+        equal(client.read("GET", "n"), b"%d" % count)
 
 
 @case("writes on collections take effect once")
@@ -172,7 +221,7 @@ def _():
 @case("what blocks or publishes is refused")
 def _():
     client = proxied()
-    for line in ("blpop k 0", "XREAD BLOCK 5 STREAMS k $", "PUBLISH c m", "PSUBSCRIBE c"):
+    for line in ("blpop k 0", "XREAD BLOCK 5 STREAMS k $", "PUBLISH c m", "PSUBSCRIBE c", "MULTI"):
         for call in (client.read, client.write):
             raises(redis.DataError, partial(call, *line.split()), "cannot be retried safely")
     raises(redis.DataError, lambda: client.transaction(("PUBLISH", "c", "m")), "leave it out")

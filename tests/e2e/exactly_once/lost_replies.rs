@@ -5,7 +5,7 @@ use std::time::Duration;
 use coracle_client::{Client, Error, Options};
 use coracle_engine::Reply;
 
-use super::proxy::Fault::{Delay, LoseReply, Refuse, Silence};
+use super::proxy::Fault::{Delay, Garble, Late, LoseReply, Refuse, Silence};
 use super::{command, patient, proxied, until};
 
 #[tokio::test]
@@ -37,6 +37,41 @@ async fn a_lost_reply_is_repeated() -> Result<(), Error> {
     assert_eq!(client.incr("late").await?, 1);
     assert_eq!(proxy.deliver(), Reply::Integer(1));
     assert_eq!(client.get("late").await?, Some(1));
+    Ok(())
+}
+
+/// Calls share connections, both to plain ports and to leaders.
+#[tokio::test]
+async fn a_reply_that_its_call_has_missed_reaches_no_other() -> Result<(), Error> {
+    let (_cluster, proxy, _) = proxied(patient()).await;
+    for (discover, garbage) in [(false, "?\r\n"), (true, "*2\r\n:x\r\n")] {
+        proxy.plan("GET", &[]);
+        let client = Client::connect_with([proxy.endpoint()], Options { discover, ..patient() });
+        let client = client.await?;
+        until("it can reach leaders", || !discover || proxy.seen("KV.CONFIG").len() > 1).await;
+        client.set("a", 1).await?;
+        client.set("b", 2).await?;
+        let both = || async { tokio::join!(client.get("a"), client.get("b")) };
+        let right = (Ok(Some(1)), Ok(Some(2)));
+
+        proxy.plan("KV.ONCE", &[Late]);
+        let commands = [command("INCRBY n 100")];
+        tokio::select! {
+            result = client.transaction::<()>(&commands) => panic!("{result:?} without a reply"),
+            () = until("it is sent", || !proxy.numbers().is_empty()) => {}
+        }
+        assert_eq!(both().await, right, "after a dropped future");
+
+        proxy.plan("GET", &[Garble(garbage)]);
+        assert_eq!(both().await, right, "beside a malformed reply");
+
+        proxy.plan("STRLEN", &[Late]);
+        let hasty = client.with_timeout(Duration::from_millis(50));
+        let length = hasty.query::<i64>(&command("STRLEN none")).await;
+        // The reply comes in time if a request of the discovery follows on the same connection.
+        assert!(matches!(length, Ok(0) | Err(Error::Unavailable(_))), "{length:?}");
+        assert_eq!(both().await, right, "after a timeout");
+    }
     Ok(())
 }
 

@@ -19,6 +19,10 @@ pub(crate) enum Fault {
     Silence,
     /// The connection ends. The node gets the request only from [`Proxy::deliver`].
     Delay,
+    /// The node executes it, and its reply is held back until the next one on that connection.
+    Late,
+    /// The node executes it, and these bytes come before its reply.
+    Garble(&'static str),
     /// The node never gets it, and the client gets this error.
     Refuse(&'static str),
 }
@@ -103,6 +107,7 @@ fn relay(mut stream: TcpStream, node_port: u16, state: &Mutex<State>) -> io::Res
     let mut node = Client::connect(node_port)?;
     // A request has the form of a reply with a list.
     let mut requests = ReplyReader::new(1 << 20);
+    let mut bytes = Vec::new();
     while let Reply::Array(words) = requests.read(&mut stream)? {
         let request: Vec<String> = words.iter().map(text).collect();
         let fault = {
@@ -111,7 +116,11 @@ fn relay(mut stream: TcpStream, node_port: u16, state: &Mutex<State>) -> io::Res
             state.plan.pop_front_if(|(name, _)| *name == request[0]).map(|(_, fault)| fault)
         };
         let reply = match fault {
-            None => {
+            Some(Fault::Garble(garbage)) => {
+                bytes.extend(garbage.as_bytes());
+                node.call(&request)?
+            }
+            None | Some(Fault::Late) => {
                 disguised(node.call(&request)?, &request[0], node_port, stream.local_addr()?.port())
             }
             Some(Fault::LoseReply) => return node.call(&request).map(drop),
@@ -129,9 +138,10 @@ fn relay(mut stream: TcpStream, node_port: u16, state: &Mutex<State>) -> io::Res
                 Reply::error(line)
             }
         };
-        let mut bytes = Vec::new();
         encode_reply(&reply, Protocol::Resp2, &mut bytes);
-        stream.write_all(&bytes)?;
+        if !matches!(fault, Some(Fault::Late)) {
+            stream.write_all(&std::mem::take(&mut bytes))?;
+        }
     }
     Ok(())
 }
