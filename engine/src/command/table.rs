@@ -336,6 +336,7 @@ commands {
             "get" [] () "[number]"
                 => "Returns this node's configuration, or a numbered one from the controller.";
             "set" [] (json: Bytes) => "Stores the next configuration.";
+            "admits" [] (handshake: Bytes) => "Tells a node whether its links would be admitted.";
             "help" [] () => "Describes the subcommands.";
         };
     KvStatus "kv.status" "0.1.0" V0 Cluster Slow [Admin NoScript]

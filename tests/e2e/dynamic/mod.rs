@@ -1,6 +1,7 @@
 //! Clusters of real processes that change while they run. One test runs at a time: each has up to
 //! seven nodes, and some allow no failed command.
 
+mod addresses;
 mod history;
 mod identity;
 mod load;

@@ -15,6 +15,8 @@ const HELP: &[&str] = &[
     "    Return that configuration from the controller, or nil if it does not exist yet.",
     "SET <json>",
     "    Store the next configuration. The reply is nil or OUTDATED if another one came first.",
+    "ADMITS <handshake>",
+    "    Tell a node whether this one would admit its links. Nothing is changed.",
     "HELP",
     "    Print this help.",
 ];
@@ -34,10 +36,20 @@ pub(super) fn config(args: &[&[u8]], view: &NodeView<'_>) -> Result<Command, Rep
             Ok(next) => (view.store_configuration)(next),
             Err(error) => Err(Reply::error(format!("ERR {error}").replace(char::is_control, " "))),
         },
+        (b"admits", [frames]) => Err((view.dry_run)(frames)),
         (b"help", []) => Err(help(HELP)),
-        (b"get" | b"set" | b"help", _) => Err(wrong_sub_arity("kv.config", &name)),
+        (b"get" | b"set" | b"admits" | b"help", _) => Err(wrong_sub_arity("kv.config", &name)),
         _ => Err(unknown_sub("KV.CONFIG", args[0])),
     }
+}
+
+/// Whether the configuration has another address for this node than the one at which it runs.
+pub(super) fn is_address_outdated(view: &NodeView<'_>) -> bool {
+    let me = view.config.me();
+    view.map.configuration().nodes.get(&me.id.get()).is_some_and(|stored| {
+        (&stored.host, stored.plain_port, stored.core_port, stored.peer_port)
+            != (&me.host, me.plain_port, me.core_port, me.peer_port)
+    })
 }
 
 /// Answers `KV.STATUS`.

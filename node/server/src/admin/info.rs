@@ -8,6 +8,7 @@ use coracle_engine::{CoreAddr, CoreId, CoreStats, Database, Reply, Via, WallCloc
 use coracle_setup::output::one_line;
 
 use super::cluster_view;
+use super::control::is_address_outdated;
 use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number};
 use super::stats::{ClientUse, NodeStats, PubSubUse};
@@ -326,6 +327,7 @@ fn cluster(w: &mut Writer<'_>) {
     w.line("cluster_enabled", 1);
     w.line("coracle_health", w.stats.health);
     w.line("coracle_configuration", w.view.map.number());
+    w.line("coracle_address_outdated", u8::from(is_address_outdated(w.view)));
     w.line("coracle_feature_level", w.view.map.level());
     w.line("coracle_users_version", w.view.users.current().version());
     w.line("coracle_last_backup_time_ms", w.stats.last_backup_ms);

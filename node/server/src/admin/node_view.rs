@@ -51,6 +51,8 @@ pub(crate) struct NodeView<'a> {
     pub(crate) report: &'a dyn Fn() -> CoreReport,
     /// Builds the command that stores the next configuration; the error is the reply.
     pub(crate) store_configuration: &'a dyn Fn(Configuration) -> Result<Command, Reply>,
+    /// Answers `KV.CONFIG ADMITS` for the frames of a handshake.
+    pub(crate) dry_run: &'a dyn Fn(&[u8]) -> Reply,
     /// Whether a core can be reached, as far as this one knows.
     pub(crate) is_reachable: &'a dyn Fn(CoreAddr) -> bool,
     /// The clock skew between the nodes.

@@ -71,6 +71,7 @@ impl Fixture {
             voters: &|group| self.config.map.replicas(group).collect(),
             report: &Default::default,
             store_configuration: &|_| Err(Reply::error("TRYAGAIN")),
+            dry_run: &|_| Reply::OK,
             is_reachable: &|addr| addr.node != NodeId::new(3),
             wall_clocks: &|| WallClocks::Agree(vec![(NodeId::new(1), 2), (NodeId::new(2), -3000)]),
             keys_in_slot: &|slot| u64::from(slot.get()),

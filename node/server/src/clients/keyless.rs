@@ -39,6 +39,7 @@ pub(super) fn execute(
         voters: &|group| core.voters(group),
         report: &|| core.report(),
         store_configuration: &|next| core.store_configuration(next, context.now),
+        dry_run: &|frames| context.peers.dry_run(frames, context.shared),
         wall_clocks: &|| core.wall_clocks(),
         is_reachable: &|addr| core.is_reachable(addr) && context.peers.reaches(addr),
         keys_in_slot: &|slot| core.keys_in_slot(slot),

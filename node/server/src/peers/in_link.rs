@@ -12,6 +12,7 @@ use coracle_net::provenance::{Foreign, Provenance};
 use coracle_raft::NodeId;
 use coracle_ring::SocketId;
 use coracle_setup::config::Config;
+use coracle_setup::password::PeerSecrets;
 
 use crate::tls::Channel;
 
@@ -142,6 +143,14 @@ pub(super) fn check_version(
         return Ok(());
     };
     Err(format!("node {} runs an earlier version, which {why}", peer.get()))
+}
+
+/// The refusal of a proof that was made with none of these secrets.
+pub(super) fn wrong_secret(secrets: &PeerSecrets) -> &'static str {
+    match secrets.is_separate() {
+        true => "the peer secret (`peer_secret_file`) is not ours",
+        false => "the password (`requirepass_file`) is not ours",
+    }
 }
 
 /// The refusal of a peer that is not of this node's cluster, or of its present history.

@@ -19,7 +19,7 @@ use coracle_net::frame::{
     RefusalKind,
 };
 use coracle_net::layout::Layout;
-use coracle_net::peers::Verdict;
+use coracle_net::peers::{StaleDisk, Verdict};
 use coracle_net::provenance::Provenance;
 use coracle_raft::NodeId;
 use coracle_ring::{Chunk, SocketId};
@@ -28,10 +28,11 @@ use coracle_setup::fatal::Fatal;
 use coracle_tls::Session;
 use rustix::rand::GetRandomFlags;
 
-use super::in_link::{InLink, LocalCore, Stage, check_version, foreign};
+use super::in_link::{InLink, LocalCore, Stage, check_version, foreign, wrong_secret};
 use super::{Context, Peers};
 use crate::broadcast;
 use crate::ring_key::{Kind, key};
+use crate::shared::Shared;
 use crate::tls::{Channel, send_at_once};
 
 /// Ticks that a peer has from its connection to its admission.
@@ -190,11 +191,7 @@ impl Peers {
                     let secrets = context.shared.peer_secrets();
                     link.proof = Some((challenge, proof));
                     if !secrets.accepts(&proof, &challenge) {
-                        let text = match secrets.is_separate() {
-                            true => "the peer secret (`peer_secret_file`) is not ours",
-                            false => "the password (`requirepass_file`) is not ours",
-                        };
-                        self.refuse(index, text, context);
+                        self.refuse(index, wrong_secret(&secrets), context);
                     } else if hello.version >= PROTOCOL_GREETS {
                         link.stage = Stage::Proven(hello);
                     } else {
@@ -261,17 +258,7 @@ impl Peers {
         layout: Option<&Layout>,
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
-        let shared = context.shared;
-        let local = LocalCore {
-            me: self.me,
-            map: &self.map,
-            cluster_id: shared.cluster_id(),
-            cluster: &shared.config().cluster,
-        };
-        let checked = local.check(&hello, layout).and_then(|()| {
-            check_version(hello.from.node, hello.version, shared.config(), &self.map)
-        });
-        if let Err(text) = checked {
+        if let Err(text) = self.check_settings(&hello, layout, context.shared) {
             self.refuse(index, &text, context);
             return Ok(());
         }
@@ -283,6 +270,23 @@ impl Peers {
             link.stage = Stage::Waiting(hello);
         }
         self.admit(index, context)
+    }
+
+    /// Checks the cluster name, the layout and the version of a peer.
+    pub(super) fn check_settings(
+        &self,
+        hello: &Hello,
+        layout: Option<&Layout>,
+        shared: &Shared,
+    ) -> Result<(), String> {
+        let local = LocalCore {
+            me: self.me,
+            map: &self.map,
+            cluster_id: shared.cluster_id(),
+            cluster: &shared.config().cluster,
+        };
+        local.check(hello, layout)?;
+        check_version(hello.from.node, hello.version, shared.config(), &self.map)
     }
 
     /// Logs nodes for which a peer has another address than this node.
@@ -331,8 +335,10 @@ impl Peers {
             self.refuse(index, &foreign(self.me.node, node, why), context);
             return Ok(());
         }
-        // A removed node has no address to answer at.
-        if self.map.node(node).is_some() && !self.is_at_own_address(hello) {
+        // A removed node has no address to answer at, and an old copy may not store its own.
+        let refusal = self.known_starts.refusal(own, node, &hello.incarnations);
+        let is_old_copy = matches!(refusal, Some(Refused::Disk(StaleDisk::OldCopy { .. })));
+        if self.map.node(node).is_some() && !is_old_copy && !self.is_at_own_address(hello) {
             context.ring.pause_receive(socket);
             self.out_links.dial_soon(from);
             return Ok(());

@@ -54,6 +54,16 @@ impl KnownStarts {
         admit(&mut self.peers, configuration, node, incarnations)
     }
 
+    /// The error that [`Self::check`] would return. Nothing is recorded.
+    pub(super) fn refusal(
+        &self,
+        configuration: &Configuration,
+        node: NodeId,
+        incarnations: &Incarnations,
+    ) -> Option<Refused> {
+        admit(&mut self.peers.clone(), configuration, node, incarnations).err()
+    }
+
     /// The last known start of a node.
     pub(super) fn last_start(&self, node: NodeId) -> Option<Start> {
         self.peers.last_start(node)

@@ -8,6 +8,7 @@
 //! Not here: what messages mean (`engine`) and their bytes (`net::frame`).
 
 mod addresses;
+mod dry_run;
 mod in_link;
 mod inbound;
 mod known_starts;

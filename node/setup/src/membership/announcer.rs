@@ -1,6 +1,7 @@
 //! Announces a running node to its cluster: stores its address, zone and disk in the configuration
 //! if they have changed, and looks for the cluster at `join` if no stored address answers.
 
+use std::cell::LazyCell;
 use std::time::{Duration, Instant};
 
 use coracle_control::{Change, Configuration, Node};
@@ -10,6 +11,7 @@ use coracle_net::provenance::{Foreign, Provenance};
 use coracle_raft::NodeId;
 
 use super::contact::{Contact, Contacts, Failure, endpoint, others};
+use super::dry_run::DryRun;
 use super::join::describe;
 use crate::config::{Config, has_first_nodes};
 use crate::fatal::{Exit, Fatal};
@@ -74,6 +76,8 @@ impl Announcer {
         if self.refused_at.is_some_and(|at| at.elapsed() < REFUSED_PAUSE) {
             return Ok(Progress::Pending);
         }
+        let dry_run = DryRun { config, id: config.id, incarnations, map, contacts: &self.contacts };
+        let refusal = LazyCell::new(|| dry_run.ask_all());
         let ask = |contact: &mut Contact| {
             let theirs = contact.configuration()?;
             check_origin(&theirs, map, config.id, incarnations)?;
@@ -83,6 +87,11 @@ impl Announcer {
             let Some(change) = change(&theirs) else {
                 return Err(Failure::Passing("it knows no newer configuration".to_owned()));
             };
+            // It passes if the node that refuses is the one that is out of date.
+            if let Some(Fatal { what, cause, .. }) = &*refusal {
+                return Err(Failure::Passing(format!("{what}: {cause}")));
+            }
+            dry_run.ask(contact)?;
             let stored = contact.change(&theirs, &change)?;
             tracing::info!(target: "node", "this node's address, zone and disk are announced");
             Ok(stored)

@@ -1,6 +1,6 @@
 //! A node as a blocking client of other nodes: it reads and stores configurations.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
@@ -156,6 +156,7 @@ impl Contacts {
         let mut contact = self.open(endpoint)?;
         if contact.read_info()? {
             let name = contact.cluster(endpoint)?.to_owned();
+            contact.check_joinable()?;
             let starting = || Failure::Passing("it has no configuration yet".to_owned());
             return Ok(Probe::Member(name, Box::new(contact.followed()?.ok_or_else(starting)?)));
         }
@@ -225,6 +226,9 @@ impl Contacts {
             let cause = "its nodes have a secret of their own, and a client's password is none";
             return Err(Fatal::failed(what, cause, "give this node their `peer_secret_file`"));
         }
+        if contact.info("tls_peers") == Some("accept") && security.peers == PeerTls::Required {
+            return Err(Fatal::failed(what, "it requires TLS, and they dial without", SAME_TLS));
+        }
         let fits = match contact.info("tls_peers") {
             Some("required") => security.peers >= PeerTls::Dial,
             Some("dial") => security.peers >= PeerTls::Accept,
@@ -280,6 +284,14 @@ impl Contact {
         })
     }
 
+    /// A node that has just moved would give a joining node an address at which nobody answers.
+    pub(super) fn check_joinable(&self) -> Result<(), Failure> {
+        match self.number("coracle_address_outdated") {
+            Some(1) => Err(Failure::Passing("it has not stored its new address yet".to_owned())),
+            _ => Ok(()),
+        }
+    }
+
     /// Stores the configuration that follows `newest` by `change`, and returns it.
     pub(super) fn change(
         &mut self,
@@ -333,10 +345,9 @@ impl Contact {
     }
 
     /// Sends a command and reads its reply, which may be an error.
-    fn exchange(&mut self, args: &[&[u8]]) -> io::Result<Reply> {
+    pub(super) fn exchange(&mut self, args: &[&[u8]]) -> io::Result<Reply> {
         let mut request = Vec::new();
         encode_request(args, &mut request);
-        self.stream.write_all(&request)?;
-        self.replies.read(&mut self.stream)
+        self.replies.exchange(&mut self.stream, &request)
     }
 }

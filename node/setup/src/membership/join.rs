@@ -2,10 +2,12 @@
 //! spare.
 
 use coracle_control::{Change, Configuration, Node, NodeState, Start};
+use coracle_engine::ClusterMap;
 use coracle_net::peers::Incarnations;
 use coracle_raft::NodeId;
 
 use super::contact::{Contact, Contacts, others};
+use super::dry_run::DryRun;
 use super::numbering::Numbering;
 use crate::config::{Config, has_first_nodes, leads_home};
 use crate::data_dir::Identity;
@@ -31,6 +33,9 @@ pub(super) fn fetch(
     }
     let ask = |contact: &mut Contact| {
         contacts.check_admission(contact)?;
+        if joins {
+            contact.check_joinable()?;
+        }
         let followed = if joins { Some(contact.configuration()?) } else { contact.followed()? };
         Ok((contact.number("coracle_groups"), followed))
     };
@@ -72,6 +77,7 @@ pub(super) fn register(
     contacts: &Contacts,
 ) -> Result<(u32, Configuration), Fatal> {
     contacts.insist(&config.join, |contact| {
+        contact.check_joinable()?;
         let cluster = contact.configuration()?;
         if cluster.cluster_id != cluster_id {
             let what = "`join` names nodes of two clusters of the same name";
@@ -86,6 +92,8 @@ pub(super) fn register(
             let is_own = known.start.map_or(!incarnations.replaces().is_empty(), is_own);
             return if is_own { Ok((id, cluster)) } else { Err(id_in_use(id, known).into()) };
         }
+        let map = &ClusterMap::of(cluster.clone().into());
+        DryRun { config, id: NodeId::new(id), incarnations, map, contacts }.ask(contact)?;
         let node = describe(config, Some(incarnations.last()));
         let change = Change::Register { id, node, cores: config.map.core_count() };
         let stored = contact.change(&cluster, &change)?;

@@ -2,13 +2,14 @@
 //! running nodes as a client.
 //!
 //! In: the settings. Out: the open data directory and the layout to start with. A node that is
-//! refused has changed neither the cluster nor an empty directory.
+//! refused has not changed the cluster.
 //!
 //! Not here: following later configurations (`node/server`).
 
 mod announcer;
 mod candidate;
 mod contact;
+mod dry_run;
 mod founding;
 mod join;
 mod numbering;
