@@ -83,7 +83,7 @@ pub use command::users::StoredUsers;
 pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
 pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
-pub use core::{Core, Defragmentation, MemoryBudget, SpaceGauge};
+pub use core::{Core, Defragmentation, MemoryBudget, ReplySize, SpaceGauge};
 #[expect(deprecated, reason = "exported for old programs")]
 pub use deprecated::{ShardId, offline};
 pub use execute::lookups::KeyLookups;
@@ -92,5 +92,6 @@ pub use group::clocks::WallClocks;
 pub use ids::{BucketId, CoreAddr, CoreId, Database, SLOT_COUNT, SlotId, WallMillis};
 pub use recovery::{Recovery, inspect, salvage};
 pub use reply::{Outcome, Publication, Reply, Slice};
+pub use request::RoomRequest;
 pub use snapshot::consistency_state::Standing;
 pub use snapshot::section::SectionDraft;

@@ -271,6 +271,11 @@ impl<'a> CommandView<'a> {
         }
     }
 
+    /// The operation and the slot of an encoded command, without a check of the rest.
+    pub(crate) fn peek(bytes: &'a [u8]) -> Option<(Op, SlotId)> {
+        Self::header(bytes).map(|view| (view.op, view.slot))
+    }
+
     fn header(bytes: &'a [u8]) -> Option<Self> {
         let header = bytes.first_chunk::<HEADER_BYTES>()?;
         let op = Op::from_code(header[0])?;

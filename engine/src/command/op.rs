@@ -150,6 +150,11 @@ impl CommandView<'_> {
         self.old() == Old::Returned || self.parts().any(|part| part.old() == Old::Returned)
     }
 
+    /// Whether the reply contains values or elements, so that it may be long.
+    pub(crate) fn returns_data(&self) -> bool {
+        self.steps().any(|step| matches!(step.old(), Old::Returned | Old::Elements))
+    }
+
     /// Whether applying it can make the store larger.
     pub(crate) fn adds_memory(&self) -> bool {
         let grows = |view: &Self| match view.op {

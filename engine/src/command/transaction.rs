@@ -1,6 +1,6 @@
 //! Encodes transactions and batches: commands that contain other commands.
 
-use crate::command::encoding::{Header, Op};
+use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::TIMED;
 use crate::command::{Access, Command, SessionTag};
 use crate::{SlotId, WallMillis};
@@ -83,6 +83,13 @@ pub(crate) fn mixed_run<'a>(
 impl Command {
     /// Whether it was made by [`mixed_run`].
     pub(crate) fn is_mixed_run(&self) -> bool {
-        self.is_transaction() && self.view().flags & MIXED_RUN != 0
+        self.is_transaction() && self.view().is_mixed_run()
+    }
+}
+
+impl CommandView<'_> {
+    /// See [`Command::is_mixed_run`].
+    pub(crate) fn is_mixed_run(&self) -> bool {
+        self.op == Op::Exec && self.flags & MIXED_RUN != 0
     }
 }

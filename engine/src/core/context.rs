@@ -8,15 +8,14 @@ use coracle_raft::{BatchSeq, GroupId, NodeId};
 use crate::api::peer::{PROTOCOL_DYNAMIC, PeerMessage};
 use crate::api::stats::CoreStats;
 use crate::command::Command;
-use crate::command::properties::Old;
 use crate::core::groups::{Groups, Memo};
 use crate::core::maintenance::memory::MemoryReports;
 use crate::core::outgoing::Outgoing;
 use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;
 use crate::core::reads::read_rounds::ReadRounds;
+use crate::core::requests::reply_size::{Estimate, Replicas};
 use crate::core::values::pending_reads::PendingReads;
-use crate::execute::REPLY_BYTES_MAX;
 use crate::group::clocks::Clocks;
 use crate::group::polls::HeldPolls;
 use crate::group::turn::Tally;
@@ -168,40 +167,12 @@ impl Context {
 
     /// See [`crate::Core::reply_bytes`].
     pub(super) fn reply_bytes(&self, command: &Command) -> usize {
-        /// How many elements a reply has is not known before it is made. This much for each keeps
-        /// a pipeline from asking for thousands of long replies at once.
-        const ELEMENTS_BYTES: usize = 64 << 10;
-        let rows = || {
-            let (slot, key) = (command.slot(), command.view().first_key().unwrap_or_default());
-            let group = self.groups.get(self.config.map.group_of_slot(slot));
-            group.and_then(|it| it.store.bucket(slot)?.peek(key)?.value().collection())
-        };
-        if command.op().properties().old == Old::Elements {
-            return rows()
-                .map_or(0, |it| it.bytes().min(ELEMENTS_BYTES.max(it.bytes() / it.len())));
-        }
-        if command.op().returns_whole_collection()
-            && let Some(rows) = rows()
-        {
-            return rows.bytes().min(REPLY_BYTES_MAX);
-        }
-        if self.groups.totals().long == 0 {
-            return 0;
-        }
-        let with_long_values = |slot| {
-            let group = self.groups.get(self.config.map.group_of_slot(slot))?;
-            group.store.bucket(slot).filter(|bucket| bucket.totals().long > 0)
-        };
-        if !command.op().is_multi_key() && with_long_values(command.slot()).is_none() {
-            return 0;
-        }
-        let view = command.view();
-        if !view.returns_values() {
-            return 0;
-        }
-        let len = |key| Some(with_long_values(SlotId::of_key(key))?.peek(key)?.value().len());
-        // What would be longer is answered with an error.
-        view.keys().filter_map(len).sum::<usize>().min(REPLY_BYTES_MAX)
+        self.estimate_reply(command).bytes
+    }
+
+    #[inline]
+    pub(super) fn estimate_reply(&self, command: &Command) -> Estimate {
+        Estimate::of(Replicas { groups: &self.groups, map: &self.config.map }, command)
     }
 
     /// Whether another node has announced support for membership changes.
@@ -248,6 +219,7 @@ impl Context {
             || !self.out.outcomes.is_empty()
             || !self.out.again.is_empty()
             || !self.out.returned.is_empty()
+            || !self.out.room.requests.is_empty()
             || self.reads.has_next()
     }
 

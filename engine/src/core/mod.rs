@@ -26,6 +26,7 @@ mod values;
 pub use self::maintenance::defragmentation::Defragmentation;
 pub use self::maintenance::disk_space::SpaceGauge;
 pub use self::maintenance::memory::MemoryBudget;
+pub use self::requests::reply_size::ReplySize;
 
 use std::collections::VecDeque;
 use std::mem;
@@ -531,6 +532,7 @@ impl Core {
 
     /// Drops what has not begun for this client.
     fn client_gone(&mut self, client: ClientId) {
+        self.ctx.out.room.set_gate(client, None);
         self.forget_waiter(client);
         let generation = self.pipelines.forget(client);
         let is_its = |origin| match origin {

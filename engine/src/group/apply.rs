@@ -422,6 +422,10 @@ impl Group {
             && turn.tally.work < work_end
             && let Some(mut task) = self.deferred_reads.pop_front()
         {
+            if turn.out.room.is_recalled(&task.origin) {
+                turn.out.refuse(&task, TaskOutcome::NeedsRoom(0));
+                continue;
+            }
             // A follower has heard the time with its read index.
             let knows_time = || task.follower_ticks > 0 || self.can_stamp();
             if !may_serve || (task.command.asks_for_log_time() && !knows_time()) {
@@ -486,7 +490,7 @@ impl Group {
                 Ok(reply) => {
                     self.followed += u64::from(task.follows);
                     turn.tally.reads_served += 1;
-                    turn.out.reply(task.origin, reply);
+                    turn.out.deliver(&task, reply.into());
                 }
                 Err(ReadBlocked::Cold(partial)) => {
                     self.followed += u64::from(task.follows);

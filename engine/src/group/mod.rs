@@ -33,6 +33,7 @@ pub(crate) mod snapshot_transfer;
 mod status;
 pub(crate) mod term_ends;
 pub(crate) mod turn;
+mod unapplied;
 
 use std::collections::VecDeque;
 

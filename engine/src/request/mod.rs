@@ -1,12 +1,14 @@
 //! Commands in flight: their origins, deadlines and outcomes.
 
 mod outcome;
+pub(crate) mod room;
 mod wire;
 
 pub(crate) use self::outcome::{
     TaskOutcome, contended, cross_slot, disk_full, not_configured, not_served, not_upgraded,
     out_of_memory, overloaded, refused, skipped, unreadable,
 };
+pub use self::room::RoomRequest;
 
 use coracle_raft::{GroupId, LogIndex};
 
@@ -44,6 +46,11 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
+    /// Whether the reply goes to a client of this core as it is.
+    pub(crate) const fn is_own_client(&self) -> bool {
+        matches!(self, Self::Client(_) | Self::Batch { .. } | Self::Waiter(_))
+    }
+
     /// Whether `other` is a later command of the same client on the same bucket.
     pub(crate) fn shares_pipeline(&self, other: &Self) -> bool {
         match (self, other) {
@@ -143,6 +150,7 @@ pub(crate) struct Outbox {
     pub(crate) again: Vec<Task>,
     /// Commands of clients that were refused for now, and go back to their pipelines.
     pub(crate) returned: Vec<(ClientCommand, Task, TaskOutcome)>,
+    pub(crate) room: room::Room,
 }
 
 impl Outbox {
@@ -152,10 +160,25 @@ impl Outbox {
             TaskOutcome::Done(Reply::Value(_)) => {}
             TaskOutcome::Done(reply) => self.copied += reply.bytes(),
             TaskOutcome::Failed(..) | TaskOutcome::Parts(_) => self.copied += outcome.bytes(),
-            TaskOutcome::NotExecuted { .. } | TaskOutcome::OutOfOrder | TaskOutcome::Unknown(_) => {
-            }
+            TaskOutcome::NotExecuted { .. }
+            | TaskOutcome::OutOfOrder
+            | TaskOutcome::NeedsRoom(_)
+            | TaskOutcome::Unknown(_) => {}
         }
         self.outcomes.push((origin, outcome));
+    }
+
+    /// Answers a command that was executed. A read whose reply finds no room is repeated instead.
+    #[inline]
+    pub(crate) fn deliver(&mut self, task: &Task, outcome: TaskOutcome) {
+        let bytes = outcome.bytes();
+        match self.room.refusal(task, bytes) {
+            Some(refusal) => {
+                self.copied += bytes;
+                self.refuse(task, refusal);
+            }
+            None => self.refuse(task, outcome),
+        }
     }
 
     /// Answers a command that was not executed here, or keeps it if it may pass later.

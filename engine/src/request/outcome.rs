@@ -26,6 +26,9 @@ pub(crate) enum TaskOutcome {
     NotExecuted { hint: Option<NodeId> },
     /// See [`crate::Outcome::OutOfOrder`].
     OutOfOrder,
+    /// Not executed, because a reply of so many bytes finds no room. With 0 its size is not known:
+    /// an earlier command of its client lacks room.
+    NeedsRoom(usize),
     /// See [`crate::Outcome::Unknown`].
     Unknown(String),
 }
@@ -79,7 +82,7 @@ impl TaskOutcome {
             Self::Done(_) | Self::Parts(_) => None,
             Self::Failed(kind, _) => Some(*kind),
             Self::NotExecuted { .. } => Some(ErrorKind::Unavailable),
-            Self::OutOfOrder => Some(ErrorKind::Transient),
+            Self::OutOfOrder | Self::NeedsRoom(_) => Some(ErrorKind::Transient),
             Self::Unknown(_) => Some(ErrorKind::Uncertain),
         }
     }

@@ -8,6 +8,9 @@ use crate::reply::{ErrorKind, OUT_OF_ORDER};
 use crate::request::outcome::{NOT_CONFIGURED, OVERLOADED, TaskOutcome};
 use crate::{Outcome, Reply};
 
+/// A number follows. To earlier versions it is one more refusal of an overloaded core.
+const NEEDS_ROOM: &str = "TRYAGAIN server is overloaded: no room for a reply of size ";
+
 /// The first prefix that matches gives the kind. Nodes of earlier versions send these texts.
 const PREFIXES: [(&str, Option<ErrorKind>); 12] = [
     (OVERLOADED, Some(ErrorKind::Transient)),
@@ -36,6 +39,7 @@ impl TaskOutcome {
             }
             Self::NotExecuted { hint } => Outcome::NotExecuted { hint },
             Self::OutOfOrder => Outcome::OutOfOrder,
+            Self::NeedsRoom(bytes) => Outcome::Done(Reply::Error(format!("{NEEDS_ROOM}{bytes}"))),
             Self::Unknown(why) => Outcome::Unknown(why),
         }
     }
@@ -60,6 +64,9 @@ impl TaskOutcome {
 
 fn classify(reply: Reply) -> TaskOutcome {
     let Reply::Error(text) = &reply else { return TaskOutcome::Done(reply) };
+    if let Some(bytes) = text.strip_prefix(NEEDS_ROOM).and_then(|it| it.parse::<u32>().ok()) {
+        return TaskOutcome::NeedsRoom(bytes as usize);
+    }
     let known = PREFIXES.iter().find(|(prefix, _)| text.starts_with(prefix));
     let kind = known.map_or(Some(ErrorKind::Refused), |&(_, kind)| kind);
     TaskOutcome::with_kind(reply, kind)
@@ -85,6 +92,7 @@ mod tests {
     fn refusals() -> Vec<TaskOutcome> {
         vec![
             overloaded("waiting reads", 7),
+            TaskOutcome::NeedsRoom(70_000),
             not_configured(),
             skipped(),
             not_upgraded("sessions begin"),

@@ -48,7 +48,7 @@ pub(crate) use self::sessions::{
 use self::table::SlotTable;
 pub(crate) use self::table::Walk;
 pub(crate) use self::tables::Tables;
-pub(crate) use self::totals::Totals;
+pub(crate) use self::totals::{SHORT_BYTES, Totals};
 pub(crate) use self::transactions::Lock;
 pub(crate) use self::views::{Part, VIEW_PART_KEYS, ViewId};
 use crate::planted::{Bug, planted};

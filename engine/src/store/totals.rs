@@ -10,8 +10,8 @@ const ITEM_BYTES: usize = 96;
 const EXPIRY_BYTES: usize = 48;
 /// What a value that is to be written out costs beside a second copy of the key.
 const DIRTY_BYTES: usize = 32;
-/// Strings up to this length are not counted among the replies that a client has asked for.
-const SHORT_BYTES: usize = 8 << 10;
+/// Strings up to this length are not looked up to estimate the size of a reply.
+pub(crate) const SHORT_BYTES: usize = 8 << 10;
 
 /// The sizes and counts of a bucket, or their sums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

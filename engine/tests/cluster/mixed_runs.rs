@@ -3,7 +3,7 @@
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::decode;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{CoreAddr, CoreConfig, PROTOCOL_DYNAMIC, Reply, Token};
+use coracle_engine::{CoreAddr, CoreConfig, FeatureLevel, PROTOCOL_DYNAMIC, Reply, Token};
 use coracle_raft::GroupId;
 
 use super::pipeline::together;
@@ -90,6 +90,35 @@ fn long_values_are_read_in_full() {
                 assert_eq!((pair[0].len(), &pair[1]), (900_001, &format!(":{}", n + 1)), "{at}");
             }
         }
+    }
+}
+
+/// The value is still short when the run is appended, and long when it is applied.
+#[test]
+fn a_value_that_another_client_is_writing_costs_a_run_no_reply() {
+    let (mut cluster, nodes) = cluster(|_| {});
+    for write in [format!("SET k {}", "v".repeat(900_000)), "SETRANGE k 899999 v".into()] {
+        cluster.call(nodes[0], "DEL k {k}n");
+        send(&mut cluster, nodes[0], &[write]);
+        let tokens = send(&mut cluster, nodes[0], &["INCR {k}n", "GET k"].repeat(20));
+        for (n, pair) in replies(&mut cluster, tokens).chunks(2).enumerate() {
+            assert_eq!(pair[0], format!(":{}", n + 1));
+            assert!(pair[1].len() > 900_000, "{}", pair[1]);
+        }
+    }
+}
+
+/// Together the pushes change more elements than one entry may.
+#[test]
+fn the_commands_of_a_run_share_no_work_limit() {
+    let (version, segment_bytes) = (PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1, 32 << 20);
+    let mut cluster = Cluster::new(ClusterOptions { version, segment_bytes, ..Default::default() });
+    cluster.configuration();
+    cluster.run(100);
+    let push = format!("RPUSH list{}", " ".repeat(86_000));
+    for node in 1..=2 {
+        let tokens = send(&mut cluster, addr(node, 0), &["LLEN list", &push].repeat(3));
+        assert_eq!(replies(&mut cluster, tokens)[5], format!(":{}", node * 258_000));
     }
 }
 

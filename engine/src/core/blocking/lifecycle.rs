@@ -82,11 +82,31 @@ impl Core {
     }
 
     fn try_waiter(&mut self, id: u64, kind: Try) {
+        let waiter = self.blocking.waiter(id);
+        let task = waiter.task(&self.ctx, id, kind);
+        let bytes = self.ctx.reply_bytes(&task.command).max(waiter.refused_bytes);
+        if self.ctx.out.room.is_long(bytes) && !waiter.has_room {
+            self.ctx.out.room.request(&waiter.client, bytes);
+            self.blocking.unsettled.push(id);
+            // A command that has arrived with the end of its connection is owed this try.
+            let until = if self.has_left(id) { u64::MAX } else { self.ctx.ticks + PATIENCE_TICKS };
+            return self.blocking.set_state(id, State::Gated { kind, until });
+        }
         self.blocking.set_state(id, State::Trying(kind));
-        let task = self.blocking.waiter(id).task(&self.ctx, id, kind);
         match self.ctx.spans_buckets(&task.command) {
             true => self.coordinate(&task),
             false => self.route(task),
+        }
+    }
+
+    /// Makes the try that has waited for room, if the client has one and its gate is open.
+    pub(in crate::core) fn resume_waiter(&mut self, client: ClientId) {
+        let Some(&id) = self.blocking.by_client.get(&client) else { return };
+        let waiter = self.blocking.waiter(id);
+        let State::Gated { kind, .. } = waiter.state else { return };
+        waiter.has_room = !self.ctx.out.room.is_gated(client, waiter.client.token);
+        if waiter.has_room && !(waiter.has_found_nothing && self.end_if_due(id)) {
+            self.try_waiter(id, kind);
         }
     }
 
@@ -95,7 +115,9 @@ impl Core {
         let was_blocked = waiter.has_found_nothing;
         let verdict = waiter.judge(outcome);
         self.blocking.blocked += usize::from(waiter.has_found_nothing && !was_blocked);
-        let is_late = waiter.deadline <= self.ctx.ticks && !waiter.has_found_nothing;
+        let is_late = waiter.deadline <= self.ctx.ticks
+            && !waiter.has_found_nothing
+            && waiter.refused_bytes == 0;
         self.blocking.release_line(id);
         match verdict {
             Verdict::Answer(outcome) => self.end_waiter(id, outcome),
@@ -119,7 +141,11 @@ impl Core {
             return;
         }
         self.blocking.set_state(id, state);
-        if state == State::Resting || !self.blocking.waiter(id).has_found_nothing {
+        let waiter = self.blocking.waiter(id);
+        if mem::take(&mut waiter.has_room) {
+            self.ctx.out.room.request(&waiter.client, 0);
+        }
+        if state == State::Resting || !waiter.has_found_nothing {
             self.blocking.unsettled.push(id);
         }
     }
@@ -171,7 +197,9 @@ impl Core {
     /// Looks at the waiter of a client that has left or was unblocked, if it has one.
     pub(in crate::core) fn review_waiter(&mut self, client: ClientId) {
         let Some(&id) = self.blocking.by_client.get(&client) else { return };
-        let is_trying = matches!(self.blocking.waiter(id).state, State::Trying(_));
+        // Each tick looks at one that is gated.
+        let is_trying =
+            matches!(self.blocking.waiter(id).state, State::Trying(_) | State::Gated { .. });
         if !is_trying || (self.has_left(id) && self.withdraw_try(id)) {
             self.end_if_due(id);
         }
@@ -253,6 +281,11 @@ impl Core {
         for id in mem::take(&mut self.blocking.unsettled) {
             match self.blocking.waiters.get(&id).map(|it| (it.state, it.has_found_nothing)) {
                 None | Some((State::Trying(_), _) | (State::Sleeping, true)) => {}
+                Some((State::Gated { until, .. }, _)) => {
+                    if tick < until || !self.end_if_due(id) {
+                        self.blocking.unsettled.push(id);
+                    }
+                }
                 Some((State::Resting, true)) => self.sleep(id),
                 Some((_, false)) => self.start_trying(id),
             }

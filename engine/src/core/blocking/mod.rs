@@ -34,7 +34,7 @@ pub(super) struct Blocking {
     lines: Lines,
     /// The boot clock at each timeout, and the waiter.
     timeouts: BTreeSet<(u64, u64)>,
-    /// Waiters that rest, or sleep without having tried. The next tick looks at them.
+    /// Waiters that rest, are gated, or sleep without having tried. The next tick looks at them.
     unsettled: Vec<u64>,
     /// The tick at which each woken waiter's line stops waiting for it.
     woken: VecDeque<(u64, u64)>,

@@ -25,6 +25,12 @@ pub(super) enum Try {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Trying(Try),
+    /// This try begins once the driver has reserved room for its reply. Room usually comes at
+    /// once, so before the tick `until` nothing but a timeout ends the waiter.
+    Gated {
+        kind: Try,
+        until: u64,
+    },
     /// It is in the lines of its keys.
     Sleeping,
     /// Its try was refused, and it goes on in the next tick.
@@ -58,6 +64,10 @@ pub(super) struct Waiter {
     pub(super) deadline: u64,
     /// The memory that it is accounted with.
     pub(super) bytes: usize,
+    /// The driver has reserved room for a long reply.
+    pub(super) has_room: bool,
+    /// The size of the reply for which its last try was refused.
+    pub(super) refused_bytes: usize,
     /// It is a pop with a choice of keys in several buckets.
     is_scattered: bool,
     via: Via,
@@ -81,6 +91,8 @@ impl Waiter {
             wants,
             state: State::Resting,
             has_found_nothing: false,
+            has_room: false,
+            refused_bytes: 0,
             woken_by: None,
             // The clock may be almost a millisecond behind.
             until_ms: timeout_ms.map(|ms| now_ms + ms + 1),
@@ -121,6 +133,10 @@ impl Waiter {
     /// Takes the result of the try that is under way.
     pub(super) fn judge(&mut self, outcome: TaskOutcome) -> Verdict {
         let State::Trying(kind) = self.state else { unreachable!("a try is answered once") };
+        if kind != Try::Probe {
+            self.refused_bytes =
+                if let TaskOutcome::NeedsRoom(bytes) = outcome { bytes } else { 0 };
+        }
         let is_empty = match (&outcome, outcome.kind()) {
             (_, Some(ErrorKind::Transient | ErrorKind::Unavailable)) => {
                 return Verdict::Rest(outcome);

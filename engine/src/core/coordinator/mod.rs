@@ -20,6 +20,7 @@ mod joining;
 mod plan;
 pub(super) mod queues;
 mod reading;
+mod reply_room;
 
 use std::collections::BTreeMap;
 

@@ -282,6 +282,12 @@ impl Queues {
                 batch.is_empty() || (fits && !next.is_alone)
             };
             let Some(mut next) = queue.commands.pop_front_if(fits) else { break };
+            if ctx.out.room.gates(&next.task.origin) {
+                // It waits for room for its reply, as do the later commands of its client.
+                next.task.deadline = ctx.deadline();
+                passed.push(next);
+                continue;
+            }
             if !mem::replace(&mut next.is_begun, true) {
                 next.task.deadline = next.task.deadline.max(queue.deadline);
             }

@@ -92,6 +92,9 @@ impl Attempt {
         outcome: TaskOutcome,
         work: &mut Work<'_>,
     ) -> Result<(), Failure> {
+        if let TaskOutcome::NeedsRoom(bytes) = outcome {
+            self.request_room(0, self.reading.bytes + bytes, work);
+        }
         let state = outcome.parse(|reply| ShardState::parse(reply, shard.keys.len()));
         let state = state.map_err(Failure::Refused)?;
         if shard.need >= Need::Rows && state.lacks_rows(shard.with_values) {
@@ -113,6 +116,8 @@ impl Attempt {
         if reading.bytes + state.bytes > effective(REPLY_BYTES_MAX) {
             return Err(Failure::Refused(too_long_to_fetch().into()));
         } else if state.bytes > 0 && work.shared.fetched_bytes > limit {
+            let bytes = reading.bytes + state.bytes;
+            self.request_room(0, bytes, work);
             return Err(Failure::Refused(overloaded("bytes of transactions and scripts", limit)));
         }
         reading.bytes += state.bytes;
@@ -204,6 +209,9 @@ impl Attempt {
             return self.give_back(false, work);
         }
         let Some(first) = pass.questions.iter().map(|(position, _)| *position).min() else {
+            if !self.finds_room(&pass, work) {
+                return self.give_back(false, work);
+            }
             self.evaluation = Some(pass);
             return self.conclude(work);
         };

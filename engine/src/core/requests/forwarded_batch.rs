@@ -140,6 +140,14 @@ impl ForwardedBatches {
     }
 }
 
+/// An estimate of the answer to a batch of reads.
+pub(super) fn reply_bytes(ctx: &Context, command: &Command) -> usize {
+    match ctx.reply_bytes(command) {
+        bytes @ ..=REPLY_BYTES_MAX => bytes,
+        _ => steps(ctx, command).iter().map(|step| ctx.reply_bytes(step)).sum(),
+    }
+}
+
 /// The commands of a batch whose answers fit into one.
 fn steps(ctx: &Context, command: &Command) -> Vec<Command> {
     let mut reply_bytes = 0;

@@ -20,12 +20,17 @@ use crate::command::{Access, Command, HYPERLOGLOG_BYTES, VALUE_BYTES_MAX};
 use crate::core::requests::claims::{Claim, Claims, Turn};
 use crate::core::requests::keyspace::Written;
 use crate::core::requests::push_order::{self, Deferred, NO_EPOCH, PushOrder};
+use crate::request::room::Room;
 use crate::request::{ClientCommand, TaskOutcome};
+use crate::store::SHORT_BYTES;
 use crate::{BucketId, ClientId, Request, Unblock};
 
 /// Bytes of refused commands that all clients may have waiting for the next tick. They count as
 /// their clients' memory, and a driver can stop only what has not arrived yet.
 const RETURNED_BYTES_MAX: usize = 16 << 20;
+/// Bytes of replies that the commands in flight of one lane may be expected to have. The driver
+/// reserves by what keys hold when a command arrives, and earlier commands can make them larger.
+const REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// When the next command of a lane may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +69,8 @@ pub(in crate::core) struct Lane {
     pub(in crate::core) led: Option<Term>,
     /// The longest value that they can leave, as far as it is made of their own bytes.
     pub(super) growth: Growth,
+    /// What their replies may hold, with that growth.
+    pub(super) reply_bytes: usize,
     last_number: u64,
     /// The last command that was answered, and may have been executed.
     last_done: u64,
@@ -113,7 +120,7 @@ impl Lane {
         match self.count {
             _ if self.held_until.is_some() => Order::Waits,
             0 => Order::Free,
-            _ if overtakes || !are_here => Order::Waits,
+            _ if overtakes || !are_here || self.reply_bytes >= REPLY_BYTES_MAX => Order::Waits,
             _ => Order::Follows,
         }
     }
@@ -132,7 +139,9 @@ impl Lane {
     /// Records that a command is in flight.
     pub(in crate::core) fn begin(&mut self, command: &Command, led: Option<Term>) {
         if self.count == 0 {
-            (self.led, self.growth) = (led, Growth::default());
+            (self.led, self.growth, self.reply_bytes) = (led, Growth::default(), 0);
+        } else if self.growth.bytes() > SHORT_BYTES && command.view().returns_data() {
+            self.reply_bytes += self.growth.bytes();
         }
         self.count += 1;
         self.reads += u32::from(command.access() == Access::Read);
@@ -142,6 +151,17 @@ impl Lane {
     fn end(&mut self, access: Access) {
         self.count -= 1;
         self.reads -= u32::from(access == Access::Read);
+    }
+
+    /// Lets nothing begin before its reads in flight have ended. Returns whether it has any.
+    pub(super) fn recall(&mut self, now: u64) -> bool {
+        self.held_until = self.held_until.max((self.reads > 0).then_some(now));
+        self.reads > 0
+    }
+
+    /// Whether it waits for commands in flight, because others have come back or were recalled.
+    pub(super) const fn is_draining(&self) -> bool {
+        self.count > 0 && self.held_until.is_some()
     }
 
     /// Lets commands that came back begin again, if their time has come.
@@ -207,8 +227,8 @@ impl Pipeline {
     }
 
     /// Takes out the first command of `behind`.
-    pub(super) fn next_behind(&mut self) -> Option<Request> {
-        self.behind.pop_front_if(|_| !self.is_delayed)
+    pub(super) fn next_behind(&mut self, room: &Room) -> Option<Request> {
+        self.behind.pop_front_if(|it| !self.is_delayed && !room.is_gated(it.client, it.token))
     }
 
     /// Whether a command may leave `behind` for its lane.
@@ -301,6 +321,8 @@ pub(in crate::core) enum Retry {
     From { tick: u64, deadline: u64 },
     /// At once, but not as a part of a mixed run.
     Alone,
+    /// From this tick on, once its gate is open. That has no deadline.
+    WithRoom { tick: u64 },
 }
 
 /// The commands of all clients of one core.
@@ -353,6 +375,22 @@ impl Pipelines {
         lane.queue.push_back(Waiting { request, number, epoch, is_alone: false });
         if !std::mem::replace(&mut lane.is_listed, true) {
             self.ready.push((client, Some(bucket)));
+        }
+    }
+
+    /// Lists the lanes of a client whose gate has moved. The time at it counts for no deadline.
+    pub(super) fn review(&mut self, client: ClientId, room: &Room) {
+        let Some(pipeline) = self.list.get_mut(client.0 as usize) else { return };
+        for (&bucket, lane) in &mut pipeline.lanes {
+            let is_open = |first: &Waiting| !room.is_gated(client, first.request.token);
+            if lane.queue.front().is_some_and(is_open) && !lane.is_listed {
+                (lane.is_listed, lane.retries_until) = (true, None);
+                self.ready.push((client, Some(bucket)));
+            }
+        }
+        if !pipeline.behind.is_empty() && !std::mem::replace(&mut pipeline.is_listed, true) {
+            pipeline.retries_until = None;
+            self.ready.push((client, None));
         }
     }
 
@@ -442,11 +480,11 @@ impl Pipelines {
             Retry::From { deadline, .. } if *retries_until.get_or_insert(deadline) <= now => {
                 return false;
             }
-            Retry::From { tick, .. } => (tick, false),
+            Retry::From { tick, .. } | Retry::WithRoom { tick } => (tick, false),
             Retry::Alone => (now, true),
         };
         let bytes = request.command.payload().len();
-        if from > now {
+        if from > now && matches!(retry, Retry::From { .. }) {
             if self.returned_bytes + bytes > RETURNED_BYTES_MAX {
                 return false;
             }

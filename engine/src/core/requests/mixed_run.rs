@@ -5,24 +5,34 @@
 //! the replies one by one, and must not notice: a run that is refused is executed command by
 //! command, and a read is never `UNCERTAIN`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use crate::command::{Access, Command};
+use crate::command::encoding::CommandView;
+use crate::command::properties::Growth::{Appends, Never};
+use crate::command::{Access, Command, VALUE_BYTES_MAX};
 use crate::core::context::Context;
 use crate::core::requests::lanes::{Growth, Waiting};
+use crate::execute;
+use crate::group::Group;
 use crate::reply::ErrorKind;
 use crate::request::TaskOutcome;
+use crate::store::SHORT_BYTES;
 use crate::{Reply, SlotId};
 
 /// Keys of one run, counted for each of its commands.
 const KEYS_MAX: usize = 1024;
 /// Bytes of its commands.
 const BYTES_MAX: usize = 1 << 20;
+/// Arguments of its commands. Each changes one element at most, so that together they stay within
+/// the work budget, which the parts of an entry share.
+const ARGUMENTS_MAX: usize = 100_000;
 /// Writes before its first read; more of them go ahead by themselves.
 const FIRST_WRITES_MAX: usize = 128;
 /// Bytes of stored values that its reads show, and as many of values that the client is writing.
 /// Twice this stays below what a transaction may answer with.
 const REPLY_BYTES_MAX: usize = 6 << 20;
+/// Bytes of the reply to one command beside its values: a number or an error.
+const PART_BYTES: usize = 256;
 
 /// How many of the first commands of `queue` make a run; `None` if no write among them comes after
 /// a read. `growth` is that of the writes in flight.
@@ -34,20 +44,23 @@ pub(super) fn length(
     let is_read = |waiting: &Waiting| waiting.request.command.access() == Access::Read;
     let first_read = queue.iter().take(FIRST_WRITES_MAX).position(is_read)?;
     let turn = queue.iter().take(KEYS_MAX).skip(first_read).position(|it| !is_read(it))?;
-    let (mut keys, mut bytes, mut stored, mut written) = (0, 0, 0, 0);
+    let (mut keys, mut bytes, mut arguments, mut stored, mut written) = (0, 0, 0, 0, 0);
     let fits = |waiting: &&Waiting| {
         let command = &waiting.request.command;
         let view = command.view();
         let count = if view.op.is_multi_key() { view.arg_count() } else { 1 };
         (keys, bytes) = (keys + count, bytes + command.payload().len());
+        arguments += view.arg_count();
         if view.returns_values() {
             stored += ctx.reply_bytes(command);
             written += count * growth.bytes();
         }
         growth.add(command);
-        // The leader counts the stored values of all keys, also of those that are only written.
+        // The replica here may be behind that of the leader, which would refuse the run.
         let is_short = stored <= REPLY_BYTES_MAX / 2 && written <= REPLY_BYTES_MAX;
-        !waiting.is_alone && may_join(command) && keys <= KEYS_MAX && bytes <= BYTES_MAX && is_short
+        let is_small = keys <= KEYS_MAX && bytes <= BYTES_MAX && arguments <= ARGUMENTS_MAX;
+        let is_gated = ctx.out.room.is_gated(waiting.request.client, waiting.request.token);
+        !waiting.is_alone && !is_gated && may_join(command) && is_small && is_short
     };
     Some(queue.iter().take_while(fits).count()).filter(|&count| count > first_read + turn)
 }
@@ -60,12 +73,71 @@ fn may_join(command: &Command) -> bool {
         && command.slot() != SlotId::CONTROLLER
 }
 
-/// The refusal of a run whose replies would be too long. Its sender may have no replica to see how
-/// long values are.
+/// The leader's refusal of a run whose replies could be too long. Once it is in the log, it would
+/// be executed and lose some of them.
 pub(super) fn refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
-    (command.is_mixed_run() && ctx.reply_bytes(command) > REPLY_BYTES_MAX).then(|| {
+    if !command.is_mixed_run() {
+        return None;
+    }
+    let group = ctx.groups.get(ctx.config.map.group_of_slot(command.slot()))?;
+    let fits = || {
+        ctx.reply_bytes(command) <= REPLY_BYTES_MAX
+            && reply_bound(ctx, group, command).is_some_and(|it| it <= execute::REPLY_BYTES_MAX)
+    };
+    (group.leads() && !fits()).then(|| {
         Reply::error("ERR the values are too long for one log entry to answer with").into()
     })
+}
+
+/// An upper bound on the reply to a run that is appended now, whatever the entries before it do.
+/// `None` if some of those are not in memory.
+fn reply_bound(ctx: &Context, group: &Group, command: &Command) -> Option<usize> {
+    let (run, map) = (command.view(), &ctx.config.map);
+    let shown = || run.parts().filter(CommandView::returns_values).flat_map(|part| part.keys());
+    let count = shown().count();
+    let mut bytes = run.arg_count() * PART_BYTES + count * Reply::Null.bytes();
+    if bytes + count * VALUE_BYTES_MAX <= execute::REPLY_BYTES_MAX {
+        return Some(bytes + count * VALUE_BYTES_MAX);
+    }
+    let bucket = group.store.bucket(run.slot)?;
+    let mut earlier = group.unapplied_commands(|op, slot| {
+        op.is_two_phase() || map.bucket_of(slot) == map.bucket_of(run.slot)
+    })?;
+    earlier.extend(bucket.transactions().prepared().values().map(|it| it.command.view()));
+    // Most runs need no look at each key: a command that joins adds at most its own length.
+    let joins = |it: &CommandView<'_>| it.op.properties().joins || it.is_mixed_run();
+    let added = earlier.iter().chain([&run]).map(|it| it.bytes().len()).sum::<usize>();
+    let rough = bytes + count * (SHORT_BYTES + added);
+    if bucket.totals().long == 0 && rough <= execute::REPLY_BYTES_MAX && earlier.iter().all(joins) {
+        return Some(rough);
+    }
+    let stored = |key| (key, bucket.peek(key).map_or(0, |item| item.value().len()));
+    let mut lengths: BTreeMap<_, _> = shown().map(stored).collect();
+    // Prepared transactions are not in their order, so what is appended counts last.
+    let steps = || earlier.iter().flat_map(CommandView::steps);
+    let appends = |step: &CommandView<'_>| step.op.properties().growth == Appends;
+    for step in steps().filter(|it| !appends(it)).chain(steps().filter(appends)) {
+        grow(&mut lengths, &step);
+    }
+    for part in run.parts() {
+        if part.returns_values() {
+            bytes += part.keys().map(|key| lengths[key]).sum::<usize>();
+        }
+        grow(&mut lengths, &part);
+    }
+    Some(bytes)
+}
+
+/// Raises the bounds on the lengths of strings by what a command can write to them.
+fn grow(lengths: &mut BTreeMap<&[u8], usize>, step: &CommandView<'_>) {
+    for key in step.keys() {
+        let Some(length) = lengths.get_mut(key) else { continue };
+        *length = match step.op.properties().growth {
+            Never => *length,
+            Appends => *length + step.bytes().len(),
+            _ => step.written_end().min(VALUE_BYTES_MAX).max(step.bytes().len()).max(*length),
+        };
+    }
 }
 
 /// Whether a run was refused for a reason that need not hold for each of its commands.
@@ -80,7 +152,7 @@ pub(super) const fn must_split(outcome: &TaskOutcome) -> bool {
 /// The outcome of a command, given that of its run, or of its part of it.
 pub(super) fn outcome_of(command: &Command, outcome: TaskOutcome) -> TaskOutcome {
     match outcome.kind() {
-        // Another client has made values too long meanwhile, or one cannot be read.
+        // A leader of an earlier version has let values grow too long, or one cannot be read.
         Some(ErrorKind::ReplyTooLong) if command.view().replies_at_commit() => Reply::OK.into(),
         Some(ErrorKind::ReplyTooLong | ErrorKind::Uncertain)
             if command.access() == Access::Read =>

@@ -4,6 +4,7 @@
 //! Not here: what a command does (`execute`), and transactions across buckets (`coordinator`).
 
 pub(super) mod admission;
+mod back_pressure;
 mod claims;
 pub(super) mod deposed;
 pub(super) mod forward;
@@ -16,6 +17,7 @@ mod mixed_run;
 mod outcomes;
 mod pipeline;
 mod push_order;
+pub(super) mod reply_size;
 mod resolution;
 mod route;
 mod scan_coverage;

@@ -50,13 +50,14 @@ impl Core {
             Origin::Step { batch, step } => {
                 match self.forwarded_batches.step_answered(batch, step, outcome) {
                     Some(Answered::Replies(task, replies)) => {
-                        self.ctx.refuse(&task, TaskOutcome::Parts(replies));
+                        self.ctx.out.deliver(&task, TaskOutcome::Parts(replies));
                     }
                     Some(Answered::Nothing(task)) => self.again(task, None),
                     None => {}
                 }
             }
             Origin::Forwarded { from, id, link } => {
+                self.ctx.out.room.owed.remove(&(from, id));
                 if self.ctx.peers.link(from).is_some_and(|state| state.losses == link) {
                     let outcome = outcome.into_wire();
                     self.ctx.outgoing.send(from, PeerMessage::ForwardReply { id, outcome });

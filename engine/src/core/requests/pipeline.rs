@@ -66,7 +66,8 @@ impl Core {
             self.note_write(client, &request.command, bucket.is_some());
         }
         let pipeline = self.pipelines.of(client);
-        let is_next = pipeline.behind.is_empty();
+        let is_next =
+            pipeline.behind.is_empty() && !self.ctx.out.room.is_gated(client, request.token);
         let Some(bucket) = bucket.filter(|&it| is_next && pipeline.may_enter(it, &request)) else {
             pipeline.unblock.take_if(|_| request.command.blocks());
             pipeline.waiting_bytes += bytes;
@@ -117,6 +118,9 @@ impl Core {
     /// Begins the commands that need not wait any more.
     pub(in crate::core) fn advance_clients(&mut self) {
         self.take_back_returned();
+        let is_draining =
+            |it: &(_, _)| self.pipelines.lane(it.0, it.1).is_some_and(Lane::is_draining);
+        self.ctx.out.room.recalled.retain(is_draining);
         // Twice, for the lanes that commands enter from behind one without a bucket.
         for _ in 0..2 {
             for (client, bucket) in self.pipelines.take_ready() {
@@ -133,7 +137,7 @@ impl Core {
 
     /// Lets commands enter their lanes, or begin if they have none, until one must wait.
     fn advance_behind(&mut self, client: ClientId) {
-        while let Some(request) = self.pipelines.of(client).next_behind() {
+        while let Some(request) = self.pipelines.of(client).next_behind(&self.ctx.out.room) {
             let Some(bucket) = self.bucket_of(&request) else {
                 match self.begin_claimed(request) {
                     Ok(()) => continue,
@@ -190,6 +194,10 @@ impl Core {
                 }
                 Next::One(order) => {
                     let (id, request) = take(led);
+                    if led.is_some() {
+                        let lane = self.pipelines.of(client).lane(bucket);
+                        lane.reply_bytes += self.ctx.reply_bytes(&request.command);
+                    }
                     self.begin(request, id, order);
                 }
                 Next::Batch(count) => {
@@ -221,7 +229,7 @@ impl Core {
         if lane.is_overtaken() {
             return Some((Next::Refuse, None));
         }
-        if order == Order::Waits {
+        if order == Order::Waits || self.ctx.out.room.is_gated(first.client, first.token) {
             return None;
         }
         let is_forwarded = first.via == Via::Plain && led.is_none();
@@ -243,12 +251,13 @@ impl Core {
     fn batch_length(&self, lane: &Lane, access: Access) -> usize {
         let mut bytes = 0;
         let joins = |waiting: &&Waiting| {
-            let Request { via, read_mode, command, .. } = &waiting.request;
+            let Request { client, token, via, read_mode, command, .. } = &waiting.request;
             bytes += command.payload().len();
             // Others are answered with where the leader is, or read here.
             let is_for_leader =
                 *via == Via::Plain && (access == Access::Write || *read_mode == ReadMode::Leader);
             let is_single = command.is_transaction()
+                || self.ctx.out.room.is_gated(*client, *token)
                 || command.op() == Op::Backup
                 || command.needs_coordinator()
                 || command.changes_and_shows()
@@ -318,6 +327,11 @@ impl Core {
                 replies.into_iter().map(TaskOutcome::Done).collect()
             }
             TaskOutcome::Parts(parts) => parts,
+            // The room is for the first. The others wait behind it.
+            TaskOutcome::NeedsRoom(_) => {
+                let others = std::iter::repeat_n(TaskOutcome::NeedsRoom(0), steps.len() - 1);
+                std::iter::once(outcome).chain(others).collect()
+            }
             refusal => vec![refusal; steps.len()],
         };
         let rest = steps.split_off(outcomes.len().min(steps.len()));
@@ -327,7 +341,11 @@ impl Core {
             }
             self.retry_or_answer(id, request, outcome, deadline);
         }
-        if !rest.is_empty() {
+        if rest.last().is_some_and(|(id, _)| self.ctx.out.room.is_gated(id.client, id.token)) {
+            for (id, request) in rest {
+                self.retry_or_answer(id, request, TaskOutcome::NeedsRoom(0), deadline);
+            }
+        } else if !rest.is_empty() {
             let task = self.forwarded_batches.send(rest, false, self.ctx.deadline());
             self.route(task);
         }
@@ -341,6 +359,15 @@ impl Core {
         deadline: u64,
     ) {
         let now = self.ctx.ticks;
+        if let TaskOutcome::NeedsRoom(bytes) = outcome {
+            // The lack may be that of another core, which needs time.
+            let retry = Retry::WithRoom { tick: now + u64::from(bytes > 0) };
+            let room = &mut self.ctx.out.room;
+            if self.pipelines.take_back(&id, request, retry, now) && room.is_long(bytes) {
+                room.request(&id, bytes);
+            }
+            return;
+        }
         // An overloaded core needs time; a new leader is waited for on the way to it.
         let retry =
             Retry::From { tick: now + u64::from(outcome != TaskOutcome::OutOfOrder), deadline };

@@ -11,7 +11,7 @@ use crate::core::cluster::time;
 use crate::core::context::Context;
 use crate::core::maintenance::{disk_space, memory};
 use crate::core::reads::follower_reads;
-use crate::core::requests::{admission, mixed_run};
+use crate::core::requests::{admission, back_pressure, mixed_run};
 use crate::group::Group;
 use crate::group::locks::Admission;
 use crate::planted::{Bug, planted};
@@ -33,6 +33,9 @@ impl Core {
         }
         if let Some(reply) = self.check(&task) {
             return self.ctx.refuse(&task, reply);
+        }
+        if let Some(refusal) = back_pressure::forward_refusal(&mut self.ctx, &task) {
+            return self.ctx.refuse(&task, refusal);
         }
         let (is_batch, access) = (command.op().is_batch(), command.access());
         let group = self.ctx.config.map.group_of_slot(command.slot());
@@ -288,8 +291,9 @@ impl Core {
     }
 
     fn forward(&mut self, group: GroupId, to: CoreAddr, task: Task) {
-        // The core that answers has as many of them in memory as this one lets it.
-        let reply_bytes = self.ctx.reply_bytes(&task.command);
+        // Without back-pressure, only this bounds the replies that the other core has in memory.
+        let is_reserved = self.ctx.out.room.long_bytes.is_some();
+        let reply_bytes = if is_reserved { 0 } else { self.ctx.reply_bytes(&task.command) };
         let (limit, bytes) = (self.ctx.config.inflight_bytes_max, task.size_bytes() + reply_bytes);
         let open_bytes = self.forwards.bytes() + self.tagged.doubt_bytes;
         // One alone always fits, or it would be refused for ever. So does what ends a doubt.
@@ -348,7 +352,7 @@ impl Core {
         }
         let task = sent.task;
         let TaskOutcome::NotExecuted { hint } = outcome else {
-            return self.ctx.refuse(&task, outcome);
+            return self.ctx.out.deliver(&task, outcome);
         };
         let (ctx, here) = (&self.ctx, self.ctx.config.addr);
         let group = ctx.config.map.group_of_slot(task.command.slot());

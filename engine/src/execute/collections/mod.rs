@@ -9,6 +9,7 @@ pub(super) mod hash;
 pub(super) mod hyperloglog;
 pub(super) mod list;
 pub(crate) mod pieces;
+pub(crate) mod reply_size;
 pub(super) mod restore;
 pub(super) mod set;
 pub(super) mod set_algebra;

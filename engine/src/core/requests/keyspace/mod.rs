@@ -37,7 +37,7 @@ const SCAN_PARTS_MAX: u32 = 32;
 /// Keys that `KEYS` answers at most.
 const KEYS_MAX: usize = 100_000;
 /// Bytes of keys that `KEYS` answers at most.
-const KEYS_BYTES_MAX: usize = 8 << 20;
+pub(super) const KEYS_BYTES_MAX: usize = 8 << 20;
 /// Keys that `KEYS` looks at, at most.
 const KEYS_SEEN_MAX: u64 = 2_000_000;
 /// Groups that are asked for a random key before it is believed that there is none.

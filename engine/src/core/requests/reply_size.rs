@@ -1,0 +1,122 @@
+//! Estimates the size of a reply from the replicas of this core, before its command executes.
+
+use crate::command::Command;
+use crate::command::encoding::{CommandView, Op};
+use crate::command::properties::Old;
+use crate::core::groups::Groups;
+use crate::execute::REPLY_BYTES_MAX;
+use crate::execute::collections::reply_size;
+use crate::store::SHORT_BYTES;
+use crate::{ClusterMap, SlotId};
+
+/// Keys of one command whose collections are looked at. To find the arguments of a key takes longer
+/// the more there are.
+const COLLECTIONS_MAX: usize = 64;
+
+/// The estimated size of a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplySize {
+    /// Bytes of values and elements. It is 0 only if the reply cannot hold any.
+    pub bytes: usize,
+    /// Whether `bytes` covers the whole reply. It does not for a script, a search, or a key of
+    /// which this core has no replica.
+    pub is_known: bool,
+}
+
+impl ReplySize {
+    /// A reply of about so many bytes.
+    pub const fn known(bytes: usize) -> Self {
+        Self { bytes, is_known: true }
+    }
+}
+
+/// The replicas of a core, and the layout by which keys find them.
+#[derive(Clone, Copy)]
+pub(in crate::core) struct Replicas<'a> {
+    pub(in crate::core) groups: &'a Groups,
+    pub(in crate::core) map: &'a ClusterMap,
+}
+
+/// What the index says about a reply.
+#[derive(Default)]
+pub(in crate::core) struct Estimate {
+    /// Bytes of the long strings and of the elements. A longer reply than the limit is an error.
+    pub(in crate::core) bytes: usize,
+    /// Keys whose data it holds, and scripts.
+    keys: usize,
+    /// Keys that were not looked up, because their buckets have only short strings.
+    unseen_strings: usize,
+    is_unknown: bool,
+}
+
+impl Estimate {
+    #[inline]
+    pub(in crate::core) fn of(here: Replicas<'_>, command: &Command) -> Self {
+        let (mut estimate, view) = (Self::default(), command.view());
+        match view.op {
+            Op::Fetch => {
+                for key in view.keys().take(view.counted_keys()) {
+                    estimate.add_key(here, &view, 0, (SlotId::of_key(key), key));
+                }
+            }
+            Op::Exec | Op::Reads => view.parts().for_each(|part| estimate.add_step(here, &part)),
+            _ => estimate.add_step(here, &view),
+        }
+        estimate
+    }
+
+    /// Counts each string that was not looked up with the mean length.
+    #[inline]
+    pub(super) fn size(&self, groups: &Groups) -> ReplySize {
+        let totals = groups.totals();
+        let mean = || ((totals.data - totals.collections) / totals.keys.max(1)).min(SHORT_BYTES);
+        let unseen_bytes = if self.unseen_strings == 0 { 0 } else { self.unseen_strings * mean() };
+        let bytes = (self.bytes + self.keys + unseen_bytes).min(REPLY_BYTES_MAX);
+        ReplySize { bytes, is_known: !self.is_unknown }
+    }
+
+    #[inline]
+    fn add_step(&mut self, here: Replicas<'_>, step: &CommandView<'_>) {
+        match step.old() {
+            _ if step.op == Op::Script => (self.keys, self.is_unknown) = (self.keys + 1, true),
+            Old::Returned | Old::Elements if step.op.is_multi_key() => {
+                for (position, key) in step.keys().enumerate() {
+                    self.add_key(here, step, position, (SlotId::of_key(key), key));
+                }
+            }
+            Old::Returned | Old::Elements => {
+                self.add_key(here, step, 0, (step.slot, step.first_key().unwrap_or_default()));
+            }
+            _ => {}
+        }
+    }
+
+    fn add_key(
+        &mut self,
+        here: Replicas<'_>,
+        step: &CommandView<'_>,
+        position: usize,
+        (slot, key): (SlotId, &[u8]),
+    ) {
+        self.keys += 1;
+        let Some(group) = here.groups.get(here.map.group_of_slot(slot)) else {
+            self.is_unknown = true;
+            return;
+        };
+        let has_rows = step.old() == Old::Elements || step.op.returns_whole_collection();
+        let bucket = (has_rows || here.groups.totals().long > 0).then(|| group.store.bucket(slot));
+        let Some(bucket) = bucket.flatten().filter(|it| has_rows || it.totals().long > 0) else {
+            self.unseen_strings += 1;
+            return;
+        };
+        let Some(item) = bucket.peek(key) else { return };
+        let bytes = match item.value().collection().filter(|_| has_rows) {
+            Some(_) if position >= COLLECTIONS_MAX => None,
+            Some(rows) => reply_size::estimate(step, position, rows),
+            None => Some(item.value().len()),
+        };
+        self.is_unknown |= bytes.is_none();
+        self.bytes = self.bytes.saturating_add(bytes.unwrap_or(0)).min(REPLY_BYTES_MAX);
+    }
+}
