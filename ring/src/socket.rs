@@ -128,6 +128,16 @@ impl Ring {
         self.sockets.get(socket.0).is_some_and(|socket| socket.sending.is_some())
     }
 
+    /// Bytes that the kernel has taken for a TCP socket and not transmitted yet; 0 for any other
+    /// socket. The number changes while the peer reads, long before a large send completes.
+    pub fn unsent_bytes(&self, socket: SocketId) -> usize {
+        let Some(fd) = self.socket_fd(socket) else { return 0 };
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: the call writes one `int` to `bytes`, or nothing if it fails.
+        let _ = unsafe { libc::ioctl(fd.as_raw_fd(), libc::SIOCOUTQNSD as _, &raw mut bytes) };
+        usize::try_from(bytes).unwrap_or(0)
+    }
+
     /// Sends all chunks, in order and completely: one [`Event::Sent`] or [`Event::SendFailed`].
     ///
     /// # Panics

@@ -176,11 +176,11 @@ fn clients_that_send_and_read_are_never_closed() {
     };
     let expect = |client: &mut Client, is_right: &dyn Fn(&Reply) -> bool| {
         let reply = client.reply().expect("it is not closed");
-        assert!(is_right(&reply) || is_overload(&reply), "{:.80}", format!("{reply:?}"));
+        assert!(is_right(&reply), "{:.80}", format!("{reply:?}"));
     };
     crowd(&cluster, 100, |client| {
         (0..3).for_each(|_| set(client));
-        (0..3).for_each(|_| expect(client, &|reply| *reply == Reply::OK));
+        (0..3).for_each(|_| expect(client, &|reply| *reply == Reply::OK || is_overload(reply)));
     });
     crowd(&cluster, 32, |client| {
         client.send_raw(b"MGET big big big big big big big big\r\n").expect("it is not closed");

@@ -36,6 +36,14 @@ fn long_values_and_deep_pipelines_pass_between_clients_and_nodes() {
         }
         assert_eq!(client.read_to_close().expect("an end"), b"+OK\r\n");
     }
+    // Far more than a connection may leave unread, and all of it after the client's last record.
+    let mut client = login.connect(&cluster.nodes[0]);
+    client.send_raw(&b"MSET a 1 b 2\r\nGET long\r\n".repeat(6)).expect("send");
+    client.finish().expect("half-close");
+    for _ in 0..6 {
+        assert_eq!(client.reply().expect("a reply"), Reply::OK);
+        assert!(client.reply().expect("the value") == Reply::Bulk(value.clone()));
+    }
     commands_may_come_with_the_handshake(&login, &cluster.nodes[0]);
     for node in &cluster.nodes {
         assert!(!node.log().contains("peer link broken"));

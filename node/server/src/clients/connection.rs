@@ -8,16 +8,20 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use coracle_engine::command::ReplyShape;
-use coracle_engine::{ClientId, Core, Reply, Token, WallMillis};
+use coracle_engine::{ClientId, Core, Reply, ReplySize, Token, WallMillis};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, ProtocolError, RequestParser};
 use coracle_ring::{Chunk, Ring, SocketId};
 
 use super::input::{BUFFER_KEEP, InputBuffer};
+use super::limits::SizeLimits;
+use super::memory::Usage;
 use super::meter::{Call, Calls, Meter};
+use super::overflow::Overflow;
 use super::pubsub::Held;
 use super::pushes::{Backlog, Piece, Pushes};
+use super::reservations::Reservations;
 use super::state::ClientState;
-use super::timeouts::{Overdue, State, Timeouts};
+use super::timeouts::{Overdue, Reading, State, Timeouts};
 use crate::tls::Channel;
 
 /// Unanswered commands per connection; at this limit backpressure stops reading from it.
@@ -26,15 +30,9 @@ const PENDING_MAX: usize = 1024;
 const PENDING_RESUME: usize = PENDING_MAX / 2;
 /// Bytes of commands that may wait in the engine for those before them.
 const WAITING_BYTES_MAX: usize = 1 << 20;
-/// Reply bytes that may wait, expected replies included; beyond that nothing more is read from the
-/// connection, and it is closed if the client does not read for long.
-pub(super) const OUTPUT_SOFT_MAX: usize = 8 << 20;
-/// Reply bytes that may wait; beyond that the connection is closed.
-const OUTPUT_HARD_MAX: usize = 32 << 20;
-/// Bytes that are received from a client that does not read its replies meanwhile.
-const INPUT_MAX: usize = 32 << 20;
-/// Bytes that are received behind a blocking command while memory is short.
-const BLOCKED_INPUT_MAX: usize = 64 << 10;
+/// Bytes of messages that a subscriber may leave unread for long, and at any time.
+const MESSAGES_SOFT_MAX: usize = 8 << 20;
+const MESSAGES_HARD_MAX: usize = 32 << 20;
 /// Bits of a token that number the commands of a connection slot; the rest name the slot.
 const SEQUENCE_BITS: u32 = 40;
 
@@ -47,8 +45,6 @@ pub(super) const fn slot_of(token: Token) -> usize {
 struct Pending {
     reply: Option<Reply>,
     protocol: Protocol,
-    /// Approximate size of the reply, or of the expected one.
-    bytes: usize,
     /// How its reply differs in RESP2.
     shape: ReplyShape,
     call: Call,
@@ -78,9 +74,21 @@ pub(super) struct Connection {
     pub(super) paused: bool,
     /// Whether receiving a long command is paused until memory is free.
     pub(super) memory_paused: bool,
-    /// The last value of [`Self::bytes`] that was counted.
-    pub(super) counted_bytes: usize,
-    /// The client has been silent for a second while it was its turn to send or to read.
+    /// The last value of [`Self::usage`] that was counted.
+    pub(super) counted: Usage,
+    /// The room for the replies of `pending`.
+    pub(super) reservations: Reservations,
+    /// It is in the queue of those that wait for room.
+    pub(super) is_queued: bool,
+    /// The engine has a gate for it, which must be opened.
+    pub(super) has_gate: bool,
+    /// A reply since the last turn was much longer than its reservation.
+    pub(super) is_underestimated: bool,
+    /// Once this is set, no further command is executed.
+    pub(super) overflow: Option<Overflow>,
+    /// Whether the client reads its replies.
+    pub(super) reading: Reading,
+    /// The client has been silent for a second while it was its turn to send.
     pub(super) is_stalled: bool,
     /// Whether the connection is on the list of those to process at the end of the turn.
     pub(super) touched: bool,
@@ -107,9 +115,11 @@ pub(super) struct Connection {
     pub(super) blocking: Option<Held>,
     receive: Receive,
     parser: RequestParser,
+    /// A command leaves it only with its reply, or as the last one of the connection.
     pending: VecDeque<Pending>,
-    /// Bytes of the replies of `pending`.
-    awaited_bytes: usize,
+    limits: SizeLimits,
+    /// The sequence number after the last command that may wait for ever, like `WAIT`.
+    waits_until: u64,
     /// Sequence number of the first pending command.
     first: u64,
     slot: u64,
@@ -134,6 +144,7 @@ impl Connection {
         slot: usize,
         first: u64,
         meter: Rc<Meter>,
+        limits: SizeLimits,
     ) -> Self {
         Self {
             socket,
@@ -142,7 +153,13 @@ impl Connection {
             missing_bytes: 0,
             paused: false,
             memory_paused: false,
-            counted_bytes: 0,
+            counted: Usage::default(),
+            reservations: Reservations::new(limits),
+            is_queued: false,
+            has_gate: false,
+            is_underestimated: false,
+            overflow: None,
+            reading: Reading::default(),
             is_stalled: false,
             receive: Receive::Nothing,
             touched: false,
@@ -154,10 +171,11 @@ impl Connection {
             sending: false,
             timeouts: Timeouts::default(),
             calls: Calls::new(meter),
-            parser: RequestParser::new(limits(&state)),
+            parser: RequestParser::new(parser_limits(&state)),
             state,
             pending: VecDeque::new(),
-            awaited_bytes: 0,
+            limits,
+            waits_until: first,
             first,
             slot: slot as u64,
             exclusive: false,
@@ -204,34 +222,58 @@ impl Connection {
 
     /// Updates the parser's size limits, which depend on whether the client is authenticated.
     pub(super) fn update_limits(&mut self) {
-        self.parser.set_limits(limits(&self.state));
+        self.parser.set_limits(parser_limits(&self.state));
     }
 
-    /// Takes a command that the engine answers later, with about `reply_bytes`; the token names it.
-    pub(super) fn expect(&mut self, shape: ReplyShape, reply_bytes: usize) -> Token {
-        let token = self.token(self.next_sequence());
-        self.push(None, reply_bytes);
-        self.pending.back_mut().expect("it was pushed").shape = shape;
+    /// Takes a command that is answered later and waits for no room, although it holds `bytes`
+    /// until then; the token names it.
+    pub(super) fn expect(&mut self, shape: ReplyShape, bytes: usize) -> Token {
+        let token = self.expect_sized(shape, ReplySize::known(bytes));
+        if self.gate() == Some(token) {
+            self.reservations.grant();
+        }
         token
     }
 
-    fn push(&mut self, reply: Option<Reply>, bytes: usize) {
-        let protocol = self.state.protocol;
-        self.awaited_bytes += bytes;
-        let mut call = self.calls.take();
-        if let Some(reply) = &reply {
-            self.calls.answered(&mut call, reply);
-        }
-        self.pending.push_back(Pending { reply, protocol, bytes, shape: ReplyShape::Plain, call });
+    /// Takes a command whose reply needs room. If that is long, the command is at the gate.
+    #[inline]
+    pub(super) fn expect_sized(&mut self, shape: ReplyShape, size: ReplySize) -> Token {
+        let token = self.token(self.next_sequence());
+        let (protocol, call) = (self.state.protocol, self.calls.take());
+        self.pending.push_back(Pending { reply: None, protocol, shape, call });
+        self.reservations.push(size);
+        token
+    }
+
+    /// The first command that has no room for its reply.
+    #[inline]
+    pub(super) fn gate(&self) -> Option<Token> {
+        self.reservations.gate().map(|(position, _)| self.token(self.first + position as u64))
+    }
+
+    /// Records that the last command may wait for ever.
+    pub(super) fn note_wait(&mut self) {
+        self.waits_until = self.next_sequence();
+    }
+
+    /// Whether such a command may come before this position, so that room for it would lie idle.
+    pub(super) const fn may_wait_before(&self, position: usize) -> bool {
+        position > 0 && self.first < self.waits_until
+    }
+
+    /// The place of a command among the pending ones. Unknown tokens belong to earlier connections
+    /// of the slot, whose clients are gone.
+    pub(super) fn position(&self, token: Token) -> Option<usize> {
+        // The number in a token wraps; one of an earlier connection gives a very large offset.
+        let offset = token.0.wrapping_sub(self.first) & ((1 << SEQUENCE_BITS) - 1);
+        usize::try_from(offset).ok().filter(|&offset| offset < self.pending.len())
     }
 
     /// Takes an exclusive command, a core query or `SCRIPT LOAD`: the connection takes no further
     /// command until this one has its reply.
     pub(super) fn expect_exclusive(&mut self) -> Token {
-        let token = self.token(self.next_sequence());
-        self.push(None, 0);
         self.exclusive = true;
-        token
+        self.expect(ReplyShape::Plain, 0)
     }
 
     /// Whether an exclusive command is waiting for its reply.
@@ -250,8 +292,8 @@ impl Connection {
             self.finish_at_once(&reply);
             resp::encode_reply(&reply, self.state.protocol, &mut self.output);
         } else {
-            let bytes = reply.bytes();
-            self.push(Some(reply), bytes);
+            self.expect(ReplyShape::Plain, 0);
+            self.keep_reply(self.pending.len() - 1, reply);
         }
     }
 
@@ -263,14 +305,11 @@ impl Connection {
         self.calls.finish(call, &self.state);
     }
 
-    /// Fills in the reply to an earlier command. Unknown tokens belong to earlier connections of
-    /// the slot, whose clients are gone.
+    /// Fills in the reply to an earlier command.
     pub(super) fn reply(&mut self, token: Token, reply: Reply) {
-        // The number in a token wraps; one of an earlier connection gives a very large offset.
-        let offset = token.0.wrapping_sub(self.first) & ((1 << SEQUENCE_BITS) - 1);
-        let Ok(offset) = usize::try_from(offset) else { return };
+        let Some(offset) = self.position(token) else { return };
         let pending_count = self.pending.len();
-        let Some(pending) = self.pending.get_mut(offset) else { return };
+        let pending = &mut self.pending[offset];
         assert!(pending.reply.is_none(), "token {} was answered twice", token.0);
         // An exclusive command is always the last one.
         self.exclusive &= offset + 1 < pending_count;
@@ -283,30 +322,39 @@ impl Connection {
         if pending.protocol == Protocol::Resp2 && pending.shape != ReplyShape::Plain {
             reply = pending.shape.flatten(reply);
         }
+        self.is_underestimated |= self.keep_reply(offset, reply);
+        self.encode_replies();
+    }
+
+    /// Returns whether the reply is much longer than its reservation.
+    #[inline]
+    fn keep_reply(&mut self, position: usize, reply: Reply) -> bool {
+        let pending = &mut self.pending[position];
         self.calls.answered(&mut pending.call, &reply);
-        let bytes = reply.bytes();
-        self.awaited_bytes = self.awaited_bytes - pending.bytes + bytes;
-        (pending.reply, pending.bytes) = (Some(reply), bytes);
-        while let Some(Pending { reply: Some(reply), protocol, bytes, shape, call }) =
-            self.pending.front()
+        self.reservations.answered(position, pending.reply.insert(reply).bytes())
+    }
+
+    /// Encodes the oldest replies until the output is full. Many can share one stored value.
+    fn encode_replies(&mut self) {
+        while self.output.len() < self.limits.unread
+            && let Some(Pending { reply: Some(reply), protocol, shape, call }) =
+                self.pending.front()
         {
-            self.awaited_bytes -= bytes;
             self.calls.finish(*call, &self.state);
-            // A connection that is about to be closed for unread replies gets no more of them.
-            if self.output.len() <= OUTPUT_HARD_MAX {
-                resp::encode_shaped(reply, shape, *protocol, &mut self.output);
-            }
+            resp::encode_shaped(reply, shape, *protocol, &mut self.output);
             self.pending.pop_front();
+            self.reservations.pop_front();
             self.first += 1;
             self.pushes.release(self.first, self.output.len());
         }
     }
 
-    /// Drops the blocking command of this token, and takes no further one.
+    /// Drops the blocking command of this token, and answers no later one.
     pub(super) fn abandon(&mut self, token: Token) {
         if self.state.is_blocked && token == self.token(self.next_sequence() - 1) {
-            self.awaited_bytes -= self.pending.pop_back().map_or(0, |last| last.bytes);
-            (self.state.is_blocked, self.closing) = (false, true);
+            self.pending.pop_back();
+            self.reservations.pop_back();
+            (self.state.is_blocked, self.closing, self.overflow) = (false, true, None);
         }
     }
 
@@ -357,47 +405,34 @@ impl Connection {
 
     /// Whether the client reads its messages so slowly that it must be closed.
     pub(super) const fn is_slow_subscriber(&self) -> bool {
-        self.pushes.bytes() > OUTPUT_HARD_MAX
+        self.pushes.bytes() > MESSAGES_HARD_MAX
     }
 
-    /// Whether no further command may be taken now. While memory is short, commands are taken one
-    /// by one.
-    pub(super) fn is_full(&self, short: bool, core: &Core) -> bool {
-        core.waiting_bytes(self.client()) >= WAITING_BYTES_MAX || self.is_full_of_replies(short)
+    /// Whether no further command may be taken now, given the limit on its replies.
+    pub(super) fn is_full(&self, unread_limit: usize, core: &Core) -> bool {
+        core.waiting_bytes(self.client()) >= WAITING_BYTES_MAX
+            || self.is_full_of_replies(unread_limit)
     }
 
-    fn is_full_of_replies(&self, short: bool) -> bool {
-        let replies = self.reply_bytes();
+    fn is_full_of_replies(&self, unread_limit: usize) -> bool {
         self.exclusive
             || self.state.is_blocked
             || self.held.is_some()
             || self.state.transaction.needs_reply()
-            || self.pending.len() >= PENDING_MAX
-            || replies >= OUTPUT_SOFT_MAX
-            || (short && (!self.pending.is_empty() || replies > 0))
+            || self.pending.len() >= if unread_limit == 0 { 1 } else { PENDING_MAX }
+            || self.reply_bytes() >= unread_limit.max(1)
+            || self.reservations.is_full()
     }
 
     /// Whether a full connection has drained enough to go on.
-    pub(super) fn may_resume(&self, short: bool, core: &Core) -> bool {
-        self.pending.len() <= PENDING_RESUME
-            && self.reply_bytes() < OUTPUT_SOFT_MAX / 2
-            && !self.is_full(short, core)
-    }
-
-    /// Whether input is buffered although no command is taken: many clients read no reply until
-    /// they have sent their whole pipeline, and would otherwise deadlock.
-    pub(super) fn may_buffer_input(&self, short: bool) -> bool {
-        let unread = self.unread_bytes();
-        let is_open = !self.closing && !self.half_closed && !self.memory_paused;
-        if self.state.is_blocked {
-            return is_open && self.input.len() < if short { BLOCKED_INPUT_MAX } else { INPUT_MAX };
-        }
-        is_open && !short && unread >= OUTPUT_SOFT_MAX / 2 && self.input.len() < INPUT_MAX
+    pub(super) fn may_resume(&self, unread_limit: usize, core: &Core) -> bool {
+        self.overflow.is_some()
+            || (self.pending.len() <= PENDING_RESUME && !self.is_full(unread_limit / 2, core))
     }
 
     /// Bytes of replies that are not sent yet, and of those that are expected.
-    fn reply_bytes(&self) -> usize {
-        self.unread_bytes() + self.awaited_bytes
+    pub(super) const fn reply_bytes(&self) -> usize {
+        self.unread_bytes() + self.reservations.bytes()
     }
 
     /// Bytes of replies that wait for the client.
@@ -424,13 +459,14 @@ impl Connection {
     /// Records a second without activity, which may mark the client as stalled.
     pub(super) fn note_silence(&mut self) {
         let may_send = self.receive != Receive::Nothing && self.pending.is_empty();
-        self.is_stalled |= may_send || self.sending;
+        self.is_stalled |= may_send && !self.sending && !self.reading.has_unsent();
     }
 
     /// Releases empty buffers, because the connection has been idle for a while.
     pub(super) fn release_buffers(&mut self) {
         self.input.shrink();
         self.calls.shrink();
+        self.reservations.restart();
         self.tls.iter_mut().for_each(|tls| tls.release());
         self.release_scripts();
         for buffer in [&mut self.output, &mut self.spare] {
@@ -447,45 +483,67 @@ impl Connection {
         }
     }
 
-    /// Bytes of memory that the connection uses, or will use soon.
-    pub(super) fn bytes(&self, core: &Core) -> usize {
+    /// The memory that the connection uses, or will use soon.
+    pub(super) fn usage(&self, core: &Core) -> Usage {
         let commands = core.waiting_bytes(self.client()) + self.state.transaction.bytes();
-        self.input.len()
+        let (input, reserved) = (self.input.memory_bytes(), self.reservations.long_bytes());
+        let total = input
             + self.spare.capacity()
             + self.reply_bytes()
             + commands
             + self.held.iter().chain(&self.blocking).map(Held::bytes).sum::<usize>()
             + self.calls.bytes()
             + self.tls.as_ref().map_or(0, |tls| tls.bytes())
-            + self.state.scripts.bytes()
+            + self.state.scripts.bytes();
+        let is_output_full = self.output.len() >= self.limits.unread;
+        let unread =
+            if is_output_full { self.reply_bytes() - reserved } else { self.unread_bytes() };
+        let unread = if unread > self.limits.long { unread } else { 0 };
+        Usage { total, buffered: if self.paused { input } else { 0 }, unread, reserved }
     }
 
-    /// The least size of the command that the client is in the middle of sending; 0 without one.
-    pub(super) const fn arriving_bytes(&self) -> usize {
-        let is_arriving = !self.paused && !self.closing && !self.input.is_empty();
-        if is_arriving { self.input.len() + self.missing_bytes } else { 0 }
-    }
-
-    /// Whether the client reads so slowly that it must be closed.
-    pub(super) fn is_overflowing(&self) -> bool {
-        self.output.len() > OUTPUT_HARD_MAX
+    /// The least size of the command and the transaction that the client is in the middle of
+    /// sending; 0 without either.
+    pub(super) fn arriving_bytes(&self) -> usize {
+        let transaction = &self.state.transaction;
+        let is_open = transaction.queued().is_some() && self.overflow.is_none();
+        let queued = if is_open { transaction.bytes() } else { 0 };
+        match self.paused || self.input.is_empty() {
+            _ if self.closing => 0,
+            true => queued,
+            false => queued + self.input.len() + self.missing_bytes,
+        }
     }
 
     /// Checks the deadlines, once per second. Returns the one that has expired, if any.
-    pub(super) fn check_timeouts(&mut self, idle_max_seconds: u32) -> Option<Overdue> {
+    pub(super) fn check_timeouts(
+        &mut self,
+        idle_max_seconds: u32,
+        is_short: bool,
+    ) -> Option<Overdue> {
+        let is_owed = !self.is_drained() || self.reading.has_unsent();
+        let is_stuck = self.reading.has_stopped() && !self.timeouts.active;
+        let is_subscriber = self.state.subscriptions.any();
+        // One that costs little may stay, unless idle clients are to be closed.
+        let must_read = self.closing
+            || self.paused
+            || self.unread_bytes() >= if is_short { self.limits.long } else { self.limits.unread }
+            || (idle_max_seconds > 0 && !is_subscriber);
         let state = State {
             authenticated: self.state.user.is_authenticated(),
-            busy: !self.pending.is_empty() || self.held.is_some() || self.state.subscriptions.any(),
-            in_command: !self.input.is_empty() && !self.paused && !self.memory_paused,
-            over_output_limit: self.reply_bytes() + self.pushes.bytes() >= OUTPUT_SOFT_MAX,
-            draining: self.draining,
+            busy: is_owed || is_subscriber,
+            in_command: !self.input.is_empty() && !self.paused && !self.memory_paused && !is_owed,
+            over_output_limit: (is_stuck && must_read) || self.pushes.bytes() >= MESSAGES_SOFT_MAX,
+            draining: self.draining && (!is_owed || self.reading.has_stopped()),
         };
         self.timeouts.check(state, idle_max_seconds)
     }
 
     /// Whether everything taken is answered and handed to the kernel.
     pub(super) fn is_drained(&self) -> bool {
-        self.pending.is_empty() && self.held.is_none() && !self.has_output() && !self.sending
+        let is_answered = self.pending.is_empty() && self.held.is_none();
+        let owes_refusals = self.overflow.as_ref().is_some_and(|it| it.owed > 0);
+        is_answered && !owes_refusals && !self.has_output() && !self.sending
     }
 
     const fn has_output(&self) -> bool {
@@ -494,15 +552,26 @@ impl Connection {
 
     /// Bytes to send now, if any and if no send is under way.
     pub(super) fn take_output(&mut self) -> Option<Vec<Chunk>> {
-        if self.sending || !self.has_output() {
+        if self.sending {
+            return None;
+        }
+        if let Some(overflow) = &mut self.overflow
+            && self.pending.is_empty()
+            && self.held.is_none()
+        {
+            overflow.answer(&mut self.output);
+        }
+        if !self.has_output() {
             return None;
         }
         // The client has a second from now on to read it.
         (self.sending, self.timeouts.active) = (true, true);
+        self.reading.note_send();
         self.sent_bytes = self.output.len();
-        Some(
-            self.pushes.merge(std::mem::replace(&mut self.output, std::mem::take(&mut self.spare))),
-        )
+        let output = std::mem::replace(&mut self.output, std::mem::take(&mut self.spare));
+        let chunks = self.pushes.merge(output);
+        self.encode_replies();
+        Some(chunks)
     }
 
     /// Handles a completed send, and keeps its buffer for reuse.
@@ -521,7 +590,7 @@ impl Connection {
     }
 }
 
-const fn limits(state: &ClientState) -> Limits {
+const fn parser_limits(state: &ClientState) -> Limits {
     if state.user.is_authenticated() { Limits::DEFAULT } else { Limits::BEFORE_AUTH }
 }
 
@@ -542,42 +611,73 @@ mod tests {
         let (near, _) = UnixStream::pair().expect("a pair of sockets");
         let config = test_config("--id 1 --cluster t --data-dir /d --node 1=h:1/2/3");
         let meter = Meter::new(Timings::new(&config).into(), CoreId(0));
-        Connection::new(ring.add_socket(0, near), state(Via::Plain, &config), 0, 0, meter.into())
+        Connection::new(
+            ring.add_socket(0, near),
+            state(Via::Plain, &config),
+            0,
+            0,
+            meter.into(),
+            SizeLimits::USUAL,
+        )
     }
 
-    /// Unread replies: how many bytes stop the reading of commands, start the clock, and close.
+    fn small_ring() -> Ring {
+        let small = RingConfig { entries: 8, recv_buffer_count: 2, recv_buffer_bytes: 4096 };
+        Ring::new(small).expect("tests need io_uring")
+    }
+
+    /// Unread replies stop the taking of commands. Only a client that reads none of them is closed.
     #[test]
     fn output_limits_hold_to_the_byte() {
-        let small = RingConfig { entries: 8, recv_buffer_count: 2, recv_buffer_bytes: 4096 };
-        let mut ring = Ring::new(small).expect("tests need io_uring");
-        let cases = [
-            (OUTPUT_SOFT_MAX - 1, false, false),
-            (OUTPUT_SOFT_MAX, true, false),
-            (OUTPUT_SOFT_MAX + 1, true, false),
-            (OUTPUT_HARD_MAX - 1, true, false),
-            (OUTPUT_HARD_MAX, true, false),
-            (OUTPUT_HARD_MAX + 1, true, true),
-        ];
-        for (bytes, full, overflowing) in cases {
+        let (mut ring, limit) = (small_ring(), SizeLimits::USUAL.unread);
+        for (bytes, reads) in [(limit - 1, false), (limit, false), (5 * limit, true)] {
             let mut connection = connection(&mut ring);
             let framing = format!("${bytes}\r\n\r\n").len();
             connection.answer(Reply::Bulk(vec![0; bytes - framing]));
             assert_eq!(connection.output.len(), bytes);
-            let state = (connection.is_full_of_replies(false), connection.is_overflowing());
-            assert_eq!(state, (full, overflowing));
-            assert!(connection.is_full_of_replies(true), "any reply that waits is too much");
-            let closed_after =
-                (0..2 * OUTPUT_SECONDS).find(|_| connection.check_timeouts(0).is_some());
-            assert_eq!(closed_after, full.then_some(OUTPUT_SECONDS), "{bytes}");
+            assert_eq!(connection.is_full_of_replies(limit), bytes >= limit);
+            assert!(connection.is_full_of_replies(0), "any reply that waits is too much");
+            connection.take_output();
+            let closed_after = (0..3 * OUTPUT_SECONDS).find(|&second| {
+                connection.reading.check(1000 - if reads { second as usize / 30 } else { 0 }, true);
+                connection.check_timeouts(5, false).is_some()
+            });
+            assert_eq!(closed_after, (!reads).then_some(OUTPUT_SECONDS + 1), "{bytes}");
         }
+    }
+
+    /// Replies that had waited for an earlier one were left out from 32 MiB on.
+    #[test]
+    fn no_reply_is_left_out_however_many_arrive_at_once() {
+        let mut connection = connection(&mut small_ring());
+        let tokens: Vec<_> = (0..50).map(|_| connection.expect(ReplyShape::Plain, 0)).collect();
+        let reply = |token: Token| Reply::Bulk(vec![token.0 as u8; 1 << 20]);
+        tokens.iter().rev().for_each(|&token| connection.reply(token, reply(token)));
+        let (mut got, mut want) = (Vec::new(), Vec::new());
+        tokens.iter().for_each(|&it| resp::encode_reply(&reply(it), Protocol::Resp2, &mut want));
+        while let Some(chunks) = connection.take_output() {
+            chunks.iter().for_each(|chunk| got.extend_from_slice(chunk.bytes()));
+            connection.sent(Vec::new());
+        }
+        assert!(got == want && connection.is_drained());
+    }
+
+    /// The client would take the first refusal for the reply to the blocking command.
+    #[test]
+    fn no_refusal_follows_a_command_without_a_reply() {
+        let mut connection = connection(&mut small_ring());
+        let token = connection.expect(ReplyShape::Plain, 0);
+        connection.state.is_blocked = true;
+        connection.overflow.get_or_insert_default().owed = 3;
+        assert!(connection.take_output().is_none());
+        connection.abandon(token);
+        assert!(connection.take_output().is_none() && connection.is_drained());
     }
 
     /// Commands are counted in fewer bits than there are: replies still find theirs.
     #[test]
     fn replies_find_their_commands_when_the_numbers_wrap() {
-        let small = RingConfig { entries: 8, recv_buffer_count: 2, recv_buffer_bytes: 4096 };
-        let mut ring = Ring::new(small).expect("tests need io_uring");
-        let mut connection = connection(&mut ring);
+        let mut connection = connection(&mut small_ring());
         connection.slot = 5;
         connection.first = (1 << SEQUENCE_BITS) - 2;
         let late = connection.token(connection.first - 1);

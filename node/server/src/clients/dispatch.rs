@@ -13,7 +13,7 @@ use super::memory::ClientMemory;
 use super::pubsub::commands as pubsub;
 use super::state::ClientState;
 use super::transaction::{Step, is_end};
-use super::{blocked, client_ids, keyless, logins, rights, scripts, user_changes};
+use super::{blocked, client_ids, gates, keyless, logins, overflow, rights, scripts, user_changes};
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::admin::{self, Outcome};
 
@@ -42,9 +42,12 @@ pub(super) fn take_commands(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) -> usize {
+    if connection.overflow.is_some() {
+        return count_refused(connection, input, ranges);
+    }
     let mut taken = 0;
     while taken < input.len() && !connection.closing {
-        if connection.is_full(memory.is_short(), context.core) {
+        if connection.is_full(memory.unread_limit(), context.core) {
             connection.paused = true;
             break;
         }
@@ -76,6 +79,36 @@ pub(super) fn take_commands(
         connection.timeouts.progressed = true;
         taken += consumed;
     }
+    taken
+}
+
+/// As [`take_commands`] after an [`overflow`], when commands are only counted.
+#[cold]
+fn count_refused(
+    connection: &mut Connection,
+    input: &[u8],
+    ranges: &mut Vec<Range<usize>>,
+) -> usize {
+    let (mut taken, mut count) = (0, 0);
+    while taken < input.len() && !connection.closing {
+        if taken >= overflow::TURN_BYTES {
+            connection.paused = true;
+            break;
+        }
+        ranges.clear();
+        match connection.parse(&input[taken..], ranges) {
+            Ok(Parsed::Complete { consumed } | Parsed::Quoted { consumed, .. }) => {
+                (taken, count) = (taken + consumed, count + 1);
+            }
+            Ok(Parsed::Empty { consumed }) => taken += consumed,
+            Ok(Parsed::Incomplete { needed_bytes }) => {
+                connection.missing_bytes = needed_bytes;
+                break;
+            }
+            Err(_) => connection.refuse(),
+        }
+    }
+    connection.overflow.get_or_insert_default().owed += count;
     taken
 }
 
@@ -113,17 +146,14 @@ fn execute(
     if connection.state.loader != context.core.config().map.configuration().loader()
         && is_closed_by_load(spec)
     {
-        return refuse_by_load(connection, spec, args, context);
+        return refuse_by_load(connection, spec, args, memory, context);
     }
     if pubsub::intercept(connection, spec, args, context) {
         return;
     }
     if connection.state.transaction.takes(spec) || matches!(spec.scope, Scope::Node | Scope::Script)
     {
-        return match memory.check_room(queued_bytes(connection, spec, args)) {
-            Ok(()) => execute_here(connection, spec, args, context),
-            Err(refusal) => refuse(connection, refusal),
-        };
+        return execute_here(connection, spec, args, memory, context);
     }
     match command::decode_in(connection.state.selection, spec, args, context.now) {
         Ok(command) if spec.id == CommandId::KvSession => {
@@ -135,27 +165,25 @@ fn execute(
             {
                 return connection.answer(refusal);
             }
-            let reply_bytes = context.core.reply_bytes(&command);
-            match memory.reserve(connection, reply_bytes) {
-                Ok(()) => {
-                    let shape = blocked::begin(connection, &command, spec, args);
-                    submit(connection, command, (shape, reply_bytes), context);
-                }
-                Err(refusal) => connection.answer(refusal),
-            }
+            let shape = blocked::begin(connection, &command, spec, args);
+            submit(connection, command, shape, memory, context);
         }
         Err(refusal) => connection.answer(refusal),
     }
 }
 
 /// Goes on with the command that a connection holds, if it may.
-pub(super) fn take_held(connection: &mut Connection, context: &mut Context<'_>) {
+pub(super) fn take_held(
+    connection: &mut Connection,
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
     if connection.state.login_due.is_some() {
         if let Some(login) = logins::take_due(connection) {
             execute_keyless(connection, login.spec, &login.args(), context);
         }
     } else if let Some(held) = pubsub::resume(connection, context) {
-        take_into_transaction(connection, held.spec, &held.args(), context);
+        take_into_transaction(connection, held.spec, &held.args(), memory, context);
     }
 }
 
@@ -170,13 +198,14 @@ fn refuse_by_load(
     connection: &mut Connection,
     spec: &'static Spec,
     args: &[&[u8]],
+    memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
     let is_open = connection.state.transaction.queued().is_some();
     if is_open && matches!(spec.id, CommandId::Exec | CommandId::KvOnce) {
         // The client takes its transaction for ended, so it must be discarded.
         connection.state.transaction.refused();
-        take_into_transaction(connection, spec, args, context);
+        take_into_transaction(connection, spec, args, memory, context);
     } else {
         refuse(connection, refusal_by_load(connection.state.loader));
     }
@@ -192,28 +221,19 @@ fn refuse_unknown(connection: &mut Connection, args: &[&[u8]], context: &Context
     }
 }
 
-/// The size of the connection's transaction once a command on keys is queued; 0 for any other.
-fn queued_bytes(connection: &Connection, spec: &Spec, args: &[&[u8]]) -> usize {
-    let transaction = &connection.state.transaction;
-    let is_queued = transaction.queued().is_some()
-        && matches!(spec.scope, Scope::Data | Scope::Script)
-        && !matches!(spec.id, CommandId::KvOnce | CommandId::Exec | CommandId::Discard);
-    let bytes = || transaction.bytes() + args.iter().map(|arg| arg.len()).sum::<usize>();
-    if is_queued { bytes() } else { 0 }
-}
-
 /// Executes a command that concerns a transaction, a script or the node itself.
 fn execute_here(
     connection: &mut Connection,
     spec: &'static Spec,
     args: &[&[u8]],
+    memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
     if spec.scope == Scope::Script {
-        return scripts::execute(connection, spec, args, context);
+        return scripts::execute(connection, spec, args, memory, context);
     }
     if connection.state.transaction.takes(spec) {
-        return take_into_transaction(connection, spec, args, context);
+        return take_into_transaction(connection, spec, args, memory, context);
     }
     if !logins::hold(connection, spec, args, context) {
         execute_keyless(connection, spec, args, context);
@@ -263,6 +283,7 @@ pub(super) fn take_into_transaction(
     connection: &mut Connection,
     spec: &'static Spec,
     args: &[&[u8]],
+    memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
     if is_end(spec, args)
@@ -286,8 +307,7 @@ pub(super) fn take_into_transaction(
             {
                 return keyless::complete(connection, None, refusal, context);
             }
-            let reply_bytes = context.core.reply_bytes(&command);
-            submit(connection, command, (shape, reply_bytes), context);
+            submit(connection, command, shape, memory, context);
         }
     }
 }
@@ -299,14 +319,23 @@ fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"host:") || name.eq_ignore_ascii_case(b"post")
 }
 
-/// Hands a command to the engine, whose reply has this shape and about `reply_bytes`.
+/// Hands a command to the engine, where it waits until its reply of this shape has room.
 pub(super) fn submit(
     connection: &mut Connection,
     command: Command,
-    (shape, reply_bytes): (ReplyShape, usize),
+    shape: ReplyShape,
+    memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
-    let token = connection.expect(shape, reply_bytes);
+    let before = connection.reservations.bytes();
+    let token = connection.expect_sized(shape, context.core.reply_size(&command));
+    memory.add(connection, connection.reservations.bytes() - before);
+    if connection.gate().is_some() {
+        gates::reserve_or_close(connection, memory, context.core);
+    }
+    if command.is_keyspace_wide() {
+        connection.note_wait();
+    }
     connection.state.transaction.sent(token);
     let (client, ClientState { via, read_mode, .. }) = (connection.client(), &connection.state);
     let request =

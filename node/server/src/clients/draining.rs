@@ -1,5 +1,5 @@
-//! Lingering close for clients that were refused in the middle of a command. They may still be
-//! sending, and closing with unread input resets the connection, which discards the error reply.
+//! Lingering close for clients that were refused in the middle of a command, or whose last replies
+//! are not transmitted yet. Input for a closed socket resets the connection, which discards them.
 
 use std::collections::VecDeque;
 use std::net::Shutdown;
@@ -58,14 +58,20 @@ impl Draining {
     }
 
     /// Whether the client in the slot, which may be another one by now, has to be closed.
-    pub(super) fn ends(&mut self, deadline: &Deadline, client: Option<&mut Connection>) -> bool {
+    pub(super) fn ends(
+        &mut self,
+        deadline: &Deadline,
+        client: Option<&mut Connection>,
+        ring: &Ring,
+    ) -> bool {
         let Some(client) = client.filter(|client| client.close_at == Some(deadline.at)) else {
             return false;
         };
         let is_sending = client.refused_bytes < deadline.refused_bytes;
-        if is_sending {
+        let is_busy = is_sending || ring.unsent_bytes(client.socket) > 0;
+        if is_busy {
             self.wait(deadline.index, client);
         }
-        !is_sending
+        !is_busy
     }
 }

@@ -23,6 +23,11 @@ impl InputBuffer {
         self.bytes.len() - self.consumed
     }
 
+    /// Bytes in memory, with those that are consumed and not removed yet.
+    pub(super) const fn memory_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     pub(super) const fn is_empty(&self) -> bool {
         self.len() == 0
     }

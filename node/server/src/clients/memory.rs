@@ -1,124 +1,228 @@
-//! The memory budget that the clients of a core share, and the backpressure that enforces it. It
-//! counts incomplete commands, unread replies, and replies that are expected.
+//! The memory budget that the clients of a core share, and the back-pressure that enforces it
+//! (`docs/internals/back-pressure.md`).
 //!
-//! From half of the budget on, memory is *short*: clients get their replies one by one, input is
-//! received in small steps, and only one long command is received further. From three quarters on
-//! it is *scarce*: commands that would need much more are refused, and clients that have stalled
-//! with memory in use are closed. Beyond the budget, those with the most unread replies are closed.
+//! Long replies and buffered commands may each take half of it. Neither waits for the other, as
+//! only executing commands frees their input. From half of the budget on, memory is *short*: input
+//! is received in small steps, and only one long command or transaction is received further. From
+//! three quarters on it is *scarce*: clients that have stalled within one are closed.
 //!
-//! So a client that keeps sending and reading is slowed down or refused, but not closed.
+//! No connection that is owed a reply is closed for memory.
 
 use std::collections::VecDeque;
 
-use coracle_engine::{Core, Reply};
+use coracle_engine::Core;
 
 use super::connection::{Connection, Receive};
+use super::limits::SizeLimits;
 
-/// What is received from a client at once while memory is short. No client is closed for so little.
-const STEP_BYTES: usize = 8 << 10;
-/// Commands, transactions and replies with more bytes are long.
-const LONG_BYTES: usize = 64 << 10;
+/// Bytes that are always received behind a blocking command.
+const BLOCKED_INPUT_BYTES: usize = 64 << 10;
+
+/// The bytes of one connection, or of all.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Usage {
+    /// The three below, and all others.
+    pub(super) total: usize,
+    /// Input that waits because no command is taken.
+    pub(super) buffered: usize,
+    /// Replies that only wait for their client to read, if they are long together. Those behind an
+    /// unanswered command do not count: that command must not wait for them.
+    pub(super) unread: usize,
+    /// Reservations for long replies.
+    pub(super) reserved: usize,
+}
+
+impl Usage {
+    const fn exchange(&mut self, old: Self, new: Self) {
+        self.total = self.total - old.total + new.total;
+        self.buffered = self.buffered - old.buffered + new.buffered;
+        self.unread = self.unread - old.unread + new.unread;
+        self.reserved = self.reserved - old.reserved + new.reserved;
+    }
+}
 
 /// The client memory budget of one core.
 #[derive(Debug)]
 pub(super) struct ClientMemory {
-    used: usize,
+    pub(super) limits: SizeLimits,
+    used: Usage,
     max: usize,
     /// The connection whose long command is received while memory is short.
     admitted: Option<usize>,
     /// The connections that are paused, in the order in which they continue. Some may be closed by
     /// now.
     paused: VecDeque<usize>,
+    /// The connections whose oldest command waits for room in the budget, first come first served.
+    queue: VecDeque<usize>,
 }
 
 impl ClientMemory {
     /// Creates an unused budget of `max` bytes.
-    pub(super) const fn new(max: usize) -> Self {
-        Self { used: 0, max, admitted: None, paused: VecDeque::new() }
+    pub(super) fn new(max: usize) -> Self {
+        let (limits, used) = (SizeLimits::of_process(), Usage::default());
+        let (max, paused, queue) = (max.min(limits.pool), VecDeque::new(), VecDeque::new());
+        Self { limits, used, max, admitted: None, paused, queue }
     }
 
     /// Changes the budget. It may be less than what is in use.
-    pub(super) const fn set_max(&mut self, max: usize) {
-        self.max = max;
+    pub(super) fn set_max(&mut self, max: usize) {
+        self.max = max.min(self.limits.pool);
     }
 
-    /// Bytes in use.
+    /// Bytes in use or reserved.
     pub(super) const fn used(&self) -> usize {
-        self.used
+        self.used.total
     }
 
     /// Whether half of the budget is used.
     pub(super) const fn is_short(&self) -> bool {
-        self.used >= self.max / 2
+        self.used.total >= self.max / 2
     }
 
-    /// Whether three quarters of the budget are used.
+    /// Whether three quarters of the budget are used, without reservations.
     pub(super) const fn is_scarce(&self) -> bool {
-        self.used >= self.max / 4 * 3
+        self.used.total - self.used.reserved >= self.max / 4 * 3
     }
 
-    /// Reserves memory for a reply of this size.
-    ///
-    /// # Errors
-    /// The reply to give instead, if it is long and memory is scarce.
-    pub(super) fn reserve(
-        &mut self,
-        connection: &mut Connection,
-        bytes: usize,
-    ) -> Result<(), Reply> {
-        self.check_room(bytes)?;
-        self.used += bytes;
-        connection.counted_bytes += bytes;
-        Ok(())
-    }
-
-    /// Checks that a reply or a transaction of this size fits the budget.
-    ///
-    /// # Errors
-    /// The reply to give instead, if it is long and memory is scarce.
-    pub(super) fn check_room(&self, bytes: usize) -> Result<(), Reply> {
-        if bytes <= LONG_BYTES || !self.is_scarce() {
-            return Ok(());
+    /// The bytes of replies from which a connection takes no command. 0 means one at a time.
+    pub(super) const fn unread_limit(&self) -> usize {
+        let Usage { total, buffered, unread, reserved } = self.used;
+        match self.is_short() {
+            false => self.limits.unread,
+            // Those three have limits of their own, and must not end the pipelining of others.
+            true if total - buffered - unread - reserved < self.max / 8 => self.limits.long,
+            true => 0,
         }
-        Err(Reply::Error(format!(
-            "TRYAGAIN the clients of this core use {} of their {} bytes of memory, so the command \
-             was not executed",
-            self.used, self.max
-        )))
+    }
+
+    /// Tells the engine how many bytes of long replies it may hand out.
+    pub(super) const fn report_room(&self, core: &mut Core) {
+        core.set_reply_room((self.max / 2).saturating_sub(self.used.unread), self.limits.long);
+    }
+
+    /// Reserves room for the commands at a connection's gate, as far as there is any. Returns
+    /// whether the connection waits in the queue; otherwise it waits only for its own replies.
+    pub(super) fn reserve(&mut self, connection: &mut Connection, core: &Core) -> bool {
+        let index = connection.slot();
+        while let Some((position, bytes)) = connection.reservations.gate() {
+            self.recount(connection, core);
+            let own =
+                if position == 0 { connection.unread_bytes() } else { connection.reply_bytes() };
+            let is_long = bytes > self.limits.long;
+            if own >= self.unread_limit().max(1)
+                || (is_long && connection.may_wait_before(position))
+            {
+                break;
+            }
+            let is_next = self.queue.front().is_none_or(|&first| first == index);
+            if is_long && !(is_next && self.has_room(bytes, core)) {
+                if position > 0 {
+                    break;
+                }
+                if !std::mem::replace(&mut connection.is_queued, true) {
+                    self.queue.push_back(index);
+                }
+                return true;
+            }
+            connection.reservations.grant();
+            self.leave_queue(connection);
+        }
+        self.leave_queue(connection);
+        self.recount(connection, core);
+        false
+    }
+
+    /// Whether a long reply may be made now. However much memory is free, only so many are made at
+    /// once that none misses its deadline or overloads a core.
+    fn has_room(&self, bytes: usize, core: &Core) -> bool {
+        let Usage { unread, reserved, .. } = self.used;
+        let reserved_max = core.config().inflight_bytes_max / 4 * 3;
+        unread + reserved < self.max / 2 && (reserved == 0 || reserved + bytes <= reserved_max)
+    }
+
+    /// The connection that has waited for room the longest.
+    pub(super) fn first_queued(&self) -> Option<usize> {
+        self.queue.front().copied()
+    }
+
+    fn leave_queue(&mut self, connection: &mut Connection) {
+        if std::mem::take(&mut connection.is_queued) {
+            let place = self.queue.iter().position(|&index| index == connection.slot());
+            self.queue.remove(place.expect("the connection is in the queue"));
+        }
     }
 
     /// The bytes that evicting this connection frees; `None` if it may not be evicted.
     pub(super) fn evictable_bytes(&self, connection: &Connection) -> Option<usize> {
-        let bytes = match connection.is_stalled {
-            true => connection.counted_bytes,
-            false if self.used > self.max => connection.unread_bytes(),
-            false => 0,
-        };
-        (bytes > LONG_BYTES).then_some(bytes)
+        let bytes = connection.counted.total;
+        let is_idle = connection.is_stalled && connection.is_drained() && !connection.paused;
+        (is_idle && bytes > SizeLimits::USUAL.long).then_some(bytes)
+    }
+
+    /// Whether no more commands can be buffered for a client that does not read.
+    pub(super) const fn is_input_full(&self, connection: &Connection) -> bool {
+        let bytes = connection.input.len();
+        bytes > self.limits.long
+            && (self.used.buffered >= self.max / 2 || bytes >= self.limits.input)
     }
 
     /// How much may be received from a connection now.
     pub(super) fn receive(&self, index: usize, connection: &Connection) -> Receive {
-        let short = self.is_short();
-        if connection.memory_paused || (connection.paused && !connection.may_buffer_input(short)) {
+        if connection.closing {
+            // It is dropped. The client may not read its last replies before it has sent it.
+            Receive::All
+        } else if connection.paused && connection.reading.has_stopped() {
+            // Many clients read no reply until they have sent their whole pipeline.
+            #[cfg(feature = "failpoints")]
+            fail::fail_point!("full-input-stops-receiving", self.is_input_full(connection), |_| {
+                Receive::Nothing
+            });
+            Receive::AtMost(self.limits.long)
+        } else if connection.memory_paused || (connection.paused && !self.reads_ahead(connection)) {
             Receive::Nothing
-        } else if !short || connection.closing {
+        } else if !self.is_short() {
             Receive::All
         } else if self.admitted == Some(index) {
-            Receive::AtMost(connection.missing_bytes.max(STEP_BYTES))
+            Receive::AtMost(connection.missing_bytes.max(self.limits.step))
         } else {
-            Receive::AtMost(STEP_BYTES)
+            Receive::AtMost(self.limits.step)
         }
     }
 
-    /// Counts what a connection uses now. Pauses its long command if it is not its turn.
+    /// Whether input is buffered although no command is taken: to notice the end of a blocked
+    /// client, or to spare one that sends first the second that it takes to find that out.
+    const fn reads_ahead(&self, connection: &Connection) -> bool {
+        let bytes = connection.input.len();
+        let has_room = self.used.buffered < self.max / 2 && bytes < self.limits.read_ahead;
+        match connection.state.is_blocked {
+            _ if connection.half_closed => false,
+            true => has_room || bytes < BLOCKED_INPUT_BYTES,
+            false => {
+                has_room && !self.is_short() && connection.unread_bytes() >= self.limits.unread / 2
+            }
+        }
+    }
+
+    /// Counts what a connection uses now.
+    pub(super) fn recount(&mut self, connection: &mut Connection, core: &Core) {
+        let usage = connection.usage(core);
+        self.used.exchange(std::mem::replace(&mut connection.counted, usage), usage);
+    }
+
+    /// Counts a short reservation ahead of the next [`Self::recount`], which takes longer.
+    pub(super) const fn add(&mut self, connection: &mut Connection, bytes: usize) {
+        self.used.total += bytes;
+        connection.counted.total += bytes;
+    }
+
+    /// As [`Self::recount`]. Pauses the connection's long command if it is not its turn.
     pub(super) fn count(&mut self, index: usize, connection: &mut Connection, core: &Core) {
-        let bytes = connection.bytes(core);
-        self.used = self.used - connection.counted_bytes + bytes;
-        connection.counted_bytes = bytes;
-        let long_bytes = if self.is_scarce() { STEP_BYTES } else { LONG_BYTES };
+        self.recount(connection, core);
+        let long_bytes = if self.is_scarce() { self.limits.step } else { self.limits.long };
         if connection.arriving_bytes() <= long_bytes {
             self.admitted.take_if(|admitted| *admitted == index);
+            // Its transaction may have ended with input that had arrived already.
+            connection.memory_paused &= connection.arriving_bytes() > 0;
         } else if !connection.memory_paused
             && self.is_short()
             && *self.admitted.get_or_insert(index) != index
@@ -157,8 +261,9 @@ impl ClientMemory {
     }
 
     /// Releases the memory of a closed connection.
-    pub(super) fn release(&mut self, index: usize, connection: &Connection) {
-        self.used -= connection.counted_bytes;
+    pub(super) fn release(&mut self, index: usize, connection: &mut Connection) {
+        self.used.exchange(connection.counted, Usage::default());
         self.admitted.take_if(|admitted| *admitted == index);
+        self.leave_queue(connection);
     }
 }

@@ -9,13 +9,17 @@ mod core_queries;
 mod dispatch;
 mod draining;
 mod encryption;
+mod gates;
 mod input;
 mod keyless;
+mod limits;
 mod logins;
 mod memory;
 mod meter;
+mod overflow;
 mod pubsub;
 mod pushes;
+mod reservations;
 mod rights;
 mod scripts;
 pub(crate) mod state;
@@ -29,7 +33,7 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use coracle_engine::{ClientId, Core, Input, Publication, Reply, Token, Via};
+use coracle_engine::{ClientId, Core, Input, Publication, Reply, RoomRequest, Token, Via};
 use coracle_ring::{Chunk, Ring, SocketId};
 use coracle_tls::Session;
 
@@ -37,6 +41,7 @@ use self::connection::{Connection, slot_of};
 use self::dispatch::{take_buffered, take_commands, take_held};
 use self::draining::Draining;
 use self::memory::ClientMemory;
+use self::overflow::Overflow;
 use self::state::ClientState;
 use self::timeouts::Overdue;
 use crate::admin::ClientUse;
@@ -115,7 +120,7 @@ impl Clients {
     }
 
     /// Sets this core's part of the node's pool for input and replies.
-    pub(crate) const fn set_memory_max(&mut self, bytes: usize) {
+    pub(crate) fn set_memory_max(&mut self, bytes: usize) {
         self.memory.set_max(bytes);
     }
 
@@ -168,15 +173,19 @@ impl Clients {
     fn insert(&mut self, index: usize, socket: SocketId, state: ClientState) {
         let slot = &mut self.slots[index];
         assert!(slot.connection.is_none(), "connection slot {index} is taken");
-        let meter = Rc::clone(&self.meter);
-        slot.connection = Some(Connection::new(socket, state, index, slot.next_sequence, meter));
+        let (meter, limits) = (Rc::clone(&self.meter), self.memory.limits);
+        slot.connection =
+            Some(Connection::new(socket, state, index, slot.next_sequence, meter, limits));
         self.open += 1;
     }
 
     /// Takes plain text that arrived on a connection.
     fn take_input(&mut self, index: usize, mut data: &[u8], context: &mut Context<'_>) {
         let Some(connection) = self.slots[index].connection.as_mut() else { return };
-        connection.note_activity();
+        // Input that is only dropped must not keep the replies of a client that never reads.
+        if !connection.closing && connection.overflow.is_none() {
+            connection.note_activity();
+        }
         self.used.received_bytes += data.len() as u64;
         if connection.closing {
             connection.refused_bytes = connection.refused_bytes.saturating_sub(data.len());
@@ -189,6 +198,9 @@ impl Clients {
                 break;
             }
             if connection.paused {
+                if connection.reading.has_stopped() && memory.is_input_full(connection) {
+                    connection.overflow.get_or_insert_default();
+                }
                 connection.input.extend(data);
                 break;
             }
@@ -224,12 +236,13 @@ impl Clients {
         let slot = &mut self.slots[index];
         let Some(mut connection) = slot.connection.take() else { return };
         slot.next_sequence = connection.next_sequence();
-        self.memory.release(index, &connection);
+        self.memory.release(index, &mut connection);
         context.pubsub.forget(&mut connection);
         let client = connection.client();
         if let Some((token, publications)) = connection.state.transaction.publications() {
             slot.orphan =
                 Some(Box::new(Orphan { client, token, publications, is_released: false }));
+            context.core.open_gate(client, None);
         } else {
             context.core.handle(Input::ClientGone(client));
         }
@@ -280,6 +293,7 @@ impl Clients {
     pub(crate) fn sent(&mut self, index: usize, chunks: Vec<Chunk>, ring: &mut Ring) {
         if let Some(connection) = self.slots[index].connection.as_mut() {
             connection.note_activity();
+            connection.reading.note_send();
             let chunks = match &mut connection.tls {
                 None => chunks,
                 Some(tls) => match tls.sent(chunks) {
@@ -308,12 +322,18 @@ impl Clients {
         }
         while let Some(deadline) = self.draining.next() {
             let client = self.slots[deadline.index].connection.as_mut();
-            if self.draining.ends(&deadline, client) {
+            if self.draining.ends(&deadline, client, ring) {
                 self.close(deadline.index, ring, context);
             }
         }
         for index in (self.ticks % ticks_per_second..self.slots.len()).step_by(ticks_per_second) {
             let Some(connection) = self.slots[index].connection.as_mut() else { continue };
+            if connection.sending || connection.reading.is_due() {
+                connection.reading.check(ring.unsent_bytes(connection.socket), connection.sending);
+            }
+            if connection.is_drained() && connection.input.is_empty() {
+                connection.closing |= connection.overflow.as_mut().is_some_and(Overflow::ends);
+            }
             if !connection.timeouts.active {
                 connection.release_buffers();
                 connection.note_silence();
@@ -321,7 +341,9 @@ impl Clients {
                 self.memory.pass_on(index, connection);
                 connection.set_receive(self.memory.receive(index, connection), ring);
             }
-            if let Some(why) = connection.check_timeouts(config.timeout_seconds) {
+            if let Some(why) =
+                connection.check_timeouts(config.timeout_seconds, self.memory.is_short())
+            {
                 let (core, client) = (context.me.core.0, &connection.state.peer);
                 if why == Overdue::Output {
                     tracing::warn!(target: "net", core, client, %why, "client closed");
@@ -329,8 +351,8 @@ impl Clients {
                     tracing::debug!(target: "net", core, client, %why, "client closed");
                 }
                 self.close(index, ring, context);
-            } else if connection.paused {
-                // Memory may not be short any more.
+            } else if connection.paused || connection.has_gate || connection.closing {
+                // Memory may not be short any more, or the client may have stopped reading.
                 self.touch(index);
             }
         }
@@ -354,22 +376,26 @@ impl Clients {
         if context.shared.core_queries().any() {
             self.answer_core_queries(ring, context);
         }
+        self.take_room_requests(context.core);
         let mut touched = std::mem::take(&mut self.touched);
         let mut ranges = std::mem::take(&mut self.ranges);
         for index in touched.drain(..) {
             let Some(connection) = self.slots[index].connection.as_mut() else { continue };
             connection.touched = false;
-            take_held(connection, context);
-            if connection.paused && connection.may_resume(self.memory.is_short(), context.core) {
+            gates::update(connection, &mut self.memory, context.core);
+            take_held(connection, &mut self.memory, context);
+            if connection.paused && connection.may_resume(self.memory.unread_limit(), context.core)
+            {
                 connection.paused = false;
                 take_buffered(connection, &mut ranges, &mut self.memory, context);
-                take_held(connection, context);
+                take_held(connection, &mut self.memory, context);
             }
             self.held_logins.extend(connection.state.login_due.map(|_| index));
             connection.closing |= connection.half_closed && !connection.paused;
             // The engine may begin its commands in the next turn, which makes room.
-            let makes_room =
-                connection.paused && context.core.waiting_bytes(connection.client()) > 0;
+            let may_begin =
+                !connection.has_gate && context.core.waiting_bytes(connection.client()) > 0;
+            let makes_room = connection.paused && (may_begin || connection.overflow.is_some());
             if makes_room && !std::mem::replace(&mut connection.touched, true) {
                 self.touched.push(index);
             }
@@ -382,9 +408,11 @@ impl Clients {
             connection.set_receive(self.memory.receive(index, connection), ring);
             blocked::check(connection, context.core);
             let is_done = connection.closing && connection.is_drained();
+            let may_be_reset =
+                || !connection.half_closed && ring.unsent_bytes(connection.socket) > 0;
             if connection.is_slow_subscriber() {
                 self.close_slow_subscriber(index, ring, context);
-            } else if connection.is_overflowing() || (is_done && !connection.draining) {
+            } else if is_done && !connection.draining && !may_be_reset() {
                 self.close(index, ring, context);
             } else if is_done {
                 self.draining.begin(index, connection, ring);
@@ -417,11 +445,41 @@ impl Clients {
                 self.update_receive(index, ring);
             }
         }
+        self.serve_queue(context.core);
         let is_short = self.memory.is_short();
         if !std::mem::replace(&mut self.was_short, is_short) && is_short {
             // Each of those that are silent now could otherwise fill all buffers of the ring.
             (0..self.slots.len()).for_each(|index| self.update_receive(index, ring));
         }
+    }
+
+    /// Corrects the reservations that the engine has found to be wrong.
+    fn take_room_requests(&mut self, core: &mut Core) {
+        for RoomRequest { client, token, bytes, .. } in core.take_room_requests() {
+            let index = slot_of(token);
+            let Some(connection) = self.slots[index].connection.as_mut() else {
+                core.open_gate(client, None);
+                continue;
+            };
+            if let Some(position) = connection.position(token) {
+                connection.reservations.correct(position, bytes);
+            }
+            connection.has_gate = true;
+            self.touch(index);
+        }
+    }
+
+    /// Gives the room that has become free to the connections that wait for it.
+    fn serve_queue(&mut self, core: &mut Core) {
+        while let Some(index) = self.memory.first_queued() {
+            let connection = self.slots[index].connection.as_mut().expect("a queued one is open");
+            if self.memory.reserve(connection, core) {
+                break;
+            }
+            gates::open(connection, core);
+            self.touch(index);
+        }
+        self.memory.report_room(core);
     }
 
     fn update_receive(&mut self, index: usize, ring: &mut Ring) {

@@ -5,6 +5,7 @@ use coracle_engine::command::{CommandId, ReplyShape, Spec};
 use super::connection::Connection;
 use super::context::Context;
 use super::dispatch::{refuse, submit, take_into_transaction};
+use super::memory::ClientMemory;
 use crate::scripts::{self, Action, Task};
 
 /// Executes a command of [`Scope::Script`](coracle_engine::command::Scope::Script), or queues it.
@@ -12,6 +13,7 @@ pub(super) fn execute(
     connection: &mut Connection,
     spec: &'static Spec,
     args: &[&[u8]],
+    memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
     let is_queued = connection.state.transaction.takes(spec);
@@ -24,7 +26,7 @@ pub(super) fn execute(
                 // `EXEC` reports a refusal.
                 let _ = context.shared.scripts().keep(body);
             }
-            return take_into_transaction(connection, spec, args, context);
+            return take_into_transaction(connection, spec, args, memory, context);
         }
         return match context.shared.scripts().manage(spec, args) {
             Action::Answer(reply) => connection.answer(reply),
@@ -43,10 +45,10 @@ pub(super) fn execute(
     let mut args = args.to_vec();
     args[1] = reference.as_deref().unwrap_or(&body);
     if is_queued {
-        return take_into_transaction(connection, spec, &args, context);
+        return take_into_transaction(connection, spec, &args, memory, context);
     }
     match scripts::decode(connection.state.caller(), spec, &args) {
-        Ok(command) => submit(connection, command, (ReplyShape::Plain, 0), context),
+        Ok(command) => submit(connection, command, ReplyShape::Plain, memory, context),
         Err(refusal) => connection.answer(refusal),
     }
 }

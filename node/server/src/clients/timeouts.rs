@@ -10,7 +10,7 @@ use std::fmt;
 pub(super) const AUTH_SECONDS: u32 = 10;
 /// Seconds for the rest of a command that has begun to arrive.
 pub(super) const COMMAND_SECONDS: u32 = 60;
-/// Seconds that [`super::connection::OUTPUT_SOFT_MAX`] bytes of replies may go unread.
+/// Seconds for which a client may read none of its replies, or stay far behind its messages.
 pub(super) const OUTPUT_SECONDS: u32 = 60;
 
 /// Seconds to read what was answered before a protocol error.
@@ -52,10 +52,49 @@ pub(super) struct State {
     pub(super) busy: bool,
     /// Part of a command has arrived, and the node waits for the rest.
     pub(super) in_command: bool,
-    /// Too many bytes of replies are unread.
+    /// The client makes no progress with its replies, or too many messages are unread.
     pub(super) over_output_limit: bool,
     /// The client was refused because of a protocol error, and has to read that.
     pub(super) draining: bool,
+}
+
+/// Whether a client reads its replies. A large send completes only at its end, so this also goes by
+/// the queue of the socket.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Reading {
+    /// A send has begun or completed since the last check.
+    has_sent: bool,
+    unsent_bytes: usize,
+    has_stopped: bool,
+}
+
+impl Reading {
+    /// Records that a send has begun or completed.
+    pub(super) const fn note_send(&mut self) {
+        (self.has_sent, self.has_stopped) = (true, false);
+    }
+
+    /// Whether the socket may have bytes to transmit, so that [`Self::check`] has to be called.
+    pub(super) const fn is_due(&self) -> bool {
+        self.has_sent || self.has_unsent()
+    }
+
+    /// Takes the bytes that the socket has not transmitted, once per second.
+    pub(super) const fn check(&mut self, unsent_bytes: usize, is_sending: bool) {
+        let is_waiting = is_sending || unsent_bytes > 0;
+        self.has_stopped = is_waiting && !self.has_sent && unsent_bytes == self.unsent_bytes;
+        (self.has_sent, self.unsent_bytes) = (false, unsent_bytes);
+    }
+
+    /// Whether the socket had bytes to transmit at the last check.
+    pub(super) const fn has_unsent(&self) -> bool {
+        self.unsent_bytes > 0
+    }
+
+    /// Whether replies wait, and the client has read nothing between the last two checks.
+    pub(super) const fn has_stopped(&self) -> bool {
+        self.has_stopped
+    }
 }
 
 /// The timeouts of one connection.

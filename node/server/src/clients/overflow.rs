@@ -1,0 +1,36 @@
+//! A connection whose client has sent more than can be buffered, without reading.
+//!
+//! To stop receiving would hang that client, and to close it would lose the replies to executed
+//! commands. So its remaining commands are only counted, and each is answered with `OOM`. None is
+//! executed again: it could belong to a refused `MULTI`, or depend on a refused `SELECT`.
+
+const REFUSAL: &[u8] = b"-OOM not executed: this connection sent too much without reading its \
+                         replies, and will be closed; use shorter pipelines\r\n";
+/// Refusals in one send.
+const SEND_COUNT: usize = 256;
+/// Bytes of buffered commands that are counted in one turn: more than a turn can receive.
+pub(super) const TURN_BYTES: usize = 4 << 20;
+
+/// The refused commands of such a connection.
+#[derive(Debug, Default)]
+pub(super) struct Overflow {
+    /// Those that are not answered yet.
+    pub(super) owed: usize,
+    /// An earlier check has found all of them answered.
+    was_answered: bool,
+}
+
+impl Overflow {
+    /// Encodes the next refusals. All earlier commands must have their replies in `output`.
+    pub(super) fn answer(&mut self, output: &mut Vec<u8>) {
+        let count = self.owed.min(SEND_COUNT);
+        (0..count).for_each(|_| output.extend_from_slice(REFUSAL));
+        self.owed -= count;
+    }
+
+    /// Records that a check has found everything answered, and returns whether to close. The first
+    /// time, the end of the pipeline may still be on its way.
+    pub(super) const fn ends(&mut self) -> bool {
+        std::mem::replace(&mut self.was_answered, true)
+    }
+}
