@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::command::encoding::CommandView;
 use crate::command::properties::Growth::{Appends, Never};
+use crate::command::tiny_limits::effective;
 use crate::command::{Access, Command, VALUE_BYTES_MAX};
 use crate::core::context::Context;
 use crate::core::requests::lanes::{Growth, Waiting};
@@ -58,7 +59,8 @@ pub(super) fn length(
         growth.add(command);
         // The replica here may be behind that of the leader, which would refuse the run.
         let is_short = stored <= REPLY_BYTES_MAX / 2 && written <= REPLY_BYTES_MAX;
-        let is_small = keys <= KEYS_MAX && bytes <= BYTES_MAX && arguments <= ARGUMENTS_MAX;
+        let is_small =
+            keys <= KEYS_MAX && bytes <= BYTES_MAX && arguments <= effective(ARGUMENTS_MAX);
         let is_gated = ctx.out.room.is_gated(waiting.request.client, waiting.request.token);
         !waiting.is_alone && !is_gated && may_join(command) && is_small && is_short
     };
@@ -82,7 +84,8 @@ pub(super) fn refusal(ctx: &Context, command: &Command) -> Option<TaskOutcome> {
     let group = ctx.groups.get(ctx.config.map.group_of_slot(command.slot()))?;
     let fits = || {
         ctx.reply_bytes(command) <= REPLY_BYTES_MAX
-            && reply_bound(ctx, group, command).is_some_and(|it| it <= execute::REPLY_BYTES_MAX)
+            && reply_bound(ctx, group, command)
+                .is_some_and(|it| it <= effective(execute::REPLY_BYTES_MAX))
     };
     (group.leads() && !fits()).then(|| {
         Reply::error("ERR the values are too long for one log entry to answer with").into()
@@ -96,7 +99,7 @@ fn reply_bound(ctx: &Context, group: &Group, command: &Command) -> Option<usize>
     let shown = || run.parts().filter(CommandView::returns_values).flat_map(|part| part.keys());
     let count = shown().count();
     let mut bytes = run.arg_count() * PART_BYTES + count * Reply::Null.bytes();
-    if bytes + count * VALUE_BYTES_MAX <= execute::REPLY_BYTES_MAX {
+    if bytes + count * VALUE_BYTES_MAX <= effective(execute::REPLY_BYTES_MAX) {
         return Some(bytes + count * VALUE_BYTES_MAX);
     }
     let bucket = group.store.bucket(run.slot)?;
@@ -108,7 +111,10 @@ fn reply_bound(ctx: &Context, group: &Group, command: &Command) -> Option<usize>
     let joins = |it: &CommandView<'_>| it.op.properties().joins || it.is_mixed_run();
     let added = earlier.iter().chain([&run]).map(|it| it.bytes().len()).sum::<usize>();
     let rough = bytes + count * (SHORT_BYTES + added);
-    if bucket.totals().long == 0 && rough <= execute::REPLY_BYTES_MAX && earlier.iter().all(joins) {
+    if bucket.totals().long == 0
+        && rough <= effective(execute::REPLY_BYTES_MAX)
+        && earlier.iter().all(joins)
+    {
         return Some(rough);
     }
     let stored = |key| (key, bucket.peek(key).map_or(0, |item| item.value().len()));
