@@ -21,7 +21,7 @@ pub(crate) enum Expect {
     Exactly(OpKind, Reply),
     /// Any answer but an error: keys with an expiry.
     Anything,
-    /// Any answer, or the error that the value is no number.
+    /// Any answer, or the error that the value is no number or no HyperLogLog.
     AnyResult,
     /// A lock for this many milliseconds, or none.
     Lock(u64),
@@ -153,6 +153,9 @@ impl Client {
         let goes_on = self.scan.is_some() && rng.chance(0.7);
         if plan.whole > 0.0 && (goes_on || rng.chance(plan.whole)) {
             return vec![self.look(rng)];
+        }
+        if plan.hyperloglogs > 0.0 && rng.chance(plan.hyperloglogs) {
+            return vec![hyperloglog_write(&tag, rng)];
         }
         match rng.below(10) {
             0 => self.pipeline(plan, &tag, rng),
@@ -311,6 +314,22 @@ impl Client {
     }
 }
 
+/// A write to a key on which only the bytes of a long string decide whether `PFADD` has an effect.
+fn hyperloglog_write(tag: &str, rng: &mut Rng) -> Call {
+    // Some keys are used seldom, so that their values grow old.
+    let keys = *rng.pick(&[2, 2, 12]);
+    let key = format!("{tag}xh{}", rng.below(keys)).into_bytes();
+    let (name, argument) = match rng.below(8) {
+        0 => ("SET", vec![b'.'; 272]),
+        // A sparse HyperLogLog of the same length: 256 runs of 64 zeros.
+        1 => ("SET", [&b"HYLL\x01"[..], &[0; 11], &[63; 256]].concat()),
+        2 | 3 => ("APPEND", b"!".to_vec()),
+        _ => ("PFADD", rng.below(4).to_string().into_bytes()),
+    };
+    let args = vec![name.into(), key.clone(), argument];
+    Call { key: key.into(), args, expect: Expect::AnyResult, writes: true }
+}
+
 /// A command on the whole keyspace.
 fn keyspace_call(words: &[&str], expect: Expect) -> Call {
     let args = words.iter().map(|word| word.as_bytes().to_vec()).collect();
@@ -348,8 +367,10 @@ pub(crate) fn op(key: &[u8], kind: OpKind) -> Call {
 
 /// Classifies the reply to a call.
 pub(crate) fn judge(call: &Call, reply: &Reply) -> Verdict {
+    let results = ["ERR value is not", "WRONGTYPE Key is not", "INVALIDOBJ"];
     if let Reply::Error(text) = reply
-        && !(matches!(call.expect, Expect::AnyResult) && text.starts_with("ERR value is not"))
+        && !(matches!(call.expect, Expect::AnyResult)
+            && results.iter().any(|it| text.starts_with(it)))
     {
         return judge_error(text);
     }

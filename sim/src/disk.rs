@@ -115,6 +115,16 @@ impl SimDisk {
         Some(format!("a byte at {at} of {name}"))
     }
 
+    /// Durably removes the files whose names end in `suffix`.
+    pub(crate) fn remove_all(&self, suffix: &str) {
+        for name in self.mem.list().expect("a directory in memory can be listed") {
+            if name.ends_with(suffix) {
+                self.mem.remove(&name).expect("it was just listed");
+            }
+        }
+        self.mem.crash(&mut |_: Unsynced<'_>| true);
+    }
+
     /// Whether there is a file of this name.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.mem.open(name).is_ok()

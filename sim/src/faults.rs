@@ -185,6 +185,7 @@ impl World {
             }
             Fault::OldValue => return self.damage_old_values(),
             Fault::LostEntry => return self.lose_entries(),
+            Fault::LostLog | Fault::LostCheckpoints => return self.lose_files(fault),
             Fault::BadCheckpoint => {
                 let host = self.rng.below(self.hosts.len() as u64) as usize;
                 return self.damage_newest_checkpoint(host);

@@ -12,11 +12,13 @@ use coracle_engine::{
 use coracle_net::peers::{Incarnations, Start};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, RequestParser};
 use coracle_raft::{GroupId, LogIndex, NodeId, Raft, Role, Term};
+use coracle_wal::Identity;
 
 use crate::acquaintances::Acquaintances;
 use crate::arrival::{Arrival, Commands, Death};
 use crate::disk::SimDisk;
 use crate::leases::LeaseSetup;
+use crate::network::CLUSTER_ID;
 use crate::orders::OPERATOR;
 use crate::queue::Micros;
 use crate::storage::Storage;
@@ -105,6 +107,8 @@ pub(crate) struct Host {
     pub(crate) write_fails: bool,
     /// Damage was injected into its log.
     pub(crate) damaged: bool,
+    /// It has lost its log or its checkpoints. What is left is intact.
+    pub(crate) has_lost_files: bool,
     /// Values or entries that other replicas have were damaged.
     pub(crate) values_damaged: bool,
     /// The only damage is to one checkpoint: recovery uses the previous one.
@@ -136,10 +140,16 @@ impl Host {
             disk_slowness: 1,
             write_fails: false,
             damaged: false,
+            has_lost_files: false,
             values_damaged: false,
             only_checkpoint: false,
             bad_checkpoint: None,
         }
+    }
+
+    /// The owner that its files name.
+    pub(crate) fn identity(&self) -> Identity {
+        Identity { cluster: CLUSTER_ID, node: self.addr.node, core: u32::from(self.addr.core.0) }
     }
 
     /// Parses and submits the commands of a connection. The error describes a protocol failure.

@@ -29,6 +29,7 @@ mod lifecycle;
 mod locks;
 mod lost_disks;
 mod lost_entries;
+mod lost_files;
 mod network;
 mod operator;
 mod orders;

@@ -11,7 +11,6 @@ use crate::arrival::Arrival;
 use crate::disk::SimDisk;
 use crate::event::{Event, Step};
 use crate::host::Seen;
-use crate::network::CLUSTER_ID;
 use crate::plan::{Fault, MS, SECOND};
 use crate::queue::Micros;
 use crate::report::Failure;
@@ -182,11 +181,7 @@ impl World {
         // What cannot be read at the start counts as damage for good.
         disk.set_unreadable(false);
         let options = Options {
-            identity: Identity {
-                cluster: CLUSTER_ID,
-                node: addr.node,
-                core: u32::from(addr.core.0),
-            },
+            identity: self.hosts[host].identity(),
             segment_bytes: self.plan.disk.segment_bytes,
             batch_bytes_max: 32 << 10,
             groups_max: 16,
@@ -237,12 +232,14 @@ impl World {
         self.counters.entries_lost += lost as u64;
         self.counters.batches_restored += report.restored;
         let fallback = self.hosts[host].only_checkpoint;
-        let made = self.hosts[host].damaged && !fallback || self.nodes[node].amnesiac;
+        let made = self.hosts[host].damaged && !fallback
+            || self.hosts[host].has_lost_files
+            || self.nodes[node].amnesiac;
         if !damaged.is_empty() && !made {
             let text = format!("{addr} finds damage that nobody made: {damaged:?}, {report:?}");
             return Err(self.failure("recovery", text));
         }
-        let storage = match Storage::open(wal, newest, self.plan.disk.driver(), self.now) {
+        let storage = match Storage::open(wal, newest, self.driver_config(host), self.now) {
             Ok(storage) => storage,
             Err(error) if disk.died() => return Ok(Err(error.to_string())),
             Err(error) => return Err(self.failure("recovery", format!("{addr}: {error}"))),

@@ -201,6 +201,8 @@ fn end_phase(world: &mut World, before: &Counters) -> Result<Counters, Failure> 
                 | Fault::OldValue
                 | Fault::BadCheckpoint
                 | Fault::LostEntry
+                | Fault::LostLog
+                | Fault::LostCheckpoints
                 | Fault::Destroy
         )
     };

@@ -142,6 +142,10 @@ kinds! {
     LostEntry "lost-entry" Mix Crash Network Disk Rot,
     /// A key appears in the memory of one replica that no other one has.
     Stray "stray" Mix Crash Network,
+    /// A core of one node loses all segments of its log, and keeps its checkpoints.
+    LostLog "lost-log",
+    /// A core of one node loses all its checkpoints, and keeps its log.
+    LostCheckpoints "lost-checkpoints",
     /// One node's disks are replaced by empty ones.
     Wipe "wipe" Amnesia,
     /// A copy of one node's disks is made; later it takes their place.
@@ -232,6 +236,8 @@ pub struct LoadPlan {
     pub whole: f64,
     /// Share of commands that are `FLUSHALL`.
     pub flush: f64,
+    /// Share of commands on keys that get `PFADD`, whatever they hold.
+    pub hyperloglogs: f64,
 }
 
 /// All parameters of a run, as drawn from its seed.
@@ -377,6 +383,12 @@ impl Plan {
         if !wanted.is_empty() && !faults.iter().any(|fault| wanted.contains(fault)) {
             faults.push(*rng.pick(wanted));
         }
+        let may_lose_files = matches!(profile, Profile::Mix | Profile::Crash | Profile::Disk);
+        if may_lose_files && Rng::new(seed, "lost files").chance(0.2) {
+            faults.extend([Fault::LostLog, Fault::LostLog, Fault::LostCheckpoints]);
+        }
+        let fails_reads = faults.contains(&Fault::OldValue) || faults.contains(&Fault::ReadError);
+        let has_hyperloglogs = fails_reads && Rng::new(seed, "hyperloglogs").chance(0.5);
         let datagrams = !calm && rng.chance(0.5);
         let rate = |rng: &mut Rng, max: f64| {
             if datagrams && rng.chance(0.6) { rng.unit() * max } else { 0.0 }
@@ -403,6 +415,7 @@ impl Plan {
             long_values: *rng.pick(&[0.1, 0.1, 0.8]),
             whole: if has_keyspace_ops { *whole.pick(&[0.01, 0.05]) } else { 0.0 },
             flush: if has_keyspace_ops { *whole.pick(&[0.001, 0.01]) } else { 0.0 },
+            hyperloglogs: if has_hyperloglogs { 0.2 } else { 0.0 },
         };
         // The largest pieces of snapshots must fit into a segment.
         let segments: &[u64] = match load.value_bytes_max {
@@ -486,7 +499,12 @@ impl Plan {
     /// Whether some fault may damage the victim's log.
     pub(crate) fn damages_victims_log(&self) -> bool {
         let all = [Fault::BitRot, Fault::Misdirect, Fault::StaleBlock, Fault::BadSector];
-        all.iter().any(|fault| self.faults.contains(fault))
+        self.loses_files() || all.iter().any(|fault| self.faults.contains(fault))
+    }
+
+    /// Whether the victim may lose its log or its checkpoints.
+    pub(crate) fn loses_files(&self) -> bool {
+        self.faults.contains(&Fault::LostLog)
     }
 }
 
