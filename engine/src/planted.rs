@@ -335,6 +335,11 @@ coracle_raft::planted_bugs! {
         "A backup leaves out the changes of transactions that are decided and not finished \
          (docs/internals/backups.md).";
 
+    // Equal replicas.
+    ValueVersionUnchecked "value-version-unchecked"
+        "A record with the right key and length is taken for the value that the index means \
+         (docs/internals/decisions/repair.md).";
+
     // Moves.
     MembershipForgotten "membership-forgotten"
         "A checkpoint releases the record of the membership at the log's base (Raft paper §7).";

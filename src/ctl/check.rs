@@ -364,7 +364,7 @@ impl Values<'_, '_> {
                 (Severity::Damage, "it was damaged, and nobody has given it again".to_owned())
             }
             Ok(record) if at.matches(self.group, key, &record) => return,
-            Ok(_) => (Severity::Damage, "the record there is of another key or length".to_owned()),
+            Ok(_) => (Severity::Damage, "the record there is of another key or version".to_owned()),
             Err(error @ ValueError::Io { .. }) => (Severity::Disk, error.to_string()),
             Err(error) => (Severity::Damage, error.to_string()),
         };

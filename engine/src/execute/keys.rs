@@ -17,7 +17,7 @@ use crate::execute::operands::{Argument, Expiry};
 use crate::execute::partial_reply::PartialReply;
 use crate::execute::stop::{CommandResult, ReadBlocked, Stop, readable};
 use crate::execute::value::{Bytes, Entry, StringValue};
-use crate::execute::values::{Values, not_there, unknown_here};
+use crate::execute::values::{Values, unknown_here};
 use crate::execute::work_budget::WorkBudget;
 use crate::store::{
     Bucket, Collection, Editor, Item, Kind, LogClock, Pair, SMALL_VALUE_BYTES, Value, ValueRef,
@@ -184,7 +184,7 @@ impl<'a> Keys<'a> {
         };
         match self.values.borrow_mut().reply(item) {
             Ok(reply) => Ok(reply),
-            Err(_) if self.origin.is_some() => Ok(not_there()),
+            Err(_) if self.origin.is_some() => Ok(unknown_here()),
             Err(wanted) => Err(ReadBlocked::Cold(PartialReply::of_value(wanted)).into()),
         }
     }
@@ -218,9 +218,9 @@ impl<'a> Keys<'a> {
             ValueRef::Log(located) => self.values.borrow_mut().slice(item, located),
         };
         match slice {
-            Ok(Some(slice)) => Ok(Bytes::Shared(slice)),
+            Ok(slice) => Ok(Bytes::Shared(slice)),
             Err(_) if self.origin.is_none() => Err(self.wait_for_disk()?.into()),
-            Ok(None) | Err(_) => Err(Stop::Reply(not_there())),
+            Err(_) => Err(Stop::Reply(unknown_here())),
         }
     }
 
@@ -236,8 +236,7 @@ impl<'a> Keys<'a> {
             let mut copy = item.clone();
             if let Some(located) = item.value().located() {
                 match self.values.borrow_mut().slice(item, &located) {
-                    Ok(Some(slice)) => copy.pair.set_value(Value::Memory(slice.bytes().to_vec())),
-                    Ok(None) => return Err(Stop::Reply(not_there())),
+                    Ok(slice) => copy.pair.set_value(Value::Memory(slice.bytes().to_vec())),
                     Err(wanted) => missing.push((items.len(), wanted)),
                 }
             }

@@ -18,7 +18,7 @@ use crate::execute::values::Values;
 use crate::store::{DropQueue, LogClock, Store, Totals};
 use crate::testing::{map_of, show};
 use crate::values::cache::Cache;
-use crate::values::located::{Fetched, Wanted};
+use crate::values::located::Fetched;
 use crate::{Reply, WallMillis, execute};
 
 /// Key → (value, expiry; 0: none).
@@ -287,8 +287,8 @@ impl Replica {
                 Ok(reply) => return reply,
                 Err(ReadBlocked::ClockBehind) => self.pass(now),
                 Err(ReadBlocked::Cold(mut partial)) => {
-                    for (at, Wanted { key, located }) in partial.take_missing() {
-                        let value = located.slice(&key, &self.log[&located.location]);
+                    for (at, wanted) in partial.take_missing() {
+                        let value = wanted.slice(&self.log[&wanted.located.location]);
                         partial.put(at, value.expect("the log has it"));
                     }
                     return partial.into_reply();
@@ -423,8 +423,8 @@ fn a_read_that_waits_for_the_disk_does_not_see_later_writes() {
         let blocked = read::read(&replica.store, &mut values, &read.view(), occasion(now));
         let Err(ReadBlocked::Cold(mut partial)) = blocked else { panic!("{blocked:?}") };
         replica.write(&command(&[b"SET", b"k", &[0; 200]]));
-        for (at, Wanted { key, located }) in partial.take_missing() {
-            partial.put(at, located.slice(&key, &replica.log[&located.location]).unwrap());
+        for (at, wanted) in partial.take_missing() {
+            partial.put(at, wanted.slice(&replica.log[&wanted.located.location]).unwrap());
         }
         assert_eq!(show(&partial.into_reply()), want);
     }

@@ -169,8 +169,7 @@ fn gather(
             let located = item.value().located().filter(|_| changes || command.needs_reply);
             let Some(located) = located else { continue };
             match values.slice(item, &located) {
-                Ok(Some(slice)) => drop(old.insert(located.location, slice.payload().clone())),
-                Ok(None) => {}
+                Ok(slice) => drop(old.insert(located.location, slice.payload().clone())),
                 Err(wanted) => missing.push(wanted),
             }
         }

@@ -31,20 +31,15 @@ impl<'a> Values<'a> {
         Self { cache, raft, fetched, lookups: KeyLookups::default(), work: 0 }
     }
 
-    /// The value of an item; `Ok(None)` if its record is not what the index says.
-    pub(crate) fn slice(
-        &mut self,
-        item: &Item,
-        located: &Located,
-    ) -> Result<Option<Slice>, Wanted> {
-        let (key, location) = (item.key(), located.location);
+    /// The value of an item. A record in memory that holds another value counts as absent, so the
+    /// disk is read, and the value is then repaired.
+    pub(crate) fn slice(&mut self, item: &Item, located: &Located) -> Result<Slice, Wanted> {
         if let Some(slice) = self.recent(item, located) {
-            return Ok(Some(slice));
+            return Ok(slice);
         }
-        match self.fetched.get(&location).or_else(|| self.cache.get(location)) {
-            Some(payload) => Ok(located.slice(key, payload)),
-            None => Err(Wanted { key: key.into(), located: *located }),
-        }
+        let location = located.location;
+        let payload = self.fetched.get(&location).or_else(|| self.cache.get(location));
+        payload.and_then(|payload| item.slice(payload)).ok_or_else(|| item.wanted(*located))
     }
 
     /// The value of an item whose entry consensus still has. The entry of its version may be one
@@ -54,17 +49,14 @@ impl<'a> Values<'a> {
         let raft = self.raft.filter(|_| located.arg != Located::MOVED)?;
         let entry = raft.recent_entry(item.version)?;
         let is_one = op_of(entry.payload.bytes()).is_some_and(Op::is_part);
-        is_one.then(|| located.slice(item.key(), &entry.payload)).flatten()
+        is_one.then(|| item.slice(&entry.payload)).flatten()
     }
 
     /// A string as a reply; null for a collection.
     pub(crate) fn reply(&mut self, item: &Item) -> Result<Reply, Wanted> {
         Ok(match item.value() {
             ValueRef::Memory(bytes) => Reply::Bulk(bytes.to_vec()),
-            ValueRef::Log(located) => match self.slice(item, located)? {
-                Some(slice) => Reply::Value(slice),
-                None => not_there(),
-            },
+            ValueRef::Log(located) => Reply::Value(self.slice(item, located)?),
             ValueRef::Missing(_) => unknown_here(),
             ValueRef::Collection(_) => Reply::Null,
         })
@@ -76,7 +68,7 @@ impl<'a> Values<'a> {
         match item.value() {
             ValueRef::Memory(bytes) => copy.extend_from_slice(bytes),
             ValueRef::Log(located) => {
-                let slice = self.slice(item, located).ok().flatten();
+                let slice = self.slice(item, located);
                 let slice = slice.expect("values are read and checked before the command");
                 copy.extend_from_slice(slice.bytes());
             }
@@ -98,8 +90,4 @@ impl<'a> Values<'a> {
 /// The reply of a write that would return a [`Value::Missing`].
 pub(super) fn unknown_here() -> Reply {
     Reply::uncertain("its old value cannot be read on this replica")
-}
-
-pub(super) fn not_there() -> Reply {
-    Reply::error("ERR the log does not hold what the index says")
 }

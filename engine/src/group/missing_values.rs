@@ -116,10 +116,10 @@ impl MissingValues {
                     let location = LogLocation::NOWHERE;
                     let located = Located { location, len, arg: Located::MOVED };
                     item.pair.set_value(Value::Log(located));
-                    nowhere = Some(located);
+                    nowhere = Some(item.wanted(located));
                 });
             });
-            Some(Wanted { key: missing.key, located: nowhere? })
+            nowhere
         };
         late.into_iter().filter_map(ask_again).collect()
     }

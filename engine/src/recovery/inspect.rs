@@ -73,17 +73,18 @@ pub struct StoredAt {
     /// A lower bound on the length of the record's payload, in bytes.
     pub payload_len: usize,
     located: Located,
+    checksum: u32,
 }
 
 impl StoredAt {
-    /// Whether the record is of this key and holds a value as long as the index says.
+    /// Whether the record holds the value of this key in the version that the index says.
     pub fn matches(&self, group: GroupId, key: &[u8], record: &Record) -> bool {
         let payload: &Payload = match record {
             Record::Entry { group: of, entry } if *of == group => &entry.payload,
             Record::Value { group: of, payload } if *of == group => payload,
             _ => return false,
         };
-        self.located.slice(key, payload).is_some()
+        self.located.slice(key, self.checksum, payload).is_some()
     }
 }
 
@@ -111,8 +112,8 @@ pub fn section(
         }
         items += 1;
         if let Some(located) = item.value().located() {
-            let payload_len = located.payload_len(key);
-            each(key, StoredAt { location: located.location, payload_len, located });
+            let (payload_len, checksum) = (located.payload_len(key), item.checksum);
+            each(key, StoredAt { location: located.location, payload_len, located, checksum });
         }
         Ok(())
     };

@@ -20,7 +20,7 @@ use crate::store::{
 };
 use crate::values::cache::Cache;
 use crate::values::located::{Located, Wanted};
-use crate::{BucketId, FeatureLevel};
+use crate::{BucketId, FeatureLevel, Slice};
 
 /// Bytes of items in one piece of a snapshot.
 pub(crate) const PIECE_BYTES: usize = 256 << 10;
@@ -310,16 +310,14 @@ impl SnapshotReader {
 
     /// The values that must be read before a piece of about `bytes_max` can be made.
     pub(crate) fn wanted(&self, bytes_max: usize, cache: &Cache) -> Vec<Wanted> {
-        let mut wanted = Vec::new();
-        for item in self.next_items(bytes_max) {
-            if let Some(located) = item.value().located() {
-                let location = located.location;
-                if !self.fetched.contains_key(&location) && cache.peek(location).is_none() {
-                    wanted.push(Wanted { key: item.key().into(), located });
-                }
-            }
-        }
-        wanted
+        let absent = self.next_items(bytes_max).filter(|item| self.slice(item, cache).is_none());
+        absent.filter_map(|item| Some(item.wanted(item.value().located()?))).collect()
+    }
+
+    /// The value of an item in the log, if its record is in memory.
+    fn slice(&self, item: &Item, cache: &Cache) -> Option<Slice> {
+        let location = item.value().located()?.location;
+        item.slice(self.fetched.get(&location).or_else(|| cache.peek(location))?)
     }
 
     /// Takes a wanted value that was read from the disk.
@@ -360,10 +358,8 @@ impl SnapshotReader {
                 ValueRef::Memory(bytes) => {
                     PieceItem { value: PieceValue::Here(bytes), ..head }.write(out);
                 }
-                ValueRef::Log(located) => {
-                    let payload = self.fetched.get(&located.location);
-                    let payload = payload.or_else(|| cache.peek(located.location))?;
-                    let slice = located.slice(head.key, payload)?;
+                ValueRef::Log(_) => {
+                    let slice = self.slice(item, cache)?;
                     PieceItem { value: PieceValue::Here(slice.bytes()), ..head }.write(out);
                 }
                 ValueRef::Missing(_) => return None,

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use coracle_raft::{LogIndex, Payload};
 
-use crate::BucketId;
 use crate::planted::{Bug, planted};
 use crate::store::clock::LogClock;
 use crate::store::collection::{Collection, Editor, Garbage};
 use crate::store::pair::{Pair, Value, ValueRef};
+use crate::values::located::{Located, Wanted};
 use crate::values::record::ValueRecord;
+use crate::{BucketId, Slice};
 
 /// Values up to this size are kept in the index.
 pub(crate) const SMALL_VALUE_BYTES: usize = 64;
@@ -68,6 +69,17 @@ impl Item {
     /// Whether it has a collection without rows, so that the key must not exist.
     pub(crate) fn is_emptied(&self) -> bool {
         self.value().collection().is_some_and(|it| it.is_empty())
+    }
+
+    /// The request to read its value, which is at `located`.
+    pub(crate) fn wanted(&self, located: Located) -> Wanted {
+        Wanted { key: self.key().into(), located, checksum: self.checksum }
+    }
+
+    /// Its value in a record's payload; `None` if that holds another one.
+    #[inline]
+    pub(crate) fn slice(&self, payload: &Payload) -> Option<Slice> {
+        self.value().located()?.slice(self.key(), self.checksum, payload)
     }
 
     /// The payload of a record that holds its value on its own.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use coracle_raft::{GroupId, LogIndex, LogLocation, Payload};
 
 use crate::command::encoding::CommandView;
+use crate::planted::{Bug, planted};
 use crate::values::record::{HEADER_BYTES, ValueRecord};
 use crate::{BucketId, Slice};
 
@@ -27,21 +28,26 @@ impl Located {
     /// in memory until they are written out on their own.
     pub(crate) const ARG_MAX: usize = 512;
 
-    /// The value of `key` in the record's payload; `None` if that is not what the index says.
-    pub(crate) fn slice(&self, key: &[u8], payload: &Payload) -> Option<Slice> {
+    /// The value of `key` in the record's payload; `None` if that is not what the index says. It is
+    /// the only way from a record to a value.
+    ///
+    /// [`crate::store::Item::checksum`] identifies the version of the bytes. The log index cannot:
+    /// a new expiry gives the key another one, and leaves its record where it is.
+    pub(crate) fn slice(&self, key: &[u8], checksum: u32, payload: &Payload) -> Option<Slice> {
         let bytes = payload.bytes();
-        let (start, end) = if self.arg == Self::MOVED {
+        let (start, end, found) = if self.arg == Self::MOVED {
             let moved = ValueRecord::parse(bytes).filter(|moved| moved.key == key)?;
-            (bytes.len() - moved.value.len(), bytes.len())
+            (bytes.len() - moved.value.len(), bytes.len(), moved.checksum)
         } else {
             let (start, end) = CommandView::find(bytes, usize::from(self.arg.checked_sub(1)?))?;
             if bytes[start..end] != *key {
                 return None;
             }
             let len = bytes.get(end..)?.first_chunk::<4>()?;
-            (end + 4, end + 4 + u32::from_le_bytes(*len) as usize)
+            (end + 4, end + 4 + u32::from_le_bytes(*len) as usize, payload.checksum())
         };
-        let fits = end <= bytes.len() && end - start == self.len as usize;
+        let is_version = found == checksum || planted(Bug::ValueVersionUnchecked);
+        let fits = is_version && end <= bytes.len() && end - start == self.len as usize;
         fits.then(|| Slice::new(payload.clone(), start, end))
     }
 
@@ -57,6 +63,15 @@ impl Located {
 pub(crate) struct Wanted {
     pub(crate) key: Box<[u8]>,
     pub(crate) located: Located,
+    /// See [`Located::slice`].
+    pub(crate) checksum: u32,
+}
+
+impl Wanted {
+    /// The value in a record's payload; `None` if that holds another one.
+    pub(crate) fn slice(&self, payload: &Payload) -> Option<Slice> {
+        self.located.slice(&self.key, self.checksum, payload)
+    }
 }
 
 /// Records that were read from the disk for one write.

@@ -87,7 +87,7 @@ impl Search {
                     self.has_retry_pending = true;
                 } else if !repairs.waits(group, key, Waiter::Gc) {
                     found.bytes_left = found.bytes_left.saturating_sub(located.len as usize);
-                    found.values.push((group, Wanted { key: key.into(), located }));
+                    found.values.push((group, item.wanted(located)));
                     if found.bytes_left == 0 || found.values.len() >= BY_INDEX_MAX {
                         // The rest of the table comes next time.
                         return false;
@@ -235,16 +235,12 @@ fn move_record(ctx: &mut Context, at: LogLocation, record: &Record) {
             let payload = &entry.payload;
             let Some(view) = CommandView::parse(payload.bytes()) else { return };
             for key in view.keys() {
-                value_writer::move_value(ctx, group, key, at, |located, key| {
-                    located.slice(key, payload).map(|slice| slice.bytes().to_vec())
-                });
+                value_writer::move_value(ctx, group, key, at, payload);
             }
         }
         Record::Value { payload, .. } => {
             let Some(moved) = ValueRecord::parse(payload.bytes()) else { return };
-            value_writer::move_value(ctx, group, moved.key, at, |located, key| {
-                located.slice(key, payload).map(|slice| slice.bytes().to_vec())
-            });
+            value_writer::move_value(ctx, group, moved.key, at, payload);
         }
         _ => {}
     }

@@ -11,7 +11,6 @@ use crate::core::context::Context;
 use crate::core::groups::Groups;
 use crate::group::turn::Waiter;
 use crate::store::{Bucket, Walk};
-use crate::values::located::Wanted;
 
 /// Keys that are looked at in one tick at most.
 const KEYS_PER_TICK_MAX: u64 = 64;
@@ -64,8 +63,8 @@ impl Scrub {
         let slot = SlotId::of_key(&key);
         let Some(here) = ctx.groups.get(group) else { return };
         let item = here.store.bucket(slot).and_then(|bucket| bucket.peek(&key));
-        if let Some(located) = item.and_then(|item| item.value().located()) {
-            ctx.reads.want(group, Wanted { key, located }, Waiter::Check);
+        if let Some(wanted) = item.and_then(|it| Some(it.wanted(it.value().located()?))) {
+            ctx.reads.want(group, wanted, Waiter::Check);
             ctx.counters.values_scrubbed += 1;
         }
     }

@@ -108,7 +108,7 @@ pub(super) fn stop_waiting(
 
 /// Removes the location of an unreadable value from the index.
 pub(super) fn forget_location(ctx: &mut Context, group: GroupId, wanted: &Wanted) {
-    let Wanted { key, located } = wanted;
+    let Wanted { key, located, .. } = wanted;
     let store = &mut ctx.groups[group].store;
     let Some(index) = store.index_of_slot(SlotId::of_key(key)) else { return };
     let nowhere = Located { location: LogLocation::NOWHERE, ..*located };

@@ -61,10 +61,9 @@ impl ValueLending {
         payload: Option<&Payload>,
     ) {
         self.open -= 1;
-        let Wanted { key, located } = &open.wanted;
         let value = value_waiters::item_at(ctx, open.group, &open.wanted).and_then(|item| {
-            let slice = located.slice(key, payload?)?;
-            let bucket = ctx.config.map.bucket_of_key(open.group, key);
+            let slice = item.slice(payload?)?;
+            let bucket = ctx.config.map.bucket_of_key(open.group, item.key());
             Some((item.version, Some(item.to_record(bucket, slice.bytes()))))
         });
         let (at, value) = value.unwrap_or((LogIndex::ZERO, None));
@@ -110,9 +109,9 @@ fn value_of(
         // The string that was asked for has been replaced.
         ValueRef::Collection(_) => Ok((item.version, None)),
         ValueRef::Log(located) => {
-            let wanted = || Wanted { key: key.into(), located: *located };
+            let wanted = || item.wanted(*located);
             let payload = ctx.cache.peek(located.location).ok_or_else(wanted)?;
-            let slice = located.slice(key, payload).ok_or_else(wanted)?;
+            let slice = item.slice(payload).ok_or_else(wanted)?;
             Ok((item.version, Some(item.to_record(bucket.id, slice.bytes()))))
         }
     }

@@ -59,7 +59,7 @@ enum Stage {
 /// A value that is being repaired.
 #[derive(Debug)]
 struct Repair {
-    located: Located,
+    wanted: Wanted,
     waiters: Vec<Waiter>,
     stage: Stage,
     replicas: ReplicaCursor,
@@ -110,7 +110,9 @@ impl ValueRepairs {
     fn coming(&self) -> (usize, usize) {
         let coming = |open: &&Repair| matches!(open.stage, Stage::Asked(_) | Stage::Writing(_));
         let coming = self.open.values().filter(coming);
-        coming.fold((0, 0), |(count, bytes), open| (count + 1, bytes + open.located.len as usize))
+        coming.fold((0, 0), |(count, bytes), open| {
+            (count + 1, bytes + open.wanted.located.len as usize)
+        })
     }
 
     /// The repair that a replica answers.
@@ -128,13 +130,13 @@ impl ValueRepairs {
         let Open { wanted, group, mut waiters } = open;
         let key = (group, wanted.key.clone());
         if value_waiters::item_at(ctx, group, &wanted).is_none() {
-            if self.open.get(&key).is_some_and(|repair| repair.located == wanted.located) {
+            if self.open.get(&key).is_some_and(|repair| repair.wanted == wanted) {
                 // It waits for this very read, and nothing else would end it.
                 self.close(ctx, &key, None);
             }
             return value_waiters::look_again(ctx, group, &wanted, waiters);
         }
-        if self.open.get(&key).is_some_and(|repair| repair.located != wanted.located) {
+        if self.open.get(&key).is_some_and(|repair| repair.wanted != wanted) {
             // It was for a value that is gone. Its waiters must not get this one.
             self.close(ctx, &key, None);
         }
@@ -145,7 +147,7 @@ impl ValueRepairs {
                 repair.stage = Stage::Ready(ctx.ticks + AGAIN_TICKS);
                 if repair.rounds >= ROUNDS_GIVEN_UP && repair.waiters.contains(&Waiter::Gc) {
                     // The repair goes on, for a replica that comes back with the value.
-                    repair.located.location = LogLocation::NOWHERE;
+                    repair.wanted.located.location = LogLocation::NOWHERE;
                     let waiters = std::mem::take(&mut repair.waiters);
                     unrecoverable::forget_location(ctx, group, &wanted);
                     value_waiters::look_again(ctx, group, &wanted, waiters);
@@ -182,9 +184,8 @@ impl ValueRepairs {
         if alone || is_full {
             return value_waiters::give_up_value(ctx, group, waiters, why);
         }
-        let (located, stage) = (wanted.located, Stage::Ready(ctx.ticks));
-        let replicas = ReplicaCursor::default();
-        self.open.insert(key.clone(), Repair { located, waiters, stage, replicas, rounds: 0 });
+        let (stage, replicas) = (Stage::Ready(ctx.ticks), ReplicaCursor::default());
+        self.open.insert(key.clone(), Repair { wanted, waiters, stage, replicas, rounds: 0 });
         self.ask_next(ctx, key);
     }
 
@@ -218,7 +219,7 @@ impl ValueRepairs {
     fn ask_next(&mut self, ctx: &mut Context, key: (GroupId, Box<[u8]>)) {
         let (now, coming) = (ctx.ticks, self.coming());
         let Some(repair) = self.open.get_mut(&key) else { return };
-        let wanted = Wanted { key: key.1.clone(), located: repair.located };
+        let wanted = repair.wanted.clone();
         repair.stage = Stage::Ready(now + 1);
         let Some(item) = value_waiters::item_at(ctx, key.0, &wanted) else {
             return self.close(ctx, &key, None);
@@ -227,7 +228,7 @@ impl ValueRepairs {
         let Some(repair) = self.open.get_mut(&key) else { return };
         let fits = coming.0 == 0
             || (coming.0 < COMING_MAX
-                && coming.1 + repair.located.len as usize <= COMING_BYTES_MAX);
+                && coming.1 + repair.wanted.located.len as usize <= COMING_BYTES_MAX);
         if !fits {
             return;
         }
@@ -287,7 +288,7 @@ impl ValueRepairs {
         self.unrecoverable.forget(wanted.located.location);
         let key = (group, wanted.key.clone());
         let writing = |repair: &Repair| matches!(repair.stage, Stage::Writing(_));
-        let mine = |open: &&Repair| open.located == wanted.located && !writing(open);
+        let mine = |open: &&Repair| open.wanted == *wanted && !writing(open);
         if self.open.get(&key).filter(mine).is_none() {
             return Vec::new();
         }
@@ -330,7 +331,7 @@ impl ValueRepairs {
     ) -> bool {
         let group = key.0;
         let Some(repair) = self.open.get(key) else { return false };
-        let wanted = Wanted { key: key.1.clone(), located: repair.located };
+        let wanted = repair.wanted.clone();
         let Some(item) = value_waiters::item_at(ctx, group, &wanted) else {
             self.close(ctx, key, None);
             return true;
@@ -398,7 +399,7 @@ impl ValueRepairs {
         let Relocated { group, key, old, new } = value;
         let key = (group, key);
         let Some(repair) = self.open.get(&key) else { return };
-        if repair.located.location != old {
+        if repair.wanted.located.location != old {
             return;
         }
         match (&repair.stage, new) {
@@ -423,14 +424,14 @@ impl ValueRepairs {
         value: Option<(LogLocation, Payload)>,
     ) {
         let Some(repair) = self.open.remove(key) else { return };
-        let (group, location) = (key.0, repair.located.location);
+        let (group, location) = (key.0, repair.wanted.located.location);
         ctx.outgoing.report_repair(RepairNews::Repaired { group, location });
-        let wanted = Wanted { key: key.1.clone(), located: repair.located };
+        let wanted = repair.wanted.clone();
         let Some((new, payload)) = value else {
             return value_waiters::look_again(ctx, group, &wanted, repair.waiters);
         };
-        let located = Located { location: new, arg: Located::MOVED, ..repair.located };
-        let slice = located.slice(&key.1, &payload);
+        let located = Located { location: new, arg: Located::MOVED, ..repair.wanted.located };
+        let slice = located.slice(&key.1, wanted.checksum, &payload);
         for waiter in repair.waiters {
             match waiter {
                 Waiter::Task(reader, at) => match slice.clone() {

@@ -136,7 +136,7 @@ impl PendingReads {
         while self.in_flight < IN_FLIGHT_MAX {
             let Some(id) = self.line.pop_front() else { return };
             let Some(open) = self.open.get(&id) else { continue };
-            let Wanted { key, located } = &open.wanted;
+            let Wanted { key, located, .. } = &open.wanted;
             let payload_len = located.payload_len(key);
             effects.reads.push(ReadValue { id, location: located.location, payload_len });
             self.in_flight += 1;

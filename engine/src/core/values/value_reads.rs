@@ -14,11 +14,11 @@ impl Core {
     pub(in crate::core) fn value_read(&mut self, id: u64, record: Result<Record, String>) {
         let ctx = &mut self.ctx;
         let Some(mut open) = ctx.reads.done(id) else { return };
-        let Wanted { key, located } = &open.wanted;
+        let located = open.wanted.located;
         let payload = record.and_then(|record| {
             let payload = payload_of(&record).filter(|_| record.group() == open.group);
             payload
-                .filter(|payload| located.slice(key, payload).is_some())
+                .filter(|payload| open.wanted.slice(payload).is_some())
                 .cloned()
                 .ok_or_else(|| format!("{} holds something else", located.location))
         });
@@ -46,11 +46,11 @@ impl Core {
 
 /// Hands a value that was read to all that wait for it.
 fn value_there(ctx: &mut Context, open: &Open, payload: &Payload) {
-    let (group, Wanted { key, located }) = (open.group, &open.wanted);
+    let (group, Wanted { key, located, .. }) = (open.group, &open.wanted);
     for &waiter in &open.waiters {
         match waiter {
             Waiter::Task(reader, at) => {
-                let value = located.slice(key, payload).expect("it was checked");
+                let value = open.wanted.slice(payload).expect("it was checked");
                 value_waiters::value_for_reader(ctx, reader, at, value);
             }
             Waiter::Bucket(bucket) => {
@@ -61,11 +61,7 @@ fn value_there(ctx: &mut Context, open: &Open, payload: &Payload) {
                 ctx.groups[group].snapshot_value(to, located.location, payload.clone());
                 ctx.groups.mark(group);
             }
-            Waiter::Gc => {
-                value_writer::move_value(ctx, group, key, located.location, |located, key| {
-                    located.slice(key, payload).map(|slice| slice.bytes().to_vec())
-                });
-            }
+            Waiter::Gc => value_writer::move_value(ctx, group, key, located.location, payload),
             Waiter::Peer(..) | Waiter::Check => {}
         }
     }

@@ -18,7 +18,8 @@ pub(in crate::core) fn item_at<'a>(
     wanted: &Wanted,
 ) -> Option<&'a Item> {
     let bucket = ctx.groups[group].store.bucket(SlotId::of_key(&wanted.key))?;
-    bucket.peek(&wanted.key).filter(|item| item.value().located() == Some(wanted.located))
+    let item = bucket.peek(&wanted.key).filter(|item| item.checksum == wanted.checksum);
+    item.filter(|item| item.value().located() == Some(wanted.located))
 }
 
 /// Hands a value to a client's read, and answers the read if it is complete.

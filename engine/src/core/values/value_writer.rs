@@ -1,7 +1,7 @@
 //! Writes value records to the log: computed values, and those that garbage collection moves out of
 //! old segments.
 
-use coracle_raft::{GroupId, LogLocation};
+use coracle_raft::{GroupId, LogLocation, Payload};
 
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
@@ -22,22 +22,20 @@ pub(in crate::core) struct Relocated {
     pub(in crate::core) new: Option<LogLocation>,
 }
 
-/// Rewrites a value, if the index still refers to it at location `at`.
+/// Rewrites a value of a record, if the index still refers to it at location `at`.
 pub(in crate::core) fn move_value(
     ctx: &mut Context,
     id: GroupId,
     key: &[u8],
     at: LogLocation,
-    value: impl FnOnce(&Located, &[u8]) -> Option<Vec<u8>>,
+    record: &Payload,
 ) {
     let Some(bucket) = ctx.groups[id].store.bucket(SlotId::of_key(key)) else { return };
     let Some(item) = bucket.peek(key) else { return };
-    let Some(located) = item.value().located().filter(|located| located.location == at) else {
-        return;
-    };
-    let Some(value) = value(&located, key) else { return };
-    let (bucket, payload) = (bucket.id, item.to_record(bucket.id, &value));
-    ctx.counters.moved_bytes += value.len() as u64;
+    let is_there = item.value().located().is_some_and(|located| located.location == at);
+    let Some(value) = is_there.then(|| item.slice(record)).flatten() else { return };
+    let (bucket, payload) = (bucket.id, item.to_record(bucket.id, value.bytes()));
+    ctx.counters.moved_bytes += value.bytes().len() as u64;
     let from = OldValue::Log(at);
     ctx.state.push_value(Relocation { group: id, bucket, key: key.into(), from }, payload);
 }

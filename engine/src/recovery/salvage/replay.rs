@@ -19,7 +19,7 @@ use crate::group::shares::shares;
 use crate::reply::ErrorKinds;
 use crate::store::{DropQueue, Item, LogClock, Store, Value, ValueRef};
 use crate::values::cache::Cache;
-use crate::values::located::{Fetched, Located, Wanted};
+use crate::values::located::{Fetched, Wanted};
 use crate::{ClusterMap, SlotId, execute};
 
 /// The keys of a shard while its log is applied.
@@ -210,12 +210,12 @@ impl Replay {
             else {
                 return;
             };
-            for Wanted { key, located } in wanted {
-                match self.load(&key, &located, read) {
+            for wanted @ Wanted { key, located, .. } in &wanted {
+                match self.load(wanted, read) {
                     Some(payload) => drop(fetched.insert(located.location, payload)),
                     // As on a node, the command still changes length, version and checksum.
                     None => self.store.change(bucket, |bucket| {
-                        bucket.update(&key, |it| it.pair.set_value(Value::Missing(located.len)));
+                        bucket.update(key, |it| it.pair.set_value(Value::Missing(located.len)));
                     }),
                 }
             }
@@ -223,14 +223,14 @@ impl Replay {
     }
 
     /// The payload of the record with a value.
-    fn load(&self, key: &[u8], located: &Located, read: &mut ReadRecord<'_>) -> Option<Payload> {
-        let source = self.sources[self.store.index_of_slot(SlotId::of_key(key))?];
-        let payload = match read(source, located.location)? {
+    fn load(&self, wanted: &Wanted, read: &mut ReadRecord<'_>) -> Option<Payload> {
+        let source = self.sources[self.store.index_of_slot(SlotId::of_key(&wanted.key))?];
+        let payload = match read(source, wanted.located.location)? {
             Record::Entry { group, entry } if group == self.group => entry.payload,
             Record::Value { group, payload } if group == self.group => payload,
             _ => return None,
         };
-        located.slice(key, &payload).is_some().then_some(payload)
+        wanted.slice(&payload).is_some().then_some(payload)
     }
 
     /// The value of an item, in memory; `None` if it is unreadable.
@@ -239,8 +239,8 @@ impl Replay {
             ValueRef::Memory(bytes) => Value::Memory(bytes.to_vec()),
             ValueRef::Collection(collection) => Value::Collection(collection.clone()),
             ValueRef::Log(located) => {
-                let payload = self.load(item.key(), located, read)?;
-                Value::Memory(located.slice(item.key(), &payload)?.bytes().to_vec())
+                let payload = self.load(&item.wanted(*located), read)?;
+                Value::Memory(item.slice(&payload)?.bytes().to_vec())
             }
             ValueRef::Missing(_) => return None,
         })
