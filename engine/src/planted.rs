@@ -336,6 +336,9 @@ coracle_raft::planted_bugs! {
          (docs/internals/backups.md).";
 
     // Equal replicas.
+    EffectGuessed "effect-guessed"
+        "A replica that cannot read a string applies `PFADD` as if it were a HyperLogLog \
+         (docs/internals/decisions/repair.md).";
     ValueVersionUnchecked "value-version-unchecked"
         "A record with the right key and length is taken for the value that the index means \
          (docs/internals/decisions/repair.md).";

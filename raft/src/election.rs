@@ -239,7 +239,7 @@ impl Raft {
     }
 
     /// Steps down and delays the next campaign, so that others can win even with a shorter log.
-    pub(crate) fn stand_aside(&mut self) {
+    pub fn stand_aside(&mut self) {
         self.step_down();
         self.timeout_ticks += ASIDE_TIMEOUTS * self.config.election_timeout_ticks;
     }

@@ -85,11 +85,12 @@ impl Raft {
         self.apply_load == Some(first)
     }
 
-    /// Whether a load of entries to apply has failed recently. Such a replica could serve nothing
-    /// as leader.
+    /// Whether a load of entries to apply has failed recently, or a snapshot is requested in place
+    /// of one. Such a replica could not serve as leader.
     pub fn fails_to_apply(&self) -> bool {
         let patience = u64::from(self.config.election_timeout_ticks);
-        self.apply_load_after > 0 && self.now < self.apply_load_after + patience
+        self.snapshot_requested.is_some()
+            || (self.apply_load_after > 0 && self.now < self.apply_load_after + patience)
     }
 
     /// Whether a load of entries from `first` on is pending, for the state machine or a follower.

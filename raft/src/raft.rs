@@ -126,6 +126,8 @@ pub struct Raft {
     pub(crate) apply_load_after: u64,
     /// Since the last snapshot, an entry to apply was unreadable on every replica.
     pub(crate) lacking: bool,
+    /// See [`Raft::request_snapshot`].
+    pub(crate) snapshot_requested: Option<LogIndex>,
     /// See [`Raft::fill_learners_by_snapshot`].
     pub(crate) withholds_history: bool,
     pub(crate) durable_state: DurableState,
@@ -208,6 +210,7 @@ impl Raft {
             apply_load_after: 0,
             withholds_history: false,
             lacking: false,
+            snapshot_requested: None,
             durable_state,
             queries: MembershipQueries::default(),
             catch_up: CatchUp::Unknown,

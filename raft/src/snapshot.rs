@@ -51,6 +51,21 @@ impl Raft {
         base.index > self.log.commit() || lacks
     }
 
+    /// Asks the leader for a snapshot that covers the entry at `first`, which was delivered but
+    /// which the state machine cannot apply; `None` withdraws the request. Repeat it until the
+    /// pieces come. They are handed out even if the log has no use for the snapshot.
+    pub fn request_snapshot(&mut self, first: Option<LogIndex>) {
+        self.snapshot_requested = first;
+        if let (Some(first), Some(leader), Role::Follower) = (first, self.leader, self.role) {
+            self.send_after(Needs::HardState, leader, Body::SnapshotWanted { first });
+        }
+    }
+
+    /// Whether pieces of a snapshot at `base` are handed out.
+    pub fn takes_pieces(&self, base: LogPosition) -> bool {
+        self.takes_snapshot(base) || self.snapshot_requested.is_some_and(|it| it <= base.index)
+    }
+
     /// Switches a follower from log replication to a snapshot transfer.
     pub(crate) fn begin_snapshot(&mut self, to: NodeId) {
         let base = self.log.base();
@@ -141,7 +156,7 @@ impl Raft {
         if base.term > self.term || !possible.contains(&base.index.get()) {
             return;
         }
-        if !self.takes_snapshot(base) {
+        if !self.takes_pieces(base) {
             // Already have it: the leader can go on from here.
             let outcome = AppendOutcome::Accepted { matched: self.log.commit() };
             self.send_after(Needs::Log, from, Body::AppendResponse { outcome, round });

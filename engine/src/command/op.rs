@@ -137,6 +137,16 @@ impl CommandView<'_> {
         self.steps().any(|step| step.old() == Old::Elements || step.dumps_any_type())
     }
 
+    /// Whether the bytes of this key's long string decide more than its next bytes and the reply,
+    /// so that a replica must not apply the command without them.
+    pub(crate) fn depends_on_bytes(&self, key: &[u8]) -> bool {
+        // The session counts the size of such a reply.
+        let is_measured = self.op == Op::Exec && self.has_tag() && self.returns_elements();
+        let validates = |step: &Self| step.op.properties().growth == Growth::ToRegisters;
+        let mut deciding = self.steps().filter(|step| is_measured || validates(step));
+        deciding.any(|step| step.keys().any(|it| it == key))
+    }
+
     /// Whether it, or one of its parts, can change a key.
     pub(crate) fn may_write(&self) -> bool {
         self.steps().any(|step| match step.op {

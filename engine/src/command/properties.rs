@@ -64,7 +64,8 @@ pub(crate) enum Growth {
     AtOffset,
     /// Its arguments are a key and bit fields to write.
     AtFields,
-    /// The value may become a dense HyperLogLog, however short the command is.
+    /// The value may become a dense HyperLogLog, however short the command is. Its old bytes decide
+    /// whether it does.
     ToRegisters,
 }
 

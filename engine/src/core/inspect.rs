@@ -307,7 +307,9 @@ impl Core {
     pub fn go_on_without(&mut self, group: GroupId, key: &[u8]) {
         self.ctx.groups.change(group, |group| {
             let (known_at, key) = (group.applied(), Box::from(key));
-            group.apply_without_value(MissingValue { bucket: 0, key, known_at, value: None });
+            let missing =
+                MissingValue { bucket: 0, key, known_at, value: None, is_given_up: false };
+            group.apply_without_value(missing);
         });
     }
 

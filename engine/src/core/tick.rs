@@ -6,7 +6,7 @@ use crate::core::Core;
 use crate::core::cluster::{quiescence, time};
 use crate::core::maintenance::{backups, disk_space, memory};
 use crate::core::reads::leases;
-use crate::core::repair::consistency_check;
+use crate::core::repair::{bucket_repair, consistency_check};
 use crate::core::requests::leader_change;
 use crate::group::turn::Waiter;
 use crate::request::TaskOutcome;
@@ -102,6 +102,7 @@ impl Core {
         }
         self.leaderships.tick(id, ctx);
         disk_space::tick_shedding(ctx, id);
+        bucket_repair::tick_bucket_repair(ctx, id);
         consistency_check::tick_checks(ctx, id);
         self.tick_locks(id);
         self.tick_membership(id);

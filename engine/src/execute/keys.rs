@@ -290,10 +290,13 @@ impl<'a> Keys<'a> {
         self.values.get_mut().forget(old.as_ref());
     }
 
-    /// The bytes of a string, unless this replica cannot read them. The row must say `old: Bytes`.
+    /// The bytes of a string, for a write whose effect depends on them. No replica applies it
+    /// without them; they are `None` only if the value was given up, because none has it.
     ///
-    /// Replicas differ if the length or version of a key comes to depend on them.
-    pub(super) fn bytes_on_this_replica(&self, key: &[u8]) -> Option<Bytes<'_>> {
+    /// # Panics
+    /// Unless the row declares that, see [`CommandView::depends_on_bytes`].
+    pub(super) fn deciding_bytes(&self, key: &[u8]) -> Option<Bytes<'_>> {
+        assert!(self.view.depends_on_bytes(key), "replicas could differ by {:?}", self.view.op);
         let value = self.string(key).ok()??;
         let had_read_bytes = self.has_read_bytes.get();
         let bytes = self.bytes(Some(value)).ok();
@@ -304,7 +307,7 @@ impl<'a> Keys<'a> {
     /// Pads a string with zeros to `len` bytes, and changes it. It creates a missing key.
     ///
     /// If this replica cannot read the old bytes, only the length changes and the result is `None`.
-    /// The row must say `old: Bytes`.
+    /// So nothing may be changed afterwards. The row must say `old: Bytes`.
     pub(super) fn edit_string<R>(
         &mut self,
         key: &[u8],
@@ -319,7 +322,7 @@ impl<'a> Keys<'a> {
             None => Vec::with_capacity(len),
             Some(old) if old.value().located().is_some() => self.values.get_mut().copy(old, len),
             Some(_) => {
-                return self.update_value(key, |value| match value {
+                let result = self.update_value(key, |value| match value {
                     Value::Memory(bytes) => Some(edit(bytes)),
                     Value::Collection(_) => unreachable!("the handler has looked the string up"),
                     Value::Log(_) | Value::Missing(_) => {
@@ -327,10 +330,13 @@ impl<'a> Keys<'a> {
                         None
                     }
                 });
+                self.has_read_bytes.set(true);
+                return result;
             }
         };
         let result = edit(&mut bytes);
         self.put_string(key, bytes);
+        self.has_read_bytes.set(true);
         Some(result)
     }
 

@@ -220,7 +220,8 @@ impl Group {
         }
     }
 
-    /// Does what is next in a bucket's line; gives it back with the values that it lacks.
+    /// Does what is next in a bucket's line; gives it back with the values that it lacks, or with
+    /// none if they cannot be read any more.
     fn execute(
         &mut self,
         bucket: usize,
@@ -229,6 +230,9 @@ impl Group {
         turn: &mut Turn<'_, '_>,
     ) -> Option<(Vec<Wanted>, BlockedStep)> {
         match step {
+            BlockedStep::Write { ref command, .. } if self.missing.hold_up(bucket, command) => {
+                return Some((Vec::new(), step));
+            }
             BlockedStep::Write { index, command, location, before, clock, task } => {
                 let (view, payload, needs_reply) =
                     (command.view(), command.payload(), task.is_some());
@@ -353,6 +357,11 @@ impl Group {
     pub(crate) fn apply_without_value(&mut self, missing: MissingValue) {
         self.unblocked_buckets.push((missing.bucket, None));
         self.missing.add(missing, &mut self.store);
+    }
+
+    /// See [`super::blocked_buckets::BlockedBuckets::await_snapshot`].
+    pub(crate) fn await_snapshot(&mut self, bucket: usize) {
+        self.blocked.await_snapshot(bucket);
     }
 
     /// A value is lost for good, as there is no other replica. If a bucket waits for it, the client

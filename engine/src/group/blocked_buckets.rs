@@ -8,6 +8,7 @@ use coracle_raft::{LogIndex, LogLocation, Payload};
 use crate::Database;
 use crate::command::Command;
 use crate::command::forward_tag::ForwardTag;
+use crate::planted::{Bug, planted};
 use crate::request::Task;
 use crate::sorted::SortedMap;
 use crate::store::LogClock;
@@ -65,10 +66,18 @@ fn changes_tables(command: &Command) -> bool {
     command.has_tag() || command.op().is_two_phase()
 }
 
+/// Whether a command must not be applied without the bytes of this key.
+pub(super) fn needs_bytes(command: &Command, key: &[u8]) -> bool {
+    command.view().depends_on_bytes(key) && !planted(Bug::EffectGuessed)
+}
+
 /// The line of one bucket; its first command waits for a value.
 #[derive(Debug)]
 struct Line {
-    wanted: Wanted,
+    /// `None` if the bucket has gone on without that value, so that there is nothing to read.
+    wanted: Option<Wanted>,
+    /// Another replica has applied the command, and no longer has the bytes that it needs.
+    needs_snapshot: bool,
     /// What is being read for it beside that.
     others: BTreeSet<LogLocation>,
     /// What has been read for it.
@@ -144,16 +153,43 @@ impl BlockedBuckets {
 
     /// Each blocked bucket with the value that it waits for.
     pub(crate) fn wanted(&self) -> impl Iterator<Item = (usize, &Wanted)> {
-        self.lines.iter().map(|(&bucket, line)| (bucket, &line.wanted))
+        self.lines.iter().filter_map(|(&bucket, line)| Some((bucket, line.wanted.as_ref()?)))
     }
 
     /// The value that a bucket waits for, and the index of the command that needs it.
     pub(crate) fn wanted_by(&self, bucket: usize) -> Option<(&Wanted, LogIndex)> {
         let line = self.lines.get(&bucket)?;
         match line.queue.front()? {
-            BlockedStep::Write { index, .. } => Some((&line.wanted, *index)),
+            BlockedStep::Write { index, .. } => Some((line.wanted.as_ref()?, *index)),
             _ => None,
         }
+    }
+
+    /// Whether a command in a bucket's line, up to the entry `last`, must not be applied without
+    /// the bytes of this key.
+    pub(crate) fn need_bytes(&self, bucket: usize, key: &[u8], last: LogIndex) -> bool {
+        self.lines.get(&bucket).into_iter().flat_map(|line| &line.queue).any(|step| {
+            matches!(step, BlockedStep::Write { index, command, .. }
+                if *index <= last && needs_bytes(command, key))
+        })
+    }
+
+    /// Lets a snapshot end the wait of a bucket, unless its value comes first.
+    pub(crate) fn await_snapshot(&mut self, bucket: usize) {
+        if let Some(line) = self.lines.get_mut(&bucket) {
+            line.needs_snapshot = true;
+        }
+    }
+
+    /// The entry that a snapshot of the bucket must cover, if it needs one.
+    pub(crate) fn snapshot_needed(&self, bucket: usize) -> Option<LogIndex> {
+        self.lines.get(&bucket).filter(|line| line.needs_snapshot)?;
+        Some(self.waits_at(bucket)?.0)
+    }
+
+    /// The oldest such entry of all buckets.
+    pub(crate) fn first_snapshot_needed(&self) -> Option<LogIndex> {
+        self.lines.keys().filter_map(|&bucket| self.snapshot_needed(bucket)).min()
     }
 
     /// The first entry in the line of a bucket that flushes a database.
@@ -189,7 +225,7 @@ impl BlockedBuckets {
     }
 
     /// Blocks a bucket: `first` needs `wanted` beside what is `fetched`, and `rest` is queued
-    /// behind it.
+    /// behind it. If nothing is wanted, it needs a snapshot.
     pub(crate) fn begin(
         &mut self,
         bucket: usize,
@@ -200,11 +236,14 @@ impl BlockedBuckets {
     ) {
         let others = wanted.iter().map(|wanted| wanted.located.location);
         let mut others: BTreeSet<_> = others.collect();
-        let wanted = wanted.pop().expect("it waits for something");
-        others.remove(&wanted.located.location);
+        let (needs_snapshot, wanted) = (wanted.is_empty(), wanted.pop());
+        if let Some(wanted) = &wanted {
+            others.remove(&wanted.located.location);
+        }
         rest.push_front(first);
         self.bytes += rest.iter().map(BlockedStep::bytes).sum::<usize>();
-        let old = self.lines.insert(bucket, Line { wanted, others, fetched, queue: rest });
+        let line = Line { wanted, needs_snapshot, others, fetched, queue: rest };
+        let old = self.lines.insert(bucket, line);
         assert!(old.is_none(), "a bucket waits for one value at a time");
     }
 
@@ -238,8 +277,9 @@ impl BlockedBuckets {
     ) -> bool {
         let Some(line) = self.lines.get_mut(&bucket) else { return false };
         let is_new = line.fetched.insert(location, payload).is_none();
+        let is_wanted = line.wanted.as_ref().is_some_and(|it| it.located.location == location);
         // Not while others are under way; nor for one that was asked for twice.
-        !line.others.remove(&location) && (is_new || line.wanted.located.location == location)
+        !line.others.remove(&location) && (is_new || is_wanted)
     }
 
     /// Takes out the line of a bucket, with what was read for its first command.

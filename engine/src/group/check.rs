@@ -19,6 +19,7 @@ use crate::group::turn::Turn;
 use crate::planted::{Bug, planted};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::state_queue::StateQueue;
+use crate::store::Bucket;
 use crate::{CoreAddr, Divergence, SlotId, WallMillis};
 
 /// A new leader checks after this part of the interval.
@@ -83,8 +84,9 @@ impl Group {
 
     /// Adds the digest of a blocked bucket that has reached the check at `index`.
     pub(crate) fn check_reached(&mut self, index: LogIndex, at: usize, turn: &mut Turn<'_, '_>) {
-        let digest = self.store.buckets()[at].digest();
-        if let Some(report) = self.checks.put(index, at, Some(digest)) {
+        // A snapshot may have replaced it meanwhile.
+        let bucket = Some(&self.store.buckets()[at]).filter(|it| it.base.index <= index);
+        if let Some(report) = self.checks.put(index, at, bucket.map(Bucket::digest)) {
             self.broadcast_digests(report, turn);
         }
     }

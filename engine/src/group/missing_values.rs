@@ -7,12 +7,16 @@
 //! to that later version change length, version and checksum of the value as everywhere, and its
 //! bytes are put in when the version is reached that they belong to.
 //!
+//! That is right only for commands whose effect follows from the length. Before any other, the
+//! bucket waits until the bytes are there, or until a snapshot from the leader replaces it.
+//!
 //! Nobody sees such a value: it is read from no replica, and its bucket is in no checkpoint and no
 //! snapshot. A process that ends meanwhile begins again with the old bytes, and asks again.
 
 use coracle_raft::{LogIndex, LogLocation};
 
-use crate::group::blocked_buckets::BlockedBuckets;
+use crate::command::Command;
+use crate::group::blocked_buckets::{BlockedBuckets, needs_bytes};
 use crate::store::{DropQueue, Store, Value};
 use crate::values::located::{Located, Wanted};
 
@@ -30,6 +34,8 @@ pub(crate) struct MissingValue {
     /// The value that this entry makes, with its [`crate::store::Item::checksum`]; without one the
     /// key is removed by then.
     pub(crate) value: Option<(u32, Vec<u8>)>,
+    /// No replica has the bytes, so no snapshot can tell what a command makes of them.
+    pub(crate) is_given_up: bool,
 }
 
 /// The values of one group whose bytes are unknown.
@@ -46,6 +52,13 @@ impl MissingValues {
     /// Whether a bucket lacks the bytes of a value.
     pub(crate) fn are_in(&self, bucket: usize) -> bool {
         self.list.iter().any(|missing| missing.bucket == bucket)
+    }
+
+    /// Whether a bucket lacks bytes without which it must not apply a command.
+    #[inline]
+    pub(crate) fn hold_up(&self, bucket: usize, command: &Command) -> bool {
+        let mut lacking = self.list.iter().filter(|it| it.bucket == bucket && !it.is_given_up);
+        lacking.any(|missing| needs_bytes(command, &missing.key))
     }
 
     /// The commands up to [`MissingValue::known_at`] are applied without the bytes of this value.

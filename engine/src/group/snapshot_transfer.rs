@@ -193,7 +193,9 @@ impl Group {
         drops: &mut DropQueue,
     ) {
         let (leader, ticks) = (self.raft.leader(), INCOMING_TICKS_MAX);
-        let is_over = |i: &Incoming| leader != Some(i.from) || now - i.moved_at >= ticks;
+        let is_over = |i: &Incoming| {
+            leader != Some(i.from) || now - i.moved_at >= ticks || !self.raft.takes_pieces(i.base)
+        };
         if self.incoming.as_deref().is_some_and(is_over) {
             self.drop_incoming(tally, drops);
         }
@@ -496,12 +498,38 @@ impl Group {
     fn take_bucket(&mut self, mut arrived: Bucket, turn: &mut Turn<'_, '_>) {
         let Some(bucket_index) = self.store.index_of(arrived.id) else { return };
         let index = arrived.base.index;
-        if index > self.applied && self.store.buckets()[bucket_index].base.index <= index {
-            self.store.replace_bucket(arrived, turn.drops);
+        let is_repair = self.blocked.snapshot_needed(bucket_index).is_some_and(|it| it <= index);
+        let is_useful = index > self.applied || is_repair;
+        if !is_useful || self.store.buckets()[bucket_index].base.index > index {
+            return arrived.flush(turn.drops);
+        }
+        self.store.replace_bucket(arrived, turn.drops);
+        self.missing.forget(bucket_index);
+        turn.tally.values_repaired += u64::from(is_repair);
+        if index > self.applied {
             self.drop_line(bucket_index, turn.out, turn.tally);
-            self.missing.forget(bucket_index);
         } else {
-            arrived.flush(turn.drops);
+            // Its line may hold later entries than the snapshot.
+            self.unblock(bucket_index, None);
+        }
+    }
+
+    /// Whether a follower waits for a bucket of which this leader needs a snapshot itself.
+    pub(crate) fn holds_up_snapshot(&self) -> bool {
+        let mut waiting = self.outgoing.values().filter(|it| it.reader.is_none());
+        waiting.any(|it| self.blocked.snapshot_needed(it.next_bucket).is_some())
+    }
+
+    /// Ends a snapshot that has arrived and is not installed. The next may have the same base.
+    pub(crate) fn snapshot_declined(
+        &mut self,
+        base: LogPosition,
+        tally: &mut Tally,
+        drops: &mut DropQueue,
+    ) {
+        self.note_purged(base.index);
+        if self.incoming.as_ref().is_some_and(|incoming| incoming.base == base) {
+            self.drop_incoming(tally, drops);
         }
     }
 }

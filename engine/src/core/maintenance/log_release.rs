@@ -92,7 +92,7 @@ fn install_snapshot(ctx: &mut Context, install: Install) {
         if is_installed {
             group.installed(base, clock, out, tally, drops);
         } else {
-            group.note_purged(base.index);
+            group.snapshot_declined(base, tally, drops);
         }
         u64::from(is_installed)
     });

@@ -1,6 +1,7 @@
 //! Detection and repair of damage: scrubbing, consistency checks between replicas, and fetching
 //! unreadable values and log entries from other replicas.
 
+pub(super) mod bucket_repair;
 pub(super) mod consistency_check;
 pub(super) mod entry_repair;
 mod replica_query;

@@ -14,6 +14,7 @@ use coracle_raft::{GroupId, LogLocation};
 
 use crate::core::context::Context;
 use crate::core::maintenance::log_release;
+use crate::group::Group;
 use crate::group::missing_values::MissingValue;
 use crate::store::Value;
 use crate::values::located::{Located, Wanted};
@@ -67,6 +68,15 @@ impl Unrecoverable {
     }
 }
 
+/// Whether a bucket may go on without the bytes of a key although no other replica has. If they
+/// decide an effect, only a leader may that has long asked in vain; its followers get a snapshot.
+pub(super) fn may_go_on_alone(group: &Group, key: &[u8], is_overdue: bool) -> bool {
+    group.store.index_of_slot(SlotId::of_key(key)).is_some_and(|bucket| {
+        !group.blocked().need_bytes(bucket, key, group.applied())
+            || (is_overdue && group.leads() && group.blocked().snapshot_needed(bucket).is_none())
+    })
+}
+
 /// Lets the bucket that waits for an unreadable value go on without its bytes, if the wait can
 /// end in no other way. Returns whether it did.
 ///
@@ -100,7 +110,7 @@ pub(super) fn stop_waiting(
         }
         None => return false,
     };
-    let missing = MissingValue { bucket, key, known_at, value: None };
+    let missing = MissingValue { bucket, key, known_at, value: None, is_given_up: true };
     ctx.groups.change(id, |group| group.apply_without_value(missing));
     ctx.groups.mark(id);
     true

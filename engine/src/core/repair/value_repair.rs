@@ -245,7 +245,10 @@ impl ValueRepairs {
 
     /// None of the other replicas could help. Clients and snapshots do not wait any longer.
     fn round_failed(&mut self, ctx: &mut Context, key: &(GroupId, Box<[u8]>), wanted: Wanted) {
-        if unrecoverable::stop_waiting(ctx, key.0, &wanted, false) {
+        let is_overdue = self.open.get(key).is_some_and(|it| it.rounds >= ROUNDS_GIVEN_UP);
+        if unrecoverable::may_go_on_alone(&ctx.groups[key.0], &key.1, is_overdue)
+            && unrecoverable::stop_waiting(ctx, key.0, &wanted, false)
+        {
             return self.close(ctx, key, None);
         }
         let Some(repair) = self.open.get_mut(key) else { return };
@@ -378,6 +381,10 @@ impl ValueRepairs {
         let passed = here.blocked().wanted_by(bucket).is_some_and(|(waits, needed_at)| {
             waits == wanted && (known_at >= needed_at || planted(Bug::LostWithoutProof))
         });
+        if passed && here.blocked().need_bytes(bucket, &wanted.key, known_at) {
+            ctx.groups[group].await_snapshot(bucket);
+            return false;
+        }
         // A transaction may lack many values, and settles them all at once.
         let others = here.missing().iter().filter(|missing| missing.bucket != bucket).count();
         // With the lines full nothing is applied that could settle the others: then this bucket
@@ -385,7 +392,8 @@ impl ValueRepairs {
         if !passed || (others >= MISSING_MAX && !here.blocked().is_full()) {
             return false;
         }
-        let missing = MissingValue { bucket, key: wanted.key.clone(), known_at, value };
+        let key = wanted.key.clone();
+        let missing = MissingValue { bucket, key, known_at, value, is_given_up: false };
         ctx.groups.change(group, |group| group.apply_without_value(missing));
         ctx.cache.remove(wanted.located.location);
         self.close(ctx, &(group, wanted.key.clone()), None);

@@ -184,11 +184,14 @@ impl Shard {
         let mut replay = Replay::new(self.id, &recovery.map, directory);
         found.buckets.into_iter().for_each(|(_, it)| replay.install(directory, it.bucket));
         replay.run(logs, &mut History::default(), read);
+        let is_sound = found.consistency.standing == Standing::Agreed && replay.lost.is_none();
         for (key, item) in mem::take(&mut self.unreadable) {
             let other = replay.store.bucket(SlotId::of_key(&key)).and_then(|it| it.peek(&key));
-            let same =
-                other.filter(|it| (it.version, it.checksum) == (item.version, item.checksum));
-            let Some(value) = same.and_then(|it| replay.value(it, read)) else {
+            // Without the bytes, the effect of `PFADD` on length and version was a guess.
+            let is_better = is_sound && item.value().is_missing();
+            let is_same = |it: &Item| (it.version, it.checksum) == (item.version, item.checksum);
+            let other = other.filter(|it| is_better || is_same(it));
+            let Some(value) = other.and_then(|it| replay.value(it, read)) else {
                 self.unreadable.insert(key, item);
                 continue;
             };

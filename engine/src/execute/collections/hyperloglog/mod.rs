@@ -1,12 +1,10 @@
 //! Handlers of the commands on HyperLogLogs, which are strings.
 //!
-//! `PFADD` runs on its shard, where one replica may lack the bytes of a long string (see
-//! [`crate::group::missing_values`]). So its effect on length and version follows from the length
-//! alone: a value is sparse only while it is so short that every replica has its bytes, and a
-//! longer one becomes dense and counts as changed even if no register does.
+//! A value is sparse only while it is so short that every replica has its bytes in the index. A
+//! longer one becomes dense, and counts as changed even if no register does.
 //!
-//! One case remains. A replica that lacks the bytes takes them for a valid HyperLogLog. If they are
-//! not, it changes a key that the others leave alone, and the consistency check reports it.
+//! Whether `PFADD` changes a long string at all depends on its bytes, so a replica that cannot read
+//! them does not apply it (see [`crate::group::missing_values`]).
 
 mod estimate;
 mod format;
@@ -51,7 +49,7 @@ pub(in crate::execute) fn add(
 
 fn add_to_long(keys: &mut Keys<'_>, key: &[u8], elements: EncodedArgs<'_>) -> CommandResult {
     let mut converted = None;
-    if let Some(bytes) = keys.bytes_on_this_replica(key) {
+    if let Some(bytes) = keys.deciding_bytes(key) {
         let sketch = Sketch::parse(&bytes)?;
         converted = (!sketch.is_dense()).then(|| sketch.to_dense()).transpose()?;
     }
@@ -135,7 +133,7 @@ mod tests {
         }
     }
 
-    /// A replica without the bytes cannot know whether a register changes.
+    /// This is a part of the log format.
     #[test]
     fn a_long_value_becomes_dense_and_always_gets_a_new_version() {
         let mut shard = Shard::new();
