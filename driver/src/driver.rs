@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use coracle_engine::{Core, DiskSpace, Effects, Input, Load, LogWriter};
-use coracle_raft::{BatchSeq, LoadRange, LogLocation, Record};
+use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LoadRange, LogLocation, Record};
 use coracle_wal::{AlignedBuf, Disk, SegmentDone, SegmentId, Wal, WalError, WriteOp};
 
 use crate::checkpoint::{CheckpointDone, CheckpointFiles, CheckpointJob, Newest};
@@ -405,16 +405,34 @@ fn input_of(Loaded { group, first, entries }: Loaded) -> Input {
     Input::EntriesLoaded { group, first, entries }
 }
 
-impl<D: Disk> LogWriter for Driver<D> {
-    fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
-        let drain = self.drain.get_or_insert_with(|| Drained {
+impl<D: Disk> Driver<D> {
+    /// The account of the drain that is appending records.
+    fn open_drain(&mut self) -> &mut Drained {
+        self.drain.get_or_insert_with(|| Drained {
             pending_before: self.log.wal.pending_bytes(),
             moved_bytes: 0,
-        });
+        })
+    }
+}
+
+impl<D: Disk> LogWriter for Driver<D> {
+    fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
+        let drain = self.open_drain();
         if let Record::Value { payload, .. } = record {
             drain.moved_bytes += payload.len() as u64;
         }
         self.log.append(batch, record)
+    }
+
+    fn append_reset(
+        &mut self,
+        batch: BatchSeq,
+        group: GroupId,
+        hard_state: HardState,
+        incarnation: Incarnation,
+    ) -> LogLocation {
+        self.open_drain();
+        self.log.append_reset(batch, group, hard_state, incarnation)
     }
 }
 

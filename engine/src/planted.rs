@@ -336,6 +336,18 @@ coracle_raft::planted_bugs! {
          (docs/internals/backups.md).";
 
     // Equal replicas.
+    FormerCheckpointAdopted "former-checkpoint-adopted"
+        "A replica that was rebuilt in place starts from a checkpoint of its predecessor \
+         (docs/internals/checkpoint-format.md).";
+    FormerCheckpointIsFallback "former-checkpoint-is-fallback"
+        "A predecessor's checkpoint counts as the older one of a replica's two \
+         (docs/internals/checkpoint-format.md).";
+    OpenCheckpointCounts "open-checkpoint-counts"
+        "A new replica is written to a checkpoint that began before it \
+         (docs/internals/checkpoint-format.md).";
+    CheckpointNumbersRestart "checkpoint-numbers-restart"
+        "Checkpoints are numbered from 1 again when all files are lost, below the incarnations \
+         (docs/internals/checkpoint-format.md).";
     EffectGuessed "effect-guessed"
         "A replica that cannot read a string applies `PFADD` as if it were a HyperLogLog \
          (docs/internals/decisions/repair.md).";

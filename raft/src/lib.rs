@@ -77,7 +77,7 @@ pub use queue_ends::queue_ends;
 pub use quorum::{VoteResult, majority_value, quorum_value, vote_result};
 pub use raft::{Raft, Role};
 pub use ready::{LoadRange, ReadState, Ready, SnapshotAck, SnapshotPiece};
-pub use record::{LogLocation, Record};
+pub use record::{Incarnation, LogLocation, Record};
 pub use recovered::Recovered;
 pub use types::{
     BatchSeq, Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogPosition, NodeId, Payload,

@@ -4,6 +4,26 @@ use std::fmt;
 
 use crate::{Entry, GroupId, HardState, LogPosition, Payload};
 
+/// Tells a replica from the earlier ones of its group on the same core: the number of the first
+/// checkpoint that may hold it. It begins with a [`Record::Reset`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Incarnation(u32);
+
+impl Incarnation {
+    /// Of a group's first replica, and of any in a log that older versions must be able to read.
+    pub const ZERO: Self = Self(0);
+
+    /// Wraps the raw number.
+    pub const fn new(raw: u32) -> Self {
+        Self(raw)
+    }
+
+    /// The raw number.
+    pub const fn get(self) -> u32 {
+        self.0
+    }
+}
+
 /// The location of a record in a core's log: segment number and file offset. Records never move and
 /// start at multiples of 8, so a single number identifies each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

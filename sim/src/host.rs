@@ -17,6 +17,7 @@ use coracle_wal::Identity;
 use crate::acquaintances::Acquaintances;
 use crate::arrival::{Arrival, Commands, Death};
 use crate::disk::SimDisk;
+use crate::incarnations::IncarnationModel;
 use crate::leases::LeaseSetup;
 use crate::network::CLUSTER_ID;
 use crate::orders::OPERATOR;
@@ -84,6 +85,7 @@ pub(crate) struct Host {
     pub(crate) addr: CoreAddr,
     pub(crate) disk: SimDisk,
     pub(crate) acquaintances: Acquaintances,
+    pub(crate) incarnations: IncarnationModel,
     pub(crate) core: Option<Core>,
     pub(crate) storage: Option<Storage>,
     /// Counts the processes of this host; events of an earlier one are dropped.
@@ -123,6 +125,7 @@ impl Host {
             addr,
             disk: SimDisk::new(),
             acquaintances: Acquaintances::default(),
+            incarnations: IncarnationModel::default(),
             core: None,
             storage: None,
             generation: 0,

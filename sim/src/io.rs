@@ -81,6 +81,7 @@ impl World {
             && !amnesiac
         {
             self.invariants.durable(state.addr, records);
+            state.incarnations.persisted(records);
         }
         if let Some(error) = silent_error {
             self.failed_silently(host, error);

@@ -21,6 +21,7 @@ mod faults;
 mod handshake;
 pub mod history;
 mod host;
+mod incarnations;
 pub mod invariants;
 mod io;
 mod keyspace_ops;

@@ -1,9 +1,10 @@
 //! Crashes, restarts and recovery of simulated processes.
 
 use coracle_driver::{Newest, RecoveryVisitor};
-use coracle_engine::{Core, CoreConfig, Effects, Recovery};
+use coracle_engine::{BucketId, Core, CoreConfig, Effects, Recovery};
 use coracle_raft::{
-    Entry, EntryKind, GroupId, HardState, LogLocation, LogPosition, Payload, Raft, Record,
+    Entry, EntryKind, GroupId, HardState, Incarnation, LogLocation, LogPosition, Payload, Raft,
+    Record,
 };
 use coracle_wal::{Identity, Options, Visitor, Wal};
 
@@ -11,6 +12,7 @@ use crate::arrival::Arrival;
 use crate::disk::SimDisk;
 use crate::event::{Event, Step};
 use crate::host::Seen;
+use crate::incarnations::Read;
 use crate::plan::{Fault, MS, SECOND};
 use crate::queue::Micros;
 use crate::report::Failure;
@@ -201,15 +203,15 @@ impl World {
         let mut recovery = Recovery::new(map.clone(), addr)
             .with_tail_of(tail)
             .on_replacement(!self.nodes[node].replaces.is_empty());
-        let newest = match read_checkpoints(&disk, options.identity, &mut recovery) {
+        let mut all = All::default();
+        let newest = match read_checkpoints(&disk, options.identity, &mut recovery, &mut all.read) {
             Ok(newest) => newest,
             Err(error) if disk.died() => return Ok(Err(error)),
             Err(error) => return Err(self.failure("recovery", format!("{addr}: {error}"))),
         };
         // The records in full are for the invariants only.
-        let mut all = All::default();
         let looked = coracle_wal::inspect_into(&disk, Some(options.identity), &mut all);
-        let All(mut records) = all;
+        let All { mut records, mut read } = all;
         let recovered = looked.and_then(|_| {
             coracle_wal::recover_into(disk.clone(), options, &mut RecoveryVisitor(&mut recovery))
         });
@@ -227,6 +229,7 @@ impl World {
             recovery.mark_damaged(group, "its part of the log is damaged");
         }
         let damaged = recovery.damaged();
+        read.sections_in_use.extend(recovery.sections_in_use());
         self.counters.groups_damaged += damaged.len() as u64;
         let lost: usize = report.lost_entries.values().map(Vec::len).sum();
         self.counters.entries_lost += lost as u64;
@@ -277,6 +280,9 @@ impl World {
             self.invariants.durable(addr, &records);
             let started = self.invariants.started(addr, &core);
             started.map_err(|violation| self.violation(&violation))?;
+            let kept = core.rafts().map(|(id, _)| id).filter(|id| !forgotten.contains(id));
+            let checked = self.hosts[host].incarnations.recovered(&read, kept);
+            checked.map_err(|text| self.failure("incarnations", format!("{addr}: {text}")))?;
             self.expect_values(host, &core, storage.wal())?;
         }
         let torn = report.torn.map(|torn| torn.to_string()).unwrap_or_default();
@@ -316,9 +322,11 @@ fn read_checkpoints(
     disk: &SimDisk,
     identity: Identity,
     recovery: &mut Recovery,
+    seen: &mut Read,
 ) -> Result<Option<Newest>, String> {
     let read = coracle_wal::read_checkpoints(disk, identity, &mut |section| {
         recovery.section(section.checkpoint, section.bytes);
+        seen.sections.push((section.checkpoint, section.group, BucketId(section.bucket)));
     });
     let (checkpoints, report) = read.map_err(|error| error.to_string())?;
     recovery.taken_numbers(report.newest_number);
@@ -328,17 +336,25 @@ fn read_checkpoints(
 
 /// Collects every record. Lost entries get an empty payload.
 #[derive(Default)]
-struct All(Vec<Record>);
+struct All {
+    records: Vec<Record>,
+    read: Read,
+}
 
 impl Visitor for All {
-    fn record(&mut self, _: LogLocation, record: Record) {
-        self.0.push(record);
+    fn record(&mut self, location: LogLocation, record: Record) {
+        self.read.resets.extend(matches!(record, Record::Reset { .. }).then_some(location));
+        self.records.push(record);
+    }
+
+    fn incarnation(&mut self, group: GroupId, incarnation: Incarnation) {
+        self.read.incarnations.insert(group, incarnation);
     }
 
     fn lost(&mut self, _: LogLocation, group: GroupId, position: LogPosition) {
         let LogPosition { term, index } = position;
         let (kind, payload) = (EntryKind::Command, Payload::empty());
-        self.0.push(Record::Entry { group, entry: Entry { term, index, kind, payload } });
+        self.records.push(Record::Entry { group, entry: Entry { term, index, kind, payload } });
     }
 }
 

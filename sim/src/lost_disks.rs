@@ -5,6 +5,7 @@ use coracle_raft::GroupId;
 
 use crate::disk::SimDisk;
 use crate::host::Copy;
+use crate::incarnations::IncarnationModel;
 use crate::lifecycle::Crash;
 use crate::queue::Micros;
 use crate::roster::id_of;
@@ -106,6 +107,7 @@ impl World {
         for host in self.hosts_of(node) {
             let state = &mut self.hosts[host];
             (state.disk, state.acquaintances.durable) = (SimDisk::new(), Vec::new());
+            state.incarnations = IncarnationModel::default();
             let addr = state.addr;
             self.trace.node(self.now, addr, "DiskReplaced", "the node knows".to_owned());
         }

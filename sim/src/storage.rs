@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use coracle_driver::{BlockRead, CheckpointJob, Config, Driver, Event, Newest, SegmentJob};
 use coracle_engine::{Core, Effects, LogWriter};
-use coracle_raft::{BatchSeq, LogLocation, Record};
+use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Record};
 use coracle_wal::{Disk, MemFile, Wal, WalError, WriteOp};
 
 use crate::disk::{SilentWriteError, SimDisk};
+use crate::incarnations::Reset;
 use crate::queue::Micros;
 use crate::rng::Rng;
 
@@ -28,6 +29,8 @@ pub(crate) struct Storage {
     events: Vec<Event>,
     /// Since the last [`Storage::execute`].
     appended: Vec<Record>,
+    /// Those that the run has not taken yet.
+    pub(crate) resets: Vec<Reset>,
     silent_error: Option<SilentWriteError>,
     /// A silent error that has happened and that the run does not know of yet.
     happened: Option<SilentWriteError>,
@@ -72,6 +75,19 @@ impl LogWriter for Storage {
         self.appended.push(record.clone());
         self.driver.append(batch, record)
     }
+
+    fn append_reset(
+        &mut self,
+        batch: BatchSeq,
+        group: GroupId,
+        hard_state: HardState,
+        incarnation: Incarnation,
+    ) -> LogLocation {
+        self.appended.push(Record::Reset { group, hard_state });
+        let location = self.driver.append_reset(batch, group, hard_state, incarnation);
+        self.resets.push(Reset { group, location, incarnation });
+        location
+    }
 }
 
 impl Storage {
@@ -92,6 +108,7 @@ impl Storage {
             ledger: Ledger::default(),
             events: Vec::new(),
             appended: Vec::new(),
+            resets: Vec::new(),
             silent_error: None,
             happened: None,
             proof: Proof::NotNeeded,
@@ -374,7 +391,7 @@ impl Ledger {
 mod tests {
     use coracle_engine::testing::{addr, map_of};
     use coracle_engine::{CoreConfig, DiskSpace, Recovery};
-    use coracle_raft::{GroupId, HardState, Term};
+    use coracle_raft::Term;
     use coracle_wal::Options;
 
     use super::*;

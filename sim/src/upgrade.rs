@@ -1,10 +1,12 @@
 //! Rolling upgrades of the protocol between nodes. An old node runs the same code as a new one, but
 //! learns of no version that can move shards.
 
-use coracle_control::Configuration;
-use coracle_engine::{CoreAddr, Input, PROTOCOL_DYNAMIC, PeerMessage, feature_level};
+use coracle_control::{Configuration, FeatureLevel};
+use coracle_engine::{
+    CheckpointWork, CoreAddr, Input, PROTOCOL_DYNAMIC, PeerMessage, feature_level,
+};
 use coracle_net::frame::PROTOCOL;
-use coracle_raft::{Body, Payload};
+use coracle_raft::{Body, Incarnation, Payload};
 
 use crate::arrival::Arrival;
 use crate::event::{Event, Step};
@@ -69,6 +71,21 @@ impl World {
             let text = format!("node {id} is below feature level {}", configuration.level);
             Err(self.failure("codec", text))
         })
+    }
+
+    /// Notes the resets and sections of a drain. A log must stay readable for the older version
+    /// until its node has saved feature level 6.
+    pub(crate) fn note_incarnations(&mut self, host: usize, work: &[CheckpointWork]) -> Step {
+        let Some(storage) = &mut self.hosts[host].storage else { return Ok(()) };
+        let resets = std::mem::take(&mut storage.resets);
+        let saved = self.nodes[self.node_of(host)].configuration.as_ref();
+        if saved.is_none_or(|saved| saved.level < FeatureLevel::V6)
+            && let Some(reset) = resets.iter().find(|it| it.incarnation != Incarnation::ZERO)
+        {
+            return Err(self.failure("codec", format!("{reset:?} precedes its feature level")));
+        }
+        self.hosts[host].incarnations.drained(work, resets);
+        Ok(())
     }
 
     /// Checks that an old node is sent nothing that it could not decode.

@@ -431,6 +431,7 @@ impl World {
         self.observe(host)?;
         self.check_leases(host, &effects.sends)?;
         self.check_versions(&effects.sends)?;
+        self.note_incarnations(host, &effects.checkpoint)?;
         if let Some(learned) = effects.configuration.take() {
             self.save_configuration(host, learned)?;
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use coracle_engine::inspect::{self, StoredAt};
-use coracle_engine::{CoreAddr, CoreId};
+use coracle_engine::{BucketId, CoreAddr, CoreId};
 use coracle_raft::{GroupId, LogLocation};
 use coracle_wal::{
     Damage, DamageKind, DamagedSection, Examination, Found, RealDisk, RecoveryReport, SectionRead,
@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::findings::{Finding, Findings, Severity};
 use super::{Log, Logs, Target, print, progress, status};
-use coracle_server::unfit;
+use coracle_server::rehearse;
 use coracle_setup::data_dir::Offline;
 use coracle_setup::fatal::Fatal;
 
@@ -122,10 +122,17 @@ fn look(log: &Log, dir: Option<&Offline>, findings: &mut Findings) -> Facts {
     let mut facts = Facts { log: log.name(), ..Facts::default() };
     let looked = log.open().and_then(|mut examination| {
         read_log(&mut examination, &mut facts, findings)?;
-        let Some(dir) = dir else { return Ok(()) };
-        read_checkpoints(log, dir, &mut examination, &mut facts, findings)?;
-        let known = examination.report().damaged.keys().copied().collect();
-        rehearse_start(log, dir, &known, findings)
+        let (Some(dir), Some(identity), Some(core)) = (dir, log.identity, log.core) else {
+            return Ok(());
+        };
+        let me = CoreAddr { node: identity.node, core: CoreId(core) };
+        let recovery = rehearse(&dir.map, me, &log.disk, identity)?;
+        let (in_use, mut unfit) = (recovery.sections_in_use().collect(), recovery.damaged());
+        drop(recovery);
+        read_checkpoints(log, dir, &in_use, &mut examination, &mut facts, findings)?;
+        unfit.retain(|group, _| !examination.report().damaged.contains_key(group));
+        unfit.into_iter().for_each(|(group, why)| findings.add(mismatch(group, why)));
+        Ok(())
     });
     if log.core.is_some() && facts.segments == 0 {
         findings.add(no_log(log));
@@ -255,10 +262,12 @@ fn damage_finding(damage: &Damage, report: &RecoveryReport) -> Finding {
     }
 }
 
-/// Checks both checkpoints of a core, and that every value they refer to is there.
+/// Checks both checkpoints of a core, and that every value of the sections `in_use` is there. The
+/// others are of earlier incarnations, or a snapshot has replaced them.
 fn read_checkpoints(
     log: &Log,
     dir: &Offline,
+    in_use: &BTreeSet<(u64, GroupId, BucketId)>,
     examination: &mut Examination<'_, RealDisk>,
     facts: &mut Facts,
     findings: &mut Findings,
@@ -277,7 +286,12 @@ fn read_checkpoints(
         let facts = if group == dir.map.controller() { &mut Facts::default() } else { &mut *facts };
         facts.sections += 1;
         let mut values = Values { examination, facts, findings, group, bar: &bar };
-        let read = inspect::section(bytes, dir.shards, &mut |key, at| values.check(key, at));
+        let is_used = in_use.contains(&(checkpoint, group, BucketId(bucket)));
+        let read = inspect::section(bytes, dir.shards, &mut |key, at| {
+            if is_used {
+                values.check(key, at);
+            }
+        });
         match read {
             Some(section) if section.group == group && section.bucket.0 == bucket => {
                 facts.keys += if is_newest { section.items } else { 0 };
@@ -320,28 +334,10 @@ fn bad(kind: String, file: &str, offset: Option<u64>, detail: &str) -> Finding {
     }
 }
 
-/// Reports groups that would be rebuilt for reasons that are not `known` yet: log and checkpoints
-/// may each be undamaged, but not match.
-fn rehearse_start(
-    log: &Log,
-    dir: &Offline,
-    known: &BTreeSet<GroupId>,
-    findings: &mut Findings,
-) -> Result<(), Fatal> {
-    let (Some(identity), Some(core)) = (log.identity, log.core) else { return Ok(()) };
-    let me = CoreAddr { node: identity.node, core: CoreId(core) };
-    for (group, why) in unfit(&dir.map, me, &log.disk, identity)? {
-        if !known.contains(&group) {
-            findings.add(Finding {
-                severity: Severity::Damage,
-                kind: format!("{group} does not add up"),
-                file: None,
-                offset: None,
-                detail: why,
-            });
-        }
-    }
-    Ok(())
+/// A group would be rebuilt: log and checkpoints may each be undamaged, but not match.
+fn mismatch(group: GroupId, detail: String) -> Finding {
+    let kind = format!("{group} does not add up");
+    Finding { severity: Severity::Damage, kind, file: None, offset: None, detail }
 }
 
 /// Values that a checkpoint refers to.

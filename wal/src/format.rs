@@ -6,7 +6,8 @@
 use std::fmt;
 
 use coracle_raft::{
-    Entry, EntryKind, GroupId, HardState, LogIndex, LogPosition, NodeId, Payload, Record, Term,
+    Entry, EntryKind, GroupId, HardState, Incarnation, LogIndex, LogPosition, NodeId, Payload,
+    Record, Term,
 };
 
 use crate::Identity;
@@ -267,7 +268,7 @@ pub(crate) enum RecordKind {
         kind: EntryKind,
         position: LogPosition,
     },
-    HardState(HardState),
+    HardState(HardState, Incarnation),
     State,
     /// Log compaction: the group's log starts after `base`. With `restart`, the log had another
     /// term there or ended before it, so all older entries are void.
@@ -276,7 +277,7 @@ pub(crate) enum RecordKind {
         restart: bool,
     },
     /// All older records of the group are void. Holds the group's term and vote from here on.
-    Reset(HardState),
+    Reset(HardState, Incarnation),
     Value,
     /// The log proper starts with this segment; older ones are kept for their values only. The
     /// first record of each segment; it belongs to no group and has no number.
@@ -299,8 +300,8 @@ impl RecordKind {
             Self::Entry { kind, position } => {
                 (KIND_ENTRY, entry_kind_byte(kind), position.term.get(), position.index.get())
             }
-            Self::HardState(hard_state) => hard_state_to_raw(KIND_HARD_STATE, hard_state),
-            Self::Reset(hard_state) => hard_state_to_raw(KIND_RESET, hard_state),
+            Self::HardState(state, of) => hard_state_to_raw(KIND_HARD_STATE, state, of),
+            Self::Reset(state, of) => hard_state_to_raw(KIND_RESET, state, of),
             Self::State => (KIND_STATE, 0, 0, 0),
             Self::Purge { base, restart } => {
                 (KIND_PURGE, restart as u8, base.term.get(), base.index.get())
@@ -314,10 +315,15 @@ impl RecordKind {
     /// Decodes the result of [`RecordKind::to_raw`]; `None` if it is invalid.
     pub(crate) fn from_raw((kind, detail, term, index): (u8, u8, u64, u64)) -> Option<Self> {
         let position = LogPosition { term: Term::new(term), index: LogIndex::new(index) };
+        let incarnation = Incarnation::new((index >> 32) as u32);
         Some(match (kind, detail) {
             (KIND_ENTRY, detail) => Self::Entry { kind: entry_kind_of_byte(detail)?, position },
-            (KIND_HARD_STATE, detail) => Self::HardState(hard_state_of_raw(detail, term, index)?),
-            (KIND_RESET, detail) => Self::Reset(hard_state_of_raw(detail, term, index)?),
+            (KIND_HARD_STATE, detail) => {
+                Self::HardState(hard_state_of_raw(detail, term, index as u32)?, incarnation)
+            }
+            (KIND_RESET, detail) => {
+                Self::Reset(hard_state_of_raw(detail, term, index as u32)?, incarnation)
+            }
             (KIND_STATE, 0) => Self::State,
             (KIND_PURGE, detail @ 0..=1) => Self::Purge { base: position, restart: detail == 1 },
             (KIND_VALUE, 0) => Self::Value,
@@ -417,8 +423,8 @@ impl RecordHeader {
                     payload: owned(payload),
                 },
             },
-            RecordKind::HardState(hard_state) => Record::HardState { group, hard_state },
-            RecordKind::Reset(hard_state) => Record::Reset { group, hard_state },
+            RecordKind::HardState(hard_state, _) => Record::HardState { group, hard_state },
+            RecordKind::Reset(hard_state, _) => Record::Reset { group, hard_state },
             RecordKind::State => Record::State { group, payload: owned(payload) },
             RecordKind::Purge { base, .. } => Record::Purge { group, base },
             RecordKind::Value => Record::Value { group, payload: owned(payload) },
@@ -427,17 +433,22 @@ impl RecordHeader {
     }
 }
 
-const fn hard_state_to_raw(kind: u8, HardState { term, vote }: HardState) -> (u8, u8, u64, u64) {
+const fn hard_state_to_raw(
+    kind: u8,
+    HardState { term, vote }: HardState,
+    incarnation: Incarnation,
+) -> (u8, u8, u64, u64) {
+    let upper = (incarnation.get() as u64) << 32;
     match vote {
-        Some(vote) => (kind, 1, term.get(), vote.get() as u64),
-        None => (kind, 0, term.get(), 0),
+        Some(vote) => (kind, 1, term.get(), upper | vote.get() as u64),
+        None => (kind, 0, term.get(), upper),
     }
 }
 
-fn hard_state_of_raw(detail: u8, term: u64, vote: u64) -> Option<HardState> {
+fn hard_state_of_raw(detail: u8, term: u64, vote: u32) -> Option<HardState> {
     let vote = match detail {
         0 => None,
-        1 => Some(NodeId::new(u32::try_from(vote).ok()?)),
+        1 => Some(NodeId::new(vote)),
         _ => return None,
     };
     Some(HardState { term: Term::new(term), vote })
@@ -491,6 +502,23 @@ pub(crate) fn u64_at<const N: usize>(bytes: &[u8; N], at: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// With incarnation 0 the fields are those that older versions write.
+    #[test]
+    fn an_incarnation_is_the_upper_half_of_the_vote_field() {
+        let cases =
+            [(Some(3), 0, 1, 3), (Some(3), 9, 1, 0x9_0000_0003), (None, 9, 0, 0x9_0000_0000)];
+        for (vote, incarnation, detail, field) in cases {
+            let state = HardState { term: Term::new(7), vote: vote.map(NodeId::new) };
+            let of = Incarnation::new(incarnation);
+            for (kind, byte) in
+                [(RecordKind::HardState(state, of), 2), (RecordKind::Reset(state, of), 5)]
+            {
+                assert_eq!(kind.to_raw(), (byte, detail, 7, field));
+                assert_eq!(RecordKind::from_raw(kind.to_raw()), Some(kind));
+            }
+        }
+    }
 
     #[test]
     fn only_one_spelling_of_a_segment_name_counts() {

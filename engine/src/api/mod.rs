@@ -6,7 +6,9 @@ pub(crate) mod signal;
 pub(crate) mod stats;
 
 use coracle_control::{Configuration, Start};
-use coracle_raft::{BatchSeq, Entry, GroupId, LogIndex, LogLocation, NodeId, Record, Term};
+use coracle_raft::{
+    BatchSeq, Entry, GroupId, HardState, Incarnation, LogIndex, LogLocation, NodeId, Record, Term,
+};
 use std::sync::Arc;
 
 use crate::api::job::{Job, JobDone};
@@ -300,6 +302,19 @@ pub trait LogWriter {
     /// Adds a record to a batch; returns where it is from now on. All records that are added during
     /// one [`Core::drain`](crate::Core::drain) are one batch.
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation;
+
+    /// Adds a [`Record::Reset`] that begins an incarnation, which the next start gives to
+    /// [`Recovery::incarnation`](crate::Recovery::incarnation). By default it is not stored, and
+    /// recovery uses no checkpoint that could be of an earlier one.
+    fn append_reset(
+        &mut self,
+        batch: BatchSeq,
+        group: GroupId,
+        hard_state: HardState,
+        _incarnation: Incarnation,
+    ) -> LogLocation {
+        self.append(batch, &Record::Reset { group, hard_state })
+    }
 
     /// A hint that records of these groups may follow.
     fn prefetch(&self, _groups: &[GroupId]) {}

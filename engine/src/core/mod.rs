@@ -289,8 +289,14 @@ impl Core {
             value_writer::write_out(&mut self.ctx);
             self.ctx.tally.unbatched_bytes = 0;
         }
-        let newest_segment = self.ctx.newest_segment;
-        let mut batch = OpenBatch { log, number: self.ctx.next_batch, count: 0, newest_segment };
+        let mut batch = OpenBatch {
+            log,
+            number: self.ctx.next_batch,
+            count: 0,
+            newest_segment: self.ctx.newest_segment,
+            next_checkpoint: self.checkpoints.newest + 1,
+            level: self.ctx.config.map.level(),
+        };
         if mode == Drain::All {
             self.absent.write(&mut batch, &mut effects.deleted);
         }

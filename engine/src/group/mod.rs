@@ -101,7 +101,7 @@ pub(crate) struct GroupState {
     pub(crate) store: Store,
     pub(crate) entry_locations: EntryLocations,
     pub(crate) snapshots: Vec<BucketSnapshots>,
-    /// It has forgotten what it promised: whatever the log says of it is void.
+    /// It is new, or has forgotten what it promised: whatever the files say of its group is void.
     pub(crate) is_void: bool,
     /// The files may hold data of it that are not in `store`.
     pub(crate) has_remains: bool,
@@ -164,9 +164,9 @@ pub(crate) struct Group {
     /// Followers whose snapshots can go on.
     resumable_snapshots: Vec<NodeId>,
     hasher: RandomState,
-    /// It has forgotten what it promised, and consensus has not been told its term yet: what the
-    /// log and checkpoints say of it does not count.
-    is_void: bool,
+    /// No checkpoint with a lower number may hold it. `None` until a replica that is new or rebuilt
+    /// knows its term and has appended its reset.
+    first_checkpoint: Option<u64>,
     has_remains: bool,
     /// The newest clock entry proposed here and its stamp.
     clock_proposed: (LogPosition, u64),
@@ -204,7 +204,7 @@ impl Group {
         term_ends.skip_to(raft.term_of(applied).map(|term| LogPosition { term, index: applied }));
         let differs = consistency.standing != Standing::Agreed;
         Self {
-            is_void,
+            first_checkpoint: (!is_void).then_some(0),
             has_remains,
             state_batch: differs.then(BatchSeq::default),
             checks: Checks::resumed(raft.node(), consistency),
@@ -453,12 +453,12 @@ impl Group {
         let (group, ready) = (self.id, &mut *turn.ready);
         if let Some(hard_state) = ready.hard_state.take() {
             // Until then it stays: if a majority is lost, it may be all that is left.
-            let resets = self.is_void && hard_state != HardState::FORGOTTEN;
-            self.is_void &= !resets;
-            turn.log.append(&match resets {
-                true => Record::Reset { group, hard_state },
-                false => Record::HardState { group, hard_state },
-            });
+            if self.first_checkpoint.is_none() && hard_state != HardState::FORGOTTEN {
+                self.first_checkpoint = Some(turn.log.next_checkpoint);
+                turn.log.reset(group, hard_state);
+            } else {
+                turn.log.append(&Record::HardState { group, hard_state });
+            }
         }
         if !ready.entries.is_empty() {
             for entry in ready.entries.drain(..) {

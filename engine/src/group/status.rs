@@ -52,7 +52,12 @@ impl Group {
 
     /// Whether the files at hand may be all that is left of a group that is not sure to come back.
     pub(crate) const fn needs_old_files(&self) -> bool {
-        self.is_void && self.has_remains
+        self.first_checkpoint.is_none() && self.has_remains
+    }
+
+    /// Whether recovery would take its sections in this checkpoint for its own.
+    pub(crate) fn belongs_in_checkpoint(&self, number: u64) -> bool {
+        self.first_checkpoint.is_some_and(|first| first <= number)
     }
 
     /// The leadership at the beginning of its last turn.

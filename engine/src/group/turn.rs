@@ -1,6 +1,8 @@
 //! The resources that a group borrows from its core for one turn.
 
-use coracle_raft::{BatchSeq, Drain, LogLocation, NodeId, Ready, Record};
+use coracle_raft::{
+    BatchSeq, Drain, GroupId, HardState, Incarnation, LogLocation, NodeId, Ready, Record,
+};
 
 use crate::execute::lookups::KeyLookups;
 use crate::execute::read::PartialReply;
@@ -13,7 +15,7 @@ use crate::snapshot::state_queue::StateQueue;
 use crate::store::DropQueue;
 use crate::values::cache::Cache;
 use crate::values::located::Wanted;
-use crate::{ClusterMap, CoreAddr, Effects, LogWriter};
+use crate::{ClusterMap, CoreAddr, Effects, FeatureLevel, LogWriter};
 
 /// Counters of one core that groups add to.
 #[derive(Debug, Default)]
@@ -96,13 +98,30 @@ pub(crate) struct OpenBatch<'a> {
     pub(crate) count: usize,
     /// The newest segment of the log that is known.
     pub(crate) newest_segment: u64,
+    /// The number of the next checkpoint to begin.
+    pub(crate) next_checkpoint: u64,
+    /// The level that the core follows. No older version opens its directory.
+    pub(crate) level: FeatureLevel,
 }
 
 impl OpenBatch<'_> {
     /// Adds a record; returns where it is in the log.
     pub(crate) fn append(&mut self, record: &Record) -> LogLocation {
-        self.count += 1;
         let location = self.log.append(self.number, record);
+        self.appended(location)
+    }
+
+    /// Adds the reset that begins the next incarnation of a group's replica.
+    pub(crate) fn reset(&mut self, group: GroupId, hard_state: HardState) {
+        let number = u32::try_from(self.next_checkpoint).ok();
+        let stored = number.filter(|_| self.level >= FeatureLevel::V6);
+        let incarnation = stored.map_or(Incarnation::ZERO, Incarnation::new);
+        let location = self.log.append_reset(self.number, group, hard_state, incarnation);
+        self.appended(location);
+    }
+
+    fn appended(&mut self, location: LogLocation) -> LogLocation {
+        self.count += 1;
         self.newest_segment = location.segment().max(self.newest_segment);
         location
     }

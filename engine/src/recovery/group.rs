@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use ahash::RandomState;
 use coracle_raft::{
-    BatchSeq, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition, Membership,
-    NodeId, Term,
+    BatchSeq, Entry, EntryKind, GroupId, HardState, Incarnation, LogIndex, LogLocation,
+    LogPosition, Membership, NodeId, Term,
 };
 
 use crate::group::entry_locations::EntryLocations;
@@ -19,8 +19,9 @@ use crate::{BucketId, ClusterMap};
 /// The state of one group, as far as it is replayed.
 pub(super) struct GroupRecovery {
     pub(super) hard_state: HardState,
-    /// It was rebuilt since.
-    pub(super) is_reset: bool,
+    pub(super) incarnation: Incarnation,
+    /// The last entry that it had when it was allowed to vote, if the log shows that moment.
+    pub(super) filled_to: Option<LogIndex>,
     /// The log has pieces of its state.
     pub(super) has_state: bool,
     pub(super) base: LogPosition,
@@ -46,13 +47,17 @@ pub(super) struct GroupRecovery {
 pub(super) struct Found {
     pub(super) bucket: Bucket,
     pub(super) snapshots: BucketSnapshots,
+    /// The checkpoints that the newer and the older snapshot are from.
+    pub(super) newer_file: Option<u64>,
+    pub(super) older_file: Option<u64>,
 }
 
 impl GroupRecovery {
     pub(super) fn new(id: GroupId, map: &ClusterMap) -> Self {
         Self {
             hard_state: HardState::default(),
-            is_reset: false,
+            incarnation: Incarnation::ZERO,
+            filled_to: None,
             has_state: false,
             base: LogPosition::default(),
             base_membership: map.first_membership(id),
@@ -171,40 +176,24 @@ impl GroupRecovery {
         is_filled && newest.as_ref().unwrap_or(&self.base_membership).members() == [me]
     }
 
+    /// Whether it has a term, and must not vote before other replicas have filled its log.
+    pub(super) fn is_being_filled(&self) -> bool {
+        self.hard_state.vote == HardState::FORGOTTEN.vote && self.hard_state.term > Term::default()
+    }
+
     /// Whether the log holds nothing of it but a term in which it must not vote. That is what a
     /// removed replica leaves; checkpoints may still have its buckets.
     pub(super) fn is_tombstone(&self) -> bool {
-        let HardState { term, vote } = self.hard_state;
-        vote == HardState::FORGOTTEN.vote
-            && term > Term::default()
-            && self.last == LogIndex::ZERO
-            && !self.has_state
+        self.is_being_filled() && self.last == LogIndex::ZERO && !self.has_state
     }
 
-    /// Whether all that is known of it is a checkpoint of buckets that had applied nothing. That of
-    /// a new replica can be durable before the record that forbids it to vote.
+    /// Whether all that is known of it is a checkpoint of buckets that had applied nothing. Versions
+    /// without incarnations write that of a new replica before the record that forbids it to vote.
     pub(super) fn is_blank(&self) -> bool {
         let has_records =
             self.hard_state != HardState::default() || self.last > LogIndex::ZERO || self.has_state;
         let are_empty = self.buckets.values().all(|it| it.bucket.base.index == LogIndex::ZERO);
-        !has_records && !self.is_reset && are_empty
-    }
-
-    /// A checkpoint from before `me` last joined may be of a removed replica, which may have
-    /// diverged. If the log begins with entry 1, no snapshot has replaced it, and none is needed.
-    pub(super) fn drop_earlier_checkpoints(&mut self, me: NodeId) {
-        if self.base.index > LogIndex::ZERO {
-            return;
-        }
-        let (mut is_member, mut joined) = (self.base_membership.has(me), LogIndex::ZERO);
-        for entry in &self.memberships {
-            let has_me = Membership::decode(entry.payload.bytes()).is_ok_and(|it| it.has(me));
-            if !std::mem::replace(&mut is_member, has_me) && has_me {
-                joined = entry.index;
-            }
-        }
-        let is_received = |it: &Found| it.snapshots.newer.received.is_some();
-        self.buckets.retain(|_, it| it.bucket.base.index >= joined || is_received(it));
+        !has_records && are_empty
     }
 
     /// A lower bound on the commit index: buckets are only snapshotted at committed entries, and
@@ -291,15 +280,25 @@ impl GroupRecovery {
         true
     }
 
+    /// Whether a snapshot in the log loses against what is known of its bucket.
+    fn has_better(&self, bucket: BucketId, at: LogPosition) -> bool {
+        // See `super::incarnation`.
+        let replaces_sections = self.incarnation == Incarnation::ZERO
+            && self.is_being_filled()
+            && at.index >= self.base.index;
+        let known = self.buckets.get(&bucket).filter(|it| it.bucket.base > at);
+        known.is_some_and(|it| it.newer_file.is_none() || !replaces_sections)
+    }
+
     /// Takes a complete snapshot of a bucket from the log.
     pub(super) fn received(&mut self, bucket: Bucket) {
-        let old = self.buckets.get(&bucket.id).map(|found| found.bucket.base);
-        if old.is_none_or(|old| old <= bucket.base) {
+        if !self.has_better(bucket.id, bucket.base) {
             let index = bucket.base.index;
             let snapshot = BucketSnapshot { index, received: Some(BatchSeq::default()) };
             let mut snapshots = BucketSnapshots::default();
             snapshots.received(snapshot);
-            self.buckets.insert(bucket.id, Found { bucket, snapshots });
+            let found = Found { bucket, snapshots, newer_file: None, older_file: None };
+            self.buckets.insert(found.bucket.id, found);
         }
     }
 
@@ -314,8 +313,7 @@ impl GroupRecovery {
         match Piece::parse(bytes) {
             Ok(Piece::Begin(begin)) => {
                 let ours = map.buckets_of(id).contains(&begin.bucket.0);
-                let found = self.buckets.get(&begin.bucket);
-                if found.is_some_and(|found| found.bucket.base > begin.at) {
+                if self.has_better(begin.bucket, begin.at) {
                     // It would take as much memory again as the newer one, only to be dropped.
                     self.builder.remove(&begin.bucket);
                 } else if ours {

@@ -47,7 +47,7 @@ mod users;
 mod write_trace;
 
 pub use monitoring::{Console, LocalNode, Observation, Visit};
-pub use start::{ExitOnSignal, run, unfit, wait_for_cluster};
+pub use start::{ExitOnSignal, rehearse, run, unfit, wait_for_cluster};
 
 /// Values are allocated and freed at the rate of writes, on cold memory: this allocator keeps its
 /// free lists out of the freed blocks. It is declared here because the default build does not

@@ -5,7 +5,8 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 
 use coracle_raft::{
-    BatchSeq, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition, Term, queue_ends,
+    BatchSeq, EntryKind, GroupId, HardState, Incarnation, LogIndex, LogLocation, LogPosition, Term,
+    queue_ends,
 };
 
 use crate::format::{Lsn, SegmentId};
@@ -105,6 +106,8 @@ pub(crate) struct Group {
     /// Sequence number of the group's newest record.
     pub(crate) seq: u64,
     pub(crate) hard_state: Option<HardState>,
+    /// That of its newest reset. Every hard state repeats it.
+    pub(crate) incarnation: Incarnation,
     pub(crate) base: Option<LogPosition>,
     /// Index of the group's newest entry.
     last: LogIndex,

@@ -70,9 +70,9 @@ impl Part {
     fn continues_with(&self, next: &Self) -> bool {
         let runs = match self.kind {
             RecordKind::Entry { .. } | RecordKind::State | RecordKind::Value => true,
-            RecordKind::HardState(_)
+            RecordKind::HardState(..)
             | RecordKind::Purge { .. }
-            | RecordKind::Reset(_)
+            | RecordKind::Reset(..)
             | RecordKind::LogStart { .. }
             | RecordKind::HeaderCopies { .. } => false,
         };
@@ -261,7 +261,7 @@ pub(crate) fn decode(payload: &[u8], records_max: usize) -> Option<Vec<Part>> {
 
 #[cfg(test)]
 mod tests {
-    use coracle_raft::{EntryKind, HardState, LogIndex, LogPosition, NodeId, Term};
+    use coracle_raft::{EntryKind, HardState, Incarnation, LogIndex, LogPosition, NodeId, Term};
     use proptest::prelude::*;
 
     use super::*;
@@ -293,7 +293,7 @@ mod tests {
         let vote = HardState { term: Term::new(4), vote: Some(NodeId::new(2)) };
         let base = LogPosition { term: Term::new(3), index: LogIndex::new(9) };
         let records = [
-            header(1, 7, RecordKind::HardState(vote)),
+            header(1, 7, RecordKind::HardState(vote, Incarnation::new(4))),
             header(1, 8, entry(4, 10)),
             header(1, 9, entry(4, 11)),
             header(2, 1, entry(4, 12)),
@@ -304,7 +304,7 @@ mod tests {
             header(1, 14, RecordKind::Value),
             header(1, 15, RecordKind::State),
             header(3, 4, RecordKind::Purge { base, restart: true }),
-            header(3, 5, RecordKind::Reset(HardState::FORGOTTEN)),
+            header(3, 5, RecordKind::Reset(HardState::FORGOTTEN, Incarnation::new(4))),
         ];
         let mut copies = HeaderCopies::new(100);
         assert_eq!(decoded(&mut copies), (whole(0), vec![]));
@@ -376,7 +376,7 @@ mod tests {
                 seqs[group] += 1;
                 let kind = match (at / 40 + n) % 9 {
                     0 => RecordKind::Value,
-                    1 if n == 3 => RecordKind::Reset(HardState::FORGOTTEN),
+                    1 if n == 3 => RecordKind::Reset(HardState::FORGOTTEN, Incarnation::new(4)),
                     _ => entry(1, seqs[group]),
                 };
                 records.push(header(group as u32, seqs[group], kind));
@@ -403,7 +403,11 @@ mod tests {
         let mut copies = HeaderCopies::new(2);
         (0..5).for_each(|n| copies.push(&header(1, n, entry(1, n))));
         (1..4).for_each(|group| {
-            copies.push(&header(group, 9, RecordKind::Reset(HardState::FORGOTTEN)));
+            copies.push(&header(
+                group,
+                9,
+                RecordKind::Reset(HardState::FORGOTTEN, Incarnation::new(4)),
+            ));
         });
         copies.close(Lsn::new(4096), Lsn::new(8192));
         let nothing = RecordKind::HeaderCopies { from: Lsn::new(4096), whole: false };

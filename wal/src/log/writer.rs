@@ -3,7 +3,7 @@
 
 use std::io;
 
-use coracle_raft::{BatchSeq, GroupId, LogLocation, Payload, Record};
+use coracle_raft::{BatchSeq, GroupId, HardState, Incarnation, LogLocation, Payload, Record};
 use coracle_ring::AlignedBuf;
 
 use super::Wal;
@@ -42,7 +42,8 @@ impl<D: Disk> Wal<D> {
                 self.put(*group, kind, Some(&entry.payload))
             }
             Record::HardState { group, hard_state } => {
-                self.put(*group, RecordKind::HardState(*hard_state), None)
+                let of = self.groups.get(group).map_or(Incarnation::ZERO, |it| it.incarnation);
+                self.put(*group, RecordKind::HardState(*hard_state, of), None)
             }
             Record::State { group, payload } => self.put(*group, RecordKind::State, Some(payload)),
             Record::Value { group, payload } => self.put(*group, RecordKind::Value, Some(payload)),
@@ -51,9 +52,28 @@ impl<D: Disk> Wal<D> {
                 self.put(*group, RecordKind::Purge { base: *base, restart }, None)
             }
             Record::Reset { group, hard_state } => {
-                self.put(*group, RecordKind::Reset(*hard_state), None)
+                self.append_reset(batch, *group, *hard_state, Incarnation::ZERO)
             }
         }
+    }
+
+    /// As [`Wal::append`], for a [`Record::Reset`] that begins an incarnation. Recovery reports it
+    /// until the next reset, also when this record is gone. Versions without incarnations take any
+    /// but [`Incarnation::ZERO`] for damage.
+    pub fn append_reset(
+        &mut self,
+        batch: BatchSeq,
+        group: GroupId,
+        hard_state: HardState,
+        incarnation: Incarnation,
+    ) -> LogLocation {
+        if self.latched {
+            return LogLocation::default();
+        }
+        if self.unpromised != Some(batch) {
+            self.start_batch_number(batch);
+        }
+        self.put(group, RecordKind::Reset(hard_state, incarnation), None)
     }
 
     /// Prefetches the memory that [`Wal::append`] touches for records of these groups.
@@ -232,7 +252,7 @@ impl<D: Disk> Wal<D> {
             RecordKind::Entry { kind, position } => {
                 is_newly_used = state.add_entry(kind, position, extent);
             }
-            RecordKind::HardState(hard_state) => state.hard_state = Some(hard_state),
+            RecordKind::HardState(hard_state, _) => state.hard_state = Some(hard_state),
             RecordKind::State => {
                 let batch = self.unpromised.expect("only `append` adds state records");
                 is_newly_used = state.add_state(extent, batch);
@@ -241,7 +261,8 @@ impl<D: Disk> Wal<D> {
                 state.purge(base);
                 batch.promise.effects.push(DurableEffect::Purge(group, base.index));
             }
-            RecordKind::Reset(hard_state) => {
+            RecordKind::Reset(hard_state, incarnation) => {
+                state.incarnation = incarnation;
                 batch.promise.effects.push(DurableEffect::Reset(group, segment));
                 if state.reset(segment, hard_state) {
                     self.release_use(segment);
@@ -345,11 +366,13 @@ impl<D: Disk> Wal<D> {
         self.ensure_room(0);
         self.put_log_start();
         let mut groups: Vec<_> =
-            self.groups.iter().map(|(id, g)| (*id, g.hard_state, g.base)).collect();
+            self.groups.iter().map(|(id, g)| (*id, g.hard_state, g.incarnation, g.base)).collect();
         groups.sort_unstable_by_key(|&(group, ..)| group);
-        for (group, hard_state, base) in groups {
+        for (group, hard_state, incarnation, base) in groups {
+            let of =
+                if planted(Bug::IncarnationNotRestated) { Incarnation::ZERO } else { incarnation };
             if let Some(hard_state) = hard_state.filter(|_| !planted(Bug::HardStateNotRestated)) {
-                self.put(group, RecordKind::HardState(hard_state), None);
+                self.put(group, RecordKind::HardState(hard_state, of), None);
             }
             if let Some(base) = base.filter(|_| !planted(Bug::BaseNotRestated)) {
                 self.put(group, RecordKind::Purge { base, restart: false }, None);

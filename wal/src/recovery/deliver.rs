@@ -171,12 +171,12 @@ impl Delivered {
         let newly_used = match header.kind {
             RecordKind::Entry { kind, position } => group.add_entry(kind, position, extent),
             RecordKind::State => group.add_state(extent, BatchSeq::default()),
-            RecordKind::HardState(hard_state) => {
+            RecordKind::HardState(hard_state, _) => {
                 group.hard_state = Some(hard_state);
                 false
             }
             RecordKind::Value
-            | RecordKind::Reset(_)
+            | RecordKind::Reset(..)
             | RecordKind::Purge { .. }
             | RecordKind::LogStart { .. }
             | RecordKind::HeaderCopies { .. } => false,
@@ -212,7 +212,7 @@ impl Delivered {
         visitor: &mut dyn Visitor,
     ) -> Result<(), RecoverError> {
         let Restored { header, lsn, is_found, is_whole, .. } = record;
-        let is_vote = matches!(header.kind, RecordKind::HardState(_));
+        let is_vote = matches!(header.kind, RecordKind::HardState(..));
         if is_vote && planted(Bug::EchoedVoteDropped) {
             return Ok(());
         }
@@ -243,7 +243,9 @@ fn new_group(
     visitor: &mut dyn Visitor,
 ) -> Group {
     let (mut state, group) = (Group::default(), first.group);
-    if let RecordKind::Reset(hard_state) = first.kind {
+    state.incarnation = proof.incarnation;
+    visitor.incarnation(group, proof.incarnation);
+    if let RecordKind::Reset(hard_state, _) = first.kind {
         state.hard_state = Some(hard_state);
         visitor.record(extent.location(), Record::Reset { group, hard_state });
     }
@@ -270,8 +272,8 @@ fn counts(
         }
         RecordKind::State | RecordKind::Value => before_loss,
         // Hard states are restated at each segment start, mostly unchanged.
-        RecordKind::HardState(newer) => hard_state != Some(newer),
-        RecordKind::Reset(_)
+        RecordKind::HardState(newer, _) => hard_state != Some(newer),
+        RecordKind::Reset(..)
         | RecordKind::Purge { .. }
         | RecordKind::LogStart { .. }
         | RecordKind::HeaderCopies { .. } => false,

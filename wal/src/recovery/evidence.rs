@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_raft::{EntryKind, GroupId, LogIndex, LogPosition};
+use coracle_raft::{EntryKind, GroupId, Incarnation, LogIndex, LogPosition};
 
 use super::reader::Reader;
 use super::report::{Damage, DamageKind, LostEntry, RecoveryReport};
@@ -47,6 +47,8 @@ pub(super) struct GroupEvidence {
     runs: Vec<Run>,
     /// Position of the group's newest reset, which voids all older records.
     pub(super) reset_at: Lsn,
+    /// That of the newest reset or hard state.
+    pub(super) incarnation: Incarnation,
     /// Losses that cannot be restored.
     pub(super) losses: Vec<Loss>,
     /// Entries whose contents are lost.
@@ -195,8 +197,10 @@ impl Evidence {
             return group.lose_content(header.kind, loss());
         }
         match header.kind {
+            RecordKind::HardState(_, incarnation) => group.incarnation = incarnation,
             RecordKind::Purge { base, restart } => group.purge(base, restart, lsn),
-            RecordKind::Reset(_) => {
+            RecordKind::Reset(_, incarnation) => {
+                group.incarnation = incarnation;
                 group.healed += (group.losses.len() + group.lost_entries.len()) as u64;
                 group.losses.clear();
                 group.lost_entries.clear();
@@ -206,7 +210,6 @@ impl Evidence {
                 group.reset_at = lsn;
             }
             RecordKind::Entry { .. }
-            | RecordKind::HardState(_)
             | RecordKind::State
             | RecordKind::Value
             | RecordKind::LogStart { .. }

@@ -117,7 +117,7 @@ impl<'a> CachedRun<'a> {
 
 #[cfg(test)]
 mod tests {
-    use coracle_raft::{EntryKind, GroupId, HardState, LogIndex, Term};
+    use coracle_raft::{EntryKind, GroupId, HardState, Incarnation, LogIndex, Term};
 
     use super::*;
 
@@ -143,7 +143,7 @@ mod tests {
             (0..count).map(entry)
         };
         let hard_state = RecordHeader {
-            kind: RecordKind::HardState(HardState::default()),
+            kind: RecordKind::HardState(HardState::default(), Incarnation::new(4)),
             ..header(2, 100, 0, 64 * 100)
         };
         let second_vote = RecordHeader { seq: 101, offset: 64 * 101, ..hard_state };

@@ -293,9 +293,9 @@ const fn has_content(kind: RecordKind) -> bool {
         | RecordKind::State
         | RecordKind::Value => true,
         RecordKind::Entry { kind: EntryKind::Empty, .. }
-        | RecordKind::HardState(_)
+        | RecordKind::HardState(..)
         | RecordKind::Purge { .. }
-        | RecordKind::Reset(_)
+        | RecordKind::Reset(..)
         | RecordKind::LogStart { .. }
         | RecordKind::HeaderCopies { .. } => false,
     }

@@ -1,6 +1,6 @@
 //! The visitor interface through which recovery replays records.
 
-use coracle_raft::{GroupId, LogLocation, LogPosition, Record};
+use coracle_raft::{GroupId, Incarnation, LogLocation, LogPosition, Record};
 
 /// The metadata of a verified command or value, without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +28,9 @@ pub trait Visitor {
     fn brief(&mut self, _: &Brief) -> bool {
         false
     }
+
+    /// Reports the incarnation of a group, before its records.
+    fn incarnation(&mut self, _: GroupId, _: Incarnation) {}
 
     /// Reports an entry of the log proper whose payload is lost. Like any entry, it replaces all
     /// entries of the group from its index on. `location` is approximate.

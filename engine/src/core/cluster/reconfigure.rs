@@ -201,7 +201,8 @@ impl Core {
     fn create_replica(&mut self, id: GroupId, raft: Raft) {
         let ctx = &mut self.ctx;
         let hasher = ctx.peers.hasher().clone();
-        let is_void = !raft.remembers() && raft.term() == Term::default();
+        // Only a founder of the controller has had no predecessor for certain.
+        let is_void = !raft.remembers();
         let state = GroupState { is_void, ..GroupState::empty(id, &ctx.config.map, &hasher) };
         ctx.groups.insert(Group::new(id, ctx.config.addr.core, raft, state, hasher));
         self.gc.groups_changed();

@@ -1,8 +1,6 @@
 //! The groups without a replica on a core, and the conditions for creating one.
 
-use coracle_raft::{
-    BatchSeq, Body, Config, GroupId, HardState, Message, Raft, Record, Recovered, Term,
-};
+use coracle_raft::{BatchSeq, Body, Config, GroupId, HardState, Message, Raft, Recovered, Term};
 
 use crate::CoreConfig;
 use crate::core::context::Context;
@@ -114,7 +112,7 @@ impl Absent {
 
     pub(in crate::core) fn write(&mut self, batch: &mut OpenBatch<'_>, deleted: &mut Vec<GroupId>) {
         for (group, hard_state) in self.unwritten.drain(..) {
-            batch.append(&Record::Reset { group, hard_state });
+            batch.reset(group, hard_state);
             self.writing.push((group, batch.number));
             deleted.extend((hard_state.term > Term::default()).then_some(group));
         }

@@ -98,7 +98,10 @@ impl Checkpoints {
                 cycle.stage = Stage::Settling(BatchSeq::new(ctx.next_batch.get() - 1));
                 break;
             };
-            if bucket == ctx.groups[id].store.buckets().len() {
+            let group = &ctx.groups[id];
+            let belongs =
+                group.belongs_in_checkpoint(cycle.number) || planted(Bug::OpenCheckpointCounts);
+            if !belongs || bucket == group.store.buckets().len() {
                 cycle.next = ctx.groups.next_after(id).map(|id| (id, 0));
                 continue;
             }

@@ -35,7 +35,7 @@ use crate::shared::{Phase, RESIGN_MAX, Shared};
 use crate::storage::Storage;
 use crate::tls::Handshakes;
 
-pub use self::recovery::unfit;
+pub use self::recovery::{rehearse, unfit};
 pub use self::waiting::{ExitOnSignal, wait_for_cluster};
 
 /// Pause between two checks whether all leaderships are handed over.

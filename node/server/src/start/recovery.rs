@@ -85,6 +85,16 @@ pub fn unfit(
     disk: &RealDisk,
     identity: Identity,
 ) -> Result<BTreeMap<GroupId, String>, Fatal> {
+    Ok(rehearse(map, me, disk, identity)?.damaged())
+}
+
+/// What a core would recover if the node were started now. Changes nothing.
+pub fn rehearse(
+    map: &ClusterMap,
+    me: CoreAddr,
+    disk: &RealDisk,
+    identity: Identity,
+) -> Result<Recovery, Fatal> {
     let mut recovery = Recovery::new(map.clone(), me).with_tail_of(0);
     coracle_wal::read_checkpoints(disk, identity, &mut |section| {
         recovery.section(section.checkpoint, section.bytes);
@@ -92,7 +102,7 @@ pub fn unfit(
     let visitor = &mut RecoveryVisitor(&mut recovery);
     let report = coracle_wal::inspect_into(disk, Some(identity), visitor)?;
     complete(map, me, &report, &mut recovery);
-    Ok(recovery.damaged())
+    Ok(recovery)
 }
 
 /// Gives the recovery the findings about the log as a whole.

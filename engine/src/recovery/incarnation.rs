@@ -1,0 +1,51 @@
+//! Keeps a replica from the checkpoints of earlier ones on its core. Those may have diverged, and
+//! their locations may lead to other records by now (`docs/internals/checkpoint-format.md`).
+//!
+//! The log names the first checkpoint that may hold the replica. Below feature level 6 it cannot,
+//! and the incarnation is 0. But until two checkpoints hold a replica, its log still has the
+//! entries or the snapshot that filled it, and these are then used in place of sections.
+
+use coracle_raft::{HardState, Incarnation, LogIndex};
+
+use crate::planted::{Bug, planted};
+use crate::recovery::group::GroupRecovery;
+use crate::snapshot::state_queue::BucketSnapshot;
+
+impl GroupRecovery {
+    /// Comes before all records: a snapshot in the log would lose against a predecessor's section
+    /// with a higher index.
+    pub(super) fn set_incarnation(&mut self, incarnation: Incarnation) {
+        self.incarnation = incarnation;
+        self.drop_sections(|file, _| file < u64::from(incarnation.get()));
+    }
+
+    pub(super) fn set_hard_state(&mut self, hard_state: HardState) {
+        if self.is_being_filled() {
+            self.filled_to = Some(self.last);
+        }
+        self.hard_state = hard_state;
+    }
+
+    /// Comes after all records. A replica votes once it has all that was committed at its
+    /// beginning, so no predecessor has applied a later entry.
+    pub(super) fn drop_doubtful_sections(&mut self) {
+        if self.incarnation == Incarnation::ZERO && self.base.index == LogIndex::ZERO {
+            let (is_being_filled, filled_to) = (self.is_being_filled(), self.filled_to);
+            self.drop_sections(|_, index| is_being_filled || Some(index) <= filled_to);
+        }
+    }
+
+    /// `is_former` gets the number of a section's file, and its last entry.
+    fn drop_sections(&mut self, is_former: impl Fn(u64, LogIndex) -> bool) {
+        self.buckets.retain(|_, found| {
+            let snapshots = &mut found.snapshots;
+            if found.older_file.is_some_and(|file| is_former(file, snapshots.older.index))
+                && !planted(Bug::FormerCheckpointIsFallback)
+            {
+                (found.older_file, snapshots.older) = (None, BucketSnapshot::default());
+            }
+            found.newer_file.is_none_or(|file| !is_former(file, snapshots.newer.index))
+                || planted(Bug::FormerCheckpointAdopted)
+        });
+    }
+}
