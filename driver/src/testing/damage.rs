@@ -192,6 +192,18 @@ impl Cluster {
         }
     }
 
+    /// Deletes all segments of a core whose node is down. Its checkpoints stay.
+    pub fn lose_log(&mut self, at: CoreAddr) {
+        let machine = self.machine(at);
+        assert!(machine.process.is_none(), "the node is down");
+        for name in machine.disk.list().expect("the disk can be read") {
+            if SegmentId::of_file_name(&name).is_some() {
+                machine.disk.remove(&name).expect("it is there");
+            }
+        }
+        machine.unsure.extend(machine.map.groups_of(at.core));
+    }
+
     /// Simulates the loss of unknown records of a group, on a core whose node is down. Every start
     /// reports the group as damaged until a reset record is durable.
     pub fn damage_group(&mut self, at: CoreAddr, group: GroupId) {

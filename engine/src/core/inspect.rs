@@ -187,6 +187,17 @@ impl Core {
         store.change(bucket, |bucket| bucket.update(key, older)).is_some()
     }
 
+    /// Points the index at the record that a key's value had earlier, as a foreign checkpoint would.
+    pub fn misplace(&mut self, Stored { group, key, location, .. }: &Stored) {
+        let store = &mut self.ctx.groups[*group].store;
+        let bucket = store.index_of_slot(SlotId::of_key(key)).expect("it is of this group");
+        let misplace = |item: &mut Item| {
+            let located = item.value().located().expect("its value is in the log");
+            item.pair.set_value(Value::Log(Located { location: *location, ..located }));
+        };
+        store.change(bucket, |bucket| bucket.update(key, misplace));
+    }
+
     /// Puts a key into the memory of this replica that no entry of the log has put there, as bad
     /// memory would. Returns its group, if it has a replica here.
     pub fn stray(&mut self, key: &[u8]) -> Option<GroupId> {

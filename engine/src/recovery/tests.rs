@@ -200,3 +200,31 @@ fn only_the_tail_is_kept() {
     assert_eq!(recovered.tail.last().map(|entry| entry.index), Some(LogIndex::new(80)));
     assert_eq!(runs(&recovered), [(1, 1)]);
 }
+
+/// A leader that has just restarted may send a snapshot of less than the predecessor had applied.
+#[test]
+fn a_snapshot_that_fills_a_replica_beats_a_later_section_of_its_predecessor() {
+    let (map, group, bucket) = (map_of(3, 1, 1, 1), GroupId::new(0), BucketId(0));
+    let hasher = RandomState::with_seeds(1, 2, 3, 4);
+    for incarnation in [0, 10].map(Incarnation::new) {
+        let mut recovery = Recovery::new(map.clone(), addr(1, 0));
+        let about = About { group, bucket, at: position(70, 1), clock: 0.into(), values_from: 1 };
+        recovery.section(9, &section::SectionDraft::new(about).encode());
+        recovery.incarnation(group, incarnation);
+        let mut content = Bucket::new(bucket, &map, hasher.clone());
+        let mut reader =
+            crate::snapshot::pieces::SnapshotReader::new(&mut content, position(50, 1), 0.into());
+        while reader.fill(&mut content, 1) == crate::store::Part::More {}
+        let (end, _) =
+            reader.next(1, &crate::values::cache::Cache::new(0, hasher.clone())).unwrap();
+        let state = [reader.begin.encode(), end].map(|payload| Record::State { group, payload });
+        let hard_state = HardState { term: Term::new(2), ..HardState::FORGOTTEN };
+        for record in
+            [purge(50, 1), Record::HardState { group, hard_state }].into_iter().chain(state)
+        {
+            recovery.record(LogLocation::new(1, 8), record);
+        }
+        recovery.log_ends_in(1);
+        assert_eq!((recovery.sections_in_use().count(), recovery.damaged().len()), (0, 0));
+    }
+}

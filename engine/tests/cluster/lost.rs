@@ -53,8 +53,7 @@ fn buckets_that_wait_for_each_other_go_on() {
     }
 }
 
-/// Length and version of a HyperLogLog follow from the log alone, whether it was dense or sparse,
-/// and whether a register changes or not.
+/// The replica gets the result, whether the value was dense or sparse.
 #[test]
 fn a_hyperloglog_is_added_to_without_its_bytes() {
     let header = |encoding: u8| [&b"HYLL"[..], &[encoding], &[0; 10], &[0x80]].concat();

@@ -15,7 +15,8 @@ use crate::checkpoint::{base, cluster, full_checkpoint, write_some};
 use crate::{
     Nowhere, backups, batches, checkpoint, collections, divergence, faults, follower_reads,
     keyspace, large_collections, late_steps, leases, memory, moves, nemesis, outcomes, passes,
-    pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase, values, views,
+    pipeline, read_rounds, refetch, repair, sessions, soak_seed, two_phase, unreadable, values,
+    views,
 };
 
 /// What fails when this is run with the bug planted; `None` if nothing does.
@@ -359,6 +360,11 @@ fn other_tests_find_planted_bugs() {
         (Bug::CheckpointFinishedEarly, values::a_checkpoint_waits_for_what_it_refers_to, ""),
         (Bug::SnapshotLacksExpiries, behind, "data differs"),
         (Bug::RepairTakesAnyVersion, repair::a_bucket_goes_on_with_what_is_far_ahead, ""),
+        (
+            Bug::ValueVersionUnchecked,
+            unreadable::a_record_with_another_version_is_repaired,
+            "stale",
+        ),
         (Bug::LostWithoutProof, repair::a_bucket_waits_while_no_replica_has_the_value, ""),
         (Bug::LostEntrySkipped, refetch::a_follower_with_lost_entries_catches_up, "data differs"),
         (Bug::LostEntrySkipped, refetch::random_losses_cost_nothing, ""),

@@ -256,6 +256,7 @@ pub(super) fn values_move_out_of_old_segments() {
         for node in 1..=3 {
             let stats = cluster.core(addr(node, 0)).stats();
             assert!(stats.moved_bytes > 0, "seed {seed}: nothing was moved on node {node}");
+            assert_eq!(stats.values_damaged, 0, "seed {seed}: node {node} has moved a wrong value");
             let (kept, last) = cluster.segments(addr(node, 0));
             assert!(kept.start > 5, "seed {seed}: node {node} keeps segments {kept:?} of {last}");
         }

@@ -495,3 +495,21 @@ proptest::proptest! {
         }
     }
 }
+
+#[test]
+fn a_refused_pfadd_does_not_cost_a_value_that_one_directory_has() {
+    let long = "x".repeat(100);
+    let [one, two] = [1, 2].map(|id| {
+        let disk = node(id, &[&format!("SET b {long}")]).compacted(0);
+        disk.log(0, (1, 3), &commands(&["PFADD b a", "APPEND b !"]))
+    });
+    check(vec![one.rotten(0, 2), two], &format!("b={long}!"), &[]);
+}
+
+#[test]
+fn a_record_with_another_version_gives_no_value() {
+    let [old, new] = ["x", "y"].map(|it| it.repeat(100));
+    let disk = |id, value| node(id, &[&format!("SET b {value}")]).compacted(0);
+    let mixed = Disk { records: disk(1, &old).records, ..disk(1, &new) };
+    check(vec![mixed, disk(2, &new)], &format!("b={new}"), &[]);
+}
