@@ -230,6 +230,9 @@ impl Group {
         turn: &mut Turn<'_, '_>,
     ) -> Option<(Vec<Wanted>, BlockedStep)> {
         match step {
+            BlockedStep::Write { index, ref command, .. } if self.skipped.contains(&index) => {
+                self.leave_no_receipt(bucket, command);
+            }
             BlockedStep::Write { ref command, .. } if self.missing.hold_up(bucket, command) => {
                 return Some((Vec::new(), step));
             }
@@ -328,27 +331,15 @@ impl Group {
             }
             while let Some(next) = line.pop_front() {
                 if let Some((wanted, first)) = self.execute(bucket, next, &fetched, turn) {
-                    if !gives_up || first.must_keep_its_place() {
+                    if !gives_up || !self.may_skip(&first) {
                         self.block(bucket, wanted, fetched, first, line, turn);
                         break;
                     }
-                    self.skipped(bucket, &first);
+                    self.skip(bucket, &first, turn);
                 }
                 gives_up = false;
                 fetched.clear();
             }
-        }
-    }
-
-    /// A write that was given up may take effect after a restart, so its sender must not conclude
-    /// from the lack of a receipt that it never will.
-    fn skipped(&mut self, bucket: usize, step: &BlockedStep) {
-        if let BlockedStep::Write { command, .. } = step
-            && let Some(tag) = command.view().forward_tag()
-        {
-            self.store.change(bucket, |bucket| {
-                bucket.change_tables(|tables| tables.receipts.raise_floor(tag.number));
-            });
         }
     }
 
@@ -362,23 +353,6 @@ impl Group {
     /// See [`super::blocked_buckets::BlockedBuckets::await_snapshot`].
     pub(crate) fn await_snapshot(&mut self, bucket: usize) {
         self.blocked.await_snapshot(bucket);
-    }
-
-    /// A value is lost for good, as there is no other replica. If a bucket waits for it, the client
-    /// is told that the outcome is open: what needs the old bytes only for its answer is done
-    /// without them, and what would change them is given up. That stands in the log, and may take
-    /// effect after a restart, if the disk then gives the value; so a transaction waits on, which
-    /// would come behind what was answered since on its other keys. So does a write of a session,
-    /// which would replace the reply that its retry got. Both go on when the value is given up.
-    pub(crate) fn skip_write(&mut self, lost: &Wanted) {
-        let bucket = self.store.index_of_slot(SlotId::of_key(&lost.key));
-        let waits = |bucket: &usize| self.blocked.wanted_by(*bucket).is_some_and(|it| it.0 == lost);
-        if let Some(bucket) = bucket.filter(waits) {
-            // A new replica would apply the write that is given up here.
-            self.raft.fill_learners_by_snapshot();
-            self.abandoned_buckets.insert(bucket);
-            self.unblocked_buckets.push((bucket, None));
-        }
     }
 
     /// Drops the queue of a bucket that was replaced by a snapshot with all its effects.

@@ -43,7 +43,8 @@ pub(crate) enum BlockedStep {
 }
 
 impl BlockedStep {
-    /// Whether it must not be skipped, see [`super::Group::skip_write`].
+    /// Whether it must not be skipped, see [`super::skipped_writes`]: other keys or the
+    /// reply to a retry depend on it.
     pub(crate) fn must_keep_its_place(&self) -> bool {
         matches!(self, Self::Write { command, .. }
             if command.is_transaction() || changes_tables(command))
@@ -200,10 +201,9 @@ impl BlockedBuckets {
         })
     }
 
-    /// Whether a bucket waits with a command that must not be skipped.
-    pub(crate) fn must_keep_first(&self, bucket: usize) -> bool {
-        let first = self.lines.get(&bucket).and_then(|line| line.queue.front());
-        first.is_some_and(BlockedStep::must_keep_its_place)
+    /// The command that a bucket waits with.
+    pub(crate) fn front(&self, bucket: usize) -> Option<&BlockedStep> {
+        self.lines.get(&bucket)?.queue.front()
     }
 
     /// The oldest log location of a command that waits.

@@ -10,6 +10,7 @@ use crate::group::{Group, GroupState, Pending};
 use crate::request::{Outbox, TaskOutcome};
 use crate::snapshot::consistency_state::ConsistencyState;
 use crate::snapshot::state_queue::BucketSnapshots;
+use crate::sorted::SortedSet;
 use crate::store::{DropQueue, LogClock, Store};
 
 impl GroupState {
@@ -22,6 +23,7 @@ impl GroupState {
             is_void: false,
             has_remains: false,
             consistency: ConsistencyState::default(),
+            skipped: SortedSet::new(),
         }
     }
 }

@@ -28,6 +28,7 @@ mod reads;
 pub(crate) mod running_time;
 pub(crate) mod shares;
 pub(crate) mod signal_queue;
+mod skipped_writes;
 pub(crate) mod snapshot_resume;
 pub(crate) mod snapshot_transfer;
 mod status;
@@ -107,6 +108,8 @@ pub(crate) struct GroupState {
     pub(crate) has_remains: bool,
     /// The result of its last consistency check.
     pub(crate) consistency: ConsistencyState,
+    /// See [`skipped_writes`].
+    pub(crate) skipped: SortedSet<LogIndex>,
 }
 
 /// One group's replica on this core.
@@ -142,6 +145,8 @@ pub(crate) struct Group {
     unblocked_buckets: Vec<(usize, Option<(LogLocation, Payload)>)>,
     /// Buckets whose first command needs a value that is lost for good.
     abandoned_buckets: SortedSet<usize>,
+    /// The writes that were skipped before the last start.
+    skipped: SortedSet<LogIndex>,
     /// Values whose bytes are unknown here for now.
     missing: MissingValues,
     /// Reads whose values have come.
@@ -192,14 +197,18 @@ impl Group {
     pub(crate) fn new(
         id: GroupId,
         core: CoreId,
-        raft: Raft,
+        mut raft: Raft,
         state: GroupState,
         hasher: RandomState,
     ) -> Self {
         let applied = raft.applied_index();
         let stamped_in = raft.term_of(applied).unwrap_or_default();
-        let GroupState { store, entry_locations, snapshots, is_void, has_remains, consistency } =
-            state;
+        let GroupState {
+            store, entry_locations, snapshots, is_void, has_remains, consistency, ..
+        } = state;
+        if !state.skipped.is_empty() {
+            raft.fill_learners_by_snapshot();
+        }
         let mut term_ends = TermEnds::default();
         term_ends.skip_to(raft.term_of(applied).map(|term| LogPosition { term, index: applied }));
         let differs = consistency.standing != Standing::Agreed;
@@ -214,6 +223,7 @@ impl Group {
             blocked: BlockedBuckets::default(),
             unblocked_buckets: Vec::new(),
             abandoned_buckets: SortedSet::new(),
+            skipped: state.skipped,
             missing: MissingValues::default(),
             ready_reads: Vec::new(),
             deferred_reads: VecDeque::new(),

@@ -458,7 +458,7 @@ impl Group {
                 turn.state.end_bucket(self.id, bucket.0, index);
                 self.take_bucket(arrived, turn);
             }
-            Piece::Base { .. } | Piece::Standing(_) => return None,
+            Piece::Base { .. } | Piece::Standing(_) | Piece::Skipped(_) => return None,
         }
         let incoming = self.incoming.as_mut()?;
         incoming.next_piece += 1;

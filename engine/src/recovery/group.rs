@@ -12,7 +12,7 @@ use crate::group::entry_locations::EntryLocations;
 use crate::snapshot::consistency_state::ConsistencyState;
 use crate::snapshot::pieces::{Apart, Piece, PieceValue, SnapshotBuilder};
 use crate::snapshot::state_queue::{BucketSnapshot, BucketSnapshots};
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Bucket, DropQueue, buckets_of};
 use crate::{BucketId, ClusterMap};
 
@@ -41,6 +41,7 @@ pub(super) struct GroupRecovery {
     pub(super) buckets: SortedMap<BucketId, Found>,
     pub(super) entry_locations: EntryLocations,
     pub(super) consistency: ConsistencyState,
+    pub(super) skipped: SortedSet<LogIndex>,
 }
 
 /// The recovered state of one bucket.
@@ -72,6 +73,7 @@ impl GroupRecovery {
             buckets: SortedMap::new(),
             entry_locations: EntryLocations::default(),
             consistency: ConsistencyState::default(),
+            skipped: SortedSet::new(),
         }
     }
 
@@ -361,6 +363,10 @@ impl GroupRecovery {
                 }
                 Err(_) => false,
             },
+            Ok(Piece::Skipped(index)) => {
+                self.skipped.insert(index);
+                true
+            }
             Ok(Piece::Standing(consistency)) => {
                 self.consistency = consistency;
                 true

@@ -387,6 +387,7 @@ impl Recovery {
                 is_void: has_forgotten,
                 has_remains,
                 consistency,
+                skipped: group.skipped,
             },
         )
     }

@@ -35,6 +35,7 @@ const BEGIN_WITH_LOG_TIME: u8 = 6;
 const TABLES: u8 = 7;
 /// From level 3 on, a begin comes after this kind and the sender's feature level, u16.
 const WITH_LEVEL: u8 = 8;
+const SKIPPED: u8 = 9;
 
 /// More than the tables of one bucket can have.
 const TABLES_BYTES_MAX: usize = 256 << 20;
@@ -82,6 +83,8 @@ pub(crate) enum Piece<'a> {
     },
     /// No part of a snapshot: the result of this replica's last consistency check.
     Standing(ConsistencyState),
+    /// No part of a snapshot: this replica has skipped the write at this index.
+    Skipped(LogIndex),
 }
 
 impl<'a> Piece<'a> {
@@ -134,6 +137,7 @@ impl<'a> Piece<'a> {
                 let base = position(&mut cursor)?;
                 return Some(Self::Base { base, membership: cursor.0 });
             }
+            SKIPPED => Self::Skipped(LogIndex::new(cursor.u64()?)),
             STANDING => {
                 let (&code, rest) = cursor.0.split_first()?;
                 cursor.0 = rest;
@@ -194,6 +198,11 @@ pub(crate) fn encode_standing(ConsistencyState { standing, index }: ConsistencyS
     let mut bytes = vec![STANDING, standing.code()];
     bytes.extend_from_slice(&index.get().to_le_bytes());
     payload(bytes)
+}
+
+/// Encodes the index of a write that was skipped.
+pub(crate) fn encode_skipped(index: LogIndex) -> Payload {
+    payload([&[SKIPPED][..], &index.get().to_le_bytes()].concat())
 }
 
 /// Puts together a piece with items or tables.
@@ -570,7 +579,9 @@ mod tests {
                 Piece::End { digest, .. } => {
                     return builder.ok_or(Malformed)?.finish(digest, &mut DropQueue::default());
                 }
-                Piece::Base { .. } | Piece::Standing(_) => return Err(Malformed),
+                Piece::Base { .. } | Piece::Standing(_) | Piece::Skipped(_) => {
+                    return Err(Malformed);
+                }
             }
         }
         Err(Malformed)

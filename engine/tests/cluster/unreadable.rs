@@ -3,7 +3,7 @@
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
 use coracle_engine::command::{SessionLimits, SessionTag, transaction, transaction_once};
-use coracle_engine::testing::show;
+use coracle_engine::testing::{addr, show};
 use coracle_engine::{CoreAddr, FeatureLevel, PROTOCOL_DYNAMIC, Reply, SlotId};
 
 use crate::cross_shard::{call, command, run, submit};
@@ -175,4 +175,39 @@ pub(super) fn a_record_with_another_version_is_repaired() {
         }
         assert_eq!(cluster.core(leader).stats().values_repaired, 1);
     }
+}
+
+/// One node whose key `k` has its value on the disk only.
+fn lone_replica() -> (Cluster, CoreAddr) {
+    let version = PROTOCOL_DYNAMIC + FeatureLevel::NEWEST.get() - 1;
+    let options = ClusterOptions { nodes: 1, groups: 1, buckets: 1, version, ..Default::default() };
+    let mut cluster = Cluster::with_config(options, |config| config.value_cache_bytes_max = 0);
+    cluster.configuration();
+    cluster.wait_for_leaders();
+    set(&mut cluster, "k", &long(1));
+    (cluster, addr(1, 0))
+}
+
+#[test]
+fn a_write_that_a_lone_replica_has_skipped_stays_skipped() {
+    let (mut cluster, at) = lone_replica();
+    cluster.damage_values(at, long(1).as_bytes());
+    assert!(call(&mut cluster, 1, "APPEND k a").starts_with("-UNCERTAIN"));
+    cluster.mend_values(at);
+    assert_eq!(call(&mut cluster, 1, "APPEND k b"), ":91");
+    restart(&mut cluster, 1..=1);
+    cluster.wait_for_leaders();
+    assert_eq!(call(&mut cluster, 1, "GET k"), format!("${}b", long(1)));
+}
+
+#[test]
+fn a_lone_replica_skips_no_write_that_it_has_acknowledged() {
+    let (mut cluster, at) = lone_replica();
+    assert_eq!(call(&mut cluster, 1, "APPEND k a"), ":91");
+    restart(&mut cluster, 1..=1);
+    cluster.damage_values(at, long(1).as_bytes());
+    assert!(cluster.run_until(2000, |it| it.core(at).stats().failed_reads > 0));
+    cluster.run(50);
+    cluster.mend_values(at);
+    assert_eq!(call(&mut cluster, 1, "GET k"), format!("${}a", long(1)));
 }

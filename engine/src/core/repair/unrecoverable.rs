@@ -98,7 +98,9 @@ pub(super) fn stop_waiting(
     let key = wanted.key.clone();
     let known_at = match group.waiting_flush(bucket, &key) {
         Some(flush) => flush,
-        None if is_given_up && group.blocked().must_keep_first(bucket) => {
+        None if is_given_up
+            && group.blocked().front(bucket).is_some_and(|it| !group.may_skip(it)) =>
+        {
             if location != LogLocation::NOWHERE {
                 ctx.outgoing.report_repair(RepairNews::GivenUp {
                     group: id,
