@@ -92,7 +92,9 @@ impl World {
                 self.counters.replies_unreadable += 1;
                 self.give_up(&Request { is_uncertain: true, ..request });
             }
-            "" | "ERR" => self.take_result(client, number, request, reply).map_err(named)?,
+            "" | "ERR" | "WRONGTYPE" | "INVALIDOBJ" => {
+                self.take_result(client, number, request, reply).map_err(named)?
+            }
             "SESSIONUNKNOWN" if id == INVENTED_ID => {}
             "SESSIONEXPIRED" if self.may_be_evicted(id) => {
                 self.counters.sessions_expired += 1;
