@@ -187,7 +187,7 @@ impl Core {
         store.change(bucket, |bucket| bucket.update(key, older)).is_some()
     }
 
-    /// Points the index at the record that a key's value had earlier, as a foreign checkpoint would.
+    /// Points the index at the record that a key's value had earlier, as a stale checkpoint would.
     pub fn misplace(&mut self, Stored { group, key, location, .. }: &Stored) {
         let store = &mut self.ctx.groups[*group].store;
         let bucket = store.index_of_slot(SlotId::of_key(key)).expect("it is of this group");

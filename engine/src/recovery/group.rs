@@ -189,8 +189,8 @@ impl GroupRecovery {
         self.is_being_filled() && self.last == LogIndex::ZERO && !self.has_state
     }
 
-    /// Whether all that is known of it is a checkpoint of buckets that had applied nothing. Versions
-    /// without incarnations write that of a new replica before the record that forbids it to vote.
+    /// Whether all that is known of it is a checkpoint of buckets that had applied nothing. Earlier
+    /// versions may write that of a new replica before the record that forbids it to vote.
     pub(super) fn is_blank(&self) -> bool {
         let has_records =
             self.hard_state != HardState::default() || self.last > LogIndex::ZERO || self.has_state;

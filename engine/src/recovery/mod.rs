@@ -4,8 +4,6 @@ mod group;
 mod incarnation;
 pub mod inspect;
 pub mod salvage;
-#[cfg(test)]
-mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -392,3 +390,6 @@ impl Recovery {
         )
     }
 }
+
+#[cfg(test)]
+mod tests;

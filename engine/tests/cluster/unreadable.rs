@@ -2,9 +2,10 @@
 //! version of a value is as good as unreadable.
 
 use coracle_driver::testing::{Cluster, ClusterOptions};
-use coracle_engine::command::{SessionLimits, SessionTag, transaction, transaction_once};
+use coracle_engine::command::{Command, SessionLimits, SessionTag, transaction, transaction_once};
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{CoreAddr, FeatureLevel, PROTOCOL_DYNAMIC, Reply, SlotId};
+use coracle_raft::GroupId;
 
 use crate::cross_shard::{call, command, run, submit};
 use crate::moves::{checkpoint, restart};
@@ -36,6 +37,11 @@ fn assert_equal(cluster: &mut Cluster, nodes: [CoreAddr; 3], key: &str) {
     let values = nodes.map(|at| read_at(cluster, at, key));
     assert!(values.iter().all(|it| *it == values[0] && !it.starts_with('-')), "{values:?}");
     assert!(cluster.divergences().is_empty(), "{:?}", cluster.divergences());
+}
+
+/// Makes a transaction one entry, as earlier releases did with any on one bucket.
+fn log(cluster: &mut Cluster, leader: CoreAddr, command: &Command) {
+    cluster.core_mut(leader).propose_bytes(GroupId::new(0), command.payload().bytes()).unwrap();
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,8 +89,12 @@ fn effects_do_not_depend_on_a_readable_disk() {
                 Form::Session => vec![transaction_once(&[], &parts, cluster.wall(), tag)],
             };
             for command in commands {
-                run(&mut cluster, leader.node.get(), command);
+                match form {
+                    Form::Plain => drop(run(&mut cluster, leader.node.get(), command)),
+                    Form::Transaction | Form::Session => log(&mut cluster, leader, &command),
+                }
             }
+            cluster.run(30);
             cluster.heal();
             assert_equal(&mut cluster, nodes, "k");
             assert!(cluster.core(behind).stats().values_repaired > 0, "nothing was unreadable");
@@ -135,7 +145,7 @@ fn two_replicas_that_need_buckets_of_each_other_go_on() {
         for key in keys {
             let parts = ["PFADD", "APPEND"].map(|it| command(&cluster, &format!("{it} {key} !")));
             let both = transaction(&[], &parts, cluster.wall());
-            submit(&mut cluster, leader.node.get(), both);
+            log(&mut cluster, leader, &both);
         }
         cluster.run(100);
         cluster.assert_replicas_agree();
