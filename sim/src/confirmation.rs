@@ -20,8 +20,9 @@ impl World {
             && !self.operators.has_shrunk
             && !matches!(reply, Reply::Error(_));
         let node = &self.nodes[self.node_of(host)];
+        // A coordinator only reads for a transaction whose writes change nothing.
         let may_be_leased = node.leases.is_some_and(|leases| leases.is_on)
-            && open.is_some_and(|open| !open.call.writes);
+            && open.is_some_and(|open| !open.call.writes || client.as_one);
         let grace = if may_be_leased { PROMISE_MS * MS } else { 0 };
         if needs_quorum && node.last_heard + grace < client.arrived {
             let (addr, id) = (self.hosts[host].addr, client.id);
