@@ -13,7 +13,7 @@ use coracle_engine::NodeInfo;
 use coracle_raft::NodeId;
 
 use crate::frame::RefusalKind;
-use crate::peers::{Incarnations, KnownPeers, StaleDisk, Start, Verdict};
+use crate::peers::{KnownPeers, StaleDisk, Start, StartHistory, Verdict};
 use crate::planted::{Bug, planted};
 
 /// Why a node must not take part. Retrying does not help.
@@ -48,7 +48,7 @@ pub fn is_newcomer(node: NodeId, nodes: &[NodeInfo], configuration: &Configurati
     nodes.iter().all(|known| known.id != node) && !configuration.removed.contains(&node.get())
 }
 
-/// Checks a hello of `node`, whose disk remembers `incarnations`, and records its start in `known`.
+/// Checks a hello of `node`, whose disk has `start_history`, and records its start in `known`.
 ///
 /// # Errors
 /// The node must be refused; nothing is recorded.
@@ -56,7 +56,7 @@ pub fn admit(
     known: &mut KnownPeers,
     configuration: &Configuration,
     node: NodeId,
-    incarnations: &Incarnations,
+    start_history: &StartHistory,
 ) -> Result<Verdict, Refused> {
     if configuration.removed.contains(&node.get()) && !planted(Bug::RemovedIdAdmitted) {
         return Err(Refused::Removed(node));
@@ -67,14 +67,14 @@ pub fn admit(
         None => true,
         Some(met) if met.disk == listed.disk => met.count <= listed.count,
         // A disk that replaces none is the node's first, so any other came later.
-        Some(met) => met.disk == incarnations.disk() && incarnations.replaces().is_empty(),
+        Some(met) => met.disk == start_history.disk() && start_history.replaces().is_empty(),
     };
     if let Some(listed) = listed.filter(is_newer)
         && !planted(Bug::StrangerUnchecked)
     {
-        incarnations.check(node, listed)?;
+        start_history.check(node, listed)?;
     }
-    Ok(known.check(node, incarnations)?)
+    Ok(known.check(node, start_history)?)
 }
 
 impl Refusals {
@@ -112,8 +112,8 @@ mod tests {
 
     const NODE: NodeId = NodeId::new(3);
 
-    fn disk(disk: u64, replaces: &[u64], nonces: &[u64]) -> Incarnations {
-        Incarnations::from_parts(disk, replaces.to_vec(), nonces.len() as u64, nonces.to_vec())
+    fn disk(disk: u64, replaces: &[u64], nonces: &[u64]) -> StartHistory {
+        StartHistory::from_parts(disk, replaces.to_vec(), nonces.len() as u64, nonces.to_vec())
             .expect("plausible")
     }
 

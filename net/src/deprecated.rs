@@ -3,7 +3,7 @@
 use coracle_raft::NodeId;
 
 use crate::frame::RefusalKind;
-use crate::peers::{Incarnations, KnownPeers, StaleDisk, Start, Verdict};
+use crate::peers::{KnownPeers, StaleDisk, Start, StartHistory, Verdict};
 
 impl KnownPeers {
     /// The former name of [`KnownPeers::check`].
@@ -11,7 +11,7 @@ impl KnownPeers {
     /// # Errors
     /// See [`StaleDisk`].
     #[deprecated(note = "use `check`")]
-    pub fn meet(&mut self, node: NodeId, lineage: &Incarnations) -> Result<Verdict, StaleDisk> {
+    pub fn meet(&mut self, node: NodeId, lineage: &StartHistory) -> Result<Verdict, StaleDisk> {
         self.check(node, lineage)
     }
 

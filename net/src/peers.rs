@@ -3,7 +3,7 @@
 //! persistent state).
 //!
 //! A node counts its starts and draws a random nonce for each. Its disk stores the latest starts
-//! ([`Incarnations`]), and its hello carries them. Each core stores the last start that it has seen
+//! ([`StartHistory`]), and its hello carries them. Each core stores the last start that it has seen
 //! of every other node ([`KnownPeers`]). A later hello of that node must include this start: an
 //! empty disk has another id, and an old copy either lacks a start with that count or drew another
 //! nonce for it. Counting alone would not be enough, since a copy that is started often enough
@@ -35,7 +35,7 @@ pub const REPLACED_MAX: usize = 16;
 
 /// The start history on a node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Incarnations {
+pub struct StartHistory {
     disk: u64,
     /// Ids of the lost disks that this one replaces.
     replaces: Vec<u64>,
@@ -44,7 +44,7 @@ pub struct Incarnations {
     nonces: Vec<u64>,
 }
 
-impl Incarnations {
+impl StartHistory {
     /// The first start on a new disk. `replaces` names the lost disks that it replaces: none for a
     /// new node, more than one if some peer has not seen the last of them. `disk` and `nonce` are
     /// random.
@@ -172,9 +172,13 @@ pub enum StaleDisk {
     },
 }
 
-/// The former name of [`Incarnations`].
-#[deprecated(note = "use `Incarnations`")]
-pub type Lineage = Incarnations;
+/// The former name of [`StartHistory`].
+#[deprecated(note = "use `StartHistory`")]
+pub type Lineage = StartHistory;
+
+/// The former name of [`StartHistory`].
+#[deprecated(note = "use `StartHistory`")]
+pub type Incarnations = StartHistory;
 
 /// The former name of [`Verdict`].
 #[deprecated(note = "use `Verdict`")]
@@ -211,22 +215,22 @@ impl KnownPeers {
         Self { entries: starts.into_iter().map(entry).collect(), version: 0, saved: 0 }
     }
 
-    /// Checks a hello of `node`, whose disk remembers `incarnations`, and records its start.
+    /// Checks a hello of `node`, whose disk remembers `start_history`, and records its start.
     ///
     /// # Errors
     /// The node must be refused.
     pub fn check(
         &mut self,
         node: NodeId,
-        incarnations: &Incarnations,
+        start_history: &StartHistory,
     ) -> Result<Verdict, StaleDisk> {
-        let start = incarnations.last();
+        let start = start_history.last();
         match self.entries.get(&node) {
             Some(entry) if entry.start == start => {
                 let is_saved = entry.version <= self.saved;
                 return Ok(if is_saved { Verdict::Known } else { Verdict::Unsaved });
             }
-            Some(entry) => incarnations.check(node, entry.start)?,
+            Some(entry) => start_history.check(node, entry.start)?,
             None => {}
         }
         self.version += 1;
@@ -267,20 +271,20 @@ mod tests {
     const NODE: NodeId = NodeId::new(2);
 
     /// Disk 7 with starts that drew these numbers.
-    fn incarnations(nonces: &[u64]) -> Incarnations {
-        Incarnations::from_parts(7, vec![], nonces.len() as u64, nonces.to_vec())
+    fn start_history(nonces: &[u64]) -> StartHistory {
+        StartHistory::from_parts(7, vec![], nonces.len() as u64, nonces.to_vec())
             .expect("plausible")
     }
 
     /// The newest of these starts of node 2 is known, durably.
-    fn peers_knowing(incarnations: &Incarnations) -> KnownPeers {
-        KnownPeers::new([(NODE, incarnations.last())])
+    fn peers_knowing(start_history: &StartHistory) -> KnownPeers {
+        KnownPeers::new([(NODE, start_history.last())])
     }
 
     #[test]
     fn a_start_is_known_once_it_is_saved() {
         let mut peers = KnownPeers::default();
-        let first = Incarnations::new(7, vec![], 1);
+        let first = StartHistory::new(7, vec![], 1);
         assert_eq!(peers.check(NODE, &first), Ok(Verdict::Unsaved));
         assert_eq!(
             peers.check(NODE, &first),
@@ -301,7 +305,7 @@ mod tests {
     #[test]
     fn later_starts_are_accepted_however_many_were_missed() {
         for missed in [0, 1, 5, STARTS_MAX - 2] {
-            let mut later = Incarnations::new(7, vec![], 0);
+            let mut later = StartHistory::new(7, vec![], 0);
             let mut peers = peers_knowing(&later);
             for nonce in 0..=missed {
                 later.start(nonce as u64 + 100);
@@ -313,9 +317,9 @@ mod tests {
 
     #[test]
     fn an_empty_disk_is_refused() {
-        let known = incarnations(&[1, 2]);
+        let known = start_history(&[1, 2]);
         let mut peers = peers_knowing(&known);
-        let wiped = Incarnations::new(8, vec![], 3);
+        let wiped = StartHistory::new(8, vec![], 3);
         let refusal = StaleDisk::OtherDisk { node: NODE, known: known.last(), found: 8 };
         assert_eq!(peers.check(NODE, &wiped), Err(refusal));
         let text = refusal.to_string();
@@ -328,10 +332,10 @@ mod tests {
     /// old one is refused.
     #[test]
     fn a_lost_disk_is_replaced_once() {
-        let known = incarnations(&[1, 2]);
+        let known = start_history(&[1, 2]);
         let mut peers = peers_knowing(&known);
-        assert!(peers.check(NODE, &Incarnations::new(8, vec![6], 3)).is_err());
-        let mut new = Incarnations::new(8, vec![7], 3);
+        assert!(peers.check(NODE, &StartHistory::new(8, vec![6], 3)).is_err());
+        let mut new = StartHistory::new(8, vec![7], 3);
         assert_eq!(peers.check(NODE, &new), Ok(Verdict::Unsaved));
         assert!(matches!(peers.check(NODE, &known), Err(StaleDisk::OtherDisk { .. })));
         let copy = new.clone();
@@ -339,10 +343,10 @@ mod tests {
         assert_eq!(peers.check(NODE, &new), Ok(Verdict::Unsaved));
         assert!(matches!(peers.check(NODE, &copy), Err(StaleDisk::OldCopy { .. })));
         // A third disk replaces the second, which is then refused as well.
-        assert_eq!(peers.check(NODE, &Incarnations::new(9, vec![8], 5)), Ok(Verdict::Unsaved));
+        assert_eq!(peers.check(NODE, &StartHistory::new(9, vec![8], 5)), Ok(Verdict::Unsaved));
         assert!(matches!(peers.check(NODE, &new), Err(StaleDisk::OtherDisk { .. })));
         // A peer that has never seen the second disk still knows the first.
-        let both = Incarnations::new(9, vec![7, 8], 5);
+        let both = StartHistory::new(9, vec![7, 8], 5);
         assert_eq!(peers_knowing(&known).check(NODE, &both), Ok(Verdict::Unsaved));
         assert_eq!(peers_knowing(&new).check(NODE, &both), Ok(Verdict::Unsaved));
     }
@@ -350,8 +354,8 @@ mod tests {
     /// However often an old copy is started, it never gets the start that the peer knows.
     #[test]
     fn an_old_copy_never_catches_up() {
-        let mut peers = peers_knowing(&incarnations(&[1, 2, 3]));
-        let mut copy = incarnations(&[1]);
+        let mut peers = peers_knowing(&start_history(&[1, 2, 3]));
+        let mut copy = start_history(&[1]);
         for nonce in 10..2000 {
             let known = Start { disk: 7, count: 3, nonce: 3 };
             let found = copy.count();
@@ -364,7 +368,7 @@ mod tests {
     /// The limit that the documentation of the module names.
     #[test]
     fn a_copy_is_not_detected_if_no_later_start_was_seen() {
-        let mut copy = incarnations(&[1, 2]);
+        let mut copy = start_history(&[1, 2]);
         let mut peers = peers_knowing(&copy);
         copy.start(9);
         assert_eq!(peers.check(NODE, &copy), Ok(Verdict::Unsaved));
@@ -375,12 +379,12 @@ mod tests {
         let cases: [(u64, usize); 4] = [(0, 0), (5, 0), (1, 2), (1 << 40, STARTS_MAX + 1)];
         for (count, nonces) in cases {
             assert_eq!(
-                Incarnations::from_parts(7, vec![], count, vec![0; nonces]),
+                StartHistory::from_parts(7, vec![], count, vec![0; nonces]),
                 None,
                 "{count} {nonces}"
             );
         }
-        assert!(Incarnations::from_parts(7, vec![], u64::MAX, vec![0; STARTS_MAX]).is_some());
+        assert!(StartHistory::from_parts(7, vec![], u64::MAX, vec![0; STARTS_MAX]).is_some());
     }
 
     /// The rule exists to prevent what this bug does.
@@ -389,7 +393,7 @@ mod tests {
     fn a_planted_bug_lets_amnesiacs_in() {
         crate::planted::plant(Some(Bug::AmnesiacAdmitted));
         let result =
-            peers_knowing(&incarnations(&[1, 2])).check(NODE, &Incarnations::new(8, vec![], 3));
+            peers_knowing(&start_history(&[1, 2])).check(NODE, &StartHistory::new(8, vec![], 3));
         crate::planted::plant(None);
         assert_eq!(result, Ok(Verdict::Unsaved));
     }

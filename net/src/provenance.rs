@@ -9,7 +9,7 @@
 use coracle_control::Configuration;
 use coracle_raft::NodeId;
 
-use crate::peers::{Incarnations, StaleDisk, Start};
+use crate::peers::{StaleDisk, Start, StartHistory};
 
 /// What the configuration of one node says about its cluster and about another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Provenance {
     pub fn check(
         &self,
         me: NodeId,
-        starts: &Incarnations,
+        starts: &StartHistory,
         own: &Configuration,
     ) -> Result<(), Foreign> {
         let is_proof = |stale: &StaleDisk| match stale {
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn only_this_cluster_and_starts_of_this_disk_pass() {
         let disk = |replaces: &[u64], count, nonces: &[u64]| {
-            Incarnations::from_parts(7, replaces.to_vec(), count, nonces.to_vec()).unwrap()
+            StartHistory::from_parts(7, replaces.to_vec(), count, nonces.to_vec()).unwrap()
         };
         let (plain, old, replacement) =
             (disk(&[], 2, &[11, 12]), disk(&[], 9, &[18, 19]), disk(&[6], 1, &[11]));

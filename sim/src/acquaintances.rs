@@ -1,9 +1,9 @@
-//! The incarnations of peers that a core has learned from their hellos.
+//! The starts of peers that a core has learned from their hellos.
 
 use coracle_net::peers::{KnownPeers, Start};
 use coracle_raft::NodeId;
 
-/// One core's record of the other nodes' incarnations.
+/// One core's record of the other nodes' starts.
 #[derive(Debug, Default)]
 pub(crate) struct Acquaintances {
     pub(crate) book: KnownPeers,

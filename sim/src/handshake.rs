@@ -1,12 +1,12 @@
 //! The peer handshake: admission and refusal of nodes, and the durable record of their
-//! incarnations. It uses the same decision as the node (`coracle_net::admission`), and the same
+//! starts. It uses the same decision as the node (`coracle_net::admission`), and the same
 //! order: a new start is made durable before anything else is taken from its link.
 
 use std::sync::Arc;
 
 use coracle_engine::{ClusterMap, CoreAddr, Input};
 use coracle_net::admission::{Refusals, Refused, admit, is_newcomer};
-use coracle_net::peers::{Incarnations, Start, Verdict};
+use coracle_net::peers::{Start, StartHistory, Verdict};
 use coracle_raft::NodeId;
 
 use crate::arrival::Arrival;
@@ -28,16 +28,16 @@ impl World {
         self.nodes[self.node_of_addr(addr)].amnesiac
     }
 
-    /// Records a new start in a node's incarnations, before it talks to others.
+    /// Records a new start in a node's starts, before it talks to others.
     pub(crate) fn count_start(&mut self, node: usize) {
         let nonce = self.rng.next();
         let state = &mut self.nodes[node];
         let replaces = state.replaces.clone();
-        match &mut state.incarnations {
-            Some(incarnations) => incarnations.start(nonce),
-            none => *none = Some(Incarnations::new(self.rng.next(), replaces, nonce)),
+        match &mut state.start_history {
+            Some(start_history) => start_history.start(nonce),
+            none => *none = Some(StartHistory::new(self.rng.next(), replaces, nonce)),
         }
-        let start = state.incarnations.as_ref().expect("just made").last();
+        let start = state.start_history.as_ref().expect("just made").last();
         self.hosts_of(node).for_each(|host| self.tell_start(host, id_of(node), start));
     }
 
@@ -50,8 +50,8 @@ impl World {
         }
         let peer_is_up = self.nodes[self.node_of(target)].up;
         let node = self.node_of(host);
-        let Some(incarnations) = &self.nodes[node].incarnations else { return };
-        if let Some(hello) = self.net.connect(link, self.now, peer_is_up, incarnations) {
+        let Some(start_history) = &self.nodes[node].start_history else { return };
+        if let Some(hello) = self.net.connect(link, self.now, peer_is_up, start_history) {
             self.travel(hello);
         }
     }

@@ -9,7 +9,7 @@ use coracle_engine::{
     ClientId, ClusterMap, Core, CoreAddr, Effects, Input, ReadMode, Reply, Request, Token, Via,
     WallMillis,
 };
-use coracle_net::peers::{Incarnations, Start};
+use coracle_net::peers::{Start, StartHistory};
 use coracle_net::resp::{self, Limits, Parsed, Protocol, RequestParser};
 use coracle_raft::{GroupId, LogIndex, NodeId, Raft, Role, Term};
 use coracle_wal::Identity;
@@ -304,7 +304,7 @@ impl Host {
 /// A copy of everything a node has on disk.
 #[derive(Clone, Debug)]
 pub(crate) struct Copy {
-    pub(crate) incarnations: Option<Incarnations>,
+    pub(crate) start_history: Option<StartHistory>,
     pub(crate) configuration: Option<Arc<Configuration>>,
     /// Of each core: its log, and what it knows of other nodes.
     pub(crate) cores: Vec<(SimDisk, Vec<(NodeId, Start)>)>,
@@ -331,7 +331,7 @@ pub(crate) struct Node {
     /// The lease settings of its last process, in runs with leases.
     pub(crate) leases: Option<LeaseSetup>,
     /// The starts that its disk records; `None` before the first.
-    pub(crate) incarnations: Option<Incarnations>,
+    pub(crate) start_history: Option<StartHistory>,
     /// The newest configuration on its disk.
     pub(crate) configuration: Option<Arc<Configuration>>,
     /// An older state of its disk.
@@ -381,7 +381,7 @@ impl Node {
             clock_ms: 0,
             drift_ppm,
             leases: None,
-            incarnations: None,
+            start_history: None,
             configuration: None,
             copy: None,
             damaged: false,

@@ -1,6 +1,6 @@
 //! Disk loss: the victim's disks are wiped or replaced by an old copy, and later by new ones.
 
-use coracle_net::peers::{Incarnations, REPLACED_MAX, Start};
+use coracle_net::peers::{REPLACED_MAX, Start, StartHistory};
 use coracle_raft::GroupId;
 
 use crate::disk::SimDisk;
@@ -15,13 +15,13 @@ impl World {
     /// Replaces the victim's disks by empty ones, if all others can find that out.
     pub(crate) fn wipe(&mut self, down: Micros) -> bool {
         let node = self.plan.victim as usize;
-        let Some(incarnations) = &self.nodes[node].incarnations else { return false };
-        let disk = incarnations.disk();
+        let Some(start_history) = &self.nodes[node].start_history else { return false };
+        let disk = start_history.disk();
         if !self.is_known_to_all(node, |start| start.disk == disk) {
             return false;
         }
         let cores = self.hosts_of(node).map(|_| (SimDisk::new(), Vec::new())).collect();
-        self.replace_disks(node, Copy { incarnations: None, configuration: None, cores }, down)
+        self.replace_disks(node, Copy { start_history: None, configuration: None, cores }, down)
     }
 
     /// Makes a copy of the victim's disks; with one at hand, puts it in their place, if all others
@@ -29,9 +29,9 @@ impl World {
     pub(crate) fn old_copy(&mut self, down: Micros) -> bool {
         let node = self.plan.victim as usize;
         if let Some(copy) = &self.nodes[node].copy {
-            let count = copy.incarnations.as_ref().map_or(0, Incarnations::count);
+            let count = copy.start_history.as_ref().map_or(0, StartHistory::count);
             let copy = copy.clone();
-            let disk = self.nodes[node].incarnations.as_ref().map(Incarnations::disk);
+            let disk = self.nodes[node].start_history.as_ref().map(StartHistory::disk);
             return self.is_known_to_all(node, |s| Some(s.disk) == disk && s.count > count)
                 && self.replace_disks(node, copy, down);
         }
@@ -45,9 +45,9 @@ impl World {
         };
         let cores = self.hosts_of(node).map(core).collect();
         let state = &mut self.nodes[node];
-        let (incarnations, configuration) =
-            (state.incarnations.clone(), state.configuration.clone());
-        state.copy = Some(Copy { incarnations, configuration, cores });
+        let (start_history, configuration) =
+            (state.start_history.clone(), state.configuration.clone());
+        state.copy = Some(Copy { start_history, configuration, cores });
         self.plan_start(node, down);
         true
     }
@@ -84,9 +84,9 @@ impl World {
             self.trace.node(self.now, addr, "DiskReplaced", String::new());
         }
         let state = &mut self.nodes[node];
-        state.lost_disk = state.incarnations.as_ref().map(Incarnations::disk);
-        state.starts_kept = disks.incarnations.as_ref().map_or(0, Incarnations::count);
-        (state.incarnations, state.configuration) = (disks.incarnations, disks.configuration);
+        state.lost_disk = state.start_history.as_ref().map(StartHistory::disk);
+        state.starts_kept = disks.start_history.as_ref().map_or(0, StartHistory::count);
+        (state.start_history, state.configuration) = (disks.start_history, disks.configuration);
         (state.damaged, state.amnesiac) = (true, true);
         self.plan_start(node, down);
         true
@@ -101,7 +101,7 @@ impl World {
         let state = &mut self.nodes[node];
         state.replaces.extend(state.lost_disk);
         state.configuration = None;
-        (state.incarnations, state.copy, state.refused) = (None, None, None);
+        (state.start_history, state.copy, state.refused) = (None, None, None);
         (state.damaged, state.amnesiac, state.refused_starts) = (false, false, 0);
         self.counters.disks_replaced += 1;
         for host in self.hosts_of(node) {

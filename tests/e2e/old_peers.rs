@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 
 use coracle_engine::{CoreAddr, CoreId, PeerMessage};
 use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
-use coracle_net::peers::Incarnations;
+use coracle_net::peers::StartHistory;
 use coracle_raft::{GroupId, NodeId, Term};
 use hmac_sha256::HMAC;
 
@@ -73,8 +73,14 @@ fn nodes_of_version_1_are_talked_to_in_their_words() {
 
     // The old node dials.
     let (from, to) = (core_of(OLD), core_of(1));
-    let incarnations = Incarnations::new(7, vec![], 8);
-    let hello = Hello { version: 1, cluster_id: cluster_id(&cluster), from, to, incarnations };
+    let start_history = StartHistory::new(7, vec![], 8);
+    let hello = Hello {
+        version: 1,
+        cluster_id: cluster_id(&cluster),
+        from,
+        to,
+        incarnations: start_history,
+    };
     send(&mut dialled, |frame| frame::encode_hello(&hello, frame));
     let (kind, Incoming::Challenge(challenge)) = next_frame(&mut dialled) else {
         panic!("no challenge")

@@ -12,7 +12,7 @@ use super::wire_handshake::{
 };
 use super::{FrameBuf, FrameError, REFUSAL_BYTES_MAX};
 use crate::layout::Layout;
-use crate::peers::{Incarnations, REPLACED_MAX, STARTS_MAX, Start};
+use crate::peers::{REPLACED_MAX, STARTS_MAX, Start, StartHistory};
 use crate::provenance::Provenance;
 
 /// The first frame on a link. The dialling core identifies itself and the core that it wants to
@@ -28,7 +28,7 @@ pub struct Hello {
     /// The core the sender believes to be at this address.
     pub to: CoreAddr,
     /// The start history on the sender's disk; the current start is last.
-    pub incarnations: Incarnations,
+    pub incarnations: StartHistory,
 }
 
 /// The first answer to a [`Hello`]: the core that was dialled identifies itself.
@@ -193,7 +193,7 @@ pub(super) fn read_hello(wire: &ArchivedHelloV1) -> Result<Hello, FrameError> {
     }
     let replaces = wire.replaces.iter().map(|disk| disk.to_native()).collect();
     let nonces = wire.nonces.iter().map(|nonce| nonce.to_native()).collect();
-    let incarnations = Incarnations::from_parts(disk, replaces, starts, nonces)
+    let incarnations = StartHistory::from_parts(disk, replaces, starts, nonces)
         .ok_or(FrameError::BadHeader("starts in a hello that contradict each other"))?;
     let [low, high] = wire.cluster_id;
     Ok(Hello {

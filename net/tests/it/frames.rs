@@ -12,7 +12,7 @@ use coracle_net::frame::{
     encode_refusal,
 };
 use coracle_net::layout::Layout;
-use coracle_net::peers::{Incarnations, Start};
+use coracle_net::peers::{Start, StartHistory};
 use coracle_raft::{
     AppendOutcome, Body, Entry, EntryKind, GroupId, LogIndex, LogPosition, Message, NodeId,
     Payload, Term,
@@ -213,7 +213,7 @@ fn hello() -> Hello {
         cluster_id: 0x0011_2233_4455_6677_8899_aabb_ccdd_eeff,
         from: CoreAddr { node: NodeId::new(1), core: CoreId(2) },
         to: CoreAddr { node: NodeId::new(3), core: CoreId(4) },
-        incarnations: Incarnations::from_parts(0x0a0b_0c0d, vec![0x0e0f], 5, vec![0x1111, 0x2222])
+        incarnations: StartHistory::from_parts(0x0a0b_0c0d, vec![0x0e0f], 5, vec![0x1111, 0x2222])
             .expect("plausible"),
     }
 }

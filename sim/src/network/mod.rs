@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_engine::{CoreAddr, PeerMessage};
 use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
-use coracle_net::peers::Incarnations;
+use coracle_net::peers::StartHistory;
 
 use crate::plan::{MS, NetPlan};
 use crate::queue::Micros;
@@ -235,15 +235,16 @@ impl Network {
         link: usize,
         now: Micros,
         peer_is_up: bool,
-        incarnations: &Incarnations,
+        start_history: &StartHistory,
     ) -> Option<Frame> {
         let State::Down { until } = self.links[link].state else { return None };
         if now < until || !peer_is_up || !self.reachable(link) {
             return None;
         }
         let (from, to) = (self.links[link].from, self.links[link].to);
-        let (version, incarnations) = (frame::VERSION, incarnations.clone());
-        let hello = Hello { version, cluster_id: CLUSTER_ID, from, to, incarnations };
+        let (version, start_history) = (frame::VERSION, start_history.clone());
+        let hello =
+            Hello { version, cluster_id: CLUSTER_ID, from, to, incarnations: start_history };
         frame::encode_hello(&hello, &mut self.buffer);
         let bytes = self.take_bytes();
         let state = &mut self.links[link];

@@ -23,8 +23,8 @@ fn plan() -> NetPlan {
     }
 }
 
-fn incarnations() -> Incarnations {
-    Incarnations::new(1, vec![], 1)
+fn start_history() -> StartHistory {
+    StartHistory::new(1, vec![], 1)
 }
 
 fn message(id: u64) -> PeerMessage {
@@ -36,7 +36,7 @@ impl Rig {
         let addr = |node| CoreAddr { node: NodeId::new(node), core: CoreId(0) };
         let mut net = Network::new(seed, plan, &[addr(1), addr(2), addr(3)], 1);
         let link = net.link(0, 1);
-        let hello = net.connect(link, 0, true, &incarnations()).expect("nothing is in the way");
+        let hello = net.connect(link, 0, true, &start_history()).expect("nothing is in the way");
         let mut rig = Self { net, link };
         rig.greet(hello);
         rig
@@ -128,17 +128,17 @@ fn a_cut_of_one_direction_lets_the_other_pass_but_no_new_connection() {
     let frame = rig.send(1);
     assert_eq!(rig.net.travel(frame, 0).arrivals.len(), 1);
     let other = rig.net.link(1, 0);
-    assert!(rig.net.connect(other, 0, true, &incarnations()).is_none());
+    assert!(rig.net.connect(other, 0, true, &start_history()).is_none());
     assert!(rig.net.break_link(rig.link));
     let epoch = rig.net.links[rig.link].epoch;
     assert!(rig.net.sender_knows(rig.link, epoch, 0));
-    assert!(rig.net.connect(rig.link, 10 * MS, true, &incarnations()).is_none(), "too soon");
+    assert!(rig.net.connect(rig.link, 10 * MS, true, &start_history()).is_none(), "too soon");
     assert!(
-        rig.net.connect(rig.link, 2000 * MS, true, &incarnations()).is_none(),
+        rig.net.connect(rig.link, 2000 * MS, true, &start_history()).is_none(),
         "no answer comes back"
     );
     rig.net.heal(1, 0);
-    assert!(rig.net.connect(rig.link, 2000 * MS, true, &incarnations()).is_some());
+    assert!(rig.net.connect(rig.link, 2000 * MS, true, &start_history()).is_some());
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn what_a_process_has_sent_arrives_although_it_dies() {
     let (first, second) = (rig.send(1), rig.send(2));
     let (over, _) = rig.net.forget(rig.link);
     assert_eq!(rig.arrive(first), [1]);
-    let hello = rig.net.connect(rig.link, 5, true, &incarnations()).expect("its next process");
+    let hello = rig.net.connect(rig.link, 5, true, &start_history()).expect("its next process");
     rig.greet(hello);
     let new = rig.send(3);
     assert_eq!(rig.arrive(new), [3]);

@@ -35,10 +35,10 @@ impl World {
     pub(super) fn registration(&mut self, known: &Configuration) -> Option<Change> {
         let node = known.nodes.len() + known.removed.len();
         let like = known.nodes.values().next()?.clone();
-        if self.nodes.get(node)?.incarnations.is_none() && !self.is_in_service(node) {
+        if self.nodes.get(node)?.start_history.is_none() && !self.is_in_service(node) {
             self.count_start(node);
         }
-        let start = Some(self.nodes[node].incarnations.as_ref()?.last());
+        let start = Some(self.nodes[node].start_history.as_ref()?.last());
         let role = match self.operators.rng.below(12) {
             0 => Role::Kv,
             1 => Role::Ctrl,

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use coracle_engine::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX, decode};
 use coracle_engine::{CoreAddr, CoreId, Forward, PeerMessage, Reply, WallMillis};
 use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
-use coracle_net::peers::Incarnations;
+use coracle_net::peers::StartHistory;
 use coracle_raft::NodeId;
 
 use crate::common;
@@ -268,10 +268,13 @@ fn the_peer_port_refuses_strangers() {
 fn the_peer_port_wants_a_proof() {
     let mut scene = Scene::new(&[]);
     let core = |node| CoreAddr { node: NodeId::new(node), core: CoreId(0) };
-    let incarnations = Incarnations::from_parts(1, vec![], 1, vec![1]).expect("plausible");
+    let start_history = StartHistory::from_parts(1, vec![], 1, vec![1]).expect("plausible");
     let (version, from, to) = (frame::VERSION, core(2), core(1));
     let mut hello = FrameBuf::new();
-    frame::encode_hello(&Hello { version, cluster_id: 0, from, to, incarnations }, &mut hello);
+    frame::encode_hello(
+        &Hello { version, cluster_id: 0, from, to, incarnations: start_history },
+        &mut hello,
+    );
     let mut forward = FrameBuf::new();
     let at = WallMillis(0);
     let command = decode(&[b"SET", b"witness", b"forged"], at).expect("a command");

@@ -10,7 +10,7 @@ use coracle_engine::testing::addr;
 use coracle_engine::{PROTOCOL_DYNAMIC, Reply};
 use coracle_net::frame::{self, Decoder, FrameBuf, Hello, Incoming};
 use coracle_net::layout::Layout;
-use coracle_net::peers::Incarnations;
+use coracle_net::peers::StartHistory;
 
 use super::{DAMAGED, WRONG_IDENTITY, expect_exit, lose_disk};
 use crate::common::client::{Client, bulk};
@@ -164,7 +164,7 @@ fn a_node_below_the_feature_level_is_refused() {
         cluster_id: u128::from_str_radix(name_id, 16).expect("hexadecimal"),
         from: addr(2, 0),
         to: addr(1, 0),
-        incarnations: Incarnations::new(1, Vec::new(), 1),
+        incarnations: StartHistory::new(1, Vec::new(), 1),
     };
     let mut stream =
         TcpStream::connect(("127.0.0.1", cluster.nodes[0].ports.peer)).expect("listens");

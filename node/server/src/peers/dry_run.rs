@@ -29,7 +29,7 @@ impl Peers {
         let (me, node, own) = (self.me.node, hello.from.node, self.map.configuration());
         let check = || {
             // A node may store its address through its own port.
-            if hello.incarnations == *self.incarnations {
+            if hello.incarnations == *self.start_history {
                 return Ok(());
             }
             let secrets = shared.peer_secrets();
@@ -37,7 +37,7 @@ impl Peers {
                 return Err(wrong_secret(&secrets).to_owned());
             }
             self.check_settings(&hello, Some(&layout), shared)?;
-            provenance.check(me, &self.incarnations, own).map_err(|why| foreign(me, node, why))?;
+            provenance.check(me, &self.start_history, own).map_err(|why| foreign(me, node, why))?;
             let refusal = self.known_starts.refusal(own, node, &hello.incarnations);
             refusal.map_or(Ok(()), |refusal| Err(refusal.to_string()))
         };

@@ -198,13 +198,13 @@ fn mismatch(here: NodeId, there: NodeId, differences: &[Difference]) -> String {
 mod tests {
     use coracle_engine::testing::{addr, map_of};
     use coracle_net::frame::PROTOCOL;
-    use coracle_net::peers::Incarnations;
+    use coracle_net::peers::StartHistory;
 
     use super::*;
 
     fn hello(from: CoreAddr, to: CoreAddr) -> Hello {
-        let incarnations = Incarnations::new(1, vec![], 2);
-        Hello { version: PROTOCOL, cluster_id: 7, from, to, incarnations }
+        let start_history = StartHistory::new(1, vec![], 2);
+        Hello { version: PROTOCOL, cluster_id: 7, from, to, incarnations: start_history }
     }
 
     /// A refusal names the first thing that has to be corrected.

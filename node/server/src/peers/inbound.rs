@@ -221,7 +221,7 @@ impl Peers {
         let filled = rustix::rand::getrandom(&mut challenge, GetRandomFlags::empty());
         let mut frame = FrameBuf::new();
         if hello.version >= PROTOCOL_GREETS {
-            let start = self.incarnations.last();
+            let start = self.start_history.last();
             let greeting = Greeting { version: PROTOCOL, from: self.me, start };
             frame::encode_greeting(&greeting, &mut frame);
         }
@@ -331,7 +331,7 @@ impl Peers {
         }
         // Ahead of all else: a node of another cluster must not be told that it was removed.
         let own = self.map.configuration();
-        if let Err(why) = link.provenance.check(self.me.node, &self.incarnations, own) {
+        if let Err(why) = link.provenance.check(self.me.node, &self.start_history, own) {
             self.refuse(index, &foreign(self.me.node, node, why), context);
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! The last known starts (incarnations) of the other nodes, and the file that keeps them. The file
+//! The last known starts of the other nodes, and the file that keeps them. The file
 //! is written on a thread of its own, as the event loop must not wait for the disk.
 
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use coracle_control::Configuration;
 use coracle_net::admission::{Refused, admit};
-use coracle_net::peers::{Incarnations, KnownPeers, Start, Verdict};
+use coracle_net::peers::{KnownPeers, Start, StartHistory, Verdict};
 use coracle_raft::NodeId;
 use coracle_ring::Waker;
 use coracle_setup::data_dir::PeersFile;
@@ -49,9 +49,9 @@ impl KnownStarts {
         &mut self,
         configuration: &Configuration,
         node: NodeId,
-        incarnations: &Incarnations,
+        start_history: &StartHistory,
     ) -> Result<Verdict, Refused> {
-        admit(&mut self.peers, configuration, node, incarnations)
+        admit(&mut self.peers, configuration, node, start_history)
     }
 
     /// The error that [`Self::check`] would return. Nothing is recorded.
@@ -59,9 +59,9 @@ impl KnownStarts {
         &self,
         configuration: &Configuration,
         node: NodeId,
-        incarnations: &Incarnations,
+        start_history: &StartHistory,
     ) -> Option<Refused> {
-        admit(&mut self.peers.clone(), configuration, node, incarnations).err()
+        admit(&mut self.peers.clone(), configuration, node, start_history).err()
     }
 
     /// The last known start of a node.

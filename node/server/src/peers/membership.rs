@@ -86,10 +86,10 @@ impl Peers {
     fn check_configuration(&self, theirs: &Configuration) -> Result<(), Foreign> {
         let me = self.me.node;
         // A newcomer has no other credentials, so it gets no benefit of the doubt about disks.
-        if let Some(stale) = self.incarnations.other_disk_in(me, theirs) {
+        if let Some(stale) = self.start_history.other_disk_in(me, theirs) {
             return Err(Foreign::History(stale));
         }
-        Provenance::of(theirs, me).check(me, &self.incarnations, self.map.configuration())
+        Provenance::of(theirs, me).check(me, &self.start_history, self.map.configuration())
     }
 
     /// Whether this node ends if most nodes of a newcomer's configuration find its disk stale.

@@ -24,7 +24,7 @@ use std::time::Instant;
 
 use coracle_engine::{ClusterMap, Core, CoreAddr, PeerMessage};
 use coracle_net::admission::Refusals;
-use coracle_net::peers::Incarnations;
+use coracle_net::peers::StartHistory;
 use coracle_raft::NodeId;
 use coracle_ring::Ring;
 use coracle_setup::data_dir::PeersFile;
@@ -46,7 +46,7 @@ pub(crate) struct Peers {
     /// Removed nodes whose links are still open, with the time at which they are closed.
     departing: Vec<(NodeId, Instant)>,
     /// The starts of this node.
-    incarnations: Arc<Incarnations>,
+    start_history: Arc<StartHistory>,
     known_starts: KnownStarts,
     out_links: OutLinks,
     in_links: Vec<Option<InLink>>,
@@ -81,19 +81,19 @@ pub(crate) struct Context<'a> {
 }
 
 impl Peers {
-    /// Creates the links, none of them connected. `incarnations` are the starts of this node;
+    /// Creates the links, none of them connected. `start_history` are the starts of this node;
     /// `file` keeps the last known starts of the others.
     pub(crate) fn new(
         me: CoreAddr,
         shared: &Shared,
         map: Arc<ClusterMap>,
-        incarnations: Arc<Incarnations>,
+        start_history: Arc<StartHistory>,
         file: PeersFile,
         ring: &Ring,
     ) -> Result<Self, Fatal> {
         Ok(Self {
             me,
-            incarnations,
+            start_history,
             known_starts: KnownStarts::read(file, ring.waker())?,
             out_links: OutLinks::new(me, &map, &shared.config().map, shared.cluster_id()),
             map,

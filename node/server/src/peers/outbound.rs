@@ -87,8 +87,8 @@ impl Peers {
                         tracing::warn!(target: "net", %error, "cannot set up a peer link");
                     }
                 }
-                let incarnations = (*self.incarnations).clone();
-                self.out_links.connected(index, socket, incarnations);
+                let start_history = (*self.start_history).clone();
+                self.out_links.connected(index, socket, start_history);
                 self.secure(index, socket, context);
             }
             Err(error) => {

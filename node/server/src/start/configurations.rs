@@ -79,9 +79,9 @@ pub(super) fn announce(
     loop {
         std::thread::sleep(PAUSE);
         // The cores may still be reading their logs.
-        let Some(incarnations) = starts.counted() else { continue };
+        let Some(start_history) = starts.counted() else { continue };
         let map = shared.layouts().current();
-        match announcer.step(shared.config(), &map, incarnations, shared.has_peer())? {
+        match announcer.step(shared.config(), &map, start_history, shared.has_peer())? {
             Progress::Done => return Ok(()),
             Progress::Pending => {}
             Progress::Learned(next) => shared.layouts().offer(News::Configuration(next.into())),

@@ -314,13 +314,13 @@ fn start_core(start: CoreStart) -> Result<EventLoop, Fatal> {
     let storage = Storage::new(wal, newest, background, config)?;
     let listeners = listen(&mut ring, &shared, me)?;
     // Nothing has been sent yet, and nothing can go wrong any more.
-    let incarnations = starts.count()?;
-    core.handle(Input::PeerStart { node: me.node, start: incarnations.last() });
+    let start_history = starts.count()?;
+    core.handle(Input::PeerStart { node: me.node, start: start_history.last() });
     // Configurations must also name the disks of nodes that are down or refused since this start.
     for (node, start) in peers_file.read()?.starts() {
         core.handle(Input::PeerStart { node, start });
     }
-    let peers = Peers::new(me, &shared, map, incarnations, peers_file, &ring)?;
+    let peers = Peers::new(me, &shared, map, start_history, peers_file, &ring)?;
     tracing::info!(target: "node", core = me.core.0, cpu, "core is up");
     Ok(EventLoop::new(ring, core, storage, peers, mailboxes, listeners, shared))
 }

@@ -104,7 +104,7 @@ impl DataDir {
         &self.path
     }
 
-    /// The recorded starts (incarnations) of this node.
+    /// The recorded starts of this node.
     pub const fn starts(&self) -> &Arc<Starts> {
         &self.starts
     }

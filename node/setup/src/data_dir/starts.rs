@@ -1,6 +1,6 @@
-//! The files in which a node keeps its own starts (incarnations) and the last known starts of the
-//! other nodes. With them the cluster detects a node whose disk was wiped or replaced by an old
-//! copy (`coracle_net::peers`).
+//! The files in which a node keeps its own starts and the last known starts of the other nodes.
+//! With them the cluster detects a node whose disk was wiped or replaced by an old copy
+//! (`coracle_net::peers`).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
 
-use coracle_net::peers::{Incarnations, KnownPeers, Start};
+use coracle_net::peers::{KnownPeers, Start, StartHistory};
 use coracle_raft::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -25,10 +25,10 @@ pub(super) const STARTS: &str = "starts.json";
 #[derive(Debug)]
 pub struct Starts {
     dir: PathBuf,
-    before: Option<Incarnations>,
+    before: Option<StartHistory>,
     /// Numbers of the lost disks that this one replaces.
     replaces: Vec<u64>,
-    counted: OnceLock<Result<Arc<Incarnations>, Fatal>>,
+    counted: OnceLock<Result<Arc<StartHistory>, Fatal>>,
 }
 
 impl Starts {
@@ -40,14 +40,14 @@ impl Starts {
             None => None,
             Some(StoredStarts { disk, replaces, starts, nonces }) => {
                 let replaces = numbers(replaces);
-                let incarnations =
-                    Incarnations::from_parts(disk.0, replaces, starts, numbers(nonces));
-                let incarnations =
-                    incarnations.ok_or_else(|| damaged(dir, STARTS, "wrong counts"))?;
-                Some(incarnations)
+                let start_history =
+                    StartHistory::from_parts(disk.0, replaces, starts, numbers(nonces));
+                let start_history =
+                    start_history.ok_or_else(|| damaged(dir, STARTS, "wrong counts"))?;
+                Some(start_history)
             }
         };
-        let stored = before.as_ref().map(Incarnations::replaces);
+        let stored = before.as_ref().map(StartHistory::replaces);
         if !replaces.is_empty() && stored.is_some_and(|stored| stored != replaces) {
             return Err(Self::not_new(dir));
         }
@@ -86,28 +86,28 @@ impl Starts {
     /// Records this start durably, once per process; every call returns the same. To be called when
     /// nothing can prevent the start any more, and before anything is sent: peers that miss many
     /// starts in a row refuse the node.
-    pub fn count(&self) -> Result<Arc<Incarnations>, Fatal> {
+    pub fn count(&self) -> Result<Arc<StartHistory>, Fatal> {
         self.counted.get_or_init(|| self.write()).clone()
     }
 
     /// The result of [`Self::count`], once that has been called.
-    pub fn counted(&self) -> Option<&Incarnations> {
+    pub fn counted(&self) -> Option<&StartHistory> {
         self.counted.get()?.as_deref().ok()
     }
 
-    fn write(&self) -> Result<Arc<Incarnations>, Fatal> {
-        let incarnations = match self.before.clone() {
-            Some(mut incarnations) => {
-                incarnations.start(random());
-                incarnations
+    fn write(&self) -> Result<Arc<StartHistory>, Fatal> {
+        let start_history = match self.before.clone() {
+            Some(mut start_history) => {
+                start_history.start(random());
+                start_history
             }
-            None => Incarnations::new(random(), self.replaces.clone(), random()),
+            None => StartHistory::new(random(), self.replaces.clone(), random()),
         };
         let stored = StoredStarts {
-            disk: Hex(incarnations.disk()),
-            replaces: incarnations.replaces().iter().copied().map(Hex).collect(),
-            starts: incarnations.count(),
-            nonces: incarnations.nonces().iter().copied().map(Hex).collect(),
+            disk: Hex(start_history.disk()),
+            replaces: start_history.replaces().iter().copied().map(Hex).collect(),
+            starts: start_history.count(),
+            nonces: start_history.nonces().iter().copied().map(Hex).collect(),
         };
         write(&self.dir, STARTS, &stored)?;
         // One more start takes less than that.
@@ -117,11 +117,11 @@ impl Starts {
         }
         tracing::info!(
             target: "node",
-            disk = format!("{:016x}", incarnations.disk()),
-            start = incarnations.count(),
+            disk = format!("{:016x}", start_history.disk()),
+            start = start_history.count(),
             "start counted"
         );
-        Ok(Arc::new(incarnations))
+        Ok(Arc::new(start_history))
     }
 }
 

@@ -1,5 +1,5 @@
 use coracle_control::{Configuration, FeatureLevel, Node};
-use coracle_net::peers::{Incarnations, KnownPeers, Start};
+use coracle_net::peers::{KnownPeers, Start, StartHistory};
 use coracle_raft::NodeId;
 
 use std::os::unix::fs::PermissionsExt as _;
@@ -14,7 +14,7 @@ fn open_dir(config: &Config) -> Result<DataDir, Fatal> {
 }
 
 /// Counts a start; a node has made its logs by then.
-fn count(dir: &DataDir) -> Incarnations {
+fn count(dir: &DataDir) -> StartHistory {
     (*dir.starts().count().expect("counted")).clone()
 }
 
@@ -34,19 +34,19 @@ fn first_start_creates_and_later_starts_count() {
     let tmp = tempfile::tempdir().expect("temp dir");
     let dir = tmp.path().join("a/b");
     let config = config(&dir, "--cores 0,0");
-    let mut before: Option<Incarnations> = None;
+    let mut before: Option<StartHistory> = None;
     for start in 1..=3 {
         drop(open_dir(&config).expect("own directory"));
         let opened = open_dir(&config).expect("own directory");
-        let incarnations = count(&opened);
+        let start_history = count(&opened);
         for core in 0..2 {
             fs::write(opened.core_dir(core).join("segment"), "").expect("write");
         }
-        assert_eq!((incarnations.count(), incarnations.nonces().len()), (start, start as usize));
-        assert_eq!(count(&opened), incarnations, "once per process");
-        if let Some(before) = before.replace(incarnations.clone()) {
-            assert_eq!(before.disk(), incarnations.disk());
-            assert!(incarnations.nonces().starts_with(before.nonces()));
+        assert_eq!((start_history.count(), start_history.nonces().len()), (start, start as usize));
+        assert_eq!(count(&opened), start_history, "once per process");
+        if let Some(before) = before.replace(start_history.clone()) {
+            assert_eq!(before.disk(), start_history.disk());
+            assert!(start_history.nonces().starts_with(before.nonces()));
         }
         assert_eq!(opened.core_dir(1), dir.join("core-1"));
     }
@@ -63,9 +63,9 @@ fn a_lost_disk_is_replaced_by_a_new_directory() {
     let tmp = tempfile::tempdir().expect("temp dir");
     let open = |name: &str, flags: &str| {
         let opened = open_dir(&config(&tmp.path().join(name), flags))?;
-        let incarnations = count(&opened);
+        let start_history = count(&opened);
         fs::write(opened.core_dir(0).join("segment"), "").expect("write");
-        Ok::<_, Fatal>((opened.starts().is_replacement(), incarnations.replaces().to_vec()))
+        Ok::<_, Fatal>((opened.starts().is_replacement(), start_history.replaces().to_vec()))
     };
     let (seven, eight) = ("--replaces-disk 0000000000000007", "--replaces-disk 8");
     assert_eq!(open("new", seven).expect("new"), (true, vec![7]));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use coracle_control::{Change, Configuration, Node};
 use coracle_engine::ClusterMap;
-use coracle_net::peers::Incarnations;
+use coracle_net::peers::StartHistory;
 use coracle_net::provenance::{Foreign, Provenance};
 use coracle_raft::NodeId;
 
@@ -51,10 +51,10 @@ impl Announcer {
         &mut self,
         config: &Config,
         map: &ClusterMap,
-        incarnations: &Incarnations,
+        start_history: &StartHistory,
         has_peer: bool,
     ) -> Result<Progress, Fatal> {
-        let change = |of: &Configuration| correction(config, incarnations, of);
+        let change = |of: &Configuration| correction(config, start_history, of);
         let is_outdated = change(map.configuration()).is_some();
         let mut endpoints = Vec::new();
         if is_outdated && !has_first_nodes(map.configuration()) {
@@ -76,11 +76,12 @@ impl Announcer {
         if self.refused_at.is_some_and(|at| at.elapsed() < REFUSED_PAUSE) {
             return Ok(Progress::Pending);
         }
-        let dry_run = DryRun { config, id: config.id, incarnations, map, contacts: &self.contacts };
+        let dry_run =
+            DryRun { config, id: config.id, start_history, map, contacts: &self.contacts };
         let refusal = LazyCell::new(|| dry_run.ask_all());
         let ask = |contact: &mut Contact| {
             let theirs = contact.configuration()?;
-            check_origin(&theirs, map, config.id, incarnations)?;
+            check_origin(&theirs, map, config.id, start_history)?;
             if theirs.number > map.number() {
                 return Ok(theirs);
             }
@@ -116,7 +117,7 @@ impl Announcer {
 
 /// The change that makes a configuration describe this node, if it needs one. A node with an
 /// outdated disk changes nothing.
-fn correction(config: &Config, starts: &Incarnations, of: &Configuration) -> Option<Change> {
+fn correction(config: &Config, starts: &StartHistory, of: &Configuration) -> Option<Change> {
     let id = config.id.get();
     let known = of.nodes.get(&id)?;
     known.start.map_or(Ok(()), |start| starts.check(config.id, start)).ok()?;
@@ -134,7 +135,7 @@ fn check_origin(
     theirs: &Configuration,
     map: &ClusterMap,
     me: NodeId,
-    starts: &Incarnations,
+    starts: &StartHistory,
 ) -> Result<(), Fatal> {
     let counts = (map.core_count(), map.bucket_count(), map.group_count() as usize);
     let cause = if theirs.founders != *map.founders()

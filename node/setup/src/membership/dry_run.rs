@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Reply};
 use coracle_net::frame::{self, Challenge, FrameBuf, Hello, PROTOCOL};
 use coracle_net::layout::Layout;
-use coracle_net::peers::Incarnations;
+use coracle_net::peers::StartHistory;
 use coracle_net::provenance::Provenance;
 use coracle_raft::NodeId;
 
@@ -20,7 +20,7 @@ use crate::fatal::{Exit, Fatal};
 pub(super) struct DryRun<'a> {
     pub(super) config: &'a Config,
     pub(super) id: NodeId,
-    pub(super) incarnations: &'a Incarnations,
+    pub(super) start_history: &'a StartHistory,
     pub(super) map: &'a ClusterMap,
     pub(super) contacts: &'a Contacts,
 }
@@ -65,8 +65,8 @@ impl DryRun<'_> {
 
     fn frames(&self, peer: NodeId) -> Vec<u8> {
         let [from, to] = [self.id, peer].map(|node| CoreAddr { node, core: CoreId(0) });
-        let (cluster_id, incarnations) = (self.config.cluster_id(), self.incarnations.clone());
-        let hello = Hello { version: PROTOCOL, cluster_id, from, to, incarnations };
+        let (cluster_id, start_history) = (self.config.cluster_id(), self.start_history.clone());
+        let hello = Hello { version: PROTOCOL, cluster_id, from, to, incarnations: start_history };
         // The proof grants nothing here, so its challenge need not be random.
         let proof = self.config.security.current().peer_secrets.prove(&Challenge::default());
         let mut frames = FrameBuf::new();

@@ -3,7 +3,7 @@
 
 use coracle_control::{Change, Configuration, Node, NodeState, Start};
 use coracle_engine::ClusterMap;
-use coracle_net::peers::Incarnations;
+use coracle_net::peers::StartHistory;
 use coracle_raft::NodeId;
 
 use super::contact::{Contact, Contacts, others};
@@ -72,7 +72,7 @@ pub(super) fn fetch(
 pub(super) fn register(
     config: &Config,
     cluster_id: u32,
-    incarnations: &Incarnations,
+    start_history: &StartHistory,
     numbering: Numbering,
     contacts: &Contacts,
 ) -> Result<(u32, Configuration), Fatal> {
@@ -85,16 +85,16 @@ pub(super) fn register(
             return Err(Fatal::new(Exit::WrongIdentity, what, cause, "correct `join`").into());
         }
         // Of several nodes that choose the same id, one stores the next configuration.
-        let id = numbering.choose(config, &cluster, Some(incarnations.disk()))?;
+        let id = numbering.choose(config, &cluster, Some(start_history.disk()))?;
         check_id(config, id, &cluster, false)?;
         if let Some(known) = cluster.nodes.get(&id) {
-            let is_own = |start| incarnations.check(NodeId::new(id), start).is_ok();
-            let is_own = known.start.map_or(!incarnations.replaces().is_empty(), is_own);
+            let is_own = |start| start_history.check(NodeId::new(id), start).is_ok();
+            let is_own = known.start.map_or(!start_history.replaces().is_empty(), is_own);
             return if is_own { Ok((id, cluster)) } else { Err(id_in_use(id, known).into()) };
         }
         let map = &ClusterMap::of(cluster.clone().into());
-        DryRun { config, id: NodeId::new(id), incarnations, map, contacts }.ask(contact)?;
-        let node = describe(config, Some(incarnations.last()));
+        DryRun { config, id: NodeId::new(id), start_history, map, contacts }.ask(contact)?;
+        let node = describe(config, Some(start_history.last()));
         let change = Change::Register { id, node, cores: config.map.core_count() };
         let stored = contact.change(&cluster, &change)?;
         tracing::info!(target: "node", id, configuration = stored.number, "joined as a spare");

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use coracle_engine::{ClusterMap, CoreAddr, Outcome, PROTOCOL_FIRST, PeerMessage};
 use coracle_net::frame::{self, Decoder, FrameBuf, Greeting, Hello, Part, Proof};
 use coracle_net::layout::Layout;
-use coracle_net::peers::{Incarnations, Start};
+use coracle_net::peers::{Start, StartHistory};
 use coracle_net::provenance::Provenance;
 use coracle_raft::{Body, NodeId};
 use coracle_ring::{Chunk, SocketId};
@@ -327,7 +327,12 @@ impl OutLinks {
     }
 
     /// Marks a link as connected, and queues its hello, which waits for [`Self::open`].
-    pub(super) fn connected(&mut self, index: usize, socket: SocketId, incarnations: Incarnations) {
+    pub(super) fn connected(
+        &mut self,
+        index: usize,
+        socket: SocketId,
+        start_history: StartHistory,
+    ) {
         let link = &mut self.links[index];
         if let State::Dialling { left_ticks, .. } = link.state {
             link.unanswered = (left_ticks + NEAR_TICKS > DIAL_TICKS).then_some(0);
@@ -340,7 +345,7 @@ impl OutLinks {
             cluster_id: self.cluster_id,
             from: self.me,
             to: link.to,
-            incarnations,
+            incarnations: start_history,
         };
         link.frame.clear();
         frame::encode_hello(&hello, &mut link.frame);
@@ -643,7 +648,7 @@ mod tests {
         let Some(LinkAction::Dial(address)) = links.flush(0) else { panic!("it is dialled") };
         let socket = ring.connect(0, address);
         links.dialling(0, socket);
-        links.connected(0, socket, Incarnations::new(1, vec![], 1));
+        links.connected(0, socket, StartHistory::new(1, vec![], 1));
         for tick in 0..DIAL_TICKS {
             assert!(links.overdue().is_empty(), "{tick}");
             links.tick();
@@ -665,7 +670,7 @@ mod tests {
             _ => None,
         };
         let socket = dial(&mut links).expect("it is dialled");
-        links.connected(0, socket, Incarnations::new(1, vec![], 1));
+        links.connected(0, socket, StartHistory::new(1, vec![], 1));
         links.lost(0, "cut off");
         (0..BACKOFF_TICKS.0).for_each(|_| drop(links.tick()));
         for attempt in 0..NEAR_ATTEMPTS_MAX {
