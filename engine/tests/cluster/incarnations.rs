@@ -34,9 +34,9 @@ fn rebuilt(level: FeatureLevel, loses_log: bool) -> Cluster {
     (0..2).for_each(|_| checkpoint(&mut cluster));
     cluster.kill(3);
     if loses_log {
-        cluster.lose_log(VICTIM)
+        cluster.lose_log(VICTIM);
     } else {
-        cluster.damage_group(VICTIM, SHARD)
+        cluster.damage_group(VICTIM, SHARD);
     }
     cluster.start(3);
     assert!(cluster.run_until(5000, |it| it.core(VICTIM).rafts().all(|it| it.1.remembers())));

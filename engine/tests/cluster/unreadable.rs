@@ -69,7 +69,6 @@ fn effects_do_not_depend_on_a_readable_disk() {
     ];
     for form in [Form::Plain, Form::Transaction, Form::Session] {
         for (case, value) in cases.iter().flat_map(|it| [(it, &sparse[..]), (it, &[b'.'; 272])]) {
-            println!("{form:?}: {case}");
             let (mut cluster, nodes @ [leader, behind, _]) = cluster();
             let Reply::Integer(client) = cluster.call(leader, "KV.SESSION") else {
                 panic!("no id")
@@ -97,7 +96,10 @@ fn effects_do_not_depend_on_a_readable_disk() {
             cluster.run(30);
             cluster.heal();
             assert_equal(&mut cluster, nodes, "k");
-            assert!(cluster.core(behind).stats().values_repaired > 0, "nothing was unreadable");
+            assert!(
+                cluster.core(behind).stats().values_repaired > 0,
+                "{form:?} {case}: all readable"
+            );
         }
     }
 }

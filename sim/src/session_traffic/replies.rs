@@ -93,7 +93,7 @@ impl World {
                 self.give_up(&Request { is_uncertain: true, ..request });
             }
             "" | "ERR" | "WRONGTYPE" | "INVALIDOBJ" => {
-                self.take_result(client, number, request, reply).map_err(named)?
+                self.take_result(client, number, request, reply).map_err(named)?;
             }
             "SESSIONUNKNOWN" if id == INVENTED_ID => {}
             "SESSIONEXPIRED" if self.may_be_evicted(id) => {
