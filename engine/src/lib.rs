@@ -83,7 +83,9 @@ pub use command::users::StoredUsers;
 pub use config::{ConfigError, CoreConfig, LEASE_DRIFT_PERCENT, PROMISE_MS};
 pub use coracle_control::FeatureLevel;
 pub use coracle_raft::Drain;
-pub use core::{Core, Defragmentation, MemoryBudget, ReplySize, SpaceGauge};
+pub use core::maintenance::defragmentation::Defragmentation;
+pub use core::maintenance::memory::MemoryBudget;
+pub use core::{Core, ReplySize, SpaceGauge};
 #[expect(deprecated, reason = "exported for old programs")]
 pub use deprecated::{ShardId, offline};
 pub use execute::lookups::KeyLookups;

@@ -9,7 +9,7 @@ use crate::api::peer::{PROTOCOL_DYNAMIC, PeerMessage};
 use crate::api::stats::CoreStats;
 use crate::command::Command;
 use crate::core::groups::{Groups, Memo};
-use crate::core::maintenance::memory::MemoryReports;
+use crate::core::memory_reports::MemoryReports;
 use crate::core::outgoing::Outgoing;
 use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;

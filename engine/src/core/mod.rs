@@ -12,7 +12,8 @@ mod groups;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod inspect;
 mod lookahead;
-mod maintenance;
+pub(crate) mod maintenance;
+mod memory_reports;
 mod outgoing;
 mod peer_table;
 mod reads;
@@ -23,9 +24,7 @@ mod status;
 mod tick;
 mod values;
 
-pub use self::maintenance::defragmentation::Defragmentation;
 pub use self::maintenance::disk_space::SpaceGauge;
-pub use self::maintenance::memory::MemoryBudget;
 pub use self::requests::reply_size::ReplySize;
 
 use std::collections::VecDeque;
@@ -50,8 +49,8 @@ use crate::core::groups::Groups;
 use crate::core::lookahead::Lookahead;
 use crate::core::maintenance::checkpoint::Checkpoints;
 use crate::core::maintenance::gc::Gc;
-use crate::core::maintenance::memory::MemoryReports;
 use crate::core::maintenance::{disk_space, log_release};
+use crate::core::memory_reports::MemoryReports;
 use crate::core::outgoing::Outgoing;
 use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;

@@ -54,20 +54,6 @@ impl MemoryBudget {
     }
 }
 
-/// What a core has told others about its memory, and has heard about theirs.
-#[derive(Debug, Default)]
-pub(in crate::core) struct MemoryReports {
-    /// This core's terms in the sums of the [`MemoryBudget`].
-    used_bytes: u64,
-    reserved_bytes: u64,
-    /// What the other cores of this node have set aside for replicas that move there.
-    pub(in crate::core) reserved_elsewhere_bytes: u64,
-    /// The last report to other nodes.
-    is_full: bool,
-    /// The nodes that are full, each with the tick of its last report.
-    full_nodes: Vec<(NodeId, u64)>,
-}
-
 impl Core {
     /// Publishes this core's use of its node's memory, and takes what the other cores leave as its
     /// budget. Call it in every turn, always with the same `budget`, in place of
@@ -87,8 +73,8 @@ impl Core {
         report(&mut self.ctx, false);
     }
 
-    /// An estimate of the memory that a checkpoint needs: it copies one bucket at a time. This looks
-    /// at every bucket.
+    /// An estimate of the memory that a checkpoint needs: it copies one bucket at a time. This
+    /// looks at every bucket.
     pub fn checkpoint_copy_bytes(&self) -> u64 {
         let buckets = self.ctx.groups.shards().flat_map(|group| group.store.buckets());
         buckets.map(|it| it.totals().checkpoint_copy_bytes() as u64).max().unwrap_or(0)

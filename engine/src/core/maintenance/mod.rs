@@ -3,8 +3,8 @@
 
 pub(super) mod backups;
 pub(super) mod checkpoint;
-pub(super) mod defragmentation;
+pub(crate) mod defragmentation;
 pub(super) mod disk_space;
 pub(super) mod gc;
 pub(super) mod log_release;
-pub(super) mod memory;
+pub(crate) mod memory;
