@@ -326,3 +326,26 @@ fn incrbyfloat_rounds_alone_in_transactions_and_in_scripts() {
     assert_error(&client.run("INCRBYFLOAT c nan"), "not a valid float");
     assert_error(&client.run("INCRBYFLOAT c 1e21"), "at most 21 digits");
 }
+
+#[test]
+fn a_full_node_runs_the_scripts_that_redis_runs() {
+    let cluster = Cluster::start(&Options::single());
+    let mut client = cluster.nodes[0].client();
+    wait_until("lists work", || client.run("RPUSH waiting 1 2 3") == Reply::Integer(3));
+    let job = "x".repeat(1 << 20);
+    (0..70).for_each(|_| drop(client.call(&["RPUSH", "backlog", &job]).expect("a reply")));
+    assert_eq!(client.run("CONFIG SET maxmemory 64mb"), Reply::OK);
+    wait_until("the node is full", || text(&client.run("SET k v")).starts_with("OOM"));
+    let moves = "return redis.call('RPOPLPUSH', KEYS[1], KEYS[2])";
+    let pops_first = "redis.call('LPUSH', KEYS[2], redis.call('RPOP', KEYS[1])) return 'moved'";
+    for (body, want) in [
+        (moves.to_owned(), "OOM"),
+        (format!("#!lua flags=allow-oom\n{moves:600}"), "3"),
+        (format!("#!lua\n{pops_first}"), "OOM"),
+        (pops_first.to_owned(), "moved"),
+    ] {
+        let reply = text(&eval(&mut client, &body, &["waiting", "active"], &[]));
+        assert!(reply.starts_with(want), "{body}: {reply}");
+    }
+    assert_eq!(client.run("LLEN active"), Reply::Integer(2));
+}

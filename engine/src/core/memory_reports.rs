@@ -14,4 +14,6 @@ pub(super) struct MemoryReports {
     pub(super) is_full: bool,
     /// The nodes that are full, each with the tick of its last report.
     pub(super) full_nodes: Vec<(NodeId, u64)>,
+    /// This core's data when a write first overdrew a full node. `None` once all nodes have room.
+    pub(super) overdraft_base_bytes: Option<usize>,
 }

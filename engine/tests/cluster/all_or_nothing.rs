@@ -182,3 +182,16 @@ fn a_full_cluster_runs_what_redis_runs_at_maxmemory() {
         assert!(reply.starts_with(want), "{body}: {reply:.200}");
     }
 }
+
+#[test]
+fn scripts_overdraw_a_full_node_only_so_far() {
+    let mut cluster = cluster_at(FeatureLevel::NEWEST, 1, 1);
+    cluster.core_mut(addr(1, 0)).set_memory_budget(0);
+    let most = cluster.core(addr(1, 0)).config().inflight_bytes_max >> 20;
+    let body = format!("DEL missing;RPUSH queue {}", "x".repeat(1 << 20));
+    let push = |cluster: &mut Cluster| !as_script(cluster, 1, &body).starts_with("-OOM");
+    let pushed = (0..2 * most).take_while(|_| push(&mut cluster)).count();
+    assert!((most / 2..=most).contains(&pushed), "{pushed} of {most} MiB");
+    call(&mut cluster, 1, "LTRIM queue 2 -1");
+    assert!(push(&mut cluster));
+}

@@ -69,8 +69,8 @@ fn changes_through_any_node_are_in_force_on_all_when_they_are_answered() {
         assert!(reply.contains(part) && !reply.contains("canary"), "{line}: {reply}");
     }
     client.run("MULTI");
-    client.run("ACL DELUSER ann");
-    assert!(text(&client.run("EXEC")).contains("outside of MULTI"));
+    assert!(text(&client.run("ACL DELUSER ann")).contains("outside of MULTI"));
+    assert!(text(&client.run("EXEC")).starts_with("EXECABORT"));
     assert_eq!(users(&nodes[0]), all);
 
     client.run("CONFIG SET slowlog-log-slower-than 0");

@@ -105,6 +105,15 @@ pub(in crate::core) fn full_node(ctx: &Context, id: GroupId) -> Option<NodeId> {
     nodes.find(|&node| ctx.groups[id].has_member(node))
 }
 
+/// Whether a write that Redis runs at `maxmemory` may still add data. Without a bound, such scripts
+/// would get the node killed. It does not count from the budget, which an operator can set far
+/// below the data.
+pub(in crate::core) fn may_overdraw(ctx: &mut Context) -> bool {
+    let bytes = ctx.groups.totals().memory;
+    let base = *ctx.memory_reports.overdraft_base_bytes.get_or_insert(bytes);
+    bytes.saturating_sub(base) < ctx.config.inflight_bytes_max
+}
+
 const fn is_full(ctx: &Context) -> bool {
     ctx.memory_bytes() >= ctx.config.memory_budget_bytes as u64
 }
@@ -115,6 +124,9 @@ pub(in crate::core) fn tick_memory(ctx: &mut Context) {
     ctx.memory_reports.full_nodes.retain(|&(_, tick)| {
         now - tick <= REPORTS_MISSED_MAX * interval || planted(Bug::DeadFollowerStaysFull)
     });
+    if ctx.memory_reports.full_nodes.is_empty() && !is_full(ctx) {
+        ctx.memory_reports.overdraft_base_bytes = None;
+    }
     report(ctx, now.is_multiple_of(interval));
 }
 

@@ -183,8 +183,8 @@ impl Core {
         let early = view.replies_at_commit();
         let ctx = &mut self.ctx;
         if (adds_memory || saves_values)
-            && !view.allows_oom()
             && let Some(node) = memory::full_node(ctx, id)
+            && !(view.allows_oom() && memory::may_overdraw(ctx))
         {
             ctx.counters.refused_memory += 1;
             return self.refuse_for_room(id, task, out_of_memory(node));
