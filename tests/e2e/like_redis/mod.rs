@@ -8,6 +8,7 @@ mod generate;
 mod mirror;
 mod payloads;
 mod redis;
+mod tiny_limits;
 mod tree;
 mod unordered;
 mod wire;
@@ -24,7 +25,6 @@ pub(crate) use redis::{Redis, installed_version};
 use crate::common::client::{Client, text};
 use crate::common::{Cluster, Options, wait_until};
 
-/// The seeds that are run, unless `LIKE_REDIS_SEEDS` gives others in the same notation.
 const SEEDS: Range<u64> = 0..102;
 
 /// Commands on keys that Redis 7 lacks, and that no form stands for.
@@ -48,6 +48,14 @@ fn servers(test: &str) -> Option<(Cluster, Redis)> {
     Some((cluster, redis))
 }
 
+/// The usual seeds, unless `LIKE_REDIS_SEEDS` gives others in the same notation.
+fn seeds(usual: Range<u64>) -> Range<u64> {
+    std::env::var("LIKE_REDIS_SEEDS").map_or(usual, |range| {
+        let (first, end) = range.split_once("..").expect("a range such as 0..100");
+        first.parse().expect("a number")..end.parse().expect("a number")
+    })
+}
+
 /// The payload that a server makes of a value.
 fn dump(server: &mut Client, value: &[u8]) -> Vec<u8> {
     assert_eq!(server.call(&[b"SET", &b"dumped"[..], value]).expect("a reply"), Reply::OK);
@@ -65,10 +73,7 @@ fn random_commands_are_answered_as_by_redis() {
     let payloads: Vec<_> = (0..40).map(|_| dump(&mut client, &values.value())).collect();
     assert_eq!(client.run("CONFIG SET rdbcompression no"), Reply::OK);
 
-    let seeds = std::env::var("LIKE_REDIS_SEEDS").map_or(SEEDS, |range| {
-        let (first, end) = range.split_once("..").expect("a range such as 0..100");
-        first.parse().expect("a number")..end.parse().expect("a number")
-    });
+    let seeds = seeds(SEEDS);
     let count = seeds.end - seeds.start;
     let (mut compared, mut differences, mut parted) = (BTreeSet::new(), Vec::new(), 0);
     for seed in seeds {
