@@ -20,7 +20,6 @@ pub(crate) struct Reset {
 /// What a start has read.
 #[derive(Default)]
 pub(crate) struct Read {
-    pub(crate) sections: Vec<SectionId>,
     pub(crate) sections_in_use: Vec<SectionId>,
     pub(crate) resets: Vec<LogLocation>,
     pub(crate) incarnations: BTreeMap<GroupId, Incarnation>,
@@ -39,10 +38,20 @@ pub(crate) struct IncarnationModel {
 }
 
 impl IncarnationModel {
-    /// Notes the output of one drain, whose sections were taken before it.
-    pub(crate) fn drained(&mut self, work: &[CheckpointWork], resets: Vec<Reset>) {
+    /// Checks the output of one drain, whose sections were taken before it.
+    pub(crate) fn drained(
+        &mut self,
+        work: &[CheckpointWork],
+        resets: Vec<Reset>,
+    ) -> Result<(), String> {
         for work in work {
             if let CheckpointWork::Section { number, group, bucket, .. } = *work {
+                let in_flight = self.in_flight.iter().rfind(|(_, reset)| reset.group == group);
+                let durable = self.durable.get(&group).copied().unwrap_or_default().1;
+                let newest = in_flight.map_or(durable, |(_, reset)| reset.incarnation);
+                if number < u64::from(newest.get()) {
+                    return Err(format!("{group} is in checkpoint {number}, below its {newest:?}"));
+                }
                 self.sections.insert((number, group, BucketId(bucket)), self.reset_count);
             }
         }
@@ -50,6 +59,7 @@ impl IncarnationModel {
             self.reset_count += 1;
             self.in_flight.push((self.reset_count, reset));
         }
+        Ok(())
     }
 
     /// Notes records that have become durable.
@@ -77,14 +87,9 @@ impl IncarnationModel {
             if found != written {
                 return Err(format!("{group} has written {written:?}, and finds {found:?}"));
             }
-            for section @ (file, ..) in read.sections.iter().filter(|it| it.1 == group) {
-                let is_own = self.sections[section] >= began;
-                if !is_own && read.sections_in_use.contains(section) {
-                    return Err(format!("{group} uses checkpoint {file} of a predecessor"));
-                }
-                if is_own && *file < u64::from(written.get()) {
-                    return Err(format!("{group} is in checkpoint {file}, below its {written:?}"));
-                }
+            let is_former = |it: &&SectionId| it.1 == group && self.sections[*it] < began;
+            if let Some((file, ..)) = read.sections_in_use.iter().find(is_former) {
+                return Err(format!("{group} uses checkpoint {file} of a predecessor"));
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Crashes, restarts and recovery of simulated processes.
 
 use coracle_driver::{Newest, RecoveryVisitor};
-use coracle_engine::{BucketId, Core, CoreConfig, Effects, Recovery};
+use coracle_engine::{Core, CoreConfig, Effects, Recovery};
 use coracle_raft::{
     Entry, EntryKind, GroupId, HardState, Incarnation, LogLocation, LogPosition, Payload, Raft,
     Record,
@@ -203,13 +203,13 @@ impl World {
         let mut recovery = Recovery::new(map.clone(), addr)
             .with_tail_of(tail)
             .on_replacement(!self.nodes[node].replaces.is_empty());
-        let mut all = All::default();
-        let newest = match read_checkpoints(&disk, options.identity, &mut recovery, &mut all.read) {
+        let newest = match read_checkpoints(&disk, options.identity, &mut recovery) {
             Ok(newest) => newest,
             Err(error) if disk.died() => return Ok(Err(error)),
             Err(error) => return Err(self.failure("recovery", format!("{addr}: {error}"))),
         };
         // The records in full are for the invariants only.
+        let mut all = All::default();
         let looked = coracle_wal::inspect_into(&disk, Some(options.identity), &mut all);
         let All { mut records, mut read } = all;
         let recovered = looked.and_then(|_| {
@@ -322,11 +322,9 @@ fn read_checkpoints(
     disk: &SimDisk,
     identity: Identity,
     recovery: &mut Recovery,
-    seen: &mut Read,
 ) -> Result<Option<Newest>, String> {
     let read = coracle_wal::read_checkpoints(disk, identity, &mut |section| {
         recovery.section(section.checkpoint, section.bytes);
-        seen.sections.push((section.checkpoint, section.group, BucketId(section.bucket)));
     });
     let (checkpoints, report) = read.map_err(|error| error.to_string())?;
     recovery.taken_numbers(report.newest_number);

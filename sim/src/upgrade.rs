@@ -84,8 +84,12 @@ impl World {
         {
             return Err(self.failure("codec", format!("{reset:?} precedes its feature level")));
         }
-        self.hosts[host].incarnations.drained(work, resets);
-        Ok(())
+        let addr = self.hosts[host].addr;
+        if self.is_amnesiac(addr) {
+            return Ok(());
+        }
+        let checked = self.hosts[host].incarnations.drained(work, resets);
+        checked.map_err(|text| self.failure("incarnations", format!("{addr}: {text}")))
     }
 
     /// Checks that an old node is sent nothing that it could not decode.
