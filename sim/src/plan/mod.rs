@@ -445,6 +445,12 @@ impl Plan {
             true => with_short_logs(load, disk, &mut rare),
             false => (load, disk),
         };
+        // A read can fail only if the value is not in memory.
+        let disk = if has_hyperloglogs {
+            DiskPlan { value_cache_bytes: 0, computed_bytes: 0, ..disk }
+        } else {
+            disk
+        };
         let groups = rng.between(1, 4) as u32;
         // Another group on the core would need what comes before a snapshot.
         let alone = faults.contains(&Fault::BadCheckpoint) && rare.chance(0.5);
