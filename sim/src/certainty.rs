@@ -54,7 +54,9 @@ impl World {
             && client.serial == asker.serial
             && self.certainty.upgraded.get(&host).is_some_and(|&since| since < client.arrived)
             && !OTHER_CAUSES.iter().any(|cause| text.contains(cause));
-        if !is_promised {
+        // A write that a lone replica skips has no receipt, and a batch does not pass on the cause.
+        let may_be_skipped = self.lone_read_errors.values().any(|&at| at >= client.arrived);
+        if !is_promised || may_be_skipped {
             return Ok(());
         }
         let waited = self.now - client.arrived;
