@@ -168,9 +168,11 @@ fn the_cache_keeps_the_order_of_a_pipeline_and_its_limit() {
 fn a_script_calls_what_it_may_and_keeps_its_writes_after_an_error() {
     let cluster = single("--log info");
     let client = &mut cluster.nodes[0].client();
-    for call in ["'GET'", "'FLUSHALL'", "'EVAL', 'return 1', 0", "'MULTI'", "'SUBSCRIBE', 'c'"] {
+    for call in ["'GET'", "'EVAL', 'return 1', 0", "'MULTI'", "'SUBSCRIBE', 'c'"] {
         assert_error(&eval(client, &format!("redis.call({call})"), &["k"], &[]), "user_script:1");
     }
+    let unsupported = format!("{SET_THEN} redis.pcall('FLUSHALL')");
+    assert_error(&eval(client, &unsupported, &["k"], &[]), "nothing was written");
     let declared = |flags: &str| format!("#!lua flags={flags}\n{SET_THEN}");
     let read_only = [("EVAL_RO", SET_THEN.to_owned()), ("EVAL", declared("no-writes"))];
     for (name, body) in read_only {
