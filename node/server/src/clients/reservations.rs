@@ -98,6 +98,14 @@ impl Reservations {
     /// Counts a reply in place of its reservation. Returns whether it is much longer.
     #[inline]
     pub(super) fn answered(&mut self, position: usize, bytes: usize) -> bool {
+        let entry = &mut self.entries[position];
+        let is_short = entry.bytes.max(bytes) <= self.limits.step;
+        if is_short && self.gated == 0 && entry.expected.is_some_and(|it| it.is_known) {
+            // The usual reply changes neither the gate nor the guess.
+            self.bytes = self.bytes - entry.bytes + bytes;
+            *entry = Entry { expected: None, bytes };
+            return false;
+        }
         let old = self.replace(position, Entry { expected: None, bytes });
         let is_underestimated = bytes > 2 * old.bytes + self.limits.step;
         if old.expected.is_some_and(|it| !it.is_known || (is_underestimated && it.bytes > 0)) {
