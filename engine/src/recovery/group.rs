@@ -22,6 +22,8 @@ pub(super) struct GroupRecovery {
     pub(super) incarnation: Incarnation,
     /// The last entry that it had when it was allowed to vote, if the log shows that moment.
     pub(super) filled_to: Option<LogIndex>,
+    /// The checkpoints show that there was a log, even if the newest has nothing of this group.
+    pub(super) had_log: bool,
     /// The log has pieces of its state.
     pub(super) has_state: bool,
     pub(super) base: LogPosition,
@@ -59,6 +61,7 @@ impl GroupRecovery {
             hard_state: HardState::default(),
             incarnation: Incarnation::ZERO,
             filled_to: None,
+            had_log: false,
             has_state: false,
             base: LogPosition::default(),
             base_membership: map.first_membership(id),
@@ -158,6 +161,9 @@ impl GroupRecovery {
                      {last}: files of the log are missing"
                 ));
             }
+        }
+        if self.had_log && self.is_blank() {
+            return Some("only its checkpoints are left: files of the log are missing".to_owned());
         }
         if let Some(first) = self.runs.first().filter(|first| first.index > base.next()) {
             return Some(format!("entries between {base} and {} are missing", first.index));

@@ -123,7 +123,10 @@ impl Recovery {
             return None;
         }
         let snapshot = BucketSnapshot { index: at.index, received: None };
-        let newer = self.groups.get_mut(&id).and_then(|group| group.buckets.get_mut(&bucket));
+        let newer = self.groups.get_mut(&id).and_then(|group| {
+            group.had_log |= at.term > Term::default();
+            group.buckets.get_mut(&bucket)
+        });
         if let Some(newer) = newer {
             (newer.snapshots.older, newer.older_file) = (snapshot, Some(file));
         } else {
@@ -220,7 +223,11 @@ impl Recovery {
     /// Comes after all records.
     pub fn log_ends_in(&mut self, segment: u64) {
         self.last_segment = segment;
-        self.groups.values_mut().for_each(GroupRecovery::drop_doubtful_sections);
+        for group in self.groups.values_mut() {
+            // Checkpoints follow records, so an empty log beside one is not the first.
+            group.had_log |= segment == 0 && !self.files.is_empty();
+            group.drop_doubtful_sections();
+        }
     }
 
     /// The newest segment with a record.

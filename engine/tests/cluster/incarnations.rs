@@ -104,3 +104,20 @@ fn checkpoints_count_after_all_earlier_ones_were_lost() {
     assert!(base(&cluster) > LogIndex::ZERO);
     assert_restarts(&mut cluster);
 }
+
+/// It may have voted and acknowledged entries since those checkpoints, so it must not pass for new.
+#[test]
+fn a_lost_log_is_noticed_beside_checkpoints_without_entries() {
+    let mut cluster = Cluster::new(ClusterOptions { groups: 1, ..Default::default() });
+    cluster.isolate(3);
+    checkpoint(&mut cluster);
+    cluster.heal();
+    cluster.wait_for_leaders();
+    set(&mut cluster, "k", "v");
+    cluster.assert_replicas_agree();
+    cluster.kill(3);
+    cluster.lose_log(VICTIM);
+    cluster.start(3);
+    assert!(!cluster.core(VICTIM).raft(SHARD).unwrap().remembers(), "it may vote");
+    cluster.assert_replicas_agree();
+}
