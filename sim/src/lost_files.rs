@@ -23,7 +23,7 @@ impl World {
         self.crash(node, Crash::Power);
         let down = self.rng.between(MS, 200 * MS);
         self.plan_start(node, down);
-        if fault == Fault::LostLog && !self.would_miss_log(host) {
+        if !self.leaves_evidence(host, fault) {
             return false;
         }
         let state = &mut self.hosts[host];
@@ -47,9 +47,9 @@ impl World {
         disk.driver()
     }
 
-    /// Whether a core's checkpoints show a term of every group in its log. Without that, nothing
-    /// tells a lost log from a new one.
-    fn would_miss_log(&self, host: usize) -> bool {
+    /// Whether the files that stay show every group of those that go. Without that, nothing tells
+    /// a lost replica from a new one.
+    fn leaves_evidence(&self, host: usize, fault: Fault) -> bool {
         let (disk, identity) = (self.hosts[host].disk.copy(), self.hosts[host].identity());
         let mut shown = BTreeSet::new();
         let read = coracle_wal::read_checkpoints(&disk, identity, &mut |section| {
@@ -57,6 +57,11 @@ impl World {
             shown.extend(at.map(|_| section.group));
         });
         let log = coracle_wal::inspect(&disk, Some(identity), &mut |_, _| {});
-        read.is_ok() && log.is_ok_and(|log| log.groups.iter().all(|it| shown.contains(it)))
+        read.is_ok()
+            && log.is_ok_and(|log| match fault {
+                Fault::LostLog => log.groups.iter().all(|it| shown.contains(it)),
+                // The log may be a new one, in which no write has become durable yet.
+                _ => shown.iter().all(|it| log.groups.contains(it)),
+            })
     }
 }
