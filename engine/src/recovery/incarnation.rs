@@ -29,9 +29,20 @@ impl GroupRecovery {
     /// Comes after all records. A replica votes once it has all that was committed at its
     /// beginning, so no predecessor has applied a later entry.
     pub(super) fn drop_doubtful_sections(&mut self) {
-        if self.incarnation == Incarnation::ZERO && self.base.index == LogIndex::ZERO {
-            let (is_being_filled, filled_to) = (self.is_being_filled(), self.filled_to);
-            self.drop_sections(|_, index| is_being_filled || Some(index) <= filled_to);
+        if self.incarnation != Incarnation::ZERO {
+            return;
+        }
+        let (is_being_filled, filled_to) = (self.is_being_filled(), self.filled_to);
+        let is_doubtful = |index| is_being_filled || Some(index) <= filled_to;
+        if self.base.index == LogIndex::ZERO {
+            return self.drop_sections(|_, index| is_doubtful(index));
+        }
+        // If a snapshot has filled it, a former section may be left behind its first own one.
+        for found in self.buckets.values_mut().filter(|it| it.older_file.is_some()) {
+            let index = found.snapshots.older.index;
+            if index < self.base.index || is_doubtful(index) {
+                (found.older_file, found.snapshots.older) = (None, BucketSnapshot::default());
+            }
         }
     }
 
