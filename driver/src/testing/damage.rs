@@ -201,7 +201,7 @@ impl Cluster {
                 machine.disk.remove(&name).expect("it is there");
             }
         }
-        machine.unsure.extend(machine.map.groups_of(at.core));
+        machine.has_lost_log = true;
     }
 
     /// Simulates the loss of unknown records of a group, on a core whose node is down. Every start

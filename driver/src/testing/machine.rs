@@ -51,6 +51,8 @@ pub(super) struct Machine {
     pub(super) bad_values: BTreeSet<Flip>,
     /// Groups that have lost unknown records.
     pub(super) unsure: BTreeSet<GroupId>,
+    /// The next start may find damage, but is not told of any.
+    pub(super) has_lost_log: bool,
     /// Entries cannot be read back.
     pub(super) fails_loads: bool,
     /// No write of the log completes.
@@ -116,6 +118,7 @@ impl Machine {
             bad_entries: BTreeSet::new(),
             bad_values: BTreeSet::new(),
             unsure: BTreeSet::new(),
+            has_lost_log: false,
             fails_loads: false,
             is_frozen: false,
             stalled: VecDeque::new(),
@@ -163,6 +166,9 @@ impl Machine {
             recovery.mark_damaged(group, "its part of the log is damaged");
         }
         let mut damaged = recovery.damaged();
+        if std::mem::take(&mut self.has_lost_log) {
+            self.unsure.extend(damaged.keys());
+        }
         damaged.retain(|group, _| !self.unsure.contains(group));
         assert_eq!(damaged, BTreeMap::new(), "{at} wrote what does not add up: {report:?}");
         for &group in &self.unsure {

@@ -223,9 +223,10 @@ impl Recovery {
     /// Comes after all records.
     pub fn log_ends_in(&mut self, segment: u64) {
         self.last_segment = segment;
+        // A checkpoint names a segment, unless it was written before the core's first record.
+        let is_lost = segment == 0 && self.files.values().any(|&values_from| values_from > 0);
         for group in self.groups.values_mut() {
-            // Checkpoints follow records, so an empty log beside one is not the first.
-            group.had_log |= segment == 0 && !self.files.is_empty();
+            group.had_log |= is_lost;
             group.drop_doubtful_sections();
         }
     }

@@ -109,10 +109,11 @@ fn checkpoints_count_after_all_earlier_ones_were_lost() {
 #[test]
 fn a_lost_log_is_noticed_beside_checkpoints_without_entries() {
     let mut cluster = Cluster::new(ClusterOptions { groups: 1, ..Default::default() });
+    assert!(cluster.run_until(5000, |it| it.core(VICTIM).raft(SHARD).unwrap().term().get() > 0));
     cluster.isolate(3);
+    cluster.run(50);
     checkpoint(&mut cluster);
     cluster.heal();
-    cluster.wait_for_leaders();
     set(&mut cluster, "k", "v");
     cluster.assert_replicas_agree();
     cluster.kill(3);
@@ -120,4 +121,16 @@ fn a_lost_log_is_noticed_beside_checkpoints_without_entries() {
     cluster.start(3);
     assert!(!cluster.core(VICTIM).raft(SHARD).unwrap().remembers(), "it may vote");
     cluster.assert_replicas_agree();
+}
+
+/// A founder that waits for the others has written no record. Its empty log is not a lost one.
+#[test]
+fn founders_that_restart_before_the_first_election_may_vote() {
+    let mut cluster = Cluster::new(ClusterOptions { groups: 1, ..Default::default() });
+    cluster.kill(1);
+    cluster.isolate(3);
+    checkpoint(&mut cluster);
+    cluster.kill(3);
+    cluster.start(3);
+    assert!(cluster.core(VICTIM).raft(SHARD).unwrap().remembers());
 }
