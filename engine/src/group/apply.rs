@@ -415,6 +415,10 @@ impl Group {
                 turn.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
                 continue;
             }
+            if self.awaits_time() && !task.command.is_local_fetch() {
+                turn.out.again.push(task);
+                continue;
+            }
             if task.command.op() == Op::Holders {
                 turn.out.reply(task.origin, self.holders(task.command.view().number(0)));
                 continue;

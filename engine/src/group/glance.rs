@@ -27,7 +27,7 @@ impl Group {
         let is_locked = self.store.totals().prepared > 0
             && bucket.transactions().lock(key).is_some()
             && !planted(Bug::SpanningReadIgnoresLock);
-        if is_locked || self.blocked.holds(index) || !self.may_serve() {
+        if is_locked || self.blocked.holds(index) || !self.may_serve() || self.awaits_time() {
             return None;
         }
         let item = readable(bucket.get(key, self.store.clock()), self.now(clocks)).ok()?;

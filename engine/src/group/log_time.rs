@@ -107,6 +107,17 @@ impl Group {
         self.gives_time() || (!has_log_time && self.leads() && self.knows_the_past())
     }
 
+    /// Whether keys may have expired by a log time that this replica does not know yet.
+    pub(super) fn awaits_time(&self) -> bool {
+        let has_expiries = self.store.totals().expiring > 0 && self.store.clock().ahead.is_some();
+        has_expiries
+            && match self.leads() {
+                // A leader with a full disk cannot log that time stood still, and must serve reads.
+                true => !self.gives_time() && self.time.waits <= AGREEMENT_TICKS,
+                false => !self.time.is_known(),
+            }
+    }
+
     /// Makes a write ready for the log, at its leader: it gets a stamp if it needs one, and sees no
     /// key that is past its time. `Err` if it must wait until it is known what time it is.
     pub(crate) fn stamp(&mut self, mut task: Task, clocks: &Clocks) -> Result<Task, Task> {
@@ -118,7 +129,7 @@ impl Group {
         let (is_timed, has_tag) = (header[1] & TIMED != 0, task.command.has_tag());
         if is_timed && self.gives_time() {
             task.command = restamped(&task.command, self.time.at(clocks.boot));
-        } else if (is_timed || has_tag) && !self.can_stamp() {
+        } else if ((is_timed || has_tag) && !self.can_stamp()) || self.awaits_time() {
             return Err(task);
         } else if now.ahead.is_none() {
             let is_ahead = u64::from_le_bytes(*stamp) > now.log + STAMP_AHEAD_MS_MAX;
@@ -163,12 +174,14 @@ impl Group {
 
     /// Maintains log time; called once per tick. Returns whether the wall clocks have settled it.
     pub(crate) fn tick_time(&mut self, clocks: &Clocks, may_write: bool) -> bool {
-        if !self.leads() || !may_write {
+        if !self.leads() {
             self.time.waits = 0;
             return false;
         }
-        let is_measured = self.find_time(clocks);
-        self.mend_wall_time(clocks);
+        let is_measured = self.find_time(clocks, may_write);
+        if may_write {
+            self.mend_wall_time(clocks);
+        }
         is_measured
     }
 
@@ -205,11 +218,11 @@ impl Group {
 
     /// As new leader: settles what time it is, though no replica may know. Returns whether wall
     /// clocks have said it.
-    fn find_time(&mut self, clocks: &Clocks) -> bool {
+    fn find_time(&mut self, clocks: &Clocks, may_write: bool) -> bool {
         if !self.is_to_settle() {
             return false;
         }
-        self.time.waits += 1;
+        self.time.waits = self.time.waits.saturating_add(1);
         if let Some(log) = self.measured_time(clocks) {
             self.settle(log, clocks);
             return true;
@@ -217,7 +230,7 @@ impl Group {
         let shown = self.store.clock();
         if let Some(ahead) = shown.ahead.filter(|_| self.time.waits > AGREEMENT_TICKS) {
             // Time has stood still, and wall clocks cannot measure it until they agree again.
-            if self.propose_time(shown.log, ahead | UNSURE) {
+            if may_write && self.propose_time(shown.log, ahead | UNSURE) {
                 self.settle(shown.log, clocks);
             }
         }

@@ -198,6 +198,37 @@ fn a_majority_of_clocks_measures_how_long_all_were_down() {
     }
 }
 
+/// Commands wait until the new leader has measured the outage. Otherwise they would see an expired
+/// key, and what they add to it would expire with it.
+#[test]
+fn the_first_command_after_an_outage_sees_no_expired_key() {
+    let cases = [
+        ("GET k", ReadMode::Leader, "_"),
+        ("GET k", ReadMode::AnyReplica, "_"),
+        ("TTL k", ReadMode::Leader, ":-2"),
+        ("INCR k", ReadMode::Leader, ":1"),
+        ("SETNX k new", ReadMode::Leader, ":1"),
+    ];
+    let mut wrong = Vec::new();
+    for (command, read_mode, want) in cases {
+        for node in 1..=3 {
+            let mut cluster = cluster(1);
+            assert_eq!(ask(&mut cluster, 1, "SET k 7 EX 10"), "+OK");
+            cluster.run(500);
+            (1..=3).for_each(|node| cluster.kill(node));
+            cluster.advance_wall(40_000);
+            (1..=3).for_each(|node| cluster.start(node));
+            let args: Vec<_> = command.split(' ').map(str::as_bytes).collect();
+            let token = cluster.submit_as(addr(node, 0), Via::Plain, read_mode, None, &args);
+            let got = show(&cluster.wait(token));
+            if got != want {
+                wrong.push(format!("{command}, {read_mode:?}, node {node}: {got}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
 /// Time that has passed while nobody could measure it does not count later either: a second outage
 /// is not measured by what the clocks showed before the first.
 #[test]
