@@ -24,6 +24,8 @@ const CYCLE_PER_INTERVAL: f64 = 0.75;
 const RETRY: Duration = Duration::from_secs(10);
 /// Replicas are deleted one after another; checkpoints for that wait this long after the last one.
 const AFTER_DELETION: Duration = Duration::from_secs(3);
+/// A checkpoint is due once the index is below its peak by this part of it.
+const SHRUNK_PART: u64 = 4;
 
 /// Garbage collection starts at this fraction of the log's budget. The bytes scanned per byte
 /// appended grow from there, and suffice before the budget is reached.
@@ -91,6 +93,9 @@ pub(crate) struct Upkeep {
     /// Length of the newest checkpoint file, and of the index when that was new.
     newest_bytes: u64,
     index_then: u64,
+    /// The largest index since the newest checkpoint began, and since the newest finished one did.
+    index_peak: u64,
+    replay_peak: u64,
     is_checkpointing: bool,
     sections_per_appended: f64,
     /// Backlog of section bytes; negative if more was written than was due.
@@ -129,6 +134,8 @@ impl Upkeep {
             retry_at: None,
             newest_bytes: 0,
             index_then: 0,
+            index_peak: 0,
+            replay_peak: 0,
             is_checkpointing: false,
             sections_per_appended: 0.0,
             sections_owed: 0.0,
@@ -152,6 +159,7 @@ impl Upkeep {
         let between = if levels.newest_bytes > 0 { interval } else { 0 };
         self.appended_bytes += log_bytes.saturating_sub(between);
         self.bytes_between = log_bytes.min(between);
+        self.index_peak = levels.index_bytes;
     }
 
     /// Records that the log has grown by `bytes`. Of these, `moved` are relocated values, which
@@ -184,6 +192,7 @@ impl Upkeep {
         self.look_at_log(levels, seconds);
         self.brake = self.brake_for(levels, now);
         self.is_checkpointing = levels.is_checkpointing;
+        let has_shrunk = self.look_at_index(levels);
         if levels.is_checkpointing {
             // A checkpoint is smaller than its index, so this overestimates the growth.
             let held = if self.newest_bytes > 0 { self.index_then } else { 0 };
@@ -191,7 +200,8 @@ impl Upkeep {
             let cycle = (self.newest_bytes + grown) as f64;
             self.sections_per_appended = cycle / (interval as f64 * CYCLE_PER_INTERVAL);
             let period = checkpoint_period.as_secs_f64() * CYCLE_PER_INTERVAL;
-            let pressed = if levels.is_pressed { PRESSED_BYTES_PER_SECOND } else { 0.0 };
+            let is_urgent = levels.is_pressed || has_shrunk;
+            let pressed = if is_urgent { PRESSED_BYTES_PER_SECOND } else { 0.0 };
             let quiet = self.quiet.bytes_per_second();
             let least = (cycle / period).max(SECTIONS_BYTES_PER_SECOND).max(pressed).max(quiet);
             self.sections_owed += seconds * least;
@@ -203,6 +213,7 @@ impl Upkeep {
         let due = self.appended_bytes >= interval
             || (self.appended_bytes > 0 && now >= self.began + checkpoint_period)
             || self.is_due_for_space(levels, now)
+            || has_shrunk
             || self.retry_at.is_some();
         let is_for_start = !due && self.is_start_long();
         let due = (due || is_for_start) && self.retry_at.is_none_or(|at| now >= at);
@@ -213,10 +224,20 @@ impl Upkeep {
             self.bytes_between = std::mem::take(&mut self.appended_bytes);
             self.cycles_left = self.cycles_left.saturating_sub(1);
             self.cycles_to_forget = self.cycles_to_forget.saturating_sub(1);
-            (self.began, self.retry_at) = (now, None);
+            (self.began, self.retry_at, self.index_peak) = (now, None, levels.index_bytes);
             (self.is_checkpointing, self.sections_owed) = (true, SECTIONS_BYTES_MIN);
         }
         due
+    }
+
+    /// Returns whether a start would need much more memory than the index has now. Other shards may
+    /// have taken that memory, and deletes add too little to the log to cause a checkpoint.
+    fn look_at_index(&mut self, levels: &Levels) -> bool {
+        self.index_peak = self.index_peak.max(levels.index_bytes);
+        let earlier = if levels.is_checkpointing { self.replay_peak } else { 0 };
+        self.replay_peak = self.index_peak.max(earlier);
+        let freed = self.replay_peak - levels.index_bytes;
+        freed >= self.config.checkpoint_bytes.max(self.replay_peak / SHRUNK_PART)
     }
 
     /// Whether a checkpoint is worthwhile just to shorten the next recovery.
@@ -378,6 +399,25 @@ mod tests {
             let ticks = (1..40).map(|seconds| START + Duration::from_secs(seconds));
             let begun = ticks.filter(|&now| upkeep.tick(&Levels::default(), now)).count();
             assert_eq!(begun, made, "{between} and {since}");
+        }
+    }
+
+    /// A drained queue stayed in its core's checkpoint while another core filled the memory, and
+    /// the next start loaded both.
+    #[test]
+    fn an_index_that_has_shrunk_gets_a_checkpoint() {
+        // The index at each tick in MiB, and the sizes at which checkpoints begin.
+        let cases: [(&[u64], &[u64]); 4] = [
+            (&[1000, 800, 750, 600, 500, 500], &[750, 500]),
+            (&[0, 400, 0, 0], &[0]),
+            (&[90, 0, 90, 0], &[]),
+            (&[100, 1000, 900, 1000, 900], &[]),
+        ];
+        for (sizes, want) in cases {
+            let mut upkeep = upkeep(START);
+            let levels = |mib| Levels { index_bytes: mib * MIB, ..Levels::default() };
+            let begun = sizes.iter().copied().filter(|&mib| upkeep.tick(&levels(mib), START));
+            assert_eq!(begun.collect::<Vec<_>>(), want, "{sizes:?}");
         }
     }
 
