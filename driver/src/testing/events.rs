@@ -27,9 +27,10 @@ impl Cluster {
                 if machine.generation != generation || machine.process.is_none() {
                     return;
                 }
-                match arrival {
-                    Arrival::Written(id) if machine.is_frozen => machine.stalled.push_back(id),
-                    arrival => self.arrive(at, arrival),
+                match (arrival, &mut machine.delayed_reads) {
+                    (Arrival::Written(id), _) if machine.is_frozen => machine.stalled.push_back(id),
+                    (Arrival::Read(id), Some(delayed)) => delayed.push(id),
+                    (arrival, _) => self.arrive(at, arrival),
                 }
             }
         }

@@ -104,6 +104,16 @@ impl Cluster {
         }
     }
 
+    /// Stalls the reads of a running core's log, or lets them complete again.
+    pub fn delay_reads(&mut self, at: CoreAddr, delays: bool) {
+        let delayed = &mut self.machine(at).delayed_reads;
+        if delays {
+            delayed.get_or_insert_default();
+        } else {
+            delayed.take().into_iter().flatten().for_each(|id| self.arrive(at, Arrival::Read(id)));
+        }
+    }
+
     pub(super) fn link(&self, a: CoreAddr, b: CoreAddr) -> u64 {
         self.links.get(&(a.min(b), a.max(b))).copied().unwrap_or(0)
     }

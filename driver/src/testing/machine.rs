@@ -55,6 +55,8 @@ pub(super) struct Machine {
     pub(super) has_lost_log: bool,
     /// Entries cannot be read back.
     pub(super) fails_loads: bool,
+    /// Reads that wait, while the disk delays them.
+    pub(super) delayed_reads: Option<Vec<u64>>,
     /// No write of the log completes.
     pub(super) is_frozen: bool,
     /// Writes that would be done if the disk were not frozen.
@@ -120,6 +122,7 @@ impl Machine {
             unsure: BTreeSet::new(),
             has_lost_log: false,
             fails_loads: false,
+            delayed_reads: None,
             is_frozen: false,
             stalled: VecDeque::new(),
             is_paused: false,
@@ -199,6 +202,7 @@ impl Machine {
     /// Crashes the process; whatever is not durable is lost. Returns whether one was running.
     pub(super) fn stop(&mut self) -> bool {
         (self.inbox, self.stalled) = (Vec::new(), VecDeque::new());
+        self.delayed_reads = None;
         let ran = self.process.take().is_some();
         if ran {
             self.disk.crash(&mut |_| false);

@@ -49,6 +49,7 @@ use crate::core::groups::Groups;
 use crate::core::lookahead::Lookahead;
 use crate::core::maintenance::checkpoint::Checkpoints;
 use crate::core::maintenance::gc::Gc;
+use crate::core::maintenance::replay::Replay;
 use crate::core::maintenance::{disk_space, log_release};
 use crate::core::memory_reports::MemoryReports;
 use crate::core::outgoing::Outgoing;
@@ -105,6 +106,7 @@ pub struct Core {
     absent: Absent,
     checkpoints: Checkpoints,
     gc: Gc,
+    replay: Replay,
     scrub: Scrub,
     value_repairs: ValueRepairs,
     value_lending: ValueLending,
@@ -198,6 +200,7 @@ impl Core {
             absent,
             checkpoints: Checkpoints::new(&recovery),
             gc: Gc::default(),
+            replay: Replay::new(&ctx.groups),
             scrub: Scrub::new(seed, &ctx.groups),
             value_repairs: ValueRepairs::new(seed.rotate_left(17)),
             value_lending: ValueLending::default(),

@@ -22,11 +22,16 @@ fn cluster_of(nodes: u32, cores: u16, level: FeatureLevel) -> Cluster {
     cluster
 }
 
-/// Pushes to a queue on that core; returns whether there was room.
-fn push(cluster: &mut Cluster, core: u32) -> bool {
+/// The name of a queue on that core.
+fn queue(cluster: &Cluster, core: u32) -> String {
     let is_there =
         |key: &String| cluster.map().group_of_slot(SlotId::of_key(key.as_bytes())).get() == core;
-    let key = (0..100).map(|n| format!("q{n}")).find(is_there).unwrap();
+    (0..100).map(|n| format!("q{n}")).find(is_there).unwrap()
+}
+
+/// Pushes to that queue; returns whether there was room.
+fn push(cluster: &mut Cluster, core: u32) -> bool {
+    let key = queue(cluster, core);
     !call(cluster, 1, &format!("RPUSH {key} {}", "x".repeat(ELEMENT_BYTES))).starts_with("-OOM ")
 }
 
@@ -44,6 +49,37 @@ pub(super) fn one_core_or_two_can_spend_the_budget_once() {
             push(&mut cluster, n % writing_cores)
         });
         assert_eq!(pushed.count(), 40, "elements of 25,000 bytes that fit");
+    }
+}
+
+/// The log of core 0 may end in a deletion that makes room for what core 1 has missed.
+#[test]
+fn a_node_with_little_room_replays_its_log_before_it_catches_up() {
+    let cases = [
+        ("little room", 1_900_000, 180, false),
+        ("much room", 9_000_000, 180, true),
+        ("the replay is stuck", 1_900_000, 1000, true),
+    ];
+    for (name, capacity, slow_steps, catches_up) in cases {
+        let mut cluster = cluster_of(3, 2, FeatureLevel::V6);
+        assert!((0..40).all(|_| push(&mut cluster, 0)));
+        cluster.checkpoint_on(addr(3, 0), 1 << 30);
+        assert!((0..40).all(|_| push(&mut cluster, 0)));
+        cluster.assert_replicas_agree();
+        cluster.kill(3);
+        assert!(push(&mut cluster, 1));
+        cluster.run(300);
+        cluster.start(3);
+        let budget = MemoryBudget::new(capacity);
+        for (is_slow, steps, want) in [(true, slow_steps, catches_up), (false, 1000, true)] {
+            cluster.delay_reads(addr(3, 0), is_slow);
+            for _ in 0..steps {
+                share(&mut cluster, 3, &budget);
+                cluster.step();
+            }
+            assert_eq!(cluster.core(addr(3, 1)).keys_hosted() == 1, want, "{name}, {is_slow}");
+        }
+        cluster.assert_replicas_agree();
     }
 }
 

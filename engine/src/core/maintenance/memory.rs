@@ -26,6 +26,7 @@ pub struct MemoryBudget {
     capacity_bytes: AtomicU64,
     used_bytes: AtomicU64,
     reserved_bytes: AtomicU64,
+    replaying_cores: AtomicU64,
 }
 
 impl MemoryBudget {
@@ -35,6 +36,7 @@ impl MemoryBudget {
             capacity_bytes: AtomicU64::new(capacity_bytes),
             used_bytes: AtomicU64::new(0),
             reserved_bytes: AtomicU64::new(0),
+            replaying_cores: AtomicU64::new(0),
         }
     }
 
@@ -71,6 +73,18 @@ impl Core {
             budget.capacity_bytes().saturating_sub(others).saturating_add(cached),
         );
         report(&mut self.ctx, false);
+        self.share_replay(budget);
+    }
+
+    fn share_replay(&mut self, budget: &MemoryBudget) {
+        let replays = self.replay.update(&self.ctx.groups, self.ctx.ticks);
+        let cores = match (std::mem::replace(&mut self.replay.is_published, replays), replays) {
+            (false, true) => budget.replaying_cores.fetch_add(1, Relaxed) + 1,
+            (true, false) => budget.replaying_cores.fetch_sub(1, Relaxed) - 1,
+            _ => budget.replaying_cores.load(Relaxed),
+        };
+        // The other half is for what the replay itself still adds.
+        self.replay.goes_first = cores > 0 && budget.used_bytes() > budget.capacity_bytes() / 2;
     }
 
     /// An estimate of the memory that a checkpoint needs: it copies one bucket at a time. This

@@ -8,3 +8,4 @@ pub(super) mod disk_space;
 pub(super) mod gc;
 pub(super) mod log_release;
 pub(crate) mod memory;
+pub(super) mod replay;

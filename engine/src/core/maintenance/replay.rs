@@ -1,0 +1,60 @@
+//! The order of replay and catch-up on a node whose memory is more than half full.
+//!
+//! A returning node may hold data that one shard has deleted meanwhile, and lack what another has
+//! added in its place. The deletion comes behind the replay of the local log. So catch-up waits for
+//! that replay, or both would be in memory at once.
+
+use coracle_raft::{Body, GroupId, LogIndex, Message};
+
+use crate::core::groups::Groups;
+
+/// A replay that applies nothing for so many ticks holds up no other group.
+const STALLED_TICKS: u64 = 20;
+
+/// The progress of a core in applying the entries that it found at its start.
+#[derive(Debug)]
+pub(in crate::core) struct Replay {
+    /// The last such entry of each group that has not applied it yet.
+    ends: Vec<(GroupId, LogIndex)>,
+    /// How many of them are committed and not applied, and the tick at which that last changed.
+    backlog: u64,
+    changed_at: u64,
+    /// Whether this core counts among those of its node that replay.
+    pub(super) is_published: bool,
+    /// The node is more than half full, and one of its cores replays.
+    pub(super) goes_first: bool,
+}
+
+impl Replay {
+    pub(in crate::core) fn new(groups: &Groups) -> Self {
+        let ends = groups.iter().map(|group| (group.id, group.raft.last_index())).collect();
+        Self { ends, backlog: 0, changed_at: 0, is_published: false, goes_first: false }
+    }
+
+    /// Returns whether the replay is under way.
+    pub(super) fn update(&mut self, groups: &Groups, now: u64) -> bool {
+        let mut backlog = 0;
+        self.ends.retain(|&(id, end)| {
+            let Some(group) = groups.get(id) else { return false };
+            backlog += end.min(group.raft.commit()).since(group.applied());
+            group.applied() < end
+        });
+        if backlog != self.backlog {
+            (self.backlog, self.changed_at) = (backlog, now);
+        }
+        backlog > 0 && now - self.changed_at < STALLED_TICKS
+    }
+
+    /// Whether to drop a message of catch-up; its leader repeats it. A group that still replays
+    /// takes everything, so that its deletions follow without a gap.
+    pub(in crate::core) fn defers(&self, id: GroupId, message: &Message) -> bool {
+        let is_catch_up = || match &message.body {
+            Body::Append { entries, commit, .. } => {
+                entries.last().is_some_and(|last| last.index <= *commit)
+            }
+            Body::Snapshot { .. } => true,
+            _ => false,
+        };
+        self.goes_first && is_catch_up() && self.ends.iter().all(|&(group, _)| group != id)
+    }
+}
