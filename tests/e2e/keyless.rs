@@ -39,10 +39,17 @@ fn commands_without_keys_are_executed_with_their_transaction_or_not_at_all() {
     }
     assert_eq!(transaction(&mut client, &[rename], "DISCARD"), (Reply::OK, bulk("b")));
     let long_name = format!("CLIENT SETNAME {}", "n".repeat(257));
-    for refused in ["NOSUCH", "ECHO", "HELLO 3", "CLIENT LIST", "CLIENT PAUSE 1", &long_name] {
+    let missing = ["CLIENT LIST", "CLIENT PAUSE 1", "CONFIG SET hz 20", "CONFIG SET timeout 9"];
+    for refused in ["NOSUCH", "ECHO", "HELLO 3", &long_name].into_iter().chain(missing) {
         let (reply, name) = transaction(&mut client, &[rename, refused], "EXEC");
         assert!(text(&reply).starts_with("EXECABORT"), "{refused}: {reply:?}");
         assert_eq!(name, bulk("b"));
+    }
+
+    for (end, is_set) in [("DISCARD", false), ("EXEC", true)] {
+        transaction(&mut client, &["CONFIG SET slowlog-max-len 77"], end);
+        let setting = Reply::Array(vec![bulk("slowlog-max-len"), bulk("77")]);
+        assert_eq!(client.run("CONFIG GET slowlog-max-len") == setting, is_set, "{end}");
     }
 
     let (reply, _) = transaction(&mut client, &["SELECT 16", "PING a b", "GET n"], "EXEC");

@@ -34,7 +34,15 @@ pub(super) fn answer(args: &[&[u8]], view: &NodeView<'_>) -> Reply {
     let name = args[0].to_ascii_lowercase();
     match (&name[..], &args[1..]) {
         (b"get", patterns @ [_, ..]) => get(patterns, view),
-        (b"set", pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => set(pairs, view),
+        (b"set", pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => {
+            match prepare_set(pairs, view) {
+                Ok(apply) => {
+                    apply();
+                    Reply::OK
+                }
+                Err(refusal) => refusal,
+            }
+        }
         (b"resetstat", []) => {
             view.timings.counters.reset();
             view.timings.errors.reset();
@@ -45,6 +53,12 @@ pub(super) fn answer(args: &[&[u8]], view: &NodeView<'_>) -> Reply {
         (b"get" | b"set" | b"resetstat" | b"help", _) => wrong_sub_arity("config", &name),
         _ => unknown_sub("CONFIG", args[0]),
     }
+}
+
+/// The error that `CONFIG SET` would give, if that is the subcommand in `args[0]`.
+pub(crate) fn config_refusal(args: &[&[u8]], view: &NodeView<'_>) -> Option<Reply> {
+    let (_, pairs) = args.split_first().filter(|(name, _)| name.eq_ignore_ascii_case(b"set"))?;
+    prepare_set(pairs, view).err()
 }
 
 /// All settings, in ascending order of their names. The password is not among them.
@@ -81,10 +95,10 @@ fn get(patterns: &[&[u8]], view: &NodeView<'_>) -> Reply {
     Reply::Map(found.map(|(name, value)| (bulk(name), bulk(&value))).collect())
 }
 
-fn set(pairs: &[&[u8]], view: &NodeView<'_>) -> Reply {
+/// Checks all values, and returns the function that sets them.
+fn prepare_set(pairs: &[&[u8]], view: &NodeView<'_>) -> Result<impl FnOnce(), Reply> {
     let settings = settings(view);
     let (mut slower_than, mut max_len, mut maxmemory) = (None, None, None);
-    // Nothing changes until all values are known to be valid.
     let mut thresholds = Vec::new();
     for pair in pairs.as_chunks::<2>().0 {
         let [name, value] = pair;
@@ -93,48 +107,46 @@ fn set(pairs: &[&[u8]], view: &NodeView<'_>) -> Reply {
         if let Some((threshold, kept)) = view.thresholds.find(&name.to_ascii_lowercase()) {
             let Some(value) = threshold.parse(value) else {
                 let (min, max) = threshold.range();
-                return out_of_range(&name, min, max);
+                return Err(out_of_range(&name, min, max));
             };
             thresholds.push((kept, value));
             continue;
         }
         match settings.iter().find(is_meant) {
-            Some((MAXMEMORY, _)) => match parse_maxmemory(value, view) {
-                Ok(bytes) => maxmemory = Some(bytes),
-                Err(refusal) => return refusal,
-            },
+            Some((MAXMEMORY, _)) => maxmemory = Some(parse_maxmemory(value, view)?),
             Some((SLOWER_THAN, _)) => {
                 slower_than = parse_integer(value).filter(|&usec| usec >= -1);
                 if slower_than.is_none() {
-                    return out_of_range(&name, -1, i64::MAX);
+                    return Err(out_of_range(&name, -1, i64::MAX));
                 }
             }
             Some((MAX_LEN, _)) => {
                 let len = parse_integer(value).and_then(|len| u32::try_from(len).ok());
                 max_len = len.filter(|&len| len <= SLOWLOG_LEN_MAX);
                 if max_len.is_none() {
-                    return out_of_range(&name, 0, SLOWLOG_LEN_MAX.into());
+                    return Err(out_of_range(&name, 0, SLOWLOG_LEN_MAX.into()));
                 }
             }
             Some((_, current)) if current.as_bytes().eq_ignore_ascii_case(value) => {}
             Some(_) => {
-                return Reply::error(format!(
+                return Err(Reply::error(format!(
                     "ERR CONFIG SET failed (possibly related to argument '{name}') - can't set \
                      immutable config; change the configuration file and restart"
-                ));
+                )));
             }
             None => {
-                return Reply::error(format!(
+                return Err(Reply::error(format!(
                     "ERR Unknown option or number of arguments for CONFIG SET - '{name}'"
-                ));
+                )));
             }
         }
     }
-    thresholds.into_iter().for_each(|(kept, value)| kept.store(value, Ordering::Relaxed));
-    slower_than.into_iter().for_each(|usec| view.timings.slowlog.set_slower_than_us(usec));
-    maxmemory.into_iter().for_each(|bytes| view.memory.set_limit_bytes(bytes));
-    max_len.into_iter().for_each(|len| view.timings.slowlog.set_max_len(len));
-    Reply::OK
+    Ok(move || {
+        thresholds.into_iter().for_each(|(kept, value)| kept.store(value, Ordering::Relaxed));
+        slower_than.into_iter().for_each(|usec| view.timings.slowlog.set_slower_than_us(usec));
+        maxmemory.into_iter().for_each(|bytes| view.memory.set_limit_bytes(bytes));
+        max_len.into_iter().for_each(|len| view.timings.slowlog.set_max_len(len));
+    })
 }
 
 fn parse_maxmemory(value: &[u8], view: &NodeView<'_>) -> Result<u64, Reply> {

@@ -28,6 +28,7 @@ mod user_changes;
 
 pub(crate) use self::client::list_filter;
 pub(crate) use self::commands::{Outcome, execute};
+pub(crate) use self::config::config_refusal;
 pub(crate) use self::core_queries::{CoreAnswer, CoreQueries, CoreQuery, Filter};
 pub(crate) use self::digests::{digest_rows, log_divergence};
 pub(crate) use self::in_transaction::{check_in_transaction, waits_for_cores};

@@ -291,6 +291,13 @@ pub(super) fn take_into_transaction(
     {
         return connection.answer(refusal);
     }
+    // Redis has many more settings, and after the commit it would be too late to refuse one.
+    if spec.id == CommandId::Config
+        && let Some(refusal) =
+            keyless::with_view(context, |view| admin::config_refusal(&args[1..], view))
+    {
+        return refuse(connection, refusal);
+    }
     let may_end = matches!(spec.id, CommandId::Exec | CommandId::KvOnce);
     let shape =
         if may_end { connection.state.transaction.reply_shape() } else { ReplyShape::Plain };

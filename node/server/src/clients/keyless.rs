@@ -21,6 +21,11 @@ pub(super) fn execute(
     state: &mut ClientState,
     context: &Context<'_>,
 ) -> Outcome {
+    with_view(context, |view| admin::execute(spec, args, state, view))
+}
+
+/// Lends out what commands of the node can see.
+pub(super) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_>) -> T) -> T {
     let core = &*context.core;
     let view = NodeView {
         config: context.shared.config(),
@@ -46,7 +51,7 @@ pub(super) fn execute(
         keys_of_slot: &|slot, max| core.keys_of_slot(slot, max),
         stats: &|| context.shared.stats(context.me.core, core),
     };
-    admin::execute(spec, args, state, &view)
+    look(&view)
 }
 
 /// Gives a connection the reply to the command with `token`, or else to the one that it is taking.
