@@ -71,6 +71,11 @@ impl From<Fatal> for Failure {
     }
 }
 
+/// The failure of an attempt that rests on an outdated configuration.
+pub(super) fn overtaken() -> Failure {
+    Failure::Passing("the configuration has just changed".to_owned())
+}
+
 /// The plain ports of `nodes`, without that of this node.
 pub(super) fn others(nodes: &[NodeInfo], config: &Config) -> Vec<String> {
     nodes.iter().filter(|node| node.id != config.id).map(endpoint).collect()
@@ -301,7 +306,6 @@ impl Contact {
         let next = newest.changed(change).map_err(|error| {
             Fatal::new(Exit::WrongIdentity, "the cluster refuses this node", error.to_string(), "")
         })?;
-        let overtaken = || Failure::Passing("the configuration has just changed".to_owned());
         if self.call(&[b"KV.CONFIG", b"SET", &next.encode()])? != Reply::OK {
             return Err(overtaken());
         }

@@ -6,7 +6,7 @@ use coracle_engine::ClusterMap;
 use coracle_net::peers::StartHistory;
 use coracle_raft::NodeId;
 
-use super::contact::{Contact, Contacts, others};
+use super::contact::{Contact, Contacts, others, overtaken};
 use super::dry_run::DryRun;
 use super::numbering::Numbering;
 use crate::config::{Config, has_first_nodes, leads_home};
@@ -93,7 +93,12 @@ pub(super) fn register(
             return if is_own { Ok((id, cluster)) } else { Err(id_in_use(id, known).into()) };
         }
         let map = &ClusterMap::of(cluster.clone().into());
-        DryRun { config, id: NodeId::new(id), start_history, map, contacts }.ask(contact)?;
+        let dry_run = DryRun { config, id: NodeId::new(id), start_history, map, contacts };
+        if let Err(refusal) = dry_run.ask(contact) {
+            // Another node may have taken this id meanwhile, and then this disk looks wrong.
+            let is_current = contact.configuration()?.number == cluster.number;
+            return Err(if is_current { refusal } else { overtaken() });
+        }
         let node = describe(config, Some(start_history.last()));
         let change = Change::Register { id, node, cores: config.map.core_count() };
         let stored = contact.change(&cluster, &change)?;
