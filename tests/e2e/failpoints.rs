@@ -152,6 +152,27 @@ fn grow_log(cluster: &mut Cluster) {
     cluster.nodes[VICTIM].set("--wal-max-size", "64MiB");
 }
 
+/// Restarts the running nodes, so that every shard has an election.
+fn replace_leaders(cluster: &mut Cluster) {
+    for node in cluster.running() {
+        cluster.nodes[node].kill();
+        cluster.nodes[node].start();
+    }
+    cluster.wait_until_ready();
+}
+
+/// Waits until the running nodes have compacted entries that the stopped one lacks. That holds only
+/// for leaders that were elected without it: any other keeps its log for one election timeout,
+/// however many checkpoints it writes meanwhile.
+fn wait_for_compaction(cluster: &mut Cluster, writers: &Writers) {
+    writers.wait_for_writes();
+    for node in cluster.running() {
+        let newest = || newest_checkpoint(&cluster.nodes[node].data_dir);
+        let before = newest();
+        wait_until("a node compacts its log", || newest() >= before + 4);
+    }
+}
+
 /// Ends the node at one place while all are busy, and looks at what is left.
 fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) {
     let keys = Cluster::keys(name, KEYS);
@@ -167,26 +188,22 @@ fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) 
         }
         let points = format!("{name}={passed}*off->panic");
         let points = [("FAILPOINTS", &*points)];
-        let until_forgotten = |cluster: &Cluster, by: usize| {
-            let newest = || newest_checkpoint(&cluster.nodes[by].data_dir);
-            let before = newest();
-            wait_until("a node forgets its log", || newest() >= before + 4);
-        };
         cluster.nodes[VICTIM].kill();
         if reached == Reached::Shrinking {
             grow_log(cluster);
         }
         if reached == Reached::Leading {
+            cluster.nodes[FOLLOWER].kill();
             cluster.nodes[VICTIM].start_with(&points);
             cluster.wait_until_ready();
             let mut client = cluster.nodes[VICTIM].client();
             wait_until("it leads", || info(&mut client, "coracle_groups_led") > 0);
-            cluster.nodes[FOLLOWER].kill();
-            until_forgotten(cluster, VICTIM);
+            wait_for_compaction(cluster, &writers);
             cluster.nodes[FOLLOWER].start();
         } else {
             if reached == Reached::Behind {
-                until_forgotten(cluster, 0);
+                replace_leaders(cluster);
+                wait_for_compaction(cluster, &writers);
             }
             cluster.nodes[VICTIM].start_with(&points);
         }
