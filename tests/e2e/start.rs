@@ -12,6 +12,7 @@ use coracle_engine::Reply;
 use serde_json::{Value, json};
 
 use crate::common::client::{Client, bulk, text};
+use crate::common::relay::Relay;
 use crate::common::{CORACLE, Cluster, Node, Options, http, wait_until};
 
 /// Nodes without a table, whose ports have room for two cores.
@@ -88,6 +89,28 @@ fn joining_nodes_get_their_id_and_counts_from_the_cluster() {
     assert_eq!([two, three].map(|at| info(&others[at], "coracle_node")), ["2", "3"]);
     assert_eq!(first.configuration().nodes.into_keys().collect::<Vec<_>>(), [1, 2, 3, 5]);
     check(&dir, &format!("ctl --endpoints {seed} init"), 0, "exists already, with 1 node");
+}
+
+/// The cluster then knows that id with another disk, which was a final refusal in the dry run.
+#[test]
+fn a_joining_node_whose_id_is_taken_meanwhile_gets_the_next() {
+    // The dry run, and the registration.
+    for request in ["ADMITS", "SET"] {
+        let mut cluster = prepare(3);
+        let [first, slow, fast] = &mut cluster.nodes[..] else { panic!("three nodes") };
+        first.set("--shard-count", "4");
+        first.start();
+        assert_eq!(info(first, "coracle_node"), "1");
+        let relay = Relay::start(first.ports.plain, request);
+        slow.set("--join", &relay.endpoint);
+        slow.start();
+        relay.release_after(|| {
+            fast.set("--join", &first.endpoint());
+            fast.start();
+            assert_eq!(info(fast, "coracle_node"), "2", "{request}");
+        });
+        assert_eq!(info(slow, "coracle_node"), "3", "{request}");
+    }
 }
 
 /// Makes a spare's directory what a crash right after its registration leaves: no logs, and the id

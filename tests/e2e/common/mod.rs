@@ -16,6 +16,7 @@ pub mod control;
 pub mod http;
 pub mod ledger;
 pub mod mount;
+pub mod relay;
 pub mod s3;
 pub mod stored;
 
