@@ -1,6 +1,6 @@
 //! Checks that a client whose node stays up is told `UNCERTAIN` only if a shard had no leader in
 //! time (`docs/internals/forwarding.md`): never before the command's deadline, and not after it if
-//! its node has long been able to ask a leader of every shard.
+//! its node has long been able to ask a leader of every shard and no disk has stalled.
 
 use coracle_engine::{FeatureLevel, Reply};
 use coracle_raft::{GroupId, Raft, Role, Term};
@@ -45,6 +45,14 @@ impl World {
         }
     }
 
+    /// Records a read or write of a log that starts now. Disks have hiccups without any fault.
+    pub(crate) fn note_log_latency(&mut self, latency: Micros) {
+        if 2 * latency >= DEADLINE_TICKS_MIN * self.plan.tick {
+            let until = &mut self.certainty.disk_stalled_until;
+            *until = (self.now + latency).max(*until);
+        }
+    }
+
     /// Checks a reply that a core sends to a client.
     pub(crate) fn check_certain(&self, host: usize, asker: &Asker, reply: &Reply) -> Step {
         let (client, Reply::Error(text)) = (&self.clients[asker.client], reply) else {
@@ -61,7 +69,9 @@ impl World {
         }
         let waited = self.now - client.arrived;
         let served = self.certainty.served.get(&host).map_or(0, |(since, _)| self.now - since);
-        if waited >= DEADLINE_TICKS_MIN * self.plan.tick && served < ANSWER_TIME {
+        let had_obstacle =
+            served < ANSWER_TIME || self.certainty.disk_stalled_until > client.arrived;
+        if waited >= DEADLINE_TICKS_MIN * self.plan.tick && had_obstacle {
             return Ok(());
         }
         let (addr, id, waited, served) =

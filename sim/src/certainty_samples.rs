@@ -13,4 +13,6 @@ pub(crate) struct Certainty {
     pub(crate) upgraded: BTreeMap<usize, Micros>,
     /// Since when it reaches working leaders of all shards, and their terms.
     pub(crate) served: BTreeMap<usize, (Micros, Vec<Term>)>,
+    /// The end of the last read or write of a log that took half the deadline of a command.
+    pub(crate) disk_stalled_until: Micros,
 }

@@ -162,6 +162,9 @@ impl World {
             slowness = slowness.max(10 << self.rng.below(7));
         }
         let latency = self.rng.between(shortest, longest) * slowness;
+        if matches!(arrival, Arrival::ReadDone(_) | Arrival::WriteDone(_)) {
+            self.note_log_latency(latency);
+        }
         let generation = self.hosts[host].generation;
         self.queue.push(self.now + latency, Event::DiskDone { host, generation, arrival });
     }
