@@ -270,9 +270,12 @@ impl Order {
 
     /// The shards that may have committed a transaction without a trace of that.
     fn hiding(&self, decider: GroupId, traces: &Traces) -> Vec<GroupId> {
-        // A decision is forgotten only when all participants have committed the outcome.
         let is_complete = |shard| self.coverage(shard).is_complete;
-        if is_complete(decider) && traces.prepares().any(|(shard, ..)| is_complete(shard)) {
+        // A transaction that has only taken locks shows no prepare, so it names no participant.
+        let has_complete_participant = traces.prepares().any(|(shard, ..)| is_complete(shard))
+            || self.shards().all(is_complete);
+        // A decision is forgotten only when all participants have committed the outcome.
+        if is_complete(decider) && has_complete_participant {
             return Vec::new();
         }
         let may_hide = |&shard: &GroupId| {

@@ -371,6 +371,9 @@ fn with_a_majority_the_deciding_bucket_is_right() {
         (["prepare inquire decide", "prepare", "prepare"], "", "open, aborted by 0 []"),
         (["prepare decide forget", "prepare commit |", "prepare commit"], ALL, ""),
         (["lock", "lock", ""], "", ""),
+        // It has only taken locks, and some are left. A compacted log made that look torn.
+        (["lock abort", "lock", "set |"], "a=later", "open, undecided []"),
+        (["lock inquire", "lock |", "lock abort |"], "", "open, undecided []"),
     ];
     for &(logs, keys, want) in cases {
         let (found, report) = salvage(&[node_with(1, logs), node_with(2, logs)]);
