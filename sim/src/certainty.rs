@@ -82,7 +82,7 @@ impl World {
         Err(self.failure("certainty", text))
     }
 
-    /// The node that leads a shard with an undisturbed quorum and has caught up, and its term.
+    /// The node that leads a shard with an undisturbed quorum and takes writes, and its term.
     fn working_leader(&self, group: GroupId) -> Option<(usize, Term)> {
         let raft = |node| Some((node, self.core_with(node, group)?.raft(group)?));
         let leads = |(_, raft): &(usize, &Raft)| raft.role() == Role::Leader;
@@ -94,7 +94,9 @@ impl World {
         let works =
             |node| self.is_undisturbed(node) && self.is_joined(leader, node) && !is_stuck(node);
         let has_caught_up = raft.term_of(raft.applied_index()) == Some(raft.term());
-        (works(leader) && crate::quorums::is_quorum(raft.membership(), works) && has_caught_up)
+        // A transfer to a node that is down blocks all entries for an election timeout.
+        let is_ready = has_caught_up && raft.accepts_proposals();
+        (works(leader) && crate::quorums::is_quorum(raft.membership(), works) && is_ready)
             .then_some((leader, raft.term()))
     }
 
