@@ -73,7 +73,7 @@ pub use api::signal::Signal;
 pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus};
 pub use api::{
     CheckpointWork, ClientId, DiskSpace, Divergence, Effects, Input, Load, LogWriter, NewLeader,
-    ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock, Via,
+    PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token, Unblock, Via,
 };
 pub use cluster_map::{ClusterMap, MapError, NodeInfo};
 pub use command::glob::matches_name;

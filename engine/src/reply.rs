@@ -136,7 +136,15 @@ pub enum Reply {
     Verbatim(String),
 }
 
+const STOPPED: &str = "TRYAGAIN not executed, because an earlier write of this connection has \
+                       failed; send the commands again in their order";
+
 impl Reply {
+    /// The refusal of a command that was received behind a write that has stopped its pipeline.
+    pub fn stopped() -> Self {
+        Self::error(STOPPED)
+    }
+
     /// An estimate of the bytes that it takes to send, or to keep.
     pub fn bytes(&self) -> usize {
         /// What an element costs beside its content.

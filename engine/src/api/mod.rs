@@ -45,7 +45,17 @@ pub enum ReadMode {
     AnyReplica,
 }
 
-/// A client's command. Those of one connection take effect in the order in which they are given.
+/// The commands of a connection that take effect in the order sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PipelineOrder {
+    /// All of them, as in Redis, and a crash keeps a prefix. Only for [`Via::Plain`].
+    Connection,
+    /// Those on the same bucket. Others do not wait for each other.
+    Bucket,
+}
+
+/// A client's command. See [`PipelineOrder`] for the order in which it takes effect.
 #[derive(Clone, Debug)]
 pub struct Request {
     /// The connection that sent it.

@@ -23,7 +23,7 @@ use crate::core::requests::push_order::{self, Deferred, NO_EPOCH, PushOrder};
 use crate::request::room::Room;
 use crate::request::{ClientCommand, TaskOutcome};
 use crate::store::SHORT_BYTES;
-use crate::{BucketId, ClientId, Request, Unblock};
+use crate::{BucketId, ClientId, PipelineOrder, Request, Token, Unblock};
 
 /// Bytes of refused commands that all clients may have waiting for the next tick. They count as
 /// their clients' memory, and a driver can stop only what has not arrived yet.
@@ -182,6 +182,7 @@ impl Lane {
 pub(in crate::core) struct Pipeline {
     /// Distinguishes the connections that have had this client id.
     pub(in crate::core) generation: u32,
+    pub(super) order: PipelineOrder,
     /// A command that waits for a claim, or to make one, and all that came after it.
     pub(super) behind: VecDeque<Request>,
     /// Bytes of these, and of the queues of the lanes.
@@ -212,6 +213,7 @@ impl Pipeline {
             (VecDeque::new(), Claims::default(), false, false);
         Self {
             generation,
+            order: PipelineOrder::Bucket,
             behind,
             waiting_bytes: 0,
             lanes,
@@ -336,12 +338,21 @@ pub(in crate::core) struct Pipelines {
     delayed: Vec<(ClientId, Option<BucketId>)>,
     /// Bytes of the commands that came back in this tick, and wait for the next.
     returned_bytes: usize,
+    /// Writes that have stopped their pipelines, until the driver takes them.
+    pub(super) stopped: Vec<Token>,
     hasher: RandomState,
 }
 
 impl Pipelines {
     pub(in crate::core) const fn new(hasher: RandomState) -> Self {
-        Self { list: Vec::new(), ready: Vec::new(), delayed: Vec::new(), returned_bytes: 0, hasher }
+        Self {
+            list: Vec::new(),
+            ready: Vec::new(),
+            delayed: Vec::new(),
+            returned_bytes: 0,
+            stopped: Vec::new(),
+            hasher,
+        }
     }
 
     pub(in crate::core) fn of(&mut self, client: ClientId) -> &mut Pipeline {

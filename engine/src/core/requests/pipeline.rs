@@ -23,7 +23,9 @@ use crate::execute::bounds;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome};
-use crate::{BucketId, ClientId, FeatureLevel, ReadMode, Reply, Request, SlotId, Via};
+use crate::{
+    BucketId, ClientId, FeatureLevel, PipelineOrder, ReadMode, Reply, Request, SlotId, Token, Via,
+};
 
 /// Commands on one bucket that go to another node together.
 const TOGETHER_MAX: usize = 128;
@@ -113,6 +115,20 @@ impl Core {
     pub fn client_leaves(&mut self, client: ClientId) {
         self.pipelines.of(client).is_leaving = true;
         self.review_waiter(client);
+    }
+
+    /// Sets the order of a client's later commands. All earlier ones must be answered. A new
+    /// client has [`PipelineOrder::Bucket`].
+    pub fn set_pipeline_order(&mut self, client: ClientId, order: PipelineOrder) {
+        self.pipelines.of(client).order = order;
+    }
+
+    /// Takes the writes that have stopped their pipelines: in [`PipelineOrder::Connection`], those
+    /// that end in `TRYAGAIN`, `CLUSTERDOWN` or `UNCERTAIN`. Each is listed by the drain that
+    /// answers it. The core refuses what it has behind such a write with [`Reply::stopped`], unless
+    /// that is in a log already, and the driver must do the same with what it has received.
+    pub fn take_stopped_pipelines(&mut self) -> Vec<Token> {
+        std::mem::take(&mut self.pipelines.stopped)
     }
 
     /// Begins the commands that need not wait any more.
