@@ -24,6 +24,8 @@ pub(crate) enum Arrival {
         client: usize,
         serial: u64,
     },
+    /// Input on the connection of this number, which has connection order.
+    Pipeline(u64),
     Order(Order),
     /// A script's simulated running time is over. It is executed when the core takes its result.
     Job(Box<coracle_engine::Job>),

@@ -55,27 +55,38 @@ impl World {
 
     /// Checks a reply that a core sends to a client.
     pub(crate) fn check_certain(&self, host: usize, asker: &Asker, reply: &Reply) -> Step {
-        let (client, Reply::Error(text)) = (&self.clients[asker.client], reply) else {
+        let client = &self.clients[asker.client];
+        if client.serial != asker.serial {
             return Ok(());
-        };
+        }
+        self.check_certain_since(host, client.id, client.arrived, reply)
+    }
+
+    /// Checks the reply to a command of the client `id`, which its core has had since `arrived`.
+    pub(crate) fn check_certain_since(
+        &self,
+        host: usize,
+        id: u64,
+        arrived: Micros,
+        reply: &Reply,
+    ) -> Step {
+        let Reply::Error(text) = reply else { return Ok(()) };
         let is_promised = text.starts_with("UNCERTAIN")
-            && client.serial == asker.serial
-            && self.certainty.upgraded.get(&host).is_some_and(|&since| since < client.arrived)
+            && self.plan.pipelines.is_none_or(|plan| plan.deadline_ticks.is_none())
+            && self.certainty.upgraded.get(&host).is_some_and(|&since| since < arrived)
             && !OTHER_CAUSES.iter().any(|cause| text.contains(cause));
         // A write that a lone replica skips has no receipt, and a batch does not pass on the cause.
-        let may_be_skipped = self.lone_read_errors.values().any(|&at| at >= client.arrived);
+        let may_be_skipped = self.lone_read_errors.values().any(|&at| at >= arrived);
         if !is_promised || may_be_skipped {
             return Ok(());
         }
-        let waited = self.now - client.arrived;
+        let waited = self.now - arrived;
         let served = self.certainty.served.get(&host).map_or(0, |(since, _)| self.now - since);
-        let had_obstacle =
-            served < ANSWER_TIME || self.certainty.disk_stalled_until > client.arrived;
+        let had_obstacle = served < ANSWER_TIME || self.certainty.disk_stalled_until > arrived;
         if waited >= DEADLINE_TICKS_MIN * self.plan.tick && had_obstacle {
             return Ok(());
         }
-        let (addr, id, waited, served) =
-            (self.hosts[host].addr, client.id, waited / MS, served / MS);
+        let (addr, waited, served) = (self.hosts[host].addr, waited / MS, served / MS);
         let text = format!(
             "{addr} answers client {id} after {waited} ms, and {served} ms with leaders: {text}"
         );

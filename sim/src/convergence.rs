@@ -101,7 +101,9 @@ impl World {
     }
 
     fn disagreement(&self) -> Option<String> {
-        if (0..self.clients.len()).any(|client| self.is_waiting(client)) {
+        if (0..self.clients.len()).any(|client| self.is_waiting(client))
+            || self.pipelines.is_waiting()
+        {
             return Some("clients still wait".to_owned());
         }
         let is_away = |&node: &usize| !self.nodes[node].up || self.is_recalling(node);

@@ -66,6 +66,10 @@ pub(crate) enum Event {
     AimedFault(usize),
     /// A fault at a node that may be in the middle of a transaction.
     Threat(usize),
+    /// A fault at a node that may be in the middle of a pipeline.
+    Strike(Fault, usize),
+    /// The clients in connection order begin to send.
+    Wave,
     Operate,
     Undo(Undo),
     DeepCheck,

@@ -47,7 +47,7 @@ impl World {
     /// Injects a fault if that is possible now. Returns whether it counts as injected.
     fn inject(&mut self, fault: Fault, node: usize) -> bool {
         let nodes = self.nodes.len();
-        let other = (node + 1 + self.rng.below(nodes as u64 - 1) as usize) % nodes;
+        let other = (node + 1 + self.rng.below(nodes.max(2) as u64 - 1) as usize) % nodes;
         let long = self.rng.wait(2 * SECOND / self.plan.haste);
         let addr = self.hosts[self.hosts_of(node).start].addr;
         self.trace.node(self.now, addr, "Fault", fault.name().to_owned());
@@ -152,6 +152,11 @@ impl World {
                 self.set_full(node, true);
                 self.spell(fault, node, long);
             }
+            Fault::ShortMemory => {
+                let free = self.rng.below(4 << 10);
+                self.set_free_memory(node, free);
+                self.spell(fault, node, long);
+            }
             Fault::WriteError => {
                 if !self.may_crash(node) {
                     return false;
@@ -249,6 +254,7 @@ impl World {
             }
             Fault::StuckDisk => self.release_disk(node),
             Fault::FullDisk => self.set_full(node, false),
+            Fault::ShortMemory => self.set_free_memory(node, u64::MAX),
             Fault::ReadError => self.set_unreadable(node, false),
             Fault::SlowCore => self.nodes[node].slowness = 1,
             Fault::ClockJump => self.nodes[node].clock_ms = 0,
@@ -324,6 +330,13 @@ impl World {
             // the middle.
             let left = self.rng.below(4 * self.plan.disk.segment_bytes);
             self.hosts[host].disk.set_free(full.then_some(left));
+        }
+    }
+
+    fn set_free_memory(&mut self, node: usize, bytes: u64) {
+        let hosts = self.hosts_of(node);
+        for core in self.hosts[hosts].iter_mut().filter_map(|host| host.core.as_mut()) {
+            core.set_memory_budget(core.memory_bytes().saturating_add(bytes));
         }
     }
 

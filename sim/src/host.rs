@@ -26,13 +26,15 @@ use crate::storage::Storage;
 
 /// In place of the index of a client, for a command that may block for ever.
 pub(crate) const SLEEPER: usize = usize::MAX - 1;
+/// The same for the clients in connection order.
+pub(crate) const PIPELINED: usize = usize::MAX - 2;
 
 /// Ticks of a core after which it must have answered a command: the time until it gives up finding
 /// a leader, that until it gives up waiting for the leader's answer, and a little more.
-const ANSWER_TICKS_MAX: u64 = 220;
+pub(crate) const ANSWER_TICKS_MAX: u64 = 220;
 
 /// How many times as long a command on the whole keyspace may take.
-const ANSWER_PARTS: u64 = 10;
+pub(crate) const ANSWER_PARTS: u64 = 10;
 
 /// The same for a coordinated command. No attempt begins after its deadline, but the last one may
 /// still fetch, prepare, decide and inquire, each with a deadline of its own.
@@ -249,6 +251,13 @@ impl Host {
         });
         self.connections[index] = new;
         ClientId(index as u32)
+    }
+
+    /// Opens a connection that nobody else gets before [`Host::client_gone`].
+    pub(crate) fn hold_connection(&mut self, client: usize, serial: u64) -> ClientId {
+        let id = self.connect(client, serial);
+        self.connections[id.0 as usize].unanswered = 1;
+        id
     }
 
     fn close(&mut self, index: usize) {

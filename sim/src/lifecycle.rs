@@ -84,6 +84,7 @@ impl World {
             state.connections.clear();
             let addr = state.addr;
             self.invariants.stopped(addr);
+            self.pipelines_lost(host);
         }
         self.drop_connections(node, power);
     }
@@ -185,7 +186,7 @@ impl World {
         let options = Options {
             identity: self.hosts[host].identity(),
             segment_bytes: self.plan.disk.segment_bytes,
-            batch_bytes_max: 32 << 10,
+            batch_bytes_max: self.plan.pipelines.map_or(32 << 10, |plan| plan.batch_bytes),
             groups_max: 16,
             inflight_max: WRITES_IN_FLIGHT,
             salt_seed: self.rng.next().max(1),
@@ -261,6 +262,7 @@ impl World {
             ..CoreConfig::new(addr, map)
         };
         self.nodes[node].leases.iter().for_each(|leases| leases.configure(&mut config));
+        self.plan.pipelines.iter().for_each(|plan| plan.configure(&mut config));
         let core = Core::new(config, recovery);
         let knows_nothing = |raft: &Raft| {
             HardState { term: raft.term(), vote: raft.vote() } == HardState::FORGOTTEN

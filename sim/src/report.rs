@@ -99,6 +99,12 @@ counters! {
     waiters_left,
     /// Commands that blocked until the faults were over, and got their elements.
     sleepers_woken,
+    /// Commands in connection order that got a result.
+    pipelined_commands,
+    /// Failed writes that stopped their pipelines.
+    pipelines_stopped,
+    /// Pipelines that were under way when their connection or their node was lost.
+    pipelines_cut,
     /// Complete backups.
     backups,
     /// Those that applied a transaction which was decided and not finished.

@@ -77,11 +77,12 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let profile = options.profile.without_backups(seed);
+    let profile = options.profile.without_backups(seed).without_pipelines(seed);
     let plan = Plan::draw(seed, profile, options.seconds);
     let plan = if options.fixed { plan } else { plan.with_changes(profile) };
     let plan = plan.with_sessions(profile).with_leases(profile).with_transactions(profile);
     let plan = plan.with_collections(profile).with_backups(options.profile);
+    let plan = plan.with_pipelines(options.profile);
     let mut world = None;
     plant_named(options.bug);
     let result = panic::catch_unwind(AssertUnwindSafe(|| {

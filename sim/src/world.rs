@@ -25,6 +25,7 @@ use crate::report::{Activity, Counters, Failure};
 use crate::rng::Rng;
 use crate::session::Sessions;
 use crate::trace::{Trace, members, role_event};
+use crate::transactions::pipelines::client::Pipelines;
 use crate::transactions::{Transactions, scripts};
 use crate::versions::first_versions;
 
@@ -47,6 +48,7 @@ pub(crate) struct World {
     pub(crate) clients: Vec<Client>,
     pub(crate) sessions: Sessions,
     pub(crate) transactions: Transactions,
+    pub(crate) pipelines: Pipelines,
     pub(crate) operators: Operators,
     pub(crate) history: Vec<Op>,
     /// Commands on all keys, that are not in the history yet.
@@ -122,6 +124,7 @@ impl World {
             clients,
             sessions: Sessions::default(),
             transactions: Transactions::default(),
+            pipelines: Pipelines::default(),
             history: Vec::new(),
             keyspace_ops: Vec::new(),
             phantom_key: None,
@@ -148,6 +151,7 @@ impl World {
         }
         world.add_tellers();
         world.add_copiers();
+        world.add_pipelines();
         for client in 0..world.clients.len() {
             world.client_later(client);
         }
@@ -219,6 +223,8 @@ impl World {
             Event::Fault => self.fault()?,
             Event::AimedFault(node) => self.aimed_fault(node),
             Event::Threat(node) => self.strike(self.transaction_plan().threat, node),
+            Event::Strike(fault, node) => self.strike(fault, node),
+            Event::Wave => self.wave(),
             Event::Operate => self.operate()?,
             Event::Undo(undo) => self.undo(undo)?,
             Event::CheckQuorum => {
@@ -349,6 +355,7 @@ impl World {
                 }
                 self.dial_all(host);
                 self.keep_sleepers(host);
+                self.tick_pipelines(host)?;
                 if let Some(late) = self.hosts[host].tick() {
                     let text = format!("{} never answers {late:?}", self.hosts[host].addr);
                     return Err(self.failure("answers", text));
@@ -363,6 +370,7 @@ impl World {
                 taken.map_err(|text| self.failure("codec", text))?;
             }
             Arrival::ClientGone { client, serial } => self.client_gone(host, client, serial),
+            Arrival::Pipeline(number) => self.take_pipeline(number),
             Arrival::Job(job) => {
                 core.handle(Input::JobDone(
                     job.run(&mut |script, keys| scripts::run(&script, keys)),
@@ -450,6 +458,7 @@ impl World {
         }
         self.start_io(host);
         self.send(host, effects.sends.drain(..));
+        self.pipeline_replies(host, &effects)?;
         // The reply tells a client as much as the end of its connection would, or more.
         let disconnects = std::mem::take(&mut effects.disconnects);
         for (token, reply) in effects.replies.drain(..) {

@@ -38,6 +38,7 @@ impl World {
             let change = match is_early {
                 true => self.registration(&known),
                 false if self.plan.sessions.is_some_and(|it| it.is_steady) => None,
+                false if self.plan.pipelines.is_some_and(|it| it.is_steady) => None,
                 false => self.choose_change(&known, &plan),
             };
             let elsewhere = self.any_host().filter(|_| self.operators.rng.chance(0.3));

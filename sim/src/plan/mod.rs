@@ -9,8 +9,10 @@ mod changes;
 mod collections;
 mod draw_backups;
 mod draw_collections;
+mod draw_pipelines;
 mod draw_sessions;
 mod leases;
+mod pipelines;
 mod profile;
 mod sessions;
 mod transactions;
@@ -25,6 +27,7 @@ pub use self::backups::BackupPlan;
 pub use self::changes::ChangePlan;
 pub use self::collections::CollectionPlan;
 pub use self::leases::LeasePlan;
+pub use self::pipelines::PipelinePlan;
 pub use self::profile::Profile;
 pub use self::sessions::SessionPlan;
 pub use self::transactions::TransactionPlan;
@@ -150,6 +153,8 @@ kinds! {
     Wipe "wipe" Amnesia,
     /// A copy of one node's disks is made; later it takes their place.
     OldCopy "old-copy" Amnesia,
+    /// A node has little memory left for a while. Only in runs with pipelines.
+    ShortMemory "short-memory",
     /// One node stops for good. Only in clusters that change.
     Destroy "destroy",
     /// An operator changes the configuration, at the pace of the [`ChangePlan`].
@@ -289,6 +294,8 @@ pub struct Plan {
     pub collections: Option<CollectionPlan>,
     /// Backups; none if nobody makes any.
     pub backups: Option<BackupPlan>,
+    /// Pipelines in connection order; none if all clients have bucket order.
+    pub pipelines: Option<PipelinePlan>,
 }
 
 impl Fault {
@@ -491,6 +498,7 @@ impl Plan {
             transactions: None,
             collections: None,
             backups: None,
+            pipelines: None,
         }
     }
 }
@@ -573,6 +581,7 @@ impl fmt::Display for Plan {
         self.transactions.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.collections.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.backups.iter().try_for_each(|it| write!(f, "; {it}"))?;
+        self.pipelines.iter().try_for_each(|it| write!(f, "; {it}"))?;
         self.sessions.iter().try_for_each(|sessions| write!(f, "; {sessions}"))
     }
 }

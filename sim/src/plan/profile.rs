@@ -47,6 +47,13 @@ pub enum Profile {
     BackupMoves,
     /// As `moves` on up to eight nodes, and operators change the replication factor.
     Replicas,
+    /// As `transaction-moves`, `collection-moves` or `queue-moves`, and clients send deep pipelines
+    /// in connection order.
+    Pipelines,
+    /// Such pipelines on a single node, which crashes in the middle of them.
+    SoloPipelines,
+    /// Such pipelines without faults: no command may fail.
+    CalmPipelines,
 }
 
 impl Profile {
@@ -64,6 +71,10 @@ impl Profile {
 
     pub(super) const fn has_queues(self) -> bool {
         matches!(self, Self::Queues | Self::QueueMoves)
+    }
+
+    pub(super) const fn has_pipelines(self) -> bool {
+        matches!(self, Self::Pipelines | Self::SoloPipelines | Self::CalmPipelines)
     }
 
     pub(super) const fn is_condensed(self) -> bool {

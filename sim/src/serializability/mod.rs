@@ -4,7 +4,7 @@
 //! (Herlihy and Wing, "Linearizability", 1990, section 3.3). So this searches for an order of the
 //! transactions that respects real time and gives every answer. A transaction without an answer may
 //! come anywhere after its call, or nowhere. One that was refused is not in the history, so any
-//! effect of it shows.
+//! effect of it shows. [`Pipeline`] restricts the order further.
 
 mod collections;
 mod model;
@@ -27,11 +27,33 @@ pub(crate) struct Transaction {
     pub(crate) guards: Vec<(Command, Answer)>,
     pub(crate) commands: Vec<Command>,
     pub(crate) call_ns: u64,
-    /// Those of one pipeline that share a key take effect in the order of their calls. So do a
-    /// write of another kind and a push behind it.
-    pub(crate) pipeline: Option<u64>,
+    pub(crate) pipeline: Option<Pipeline>,
     /// Return time and answers; `None` if the outcome is unknown.
     pub(crate) result: Option<(u64, Vec<Answer>)>,
+}
+
+/// How a transaction is ordered among those that its client has sent without waiting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pipeline {
+    /// Answered ones with this number that share a key take effect in the order of their calls. So
+    /// do a write of another kind and a push behind it.
+    Bucket(u64),
+    /// All with this number take effect in the order of their calls. One with an unknown outcome
+    /// has taken effect if a later one has, so that a prefix remains.
+    Connection {
+        number: u64,
+        /// When the node reported the outcome as unknown. Later calls do not depend on it.
+        ended_ns: u64,
+        /// The unknown outcome may be an error of its own, which stops nothing.
+        may_fail: bool,
+    },
+}
+
+impl Pipeline {
+    /// For a transaction that is under way on the connection of this number.
+    pub(crate) const fn of(number: u64) -> Self {
+        Self::Connection { number, ended_ns: u64::MAX, may_fail: false }
+    }
 }
 
 impl Transaction {
@@ -59,8 +81,28 @@ impl Transaction {
         })
     }
 
+    const fn connection(&self) -> Option<u64> {
+        match self.pipeline {
+            Some(Pipeline::Connection { number, .. }) => Some(number),
+            _ => None,
+        }
+    }
+
+    const fn may_fail(&self) -> bool {
+        matches!(self.pipeline, Some(Pipeline::Connection { may_fail: true, .. }))
+    }
+
+    /// Whether connection order lets the other one take effect only after this one.
+    fn is_needed_by(&self, other: &Self) -> bool {
+        let Some(Pipeline::Connection { number, ended_ns, .. }) = self.pipeline else {
+            return false;
+        };
+        other.connection() == Some(number) && (self.call_ns + 1..ended_ns).contains(&other.call_ns)
+    }
+
+    /// Whether bucket order puts this one first.
     fn is_ahead_of(&self, other: &Self) -> bool {
-        self.pipeline.is_some()
+        matches!(self.pipeline, Some(Pipeline::Bucket(_)))
             && self.pipeline == other.pipeline
             && self.call_ns < other.call_ns
             && (self.keys().any(|key| other.keys().any(|it| it == key))
@@ -89,13 +131,23 @@ pub(crate) fn check(history: &[Transaction], points_max: usize) -> Result<(), Re
     if open.len() > u128::BITS as usize {
         return Err(Rejection::Undecided);
     }
-    let is_twin =
-        |a: &Transaction, b: &Transaction| (&a.guards, &a.commands) == (&b.guards, &b.commands);
+    let is_twin = |a: &Transaction, b: &Transaction| {
+        (&a.guards, &a.commands) == (&b.guards, &b.commands)
+            && a.connection().or(b.connection()).is_none()
+    };
     let twins = (0..open.len()).map(|at| open[..at].iter().rposition(|it| is_twin(it, open[at])));
     let twins = twins.collect();
     let seen = HashMap::with_hasher(ahash::RandomState::with_seeds(1, 2, 3, 4));
     let (points, queue) = (Vec::new(), BinaryHeap::new());
-    Search { answered, open, twins, points, queue, seen }.run(points_max)
+    let needs = answered.iter().chain(&open).map(|it| Needs::of(it, &answered, &open));
+    let needs: Vec<_> = needs.collect();
+    let needed = needs.iter().fold(0, |all, it| all | it.open);
+    let guarded = history.iter().flat_map(|it| &it.guards).flat_map(|(read, _)| read.keys());
+    let last_key = history.iter().flat_map(Transaction::keys).chain(guarded).max();
+    let has_connections = history.iter().any(|it| it.connection().is_some());
+    let search =
+        Search { answered, open, twins, needs, needed, has_connections, points, queue, seen };
+    search.run(State::empty(last_key.map_or(0, |key| key + 1)), points_max)
 }
 
 /// The history with the ids that `XADD *` has chosen, as far as any answer shows them.
@@ -133,13 +185,42 @@ impl Placed {
         next
     }
 
+    fn has(&self, at: usize) -> bool {
+        at < self.first_missing || self.beyond.binary_search(&at).is_ok()
+    }
+
     const fn count(&self) -> usize {
         self.first_missing + self.beyond.len()
     }
 }
 
+/// The transactions that connection order puts before one.
+struct Needs {
+    /// The last answered one, which needs the others in turn.
+    answered: Option<usize>,
+    /// A bit for each one without an answer.
+    open: u128,
+}
+
+impl Needs {
+    fn of(next: &Transaction, answered: &[&Transaction], open: &[&Transaction]) -> Self {
+        let earlier = &answered[..answered.partition_point(|it| it.call_ns < next.call_ns)];
+        let needed = (0..open.len()).filter(|&at| open[at].is_needed_by(next));
+        Self {
+            answered: next
+                .connection()
+                .and_then(|_| earlier.iter().rposition(|it| it.is_needed_by(next))),
+            open: needed.fold(0, |bits, at| bits | 1 << at),
+        }
+    }
+
+    fn are_met(&self, point: &Point) -> bool {
+        self.open & !point.used == 0 && self.answered.is_none_or(|at| point.placed.has(at))
+    }
+}
+
 /// The end of an order that explains a part of the history.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Point {
     placed: Placed,
     state: State,
@@ -155,6 +236,11 @@ struct Search<'a> {
     open: Vec<&'a Transaction>,
     /// For each open one the last equal one before it. Only the first unused of those is tried.
     twins: Vec<Option<usize>>,
+    /// For each answered one, and then for each open one.
+    needs: Vec<Needs>,
+    /// A bit for each open one that another needs. To have used it is no disadvantage.
+    needed: u128,
+    has_connections: bool,
     points: Vec<Point>,
     /// Scores and positions in `points`.
     queue: BinaryHeap<(i64, usize)>,
@@ -163,8 +249,8 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn run(mut self, points_max: usize) -> Result<(), Rejection> {
-        self.reach(Point::default());
+    fn run(mut self, state: State, points_max: usize) -> Result<(), Rejection> {
+        self.reach(Point { placed: Placed::default(), state, used: 0, score: 0 });
         while let Some((_, at)) = self.queue.pop() {
             let point = self.points[at].clone();
             if point.placed.count() == self.answered.len() {
@@ -181,7 +267,10 @@ impl Search<'_> {
     /// Queues a point, unless an equal one has used only a subset of its unanswered transactions.
     fn reach(&mut self, point: Point) {
         let others = self.seen.entry((point.placed.clone(), point.state.clone())).or_default();
-        if others.iter().all(|other| other & !point.used != 0) {
+        if others
+            .iter()
+            .all(|other| other & !point.used != 0 || (other ^ point.used) & self.needed != 0)
+        {
             others.push(point.used);
             self.queue.push((point.score, self.points.len()));
             self.points.push(point);
@@ -195,7 +284,7 @@ impl Search<'_> {
             if transaction.call_ns > until_ns {
                 break;
             }
-            if placed.beyond.binary_search(&at).is_err() {
+            if !placed.has(at) {
                 due.push(at);
                 until_ns = until_ns.min(transaction.return_ns());
             }
@@ -204,7 +293,12 @@ impl Search<'_> {
     }
 
     fn go_on(&mut self, point: &Point) {
-        let (due, until_ns) = self.due(&point.placed);
+        let (mut due, until_ns) = self.due(&point.placed);
+        if self.has_connections {
+            due.retain(|&at| self.needs[at].are_met(point));
+            // In a deep pipeline, the time of a call says little about that of its effect.
+            due.sort_by_key(|&at| self.answered[at].return_ns());
+        }
         let mut steps = Vec::new();
         for &at in due.iter().rev() {
             let transaction = self.answered[at];
@@ -221,22 +315,40 @@ impl Search<'_> {
             }
             steps.push(next);
         }
-        let guess = |state, used| {
-            let (placed, score) = (point.placed.clone(), point.score - GUESS_COST);
-            Point { placed, state, used, score }
-        };
-        steps.extend(point.state.expirations().map(|state| guess(state, point.used)));
-        let is_used = |at: usize| point.used >> at & 1 == 1;
-        for (at, transaction) in self.open.iter().enumerate() {
-            if transaction.call_ns <= until_ns && !is_used(at) && self.twins[at].is_none_or(is_used)
-            {
-                let states = transaction.after(&point.state).into_iter();
-                steps.extend(states.map(|state| guess(state, point.used | 1 << at)));
-            }
-        }
+        steps.extend(self.guesses(point, until_ns));
         for next in steps {
             self.reach(next);
         }
+    }
+
+    /// The points after a key has expired, or after an open transaction that was called in time.
+    fn guesses(&self, point: &Point, until_ns: u64) -> Vec<Point> {
+        let guess = |state, used, cost: i64| Point {
+            placed: point.placed.clone(),
+            state,
+            used,
+            score: point.score - cost,
+        };
+        let expired = point.state.expirations();
+        let mut steps: Vec<_> = expired.map(|state| guess(state, point.used, GUESS_COST)).collect();
+        let is_used = |at: usize| point.used >> at & 1 == 1;
+        for (at, transaction) in self.open.iter().enumerate() {
+            let (needs, used) = (&self.needs[self.answered.len() + at], point.used | 1 << at);
+            let is_next =
+                !is_used(at) && self.twins[at].is_none_or(is_used) && needs.are_met(point);
+            if !is_next || transaction.call_ns > until_ns {
+                continue;
+            }
+            // A prefix of a pipeline is one guess, however long it is.
+            let cost = if needs.open == 0 { GUESS_COST } else { 0 };
+            steps.extend(
+                transaction.after(&point.state).into_iter().map(|it| guess(it, used, cost)),
+            );
+            if transaction.may_fail() {
+                steps.push(guess(point.state.clone(), used, cost + GUESS_COST));
+            }
+        }
+        steps
     }
 
     fn explain(&self) -> String {
@@ -254,6 +366,7 @@ impl Search<'_> {
         for (label, it) in answered.chain(open).filter(|(_, it)| it.call_ns <= until_ns) {
             let Transaction { guards, commands, call_ns, result, .. } = it;
             let _ = write!(text, "\n  {label}: {call_ns} {commands:?} if {guards:?}: {result:?}");
+            text.extend(it.connection().map(|number| format!(" on connection {number}")));
         }
         text
     }

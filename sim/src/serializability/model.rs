@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::collections::{Call, Collection, WRONG_TYPE};
 
-/// Maximum number of keys in one history.
+/// Maximum number of keys in a history with several writers.
 pub(crate) const KEYS_MAX: usize = 6;
 
 /// The position of a key among those of its history.
@@ -45,6 +45,8 @@ pub(crate) enum Command {
     MSetNx(Vec<(Key, Value)>),
     Del(Vec<Key>),
     Exists(Vec<Key>),
+    /// `KEYS` with a pattern for these keys. Answers how many it finds.
+    List(Vec<Key>),
     /// What `FLUSHALL` does in one shard.
     Clear(Vec<Key>),
     /// A script: moves the amount if `from` has as much, and answers whether it has.
@@ -89,9 +91,11 @@ impl Command {
             | Self::Incr(key, _)
             | Self::Expire(key, _)
             | Self::Ttl(key) => vec![*key],
-            Self::MGet(keys) | Self::Del(keys) | Self::Exists(keys) | Self::Clear(keys) => {
-                keys.clone()
-            }
+            Self::MGet(keys)
+            | Self::Del(keys)
+            | Self::Exists(keys)
+            | Self::List(keys)
+            | Self::Clear(keys) => keys.clone(),
             Self::MSet(pairs) | Self::MSetNx(pairs) => pairs.iter().map(|pair| pair.0).collect(),
             Self::Transfer { from, to, .. } | Self::Mirror { from, to } => vec![*from, *to],
             Self::Call(call) => call.keys(),
@@ -100,7 +104,7 @@ impl Command {
 
     pub(crate) const fn writes(&self) -> bool {
         match self {
-            Self::Get(_) | Self::Ttl(_) | Self::MGet(_) | Self::Exists(_) => false,
+            Self::Get(_) | Self::Ttl(_) | Self::MGet(_) | Self::Exists(_) | Self::List(_) => false,
             Self::Call(call) => call.writes(),
             _ => true,
         }
@@ -123,10 +127,15 @@ pub(super) enum Content {
 }
 
 /// All keys at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct State(pub(super) [Option<(Content, Ttl)>; KEYS_MAX]);
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct State(pub(super) Vec<Option<(Content, Ttl)>>);
 
 impl State {
+    /// This many keys, all missing.
+    pub(super) fn empty(keys: usize) -> Self {
+        Self(vec![None; keys])
+    }
+
     /// `None` also for a collection.
     fn value(&self, key: Key) -> Option<Value> {
         if let Some((Content::String(value), _)) = self.0[key] { Some(value) } else { None }
@@ -135,7 +144,7 @@ impl State {
     /// The states after one key has expired, for each key that can.
     pub(crate) fn expirations(&self) -> impl Iterator<Item = Self> {
         let can_expire = move |&key: &Key| matches!(self.0[key], Some((_, Ttl::Short(_))));
-        (0..KEYS_MAX).filter(can_expire).map(move |key| {
+        (0..self.0.len()).filter(can_expire).map(move |key| {
             let mut next = self.clone();
             next.0[key] = None;
             next
@@ -189,7 +198,7 @@ impl State {
                 Answer::Integer(are_free.into())
             }
             Command::Del(ref keys) => Answer::Integer(self.remove(keys)),
-            Command::Exists(ref keys) => {
+            Command::Exists(ref keys) | Command::List(ref keys) => {
                 Answer::Integer(keys.iter().map(|&key| i64::from(self.0[key].is_some())).sum())
             }
             Command::Clear(ref keys) => {

@@ -163,7 +163,7 @@ impl Workload<'_> {
         self.keys().into_iter().map(|key| set.types[key].read_whole(key)).collect()
     }
 
-    fn collection_write(&mut self, set: Collections) -> Command {
+    pub(super) fn collection_write(&mut self, set: Collections) -> Command {
         let (key, of) = self.typed_key(set);
         match self.rng.below(200) {
             0 => Command::Set(key, self.value(), Ttl::None),
@@ -178,7 +178,7 @@ impl Workload<'_> {
         }
     }
 
-    fn collection_look(&mut self, set: Collections) -> Command {
+    pub(super) fn collection_look(&mut self, set: Collections) -> Command {
         let (key, of) = self.typed_key(set);
         match self.rng.below(30) {
             0 => Command::Get(key),
@@ -279,6 +279,6 @@ pub(super) fn call(text: &str) -> Command {
     Command::Call(Call::new(text))
 }
 
-fn is_random_pop(command: &Command) -> bool {
+pub(super) fn is_random_pop(command: &Command) -> bool {
     matches!(command, Command::Call(call) if call.name() == "SPOP")
 }

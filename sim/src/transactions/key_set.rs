@@ -25,6 +25,8 @@ pub(super) enum Kind {
     Expiring,
     /// Locks that are taken with `SET … NX PX`, and never given back.
     Locks,
+    /// Numbers that all clients in connection order increment.
+    Counters,
     Collections(Collections),
 }
 
@@ -93,7 +95,13 @@ pub(super) struct KeySet {
 
 impl KeySet {
     /// Draws the set of this number: over all shards, in one shard or in one bucket.
-    pub(super) fn draw(number: usize, mut kind: Kind, map: &ClusterMap, rng: &mut Rng) -> Self {
+    pub(super) fn draw(
+        number: usize,
+        mut kind: Kind,
+        (fewest, most): (u64, u64),
+        map: &ClusterMap,
+        rng: &mut Rng,
+    ) -> Self {
         let bucket_of = |name: &[u8]| map.bucket_of(SlotId::of_key(name));
         let first = bucket_of(&rng.next().to_le_bytes());
         let spread = rng.below(if matches!(kind, Kind::Collections(_)) { 6 } else { 10 });
@@ -104,7 +112,7 @@ impl KeySet {
         };
         let mut candidates = (0..).map(|at| format!("{PREFIX}{number}.{at}").into_bytes());
         let mut next = |_| candidates.find(|name| fits(bucket_of(name))).expect("they never end");
-        let names: Vec<_> = (0..rng.between(2, KEYS_MAX as u64)).map(&mut next).collect();
+        let names: Vec<_> = (0..rng.between(fewest, most)).map(&mut next).collect();
         let groups = names.iter().map(|name| map.group_of(bucket_of(name))).collect();
         if let Kind::Collections(Collections { types, are_queues: true, .. }) = &mut kind {
             types[names.len() - 1] = Type::Hash;
@@ -118,8 +126,24 @@ impl KeySet {
 
     /// Whether clients should write to another set from now on.
     pub(super) fn is_used_up(&self) -> bool {
-        let unknown = self.history.iter().filter(|transaction| transaction.result.is_none());
-        self.history.len() >= HISTORY_MAX || unknown.count() >= UNKNOWN_MAX
+        self.history.len() >= HISTORY_MAX || self.unknown_count() >= UNKNOWN_MAX
+    }
+
+    pub(super) fn unknown_count(&self) -> usize {
+        self.history.iter().filter(|transaction| transaction.result.is_none()).count()
+    }
+
+    pub(super) const fn may_watch(&self) -> bool {
+        match self.kind {
+            Kind::Locks | Kind::Counters => false,
+            Kind::Bank => self.is_open,
+            _ => true,
+        }
+    }
+
+    /// The pattern that matches its keys, and no others.
+    pub(super) fn pattern(&self) -> Vec<u8> {
+        self.names[0].iter().take_while(|&&byte| byte != b'.').chain(b".*").copied().collect()
     }
 
     pub(super) fn spans_shards(&self, transaction: &Transaction) -> bool {

@@ -3,6 +3,7 @@
 mod backups;
 mod collection_workload;
 mod key_set;
+pub(crate) mod pipelines;
 mod queue_workload;
 mod replies;
 pub(crate) mod scripts;
@@ -103,6 +104,27 @@ struct Watch {
     seen: Option<Vec<(Command, Answer)>>,
 }
 
+impl Watch {
+    /// Takes the reply to `WATCH`. Returns whether it has a version for each key.
+    fn take_versions(&mut self, replies: &[Reply]) -> bool {
+        let version = |reply: &Reply| match reply {
+            Reply::Integer(version) => Some(*version),
+            _ => None,
+        };
+        self.versions = replies.iter().map(version).collect();
+        self.versions.as_ref().map(Vec::len) == Some(self.keys.len())
+    }
+
+    /// Takes the answers to the read of its keys.
+    fn see(&mut self, commands: &[Command], answers: &[Answer]) {
+        let get = |(&key, &value): (&_, &_)| (Command::Get(key), Answer::Value(value));
+        self.seen = Some(match answers {
+            [Answer::Values(values)] => self.keys.iter().zip(values).map(get).collect(),
+            _ => commands.iter().cloned().zip(answers.iter().cloned()).collect(),
+        });
+    }
+}
+
 /// How commands are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
@@ -151,5 +173,12 @@ impl Request {
             times_count: false,
             reply: None,
         }
+    }
+
+    /// Sessions take writes, but no scripts or blocking commands.
+    fn fits_session(&self) -> bool {
+        let has_script = matches!(self.shape, Shape::Script | Shape::KilledScript)
+            || self.transaction.commands.iter().any(Command::is_script);
+        self.transaction.writes() && !has_script && !self.blocks
     }
 }

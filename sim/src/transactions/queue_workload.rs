@@ -7,6 +7,9 @@ use super::workload::Workload;
 use super::{Request, Shape};
 use crate::serializability::{Command, Key};
 
+/// The usual timeouts of blocking commands, in milliseconds.
+pub(super) const TIMEOUTS: &[u32] = &[20, 200, 200, 1000, 5000];
+
 impl Workload<'_> {
     /// A job as libraries enqueue it, in one pipeline: its data, and then its push.
     pub(super) fn job(&mut self, set: Collections) -> Vec<Request> {
@@ -17,8 +20,8 @@ impl Workload<'_> {
     }
 
     /// A command that blocks.
-    pub(super) fn blocking_request(&mut self, set: Collections) -> Request {
-        let pop = self.blocking_pop(set);
+    pub(super) fn blocking_request(&mut self, set: Collections, timeouts: &[u32]) -> Request {
+        let pop = self.blocking_pop(set, timeouts);
         Request { blocks: true, ..Request::new(self.at, Shape::Alone, vec![pop]) }
     }
 
@@ -30,13 +33,13 @@ impl Workload<'_> {
             (4, Type::Stream) => vec![call(&format!("XGROUP DESTROY @{key} g"))],
             (5, _) => vec![Command::Del(vec![key])],
             // Several commands are a transaction or a script, in which nothing blocks.
-            (6..9, _) => vec![self.blocking_pop(set), self.push(set)],
+            (6..9, _) => vec![self.blocking_pop(set, TIMEOUTS), self.push(set)],
             (9..13, _) => vec![self.push(set), self.push(set)],
             _ => vec![self.push(set)],
         }
     }
 
-    fn push(&mut self, set: Collections) -> Command {
+    pub(super) fn push(&mut self, set: Collections) -> Command {
         let key = self.queues()[0];
         let template = match set.types[key] {
             Type::SortedSet => "ZADD {key} {score} {value}",
@@ -47,8 +50,8 @@ impl Workload<'_> {
         self.fill(set, key, set.types[key], template)
     }
 
-    fn blocking_pop(&mut self, set: Collections) -> Command {
-        let (queues, ms) = (self.queues(), *self.rng.pick(&[20, 200, 200, 1000, 5000]));
+    fn blocking_pop(&mut self, set: Collections, timeouts: &[u32]) -> Command {
+        let (queues, ms) = (self.queues(), *self.rng.pick(timeouts));
         let (key, of, seconds) = (queues[0], set.types[queues[0]], f64::from(ms) / 1000.0);
         let most = if of == Type::Stream { 2 } else { 3 };
         let count = self.rng.between(1, queues.len().min(most) as u64) as usize;

@@ -30,13 +30,8 @@ impl World {
                 self.counters.sessions += 1;
             }
             (Awaited::Versions, Reply::Array(replies)) => {
-                let version = |reply: &Reply| match reply {
-                    Reply::Integer(version) => Some(*version),
-                    _ => None,
-                };
                 let watch = teller.watch.as_mut().expect("it has sent WATCH");
-                watch.versions = replies.iter().map(version).collect();
-                if watch.versions.as_ref().map(Vec::len) != Some(watch.keys.len()) {
+                if !watch.take_versions(replies) {
                     return Err(self.failure("answers", format!("WATCH is answered {reply:?}")));
                 }
             }
@@ -147,7 +142,10 @@ impl World {
                     return Err(self.failure("answers", text));
                 };
                 self.check_answers(&request, &answers)?;
-                self.record_transaction(client, &request, answers);
+                if let Some(watch) = &mut self.transactions.of(client).watch {
+                    watch.see(commands, &answers);
+                }
+                self.record_transaction(&request, answers);
                 if request.blocks {
                     self.blocking_answered(client, &request);
                 }
@@ -164,7 +162,7 @@ impl World {
     }
 
     /// The checks that need no search: totals, locks and the feature level.
-    fn check_answers(&mut self, request: &Request, answers: &[Answer]) -> Step {
+    pub(super) fn check_answers(&mut self, request: &Request, answers: &[Answer]) -> Step {
         let times = (request.transaction.call_ns, self.moment());
         let commands = &request.transaction.commands;
         let creates =
@@ -199,15 +197,8 @@ impl World {
         Ok(())
     }
 
-    fn record_transaction(&mut self, client: usize, request: &Request, answers: Vec<Answer>) {
+    pub(super) fn record_transaction(&mut self, request: &Request, answers: Vec<Answer>) {
         let mut transaction = request.transaction.clone();
-        if let Some(watch) = &mut self.transactions.of(client).watch {
-            let get = |(&key, &value): (&_, &_)| (Command::Get(key), Answer::Value(value));
-            watch.seen = Some(match &answers[..] {
-                [Answer::Values(values)] => watch.keys.iter().zip(values).map(get).collect(),
-                _ => transaction.commands.iter().cloned().zip(answers.clone()).collect(),
-            });
-        }
         transaction.result = Some((self.moment(), answers));
         let (set, counters) = (&mut self.transactions.sets[request.set], &mut self.counters);
         let (writes, spans) = (transaction.writes(), set.spans_shards(&transaction));

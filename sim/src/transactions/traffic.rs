@@ -5,12 +5,12 @@ use coracle_engine::{Job, Via};
 
 use super::key_set::{KeySet, Kind, Type};
 use super::workload::Workload;
-use super::{Awaited, Request, Shape, Watch};
+use super::{Awaited, Request, Watch};
 use crate::arrival::Arrival;
 use crate::client::Client;
 use crate::event::Event;
 use crate::plan::{MS, TransactionPlan};
-use crate::serializability::{Answer, Command, Key};
+use crate::serializability::{Answer, Command, KEYS_MAX, Key, Pipeline};
 use crate::session::Attempt;
 use crate::world::World;
 
@@ -32,23 +32,14 @@ impl World {
 
     /// The turn of a client with transactions.
     pub(crate) fn transaction_next(&mut self, client: usize) {
-        let (teller, rng) = (self.transactions.of(client), &mut self.rng);
+        let teller = self.transactions.of(client);
         if let Some(request) = teller.due.take() {
             return self.send_requests(client, vec![request]);
         }
-        if let Some(Watch { set, keys, versions: Some(versions), seen: Some(seen) }) =
-            teller.watch.take()
-        {
-            let mut request = self.workload(set).after_watch(&keys, &seen);
-            request.watched = keys.iter().copied().zip(versions).collect();
-            // A key that was missing may have come and gone since, and have been read meanwhile.
-            let guard = |(&(key, version), seen): (&(Key, i64), _)| match version {
-                0 => (Command::Exists(vec![key]), Answer::Integer(0)),
-                _ => seen,
-            };
-            request.transaction.guards = request.watched.iter().zip(seen).map(guard).collect();
+        if let Some(request) = teller.watch.take().and_then(|watch| self.watched_request(watch)) {
             return self.send_write(client, request);
         }
+        let (teller, rng) = (self.transactions.of(client), &mut self.rng);
         if teller.wants_session && teller.session.is_none() && rng.chance(0.5) {
             let attempt = Attempt::plain(&[b"KV.SESSION"]);
             return self.send_all(client, vec![(attempt, Awaited::SessionId)]);
@@ -58,6 +49,20 @@ impl World {
             return self.send_requests(client, repeat.into_iter().collect());
         }
         self.begin_something(client);
+    }
+
+    /// Draws the transaction that follows a watch, if both its replies have come.
+    pub(super) fn watched_request(&mut self, watch: Watch) -> Option<Request> {
+        let (set, keys, versions, seen) = (watch.set, watch.keys, watch.versions?, watch.seen?);
+        let mut request = self.workload(set).after_watch(&keys, &seen);
+        request.watched = keys.iter().copied().zip(versions).collect();
+        // A key that was missing may have come and gone since, and have been read meanwhile.
+        let guard = |(&(key, version), seen): (&(Key, i64), _)| match version {
+            0 => (Command::Exists(vec![key]), Answer::Integer(0)),
+            _ => seen,
+        };
+        request.transaction.guards = request.watched.iter().zip(seen).map(guard).collect();
+        Some(request)
     }
 
     /// Schedules a script as if it ran on another thread, for a random time.
@@ -75,8 +80,6 @@ impl World {
         if self.use_queues(client, set) {
             return;
         }
-        let KeySet { kind, is_open, .. } = self.transactions.sets[set];
-        let may_watch = kind != Kind::Locks && (is_open || kind != Kind::Bank);
         match self.rng.below(20) {
             // The values of earlier sets have left the caches, or have been moved.
             0 => {
@@ -89,7 +92,7 @@ impl World {
                 let requests = (0..count).map(|_| self.workload(set).request()).collect();
                 self.send_requests(client, requests);
             }
-            3..6 if may_watch => self.watch(client, set),
+            3..6 if self.transactions.sets[set].may_watch() => self.watch(client, set),
             _ => {
                 let request = self.workload(set).request();
                 self.send_write(client, request);
@@ -99,20 +102,17 @@ impl World {
 
     fn watch(&mut self, client: usize, set: usize) {
         let keys = self.workload(set).keys();
-        let args = self.transactions.sets[set].on_keys("WATCH", &keys);
-        let watch = Attempt::plain(&args.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let watch = self.transactions.sets[set].watch(&keys);
         let read = self.workload(set).read_watched(&keys);
         let read = self.attempt(client, read, None);
         self.transactions.of(client).watch = Some(Watch { set, keys, versions: None, seen: None });
         self.send_all(client, vec![(watch, Awaited::Versions), read]);
     }
 
-    /// Sends a request in the client's session, if it has one. Sessions take no scripts.
+    /// Sends a request in the client's session, if it has one.
     fn send_write(&mut self, client: usize, mut request: Request) {
         let teller = self.transactions.of(client);
-        let has_script = matches!(request.shape, Shape::Script | Shape::KilledScript)
-            || request.transaction.commands.iter().any(Command::is_script);
-        if let Some(id) = teller.session.filter(|_| request.transaction.writes() && !has_script) {
+        if let Some(id) = teller.session.filter(|_| request.fits_session()) {
             teller.last_number += 1;
             request.once = Some((id, teller.last_number));
         }
@@ -128,7 +128,7 @@ impl World {
     }
 
     pub(super) fn send_requests(&mut self, client: usize, requests: Vec<Request>) {
-        let pipeline = (requests.len() > 1).then(|| self.moment());
+        let pipeline = (requests.len() > 1).then(|| Pipeline::Bucket(self.moment()));
         let attempts = requests.into_iter().map(|it| self.attempt(client, it, pipeline)).collect();
         self.send_all(client, attempts);
     }
@@ -137,7 +137,7 @@ impl World {
         &mut self,
         client: usize,
         mut request: Request,
-        pipeline: Option<u64>,
+        pipeline: Option<Pipeline>,
     ) -> (Attempt, Awaited) {
         if request.attempts == 0 {
             (request.transaction.call_ns, request.transaction.pipeline) = (self.moment(), pipeline);
@@ -176,7 +176,7 @@ impl World {
         self.transmit(client, Vec::new(), attempts);
     }
 
-    fn set_in_use(&mut self) -> usize {
+    pub(super) fn set_in_use(&mut self) -> usize {
         let at = self.rng.below(self.transactions.in_use.len() as u64) as usize;
         if self.transactions.sets[self.transactions.in_use[at]].is_used_up() {
             self.transactions.in_use[at] = self.new_set();
@@ -184,8 +184,7 @@ impl World {
         self.transactions.in_use[at]
     }
 
-    fn new_set(&mut self) -> usize {
-        let number = self.transactions.sets.len();
+    pub(super) fn new_set(&mut self) -> usize {
         let kind = match self.plan.collections {
             Some(plan) if plan.are_queues => {
                 let types = [Type::List, Type::List, Type::SortedSet, Type::Stream];
@@ -194,7 +193,13 @@ impl World {
             Some(_) => Kind::of_collections(&mut self.rng),
             None => Kind::of_strings(&mut self.rng),
         };
-        self.transactions.sets.push(KeySet::draw(number, kind, &self.map, &mut self.rng));
+        self.add_set(kind, (2, KEYS_MAX as u64))
+    }
+
+    /// Adds a set with a number of keys in this inclusive range.
+    pub(super) fn add_set(&mut self, kind: Kind, keys: (u64, u64)) -> usize {
+        let number = self.transactions.sets.len();
+        self.transactions.sets.push(KeySet::draw(number, kind, keys, &self.map, &mut self.rng));
         number
     }
 

@@ -6,11 +6,13 @@
 use coracle_engine::{FeatureLevel, Reply};
 
 use super::collection_workload::call;
-use super::key_set::{Collections, KeySet, Kind, Type};
+use super::key_set::{Collections, Kind, Type};
+use super::queue_workload::TIMEOUTS;
 use super::{Request, Shape};
 use crate::event::{Event, Step};
 use crate::host::Asker;
 use crate::plan::MS;
+use crate::serializability::KEYS_MAX;
 use crate::world::World;
 
 /// The commands of a core's sleepers. Every set has the keys 0 and 1.
@@ -26,7 +28,7 @@ impl World {
         };
         let is_worker = !client.is_multiple_of(3);
         if self.rng.chance(if is_worker { 0.8 } else { 0.1 }) {
-            let request = self.workload(set).blocking_request(queues);
+            let request = self.workload(set).blocking_request(queues, TIMEOUTS);
             self.send_requests(client, vec![request]);
             if self.faulty && self.rng.chance(0.1) {
                 let (at, serial) = (self.now + self.rng.wait(50 * MS), self.clients[client].serial);
@@ -108,12 +110,9 @@ impl World {
     }
 
     fn sleepers_set(&mut self) -> usize {
-        let transactions = &mut self.transactions;
-        *transactions.waiters.set.get_or_insert_with(|| {
-            let (number, kind) = (transactions.sets.len(), Kind::of_queues(Type::List));
-            transactions.sets.push(KeySet::draw(number, kind, &self.map, &mut self.rng));
-            number
-        })
+        let (known, kind) = (self.transactions.waiters.set, Kind::of_queues(Type::List));
+        let set = known.unwrap_or_else(|| self.add_set(kind, (2, KEYS_MAX as u64)));
+        *self.transactions.waiters.set.insert(set)
     }
 
     pub(crate) fn sleeper_answered(&mut self, serial: u64, reply: &Reply) -> Step {

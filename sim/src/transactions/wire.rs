@@ -6,7 +6,7 @@ use coracle_engine::command::{SessionTag, Watched};
 use super::key_set::KeySet;
 use super::scripts::{self, decimal, number};
 use super::{Request, Shape};
-use crate::serializability::{Answer, Command, Key, NIL, Ttl, Value, key_of};
+use crate::serializability::{Answer, Command, Key, NIL, Pipeline, Ttl, Value, key_of};
 use crate::session::{Attempt, DISCARD_VERSION, Form};
 
 /// [`Ttl::Long`]: more than a hundred days.
@@ -35,10 +35,12 @@ impl Request {
         let is_killed = self.shape == Shape::KilledScript;
         if is_killed || self.shape == Shape::Script {
             let is_read_only = !self.transaction.writes();
-            // Pipelines are ordered by declared keys. Other scripts leave out some, or all.
+            // Bucket order goes by declared keys. Other scripts leave out some, or all.
+            let (some, call_ns) = ([names.len(), 1, 1, 0], self.transaction.call_ns as usize);
             let declared = match self.transaction.pipeline {
-                Some(_) => names.len(),
-                None => [names.len(), 1, 1, 0][(self.transaction.call_ns / 1000 % 4) as usize],
+                Some(Pipeline::Bucket(_)) => names.len(),
+                Some(Pipeline::Connection { .. }) => some[call_ns % 4],
+                None => some[call_ns / 1000 % 4],
             };
             commands =
                 vec![scripts::calling(&commands, &names[..declared], is_read_only, is_killed)];
@@ -70,8 +72,12 @@ impl Request {
 }
 
 impl KeySet {
+    pub(super) fn watch(&self, keys: &[Key]) -> Attempt {
+        Attempt::plain(&self.on_keys("WATCH", keys).iter().map(Vec::as_slice).collect::<Vec<_>>())
+    }
+
     /// A command whose arguments are keys.
-    pub(super) fn on_keys(&self, name: &str, keys: &[Key]) -> Args {
+    fn on_keys(&self, name: &str, keys: &[Key]) -> Args {
         [name.into()].into_iter().chain(keys.iter().map(|&key| self.names[key].clone())).collect()
     }
 
@@ -99,6 +105,7 @@ impl KeySet {
             Command::MSetNx(ref all) => pairs("MSETNX", all),
             Command::Del(_) => with("DEL", Vec::new()),
             Command::Exists(_) => with("EXISTS", Vec::new()),
+            Command::List(_) => vec![b"KEYS".to_vec(), self.pattern()],
             Command::Clear(_) => unreachable!("other clients flush"),
             Command::Transfer { amount, .. } => script(scripts::TRANSFER, vec![decimal(amount)]),
             Command::Mirror { .. } => script(scripts::MIRROR, Vec::new()),
@@ -170,6 +177,7 @@ fn answer(command: &Command, reply: &Reply) -> Option<Answer> {
     Some(match (command, reply) {
         (_, Reply::Status("OK")) => Answer::Ok,
         (Command::Ttl(_), Reply::Integer(ms @ 0..)) => Answer::Integer((*ms > LONG_MS / 2).into()),
+        (Command::List(_), Reply::Array(names)) => Answer::Integer(names.len() as i64),
         (_, Reply::Integer(number)) => Answer::Integer(*number),
         (_, Reply::Null) => Answer::Value(None),
         (_, Reply::Bulk(bytes)) => Answer::Value(Some(value(bytes)?)),

@@ -4,7 +4,7 @@ use super::key_set::{KeySet, Kind, OPENING_BALANCE};
 use super::{Request, Shape};
 use crate::plan::LoadPlan;
 use crate::rng::Rng;
-use crate::serializability::{Answer, Command, Key, Ttl, Value};
+use crate::serializability::{Answer, Command, KEYS_MAX, Key, Ttl, Value};
 
 /// Draws requests for one set.
 pub(super) struct Workload<'a> {
@@ -25,6 +25,7 @@ impl Workload<'_> {
             _ if self.rng.chance(0.35) => return self.read(),
             Kind::Bank => self.transfer(),
             Kind::Collections(set) => self.collection_writes(set),
+            Kind::Counters => self.keys().into_iter().map(|key| Command::Incr(key, 1)).collect(),
             Kind::Locks => self.keys().into_iter().map(|key| self.lock(key)).collect(),
             Kind::Registers | Kind::Expiring if self.rng.chance(0.6) => vec![self.write()],
             Kind::Registers | Kind::Expiring => {
@@ -43,7 +44,7 @@ impl Workload<'_> {
         }
         let commands = match self.rng.below(10) {
             0..4 => vec![Command::MGet(self.all())],
-            4..6 => self.all().into_iter().map(Command::Get).collect(),
+            4..6 => self.all().into_iter().take(KEYS_MAX).map(Command::Get).collect(),
             _ => vec![self.look()],
         };
         self.shaped(commands)
@@ -83,7 +84,7 @@ impl Workload<'_> {
     pub(super) fn keys(&mut self) -> Vec<Key> {
         let mut keys = self.all();
         let count = if self.rng.chance(0.6) { 2 } else { self.rng.between(2, keys.len() as u64) };
-        keys.truncate(count as usize);
+        keys.truncate(KEYS_MAX.min(count as usize));
         keys
     }
 
@@ -139,7 +140,7 @@ impl Workload<'_> {
         }
     }
 
-    fn look(&mut self) -> Command {
+    pub(super) fn look(&mut self) -> Command {
         let keys = self.keys();
         match self.rng.below(10) {
             0..5 => Command::Get(keys[0]),
@@ -159,7 +160,7 @@ impl Workload<'_> {
         keys
     }
 
-    fn pairs(&mut self, keys: Vec<Key>) -> Vec<(Key, Value)> {
+    pub(super) fn pairs(&mut self, keys: Vec<Key>) -> Vec<(Key, Value)> {
         keys.into_iter().map(|key| (key, self.value())).collect()
     }
 
@@ -173,7 +174,7 @@ impl Workload<'_> {
         Value::Number(i64::from(id) * 1000)
     }
 
-    fn ttl(&mut self) -> Ttl {
+    pub(super) fn ttl(&mut self) -> Ttl {
         if self.set.kind == Kind::Expiring && self.rng.chance(0.7) {
             return Ttl::Short(self.rng.wait(60) as u32);
         }
