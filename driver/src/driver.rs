@@ -416,6 +416,10 @@ impl<D: Disk> Driver<D> {
 }
 
 impl<D: Disk> LogWriter for Driver<D> {
+    fn fits_in_one_write(&mut self, records: usize, payload_bytes: usize) -> bool {
+        self.log.wal.fits_in_one_write(records, payload_bytes)
+    }
+
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
         let drain = self.open_drain();
         if let Record::Value { payload, .. } = record {

@@ -48,6 +48,24 @@ coracle_raft::planted_bugs! {
         "Commands for the leader on another node are sent without waiting for each other, and find \
          their way alone when it changes (Redis, \"Pipelining\").";
 
+    // Connection order.
+    RunPassesScript "run-passes-script"
+        "A command begins while a script before it is in flight, and misses a write to a key that \
+         the script has not declared (docs/internals/pipelines.md).";
+    ReadRunKeepsSuffix "read-run-keeps-suffix"
+        "A read run repeats a read whose key has changed, and keeps the older results behind it \
+         (docs/internals/pipelines.md).";
+    UncertainRunContinues "uncertain-run-continues"
+        "A pipeline goes on behind a write whose outcome is unknown (docs/internals/pipelines.md).";
+    RefusalOvertaken "refusal-overtaken"
+        "A pipeline goes on behind a write that was refused for now (docs/internals/pipelines.md).";
+    FallbackPassesCut "fallback-passes-cut"
+        "Commands leave a failed batch, and the rest of their run stays in the queue \
+         (docs/internals/pipelines.md).";
+    OverlapLoggedByGroup "overlap-logged-by-group"
+        "Overlapped writes are logged group by group, although the log splits them over several \
+         disk writes (docs/internals/pipelines.md).";
+
     // Leases.
     LeaseByTicks "lease-by-ticks"
         "A lease is counted in ticks, so it does not run out while its process stands still \

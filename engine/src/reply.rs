@@ -136,7 +136,7 @@ pub enum Reply {
     Verbatim(String),
 }
 
-const STOPPED: &str = "TRYAGAIN not executed, because an earlier write of this connection has \
+pub(crate) const STOPPED: &str = "TRYAGAIN not executed, because an earlier write of this connection has \
                        failed; send the commands again in their order";
 
 impl Reply {

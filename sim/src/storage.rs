@@ -71,6 +71,10 @@ const fn time(now: Micros) -> Duration {
 }
 
 impl LogWriter for Storage {
+    fn fits_in_one_write(&mut self, records: usize, payload_bytes: usize) -> bool {
+        self.driver.fits_in_one_write(records, payload_bytes)
+    }
+
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
         self.appended.push(record.clone());
         self.driver.append(batch, record)

@@ -326,6 +326,12 @@ pub trait LogWriter {
         self.append(batch, &Record::Reset { group, hard_state })
     }
 
+    /// Whether a crash keeps all or none of the next `records`, which are about to be appended and
+    /// have so many bytes of payload. In any case it must keep a prefix of the log.
+    fn fits_in_one_write(&mut self, _records: usize, _payload_bytes: usize) -> bool {
+        false
+    }
+
     /// A hint that records of these groups may follow.
     fn prefetch(&self, _groups: &[GroupId]) {}
 }

@@ -15,6 +15,7 @@ mod lookahead;
 pub(crate) mod maintenance;
 mod memory_reports;
 mod outgoing;
+mod overlap;
 mod peer_table;
 mod reads;
 mod repair;
@@ -53,6 +54,7 @@ use crate::core::maintenance::replay::Replay;
 use crate::core::maintenance::{disk_space, log_release};
 use crate::core::memory_reports::MemoryReports;
 use crate::core::outgoing::Outgoing;
+use crate::core::overlap::Overlap;
 use crate::core::peer_table::PeerTable;
 use crate::core::reads::leases::Promises;
 use crate::core::reads::read_rounds::ReadRounds;
@@ -89,6 +91,7 @@ const GROUPS_AHEAD: usize = 8;
 pub struct Core {
     ctx: Context,
     pipelines: Pipelines,
+    overlap: Overlap,
     forwarded_batches: ForwardedBatches,
     forwards: Forwards,
     tagged: TaggedWrites,
@@ -189,6 +192,7 @@ impl Core {
             tagged: TaggedWrites::new(&ctx.config),
             retired_term_ends: RetiredTermEnds::default(),
             parked: Parked::default(),
+            overlap: Overlap::default(),
             keyspace: Keyspace::new(seed),
             spanning_reads: SpanningReads::default(),
             blocking: Blocking::default(),
@@ -298,6 +302,7 @@ impl Core {
             newest_segment: self.ctx.newest_segment,
             next_checkpoint: self.checkpoints.newest + 1,
             level: self.ctx.config.map.level(),
+            deferred: self.overlap.begin_batch(mode),
         };
         if mode == Drain::All {
             self.absent.write(&mut batch, &mut effects.deleted);
@@ -319,6 +324,7 @@ impl Core {
                 wrote.push(id);
             }
         }
+        self.overlap.write(&mut batch, &mut self.ctx.groups);
         visiting.clear();
         self.scratch.visiting = visiting;
         if mode == Drain::All && !self.ctx.state.is_empty() {

@@ -102,6 +102,8 @@ pub(crate) struct Evaluation {
     pub(crate) is_guess: bool,
     /// The replies hold even if the keys were never all as fetched at the same time.
     pub(crate) is_certain: bool,
+    /// The last command has met a limit, and has written nothing.
+    pub(crate) has_failed: bool,
     /// The last command was cancelled. Its reply is final, and nothing else counts.
     pub(crate) is_cancelled: bool,
     /// Redis would refuse one of the commands at `maxmemory`. Otherwise a full node takes their
@@ -120,6 +122,7 @@ impl Evaluation {
             questions: Vec::new(),
             is_guess: false,
             is_certain: true,
+            has_failed: false,
             is_cancelled: false,
             needs_memory: false,
             lookups: KeyLookups::default(),
@@ -179,6 +182,7 @@ impl Workspace {
             questions,
             is_guess,
             is_certain,
+            has_failed,
             is_cancelled,
             needs_memory,
             lookups,

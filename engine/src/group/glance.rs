@@ -2,7 +2,9 @@
 
 use crate::Reply;
 use crate::SlotId;
-use crate::execute::read::readable;
+use crate::command::Command;
+use crate::execute::lookups::KeyLookups;
+use crate::execute::read::{Occasion, read, readable};
 use crate::execute::values::Values;
 use crate::group::Group;
 use crate::group::clocks::Clocks;
@@ -19,7 +21,33 @@ pub(crate) struct Glance<'a> {
     pub(crate) version: i64,
 }
 
+/// The result of a read on the entries that are applied here.
+#[derive(Debug)]
+pub(crate) struct Peek {
+    pub(crate) reply: Reply,
+    pub(crate) lookups: KeyLookups,
+    pub(crate) work: u64,
+}
+
 impl Group {
+    /// Executes a read in one bucket, all of whose keys allow a [glance](Group::glance). `None` if
+    /// a value is not in memory.
+    #[inline]
+    pub(crate) fn peek(
+        &self,
+        command: &Command,
+        seed: u64,
+        cache: &mut Cache,
+        clocks: &Clocks,
+    ) -> Option<Peek> {
+        let (raft, fetched, now) =
+            (cache.is_on().then_some(&self.raft), Fetched::new(), self.now(clocks));
+        let mut values = Values::new(cache, raft, &fetched);
+        let occasion = Occasion { now, seed: !seed ^ now.log.rotate_left(32), is_local: true };
+        let reply = read(&self.store, &mut values, &command.view(), occasion).ok()?;
+        Some(Peek { reply, lookups: values.lookups, work: values.work })
+    }
+
     /// `None` if a read of the key would have to wait: for a lock, a value or the log clock.
     pub(crate) fn glance(&self, slot: SlotId, key: &[u8], clocks: &Clocks) -> Option<Glance<'_>> {
         let index = self.store.index_of_slot(slot)?;

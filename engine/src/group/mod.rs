@@ -10,6 +10,7 @@ pub(crate) mod clocks;
 mod compaction;
 pub(crate) mod consistency;
 pub(crate) mod entry_locations;
+mod entry_writes;
 mod fences;
 mod follower_reads;
 pub(crate) mod glance;
@@ -471,11 +472,7 @@ impl Group {
             }
         }
         if !ready.entries.is_empty() {
-            for entry in ready.entries.drain(..) {
-                let position = entry.position();
-                let location = turn.log.append(&Record::Entry { group, entry });
-                self.entry_locations.put(position, location);
-            }
+            self.write_entries(&mut ready.entries, turn.log);
         }
         if !ready.messages.is_empty() {
             for message in ready.messages.drain(..) {

@@ -44,6 +44,14 @@ impl Group {
         membership.voters == [self.raft.node()] && membership.outgoing.is_empty()
     }
 
+    /// Whether no other node gets its entries, so that each commits with its batch of this log.
+    #[inline]
+    pub(crate) fn is_only_replica(&self) -> bool {
+        self.is_sole_voter()
+            && self.raft.membership().learners.is_empty()
+            && self.raft.is_membership_settled()
+    }
+
     pub(crate) fn has_reads_for_turn(&self) -> bool {
         self.reads.is_open() || !self.ready_reads.is_empty() || !self.deferred_reads.is_empty()
     }

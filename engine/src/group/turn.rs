@@ -1,7 +1,7 @@
 //! The resources that a group borrows from its core for one turn.
 
 use coracle_raft::{
-    BatchSeq, Drain, GroupId, HardState, Incarnation, LogLocation, NodeId, Ready, Record,
+    BatchSeq, Drain, Entry, GroupId, HardState, Incarnation, LogLocation, NodeId, Ready, Record,
 };
 
 use crate::execute::lookups::KeyLookups;
@@ -23,6 +23,8 @@ pub(crate) struct Tally {
     pub(crate) committed: u64,
     pub(crate) applied: u64,
     pub(crate) reads_served: u64,
+    /// Reads that were executed ahead of their confirmation. It seeds their random choices.
+    pub(crate) peeks: u64,
     /// Work on collections, in elements that are looked at.
     pub(crate) work: u64,
     pub(crate) lookups: KeyLookups,
@@ -102,6 +104,8 @@ pub(crate) struct OpenBatch<'a> {
     pub(crate) next_checkpoint: u64,
     /// The level that the core follows. No older version opens its directory.
     pub(crate) level: FeatureLevel,
+    /// If given, sole voters leave their entries here, and the core appends them. They count.
+    pub(crate) deferred: Option<Vec<(GroupId, Entry)>>,
 }
 
 impl OpenBatch<'_> {

@@ -6,13 +6,15 @@ mod wire;
 
 pub(crate) use self::outcome::{
     TaskOutcome, contended, cross_slot, disk_full, not_configured, not_served, not_upgraded,
-    out_of_memory, overloaded, refused, skipped, unreadable,
+    out_of_memory, overloaded, read_lost, refused, skipped, stopped, unreadable,
 };
 pub use self::room::RoomRequest;
 
 use coracle_raft::{GroupId, LogIndex};
 
 use crate::command::{Access, Command};
+use crate::planted::{Bug, planted};
+use crate::reply::ErrorKind;
 use crate::{BucketId, ClientId, CoreAddr, ReadMode, Reply, Token, Via, WallMillis};
 
 /// The receiver of a task's outcome.
@@ -80,6 +82,23 @@ pub(crate) struct ClientCommand {
     pub(crate) number: u64,
     /// See `core::requests::push_order`.
     pub(crate) epoch: u64,
+    /// Its client has [`PipelineOrder::Connection`](crate::PipelineOrder::Connection).
+    pub(crate) is_ordered: bool,
+}
+
+impl ClientCommand {
+    /// Whether nothing that was received behind it may begin after this outcome.
+    #[inline]
+    pub(crate) fn is_stopped_by(&self, outcome: &TaskOutcome) -> bool {
+        self.is_ordered
+            && self.access == Access::Write
+            && match outcome.kind() {
+                Some(ErrorKind::Transient | ErrorKind::Unavailable) => {
+                    !planted(Bug::RefusalOvertaken)
+                }
+                _ => outcome.has_unknown() && !planted(Bug::UncertainRunContinues),
+            }
+    }
 }
 
 /// A command that has not been answered.
@@ -146,6 +165,8 @@ pub(crate) struct Outbox {
     pub(crate) outcomes: Vec<(Origin, TaskOutcome)>,
     /// Bytes that were copied for them.
     copied: usize,
+    /// One of them may stop a pipeline, which does not know yet.
+    pub(crate) has_failure: bool,
     /// Commands certainly not appended that must find another way.
     pub(crate) again: Vec<Task>,
     /// Commands of clients that were refused for now, and go back to their pipelines.
@@ -165,6 +186,7 @@ impl Outbox {
             | TaskOutcome::NeedsRoom(_)
             | TaskOutcome::Unknown(_) => {}
         }
+        self.has_failure |= outcome.kind().is_some();
         self.outcomes.push((origin, outcome));
     }
 
@@ -197,8 +219,8 @@ impl Outbox {
         self.copied >= COPIED_MAX
     }
 
-    /// Resets the count of copied bytes, once all answers are sent.
+    /// Forgets what it knows about the answers, once all are sent.
     pub(crate) const fn sent(&mut self) {
-        self.copied = 0;
+        (self.copied, self.has_failure) = (0, false);
     }
 }

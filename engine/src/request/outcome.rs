@@ -6,7 +6,7 @@
 use coracle_raft::NodeId;
 
 use crate::Reply;
-use crate::reply::{ErrorKind, ErrorKinds, NOT_EXECUTED, OUT_OF_ORDER};
+use crate::reply::{ErrorKind, ErrorKinds, NOT_EXECUTED, OUT_OF_ORDER, STOPPED};
 
 pub(super) const NOT_CONFIGURED: &str =
     "TRYAGAIN this command works once all nodes have started; see 'coracle ctl status'";
@@ -156,6 +156,18 @@ pub(crate) fn not_configured() -> TaskOutcome {
 /// A command of a batch was not executed, but later ones were.
 pub(crate) fn skipped() -> TaskOutcome {
     TaskOutcome::failed(ErrorKind::Transient, OUT_OF_ORDER)
+}
+
+/// The command was not executed, because an earlier write has stopped its pipeline.
+pub(crate) fn stopped() -> TaskOutcome {
+    TaskOutcome::failed(ErrorKind::Unavailable, STOPPED)
+}
+
+/// A read was executed with writes, and its result is not known. To read again now could show the
+/// writes that were sent after it.
+pub(crate) fn read_lost() -> TaskOutcome {
+    let text = "TRYAGAIN the result of the read was lost, send it again";
+    TaskOutcome::failed(ErrorKind::Unavailable, text)
 }
 
 /// The command needs a higher feature level. `what` is a subject with its verb.

@@ -77,6 +77,13 @@ impl Room {
         lane_of(origin).is_some_and(|lane| self.recalled.contains(&lane))
     }
 
+    /// Counts a reply, and returns whether it has room.
+    #[inline]
+    pub(crate) fn takes(&mut self, bytes: usize) -> bool {
+        let left = self.free_bytes.saturating_sub(bytes);
+        !self.is_long(bytes) || std::mem::replace(&mut self.free_bytes, left) > 0
+    }
+
     /// Counts a reply. Returns the refusal that replaces it, if it is the long reply to a read of a
     /// client and finds no room.
     #[inline]
@@ -84,8 +91,7 @@ impl Room {
         if !self.is_long(bytes) || !task.origin.is_own_client() || !is_data_read(&task.command) {
             return None;
         }
-        if self.free_bytes > 0 {
-            self.free_bytes = self.free_bytes.saturating_sub(bytes);
+        if self.takes(bytes) {
             return None;
         }
         self.recalled.extend(lane_of(&task.origin));

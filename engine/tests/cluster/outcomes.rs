@@ -431,7 +431,7 @@ fn a_batch_keeps_its_order_when_a_step_was_refused() {
     assert!(cluster.run_until(100, |it| (1..=3).all(|node| last_index(it, node) > before)));
     cluster.kill(old);
     let code = |token| show(&cluster.wait(token)).split(' ').next().unwrap().to_owned();
-    assert_eq!(tokens.into_iter().map(code).collect::<Vec<_>>(), ["-TRYAGAIN", ":0", "+OK"]);
+    assert_eq!(tokens.into_iter().map(code).collect::<Vec<_>>(), ["-OOM", ":0", "+OK"]);
     assert_eq!(call(&mut cluster, SPARE, "GET k"), "$2");
 }
 

@@ -76,6 +76,18 @@ impl<D: Disk> Wal<D> {
         self.put(group, RecordKind::Reset(hard_state, incarnation), None)
     }
 
+    /// Whether the next `records`, with so many bytes of payload, go into one write, of which a
+    /// crash keeps all or nothing. It opens a batch for them.
+    pub fn fits_in_one_write(&mut self, records: usize, payload_bytes: usize) -> bool {
+        if self.latched {
+            return false;
+        }
+        self.ensure_room(0);
+        // One byte has the most padding.
+        let bytes = records * record_bytes(1) + payload_bytes;
+        self.open.as_ref().is_some_and(|batch| batch.has_room(bytes))
+    }
+
     /// Prefetches the memory that [`Wal::append`] touches for records of these groups.
     pub fn prefetch(&self, groups: &[GroupId]) {
         groups.iter().filter_map(|id| self.groups.get(id)).for_each(Group::prefetch);

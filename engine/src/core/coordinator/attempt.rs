@@ -16,20 +16,20 @@ use std::mem;
 
 use coracle_raft::GroupId;
 
-use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::command::transaction_id::TransactionId;
 use crate::command::two_phase;
+use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::decision_delivery::DecisionDelivery;
-use crate::core::coordinator::joining::{self, Gathered, Joining};
+use crate::core::coordinator::guests::WHOLE_RUN;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
-use crate::core::coordinator::queues::{QueueId, Queued, Queues, has_leader};
+use crate::core::coordinator::queues::{QueueId, Queued, Queues, SHORT_RUN, has_leader};
 use crate::core::coordinator::reading::Reading;
 use crate::execute::passes::{Evaluation, Executed};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
-use crate::request::{Origin, Task, TaskOutcome, not_served};
+use crate::request::{Origin, Task, TaskOutcome, not_served, read_lost};
 use crate::sorted::SortedMap;
 use crate::store::stable_hash;
 use crate::{FeatureLevel, Job, Publication, ReadMode, Reply, SlotId, Token};
@@ -52,7 +52,6 @@ pub(super) struct Shared {
     /// Shards that are fetched from this node's replica, as a collection was too large to be sent.
     /// Each with the tick at which its leader is tried again.
     pub(super) local_until: SortedMap<GroupId, u64>,
-    pub(super) joining: Joining,
     pub(super) decisions: DecisionDelivery,
     pub(super) jobs: Vec<Job>,
     pub(super) publications: Vec<(Token, Publication)>,
@@ -137,13 +136,11 @@ pub(super) enum Failure {
 #[derive(Debug)]
 pub(super) struct Attempt {
     pub(super) id: u64,
-    queue: QueueId,
-    /// The other queues of a joint attempt.
-    joined: Vec<QueueId>,
-    /// Others could have joined it, or have.
-    is_open: bool,
-    /// The tick in which it began.
-    began: u64,
+    pub(super) queue: QueueId,
+    /// The tick of its last request, how long guests wait for the answers, and the longest wait.
+    pub(super) asked_at: u64,
+    pub(super) patience_ticks: u64,
+    pub(super) waited_ticks: u64,
     pub(super) batch: Vec<Queued>,
     pub(super) stage: Stage,
     pub(super) txn_id: TransactionId,
@@ -163,18 +160,16 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) fn new(id: u64, gathered: Gathered, began: u64, shared: &mut Shared) -> Self {
-        let Gathered { queues: mut joined, batch, is_open, .. } = gathered;
-        let queue = joined.swap_remove(0);
+    pub(super) fn new(id: u64, queue: QueueId, batch: Vec<Queued>, shared: &mut Shared) -> Self {
         shared.txn_number += 1;
         let (number, coordinator) = (shared.txn_number, shared.name);
         let txn_id = TransactionId { number, coordinator, decider: batch[0].task.command.slot() };
         Self {
             id,
             queue,
-            joined,
-            is_open,
-            began,
+            asked_at: 0,
+            patience_ticks: 0,
+            waited_ticks: 0,
             batch,
             stage: Stage::Locking,
             txn_id,
@@ -261,6 +256,8 @@ impl Attempt {
         let origin = Origin::Coordinated { id: self.id, request: self.asks.len() };
         self.asks.push(Some((work.ctx.config.map.group_of_slot(command.slot()), ask)));
         self.unanswered += 1;
+        (self.asked_at, self.patience_ticks) =
+            (work.ctx.ticks, work.queues.sharing.patience_ticks());
         let read_mode =
             if command.is_local_fetch() { ReadMode::AnyReplica } else { ReadMode::Leader };
         let at = self.batch[self.batch.len() - 1].task.at;
@@ -271,6 +268,11 @@ impl Attempt {
     pub(super) fn answered(&mut self, request: usize, outcome: TaskOutcome, work: &mut Work<'_>) {
         let (group, ask) = self.asks[request].take().expect("a request has one answer");
         self.unanswered -= 1;
+        let ticks = work.ctx.ticks - self.asked_at;
+        self.waited_ticks = self.waited_ticks.max(ticks);
+        if self.waited_ticks > self.patience_ticks {
+            work.queues.sharing.note_late_answer(group, ticks, work.ctx.ticks);
+        }
         let result = match (ask, self.stage) {
             // The prepare may have come behind the abort.
             (Ask::Vote { slot, .. }, Stage::Over) => {
@@ -319,41 +321,32 @@ impl Attempt {
         }
     }
 
-    /// Whether a tick has something to do: an inquiry is to be repeated, or a shard has lost its
-    /// leader. The locks and the queue of the attempt are not to wait for the election.
+    /// Whether a tick has something to do: an inquiry is to be repeated, or a shard is slow or has
+    /// no leader. The locks and the queue of the attempt are not to wait for the election.
     pub(super) fn is_due(&self, ctx: &Context) -> bool {
-        match self.stage {
-            Stage::Inquiring => self.unanswered == 0,
-            Stage::Locking | Stage::Fetching | Stage::Verifying | Stage::Preparing => {
-                self.is_stalled(ctx.ticks)
-                    || self.asks.iter().flatten().any(|(group, _)| !has_leader(ctx, *group))
+        self.is_stalled(ctx.ticks)
+            || match self.stage {
+                Stage::Inquiring => self.unanswered == 0,
+                Stage::Locking | Stage::Fetching | Stage::Verifying | Stage::Preparing => {
+                    self.awaited_shards().any(|group| !has_leader(ctx, group))
+                }
+                _ => false,
             }
-            _ => false,
-        }
+    }
+
+    pub(super) fn awaited_shards(&self) -> impl Iterator<Item = GroupId> {
+        self.asks.iter().flatten().map(|(group, _)| *group)
     }
 
     pub(super) fn tick(&mut self, work: &mut Work<'_>) {
         match self.stage {
-            Stage::Inquiring => self.inquire(work),
-            _ if self.is_stalled(work.ctx.ticks) => {
-                for (group, _) in self.asks.iter().flatten() {
-                    work.shared.joining.note_slow(*group, work.ctx.ticks);
-                }
-                self.separate(work);
+            Stage::Inquiring if self.unanswered == 0 => {
+                work.queues.vacate(self.queue);
+                self.inquire(work);
             }
+            _ if self.is_stalled(work.ctx.ticks) => self.end_stall(work),
             _ => self.refuse(not_served(), work),
         }
-    }
-
-    /// Whether a joint attempt has waited for too long.
-    fn is_stalled(&self, now: u64) -> bool {
-        !self.joined.is_empty() && now > self.began + joining::PATIENCE_TICKS
-    }
-
-    /// Ends a joint attempt that has failed. It counts against none of its commands.
-    fn separate(&mut self, work: &mut Work<'_>) {
-        self.batch.iter_mut().for_each(|command| command.may_join = false);
-        self.give_back(false, work);
     }
 
     /// Prepares the next attempt after a conflict, which `group` was the lowest shard to report.
@@ -362,9 +355,16 @@ impl Attempt {
         if planted(Bug::WatchFailsUncommitted) {
             self.answer_failed_watches(work);
         }
-        if !self.joined.is_empty() {
-            work.shared.joining.note_conflict(self.batch.len());
-            return self.separate(work);
+        let shared = work.queues.get(self.queue).shared;
+        if shared == Some(Access::Read) && self.stage == Stage::Verifying {
+            return self.answer_unchanged(work);
+        }
+        self.dismiss_guests(SHORT_RUN);
+        if shared == Some(Access::Write) {
+            work.queues.sharing.note_conflict(work.ctx.ticks);
+        }
+        if shared.is_some() {
+            return self.give_back(false, work);
         }
         // Reads conflict rarely, and need no log while they take no locks.
         let wants_locks = self.stage != Stage::Verifying && group.is_some();
@@ -407,12 +407,12 @@ impl Attempt {
     /// reply if there is one, and otherwise keeps a late attempt from being executed. Other
     /// refusals are not saved: the session is only read, which needs no room.
     pub(super) fn refuse(&mut self, refusal: TaskOutcome, work: &mut Work<'_>) {
-        if !self.joined.is_empty() {
-            return self.separate(work);
-        }
         let may_pass =
             matches!(refusal.kind(), Some(ErrorKind::Transient | ErrorKind::Unavailable));
-        if may_pass {
+        self.dismiss_guests(if may_pass { SHORT_RUN } else { WHOLE_RUN });
+        if self.batch.iter().all(|command| command.is_guest) {
+            return self.give_back(false, work);
+        } else if may_pass {
             self.batch.iter_mut().for_each(|command| command.refusal = Some(refusal.clone()));
         } else if self.batch.len() > 1 {
             for command in &mut self.batch {
@@ -456,8 +456,11 @@ impl Attempt {
     pub(super) fn succeed(&mut self, work: &mut Work<'_>) {
         let evaluation = self.evaluation.take().expect("a pass has counted");
         work.ctx.tally.lookups += evaluation.lookups;
-        if self.is_open {
-            work.shared.joining.note_success();
+        if self.has_guests() {
+            work.queues.sharing.note_wait(self.waited_ticks);
+        }
+        if work.queues.get(self.queue).shared == Some(Access::Write) {
+            work.queues.sharing.note_success();
         }
         for (command, Executed { reply, publications }) in
             mem::take(&mut self.batch).into_iter().zip(evaluation.results)
@@ -476,7 +479,9 @@ impl Attempt {
     /// Gives all commands the same answer.
     pub(super) fn fail(&mut self, outcome: &TaskOutcome, work: &mut Work<'_>) {
         for command in mem::take(&mut self.batch) {
-            work.queues.answer(command, outcome.clone(), work.ctx);
+            let is_lost = outcome.is_unknown() && command.task.command.access() == Access::Read;
+            let outcome = if is_lost { read_lost() } else { outcome.clone() };
+            work.queues.answer(command, outcome, work.ctx);
         }
         if !outcome.is_unknown() {
             self.made_progress(work);
@@ -486,9 +491,7 @@ impl Attempt {
 
     /// The commands that wait in the queue need not fear for their deadlines.
     pub(super) fn made_progress(&self, work: &mut Work<'_>) {
-        for &queue in self.joined.iter().chain([&self.queue]) {
-            work.queues.get(queue).deadline = work.ctx.deadline();
-        }
+        work.queues.get(self.queue).deadline = work.ctx.deadline();
     }
 
     /// Ends the attempt, and returns its unanswered commands to their queue.
@@ -497,8 +500,8 @@ impl Attempt {
         if self.batch.is_empty() {
             work.queues.get(self.queue).known.clear();
         }
-        work.queues.put_back(mem::take(&mut self.batch));
-        self.joined.iter().chain([&self.queue]).for_each(|&queue| work.queues.end(queue, rests));
+        work.queues.put_back(self.queue, mem::take(&mut self.batch));
+        work.queues.end(self.queue, rests);
         (self.stage, self.reading, self.evaluation) = (Stage::Over, Reading::default(), None);
     }
 

@@ -4,7 +4,9 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `queues` | the commands that wait, and how they form batches |
-//! | `joining` | which batches of different queues share an attempt |
+//! | `placement` | which queue a command or a run joins |
+//! | `guests` | how commands leave a batch that they only share |
+//! | `sharing` | the slow shards and the contention that batches have met |
 //! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
 //! | `reading` | its fetches and passes |
 //! | `commit` | its prepares and its decision |
@@ -16,23 +18,27 @@
 mod attempt;
 mod commit;
 mod decision_delivery;
-mod joining;
+mod guests;
+mod placement;
 mod plan;
 pub(super) mod queues;
 mod reading;
 mod reply_room;
+mod sharing;
 
 use std::collections::BTreeMap;
+use std::mem;
 
 use coracle_raft::{GroupId, NodeId};
 
-use self::attempt::{Attempt, Shared, Stage, Work};
+use self::attempt::{Attempt, Shared, Work};
 use self::decision_delivery::NODE_BITS;
-use self::queues::{QueueId, Queued, Queues};
+use self::queues::{Place, QueueId, Queued, Queues, names};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::properties::Cost;
 use crate::core::Core;
 use crate::core::requests::admission;
+use crate::execute::workspace::{KEYS_MAX, too_many_keys};
 use crate::request::{Origin, Task, TaskOutcome, cross_slot, not_upgraded, overloaded, refused};
 use crate::{CoreAddr, Effects, FeatureLevel, JobDone, ReadMode, Via};
 
@@ -78,43 +84,43 @@ impl Coordinator {
 impl Core {
     /// Takes a client's command that no bucket can execute alone.
     pub(super) fn coordinate(&mut self, task: &Task) {
-        self.coordinate_behind(task, None);
+        self.coordinate_in(task, Place::ByKeys);
     }
 
-    /// As [`Core::coordinate`], behind the commands of a queue, if one is given. Returns the queue
-    /// of the command, unless it is refused.
-    pub(super) fn coordinate_behind(
-        &mut self,
-        task: &Task,
-        queue: Option<QueueId>,
-    ) -> Option<QueueId> {
-        let command = match self.coordination_refusal(task) {
-            Some(refusal) => Err(refusal),
-            None => Queued::new(task, &self.ctx).map_err(TaskOutcome::from),
-        };
-        let command = command.map_err(|refusal| self.ctx.refuse(task, refusal)).ok()?;
-        if let Some(to) = command.groups.iter().next().and_then(|&it| self.redirection(it, task)) {
+    /// As [`Core::coordinate`]. Returns the queue of the command, unless it is refused.
+    pub(super) fn coordinate_in(&mut self, task: &Task, place: Place) -> Option<QueueId> {
+        let names = names(&task.command, &self.ctx);
+        let too_many = || (names.len() > KEYS_MAX).then(|| too_many_keys().into());
+        if let Some(refusal) = self.coordination_refusal(task).or_else(too_many) {
+            self.ctx.refuse(task, refusal);
+            return None;
+        }
+        let command = Queued::new(task.clone(), names, &self.ctx);
+        if let Some(to) = command.groups.first().and_then(|&it| self.redirection(it, task)) {
             self.redirect(to, task);
             return None;
         }
-        Some(self.coordinator.queues.push(command, queue))
+        Some(self.coordinator.place(command, place, &self.ctx))
     }
 
     /// Begins the next batch of each queue that is due.
     pub(super) fn begin_batches(&mut self) {
-        let Coordinator { queues, shared, .. } = &mut self.coordinator;
-        if !queues.are_due() {
-            return;
-        }
-        for gathered in shared.joining.gather(queues, &mut self.ctx) {
-            let Coordinator { last_id, attempts, shared, .. } = &mut self.coordinator;
-            *last_id += 1;
-            let id = *last_id;
-            if gathered.is_open {
-                shared.joining.hold_behind(id);
+        for queue in self.coordinator.queues.take_due() {
+            let Coordinator { queues, last_id, attempts, shared } = &mut self.coordinator;
+            let batch = queues.begin(queue, &mut self.ctx);
+            if !batch.is_empty() {
+                *last_id += 1;
+                let id = *last_id;
+                attempts.insert(id, Attempt::new(id, queue, batch, shared));
+                self.advance_attempt(id, Attempt::begin);
             }
-            attempts.insert(id, Attempt::new(id, gathered, self.ctx.ticks, shared));
-            self.advance_attempt(id, Attempt::begin);
+            self.return_evicted();
+        }
+    }
+
+    fn return_evicted(&mut self) {
+        for (task, serial) in mem::take(&mut self.coordinator.queues.evicted) {
+            self.fall_back(task, serial);
         }
     }
 
@@ -187,8 +193,7 @@ impl Core {
         let attempts = self.coordinator.attempts.values();
         let due: Vec<_> = attempts.filter(|it| it.is_due(&self.ctx)).map(|it| it.id).collect();
         due.into_iter().for_each(|id| self.advance_attempt(id, Attempt::tick));
-        self.coordinator.queues.tick();
-        self.coordinator.shared.joining.tick(self.ctx.ticks, &mut self.coordinator.queues);
+        self.coordinator.queues.tick(self.ctx.ticks);
         self.coordinator.shared.decisions.tick(&self.ctx);
         self.send_decisions();
     }
@@ -202,12 +207,10 @@ impl Core {
         step(attempt, &mut work);
         let tasks = work.tasks;
         shared.fetched_bytes += attempt.reading.bytes;
-        if matches!(attempt.stage, Stage::Deciding | Stage::Over) {
-            shared.joining.release_behind(id, queues);
-        }
         if attempt.is_over() {
             attempts.remove(&id);
         }
+        self.return_evicted();
         // What follows is to find the locks released.
         self.send_decisions();
         for task in tasks {

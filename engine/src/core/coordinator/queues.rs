@@ -3,6 +3,9 @@
 //! A queue works on one *batch* at a time, which commits as one transaction. So the commands of a
 //! core on a hot key never conflict with each other, and share the cost of a commit. Queues of
 //! different cores take turns, by the locks of their *lock sets*.
+//!
+//! A *guest* is a command that is in its queue only to share a commit, as all in a *shared queue*
+//! are. It gets no refusal here: it goes back to its pipeline, and is executed as if it were alone.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -10,18 +13,22 @@ use std::sync::Arc;
 
 use coracle_raft::GroupId;
 use hashbrown::HashTable;
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
-use crate::command::Command;
 use crate::command::encoding::Op;
+use crate::command::{Access, Command};
 use crate::core::context::Context;
+use crate::core::coordinator::sharing::Sharing;
 use crate::execute::passes::Listing;
-use crate::execute::workspace::{KEYS_MAX, too_many_keys};
+use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome, contended, not_served, not_upgraded};
-use crate::sorted::SortedSet;
-use crate::{ClientId, CoreAddr, FeatureLevel, Reply, SlotId};
+use crate::{ClientId, CoreAddr, FeatureLevel, SlotId};
 
-/// Commands of a batch.
+/// Bytes of a guest, and of a string that a guest may edit: a batch logs whole values.
+pub(super) const GUEST_BYTES_MAX: usize = 64 << 10;
+/// Commands of a pipeline that go serially after their batch has failed for a passing reason.
+pub(super) const SHORT_RUN: usize = 16;
+/// Commands of a batch, unless its queue is shared.
 pub(in crate::core) const BATCH_MAX: usize = 128;
 /// Declared keys of a batch, and bytes of its commands, unless the first alone has more.
 const BATCH_KEYS_MAX: usize = 4096;
@@ -39,20 +46,35 @@ const KEY_BYTES: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::core) struct QueueId(u64);
 
+/// The queue that a single command joins.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::core) enum Place {
+    /// The oldest that has one of its keys, or a new one.
+    ByKeys,
+    /// The same, but the shared queue instead of a new one, if that is cheaper.
+    Any,
+    /// This one, if it still exists.
+    Behind(QueueId),
+}
+
+/// A client id with its generation.
+type Connection = (ClientId, u32);
+
 /// A command that is not answered yet.
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) task: Task,
-    pub(super) queue: QueueId,
-    /// Hashes of its declared keys, by which later commands find its queue.
-    names: Vec<u64>,
+    queue: QueueId,
+    /// See [`names`].
+    pub(super) names: Vec<u64>,
     pub(super) key_count: usize,
     /// The shards that it is known to need.
-    pub(super) groups: SortedSet<GroupId>,
+    pub(super) groups: SmallVec<[GroupId; 4]>,
     /// It shares its batch with no other.
     pub(super) is_alone: bool,
-    /// Its batch may share an attempt with those of other queues, see [`super::joining`].
-    pub(super) may_join: bool,
+    pub(super) is_guest: bool,
+    /// It goes back to its pipeline, where so many commands then go serially.
+    leaves: Option<usize>,
     /// Its deadline counts. While it waits in a queue that makes progress, it does not.
     pub(super) is_begun: bool,
     /// Nobody wants it to be executed any more.
@@ -69,38 +91,24 @@ pub(super) struct Queued {
 }
 
 impl Queued {
-    /// The error is the reply to the client.
-    pub(super) fn new(task: &Task, ctx: &Context) -> Result<Self, Reply> {
-        let (view, map, hasher) = (task.command.view(), &ctx.config.map, ctx.peers.hasher());
-        let mut names: Vec<_> = view.keys().map(|key| hasher.hash_one(key)).collect();
-        names.sort_unstable();
-        names.dedup();
-        let key_count = names.len();
-        if key_count > KEYS_MAX {
-            return Err(too_many_keys());
-        }
-        let is_alone = !may_share_queue(&task.command, ctx);
-        if is_alone {
-            names = Vec::new();
-        } else if names.is_empty() && view.op == Op::Script {
-            // Calls of one script are likely to compute the same keys.
-            names.push(hasher.hash_one(view.script().body));
-        }
-        let groups: SortedSet<_> =
-            view.keys().map(|key| map.group_of_slot(SlotId::of_key(key))).collect();
-        // One shard needs only one entry, and a script holds up whatever runs with it.
-        let may_join = !is_alone
-            && groups.len() > 1
-            && matches!(task.origin, Origin::Client(_))
-            && !view.steps().any(|step| step.op.is_slow());
-        Ok(Self {
-            task: task.clone(),
+    /// `names` may be left out for a shared queue.
+    pub(super) fn new(task: Task, names: Vec<u64>, ctx: &Context) -> Self {
+        let (command, map) = (&task.command, &ctx.config.map);
+        let mut groups: SmallVec<_> = match command.op().is_multi_key() || command.has_script() {
+            true => command.keys().map(|key| map.group_of_slot(SlotId::of_key(key))).collect(),
+            false => smallvec![map.group_of_slot(command.slot())],
+        };
+        let key_count = if names.is_empty() { groups.len() } else { names.len().min(groups.len()) };
+        groups.sort_unstable();
+        groups.dedup();
+        Self {
             queue: QueueId(0),
-            may_join,
+            is_guest: false,
+            leaves: None,
             names,
             key_count,
             groups,
-            is_alone,
+            is_alone: false,
             is_begun: false,
             is_withdrawn: false,
             conflicts: 0,
@@ -109,7 +117,13 @@ impl Queued {
             refusal: None,
             ending: None,
             bytes: size_of::<Self>() + 2 * task.size_bytes() + KEY_BYTES * key_count,
-        })
+            task,
+        }
+    }
+
+    /// If it is a guest, it leaves when it is put back, and `serial` commands go serially.
+    pub(super) fn dismiss(&mut self, serial: usize) {
+        self.leaves = self.leaves.max(self.is_guest.then_some(serial));
     }
 
     /// Why it cannot finish now. Such a command takes no lock, or it would keep others from keys
@@ -123,9 +137,9 @@ impl Queued {
         (self.ending.is_none() && !is_served()).then(not_served)
     }
 
-    fn client(&self) -> Option<ClientId> {
+    pub(super) fn client(&self) -> Option<Connection> {
         match self.task.origin {
-            Origin::Client(command) => Some(command.client),
+            Origin::Client(command) => Some((command.client, command.generation)),
             _ => None,
         }
     }
@@ -135,6 +149,8 @@ impl Queued {
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     commands: VecDeque<Queued>,
+    /// It is a shared queue: for reads, or for all other commands.
+    pub(super) shared: Option<Access>,
     /// Keys that every attempt locks before it fetches, each with the tick at which it leaves.
     pub(super) lock_set: BTreeMap<Box<[u8]>, u64>,
     /// The keys that the last attempt had fetched when it met a conflict.
@@ -171,6 +187,13 @@ pub(super) struct Queues {
     due: BTreeSet<QueueId>,
     /// Those to look at with the next tick.
     resting: BTreeSet<QueueId>,
+    /// The shared queues that take new commands, by [`Access`].
+    shared: [Option<QueueId>; 2],
+    pub(super) sharing: Sharing,
+    /// Clients whose pipelines an answer has stopped, until their later commands are evicted.
+    stopped: BTreeSet<Connection>,
+    /// The arguments for [`Core::fall_back`](crate::Core::fall_back), in the order of its calls.
+    pub(super) evicted: Vec<(Task, usize)>,
     /// Bytes of all unanswered commands.
     bytes: usize,
 }
@@ -184,19 +207,52 @@ impl Queues {
         self.queues.get_mut(&id).expect("a queue stays while it is busy")
     }
 
-    /// Puts a command at the end of the queue `behind` if that still exists, or else of the oldest
-    /// one that has one of its keys, or of a new one.
-    pub(super) fn push(&mut self, mut command: Queued, behind: Option<QueueId>) -> QueueId {
-        let oldest = |&name: &u64| {
-            let (_, queues) = self.names.find(name, |it| it.0 == name)?;
-            queues.iter().map(|&(id, _)| id).min()
-        };
-        let behind = behind.filter(|id| self.queues.contains_key(id));
-        let id = behind.or_else(|| command.names.iter().filter_map(oldest).min());
-        let id = id.unwrap_or_else(|| {
-            self.last_id += 1;
-            QueueId(self.last_id)
-        });
+    /// The oldest queue that has one of these names.
+    pub(super) fn find(&self, names: &[u64]) -> Option<QueueId> {
+        self.having(names).min()
+    }
+
+    /// The queues that have one of these names.
+    pub(super) fn having(&self, names: &[u64]) -> impl Iterator<Item = QueueId> {
+        let found = names.iter().filter_map(|&name| self.names.find(name, |it| it.0 == name));
+        found.flat_map(|(_, queues)| queues.iter().map(|&(id, _)| id))
+    }
+
+    /// The id of a queue that begins with the next command.
+    pub(super) const fn new_id(&mut self) -> QueueId {
+        self.last_id += 1;
+        QueueId(self.last_id)
+    }
+
+    /// The shared queue for reads, or that for all other commands. One must be pushed to it.
+    pub(super) fn shared(&mut self, access: Access) -> QueueId {
+        let id = self.shared[access as usize].unwrap_or_else(|| self.new_id());
+        self.shared[access as usize] = Some(id);
+        self.queues.entry(id).or_default().shared = Some(access);
+        id
+    }
+
+    pub(super) fn is_shared(&self, id: QueueId) -> bool {
+        self.queues.get(&id).is_some_and(|queue| queue.shared.is_some())
+    }
+
+    pub(super) fn exists(&self, id: QueueId) -> bool {
+        self.queues.contains_key(&id)
+    }
+
+    /// Lets no guest wait for the attempt of a queue, which is slow and cannot be aborted.
+    pub(super) fn vacate(&mut self, id: QueueId) {
+        self.shared = self.shared.map(|shared| shared.filter(|&it| it != id));
+        self.get(id).commands.iter_mut().for_each(|command| command.dismiss(1));
+        self.evict(id);
+    }
+
+    /// Puts a command at the end of a queue.
+    pub(super) fn push(&mut self, id: QueueId, mut command: Queued) {
+        let queue = self.queues.entry(id).or_default();
+        if queue.shared.is_some() {
+            (command.is_guest, command.names) = (true, Vec::new());
+        }
         for &name in &command.names {
             let entry = self.names.entry(name, |it| it.0 == name, |it| it.0);
             let (_, queues) = entry.or_insert_with(|| (name, SmallVec::new())).into_mut();
@@ -207,28 +263,15 @@ impl Queues {
         }
         self.bytes += command.bytes;
         command.queue = id;
-        let queue = self.queues.entry(id).or_default();
         queue.commands.push_back(command);
         if !queue.is_busy {
             self.due.insert(id);
         }
-        id
     }
 
     /// The commands that are in no batch.
     pub(super) fn waiting(&mut self) -> impl Iterator<Item = &mut Queued> {
         self.queues.values_mut().flat_map(|queue| &mut queue.commands)
-    }
-
-    /// The first command of a queue that has no attempt and takes no locks.
-    pub(super) fn first_without_locks(&self, id: QueueId) -> Option<&Queued> {
-        let queue = self.queues.get(&id).filter(|it| !it.is_busy && it.lock_set.is_empty())?;
-        queue.commands.front()
-    }
-
-    /// Has the next drain look at these queues again.
-    pub(super) fn make_due(&mut self, queues: impl IntoIterator<Item = QueueId>) {
-        self.due.extend(queues);
     }
 
     pub(super) fn are_due(&self) -> bool {
@@ -239,7 +282,8 @@ impl Queues {
         mem::take(&mut self.due)
     }
 
-    pub(super) fn tick(&mut self) {
+    pub(super) fn tick(&mut self, now: u64) {
+        self.sharing.tick(now);
         self.due.append(&mut self.resting);
     }
 
@@ -274,12 +318,18 @@ impl Queues {
         let size = |it: &Queued| (it.key_count, it.task.command.payload().len());
         let (mut keys, mut bytes) =
             batch.iter().map(size).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-        while batch.len() < BATCH_MAX && batch.first().is_none_or(|first| !first.is_alone) {
+        let count_max = if self.is_shared(id) { BATCH_KEYS_MAX } else { BATCH_MAX };
+        batch.reserve(self.get(id).commands.len().min(count_max));
+        while batch.len() < count_max && batch.first().is_none_or(|first| !first.is_alone) {
             let queue = self.get(id);
             let fits = |next: &mut Queued| {
                 let fits = keys + size(next).0 <= BATCH_KEYS_MAX
                     && bytes + size(next).1 <= BATCH_BYTES_MAX;
-                batch.is_empty() || (fits && !next.is_alone)
+                // Guests must not make a command fail again and again.
+                let has_failed = |it: &Queued| it.conflicts > 0 || it.refusal.is_some();
+                batch.first().is_none_or(|first| {
+                    fits && !next.is_alone && !(next.is_guest && has_failed(first))
+                })
             };
             let Some(mut next) = queue.commands.pop_front_if(fits) else { break };
             if ctx.out.room.gates(&next.task.origin) {
@@ -292,10 +342,15 @@ impl Queues {
                 next.task.deadline = next.task.deadline.max(queue.deadline);
             }
             let obstacle = next.obstacle(ctx);
-            if next.task.deadline <= ctx.ticks
-                || next.is_withdrawn
-                || next.conflicts >= CONFLICTS_MAX
-            {
+            let is_late = next.task.deadline <= ctx.ticks;
+            let is_slow = || next.groups.iter().any(|&it| self.sharing.is_slow(it));
+            if next.is_guest && (is_late || obstacle.is_some() || is_slow()) {
+                next.dismiss(SHORT_RUN);
+                clients.extend(next.client());
+                passed.push(next);
+            } else if next.client().is_some_and(|it| self.stopped.contains(&it)) {
+                passed.push(next);
+            } else if is_late || next.is_withdrawn || next.conflicts >= CONFLICTS_MAX {
                 let refusal = obstacle.or(next.refusal.take()).unwrap_or_else(contended);
                 if next.task.command.has_tag() {
                     next.ending = Some(refusal);
@@ -311,12 +366,37 @@ impl Queues {
                 batch.push(next);
             }
         }
-        self.put_back(passed);
+        self.put_back(id, passed);
     }
 
-    /// Returns commands to the front of their queues.
-    pub(super) fn put_back(&mut self, commands: Vec<Queued>) {
-        commands.into_iter().rev().for_each(|it| self.get(it.queue).commands.push_front(it));
+    /// Returns commands to the front of their queue, or to their pipelines if they are dismissed.
+    pub(super) fn put_back(&mut self, id: QueueId, commands: Vec<Queued>) {
+        let evicts = !self.stopped.is_empty() || commands.iter().any(|it| it.leaves.is_some());
+        let queue = &mut self.get(id).commands;
+        commands.into_iter().rev().for_each(|command| queue.push_front(command));
+        if evicts {
+            self.evict(id);
+        }
+    }
+
+    /// Takes out the commands that are dismissed or stopped, with all later ones of their clients.
+    fn evict(&mut self, id: QueueId) {
+        let mut leaving: BTreeMap<_, _> =
+            mem::take(&mut self.stopped).into_iter().map(|it| (it, 1)).collect();
+        let first = self.evicted.len();
+        for command in mem::take(&mut self.get(id).commands) {
+            let earlier = command.client().and_then(|client| leaving.get(&client).copied());
+            let Some(serial) = earlier.or(command.leaves) else {
+                self.get(id).commands.push_back(command);
+                continue;
+            };
+            if !planted(Bug::FallbackPassesCut) {
+                leaving.extend(command.client().map(|client| (client, serial)));
+            }
+            let task = self.remove(command);
+            self.evicted.push((task, serial));
+        }
+        self.evicted[first..].reverse();
     }
 
     /// Ends the attempt of a queue. The next one begins at once, or with the next tick.
@@ -326,20 +406,33 @@ impl Queues {
     }
 
     /// Answers a command that was taken out of a queue. No refusal goes back to its pipeline: later
-    /// commands of that may be in the queue already.
+    /// commands of that may be in the queue already. [`Queues::put_back`] must follow.
     pub(super) fn answer(
         &mut self,
-        mut command: Queued,
+        command: Queued,
         outcome: impl Into<TaskOutcome>,
         ctx: &mut Context,
     ) {
-        ctx.out.reply(command.task.origin, outcome);
+        let (origin, outcome) = (command.task.origin, outcome.into());
+        if matches!(origin, Origin::Client(id) if id.is_stopped_by(&outcome)) {
+            self.stopped.extend(command.client());
+        }
+        ctx.out.reply(origin, outcome);
+        self.remove(command);
+    }
+
+    #[inline]
+    fn remove(&mut self, mut command: Queued) -> Task {
         self.bytes -= command.bytes;
+        if command.names.is_empty() {
+            return command.task;
+        }
         let id = command.queue;
         match self.get(id) {
             queue if queue.lock_set.is_empty() => self.forget(id, &command.names),
             queue => queue.kept_names.append(&mut command.names),
         }
+        command.task
     }
 
     /// Keeps a read of the keyspace for the later attempts at a command.
@@ -373,8 +466,41 @@ pub(in crate::core) fn may_share_queue(command: &Command, ctx: &Context) -> bool
     ctx.config.map.level() >= FeatureLevel::V4 && !command.has_tag() && command.view().may_write()
 }
 
+/// Whether a command means the same in a batch, and costs no more there. `WATCH` needs committed
+/// versions, and a decision saves only one reply of a session.
+#[inline]
+pub(in crate::core) fn may_be_guest(command: &Command, ctx: &Context) -> bool {
+    let (op, level) = (command.op(), ctx.config.map.level());
+    (op.is_part() || op == Op::Exec)
+        && !matches!(op, Op::Version | Op::NewClient)
+        && !command.blocks()
+        && !command.has_tag()
+        && command.slot() != SlotId::CONTROLLER
+        && command.payload().len().max(command.view().written_end()) <= GUEST_BYTES_MAX
+        && (level >= FeatureLevel::NEWEST || level >= command.view().level().max(FeatureLevel::V4))
+}
+
+/// Whether a command runs on a worker thread, and holds up its batch meanwhile.
+pub(in crate::core) fn is_slow(command: &Command) -> bool {
+    command.op().is_slow()
+        || (command.is_transaction() && command.view().parts().any(|it| it.op.is_slow()))
+}
+
+/// Hashes of a command's declared keys, by which later commands find its queue.
+pub(super) fn names(command: &Command, ctx: &Context) -> Vec<u64> {
+    let (view, hasher) = (command.view(), ctx.peers.hasher());
+    let mut names: Vec<_> = view.keys().map(|key| hasher.hash_one(key)).collect();
+    names.sort_unstable();
+    names.dedup();
+    if names.is_empty() && view.op == Op::Script {
+        // Calls of one script are likely to compute the same keys.
+        names.push(hasher.hash_one(view.script().body));
+    }
+    names
+}
+
 /// Whether a shard has a leader that this core can reach, and has heard of lately.
-pub(super) fn has_leader(ctx: &Context, group: GroupId) -> bool {
+pub(in crate::core) fn has_leader(ctx: &Context, group: GroupId) -> bool {
     let Some(node) = ctx.current_leader(group) else { return false };
     let at = CoreAddr { node, core: ctx.config.map.core_of(group) };
     let age = ctx.ticks - ctx.peers.hint(group).told_at;

@@ -1,6 +1,7 @@
 //! The reads of an attempt: it fetches the declared keys, and then answers the questions of one
 //! pass after the other, until a pass counts.
 
+use std::collections::BTreeSet;
 use std::mem;
 
 use coracle_raft::GroupId;
@@ -10,6 +11,7 @@ use crate::command::two_phase::{self, HAS_REPLICA, LOCAL, MAY_PROBE, WITH_LOG_TI
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
 use crate::core::coordinator::plan::{Plan, ShardKeys};
+use crate::core::coordinator::queues::{SHORT_RUN, is_slow};
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
 use crate::execute::passes::{Evaluation, Listing, Member, Question};
@@ -37,6 +39,8 @@ pub(super) struct Reading {
     pub(super) is_blind: bool,
     /// Bytes of the values and rows that were copied.
     pub(super) bytes: usize,
+    /// The keys that had another version when they were verified.
+    pub(super) changed: BTreeSet<Box<[u8]>>,
     fetches: usize,
     passes: u32,
     /// The earliest Unix time of all fetches: every fetched key lives then.
@@ -162,7 +166,14 @@ impl Attempt {
             Some(pass) if pass.is_guess && pass.questions.iter().all(is_missing) => {
                 self.conclude(work);
             }
-            _ => self.evaluate(work),
+            _ => {
+                self.cut_long_edits(work);
+                if self.batch.is_empty() {
+                    self.give_back(false, work);
+                } else {
+                    self.evaluate(work);
+                }
+            }
         }
     }
 
@@ -185,9 +196,8 @@ impl Attempt {
         let batch: Vec<_> = (self.batch.iter())
             .map(|it| Member { command: it.task.command.clone(), listings: it.listings.clone() })
             .collect();
-        let is_slow = |it: &Member| it.command.view().steps().any(|step| step.op.is_slow());
         let job = Job { id: self.id, batch, workspace };
-        if job.batch.iter().any(is_slow) {
+        if job.batch.iter().any(|it| is_slow(&it.command)) {
             return work.shared.jobs.push(job);
         }
         let done = job.run(&mut |_, _| unreachable!("scripts are slow"));
@@ -209,12 +219,23 @@ impl Attempt {
             return self.give_back(false, work);
         }
         let Some(first) = pass.questions.iter().map(|(position, _)| *position).min() else {
+            if pass.has_failed && self.has_guests() {
+                // The limit may be one of transactions only.
+                self.dismiss_guests(SHORT_RUN);
+                return self.give_back(false, work);
+            }
             if !self.finds_room(&pass, work) {
                 return self.give_back(false, work);
             }
             self.evaluation = Some(pass);
             return self.conclude(work);
         };
+        // A listing would miss the writes of the commands before it.
+        let listing = pass.questions.iter().find(|(_, it)| matches!(it, Question::Listing(_)));
+        if let Some(&(position @ 1.., _)) = listing {
+            self.cut(position, work);
+            return self.evaluate(work);
+        }
         if self.reading.passes >= SHARED_PASSES_MAX && self.batch.len() > 1 {
             self.cut(first.max(1), work);
             return self.evaluate(work);
@@ -234,7 +255,7 @@ impl Attempt {
     fn cut(&mut self, position: usize, work: &mut Work<'_>) {
         let mut rest = self.batch.split_off(position);
         rest.iter_mut().for_each(|command| command.is_begun = false);
-        work.queues.put_back(rest);
+        work.queues.put_back(self.queue, rest);
     }
 
     /// Leaves the questions that are keys in their list. With an error, nothing was asked.
@@ -249,7 +270,11 @@ impl Attempt {
             questions.extract_if(.., |(_, it)| !matches!(it, Question::Key(..))).collect();
         for (position, question) in &*questions {
             let Question::Key(key, need) = question else { continue };
-            self.batch[*position].groups.insert(map.group_of_slot(SlotId::of_key(key)));
+            let (groups, group) =
+                (&mut self.batch[*position].groups, map.group_of_slot(SlotId::of_key(key)));
+            if let Err(at) = groups.binary_search(&group) {
+                groups.insert(at, group);
+            }
             plan.add(key, *need);
         }
         if self.reading.known.len() + plan.len() > effective(KEYS_MAX) {
@@ -349,14 +374,18 @@ impl Attempt {
     }
 
     pub(super) fn take_versions(
-        &self,
+        &mut self,
         shard: &ShardKeys,
         outcome: TaskOutcome,
     ) -> Result<(), Failure> {
         let state = outcome.parse(|reply| ShardState::parse(reply, shard.keys.len()));
-        let mut both = shard.keys.iter().zip(state.map_err(Failure::Refused)?.keys);
-        let is_same = both.all(|(key, new)| new.version == self.reading.known[key].version);
-        is_same.then_some(()).ok_or(Failure::Conflict(shard.group))
+        let both = shard.keys.iter().zip(state.map_err(Failure::Refused)?.keys);
+        let Reading { known, changed, .. } = &mut self.reading;
+        let before = changed.len();
+        changed.extend(
+            both.filter(|(key, new)| new.version != known[*key].version).map(|it| it.0.clone()),
+        );
+        (changed.len() == before).then_some(()).ok_or(Failure::Conflict(shard.group))
     }
 }
 

@@ -61,9 +61,8 @@ impl Core {
     /// Routes the held commands of a group again.
     pub(in crate::core) fn release_held(&mut self, id: GroupId) {
         self.ctx.tally.held_bytes -= self.ctx.groups[id].held().1;
-        for task in self.ctx.groups[id].take_held() {
-            self.route(task);
-        }
+        let held = self.ctx.groups[id].take_held();
+        self.route_in_order(held);
     }
 
     /// Times out held commands, and resolves in-doubt transactions.

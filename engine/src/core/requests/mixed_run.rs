@@ -16,7 +16,7 @@ use crate::core::requests::lanes::{Growth, Waiting};
 use crate::execute;
 use crate::group::Group;
 use crate::reply::ErrorKind;
-use crate::request::TaskOutcome;
+use crate::request::{TaskOutcome, read_lost};
 use crate::store::SHORT_BYTES;
 use crate::{Reply, SlotId};
 
@@ -163,9 +163,7 @@ pub(super) fn outcome_of(command: &Command, outcome: TaskOutcome) -> TaskOutcome
         Some(ErrorKind::ReplyTooLong | ErrorKind::Uncertain)
             if command.access() == Access::Read =>
         {
-            // To read again now could show the writes that were sent after it.
-            let text = "TRYAGAIN the result of the read was lost, send it again";
-            TaskOutcome::failed(ErrorKind::Unavailable, text)
+            read_lost()
         }
         _ => outcome,
     }

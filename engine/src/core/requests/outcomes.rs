@@ -30,11 +30,7 @@ impl Core {
 
     fn send_outcome(&mut self, origin: Origin, outcome: TaskOutcome, effects: &mut Effects) {
         match origin {
-            Origin::Client(command) => {
-                if self.pipelines.answered(&command, &outcome) {
-                    effects.replies.push((command.token, outcome.into_reply()));
-                }
-            }
+            Origin::Client(command) => self.answer_client(&command, outcome, effects),
             Origin::Waiter(id) => self.try_answered(id, outcome),
             Origin::Poll(id) => self.poll_answered(id, outcome),
             Origin::Controller => self.controller.answered(&mut self.ctx, &outcome),

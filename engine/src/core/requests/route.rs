@@ -60,7 +60,7 @@ impl Core {
             return match here.can_stamp() || access == Access::Read {
                 true => {
                     let steps = self.forwarded_batches.begin(&self.ctx, task);
-                    steps.into_iter().for_each(|step| self.route(step));
+                    self.route_in_order(steps);
                 }
                 false => self.elsewhere(group, None, task),
             };

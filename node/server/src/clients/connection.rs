@@ -37,7 +37,7 @@ const MESSAGES_HARD_MAX: usize = 32 << 20;
 const SEQUENCE_BITS: u32 = 40;
 
 /// The slot of the connection table that a token belongs to.
-pub(super) const fn slot_of(token: Token) -> usize {
+pub(crate) const fn slot_of(token: Token) -> usize {
     (token.0 >> SEQUENCE_BITS) as usize
 }
 

@@ -37,7 +37,7 @@ use coracle_engine::{ClientId, Core, Input, Publication, Reply, RoomRequest, Tok
 use coracle_ring::{Chunk, Ring, SocketId};
 use coracle_tls::Session;
 
-use self::connection::{Connection, slot_of};
+use self::connection::Connection;
 use self::dispatch::{take_buffered, take_commands, take_held};
 use self::draining::Draining;
 use self::memory::ClientMemory;
@@ -48,6 +48,7 @@ use crate::admin::ClientUse;
 use crate::ring_key::{Kind, key};
 use crate::tls::{Channel, Sent, send_at_once};
 
+pub(crate) use self::connection::slot_of;
 pub(crate) use self::context::Context;
 pub(crate) use self::meter::Meter;
 pub(crate) use self::pubsub::PubSub;

@@ -25,7 +25,7 @@ use self::held_clients::HeldClients;
 use self::memory::CoreMemory;
 use self::shutdown::Shutdown;
 use self::unknown_entries::UnknownEntries;
-use crate::clients::{self, Clients, Meter, PubSub, UserChanges};
+use crate::clients::{self, Clients, Meter, PubSub, UserChanges, slot_of};
 use crate::clock::{boot_ms, wall};
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
@@ -280,6 +280,7 @@ impl EventLoop {
         failpoint!("apply_before_batch");
         self.core.drain(drain, &mut self.storage, &mut effects);
         failpoint!("apply_after_batch");
+        self.core.proposed_writes().iter().for_each(|&it| self.trace.proposed(it, slot_of(it)));
         effects.batch.into_iter().for_each(|batch| self.trace.sealed(batch, Instant::now));
         self.core.share_memory(self.shared.memory().data());
         memory::limit_loads(&mut effects, &self.core, &self.shared);

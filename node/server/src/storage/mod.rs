@@ -226,6 +226,10 @@ impl Storage {
 }
 
 impl LogWriter for Storage {
+    fn fits_in_one_write(&mut self, records: usize, payload_bytes: usize) -> bool {
+        self.driver.fits_in_one_write(records, payload_bytes)
+    }
+
     fn append(&mut self, batch: BatchSeq, record: &Record) -> LogLocation {
         #[cfg(feature = "failpoints")]
         self.named.appending(batch, record);

@@ -1,10 +1,16 @@
 //! Per-client pipeline state: the unanswered commands of each client, in one *lane* per bucket.
 //!
-//! Lanes do not wait for each other. A script or a command on several buckets has no lane: it waits
-//! until they are idle, and *claims* them until it is answered. While it waits, all later commands
-//! do.
+//! In bucket order, lanes do not wait for each other. A script or a command on several buckets has
+//! no lane: it waits until they are idle, and *claims* them until it is answered. While it waits,
+//! all later commands do. In connection order, all commands wait for their run, see [`Runs`].
 //!
 //! Not here: how commands begin (`pipeline`).
+
+mod lane;
+mod runs;
+
+pub(in crate::core) use self::lane::{Growth, Lane, Order, Waiting};
+pub(in crate::core) use self::runs::{Followers, RUN_MAX, Runs};
 
 use std::collections::VecDeque;
 
@@ -13,178 +19,27 @@ use coracle_raft::Term;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
-use crate::command::properties::Growth::{
-    Appends, AtFields, AtOffset, Never, Replaces, ToRegisters,
-};
-use crate::command::{Access, Command, HYPERLOGLOG_BYTES, VALUE_BYTES_MAX};
 use crate::core::requests::claims::{Claim, Claims, Turn};
 use crate::core::requests::keyspace::Written;
 use crate::core::requests::push_order::{self, Deferred, NO_EPOCH, PushOrder};
 use crate::request::room::Room;
 use crate::request::{ClientCommand, TaskOutcome};
-use crate::store::SHORT_BYTES;
-use crate::{BucketId, ClientId, PipelineOrder, Request, Token, Unblock};
+use crate::{BucketId, ClientId, Request, Token, Unblock};
 
 /// Bytes of refused commands that all clients may have waiting for the next tick. They count as
 /// their clients' memory, and a driver can stop only what has not arrived yet.
 const RETURNED_BYTES_MAX: usize = 16 << 20;
-/// Bytes of replies that the commands in flight of one lane may be expected to have. The driver
-/// reserves by what keys hold when a command arrives, and earlier commands can make them larger.
-const REPLY_BYTES_MAX: usize = 16 << 20;
-
-/// When the next command of a lane may begin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::core) enum Order {
-    /// Now: nothing of the lane is in flight.
-    Free,
-    /// Now, behind others that are in the log of this core.
-    Follows,
-    /// When more of the lane's commands are answered.
-    Waits,
-}
-
-/// A command in a lane that has not begun, or is to begin again.
-#[derive(Debug)]
-pub(in crate::core) struct Waiting {
-    pub(in crate::core) request: Request,
-    /// Its place in the lane, from 1.
-    number: u64,
-    /// See [`push_order`].
-    epoch: u64,
-    /// It was a part of a mixed run that was refused, and joins no other.
-    pub(super) is_alone: bool,
-}
-
-/// The unanswered commands of a client on one bucket.
-#[derive(Debug, Default)]
-pub(in crate::core) struct Lane {
-    /// In the order of their numbers.
-    pub(super) queue: VecDeque<Waiting>,
-    /// Later commands that wait outside, see [`push_order`].
-    deferred: u32,
-    /// Commands in flight, and the reads among them.
-    count: u32,
-    reads: u32,
-    /// The term in which this core took them as leader, if others may follow them.
-    pub(in crate::core) led: Option<Term>,
-    /// The longest value that they can leave, as far as it is made of their own bytes.
-    pub(super) growth: Growth,
-    /// What their replies may hold, with that growth.
-    pub(super) reply_bytes: usize,
-    last_number: u64,
-    /// The last command that was answered, and may have been executed.
-    last_done: u64,
-    /// Commands have come back: nothing begins before all in flight have ended, nor before this
-    /// tick.
-    held_until: Option<u64>,
-    /// The deadline of the first command that came back since one was executed. They share it, or a
-    /// long queue would wait for one deadline after the other.
-    retries_until: Option<u64>,
-    /// It is in the list of lanes to look at.
-    is_listed: bool,
-}
-
-/// An upper bound on the length that writes can give a value.
-#[derive(Clone, Copy, Debug, Default)]
-pub(in crate::core) struct Growth {
-    /// The longest write that replaces a value.
-    replaced_bytes: usize,
-    /// All writes that add to one.
-    added_bytes: usize,
-}
-
-impl Growth {
-    /// Counts a command.
-    pub(super) fn add(&mut self, command: &Command) {
-        let bytes = command.payload().len();
-        match command.op().properties().growth {
-            _ if command.is_transaction() => self.added_bytes += bytes,
-            Appends => self.added_bytes += bytes,
-            AtOffset | AtFields => self.replaced_bytes = VALUE_BYTES_MAX,
-            ToRegisters => self.replaced_bytes = self.replaced_bytes.max(HYPERLOGLOG_BYTES),
-            Never | Replaces => self.replaced_bytes = self.replaced_bytes.max(bytes),
-        }
-    }
-
-    pub(in crate::core) const fn bytes(self) -> usize {
-        self.replaced_bytes + self.added_bytes
-    }
-}
-
-impl Lane {
-    /// `led` is the term in which this core would take the command as leader.
-    pub(super) fn order(&self, access: Access, led: Option<Term>) -> Order {
-        // Reads do not go through the log: one that waits could see a later write.
-        let overtakes = self.reads > 0 && access == Access::Write;
-        let are_here = led.is_some() && self.led == led;
-        match self.count {
-            _ if self.held_until.is_some() => Order::Waits,
-            0 => Order::Free,
-            _ if overtakes || !are_here || self.reply_bytes >= REPLY_BYTES_MAX => Order::Waits,
-            _ => Order::Follows,
-        }
-    }
-
-    /// Whether a write is in flight.
-    pub(super) const fn is_writing(&self) -> bool {
-        self.count > self.reads
-    }
-
-    /// The number of a new command.
-    pub(super) const fn next_number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
-    }
-
-    /// Records that a command is in flight.
-    pub(in crate::core) fn begin(&mut self, command: &Command, led: Option<Term>) {
-        if self.count == 0 {
-            (self.led, self.growth, self.reply_bytes) = (led, Growth::default(), 0);
-        } else if self.growth.bytes() > SHORT_BYTES && command.view().returns_data() {
-            self.reply_bytes += self.growth.bytes();
-        }
-        self.count += 1;
-        self.reads += u32::from(command.access() == Access::Read);
-        self.growth.add(command);
-    }
-
-    fn end(&mut self, access: Access) {
-        self.count -= 1;
-        self.reads -= u32::from(access == Access::Read);
-    }
-
-    /// Lets nothing begin before its reads in flight have ended. Returns whether it has any.
-    pub(super) fn recall(&mut self, now: u64) -> bool {
-        self.held_until = self.held_until.max((self.reads > 0).then_some(now));
-        self.reads > 0
-    }
-
-    /// Whether it waits for commands in flight, because others have come back or were recalled.
-    pub(super) const fn is_draining(&self) -> bool {
-        self.count > 0 && self.held_until.is_some()
-    }
-
-    /// Lets commands that came back begin again, if their time has come.
-    fn release(&mut self, tick: u64) {
-        if self.count == 0 {
-            self.held_until.take_if(|until| *until <= tick);
-        }
-    }
-
-    /// Whether the first command came back, and a later one may have been executed meanwhile.
-    pub(super) fn is_overtaken(&self) -> bool {
-        self.held_until.is_none() && self.queue.front().is_some_and(|it| it.number < self.last_done)
-    }
-}
 
 /// The unanswered commands of one client.
 #[derive(Debug)]
 pub(in crate::core) struct Pipeline {
     /// Distinguishes the connections that have had this client id.
     pub(in crate::core) generation: u32,
-    pub(super) order: PipelineOrder,
-    /// A command that waits for a claim, or to make one, and all that came after it.
-    pub(super) behind: VecDeque<Request>,
+    /// It has [`PipelineOrder::Connection`](crate::PipelineOrder::Connection).
+    pub(super) is_ordered: bool,
+    pub(in crate::core) runs: Runs,
+    /// A command that waits for its run, for a claim or to make one, and all that came after it.
+    pub(in crate::core) behind: VecDeque<Request>,
     /// Bytes of these, and of the queues of the lanes.
     pub(in crate::core) waiting_bytes: usize,
     /// Only those with commands.
@@ -192,7 +47,7 @@ pub(in crate::core) struct Pipeline {
     /// Of the commands without a lane that are in flight.
     pub(super) claims: Claims,
     pushes: PushOrder,
-    /// The first of `behind` has come back, and waits for the next tick.
+    /// The first of `behind` waits for the next tick.
     is_delayed: bool,
     /// As [`Lane::retries_until`], for the commands without a lane.
     retries_until: Option<u64>,
@@ -213,7 +68,8 @@ impl Pipeline {
             (VecDeque::new(), Claims::default(), false, false);
         Self {
             generation,
-            order: PipelineOrder::Bucket,
+            is_ordered: false,
+            runs: Runs::default(),
             behind,
             waiting_bytes: 0,
             lanes,
@@ -228,9 +84,77 @@ impl Pipeline {
         }
     }
 
+    const fn id(&self, request: &Request, bucket: Option<BucketId>, number: u64) -> ClientCommand {
+        let (client, token, access) = (request.client, request.token, request.command.access());
+        let Self { generation, is_ordered, .. } = *self;
+        ClientCommand {
+            client,
+            generation,
+            token,
+            access,
+            bucket,
+            number,
+            epoch: NO_EPOCH,
+            is_ordered,
+        }
+    }
+
+    /// The first command of `behind`, unless it must wait for a tick or for room.
+    #[inline]
+    pub(super) fn first_behind(&self, room: &Room) -> Option<&Request> {
+        self.behind.front().filter(|it| !self.is_delayed && !room.is_gated(it.client, it.token))
+    }
+
+    /// In connection order: whether a run is in flight.
+    pub(super) fn has_run(&self) -> bool {
+        self.runs.without_lane > 0 || !self.lanes.is_empty()
+    }
+
+    /// In connection order: takes out the first command of `behind`, for the run in flight.
+    #[inline]
+    pub(super) fn take_first(&mut self) -> Request {
+        let request = self.behind.pop_front().expect("it was looked at");
+        self.waiting_bytes -= request.command.payload().len();
+        self.runs.note_begun();
+        request
+    }
+
+    /// As [`Pipeline::take_first`], for a command that is in flight without a lane from now on.
+    #[inline]
+    pub(in crate::core) fn begin_without_lane(&mut self) -> (ClientCommand, Request) {
+        let request = self.take_first();
+        self.runs.without_lane += 1;
+        (self.id(&request, None, 0), request)
+    }
+
+    fn end_without_lane(&mut self, token: Token) {
+        match self.is_ordered {
+            true => self.runs.without_lane -= 1,
+            false => self.claims.end(token),
+        }
+    }
+
+    /// Takes out all commands that have not begun, and lets none of the others begin again.
+    pub(super) fn stop(&mut self) -> Vec<Token> {
+        (self.runs.is_stopped, self.runs.followers) = (true, Followers::None);
+        (self.waiting_bytes, self.retries_until) = (0, None);
+        let in_lanes = self.lanes.values_mut().flat_map(|lane| lane.queue.drain(..));
+        let all = in_lanes.map(|it| it.request).chain(self.behind.drain(..));
+        let tokens = all.map(|request| request.token).collect();
+        self.lanes.retain(|_, lane| lane.count > 0);
+        tokens
+    }
+
+    /// Counts a write that later pushes wait for. In connection order they do anyway.
+    #[inline]
+    fn epoch(&mut self, bucket: BucketId, request: &Request) -> u64 {
+        if self.is_ordered { NO_EPOCH } else { self.pushes.count(bucket, request) }
+    }
+
     /// Takes out the first command of `behind`.
     pub(super) fn next_behind(&mut self, room: &Room) -> Option<Request> {
-        self.behind.pop_front_if(|it| !self.is_delayed && !room.is_gated(it.client, it.token))
+        self.first_behind(room)?;
+        self.behind.pop_front()
     }
 
     /// Whether a command may leave `behind` for its lane.
@@ -256,11 +180,8 @@ impl Pipeline {
         number: u64,
         request: &Request,
     ) -> ClientCommand {
-        let epoch = self.pushes.count(bucket, request);
-        ClientCommand {
-            epoch,
-            ..ClientCommand::new(request, self.generation, Some(bucket), number)
-        }
+        let epoch = self.epoch(bucket, request);
+        ClientCommand { epoch, ..self.id(request, Some(bucket), number) }
     }
 
     /// When a command without a lane may begin. With `may_follow`, it can share a queue.
@@ -280,7 +201,8 @@ impl Pipeline {
     pub(super) fn claim(&mut self, request: &Request, claim: Claim) -> ClientCommand {
         self.claims.add(request.token, claim, push_order::is_awaited(request));
         self.waiting_bytes -= request.command.payload().len();
-        ClientCommand::new(request, self.generation, None, 0)
+        self.runs.note_begun();
+        self.id(request, None, 0)
     }
 
     /// The lane of a bucket that has commands.
@@ -299,20 +221,8 @@ impl Pipeline {
             lane.queue.pop_front().expect("it was looked at");
         lane.begin(&request.command, led);
         self.waiting_bytes -= request.command.payload().len();
-        let id = ClientCommand::new(&request, self.generation, Some(bucket), number);
+        let id = self.id(&request, Some(bucket), number);
         (ClientCommand { epoch, ..id }, request)
-    }
-}
-
-impl ClientCommand {
-    pub(in crate::core) const fn new(
-        request: &Request,
-        generation: u32,
-        bucket: Option<BucketId>,
-        number: u64,
-    ) -> Self {
-        let (client, token, access) = (request.client, request.token, request.command.access());
-        Self { client, generation, token, access, bucket, number, epoch: NO_EPOCH }
     }
 }
 
@@ -340,6 +250,8 @@ pub(in crate::core) struct Pipelines {
     returned_bytes: usize,
     /// Writes that have stopped their pipelines, until the driver takes them.
     pub(super) stopped: Vec<Token>,
+    /// Writes that the last drain has taken from their pipelines and appended.
+    pub(super) proposed: Vec<Token>,
     hasher: RandomState,
 }
 
@@ -351,6 +263,7 @@ impl Pipelines {
             delayed: Vec::new(),
             returned_bytes: 0,
             stopped: Vec::new(),
+            proposed: Vec::new(),
             hasher,
         }
     }
@@ -364,6 +277,46 @@ impl Pipelines {
         &mut self.list[index]
     }
 
+    /// The pipeline of a client that has sent a command.
+    pub(in crate::core) fn get(&self, client: ClientId) -> &Pipeline {
+        &self.list[client.0 as usize]
+    }
+
+    /// Has the next drain look at [`Pipeline::behind`].
+    #[inline]
+    pub(super) fn list(&mut self, client: ClientId) {
+        if !std::mem::replace(&mut self.of(client).is_listed, true) {
+            self.ready.push((client, None));
+        }
+    }
+
+    /// Lets [`Pipeline::behind`] wait for the next tick.
+    pub(super) fn delay(&mut self, client: ClientId) {
+        self.of(client).is_delayed = true;
+        self.delayed.push((client, None));
+    }
+
+    /// Puts a command of a batch or read run back in front of all that wait. It was not executed,
+    /// and begins alone, with `serial` commands outside batches. Returns `false` if it is to be
+    /// answered instead.
+    pub(super) fn fall_back(
+        &mut self,
+        id: &ClientCommand,
+        request: Request,
+        serial: usize,
+    ) -> bool {
+        let pipeline = self.of(id.client);
+        if pipeline.generation != id.generation || pipeline.runs.is_stopped {
+            return false;
+        }
+        pipeline.end_without_lane(id.token);
+        pipeline.waiting_bytes += request.command.payload().len();
+        pipeline.behind.push_front(request);
+        pipeline.runs.fall_back(serial.min(pipeline.behind.len()), id.access);
+        self.list(id.client);
+        true
+    }
+
     pub(super) fn lane(&self, client: ClientId, bucket: BucketId) -> Option<&Lane> {
         self.list.get(client.0 as usize)?.lanes.get(&bucket)
     }
@@ -375,7 +328,7 @@ impl Pipelines {
             pipeline.lanes.entry(bucket).or_default().deferred += 1;
             return pipeline.pushes.defer(bucket, request);
         }
-        let epoch = pipeline.pushes.count(bucket, &request);
+        let epoch = pipeline.epoch(bucket, &request);
         self.enqueue(bucket, request, epoch);
     }
 
@@ -454,7 +407,7 @@ impl Pipelines {
                 self.ready.push((command.client, Some(bucket)));
             }
         } else {
-            pipeline.claims.end(command.token);
+            pipeline.end_without_lane(command.token);
             pipeline.retries_until.take_if(|_| !outcome.is_transient());
         }
         if !pipeline.behind.is_empty() && !std::mem::replace(&mut pipeline.is_listed, true) {
@@ -471,7 +424,8 @@ impl Pipelines {
     }
 
     /// Puts a command that was certainly not executed back where it waited. Returns `false` if it
-    /// is to be answered instead: its time is over, its client is gone, or too much has come back.
+    /// is to be answered instead: its time is over, its client is gone or stopped, or too much has
+    /// come back.
     pub(super) fn take_back(
         &mut self,
         command: &ClientCommand,
@@ -480,7 +434,7 @@ impl Pipelines {
         now: u64,
     ) -> bool {
         let pipeline = &mut self.list[command.client.0 as usize];
-        if pipeline.generation != command.generation {
+        if pipeline.generation != command.generation || pipeline.runs.is_stopped {
             return false;
         }
         let retries_until = match command.bucket {
@@ -504,10 +458,9 @@ impl Pipelines {
         pipeline.waiting_bytes += bytes;
         let Some(bucket) = command.bucket else {
             // Nothing on its buckets has passed its claim.
-            pipeline.claims.end(command.token);
+            pipeline.end_without_lane(command.token);
             pipeline.behind.push_front(request);
-            pipeline.is_delayed = true;
-            self.delayed.push((command.client, None));
+            self.delay(command.client);
             return true;
         };
         let lane = pipeline.lane(bucket);

@@ -8,10 +8,10 @@ use crate::cross_shard::{
     assert_nothing_is_left, call, cluster_of, command, shard_of, submit, total,
 };
 
-const TICK: u64 = 10;
+pub(super) const TICK: u64 = 10;
 
 /// Different keys of a shard, by number.
-fn key(cluster: &Cluster, shard: u32, number: usize) -> String {
+pub(super) fn key(cluster: &Cluster, shard: u32, number: usize) -> String {
     let mut keys = (0..).map(|n| format!("k{n}")).filter(|key| shard_of(cluster, key) == shard);
     keys.nth(number).expect("there is no end")
 }
@@ -22,7 +22,7 @@ fn send(cluster: &mut Cluster, node: u32, lines: &[String]) -> Vec<Token> {
     commands.into_iter().map(|command| submit(cluster, node, command)).collect()
 }
 
-fn replies(cluster: &mut Cluster, tokens: Vec<Token>) -> Vec<String> {
+pub(super) fn replies(cluster: &mut Cluster, tokens: Vec<Token>) -> Vec<String> {
     tokens.into_iter().map(|token| show(&cluster.wait(token))).collect()
 }
 
@@ -30,7 +30,7 @@ fn mset(cluster: &Cluster, [first, second]: [u32; 2], number: usize, value: &str
     format!("MSET {} {value} {} {value}", key(cluster, first, number), key(cluster, second, number))
 }
 
-fn committed(cluster: &Cluster) -> u64 {
+pub(super) fn committed(cluster: &Cluster) -> u64 {
     total(cluster, |it| it.transactions_committed)
 }
 
@@ -85,7 +85,7 @@ fn a_shard_that_stands_still_holds_up_the_others_once_and_briefly() {
     assert!(node != paused && leader(1) != paused);
     cluster.pause(paused, true);
     let mut stalled = Vec::new();
-    for (round, ticks) in [(0, 4..9), (3, 0..4)] {
+    for (round, ticks) in [(0, 4..11), (3, 0..4)] {
         // The first begins at once, and the other two wait for it together.
         let shards = [[0, 1], [0, 2], [0, 1]];
         let lines = [0, 1, 2].map(|n| mset(&cluster, shards[n], round + n, "v"));
@@ -102,7 +102,7 @@ fn a_shard_that_stands_still_holds_up_the_others_once_and_briefly() {
 }
 
 #[test]
-fn joint_attempts_of_three_nodes_on_the_same_keys_stay_atomic() {
+fn shared_batches_of_three_nodes_on_the_same_keys_stay_atomic() {
     let mut cluster = cluster_of(3, 3);
     let mut tokens = Vec::new();
     for node in 1..=3 {

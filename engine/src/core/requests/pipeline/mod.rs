@@ -1,4 +1,5 @@
-//! Pipelining: commands of one client on one bucket take effect in their order, as with Redis.
+//! Pipelining (`docs/internals/pipelines.md`). This file orders the commands of one client on one
+//! bucket. In connection order, [`runs`] hands them to it, and [`stops`] handles their failures.
 //!
 //! Waiting for each answer before the next command begins would be enough. Where this core leads
 //! the bucket's group, commands overlap: they are in its log in their order. That ends with its
@@ -9,12 +10,16 @@
 //! On the plain port, a command that comes back or meets an overloaded core begins again once
 //! nothing of its lane is in flight, unless a later one may have been executed by then.
 
+mod runs;
+mod stops;
+mod stretches;
+
 use coracle_raft::{GroupId, Term};
 
 use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::core::Core;
-use crate::core::coordinator::queues::may_share_queue;
+use crate::core::coordinator::queues::{Place, may_share_queue};
 use crate::core::requests::claims::{Claim, Turn};
 use crate::core::requests::forwarded_batch::Sent;
 use crate::core::requests::lanes::{Lane, Order, Retry, Waiting};
@@ -22,7 +27,7 @@ use crate::core::requests::{admission, mixed_run};
 use crate::execute::bounds;
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
-use crate::request::{ClientCommand, Origin, Task, TaskOutcome};
+use crate::request::{ClientCommand, Origin, Task, TaskOutcome, stopped};
 use crate::{
     BucketId, ClientId, FeatureLevel, PipelineOrder, ReadMode, Reply, Request, SlotId, Token, Via,
 };
@@ -62,23 +67,35 @@ impl Core {
             // It has no slot that a client could be redirected to.
             request.via = Via::Plain;
         }
-        let (bucket, led) = (self.bucket_of(&request), self.led_term(&request.command));
+        let bucket = self.bucket_of(&request);
         let (client, bytes) = (request.client, request.command.payload().len());
         if request.command.access() == Access::Write {
             self.note_write(client, &request.command, bucket.is_some());
         }
         let pipeline = self.pipelines.of(client);
-        let is_next =
-            pipeline.behind.is_empty() && !self.ctx.out.room.is_gated(client, request.token);
+        let is_next = !pipeline.is_ordered
+            && pipeline.behind.is_empty()
+            && !self.ctx.out.room.is_gated(client, request.token);
         let Some(bucket) = bucket.filter(|&it| is_next && pipeline.may_enter(it, &request)) else {
             pipeline.unblock.take_if(|_| request.command.blocks());
             pipeline.waiting_bytes += bytes;
             pipeline.behind.push_back(request);
-            if is_next {
+            if pipeline.is_ordered {
+                // Its run is chosen when all that has arrived with it is known.
+                self.pipelines.list(client);
+            } else if is_next {
                 self.advance_behind(client);
             }
             return;
         };
+        self.enter_lane(bucket, request);
+    }
+
+    /// Begins a command, or keeps it in its lane.
+    #[inline]
+    fn enter_lane(&mut self, bucket: BucketId, request: Request) {
+        let (led, bytes) = (self.led_term(&request.command), request.command.payload().len());
+        let pipeline = self.pipelines.of(request.client);
         let is_deferred = pipeline.must_defer(bucket, &request);
         let (lane, access) = (pipeline.lanes.entry(bucket).or_default(), request.command.access());
         let is_forwarded = request.via == Via::Plain && led.is_none();
@@ -120,19 +137,17 @@ impl Core {
     /// Sets the order of a client's later commands. All earlier ones must be answered. A new
     /// client has [`PipelineOrder::Bucket`].
     pub fn set_pipeline_order(&mut self, client: ClientId, order: PipelineOrder) {
-        self.pipelines.of(client).order = order;
+        self.pipelines.of(client).is_ordered = order == PipelineOrder::Connection;
     }
 
-    /// Takes the writes that have stopped their pipelines: in [`PipelineOrder::Connection`], those
-    /// that end in `TRYAGAIN`, `CLUSTERDOWN` or `UNCERTAIN`. Each is listed by the drain that
-    /// answers it. The core refuses what it has behind such a write with [`Reply::stopped`], unless
-    /// that is in a log already, and the driver must do the same with what it has received.
-    pub fn take_stopped_pipelines(&mut self) -> Vec<Token> {
-        std::mem::take(&mut self.pipelines.stopped)
+    /// The writes that the last drain has taken from their pipelines and appended, for tracing.
+    pub fn proposed_writes(&self) -> &[Token] {
+        &self.pipelines.proposed
     }
 
     /// Begins the commands that need not wait any more.
     pub(in crate::core) fn advance_clients(&mut self) {
+        self.pipelines.proposed.clear();
         self.take_back_returned();
         let is_draining =
             |it: &(_, _)| self.pipelines.lane(it.0, it.1).is_some_and(Lane::is_draining);
@@ -153,6 +168,9 @@ impl Core {
 
     /// Lets commands enter their lanes, or begin if they have none, until one must wait.
     fn advance_behind(&mut self, client: ClientId) {
+        if self.pipelines.of(client).is_ordered {
+            return self.advance_runs(client);
+        }
         while let Some(request) = self.pipelines.of(client).next_behind(&self.ctx.out.room) {
             let Some(bucket) = self.bucket_of(&request) else {
                 match self.begin_claimed(request) {
@@ -171,25 +189,30 @@ impl Core {
     /// Begins a command without a lane, or gives it back if it must wait.
     fn begin_claimed(&mut self, request: Request) -> Result<(), Request> {
         let (claim, command) = (self.claim_of(&request.command), &request.command);
-        let may_follow =
-            !command.is_keyspace_wide() && !command.blocks() && may_share_queue(command, &self.ctx);
+        let may_follow = self.may_follow(command);
         let pipeline = self.pipelines.of(request.client);
-        let behind = match pipeline.turn(&request, &claim, may_follow) {
-            Turn::Now => None,
-            Turn::Behind(queue) => Some(queue),
-            Turn::Later => return Err(request),
+        let place = match pipeline.turn(&request, &claim, may_follow) {
+            Turn::Now if pipeline.runs.serial > 0 => Place::ByKeys,
+            Turn::Now => Place::Any,
+            Turn::Behind(queue) if self.coordinator.admits(queue, command) => Place::Behind(queue),
+            Turn::Behind(_) | Turn::Later => return Err(request),
         };
         let id = pipeline.claim(&request, claim);
         if !may_follow {
             self.begin(request, id, Order::Free);
             return Ok(());
         }
-        match self.coordinate_behind(&self.task_of(request, id), behind) {
+        match self.coordinate_in(&self.task_of(request, id), place) {
             Some(queue) => self.pipelines.of(id.client).claims.set_queue(queue),
             // The next one must not pass it.
             None => self.take_back_returned(),
         }
         Ok(())
+    }
+
+    /// Whether a command without a lane goes to a queue of the coordinator that keeps its order.
+    fn may_follow(&self, command: &Command) -> bool {
+        !command.is_keyspace_wide() && !command.blocks() && may_share_queue(command, &self.ctx)
     }
 
     fn advance_lane(&mut self, client: ClientId, bucket: BucketId) {
@@ -283,7 +306,7 @@ impl Core {
         lane.queue.iter().take(TOGETHER_MAX).take_while(joins).count()
     }
 
-    fn task_of(&self, request: Request, id: ClientCommand) -> Task {
+    pub(in crate::core) fn task_of(&self, request: Request, id: ClientCommand) -> Task {
         let Request { via, read_mode, at, command, .. } = request;
         Task { via, read_mode, ..Task::new(Origin::Client(id), command, at, self.ctx.deadline()) }
     }
@@ -306,6 +329,8 @@ impl Core {
             self.read_spanning(task);
         } else if id.bucket.is_none() || task.command.needs_coordinator() {
             self.coordinate(&task);
+        } else if id.is_ordered {
+            self.route_in_lane(task);
         } else {
             self.route(task);
         }
@@ -318,10 +343,17 @@ impl Core {
     /// Puts the commands that were refused for now back into their lanes.
     fn take_back_returned(&mut self) {
         for (id, task, outcome) in std::mem::take(&mut self.ctx.out.returned) {
-            let Task { via, read_mode, at, command, deadline, .. } = task;
-            let (client, token) = (id.client, id.token);
-            let request = Request { client, token, via, read_mode, at, command };
-            self.retry_or_answer(id, request, outcome, deadline);
+            let deadline = task.deadline;
+            self.retry_or_answer(id, request_of(&id, task), outcome, deadline);
+        }
+    }
+
+    /// Gives a command of a batch or read run back to its pipeline, where `serial` commands then go
+    /// one by one. Of several commands, the last must come first.
+    pub(in crate::core) fn fall_back(&mut self, task: Task, serial: usize) {
+        let Origin::Client(id) = task.origin else { unreachable!("only clients have pipelines") };
+        if !self.pipelines.fall_back(&id, request_of(&id, task), serial) {
+            self.ctx.out.reply(Origin::Client(id), stopped());
         }
     }
 
@@ -333,12 +365,12 @@ impl Core {
         if is_run && mixed_run::must_split(&outcome) {
             for (id, request) in steps {
                 if !self.pipelines.take_back(&id, request, Retry::Alone, self.ctx.ticks) {
-                    self.ctx.out.reply(Origin::Client(id), outcome.clone());
+                    self.ctx.out.reply(Origin::Client(id), stopped());
                 }
             }
             return;
         }
-        let outcomes = match outcome {
+        let outcomes: Vec<_> = match outcome {
             TaskOutcome::Done(Reply::Array(replies)) if !replies.is_empty() => {
                 replies.into_iter().map(TaskOutcome::Done).collect()
             }
@@ -350,6 +382,8 @@ impl Core {
             }
             refusal => vec![refusal; steps.len()],
         };
+        let has_failure =
+            outcomes.iter().any(|it| it.kind().is_some_and(|it| it != ErrorKind::Refused));
         let rest = steps.split_off(outcomes.len().min(steps.len()));
         for ((id, request), mut outcome) in steps.into_iter().zip(outcomes) {
             if is_run {
@@ -360,6 +394,11 @@ impl Core {
         if rest.last().is_some_and(|(id, _)| self.ctx.out.room.is_gated(id.client, id.token)) {
             for (id, request) in rest {
                 self.retry_or_answer(id, request, TaskOutcome::NeedsRoom(0), deadline);
+            }
+        } else if has_failure {
+            // They must not pass a command that begins again, or that stops its pipeline.
+            for (id, request) in rest {
+                self.retry_or_answer(id, request, TaskOutcome::OutOfOrder, deadline);
             }
         } else if !rest.is_empty() {
             let task = self.forwarded_batches.send(rest, false, self.ctx.deadline());
@@ -375,6 +414,9 @@ impl Core {
         deadline: u64,
     ) {
         let now = self.ctx.ticks;
+        if outcome.is_transient() && self.pipelines.get(id.client).runs.is_stopped {
+            return self.ctx.out.reply(Origin::Client(id), stopped());
+        }
         if let TaskOutcome::NeedsRoom(bytes) = outcome {
             // The lack may be that of another core, which needs time.
             let retry = Retry::WithRoom { tick: now + u64::from(bytes > 0) };
@@ -432,4 +474,9 @@ impl Core {
             here.raft.accepts_proposals() && here.can_stamp() && !command.needs_coordinator();
         (takes && !self.parked.holds(group)).then(|| here.raft.term())
     }
+}
+
+fn request_of(id: &ClientCommand, task: Task) -> Request {
+    let Task { via, read_mode, at, command, .. } = task;
+    Request { client: id.client, token: id.token, via, read_mode, at, command }
 }

@@ -1,0 +1,92 @@
+//! The guests of an attempt, see [`super::queues`]. They leave it as soon as they would fare worse
+//! in it than alone.
+
+use std::collections::BTreeSet;
+use std::mem;
+
+use crate::command::Access;
+use crate::core::coordinator::attempt::{Attempt, Stage, Work};
+use crate::core::coordinator::queues::{GUEST_BYTES_MAX, Queued, SHORT_RUN};
+
+/// All commands that wait in the pipeline go serially: another batch would end in the same way.
+pub(super) const WHOLE_RUN: usize = usize::MAX;
+
+impl Attempt {
+    pub(super) fn has_guests(&self) -> bool {
+        self.batch.iter().any(|command| command.is_guest)
+    }
+
+    /// Lets the guests leave when the attempt ends.
+    pub(super) fn dismiss_guests(&mut self, serial: usize) {
+        self.batch.iter_mut().for_each(|command| command.dismiss(serial));
+    }
+
+    /// Whether guests have waited too long for a shard. To wait in line for a lock is normal.
+    pub(super) fn is_stalled(&self, now: u64) -> bool {
+        now > self.asked_at + self.patience_ticks
+            && !matches!(self.stage, Stage::Locking | Stage::Evaluating | Stage::Listing)
+            && self.has_guests()
+    }
+
+    /// Frees the commands that do not need the shards whose answers are missing.
+    pub(super) fn end_stall(&mut self, work: &mut Work<'_>) {
+        let (now, sharing) = (work.ctx.ticks, &mut work.queues.sharing);
+        self.awaited_shards().for_each(|group| sharing.note_slow(group, now));
+        self.waited_ticks = now - mem::replace(&mut self.asked_at, now);
+        sharing.note_wait(self.waited_ticks);
+        if matches!(self.stage, Stage::Applying | Stage::Deciding | Stage::Inquiring) {
+            return work.queues.vacate(self.queue);
+        }
+        self.dismiss_guests(SHORT_RUN);
+        self.give_back(false, work);
+    }
+
+    /// Takes out the runs that edit a long string, from that command on. Alone it would log only
+    /// the edit.
+    pub(super) fn cut_long_edits(&mut self, work: &mut Work<'_>) {
+        let known = &self.reading.known;
+        let edits_long = |it: &Queued| {
+            let command = &it.task.command;
+            it.is_guest
+                && command.access() == Access::Write
+                && !command.needs_coordinator()
+                && command
+                    .keys()
+                    .any(|key| known.get(key).is_some_and(|it| it.value.len() > GUEST_BYTES_MAX))
+        };
+        if self.reading.bytes > GUEST_BYTES_MAX
+            && known.values().any(|it| it.value.len() > GUEST_BYTES_MAX)
+        {
+            let mut clients = BTreeSet::new();
+            let leaves = |it: &mut Queued| {
+                if edits_long(it) {
+                    it.dismiss(WHOLE_RUN);
+                    clients.insert(it.client());
+                }
+                clients.contains(&it.client())
+            };
+            let rest = self.batch.extract_if(.., leaves).collect();
+            work.queues.put_back(self.queue, rest);
+        }
+    }
+
+    /// After a batch of reads has verified: answers those of each client up to the first whose key
+    /// has changed. All other keys were as fetched between the two rounds.
+    pub(super) fn answer_unchanged(&mut self, work: &mut Work<'_>) {
+        let pass = self.evaluation.take().expect("a pass has counted");
+        let mut clients = BTreeSet::new();
+        for (mut command, result) in mem::take(&mut self.batch).into_iter().zip(pass.results) {
+            let has_changed =
+                command.task.command.keys().any(|key| self.reading.changed.contains(key));
+            if has_changed || clients.contains(&command.client()) {
+                clients.insert(command.client());
+                command.dismiss(1);
+                self.batch.push(command);
+            } else {
+                work.queues.answer(command, result.reply, work.ctx);
+            }
+        }
+        self.made_progress(work);
+        self.give_back(false, work);
+    }
+}

@@ -1,0 +1,94 @@
+//! Chooses the queue of a command, or of a run of one connection's commands.
+
+use crate::command::{Access, Command};
+use crate::core::context::Context;
+use crate::core::coordinator::Coordinator;
+use crate::core::coordinator::queues::{
+    Place, QueueId, Queued, SHORT_RUN, is_slow, may_be_guest, may_share_queue, names,
+};
+use crate::request::Task;
+
+impl Coordinator {
+    /// Puts a single command into a queue, and returns that.
+    pub(super) fn place(&mut self, mut queued: Queued, place: Place, ctx: &Context) -> QueueId {
+        let (queues, command) = (&mut self.queues, &queued.task.command);
+        if !may_share_queue(command, ctx) {
+            (queued.is_alone, queued.names) = (true, Vec::new());
+        }
+        // One shard needs only one entry.
+        let is_cheaper_shared = queued.groups.len() > 1
+            && !queues.sharing.is_contended(ctx.ticks)
+            && may_be_guest(command, ctx)
+            && !is_slow(command);
+        let id = match (place, queues.find(&queued.names)) {
+            (Place::Behind(id), _) if queues.exists(id) => id,
+            (_, Some(id)) => id,
+            (Place::Any, None) if is_cheaper_shared => queues.shared(Access::Write),
+            (_, None) => queues.new_id(),
+        };
+        queues.push(id, queued);
+        id
+    }
+
+    /// Whether a command may follow others of its pipeline into a queue.
+    pub(in crate::core) fn admits(&self, queue: QueueId, command: &Command) -> bool {
+        !self.queues.is_shared(queue) || !is_slow(command)
+    }
+
+    /// Whether a queue has one of the declared keys of a command.
+    pub(in crate::core) fn has_key_of(
+        &self,
+        queue: QueueId,
+        command: &Command,
+        ctx: &Context,
+    ) -> bool {
+        self.queues.having(&names(command, ctx)).any(|it| it == queue)
+    }
+
+    /// The queue for a run of reads; `None` if they are to go serially.
+    pub(in crate::core) fn queue_for_reads(&mut self, ctx: &Context) -> Option<QueueId> {
+        self.has_room_for_guests(ctx).then(|| self.queues.shared(Access::Read))
+    }
+
+    /// The same for any other run. `host` is its first script, or else its first transaction.
+    pub(in crate::core) fn queue_for_run(
+        &mut self,
+        host: Option<&Command>,
+        count: usize,
+        ctx: &Context,
+    ) -> Option<QueueId> {
+        if !self.has_room_for_guests(ctx) {
+            return None;
+        }
+        match host.and_then(|host| self.queues.find(&names(host, ctx))) {
+            Some(id) => Some(id),
+            None if host.is_some_and(is_slow) => Some(self.queues.new_id()),
+            None if count <= SHORT_RUN && self.queues.sharing.is_contended(ctx.ticks) => None,
+            None => Some(self.queues.shared(Access::Write)),
+        }
+    }
+
+    /// Adds a command of a run to its queue. `is_coordinated`: alone it would join a queue too.
+    #[inline]
+    pub(in crate::core) fn add_to_run(
+        &mut self,
+        queue: QueueId,
+        task: Task,
+        is_coordinated: bool,
+        ctx: &Context,
+    ) {
+        let queues = &mut self.queues;
+        let names = if queues.is_shared(queue) { Vec::new() } else { names(&task.command, ctx) };
+        let is_at_home = is_coordinated
+            && may_share_queue(&task.command, ctx)
+            && (!queues.exists(queue) || queues.having(&names).any(|it| it == queue));
+        let mut queued = Queued::new(task, names, ctx);
+        queued.is_guest = !is_at_home;
+        queues.push(queue, queued);
+    }
+
+    /// Guests leave half of the room to the commands that have no other way.
+    const fn has_room_for_guests(&self, ctx: &Context) -> bool {
+        self.queues.bytes() < ctx.config.inflight_bytes_max / 2
+    }
+}

@@ -1,0 +1,126 @@
+//! Failures in connection order. A write that may succeed if it is sent again *stops* its pipeline:
+//! nothing that was received behind it is executed without it.
+
+use coracle_raft::GroupId;
+
+use crate::command::encoding::Op;
+use crate::command::{Access, Command};
+use crate::core::Core;
+use crate::core::context::Context;
+use crate::core::coordinator::queues::has_leader;
+use crate::group::Group;
+use crate::planted::{Bug, planted};
+use crate::reply::ErrorKind;
+use crate::request::{ClientCommand, Origin, Task, TaskOutcome, not_served};
+use crate::{ClientId, Effects, Reply, SlotId, Token};
+
+impl Core {
+    /// Takes the writes that have stopped their pipelines: in [`PipelineOrder::Connection`], those
+    /// that end in `TRYAGAIN`, `CLUSTERDOWN` or `UNCERTAIN`. Each is listed by the drain that
+    /// answers it. The core refuses what it has behind such a write with [`Reply::stopped`], unless
+    /// that is in a log already, and the driver must do the same with what it has received.
+    pub fn take_stopped_pipelines(&mut self) -> Vec<Token> {
+        std::mem::take(&mut self.pipelines.stopped)
+    }
+
+    /// Answers a client's command, and all that wait behind it if it stops its pipeline.
+    #[inline]
+    pub(in crate::core) fn answer_client(
+        &mut self,
+        id: &ClientCommand,
+        outcome: TaskOutcome,
+        effects: &mut Effects,
+    ) {
+        if !self.pipelines.answered(id, &outcome) {
+            return;
+        }
+        if matches!(outcome.kind(), Some(ErrorKind::Unavailable | ErrorKind::Uncertain)) {
+            self.pipelines.of(id.client).runs.has_stalled = true;
+        }
+        let stops = id.is_stopped_by(&outcome);
+        effects.replies.push((id.token, outcome.into_reply()));
+        if stops {
+            self.pipelines.stopped.push(id.token);
+            let refused = self.pipelines.of(id.client).stop();
+            effects.replies.extend(refused.into_iter().map(|token| (token, Reply::stopped())));
+        }
+    }
+
+    /// Routes commands at their leader, where each may follow earlier ones of its pipeline. Behind
+    /// a write that gets no place in the log, they go back to where they came from.
+    pub(in crate::core) fn route_in_order(&mut self, tasks: Vec<Task>) {
+        let mut diverted: Vec<Origin> = Vec::new();
+        for task in tasks {
+            let origin = task.origin;
+            let (is_ordered, is_stopped) = match origin {
+                Origin::Client(id) => (id.is_ordered, self.is_stopped(id.client)),
+                Origin::Batch { client, .. } => (false, self.is_stopped(client)),
+                // A leader does not know the order of another core's client.
+                _ => (matches!(origin, Origin::Step { .. }), false),
+            };
+            if is_stopped || diverted.iter().any(|earlier| earlier.shares_pipeline(&origin)) {
+                self.ctx.refuse(&task, TaskOutcome::OutOfOrder);
+            } else if !is_ordered {
+                self.route(task);
+            } else if !self.route_in_lane(task) {
+                diverted.push(origin);
+            }
+        }
+    }
+
+    fn is_stopped(&self, client: ClientId) -> bool {
+        self.pipelines.get(client).runs.is_stopped
+    }
+
+    /// Routes a command. Returns whether others may follow it: a write must be appended or held.
+    #[inline]
+    pub(super) fn route_in_lane(&mut self, task: Task) -> bool {
+        let taken = |ctx: &Context| (ctx.counters.proposals, ctx.tally.held_bytes);
+        let (origin, access, before) = (task.origin, task.command.access(), taken(&self.ctx));
+        self.route(task);
+        if access == Access::Read || taken(&self.ctx) != before || planted(Bug::RefusalOvertaken) {
+            return true;
+        }
+        if let Origin::Client(ClientCommand { client, bucket: Some(bucket), .. }) = origin
+            && let Some(lane) = self.pipelines.of(client).lanes.get_mut(&bucket)
+        {
+            lane.led = None;
+        }
+        false
+    }
+
+    /// Keeps the next command from beginning while one of its shards has no leader, and refuses it
+    /// once that has lasted for a deadline. Returns whether it did either. With a deadline of its
+    /// own, each such command would stall all users of a shared connection again.
+    #[cold]
+    pub(super) fn awaits_leader(&mut self, client: ClientId) -> bool {
+        let first = &self.pipelines.get(client).behind[0].command;
+        let Some(since) = leaderless_since(&self.ctx, first) else { return false };
+        if self.ctx.ticks < since + u64::from(self.ctx.config.forward_timeout_ticks) {
+            self.pipelines.delay(client);
+        } else {
+            let (id, _) = self.pipelines.of(client).begin_without_lane();
+            self.ctx.out.reply(Origin::Client(id), not_served());
+        }
+        true
+    }
+}
+
+/// The earliest tick since which a shard of a command has had no leader, if one has none.
+fn leaderless_since(ctx: &Context, command: &Command) -> Option<u64> {
+    let map = &ctx.config.map;
+    let since = |group: GroupId| {
+        let led_at = ctx.groups.get(group).and_then(Group::led_at).unwrap_or(0);
+        (!has_leader(ctx, group)).then(|| ctx.peers.hint(group).told_at.max(led_at))
+    };
+    match command.op() {
+        // These wait for as long as their clients want, or need not ask every shard.
+        _ if command.blocks() => None,
+        Op::Wait | Op::Scan | Op::RandomKey | Op::Backup => None,
+        _ if command.is_keyspace_wide() => {
+            (0..map.group_count()).map(GroupId::new).filter_map(since).min()
+        }
+        _ if command.slot() == SlotId::CONTROLLER => since(map.controller()),
+        _ => command.keys().filter_map(|key| since(map.group_of_slot(SlotId::of_key(key)))).min(),
+    }
+}

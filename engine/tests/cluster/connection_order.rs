@@ -1,0 +1,254 @@
+//! A connection's commands take effect in the order sent (`docs/internals/pipelines.md`).
+
+use coracle_driver::testing::Cluster;
+use coracle_engine::testing::{addr, show};
+use coracle_engine::{FeatureLevel, PipelineOrder, ReadMode, Reply, Token, Via};
+use coracle_raft::Record;
+
+use crate::cross_shard::{
+    assert_nothing_is_left, call, cluster_at, cluster_of, command, eval, submit, total,
+};
+use crate::shared_batches::{TICK, committed, key, replies};
+
+/// Steps of a command's deadline.
+const DEADLINE: u64 = 100 * TICK;
+
+#[derive(Clone, Copy)]
+struct Connection {
+    node: u32,
+    first: Token,
+}
+
+impl Connection {
+    fn open(cluster: &mut Cluster, node: u32) -> Self {
+        let first = cluster.submit(addr(node, 0), &[b"EXISTS", b"nothing"]);
+        cluster.wait(first);
+        let client = cluster.client_of(first);
+        cluster.core_mut(addr(node, 0)).set_pipeline_order(client, PipelineOrder::Connection);
+        Self { node, first }
+    }
+
+    /// `EVAL` is followed by a script that declares a key which it does not use.
+    fn send(self, cluster: &mut Cluster, lines: &[String]) -> Vec<Token> {
+        let parse = |line: &String| match line.strip_prefix("EVAL ") {
+            Some(body) => eval(cluster, body, &["declared"], false),
+            None => command(cluster, line),
+        };
+        let (at, commands) = (addr(self.node, 0), lines.iter().map(parse).collect());
+        cluster.submit_all(at, Via::Plain, ReadMode::Leader, Some(self.first), commands)
+    }
+
+    fn call(self, cluster: &mut Cluster, lines: &[String]) -> Vec<String> {
+        let tokens = self.send(cluster, lines);
+        replies(cluster, tokens)
+    }
+}
+
+/// Commands in which `#` is a key, each in the shard after that of the one before.
+fn spread(cluster: &Cluster, line: &str, count: usize) -> Vec<String> {
+    (0..count).map(|n| line.replace('#', &key(cluster, n as u32 % 4, n / 4))).collect()
+}
+
+fn code(reply: &str) -> &str {
+    reply.split(' ').next().unwrap_or_default()
+}
+
+#[test]
+fn a_run_gets_a_transaction_only_if_that_saves_commits() {
+    for (name, level, nodes, line, count, transactions) in [
+        ("three stretches", FeatureLevel::NEWEST, 3, "INCR #", 3, 0),
+        ("many stretches", FeatureLevel::NEWEST, 3, "INCR #", 200, 1),
+        ("one bucket", FeatureLevel::NEWEST, 3, "INCR {tag}#", 200, 0),
+        ("the only replicas", FeatureLevel::NEWEST, 1, "INCR #", 200, 0),
+        ("no batches yet", FeatureLevel::V3, 3, "INCR #", 20, 0),
+    ] {
+        let mut cluster = cluster_at(level, nodes, 1);
+        let (client, lines) = (Connection::open(&mut cluster, 1), spread(&cluster, line, count));
+        assert_eq!(client.call(&mut cluster, &lines), vec![":1"; count], "{name}");
+        assert_eq!(committed(&cluster), transactions, "{name}");
+    }
+}
+
+#[test]
+fn reads_share_rounds_and_log_nothing_with_or_without_replicas() {
+    let mut cluster = cluster_of(3, 1);
+    cluster.add_spare(1);
+    let (writes, reads) = (spread(&cluster, "HSET # f #", 100), spread(&cluster, "HGET # f", 100));
+    Connection::open(&mut cluster, 1).call(&mut cluster, &writes);
+    assert_nothing_is_left(&mut cluster);
+    for node in [1, 4] {
+        let client = Connection::open(&mut cluster, node);
+        let before = total(&cluster, |it| it.proposals);
+        let tokens = client.send(&mut cluster, &reads);
+        assert!(cluster.run_until(2 * TICK, |it| it.answer(tokens[99]).is_some()), "node {node}");
+        assert_eq!(replies(&mut cluster, tokens), spread(&cluster, "$#", 100));
+        assert_eq!(total(&cluster, |it| it.proposals), before);
+    }
+}
+
+/// The writer counts the keys up in one order, and the readers go through them in the other.
+#[test]
+fn no_read_is_older_than_the_one_before_it() {
+    let mut cluster = cluster_of(3, 1);
+    cluster.add_spare(1);
+    let clients = [1, 2, 3, 4].map(|node| Connection::open(&mut cluster, node));
+    let (writes, mut reads) = (spread(&cluster, "INCR #", 8), spread(&cluster, "GET #", 8));
+    reads.reverse();
+    let mut sent = Vec::new();
+    for line in writes.iter().cycle().take(200) {
+        let write = command(&cluster, line);
+        let token = submit(&mut cluster, 1, write);
+        while cluster.answer(token).is_none() {
+            sent.push(clients[sent.len() % 4].send(&mut cluster, &reads));
+            cluster.step();
+        }
+    }
+    for tokens in sent {
+        let count = |reply: String| if reply == "_" { 0 } else { reply[1..].parse().unwrap() };
+        let counts: Vec<u32> = replies(&mut cluster, tokens).into_iter().map(count).collect();
+        assert!(counts.is_sorted(), "{counts:?}");
+    }
+}
+
+#[test]
+fn scripts_and_plain_commands_see_each_other() {
+    for (nodes, count) in [(1, 1), (1, 20), (3, 1), (3, 20)] {
+        let mut cluster = cluster_of(nodes, 1);
+        let (mut lines, mut want) = (Vec::new(), Vec::new());
+        for (position, key) in spread(&cluster, "#", count).iter().enumerate() {
+            lines.extend([format!("EVAL SET {key} 1"), format!("INCR {key}")]);
+            want.extend(["[+OK]".to_owned(), ":2".to_owned()]);
+            if position % 5 == 4 {
+                lines.push("EVAL DBSIZE".to_owned());
+                want.push(format!("[:{}]", position + 1));
+            }
+        }
+        assert_eq!(Connection::open(&mut cluster, 1).call(&mut cluster, &lines), want);
+    }
+}
+
+#[test]
+fn an_error_in_a_batch_concerns_only_its_command() {
+    let mut cluster = cluster_of(3, 1);
+    let (client, mut lines) = (Connection::open(&mut cluster, 1), spread(&cluster, "INCR #", 8));
+    lines.insert(4, format!("LPUSH {} x", key(&cluster, 0, 0)));
+    lines.insert(6, "EVAL SET lost 1;STOP".to_owned());
+    let got = client.call(&mut cluster, &lines);
+    let codes: Vec<_> = got.iter().map(|reply| code(reply)).collect();
+    assert_eq!(codes, [":1", ":1", ":1", ":1", "-WRONGTYPE", ":1", "-ERR", ":1", ":1", ":1"]);
+
+    (1..=3).for_each(|node| cluster.core_mut(addr(node, 0)).set_memory_budget(1));
+    cluster.run(10 * TICK);
+    let mut lines = spread(&cluster, "DEL #", 8);
+    lines.insert(4, "SET new 1".to_owned());
+    let mut got = client.call(&mut cluster, &lines);
+    assert_eq!(code(&got.remove(4)), "-OOM");
+    assert_eq!(got, [":1"; 8]);
+}
+
+#[test]
+fn edits_of_a_long_string_do_not_log_all_of_it() {
+    let mut cluster = cluster_of(3, 1);
+    call(&mut cluster, 1, "SETBIT bits 800000 1");
+    let mut lines = spread(&cluster, "INCR #", 12);
+    lines.insert(6, "SETBIT bits 1 1".to_owned());
+    lines.push("BITCOUNT bits".to_owned());
+    assert_eq!(Connection::open(&mut cluster, 1).call(&mut cluster, &lines)[13], ":2");
+    assert_eq!(committed(&cluster), 1, "the commands before it");
+    let is_long =
+        |it: &Record| matches!(it, Record::Entry { entry, .. } if entry.payload.len() > 1000);
+    assert!(!cluster.disk(addr(1, 0)).iter().any(is_long));
+}
+
+/// This cluster's log promises no more than a prefix of its records.
+#[test]
+fn overlapped_writes_are_logged_in_the_order_sent() {
+    let mut cluster = cluster_of(1, 1);
+    let (client, lines) = (Connection::open(&mut cluster, 1), spread(&cluster, "SET # mark", 40));
+    let before = total(&cluster, |it| it.batches);
+    client.call(&mut cluster, &lines);
+    assert_eq!(total(&cluster, |it| it.batches), before + 1);
+    let shards = cluster.disk(addr(1, 0)).into_iter().filter_map(|record| match record {
+        Record::Entry { group, entry } if entry.payload.bytes().ends_with(b"mark") => {
+            Some(group.get())
+        }
+        _ => None,
+    });
+    assert_eq!(shards.collect::<Vec<_>>(), [0, 1, 2, 3].repeat(10));
+}
+
+#[test]
+fn a_failed_write_stops_what_was_received_behind_it() {
+    for (first, count) in [("INCR #", 2), ("INCR #", 40), ("EVAL INCR #", 2), ("EVAL INCR #", 300)]
+    {
+        let mut cluster = cluster_of(3, 1);
+        let (client, mut lines) =
+            (Connection::open(&mut cluster, 1), spread(&cluster, "INCR #", count));
+        lines[0] = spread(&cluster, first, 1).remove(0);
+        cluster.isolate(1);
+        let mut tokens = client.send(&mut cluster, &lines);
+        let failed = tokens.remove(0);
+        let error = show(&cluster.wait(failed));
+        assert!(["-UNCERTAIN", "-CLUSTERDOWN", "-TRYAGAIN"].contains(&code(&error)), "{error}");
+        assert_eq!(cluster.core_mut(addr(1, 0)).take_stopped_pipelines(), [failed]);
+        assert!(tokens.iter().all(|&it| cluster.answer(it) == Some(&Reply::stopped())), "{first}");
+        cluster.heal();
+        cluster.run(DEADLINE);
+        assert_eq!(client.call(&mut cluster, &lines[1..]), vec![":1"; count - 1], "{first}");
+    }
+}
+
+/// The leader holds both writes. The second is for a free key, and could be appended.
+#[test]
+fn a_write_that_waits_for_a_lock_in_vain_is_not_passed_in_its_bucket() {
+    for is_forwarded in [false, true] {
+        let mut cluster = cluster_of(3, 1);
+        let [decider, leader, other] = [0, 1, 2].map(|it| cluster.leader(it).unwrap().node.get());
+        let locked = key(&cluster, 1, 0);
+        let client = Connection::open(&mut cluster, if is_forwarded { other } else { leader });
+        let mset = command(&cluster, &format!("MSET {} 1 {locked} 1", key(&cluster, 0, 0)));
+        submit(&mut cluster, decider, mset);
+        assert!(cluster.run_until(TICK, |it| total(it, |it| it.transactions_prepared) > 0));
+        // The outcome cannot be logged.
+        (1..=3).for_each(|node| cluster.freeze_disk(node, true));
+        let lines = [format!("SET {locked} 2"), format!("SET {{{locked}}}free 2")];
+        let got = client.call(&mut cluster, &lines);
+        assert!(got.iter().all(|reply| reply.starts_with('-')), "{got:?}");
+        (1..=3).for_each(|node| cluster.freeze_disk(node, false));
+        assert_nothing_is_left(&mut cluster);
+        assert_eq!(call(&mut cluster, 1, &format!("GET {{{locked}}}free")), "_");
+    }
+}
+
+#[test]
+fn shards_without_leaders_stall_a_connection_once() {
+    let mut cluster = cluster_of(3, 1);
+    let (client, reads) = (Connection::open(&mut cluster, 1), spread(&cluster, "GET #", 20));
+    cluster.isolate(1);
+    let tokens = client.send(&mut cluster, &reads);
+    assert!(cluster.run_until(2 * DEADLINE, |it| it.answer(tokens[19]).is_some()));
+    for line in ["SET a 1", "MSET a 1 b 1", "EVAL GET a", "DBSIZE"] {
+        let token = client.send(&mut cluster, &[line.to_owned()])[0];
+        cluster.step();
+        assert_eq!(cluster.answer(token).map(show).as_deref().map(code), Some("-CLUSTERDOWN"));
+    }
+    cluster.heal();
+    cluster.run(DEADLINE);
+    assert_eq!(client.call(&mut cluster, &reads), ["_"; 20]);
+}
+
+#[test]
+fn hot_counters_through_all_nodes_get_no_error() {
+    for depth in [16, 256] {
+        let mut cluster = cluster_of(3, 1);
+        let mut lines = spread(&cluster, "INCR #", depth);
+        lines.iter_mut().step_by(4).for_each(|line| *line = "INCR hot".to_owned());
+        let clients = [1, 2, 3].map(|node| Connection::open(&mut cluster, node));
+        for _ in 0..10 {
+            let tokens = clients.map(|client| client.send(&mut cluster, &lines)).concat();
+            assert!(replies(&mut cluster, tokens).iter().all(|reply| reply.starts_with(':')));
+        }
+        assert_eq!(call(&mut cluster, 1, "GET hot"), format!("${}", 30 * depth / 4));
+        assert_nothing_is_left(&mut cluster);
+    }
+}
