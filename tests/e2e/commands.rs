@@ -159,6 +159,7 @@ fn script() -> Vec<(&'static str, Want)> {
         ("READONLY", ok()),
         ("READWRITE", ok()),
         ("ASKING", ok()),
+        ("KV.ORDER", Want::Like(is_text)),
         ("TIME", Want::Like(|reply| matches!(reply, Reply::Array(parts) if parts.len() == 2))),
         ("ROLE", Want::Like(is_list)),
         ("FUNCTION FLUSH", ok()),

@@ -1308,5 +1308,10 @@ commands {
         "Executes a write once, and answers its retries with the saved reply."
         (key: Key, client: Integer, number: Integer, acknowledged: Integer, command: Bytes)
         "key client number acknowledged command [argument ...]" scope(Data);
+
+    // Pipelines.
+    KvOrder "kv.order" "0.1.0" V0 Connection Fast [NoScript Loading Stale]
+        "Sets or returns which commands of the connection take effect in the order sent."
+        () "[CONNECTION | BUCKET]" scope(Node);
 }
 }

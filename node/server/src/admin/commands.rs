@@ -5,7 +5,7 @@
 //! Out: an [`Outcome`]. Nothing here touches a socket, a file or the store.
 
 use coracle_engine::command::{self, Command, CommandId, Spec, Wait};
-use coracle_engine::{ReadMode, Reply, WallMillis};
+use coracle_engine::{PipelineOrder, ReadMode, Reply, Via, WallMillis};
 use coracle_net::resp::Protocol;
 
 use super::core_queries::CoreQuery;
@@ -13,7 +13,7 @@ use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
 use super::user_changes::UserChange;
 use super::{acl, client, cluster, config, control, function, info, load, login};
-use crate::clients::state::{ClientState, first_read_mode, valid_name};
+use crate::clients::state::{ClientState, first_read_mode, order_name, valid_name};
 
 /// The result of a command, and what happens to the connection after it.
 #[derive(Clone, Debug, PartialEq)]
@@ -93,6 +93,7 @@ fn answer(
             Reply::Status("RESET")
         }
         CommandId::Select => select(args[1], state),
+        CommandId::KvOrder => order(&args[1..], state),
         CommandId::Client => client::answer(&args[1..], state, view),
         CommandId::Command => command::docs::answer(args),
         CommandId::Info => info::answer(&args[1..], state, view),
@@ -188,6 +189,25 @@ fn select(index: &[u8], state: &mut ClientState) -> Reply {
         Ok(selection) => state.selection = selection,
         Err(refusal) => return refusal,
     }
+    Reply::OK
+}
+
+/// `KV.ORDER [CONNECTION | BUCKET]`.
+fn order(args: &[&[u8]], state: &mut ClientState) -> Reply {
+    let is = |word: &[u8]| matches!(args, [arg] if arg.eq_ignore_ascii_case(word));
+    state.order = match state.via {
+        _ if args.is_empty() => return bulk(order_name(state.order)),
+        _ if is(b"bucket") => PipelineOrder::Bucket,
+        _ if !is(b"connection") => {
+            return Reply::error("ERR syntax error; KV.ORDER takes CONNECTION or BUCKET");
+        }
+        Via::Plain => PipelineOrder::Connection,
+        Via::Core => {
+            return Reply::error(
+                "ERR the port of a core orders commands only within a bucket; use the plain port",
+            );
+        }
+    };
     Reply::OK
 }
 

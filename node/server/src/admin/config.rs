@@ -10,6 +10,7 @@ use coracle_setup::config::{ByteSize, SLOWLOG_LEN_MAX};
 
 use super::node_view::NodeView;
 use super::replies::{bulk, help, printable, unknown_sub, wrong_sub_arity};
+use crate::clients::state::order_name;
 
 const MAXMEMORY: &str = "maxmemory";
 const SLOWER_THAN: &str = "slowlog-log-slower-than";
@@ -77,6 +78,7 @@ fn settings(view: &NodeView<'_>) -> Vec<(&'static str, String)> {
         ("maxmemory-clients", view.memory.client_bytes_max().to_string()),
         ("maxmemory-policy", "noeviction".to_owned()),
         ("notify-keyspace-events", String::new()),
+        ("pipeline-order", order_name(config.pipeline_order()).to_owned()),
         ("port", config.me().plain_port.to_string()),
         ("proto-max-bulk-len", coracle_engine::command::VALUE_BYTES_MAX.to_string()),
         ("save", String::new()),

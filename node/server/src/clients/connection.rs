@@ -109,7 +109,7 @@ pub(super) struct Connection {
     pub(super) timeouts: Timeouts,
     /// Measures the latency of its commands.
     pub(super) calls: Calls,
-    /// A login or a command of pub/sub that was taken, and waits for its turn.
+    /// A command that was taken, and waits for its turn.
     pub(super) held: Option<Held>,
     /// The command that blocks it, which is authorized again if rights change.
     pub(super) blocking: Option<Held>,
@@ -371,6 +371,11 @@ impl Connection {
     /// Records that the last command publishes, and that all before it do so too or are answered.
     pub(super) fn note_publication(&mut self) {
         self.published_until = self.next_sequence();
+    }
+
+    /// Whether a command that publishes is unanswered.
+    pub(super) const fn is_publishing(&self) -> bool {
+        self.first < self.published_until
     }
 
     /// Whether no unanswered command does anything but publish.

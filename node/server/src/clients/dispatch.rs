@@ -10,10 +10,12 @@ use coracle_net::resp::Parsed;
 use super::connection::{Connection, slot_of};
 use super::context::Context;
 use super::memory::ClientMemory;
-use super::pubsub::commands as pubsub;
+use super::pubsub::{Held, commands as pubsub};
 use super::state::ClientState;
 use super::transaction::{Step, is_end};
-use super::{blocked, client_ids, gates, keyless, logins, overflow, rights, scripts, user_changes};
+use super::{
+    blocked, client_ids, gates, keyless, logins, order, overflow, rights, scripts, user_changes,
+};
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::admin::{self, Outcome};
 
@@ -126,7 +128,7 @@ fn with_args<T>(input: &[u8], ranges: &[Range<usize>], then: impl FnOnce(&[&[u8]
     }
 }
 
-/// Authorizes a command, then executes it, queues it, or hands it to the engine.
+/// Authorizes a command, and goes on with it or holds it until its turn.
 fn execute(
     connection: &mut Connection,
     args: &[&[u8]],
@@ -143,6 +145,22 @@ fn execute(
         let reply = rights::report(refusal, &connection.state, context);
         return rights::refuse(connection, spec, args, reply);
     }
+    if order::must_wait(connection, spec) {
+        connection.held = Some(Held::new(spec, args));
+    } else {
+        execute_in_turn(connection, spec, args, memory, context);
+    }
+}
+
+/// Executes an authorized command, queues it, or hands it to the engine.
+#[inline]
+fn execute_in_turn(
+    connection: &mut Connection,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    memory: &mut ClientMemory,
+    context: &mut Context<'_>,
+) {
     if connection.state.loader != context.core.config().map.configuration().loader()
         && is_closed_by_load(spec)
     {
@@ -182,8 +200,12 @@ pub(super) fn take_held(
         if let Some(login) = logins::take_due(connection) {
             execute_keyless(connection, login.spec, &login.args(), context);
         }
-    } else if let Some(held) = pubsub::resume(connection, context) {
-        take_into_transaction(connection, held.spec, &held.args(), memory, context);
+    } else if connection.held.as_ref().is_some_and(|it| !order::must_wait(connection, it.spec))
+        && let Some(held) = pubsub::release(connection, context.pubsub)
+    {
+        // The slow log is to name the command that was slow, and not those behind it.
+        connection.calls.restart_current();
+        execute_in_turn(connection, held.spec, &held.args(), memory, context);
     }
 }
 
@@ -247,7 +269,11 @@ fn execute_keyless(
     args: &[&[u8]],
     context: &mut Context<'_>,
 ) {
+    let order = connection.state.order;
     let outcome = keyless::execute(spec, args, &mut connection.state, context);
+    if connection.state.order != order {
+        context.core.set_pipeline_order(connection.client(), connection.state.order);
+    }
     if !spec.has_flag("fast") {
         connection.calls.read_clock();
     }

@@ -16,6 +16,7 @@ mod limits;
 mod logins;
 mod memory;
 mod meter;
+mod order;
 mod overflow;
 mod pubsub;
 mod pushes;
@@ -155,7 +156,7 @@ impl Clients {
         let (id, users) = (shared.next_client_id(), shared.users().current());
         let state = ClientState::new(id, via, &fd, context.now, shared.config(), &users);
         let socket = ring.add_socket(key(Kind::Client, index), fd);
-        self.insert(index, socket, state);
+        self.insert(index, socket, state, context.core);
         if let Some(tls) = tls {
             self.begin_tls(index, tls, context);
         }
@@ -171,12 +172,13 @@ impl Clients {
     }
 
     /// Puts a connection into a reserved slot.
-    fn insert(&mut self, index: usize, socket: SocketId, state: ClientState) {
+    fn insert(&mut self, index: usize, socket: SocketId, state: ClientState, core: &mut Core) {
         let slot = &mut self.slots[index];
         assert!(slot.connection.is_none(), "connection slot {index} is taken");
         let (meter, limits) = (Rc::clone(&self.meter), self.memory.limits);
-        slot.connection =
-            Some(Connection::new(socket, state, index, slot.next_sequence, meter, limits));
+        let connection = Connection::new(socket, state, index, slot.next_sequence, meter, limits);
+        core.set_pipeline_order(connection.client(), connection.state.order);
+        slot.connection = Some(connection);
         self.open += 1;
     }
 

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use coracle_acl::{UserId, Users};
 use coracle_engine::command::Selection;
-use coracle_engine::{Database, ReadMode, Reply, Token, Via, WallMillis};
+use coracle_engine::{Database, PipelineOrder, ReadMode, Reply, Token, Via, WallMillis};
 use coracle_net::resp::Protocol;
 use coracle_setup::config::{Config, FollowerReads};
 use socket2::{SockAddr, SockRef};
@@ -45,6 +45,8 @@ pub(crate) struct ClientState {
     pub(crate) selection: Selection,
     /// Whether followers may answer this connection's reads.
     pub(crate) read_mode: ReadMode,
+    /// Which of its commands take effect in the order sent.
+    pub(crate) order: PipelineOrder,
     /// The kind of port that accepted the connection.
     pub(crate) via: Via,
     /// Name given by the client; empty if none.
@@ -114,6 +116,7 @@ impl ClientState {
             loader: None,
             selection: first_selection(via),
             read_mode: first_read_mode(config),
+            order: first_order(via, config),
             via,
             name: String::new(),
             lib_name: String::new(),
@@ -143,6 +146,7 @@ impl ClientState {
         self.loader = None;
         self.selection = first_selection(self.via);
         self.read_mode = first_read_mode(config);
+        self.order = first_order(self.via, config);
         self.name.clear();
         self.no_evict = false;
         self.no_touch = false;
@@ -246,6 +250,19 @@ const fn first_selection(via: Via) -> Selection {
         Via::Plain => Selection::of(Database::FIRST),
         Via::Core => Selection::CLUSTER,
     }
+}
+
+/// The port of a core redirects single commands, so later ones would pass them in any case.
+const fn first_order(via: Via, config: &Config) -> PipelineOrder {
+    match via {
+        Via::Plain => config.pipeline_order(),
+        Via::Core => PipelineOrder::Bucket,
+    }
+}
+
+/// An order as `KV.ORDER` and `CONFIG GET` show it.
+pub(crate) fn order_name(order: PipelineOrder) -> &'static str {
+    if order == PipelineOrder::Connection { "connection" } else { "bucket" }
 }
 
 /// The read mode of a new connection.

@@ -237,6 +237,7 @@ impl Transaction {
             CommandId::Hello
             | CommandId::KvConfig
             | CommandId::KvLoad
+            | CommandId::KvOrder
             | CommandId::KvNoteBackup => {
                 return Step::Answer(self.push(caller, spec, args, now));
             }
@@ -341,6 +342,11 @@ impl Transaction {
     /// for an answer that the engine had no part in.
     pub(crate) fn take_keyless(&mut self, token: Option<Token>) -> Option<Vec<Keyless>> {
         (self.is_executing() && self.token == token).then(|| std::mem::take(self).keyless)
+    }
+
+    /// Whether a command without keys is queued, or waits for the answer to its `EXEC`.
+    pub(crate) const fn has_keyless(&self) -> bool {
+        !self.keyless.is_empty()
     }
 
     /// Whether a command of pub/sub is queued, or waits for the answer to its `EXEC`.

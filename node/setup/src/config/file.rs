@@ -34,6 +34,7 @@ pub(super) struct File {
     pub(super) zone: Option<String>,
     pub(super) advertise_replicas: Option<bool>,
     pub(super) follower_reads: Option<FollowerReads>,
+    pub(super) pipeline_order: Option<Order>,
     pub(super) bind: Option<Vec<std::net::IpAddr>>,
     pub(super) host: Option<String>,
     pub(super) port: Option<u16>,
@@ -79,6 +80,16 @@ pub enum FollowerReads {
     Readonly,
     /// All that have not sent READWRITE
     Always,
+}
+
+/// The values of `pipeline_order`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Order {
+    /// All, as in Redis
+    Connection,
+    /// Only those on the same bucket
+    Bucket,
 }
 
 /// Table `[wal]`.

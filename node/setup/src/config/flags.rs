@@ -7,7 +7,7 @@ use std::str::FromStr;
 use clap::Args;
 use coracle_control::Role;
 
-use super::file::{FileNode, FollowerReads};
+use super::file::{FileNode, FollowerReads, Order};
 use super::size::ByteSize;
 use super::tls::TlsTable;
 use crate::data_dir::Hex;
@@ -104,6 +104,10 @@ pub struct Flags {
     /// [default: always with --advertise-replicas, otherwise readonly]
     #[arg(long, env = "CORACLE_FOLLOWER_READS", value_name = "WHICH")]
     pub(super) follower_reads: Option<FollowerReads>,
+    /// Which commands of a connection to the plain port take effect in the order sent
+    /// [default: connection]
+    #[arg(long, env = "CORACLE_PIPELINE_ORDER", value_name = "ORDER")]
+    pub(super) pipeline_order: Option<Order>,
     /// File that holds the client password
     #[arg(long, env = "CORACLE_REQUIREPASS_FILE", value_name = "FILE")]
     pub(super) requirepass_file: Option<PathBuf>,

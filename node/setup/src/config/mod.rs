@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use coracle_control::{Configuration, Role};
 use coracle_engine::command::COMMAND_BYTES_MAX;
-use coracle_engine::{ClusterMap, NodeInfo};
+use coracle_engine::{ClusterMap, NodeInfo, PipelineOrder};
 use coracle_net::peers::REPLACED_MAX;
 use coracle_raft::NodeId;
 use coracle_text::{Unusable, read_secret};
@@ -271,6 +271,7 @@ pub struct Config {
     /// Which connections may read from a follower. Default: all with `advertise_replicas`,
     /// otherwise those that have sent `READONLY`.
     pub follower_reads: FollowerReads,
+    pipeline_order: file::Order,
     pub(crate) listed: Listed,
     pub(crate) login: Option<Login>,
     /// Each value with its source, in the order of `check-config`.
@@ -292,6 +293,14 @@ impl Config {
             None => File::default(),
         };
         resolve(flags, file, from_environment, environment)
+    }
+
+    /// The order of a new connection to the plain port.
+    pub const fn pipeline_order(&self) -> PipelineOrder {
+        match self.pipeline_order {
+            file::Order::Connection => PipelineOrder::Connection,
+            file::Order::Bucket => PipelineOrder::Bucket,
+        }
     }
 
     /// A stable 128-bit number made from the cluster's name.

@@ -8,7 +8,7 @@ use coracle_control::Role;
 use coracle_engine::NodeInfo;
 use coracle_raft::NodeId;
 
-use super::file::{File, FileNode, FollowerReads};
+use super::file::{File, FileNode, FollowerReads, Order};
 use super::listed::{BUCKETS_DEFAULT, Listed, shards_default};
 use super::own::{Address, Own, admin_port_of, maxmemory_of, script_threads_of};
 use super::security::SecuritySource;
@@ -315,6 +315,9 @@ pub(super) fn resolve(
     let (key, default) = ("follower_reads", Some(default));
     let follower_reads =
         r.pick(key, key, flags.follower_reads, file.follower_reads, default, word)?;
+    let (key, default) = ("pipeline_order", Some(Order::Connection));
+    let pipeline_order =
+        r.pick(key, key, flags.pipeline_order, file.pipeline_order, default, word)?;
     let mut config = Config {
         id: NodeId::new(id),
         cluster,
@@ -326,6 +329,7 @@ pub(super) fn resolve(
         zone: zone_name(&zone),
         advertise_replicas,
         follower_reads,
+        pipeline_order,
         cores: cpus,
         bind,
         admin_port: (admin_port != 0).then_some(admin_port),

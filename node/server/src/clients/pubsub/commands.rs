@@ -46,17 +46,7 @@ pub(in crate::clients) fn intercept(
     if connection.state.subscriptions.any() && in_subscribed_mode(connection, spec, args, context) {
         return true;
     }
-    let state = &connection.state;
-    let is_meant = match spec.id {
-        CommandId::Exec => state.transaction.has_pubsub(),
-        CommandId::Client => {
-            let is_global = state.via == Via::Plain && context.pubsub.is_enabled;
-            let is_list = args.get(1).is_some_and(|it| it.eq_ignore_ascii_case(b"list"));
-            is_global && is_list && !state.transaction.takes(spec)
-        }
-        _ => spec.is_pubsub(),
-    };
-    if !is_meant {
+    if !is_meant(&connection.state, spec, args, context.pubsub) {
         return false;
     }
     if obstacle(connection, spec, context.pubsub).is_none() {
@@ -66,18 +56,32 @@ pub(in crate::clients) fn intercept(
     true
 }
 
-/// Executes the held command of a connection, if it has one and may. Otherwise makes sure that the
-/// connection is looked at again. Returns the command if it goes on to a transaction.
-pub(in crate::clients) fn resume(
+#[inline]
+fn is_meant(state: &ClientState, spec: &Spec, args: &[impl AsRef<[u8]>], pubsub: &PubSub) -> bool {
+    match spec.id {
+        CommandId::Exec => state.transaction.has_pubsub(),
+        CommandId::Client => {
+            let is_global = state.via == Via::Plain && pubsub.is_enabled;
+            let is_list = args.get(1).is_some_and(|it| it.as_ref().eq_ignore_ascii_case(b"list"));
+            is_global && is_list && !state.transaction.takes(spec)
+        }
+        _ => spec.is_pubsub(),
+    }
+}
+
+/// Takes the held command of a connection, unless pub/sub makes it wait. In that case makes sure
+/// that the connection is looked at again.
+pub(in crate::clients) fn release(
     connection: &mut Connection,
-    context: &mut Context<'_>,
+    pubsub: &mut PubSub,
 ) -> Option<Held> {
     let mut held = connection.held.take()?;
-    let Some(obstacle) = obstacle(connection, held.spec, context.pubsub) else {
-        return (!execute(connection, held.spec, &held.args(), context)).then_some(held);
-    };
+    if !is_meant(&connection.state, held.spec, &held.args, pubsub) {
+        return Some(held);
+    }
+    let Some(obstacle) = obstacle(connection, held.spec, pubsub) else { return Some(held) };
     if obstacle == Obstacle::Core && !std::mem::replace(&mut held.is_listed, true) {
-        context.pubsub.held.push(connection.slot());
+        pubsub.held.push(connection.slot());
     }
     connection.held = Some(held);
     None
