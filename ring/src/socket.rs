@@ -131,10 +131,19 @@ impl Ring {
     /// Bytes that the kernel has taken for a TCP socket and not transmitted yet; 0 for any other
     /// socket. The number changes while the peer reads, long before a large send completes.
     pub fn unsent_bytes(&self, socket: SocketId) -> usize {
+        self.queued_bytes(socket, libc::SIOCOUTQNSD as _)
+    }
+
+    /// Bytes that have arrived on a socket, and that no receive has taken out of it yet.
+    pub fn unread_bytes(&self, socket: SocketId) -> usize {
+        self.queued_bytes(socket, libc::FIONREAD)
+    }
+
+    fn queued_bytes(&self, socket: SocketId, request: libc::Ioctl) -> usize {
         let Some(fd) = self.socket_fd(socket) else { return 0 };
         let mut bytes: libc::c_int = 0;
-        // SAFETY: the call writes one `int` to `bytes`, or nothing if it fails.
-        let _ = unsafe { libc::ioctl(fd.as_raw_fd(), libc::SIOCOUTQNSD as _, &raw mut bytes) };
+        // SAFETY: both requests write one `int` to `bytes`, or nothing if they fail.
+        let _ = unsafe { libc::ioctl(fd.as_raw_fd(), request, &raw mut bytes) };
         usize::try_from(bytes).unwrap_or(0)
     }
 

@@ -21,7 +21,8 @@ use super::pubsub::Held;
 use super::pushes::{Backlog, Piece, Pushes};
 use super::reservations::Reservations;
 use super::state::ClientState;
-use super::timeouts::{Overdue, Reading, State, Timeouts};
+use super::stopping::Stop;
+use super::timeouts::{Reading, Timeouts};
 use crate::tls::Channel;
 
 /// Unanswered commands per connection; at this limit backpressure stops reading from it.
@@ -30,8 +31,7 @@ const PENDING_MAX: usize = 1024;
 const PENDING_RESUME: usize = PENDING_MAX / 2;
 /// Bytes of commands that may wait in the engine for those before them.
 const WAITING_BYTES_MAX: usize = 1 << 20;
-/// Bytes of messages that a subscriber may leave unread for long, and at any time.
-const MESSAGES_SOFT_MAX: usize = 8 << 20;
+/// Bytes of messages that a subscriber may leave unread at any time.
 const MESSAGES_HARD_MAX: usize = 32 << 20;
 /// Bits of a token that number the commands of a connection slot; the rest name the slot.
 const SEQUENCE_BITS: u32 = 40;
@@ -86,6 +86,8 @@ pub(super) struct Connection {
     pub(super) is_underestimated: bool,
     /// Once this is set, no further command is executed.
     pub(super) overflow: Option<Overflow>,
+    /// A write has failed, and the commands behind it are refused.
+    pub(super) stop: Option<Stop>,
     /// Whether the client reads its replies.
     pub(super) reading: Reading,
     /// The client has been silent for a second while it was its turn to send.
@@ -96,10 +98,12 @@ pub(super) struct Connection {
     pub(super) closing: bool,
     /// The client closed its sending side: nothing follows `input`.
     pub(super) half_closed: bool,
+    /// A send has failed: no reply reaches the client any more.
+    pub(super) is_gone: bool,
     /// It was refused in the middle of a command: its input is received and dropped until the
     /// client has had time to read the reply.
     pub(super) draining: bool,
-    /// Bytes of an argument that was refused for its length and may still arrive.
+    /// Bytes of a refused argument or pipeline that may still arrive.
     pub(super) refused_bytes: usize,
     /// When a draining connection is closed, once the reply was sent.
     pub(super) close_at: Option<Instant>,
@@ -117,7 +121,7 @@ pub(super) struct Connection {
     parser: RequestParser,
     /// A command leaves it only with its reply, or as the last one of the connection.
     pending: VecDeque<Pending>,
-    limits: SizeLimits,
+    pub(super) limits: SizeLimits,
     /// The sequence number after the last command that may wait for ever, like `WAIT`.
     waits_until: u64,
     /// Sequence number of the first pending command.
@@ -159,12 +163,14 @@ impl Connection {
             has_gate: false,
             is_underestimated: false,
             overflow: None,
+            stop: None,
             reading: Reading::default(),
             is_stalled: false,
             receive: Receive::Nothing,
             touched: false,
             closing: false,
             half_closed: false,
+            is_gone: false,
             draining: false,
             refused_bytes: 0,
             close_at: None,
@@ -415,8 +421,12 @@ impl Connection {
 
     /// Whether no further command may be taken now, given the limit on its replies.
     pub(super) fn is_full(&self, unread_limit: usize, core: &Core) -> bool {
+        self.fills_engine(core) || self.is_full_of_replies(unread_limit)
+    }
+
+    /// Whether no more of its commands may wait in the engine.
+    pub(super) fn fills_engine(&self, core: &Core) -> bool {
         core.waiting_bytes(self.client()) >= WAITING_BYTES_MAX
-            || self.is_full_of_replies(unread_limit)
     }
 
     fn is_full_of_replies(&self, unread_limit: usize) -> bool {
@@ -520,30 +530,6 @@ impl Connection {
         }
     }
 
-    /// Checks the deadlines, once per second. Returns the one that has expired, if any.
-    pub(super) fn check_timeouts(
-        &mut self,
-        idle_max_seconds: u32,
-        is_short: bool,
-    ) -> Option<Overdue> {
-        let is_owed = !self.is_drained() || self.reading.has_unsent();
-        let is_stuck = self.reading.has_stopped() && !self.timeouts.active;
-        let is_subscriber = self.state.subscriptions.any();
-        // One that costs little may stay, unless idle clients are to be closed.
-        let must_read = self.closing
-            || self.paused
-            || self.unread_bytes() >= if is_short { self.limits.long } else { self.limits.unread }
-            || (idle_max_seconds > 0 && !is_subscriber);
-        let state = State {
-            authenticated: self.state.user.is_authenticated(),
-            busy: is_owed || is_subscriber,
-            in_command: !self.input.is_empty() && !self.paused && !self.memory_paused && !is_owed,
-            over_output_limit: (is_stuck && must_read) || self.pushes.bytes() >= MESSAGES_SOFT_MAX,
-            draining: self.draining && (!is_owed || self.reading.has_stopped()),
-        };
-        self.timeouts.check(state, idle_max_seconds)
-    }
-
     /// Whether everything taken is answered and handed to the kernel.
     pub(super) fn is_drained(&self) -> bool {
         let is_answered = self.pending.is_empty() && self.held.is_none();
@@ -564,7 +550,7 @@ impl Connection {
             && self.pending.is_empty()
             && self.held.is_none()
         {
-            overflow.answer(&mut self.output);
+            overflow.answer(&mut self.output, self.stop.is_some());
         }
         if !self.has_output() {
             return None;
@@ -590,7 +576,8 @@ impl Connection {
         }
     }
 
-    fn token(&self, sequence: u64) -> Token {
+    /// The token of the command with this sequence number.
+    pub(super) fn token(&self, sequence: u64) -> Token {
         Token((self.slot << SEQUENCE_BITS) | (sequence & ((1 << SEQUENCE_BITS) - 1)))
     }
 }

@@ -14,7 +14,8 @@ use super::pubsub::{Held, commands as pubsub};
 use super::state::ClientState;
 use super::transaction::{Step, is_end};
 use super::{
-    blocked, client_ids, gates, keyless, logins, order, overflow, rights, scripts, user_changes,
+    blocked, client_ids, disconnects, gates, keyless, logins, order, overflow, rights, scripts,
+    stopping, user_changes,
 };
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::admin::{self, Outcome};
@@ -161,6 +162,9 @@ fn execute_in_turn(
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
 ) {
+    if connection.stop.is_some() && stopping::refuse(connection, spec) {
+        return;
+    }
     if connection.state.loader != context.core.config().map.configuration().loader()
         && is_closed_by_load(spec)
     {
@@ -174,6 +178,7 @@ fn execute_in_turn(
         return execute_here(connection, spec, args, memory, context);
     }
     match command::decode_in(connection.state.selection, spec, args, context.now) {
+        Ok(command) if connection.is_gone && disconnects::skip(connection, spec, &command) => {}
         Ok(command) if spec.id == CommandId::KvSession => {
             client_ids::ask(connection, command, context);
         }
@@ -279,13 +284,19 @@ fn execute_keyless(
     }
     connection.update_limits();
     match outcome {
-        Outcome::Reply(reply) => connection.answer(reply),
+        Outcome::Reply(reply) => {
+            stopping::stop_if_failed(connection, None, &reply);
+            connection.answer(reply);
+        }
         Outcome::ReplyThenClose(reply) => {
             connection.answer(reply);
             connection.closing = true;
         }
         Outcome::Engine(command) => {
             let (client, token) = (connection.client(), connection.expect(ReplyShape::Plain, 0));
+            if command.is_keyspace_wide() {
+                connection.note_wait();
+            }
             // It has no slot that a client could be redirected to.
             let (via, read_mode, at) = (Via::Plain, ReadMode::Leader, context.now);
             let request = Request { client, token, via, read_mode, at, command };
@@ -332,7 +343,13 @@ pub(super) fn take_into_transaction(
             if connection.state.transaction.queued().is_some() {
                 connection.calls.queued();
             }
+            stopping::stop_if_failed(connection, None, &reply);
             keyless::complete(connection, None, reply, context);
+        }
+        Step::Submit(_) if connection.stop.is_some() => {
+            let token = connection.expect(ReplyShape::Plain, 0);
+            connection.state.transaction.sent(token);
+            keyless::complete(connection, Some(token), Reply::stopped(), context);
         }
         Step::Submit(command) => {
             if spec.id == CommandId::KvOnce

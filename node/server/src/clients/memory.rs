@@ -197,6 +197,8 @@ impl ClientMemory {
         match connection.state.is_blocked {
             _ if connection.half_closed => false,
             true => has_room || bytes < BLOCKED_INPUT_BYTES,
+            // The held command may be behind a `WAIT`, which ends only with its client.
+            false if connection.held.is_some() && connection.may_wait_before(1) => has_room,
             false => {
                 has_room && !self.is_short() && connection.unread_bytes() >= self.limits.unread / 2
             }

@@ -6,6 +6,7 @@ mod client_ids;
 mod connection;
 mod context;
 mod core_queries;
+mod disconnects;
 mod dispatch;
 mod draining;
 mod encryption;
@@ -24,6 +25,7 @@ mod reservations;
 mod rights;
 mod scripts;
 pub(crate) mod state;
+mod stopping;
 mod subscriptions;
 mod timeouts;
 mod transaction;
@@ -66,8 +68,8 @@ struct Slot {
     orphan: Option<Box<Orphan>>,
 }
 
-/// An `EXEC` with messages whose connection was closed. They have to go out if it commits, so the
-/// engine keeps the client, and the slot stays taken, until it is answered.
+/// An `EXEC` with messages whose connection the node has closed. They must go out if it commits, so
+/// the engine keeps the client, and the slot stays taken, until it is answered.
 struct Orphan {
     client: ClientId,
     token: Token,
@@ -223,18 +225,7 @@ impl Clients {
         self.touch(index);
     }
 
-    /// Handles the end of a client's input, or a broken connection. Complete commands are still
-    /// executed.
-    pub(crate) fn ended(&mut self, index: usize, core: &mut Core) {
-        if let Some(connection) = self.slots[index].connection.as_mut() {
-            core.client_leaves(connection.client());
-            connection.half_closed = true;
-            connection.draining = false;
-            self.touch(index);
-        }
-    }
-
-    /// Closes a connection at once.
+    /// Closes a connection at once, which drops the commands that have not begun.
     pub(crate) fn close(&mut self, index: usize, ring: &mut Ring, context: &mut Context<'_>) {
         let slot = &mut self.slots[index];
         let Some(mut connection) = slot.connection.take() else { return };
@@ -309,6 +300,7 @@ impl Clients {
                 Chunk::Shared { .. } => None,
             });
             connection.sent(buffer.unwrap_or_default());
+            stopping::end_if_over(connection);
             self.touch(index);
         }
     }
@@ -321,6 +313,9 @@ impl Clients {
         self.ticks += 1;
         std::mem::take(&mut self.held_logins).into_iter().for_each(|index| self.touch(index));
         for (token, reply) in user_changes::take_finished(context) {
+            if let Some(connection) = self.connection_of(token) {
+                stopping::stop_if_failed(connection, Some(token), &reply);
+            }
             self.reply(token, reply, context);
         }
         while let Some(deadline) = self.draining.next() {
@@ -354,7 +349,11 @@ impl Clients {
                     tracing::debug!(target: "net", core, client, %why, "client closed");
                 }
                 self.close(index, ring, context);
-            } else if connection.paused || connection.has_gate || connection.closing {
+            } else if connection.paused
+                || connection.has_gate
+                || connection.closing
+                || connection.stop.is_some()
+            {
                 // Memory may not be short any more, or the client may have stopped reading.
                 self.touch(index);
             }
@@ -395,9 +394,9 @@ impl Clients {
             }
             self.held_logins.extend(connection.state.login_due.map(|_| index));
             connection.closing |= connection.half_closed && !connection.paused;
+            stopping::review(connection, ring);
             // The engine may begin its commands in the next turn, which makes room.
-            let may_begin =
-                !connection.has_gate && context.core.waiting_bytes(connection.client()) > 0;
+            let may_begin = !connection.has_gate && connection.fills_engine(context.core);
             let makes_room = connection.paused && (may_begin || connection.overflow.is_some());
             if makes_room && !std::mem::replace(&mut connection.touched, true) {
                 self.touched.push(index);
@@ -483,6 +482,12 @@ impl Clients {
             self.touch(index);
         }
         self.memory.report_room(core);
+    }
+
+    /// The connection of an unanswered command, unless it is closed.
+    fn connection_of(&mut self, token: Token) -> Option<&mut Connection> {
+        let connection = self.slots.get_mut(slot_of(token))?.connection.as_mut();
+        connection.filter(|connection| connection.position(token).is_some())
     }
 
     fn update_receive(&mut self, index: usize, ring: &mut Ring) {

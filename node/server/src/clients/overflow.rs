@@ -3,9 +3,14 @@
 //! To stop receiving would hang that client, and to close it would lose the replies to executed
 //! commands. So its remaining commands are only counted, and each is answered with `OOM`. None is
 //! executed again: it could belong to a refused `MULTI`, or depend on a refused `SELECT`.
+//!
+//! The unread rest of a stopped pipeline is treated alike, with the refusal of `stopping`.
 
-const REFUSAL: &[u8] = b"-OOM not executed: this connection sent too much without reading its \
-                         replies, and will be closed; use shorter pipelines\r\n";
+use coracle_engine::Reply;
+use coracle_net::resp::{self, Protocol};
+
+const REFUSAL: &str = "OOM not executed: this connection sent too much without reading its \
+                       replies, and will be closed; use shorter pipelines";
 /// Refusals in one send.
 const SEND_COUNT: usize = 256;
 /// Bytes of buffered commands that are counted in one turn: more than a turn can receive.
@@ -22,9 +27,10 @@ pub(super) struct Overflow {
 
 impl Overflow {
     /// Encodes the next refusals. All earlier commands must have their replies in `output`.
-    pub(super) fn answer(&mut self, output: &mut Vec<u8>) {
+    pub(super) fn answer(&mut self, output: &mut Vec<u8>, is_stopped: bool) {
         let count = self.owed.min(SEND_COUNT);
-        (0..count).for_each(|_| output.extend_from_slice(REFUSAL));
+        let refusal = if is_stopped { Reply::stopped() } else { Reply::error(REFUSAL) };
+        (0..count).for_each(|_| resp::encode_reply(&refusal, Protocol::Resp2, output));
         self.owed -= count;
     }
 

@@ -6,6 +6,8 @@
 
 use std::fmt;
 
+use super::connection::Connection;
+
 /// Seconds to give the password, if one is needed.
 pub(super) const AUTH_SECONDS: u32 = 10;
 /// Seconds for the rest of a command that has begun to arrive.
@@ -15,6 +17,8 @@ pub(super) const OUTPUT_SECONDS: u32 = 60;
 
 /// Seconds to read what was answered before a protocol error.
 pub(super) const REFUSED_SECONDS: u32 = 30;
+/// Bytes of messages that a subscriber may leave unread for long.
+const MESSAGES_SOFT_MAX: usize = 8 << 20;
 
 /// The timeout that has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +142,33 @@ impl Timeouts {
             ),
         ];
         overdue.into_iter().find_map(|(is_overdue, why)| is_overdue.then_some(why))
+    }
+}
+
+impl Connection {
+    /// Checks the deadlines, once per second. Returns the one that has expired, if any.
+    pub(super) fn check_timeouts(
+        &mut self,
+        idle_max_seconds: u32,
+        is_short: bool,
+    ) -> Option<Overdue> {
+        let is_owed = !self.is_drained() || self.reading.has_unsent();
+        let is_stuck = self.reading.has_stopped() && !self.timeouts.active;
+        let is_subscriber = self.state.subscriptions.any();
+        // One that costs little may stay, unless idle clients are to be closed.
+        let must_read = self.closing
+            || self.paused
+            || self.unread_bytes() >= if is_short { self.limits.long } else { self.limits.unread }
+            || (idle_max_seconds > 0 && !is_subscriber);
+        let state = State {
+            authenticated: self.state.user.is_authenticated(),
+            busy: is_owed || is_subscriber,
+            in_command: !self.input.is_empty() && !self.paused && !self.memory_paused && !is_owed,
+            over_output_limit: (is_stuck && must_read)
+                || self.unread_message_bytes() >= MESSAGES_SOFT_MAX,
+            draining: self.draining && (!is_owed || self.reading.has_stopped()),
+        };
+        self.timeouts.check(state, idle_max_seconds)
     }
 }
 

@@ -112,6 +112,8 @@ pub(crate) struct Transaction {
     size: Size,
     /// A command was refused, so `EXEC` will execute none.
     failed: bool,
+    /// That is because a write before the transaction has failed.
+    is_stopped: bool,
     watched: Vec<Watched>,
     /// Keys that `WATCH` has failed to watch. A pipelined `EXEC` must not go ahead without them.
     unwatched: BTreeSet<Vec<u8>>,
@@ -199,6 +201,12 @@ impl Transaction {
     /// `EXEC`.
     pub(crate) const fn refused(&mut self) {
         self.failed |= self.queue.is_some();
+    }
+
+    /// Fails an open transaction, because its pipeline is stopped.
+    pub(crate) const fn stop(&mut self) {
+        self.refused();
+        self.is_stopped = self.queue.is_some();
     }
 
     /// Queues or executes a command of `caller` for which [`Transaction::takes`] is true.
@@ -393,6 +401,9 @@ impl Transaction {
     }
 
     fn commands(&self, user: UserId, now: WallMillis) -> Result<Vec<Command>, Reply> {
+        if self.is_stopped {
+            return Err(Reply::stopped());
+        }
         if self.failed {
             return Err(Reply::error(
                 "EXECABORT Transaction discarded because of previous errors.",

@@ -225,11 +225,10 @@ impl EventLoop {
                 (Kind::Client, index) => self.clients.ended(index, &mut self.core),
                 _ => self.peer_ended(socket, key),
             },
-            Event::SendFailed { socket, key, .. } => match split(key) {
-                // Nothing reaches the client any more.
-                (Kind::Client, index) => self.with_clients(now, |clients, ring, context| {
-                    clients.close(index, ring, context);
-                }),
+            Event::SendFailed { socket, key, chunks, .. } => match split(key) {
+                (Kind::Client, index) => {
+                    self.clients.send_failed(index, chunks, &mut self.ring, &mut self.core);
+                }
                 _ => self.peer_ended(socket, key),
             },
             Event::Sent { socket, key, chunks, .. } => match split(key) {
@@ -306,6 +305,10 @@ impl EventLoop {
         for found in effects.divergences.drain(..) {
             admin::log_divergence(self.me.core.0, &found);
         }
+        self.core
+            .take_stopped_pipelines()
+            .into_iter()
+            .for_each(|it| self.clients.stop_pipeline(it));
         effects.disconnects.drain(..).for_each(|token| self.clients.disconnect(token));
         effects.publications.drain(..).for_each(|(_, it)| self.pubsub.publish(&it));
         if !effects.replies.is_empty() {

@@ -11,6 +11,7 @@ use crate::admin;
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
 use crate::clients::state::ClientState;
+use crate::clients::stopping;
 use crate::clients::subscriptions::Space;
 use crate::clients::transaction::Transaction;
 
@@ -154,6 +155,9 @@ fn execute(
     };
     if let Err(refusal) = checked {
         state.transaction.refused();
+        if matches!(spec.id, CommandId::Publish | CommandId::SPublish) {
+            stopping::stop_if_failed(connection, None, &refusal);
+        }
         connection.answer(refusal);
         return true;
     }

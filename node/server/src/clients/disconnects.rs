@@ -1,0 +1,59 @@
+//! Clients that leave before their replies. As in Redis, the writes that have arrived are executed.
+//!
+//! Such a connection stays in the table until its input ends, with its usual limits and its place
+//! in the memory budget. A failed send counts as completed, which drops its replies.
+
+use std::net::Shutdown;
+
+use coracle_engine::command::{Command, Spec};
+use coracle_engine::{Core, Reply};
+use coracle_ring::{Chunk, Ring};
+use socket2::SockRef;
+
+use super::Clients;
+use super::connection::Connection;
+
+impl Clients {
+    /// Handles the end of a client's input, or a broken connection. Complete commands are still
+    /// executed.
+    pub(crate) fn ended(&mut self, index: usize, core: &mut Core) {
+        if let Some(connection) = self.slots[index].connection.as_mut() {
+            core.client_leaves(connection.client());
+            connection.half_closed = true;
+            connection.draining = false;
+            self.touch(index);
+        }
+    }
+
+    /// Handles a send that has failed.
+    pub(crate) fn send_failed(
+        &mut self,
+        index: usize,
+        chunks: Vec<Chunk>,
+        ring: &mut Ring,
+        core: &mut Core,
+    ) {
+        let Some(connection) = self.slots[index].connection.as_mut() else { return };
+        if !std::mem::replace(&mut connection.is_gone, true) {
+            core.client_leaves(connection.client());
+            // No later send may succeed, and the input must end after what the socket holds. If
+            // this fails, a reset has seen to both.
+            if let Some(socket) = ring.socket_fd(connection.socket) {
+                let _ = SockRef::from(&socket).shutdown(Shutdown::Both);
+            }
+        }
+        self.sent(index, chunks, ring);
+    }
+}
+
+/// Leaves out a command of a client that is gone, if it is of no use without its reply. Returns
+/// whether it did. A blocking pop would lose its element, and what follows may depend on it.
+#[cold]
+pub(super) fn skip(connection: &mut Connection, spec: &Spec, command: &Command) -> bool {
+    let is_skipped = command.blocks() || spec.has_flag("readonly");
+    if is_skipped {
+        connection.answer(Reply::Null);
+        connection.closing |= command.blocks();
+    }
+    is_skipped
+}

@@ -1,0 +1,101 @@
+//! Stopped pipelines. A write that ends in `TRYAGAIN`, `CLUSTERDOWN` or `UNCERTAIN` must not be
+//! passed, so its connection refuses all that it receives until that reply is sent.
+//!
+//! Commands that change only the connection, such as `SELECT` and `MULTI`, are still executed:
+//! commands that arrive after the stop depend on them. If the client is still sending, the end of
+//! its pipeline is unknown. Then the rest is refused as after an `overflow`, and it is closed.
+
+use coracle_engine::command::Spec;
+use coracle_engine::{PipelineOrder, Reply, Token};
+use coracle_ring::Ring;
+use coracle_setup::error_kind::ErrorKind;
+
+use super::Clients;
+use super::connection::Connection;
+use super::order::Reach;
+
+/// The state of a connection whose pipeline is stopped.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stop {
+    /// The write that has failed.
+    token: Token,
+    /// Its reply was handed to the kernel, so further input may be the client's reaction.
+    is_reported: bool,
+}
+
+impl Clients {
+    /// Stops the pipeline behind a write whose reply the engine is about to deliver.
+    pub(crate) fn stop_pipeline(&mut self, token: Token) {
+        if let Some(connection) = self.connection_of(token) {
+            connection.stop = Some(Stop { token, is_reported: false });
+        }
+    }
+}
+
+/// Stops the pipeline if the node itself is about to give such a reply: to the last command, which
+/// has `token`, or else to the one that is being taken.
+pub(super) fn stop_if_failed(connection: &mut Connection, token: Option<Token>, reply: &Reply) {
+    let Reply::Error(text) = reply else { return };
+    let kind = ErrorKind::of(text);
+    if (kind.is_retryable() || kind == ErrorKind::Uncertain)
+        && connection.state.order == PipelineOrder::Connection
+    {
+        let token = token.unwrap_or_else(|| connection.token(connection.next_sequence()));
+        connection.stop.get_or_insert(Stop { token, is_reported: false });
+    }
+}
+
+/// Refuses a command of a stopped connection, and returns whether it did. Those of a transaction
+/// go on, so that it ends where the client expects, and fail with its `EXEC`.
+#[cold]
+pub(super) fn refuse(connection: &mut Connection, spec: &Spec) -> bool {
+    let transaction = &mut connection.state.transaction;
+    transaction.stop();
+    let is_refused = !transaction.takes(spec)
+        && !matches!(Reach::of(spec, transaction), Reach::Connection | Reach::Pipeline);
+    if is_refused {
+        connection.answer(Reply::stopped());
+    }
+    is_refused
+}
+
+/// Decides how a stop goes on. To be called just before the connection's output is taken.
+#[inline]
+pub(super) fn review(connection: &mut Connection, ring: &Ring) {
+    end_if_over(connection);
+    let Some(mut stop) = connection.stop else { return };
+    let socket = connection.socket;
+    let is_in_command = !connection.paused && !connection.input.is_empty();
+    if connection.overflow.is_some() {
+        // A client that sends before it reads gets a reply to each command. One that keeps up with
+        // its replies is closed at once, since it gets only refusals until it reconnects.
+        let is_quiet = connection.input.is_empty() || (is_in_command && connection.is_stalled);
+        if is_quiet
+            && !connection.closing
+            && connection.is_drained()
+            && ring.unread_bytes(socket) + ring.unsent_bytes(socket) == 0
+        {
+            (connection.closing, connection.draining) = (true, !connection.half_closed);
+            connection.refused_bytes = usize::MAX;
+        }
+    } else if is_in_command || (!stop.is_reported && ring.unread_bytes(socket) > 0) {
+        connection.overflow.get_or_insert_default();
+    } else {
+        stop.is_reported |= !connection.sending && connection.position(stop.token).is_none();
+        connection.stop = Some(stop);
+    }
+}
+
+/// Lets further commands count as new, if the failure is sent and all input is refused.
+#[inline]
+pub(super) fn end_if_over(connection: &mut Connection) {
+    if connection.stop.is_some_and(|stop| stop.is_reported)
+        && !connection.sending
+        && connection.overflow.is_none()
+        && connection.held.is_none()
+        && connection.input.is_empty()
+    {
+        connection.stop = None;
+        connection.state.transaction.stop();
+    }
+}
