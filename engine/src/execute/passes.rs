@@ -58,8 +58,10 @@ pub(super) struct Pass {
     pub(super) position: usize,
     pub(super) questions: Vec<(usize, Question)>,
     pub(super) remote: BTreeMap<Box<[u8]>, RemoteCalls>,
-    /// The messages of the command that runs.
-    pub(super) publications: Vec<Publication>,
+    /// The position in its transaction of the script that runs.
+    pub(super) step: usize,
+    /// The messages of the command that runs, each with that position.
+    pub(super) publications: Vec<(usize, Publication)>,
     /// Bytes of all messages, and of the calls without an answer.
     pub(super) bytes: usize,
     pub(super) is_cancelled: bool,
@@ -83,7 +85,7 @@ pub(super) struct RemoteCalls {
 #[derive(Debug)]
 pub(crate) struct Executed {
     pub(crate) reply: Reply,
-    pub(crate) publications: Vec<Publication>,
+    pub(crate) publications: Vec<(usize, Publication)>,
 }
 
 /// The result of a pass. Without questions, it is valid if the touched keys are still as they were
@@ -244,6 +246,7 @@ impl Workspace {
             let result = match step.op {
                 Op::Script => {
                     self.script.begin(&step);
+                    self.pass.step = replies.len();
                     run(step.script(), self)
                 }
                 _ => {

@@ -179,7 +179,8 @@ impl Workspace {
                 self.pass.bytes += PUBLICATION_BYTES + channel.len() + message.len();
                 let (channel, message) = ((*channel).into(), (*message).into());
                 let is_sharded = spec.id == CommandId::SPublish;
-                self.pass.publications.push(Publication { channel, message, is_sharded });
+                let publication = Publication { channel, message, is_sharded };
+                self.pass.publications.push((self.pass.step, publication));
                 // It is sent after the commit, so nobody has received it.
                 Reply::Integer(0)
             }

@@ -54,7 +54,9 @@ pub(super) struct Shared {
     pub(super) local_until: SortedMap<GroupId, u64>,
     pub(super) decisions: DecisionDelivery,
     pub(super) jobs: Vec<Job>,
-    pub(super) publications: Vec<(Token, Publication)>,
+    pub(super) publications: Vec<(Token, (usize, Publication))>,
+    /// See [`Core::publication_steps`](crate::Core::publication_steps).
+    pub(super) publication_steps: Vec<usize>,
 }
 
 impl Shared {

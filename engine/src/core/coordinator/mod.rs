@@ -77,11 +77,21 @@ impl Coordinator {
 
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
         effects.jobs.append(&mut self.shared.jobs);
-        effects.publications.append(&mut self.shared.publications);
+        self.shared.publication_steps.clear();
+        for (token, (step, publication)) in self.shared.publications.drain(..) {
+            self.shared.publication_steps.push(step);
+            effects.publications.push((token, publication));
+        }
     }
 }
 
 impl Core {
+    /// For each of the last drain's [`Effects::publications`], the position of its script among the
+    /// commands of its transaction; 0 outside of one.
+    pub fn publication_steps(&self) -> &[usize] {
+        &self.coordinator.shared.publication_steps
+    }
+
     /// Takes a client's command that no bucket can execute alone.
     pub(super) fn coordinate(&mut self, task: &Task) {
         self.coordinate_in(task, Place::ByKeys);

@@ -21,6 +21,7 @@ mod frame;
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use coracle_engine::{CoreAddr, PeerMessage};
 use coracle_raft::Payload;
@@ -224,6 +225,11 @@ impl<W> Broadcast<W> {
     /// Bytes of the items that are not acknowledged by all cores.
     pub(crate) const fn bytes(&self) -> usize {
         self.open_bytes + self.kept_bytes
+    }
+
+    /// The positions of the items that are not finished.
+    pub(crate) fn unfinished(&self) -> Range<u64> {
+        self.first_open..self.end()
     }
 
     /// The number of cores that lag.

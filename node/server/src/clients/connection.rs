@@ -17,7 +17,7 @@ use super::limits::SizeLimits;
 use super::memory::Usage;
 use super::meter::{Call, Calls, Meter};
 use super::overflow::Overflow;
-use super::pubsub::Held;
+use super::pubsub::{Held, ScriptMessages};
 use super::pushes::{Backlog, Piece, Pushes};
 use super::reservations::Reservations;
 use super::state::ClientState;
@@ -117,6 +117,8 @@ pub(super) struct Connection {
     pub(super) held: Option<Held>,
     /// The command that blocks it, which is authorized again if rights change.
     pub(super) blocking: Option<Held>,
+    /// Whether messages of its scripts may be under way.
+    pub(super) script_messages: ScriptMessages,
     receive: Receive,
     parser: RequestParser,
     /// A command leaves it only with its reply, or as the last one of the connection.
@@ -187,6 +189,7 @@ impl Connection {
             exclusive: false,
             held: None,
             blocking: None,
+            script_messages: ScriptMessages::Before(0),
             published_until: first,
             pushes: Pushes::default(),
             output: Vec::new(),

@@ -119,8 +119,7 @@ fn execute_part(
         return reply.clone();
     }
     if command.spec.is_pubsub() {
-        let call = (command.spec, &args[..], command.position);
-        return pubsub::execute_part(connection, call, effects, context.pubsub);
+        return pubsub::execute_part(connection, command, &args, effects, context.pubsub);
     }
     if command.spec.id == CommandId::Unwatch {
         // `EXEC` has forgotten the watched keys.

@@ -58,6 +58,8 @@ impl Queued {
 pub(crate) struct Keyless {
     /// The position of its reply among those of `EXEC`.
     pub(crate) position: usize,
+    /// The commands on keys before it.
+    pub(crate) steps: usize,
     /// Its row in the table of commands.
     pub(crate) spec: &'static Spec,
     /// Its name and arguments.
@@ -320,7 +322,8 @@ impl Transaction {
         }
         let position = self.queued().unwrap_or(0);
         let args = args.iter().map(|&arg| arg.into()).collect();
-        self.keyless.push(Keyless { position, spec, args, reply: None });
+        let steps = self.queue.as_ref().map_or(0, Vec::len);
+        self.keyless.push(Keyless { position, steps, spec, args, reply: None });
         Reply::Status("QUEUED")
     }
 

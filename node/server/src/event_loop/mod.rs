@@ -310,7 +310,9 @@ impl EventLoop {
             .into_iter()
             .for_each(|it| self.clients.stop_pipeline(it));
         effects.disconnects.drain(..).for_each(|token| self.clients.disconnect(token));
-        effects.publications.drain(..).for_each(|(_, it)| self.pubsub.publish(&it));
+        for (message, &step) in effects.publications.drain(..).zip(self.core.publication_steps()) {
+            self.clients.script_published(message, step, &mut self.pubsub);
+        }
         if !effects.replies.is_empty() {
             // Once for all of them: what this turn has done so far is part of their time.
             self.meter.set_time(Instant::now());
@@ -320,7 +322,9 @@ impl EventLoop {
                 failpoint!("reply_before_send");
                 context.trace.answered(token, Instant::now);
                 clients.reply(token, reply, context);
+                context.pubsub.send_script_messages(|of, _| of == token);
             }
+            context.pubsub.send_script_messages(|_, _| true);
         });
         self.storage.read(&mut effects, &mut self.ring, &mut self.core);
         self.effects = effects;

@@ -13,7 +13,7 @@ use crate::clients::context::Context;
 use crate::clients::state::ClientState;
 use crate::clients::stopping;
 use crate::clients::subscriptions::Space;
-use crate::clients::transaction::Transaction;
+use crate::clients::transaction::{Keyless, Transaction};
 
 const NOT_UPGRADED: &str = "TRYAGAIN pub/sub works once all nodes have started with this version; \
                             see 'coracle ctl status'";
@@ -31,7 +31,7 @@ enum Outcome {
 enum Obstacle {
     /// The replies to earlier commands of its connection.
     Connection,
-    /// The start of the core, or room for another message or query.
+    /// The start of the core, room for another message or query, or the messages of a script.
     Core,
 }
 
@@ -122,7 +122,7 @@ fn in_subscribed_mode(
 
 /// A message must not overtake the writes before it, and confirmations go out at once. Messages of
 /// one connection do not wait for each other, because the broadcast keeps their order.
-fn obstacle(connection: &Connection, spec: &Spec, pubsub: &PubSub) -> Option<Obstacle> {
+fn obstacle(connection: &mut Connection, spec: &Spec, pubsub: &PubSub) -> Option<Obstacle> {
     let may_ask = pubsub.broadcast.has_room() && pubsub.open_queries < QUERIES_MAX;
     let (is_turn, has_room) = match spec.id {
         CommandId::Exec => (connection.is_answered(), may_ask),
@@ -136,7 +136,9 @@ fn obstacle(connection: &Connection, spec: &Spec, pubsub: &PubSub) -> Option<Obs
     if !is_turn {
         return Some(Obstacle::Connection);
     }
-    (!has_room || pubsub.is_starting()).then_some(Obstacle::Core)
+    let may_subscribe = spec.id == CommandId::Exec || change_of(spec).is_some();
+    let is_early = may_subscribe && !connection.script_messages.are_delivered(pubsub);
+    (!has_room || is_early || pubsub.is_starting()).then_some(Obstacle::Core)
 }
 
 /// Returns `false` for a valid command of a transaction.
@@ -283,16 +285,17 @@ fn run(
 /// What the pub/sub commands of a committed transaction leave to do.
 #[derive(Default)]
 pub(in crate::clients) struct Effects {
-    /// With their positions in the reply.
-    requests: Vec<(usize, Request)>,
+    /// With their positions in the reply, and the numbers of commands on keys before them.
+    requests: Vec<(usize, usize, Request)>,
     /// A command has one place in the reply, so its further confirmations follow that.
     confirmations: Vec<Reply>,
 }
 
-/// Executes a pub/sub command of a committed transaction, which has `position` in its reply.
+/// Executes a pub/sub command of a committed transaction.
 pub(in crate::clients) fn execute_part(
     connection: &mut Connection,
-    (spec, args, position): (&'static Spec, &[&[u8]], usize),
+    &Keyless { spec, position, steps, .. }: &Keyless,
+    args: &[&[u8]],
     effects: &mut Effects,
     pubsub: &mut PubSub,
 ) -> Reply {
@@ -303,7 +306,7 @@ pub(in crate::clients) fn execute_part(
             confirmations.swap_remove(0)
         }
         Outcome::Broadcast(request) => {
-            effects.requests.push((position, request));
+            effects.requests.push((position, steps, request));
             Reply::Null
         }
     }
@@ -327,7 +330,8 @@ impl Effects {
             return connection.reply(token, Reply::Array(replies));
         }
         pubsub.transactions.insert(token, (replies, self.requests.len()));
-        for (position, request) in self.requests {
+        for (position, steps, request) in self.requests {
+            pubsub.send_script_messages(|of, step| of == token && step < steps);
             pubsub.send(request, |merge| Waiter::Part(token, position, merge));
         }
     }

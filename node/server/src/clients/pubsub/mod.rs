@@ -7,8 +7,9 @@
 pub(super) mod commands;
 mod delivery;
 mod queries;
+mod script_messages;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 
@@ -17,10 +18,13 @@ use coracle_engine::{ClusterMap, CoreAddr, FeatureLevel, PeerMessage, Publicatio
 use coracle_setup::config::Config;
 
 use self::queries::Merge;
+use self::script_messages::ScriptMessage;
 use super::pushes::{Backlog, Piece};
 use super::subscriptions::{Index, Name, Space};
 use crate::admin::PubSubUse;
 use crate::broadcast::{Broadcast, Item, Kind, Limits, push_string};
+
+pub(super) use self::script_messages::ScriptMessages;
 
 /// Queries of one core that may be unanswered. Their answers may be long, so more have to wait.
 const QUERIES_MAX: usize = 16;
@@ -99,6 +103,7 @@ pub(crate) struct PubSub {
     backlog: Backlog,
     backlog_bytes_max: usize,
     open_queries: usize,
+    script_messages: VecDeque<ScriptMessage>,
     /// The replies of transactions that wait for the answers to so many of their commands.
     transactions: BTreeMap<Token, (Vec<Reply>, usize)>,
     /// The slots of connections whose next command waits for room, or for the start.
@@ -122,6 +127,7 @@ impl PubSub {
             backlog: Backlog::default(),
             backlog_bytes_max: memory,
             open_queries: 0,
+            script_messages: VecDeque::new(),
             transactions: BTreeMap::new(),
             held: Vec::new(),
             published: 0,
@@ -153,7 +159,7 @@ impl PubSub {
     }
 
     /// Sends a message for which nobody waits.
-    pub(crate) fn publish(&mut self, publication: &Publication) {
+    pub(super) fn publish(&mut self, publication: &Publication) {
         let name = if publication.is_sharded { "spublish" } else { "publish" };
         let request = Request::new(name, &[&publication.channel, &publication.message], Merge::Sum);
         self.send(request, |_| Waiter::Nobody);

@@ -1,0 +1,61 @@
+//! The messages of committed scripts. Each is sent with the reply to its command, so that those of
+//! a transaction find their places among its `PUBLISH` commands.
+
+use coracle_engine::{Publication, Token};
+
+use super::PubSub;
+use crate::clients::Clients;
+
+/// A message that waits for the replies of its turn to be delivered.
+pub(super) struct ScriptMessage {
+    token: Token,
+    /// The commands on keys before its script, in a transaction.
+    step: usize,
+    publication: Publication,
+}
+
+/// How far the messages of a connection's scripts have got. A script's reply does not wait for
+/// them, but a change of subscriptions must.
+#[derive(Clone, Copy)]
+pub(in crate::clients) enum ScriptMessages {
+    /// Some were sent since the last such change.
+    Sent,
+    /// All are before this position of the broadcast.
+    Before(u64),
+}
+
+impl ScriptMessages {
+    pub(super) fn are_delivered(&mut self, pubsub: &PubSub) -> bool {
+        let open = pubsub.broadcast.unfinished();
+        let end = if let Self::Before(end) = *self { end } else { open.end };
+        *self = Self::Before(end);
+        end <= open.start
+    }
+}
+
+impl Clients {
+    /// Takes a message from the engine.
+    pub(crate) fn script_published(
+        &mut self,
+        (token, publication): (Token, Publication),
+        step: usize,
+        pubsub: &mut PubSub,
+    ) {
+        // No reply follows for a connection that is closed.
+        let Some(connection) = self.connection_of(token) else {
+            return pubsub.publish(&publication);
+        };
+        connection.script_messages = ScriptMessages::Sent;
+        pubsub.script_messages.push_back(ScriptMessage { token, step, publication });
+    }
+}
+
+impl PubSub {
+    /// Sends the oldest messages, while `is_due` accepts their command and step.
+    #[inline]
+    pub(crate) fn send_script_messages(&mut self, is_due: impl Fn(Token, usize) -> bool) {
+        while let Some(it) = self.script_messages.pop_front_if(|it| is_due(it.token, it.step)) {
+            self.publish(&it.publication);
+        }
+    }
+}
