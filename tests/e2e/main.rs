@@ -39,6 +39,7 @@ mod monitoring;
 mod old_data;
 mod old_peers;
 mod once;
+mod order;
 mod outage;
 mod pipelines;
 mod pubsub;

@@ -34,6 +34,7 @@ fn every_row_of_the_table(scene: &mut Scene) {
             format!("NOPERM User nobody has no permissions to run the '{}' command", row.name);
         assert_eq!(nobody.call(&call).expect("a reply"), Reply::Error(want));
     }
+    check(&mut nobody, &[("KV.ORDER BUCKET", "OK")]);
     let mut core = scene.node().core_client();
     check(&mut core, &[(&format!("AUTH nobody {PASSWORD}; GET secret"), "NOPERM User nobody")]);
     check(&mut nobody, &[("HELLO 3", "server redis"), ("RESET; GET secret", "NOAUTH")]);
