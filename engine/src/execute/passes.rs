@@ -69,6 +69,8 @@ pub(super) struct Pass {
     pub(super) refusal: Option<Reply>,
     /// See [`Evaluation::needs_memory`].
     pub(super) needs_memory: bool,
+    /// See [`Evaluation::lacks_level`].
+    pub(super) lacks_level: bool,
     /// A watched key has changed.
     is_watch_broken: bool,
 }
@@ -106,6 +108,8 @@ pub(crate) struct Evaluation {
     pub(crate) is_certain: bool,
     /// The last command has met a limit, and has written nothing.
     pub(crate) has_failed: bool,
+    /// That limit is the feature level, so the command will succeed later.
+    pub(crate) lacks_level: bool,
     /// The last command was cancelled. Its reply is final, and nothing else counts.
     pub(crate) is_cancelled: bool,
     /// Redis would refuse one of the commands at `maxmemory`. Otherwise a full node takes their
@@ -125,6 +129,7 @@ impl Evaluation {
             is_guess: false,
             is_certain: true,
             has_failed: false,
+            lacks_level: false,
             is_cancelled: false,
             needs_memory: false,
             lookups: KeyLookups::default(),
@@ -185,6 +190,7 @@ impl Workspace {
             is_guess,
             is_certain,
             has_failed,
+            lacks_level: self.pass.lacks_level,
             is_cancelled,
             needs_memory,
             lookups,

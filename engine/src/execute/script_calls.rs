@@ -237,8 +237,10 @@ impl Workspace {
     }
 
     /// `what` is a subject with its verb.
-    fn check_level(&self, needed: FeatureLevel, what: &str) -> Result<(), CommandError> {
-        match needed <= self.setting.level.max(FeatureLevel::V2) {
+    fn check_level(&mut self, needed: FeatureLevel, what: &str) -> Result<(), CommandError> {
+        let is_reached = needed <= self.setting.level.max(FeatureLevel::V2);
+        self.pass.lacks_level |= !is_reached;
+        match is_reached {
             true => Ok(()),
             false => Err(CommandError::Limit(format!(
                 "TRYAGAIN {what} once all nodes have started with this version; see 'coracle ctl \

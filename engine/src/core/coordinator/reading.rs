@@ -18,6 +18,7 @@ use crate::execute::passes::{Evaluation, Listing, Member, Question};
 use crate::execute::probe;
 use crate::execute::workspace::{KEYS_MAX, Known, Setting, Workspace, too_many_keys};
 use crate::planted::{Bug, planted};
+use crate::reply::ErrorKind;
 use crate::request::{TaskOutcome, overloaded};
 use crate::{FeatureLevel, Job, Reply, SlotId};
 
@@ -223,6 +224,10 @@ impl Attempt {
                 // The limit may be one of transactions only.
                 self.dismiss_guests(SHORT_RUN);
                 return self.give_back(false, work);
+            }
+            if let (true, Reply::Error(text)) = (pass.lacks_level, &pass.results[0].reply) {
+                // As the script's own reply, this `TRYAGAIN` would not stop its pipeline.
+                return self.fail(&TaskOutcome::failed(ErrorKind::Unavailable, &**text), work);
             }
             if !self.finds_room(&pass, work) {
                 return self.give_back(false, work);
