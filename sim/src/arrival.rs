@@ -25,7 +25,10 @@ pub(crate) enum Arrival {
         serial: u64,
     },
     /// Input on the connection of this number, which has connection order.
-    Pipeline(u64),
+    Pipeline {
+        number: u64,
+        only_reads: bool,
+    },
     Order(Order),
     /// A script's simulated running time is over. It is executed when the core takes its result.
     Job(Box<coracle_engine::Job>),

@@ -12,8 +12,8 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coracle_engine::SlotId;
 use coracle_engine::testing::set_tree_limits;
+use coracle_engine::{SlotId, set_tiny_limits};
 use coracle_raft::{GroupId, plant_named};
 
 use crate::checker;
@@ -85,6 +85,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let plan = plan.with_pipelines(options.profile);
     let mut world = None;
     plant_named(options.bug);
+    set_tiny_limits(plan.pipelines.is_some_and(|plan| plan.has_tiny_limits));
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
         let trace = Trace::new(plan.all_nodes(), file);
         let world = world.insert(World::new(plan.clone(), trace)?);
@@ -92,6 +93,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     }));
     plant_named(None);
     set_tree_limits(None);
+    set_tiny_limits(false);
     let failure = match result {
         Ok(Ok(())) => None,
         Ok(Err(failure)) => Some(failure),
@@ -559,6 +561,18 @@ mod tests {
         }
         assert!(all.backups >= 40 && all.cuts_lost.min(all.backups_with_pieces) >= 4, "{all:?}");
         assert!(all.backups_with_prepares.min(all.views_lost) > 0, "{all:?}");
+    }
+
+    #[test]
+    fn pipelines_are_answered_stopped_and_cut() {
+        let options = Options { profile: Profile::Pipelines, seconds: 2, ..MOVES };
+        let mut all = Counters::default();
+        for outcome in (0..8).map(|seed| run(seed, &options, None)) {
+            assert!(outcome.failure.is_none(), "seed {}: {:?}", outcome.seed, outcome.failure);
+            all.merge(&outcome.counters);
+        }
+        assert!(all.pipelined_commands >= 800, "{all:?}");
+        assert!(all.pipelines_stopped.min(all.pipelines_cut) >= 4, "{all:?}");
     }
 
     #[test]

@@ -370,11 +370,11 @@ impl World {
                 taken.map_err(|text| self.failure("codec", text))?;
             }
             Arrival::ClientGone { client, serial } => self.client_gone(host, client, serial),
-            Arrival::Pipeline(number) => self.take_pipeline(number),
+            Arrival::Pipeline { number, only_reads } => self.take_pipeline(number, only_reads),
             Arrival::Job(job) => {
-                core.handle(Input::JobDone(
-                    job.run(&mut |script, keys| scripts::run(&script, keys)),
-                ));
+                let is_late = &mut || self.plan.pipelines.is_some() && self.rng.chance(0.02);
+                let done = job.run_until(&mut |script, keys| scripts::run(&script, keys), is_late);
+                core.handle(Input::JobDone(done));
             }
             Arrival::Frame(frame) => return self.take_frame(host, frame).map(Ok),
             Arrival::Order(order) => self.take_order(host, order)?,

@@ -15,6 +15,10 @@ pub(crate) const RULE: Rule = Rule {
 /// Entries beside commands in a leader's uncommitted bytes: its first one, memberships, headers.
 const OWN_ENTRIES_BYTES: usize = 64 << 10;
 
+/// A confirmed read does not count until it meets a lock, and others are admitted meanwhile. So a
+/// limit of reads below this may be exceeded.
+const READS_LIMIT_MIN: usize = 100;
+
 /// The limits of one core.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
@@ -31,7 +35,7 @@ impl Limits {
         let slack = inflight.saturating_mul(2);
         let memory = if memory_counts { config.memory_budget_bytes } else { usize::MAX };
         let levels = Levels {
-            reads_open: config.reads_max,
+            reads_open: config.reads_max.max(READS_LIMIT_MIN),
             uncommitted_bytes: inflight,
             forwards_bytes: inflight,
             parked: config.parked_max,

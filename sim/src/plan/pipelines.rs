@@ -24,12 +24,16 @@ pub struct PipelinePlan {
     pub is_steady: bool,
     /// Replies often find no room, so that commands wait at gates.
     pub has_back_pressure: bool,
+    /// Size limits are 512 times lower, so that batches meet them, but no single command does.
+    pub has_tiny_limits: bool,
     /// A shorter deadline of commands, in ticks, which even an election exceeds.
     pub deadline_ticks: Option<u32>,
     /// A lower limit of the reads, and of the commands without a leader, that may wait in a core.
     pub waiting_max: Option<usize>,
     /// Size above which the records of a turn are split over several writes.
     pub batch_bytes: usize,
+    /// The run checks that no state of a transaction remains, which takes longer than all the rest.
+    pub awaits_cleanup: bool,
 }
 
 impl PipelinePlan {
@@ -49,7 +53,11 @@ impl fmt::Display for PipelinePlan {
         write!(f, "{clients} clients in connection order, writes of {kib} KiB")?;
         self.deadline_ticks.iter().try_for_each(|it| write!(f, ", deadlines of {it} ticks"))?;
         self.waiting_max.iter().try_for_each(|it| write!(f, ", {it} may wait"))?;
-        let traits = [(self.has_back_pressure, "back-pressure"), (self.is_steady, "no moves")];
+        let traits = [
+            (self.has_back_pressure, "back-pressure"),
+            (self.has_tiny_limits, "tiny limits"),
+            (self.is_steady, "no moves"),
+        ];
         traits.iter().filter(|(is_on, _)| *is_on).try_for_each(|(_, name)| write!(f, ", {name}"))
     }
 }

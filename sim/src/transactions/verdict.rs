@@ -49,6 +49,9 @@ impl World {
 
     /// Checks that no key stays locked, and no other state of a transaction remains.
     pub(crate) fn expect_no_leftovers(&mut self) -> Step {
+        if self.plan.pipelines.is_some_and(|plan| !plan.awaits_cleanup) {
+            return Ok(());
+        }
         let writer = self.transactions.clients.keys().next().copied();
         let Some(writer) = writer.filter(|_| self.has_transactions()) else { return Ok(()) };
         for at in 0..self.transactions.sets.len() {

@@ -67,7 +67,8 @@ pub(super) struct Sent {
     pub(super) token: Token,
     pub(super) awaited: Awaited,
     pub(super) arrived: Micros,
-    pub(super) writes: bool,
+    /// The engine takes it for a write, as it does any transaction.
+    pub(super) may_write: bool,
     /// Some core had no configuration when it arrived.
     pub(super) is_early: bool,
     /// The worst end of an earlier write that was unanswered when it arrived.

@@ -75,7 +75,8 @@ impl World {
             return Err(self.failure("answers", format!("a second reply: {reply:?}")));
         };
         all[at].reply = Some(answer);
-        let stop = Stop::of(reply).filter(|_| all[at].writes);
+        let writes = matches!(&all[at].awaited, Awaited::Request(it) if it.transaction.writes());
+        let stop = Stop::of(reply).filter(|_| writes || (is_listed && all[at].may_write));
         all.range_mut(at + 1..).for_each(|later| later.behind = later.behind.max(stop));
         self.counters.pipelines_stopped += u64::from(is_listed);
 

@@ -5,10 +5,11 @@ use coracle_engine::{Core, FeatureLevel, Input, PipelineOrder, ReadMode, Request
 use coracle_net::resp::Protocol;
 
 use super::client::{Client, Connection, Sent};
-use crate::arrival::Arrival;
+use crate::arrival::{Arrival, Death, IoStep};
 use crate::event::{Event, Step};
 use crate::host::{ANSWER_PARTS, ANSWER_TICKS_MAX, PIPELINED};
 use crate::plan::{Fault, MS, PipelinePlan};
+use crate::queue::Micros;
 use crate::session::Attempt;
 use crate::transactions::Awaited;
 use crate::world::World;
@@ -49,17 +50,13 @@ impl World {
         let pause = if self.faulty { plan.every } else { 2 * plan.every };
         self.queue.push(self.now + self.rng.below(2 * pause), Event::Wave);
         let is_ready = |core: &Core| core.config().map.level() == FeatureLevel::NEWEST;
-        if plan.is_calm && !self.hosts.iter().filter_map(|it| it.core.as_ref()).all(is_ready) {
+        let is_starting = !self.hosts.iter().filter_map(|it| it.core.as_ref()).all(is_ready);
+        if is_starting && (plan.is_calm || self.rng.chance(0.5)) {
             return;
         }
         for client in 0..plan.clients {
-            let Some(Connection { host, number, .. }) = self.connection_for_wave(client) else {
-                continue;
-            };
-            let generation = self.hosts[host].generation;
-            for _ in 0..self.rng.between(1, 3) {
-                let (at, arrival) = (self.rng.below(plan.wave), Arrival::Pipeline(number));
-                self.queue.push(self.now + at, Event::Arrive { host, generation, arrival });
+            for _ in 0..self.rng.between(1, 2) {
+                self.schedule_pipeline(client, plan.wave, false);
             }
         }
         // Earlier threats would keep most short runs from ever having a leader.
@@ -71,8 +68,37 @@ impl World {
         }
     }
 
+    fn schedule_pipeline(&mut self, client: usize, within: Micros, only_reads: bool) {
+        let Some(Connection { host, number, .. }) = self.connect_pipeline(client) else { return };
+        let (generation, arrival) =
+            (self.hosts[host].generation, Arrival::Pipeline { number, only_reads });
+        self.queue
+            .push(self.now + self.rng.below(within), Event::Arrive { host, generation, arrival });
+    }
+
+    /// Aims the reads of another client, or the crash of a single node, at a pipeline of writes.
+    fn aim_at(&mut self, client: usize) {
+        let writes =
+            self.pipelines.clients[client].sent.iter().take_while(|it| it.may_write).count();
+        let (disk, net) = (self.plan.disk.latency.1, self.plan.net.delay.1);
+        let (plan, nodes) = (self.pipeline_plan(), self.nodes_in_service());
+        if let [node] = nodes[..]
+            && writes >= 8
+            && !plan.is_calm
+            && self.rng.chance(0.5)
+        {
+            self.nodes[node].death =
+                Some(Death { step: IoStep::Write, after: self.rng.below(3) as u32 });
+        }
+        let idle = self.pipelines.clients.iter().position(|it| it.sent.is_empty());
+        if let Some(reader) = idle.filter(|_| writes >= 2) {
+            let commit_time = if nodes.len() == 1 { disk } else { disk + 3 * net };
+            self.schedule_pipeline(reader, commit_time, true);
+        }
+    }
+
     /// A client's connection, or a new one. `None` if the node that it tries is down.
-    fn connection_for_wave(&mut self, client: usize) -> Option<Connection> {
+    fn connect_pipeline(&mut self, client: usize) -> Option<Connection> {
         if let Some(connection) = self.pipelines.clients[client].connection {
             return Some(connection);
         }
@@ -95,7 +121,7 @@ impl World {
     }
 
     /// Input has arrived on the connection of this number: commands, or its end.
-    pub(crate) fn take_pipeline(&mut self, number: u64) {
+    pub(crate) fn take_pipeline(&mut self, number: u64, only_reads: bool) {
         let Some((client, connection)) = self.connections().find(|it| it.1.number == number) else {
             return;
         };
@@ -113,7 +139,10 @@ impl World {
             }
             self.connection(client).is_gated = true;
         }
-        self.send_pipeline(client);
+        self.send_pipeline(client, only_reads);
+        if !only_reads {
+            self.aim_at(client);
+        }
     }
 
     /// Gives a command to the core of a client.
@@ -130,7 +159,7 @@ impl World {
             token,
             awaited,
             arrived: self.now,
-            writes: command.access() == Access::Write,
+            may_write: command.access() == Access::Write,
             is_early: cores.any(|core| core.config().map.number() == 0),
             behind: None,
             reply: None,

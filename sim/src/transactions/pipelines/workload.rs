@@ -20,6 +20,8 @@ const DEPTH_MAX: usize = 48;
 const INTERLEAVINGS_MAX: u64 = 100;
 /// Keys of a client's own set of strings.
 const OWN_KEYS: (u64, u64) = (4, 32);
+/// With tiny limits, a command on all of them must still fit.
+const OWN_KEYS_TINY: (u64, u64) = (6, 10);
 /// Timeouts of blocking commands, in milliseconds. A whole connection waits for them.
 const TIMEOUTS: &[u32] = &[5, 20, 100];
 
@@ -28,6 +30,8 @@ const TIMEOUTS: &[u32] = &[5, 20, 100];
 enum Style {
     /// Only `SET`, or plain writes if the keys hold collections.
     Blind,
+    /// Only single writes. Some need the old value, and so take longer to apply than others.
+    Writes,
     /// Only reads, of a set that another client is writing to.
     Reads,
     /// Single commands, in stretches on one key.
@@ -40,9 +44,19 @@ enum Style {
 
 impl World {
     /// Draws a pipeline, and sends it behind what the client has under way.
-    pub(super) fn send_pipeline(&mut self, client: usize) {
-        use Style::{Any, Blind, Plain, Reads, Stretches};
-        let style = *self.rng.pick(&[Blind, Blind, Reads, Reads, Stretches, Plain, Any, Any]);
+    pub(super) fn send_pipeline(&mut self, client: usize, only_reads: bool) {
+        use Style::{Any, Blind, Plain, Reads, Stretches, Writes};
+        let style =
+            *self.rng.pick(&[Blind, Blind, Writes, Reads, Reads, Stretches, Plain, Any, Any]);
+        // A single node overlaps the writes of a pipeline.
+        let is_overlapped = self.plan.nodes == 1 && self.rng.chance(0.2);
+        let style = if only_reads {
+            Reads
+        } else if is_overlapped {
+            Blind
+        } else {
+            style
+        };
         let (longest, contention) =
             (*self.rng.pick(&[4, 10, 16, 40]), *self.rng.pick(&[0.0, 0.0, 0.2, 0.8]));
         let room = DEPTH_MAX.saturating_sub(self.pipelines.clients[client].sent.len());
@@ -130,6 +144,9 @@ impl World {
         let set = kept.unwrap_or_else(|| match self.rng.below(6) {
             0..3 if self.plan.collections.is_some() => self.new_set(),
             0 => self.add_set(Kind::Expiring, (3, 5)),
+            _ if self.pipeline_plan().has_tiny_limits => {
+                self.add_set(Kind::Registers, OWN_KEYS_TINY)
+            }
             _ => self.add_set(Kind::Registers, OWN_KEYS),
         });
         *self.pipelines.clients[client].own_set.insert(set)
@@ -179,7 +196,11 @@ fn interleavings(lengths: impl Iterator<Item = u64>) -> u64 {
 impl Workload<'_> {
     /// One request of a pipeline. It is on `key`, if it is a command on one string.
     fn pipelined(&mut self, style: Style, key: Key, is_own: bool) -> Request {
-        let reads = style == Style::Reads || (style != Style::Blind && self.rng.chance(0.4));
+        let reads = match style {
+            Style::Reads => true,
+            Style::Blind | Style::Writes => false,
+            _ => self.rng.chance(0.4),
+        };
         let is_rare = style == Style::Any && self.rng.chance(0.06);
         let command = match self.set.kind {
             // `KEYS` is no snapshot, so only the one writer of a set knows what it must show.
@@ -200,7 +221,7 @@ impl Workload<'_> {
             Kind::Counters => Command::Incr(key, 1),
             _ if style == Style::Blind => Command::Set(key, self.value(), Ttl::None),
             _ => match self.rng.below(10) {
-                0 if style != Style::Stretches => {
+                0 if matches!(style, Style::Plain | Style::Any) => {
                     let keys = self.keys();
                     Command::MSet(self.pairs(keys))
                 }
