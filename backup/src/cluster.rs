@@ -119,6 +119,8 @@ pub(crate) fn is_transient(error: &str) -> bool {
 }
 
 /// A connection to one node. After an error it sends nothing more, and returns only errors.
+///
+/// It asks for bucket order, so pipelined commands on different buckets take effect in any order.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
@@ -129,9 +131,13 @@ pub struct Connection {
 impl Connection {
     fn open(endpoint: &str, dialer: &Dialer) -> Result<Self, DialError> {
         let stream = dialer.open(endpoint, CONNECT_MAX)?;
-        stream.socket().set_read_timeout(Some(SILENCE_MAX))?;
-        stream.socket().set_write_timeout(Some(SILENCE_MAX))?;
-        Ok(Self { stream, unsent: Vec::new(), replies: ReplyReader::new(REPLY_BYTES_MAX) })
+        let replies = ReplyReader::new(REPLY_BYTES_MAX);
+        let mut connection = Self { stream, unsent: Vec::new(), replies };
+        // Any reply will do: older nodes have only this order, and a refusal costs only speed.
+        connection.call(&[b"KV.ORDER", b"BUCKET"])?;
+        connection.stream.socket().set_read_timeout(Some(SILENCE_MAX))?;
+        connection.stream.socket().set_write_timeout(Some(SILENCE_MAX))?;
+        Ok(connection)
     }
 
     /// Queues a command. It leaves with the next [`Self::receive`].

@@ -85,7 +85,13 @@ impl Node {
             Box::pin(client.get_multiplexed_async_connection_with_config(&config)).await?;
         // A refusal of the connection must not pass for the result of its first command.
         match redis::cmd("PING").exec_async(&mut socket).await {
-            Err(error) if error.code() != Some("NOPERM") => Err(error),
+            Err(error) if error.code() != Some("NOPERM") => return Err(error),
+            _ => {}
+        }
+        // Concurrent calls are independent, so one that is slow or fails must not hold up the rest.
+        // Any reply will do: older nodes have only this order, and a refusal costs only speed.
+        match redis::cmd("KV.ORDER").arg("BUCKET").exec_async(&mut socket).await {
+            Err(error) if error.code().is_none() => Err(error),
             _ => Ok(Arc::new(socket)),
         }
     }

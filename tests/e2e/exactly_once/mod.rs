@@ -8,6 +8,7 @@ mod collections;
 mod errors;
 mod failures;
 mod lost_replies;
+mod order;
 mod proxy;
 
 use std::time::{Duration, Instant};
