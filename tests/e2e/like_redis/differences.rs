@@ -79,7 +79,9 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
         ("PEXPIRETIME", Integer(a), Integer(b)) => *b < ABSOLUTE_FROM * 1000 && is_near(a, b, 1000),
 
         // Coracle checks all arguments before it looks at the key.
-        (name, Error(_), _) if !is_valid(call) && is_about_the_key(name, redis) => true,
+        (name, Error(_), _) if !is_valid(call) && is_about_the_key(name, redis) => {
+            return Some(if is_invalid_store(call) { Known::InContents } else { Known::InReply });
+        }
         ("BITCOUNT", Error(_), Integer(0)) | ("BITPOS", Error(_), Integer(0 | -1)) => {
             version < (7, 4) && is_bad_argument(ours)
         }
@@ -91,9 +93,9 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
         ("RESTORE", Error(error), Reply::Status("OK")) if error.contains("invalid expire") => {
             return (word(2) == i64::MAX.to_string()).then_some(Known::InContents);
         }
-        // Redis reads a negative cursor as a large one.
+        // Redis reads a negative cursor as a large one, and an empty one as 0.
         ("HSCAN" | "SSCAN" | "ZSCAN", Error(error), _) => {
-            error == "ERR invalid cursor" && word(2).starts_with('-')
+            error == "ERR invalid cursor" && (word(2).starts_with('-') || word(2).is_empty())
         }
         // Redis writes the count into the value, which a read-only script may not.
         ("PFCOUNT", _, Error(error)) => error.contains("not allowed from read-only scripts"),
@@ -114,6 +116,19 @@ fn known_whole(version: (u32, u32), call: &Call, ours: &Reply, redis: &Reply) ->
         _ => false,
     };
     in_reply.then_some(Known::InReply)
+}
+
+/// Whether `call` can end in [`Known::InContents`].
+pub(crate) fn may_part(call: &Call) -> bool {
+    call.word(0).ends_with("INCRBYFLOAT")
+        || (call.word(0) == "RESTORE" && call.word(2) == i64::MAX.to_string())
+        || is_invalid_store(call)
+}
+
+/// If its source is missing, Redis deletes the destination without a look at the radius.
+fn is_invalid_store(call: &Call) -> bool {
+    let stores = call.has("STORE") || call.has("STOREDIST");
+    call.word(0) == "GEORADIUSBYMEMBER" && stores && !is_valid(call)
 }
 
 /// Whether this version of Redis can show what `call` should do.

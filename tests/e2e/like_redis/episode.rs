@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use coracle_engine::command::{self, Command, CommandId, Scope};
 use coracle_engine::{Reply, SlotId, WallMillis};
 
-use super::differences::{Known, is_beyond_lua, is_comparable, is_watched_otherwise, known};
+use super::differences::{
+    Known, is_beyond_lua, is_comparable, is_watched_otherwise, known, may_part,
+};
 use super::forms::DATABASE_NUMBERS;
 use super::generate::Generator;
 use super::mirror::{Echo, Mirror, for_redis};
@@ -24,8 +26,36 @@ pub(crate) enum End {
     Differs(String),
 }
 
+/// Commands of a pipeline whose replies are compared together.
+pub(crate) enum Step {
+    Plain(Call),
+    /// `head` calls a script that executes its arguments, which are `inner`.
+    InScript {
+        head: Call,
+        inner: Call,
+    },
+    /// From `MULTI` to its end. If `is_open`, the servers may disagree on whether a watched key has
+    /// changed.
+    Transaction {
+        calls: Vec<Call>,
+        is_open: bool,
+    },
+}
+
+impl Step {
+    fn calls(&self) -> Vec<Call> {
+        match self {
+            Self::Plain(call) => vec![call.clone()],
+            Self::InScript { head, inner } => vec![[head.clone(), for_redis(inner)].concat()],
+            Self::Transaction { calls, .. } => calls.clone(),
+        }
+    }
+}
+
 pub(crate) struct Episode<'a> {
-    generator: Generator,
+    /// Whether to leave out the commands after which the servers may hold different values.
+    pub(crate) avoids_parting: bool,
+    pub(crate) generator: Generator,
     ours: Wire,
     theirs: Wire,
     version: (u32, u32),
@@ -49,7 +79,16 @@ impl<'a> Episode<'a> {
             panic!("no session")
         };
         let (version, session) = (redis.version, (client, 0));
-        Self { generator, ours, theirs, version, protocol, session, compared }
+        Self {
+            avoids_parting: false,
+            generator,
+            ours,
+            theirs,
+            version,
+            protocol,
+            session,
+            compared,
+        }
     }
 
     pub(crate) fn run(mut self) -> Result<(), End> {
@@ -60,8 +99,14 @@ impl<'a> Episode<'a> {
         for _ in 0..STEPS {
             match self.generator.rng.u8(..12) {
                 0 => self.write_in_session()?,
-                1 => self.transaction(false)?,
-                2 => self.watched_transaction()?,
+                1 => {
+                    let step = self.transaction(false);
+                    self.pipeline(&[step])?;
+                }
+                2 => {
+                    let steps = self.watched_transaction();
+                    self.pipeline(&steps)?;
+                }
                 3 | 4 => self.scripts()?,
                 5 => self.add_content(false)?,
                 6 => self.add_content(true)?,
@@ -80,12 +125,37 @@ impl<'a> Episode<'a> {
         self.both(&calls)
     }
 
-    /// Sends a pipeline to both, and compares the replies.
     fn both(&mut self, calls: &[Call]) -> Result<(), End> {
-        let ours = self.ours.pipeline(calls);
-        let mirrors = self.mirrors(calls, &ours);
-        let theirs = self.theirs.pipeline(&flatten(&mirrors));
-        self.compare_all(calls, &ours, &mirrors, theirs)
+        self.pipeline(&calls.iter().cloned().map(Step::Plain).collect::<Vec<_>>())
+    }
+
+    /// Sends Coracle all steps at once, then Redis one after the other, and compares the replies.
+    pub(crate) fn pipeline(&mut self, steps: &[Step]) -> Result<(), End> {
+        let calls: Vec<_> = steps.iter().map(Step::calls).collect();
+        let answers = self.ours.pipeline(&calls.concat());
+        let mut at = 0;
+        for (step, calls) in steps.iter().zip(&calls) {
+            match self.compare_step(step, &answers[at..at + calls.len()]) {
+                Err(End::Differs(how)) => {
+                    let (first, count) = (calls[0].word(0), answers.len());
+                    return Err(End::Differs(format!("{first} at {at} of {count}: {how}")));
+                }
+                other => other?,
+            }
+            at += calls.len();
+        }
+        Ok(())
+    }
+
+    fn compare_step(&mut self, step: &Step, ours: &[Answer]) -> Result<(), End> {
+        match step {
+            Step::Plain(call) => {
+                let echo = self.ask_redis(&Mirror::of(self.version, call, &ours[0]));
+                self.compare(call, &ours[0], &echo)
+            }
+            Step::InScript { head, inner } => self.compare_script(head, inner, &ours[0]),
+            Step::Transaction { calls, is_open } => self.compare_transaction(calls, ours, *is_open),
+        }
     }
 
     fn mirrors(&self, calls: &[Call], ours: &[Answer]) -> Vec<Mirror> {
@@ -123,10 +193,10 @@ impl<'a> Episode<'a> {
             Some(Known::InReply) => Ok(()),
             Some(Known::InContents) => Err(End::Parted),
             None => Err(End::Differs(format!(
-                "{}\n  Coracle: {}\n  Redis:   {}",
+                "{:.2000}\n  Coracle: {:.2000}\n  Redis:   {:.2000}",
                 show(call),
-                ours.bytes.escape_ascii(),
-                theirs.bytes.escape_ascii()
+                ours.bytes.escape_ascii().to_string(),
+                theirs.bytes.escape_ascii().to_string()
             ))),
         }
     }
@@ -161,67 +231,86 @@ impl<'a> Episode<'a> {
     /// A script that passes any command on, and one of those that libraries use.
     fn scripts(&mut self) -> Result<(), End> {
         let mut calls = std::iter::repeat_with(|| self.valid_call());
-        // A script cannot declare the keys of another database.
-        let is_here = |call: &Call| !["SELECT", "MOVE", "DB"].iter().any(|word| call.has(word));
-        let inner = calls.find(is_here).expect("it never ends");
+        let inner = calls.find(is_in_one_database).expect("it never ends");
+        let steps = self.in_script(inner, true);
+        self.pipeline(&steps)?;
+        let script = self.generator.script();
+        self.both(&[script])
+    }
+
+    /// A script that passes a valid command on, after the command that loads it if it needs one.
+    pub(crate) fn in_script(&mut self, inner: Call, declares_keys: bool) -> Vec<Step> {
         let spec = command::lookup(&inner[0]).expect("it is valid");
         // A script may declare more keys than it uses.
         let keys = match spec.has_flag("movablekeys") {
+            _ if !declares_keys && self.generator.rng.bool() => self.generator.fill("$any"),
+            _ if !declares_keys => Vec::new(),
             true => inner[1..].to_vec(),
             false => spec.key_positions(inner.len()).map(|at| inner[at].clone()).collect(),
         };
         let protocol = self.generator.rng.u64(2..=self.protocol);
         let body = format!("redis.setresp({protocol}) return redis.pcall(unpack(ARGV))");
         let body = body.into_bytes();
-        let load = vec![b"SCRIPT".to_vec(), b"LOAD".to_vec(), body.clone()];
-        self.both(std::slice::from_ref(&load))?;
-        let digest = text(&self.ours.call(&load).reply).into_bytes();
-        let (name, script) = match self.generator.rng.bool() {
-            true => ("EVAL", body),
-            false => ("EVALSHA", digest),
+        let (name, script, mut steps) = if self.generator.rng.bool() {
+            ("EVAL", body, Vec::new())
+        } else {
+            let load = vec![b"SCRIPT".to_vec(), b"LOAD".to_vec(), body];
+            ("EVALSHA", text(&self.theirs.call(&load).reply).into(), vec![Step::Plain(load)])
         };
         let name = if spec.has_flag("write") { name.to_owned() } else { format!("{name}_RO") };
-        let head = vec![name.clone().into(), script, keys.len().to_string().into()];
-        let head = [head, keys].concat();
-        let ours = self.ours.call(&[head.clone(), for_redis(&inner)].concat());
-        let mut mirror = Mirror::of(self.version, &inner, &ours);
-        mirror.call = [head, mirror.call].concat();
-        let echo = self.ask_redis(&mirror);
-        if !is_beyond_lua(&ours.reply) {
-            self.compare(&inner, &ours, &echo)?;
-        }
-        if !matches!(ours.reply, Reply::Error(_)) {
-            self.compared.insert(command::lookup(name.as_bytes()).expect("it exists").id);
-        }
-        let script = self.generator.script();
-        self.both(&[script])
+        let head = [vec![name.into(), script, keys.len().to_string().into()], keys].concat();
+        steps.push(Step::InScript { head, inner });
+        steps
     }
 
-    fn watched_transaction(&mut self) -> Result<(), End> {
+    fn compare_script(&mut self, head: &Call, inner: &Call, ours: &Answer) -> Result<(), End> {
+        let mut mirror = Mirror::of(self.version, inner, ours);
+        mirror.call = [head.clone(), mirror.call].concat();
+        let echo = self.ask_redis(&mirror);
+        if !matches!(ours.reply, Reply::Error(_)) {
+            self.compared.insert(command::lookup(&head[0]).expect("it exists").id);
+        }
+        if is_beyond_lua(&ours.reply) { Ok(()) } else { self.compare(inner, ours, &echo) }
+    }
+
+    /// `WATCH`, a command that may change the watched keys, and a transaction.
+    pub(crate) fn watched_transaction(&mut self) -> Vec<Step> {
         let (watch, between) = (self.generator.fill("WATCH $key $key"), self.any_call());
         let is_open = is_watched_otherwise(&between);
         let unwatch = (self.generator.rng.u8(..8) == 0).then(|| call("UNWATCH"));
-        self.both(&[watch, between].into_iter().chain(unwatch).collect::<Vec<_>>())?;
-        self.transaction(is_open)
+        let before = [watch, between].into_iter().chain(unwatch).map(Step::Plain);
+        before.chain([self.transaction(is_open)]).collect()
     }
 
-    /// If `is_open`, the servers may disagree on whether a watched key has changed.
-    fn transaction(&mut self, is_open: bool) -> Result<(), End> {
+    pub(crate) fn transaction(&mut self, is_open: bool) -> Step {
         let mut calls = vec![call("MULTI")];
         for _ in 0..self.generator.rng.usize(..7) {
             let is_any = self.generator.rng.u8(..8) == 0;
             calls.push(if is_any { self.any_call() } else { self.valid_call() });
         }
+        calls.push(call(if self.generator.rng.u8(..12) == 0 { "DISCARD" } else { "EXEC" }));
+        Step::Transaction { calls, is_open }
+    }
+
+    fn compare_transaction(
+        &mut self,
+        calls: &[Call],
+        ours: &[Answer],
+        is_open: bool,
+    ) -> Result<(), End> {
         if is_open {
             self.theirs.call(&call("UNWATCH"));
         }
-        calls.push(call(if self.generator.rng.u8(..12) == 0 { "DISCARD" } else { "EXEC" }));
-        let mut ours = self.ours.pipeline(&calls);
-        let (end, outcome) = (calls.pop().expect("pushed"), ours.pop().expect("its reply"));
+        let ([calls @ .., end], [ours @ .., outcome]) = (calls, ours) else { panic!("no end") };
         match &outcome.reply {
-            Reply::Array(_) => self.executed(&calls[1..], &outcome),
+            Reply::Array(_) => self.executed(&calls[1..], outcome),
             Reply::Null if is_open => Ok(()),
-            _ => self.not_executed(&calls, &ours, &end, &outcome),
+            // What Coracle does not support refuses the whole transaction.
+            Reply::Error(error) if error.contains("'object|idletime' is not supported") => {
+                self.theirs.call(&call("UNWATCH"));
+                Ok(())
+            }
+            _ => self.not_executed(calls, ours, end, outcome),
         }
     }
 
@@ -266,16 +355,19 @@ impl<'a> Episode<'a> {
         self.compare(end, outcome, &Echo { answer, choices: None })
     }
 
-    fn any_call(&mut self) -> Call {
+    pub(crate) fn any_call(&mut self) -> Call {
         let mut calls = std::iter::repeat_with(|| self.generator.call());
-        calls.find(|call| is_comparable(self.version, call)).expect("it never ends")
+        let is_avoided = |call: &Call| self.avoids_parting && may_part(call);
+        calls
+            .find(|call| is_comparable(self.version, call) && !is_avoided(call))
+            .expect("it never ends")
     }
 
-    fn valid_call(&mut self) -> Call {
+    pub(crate) fn valid_call(&mut self) -> Call {
         std::iter::repeat_with(|| self.any_call()).find(is_valid).expect("it never ends")
     }
 
-    fn compare_contents(&mut self) -> Result<(), End> {
+    pub(crate) fn compare_contents(&mut self) -> Result<(), End> {
         for database in DATABASE_NUMBERS {
             self.both(&[call(&format!("SELECT {database}")), call("KEYS *"), call("DBSIZE")])?;
             for key in self.theirs.call(&call("KEYS *")).tree().texts() {
@@ -310,6 +402,11 @@ impl<'a> Episode<'a> {
         let ours = self.theirs.call(&on_key("PFDEBUG GETREG @"));
         self.compare(&on_key("GET @"), &ours, &Echo { answer: registers, choices: None })
     }
+}
+
+/// A script cannot declare the keys of another database.
+pub(crate) fn is_in_one_database(call: &Call) -> bool {
+    !["SELECT", "MOVE", "DB"].iter().any(|word| call.has(word))
 }
 
 fn flatten(mirrors: &[Mirror]) -> Vec<Call> {

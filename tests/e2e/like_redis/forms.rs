@@ -61,6 +61,13 @@ pub(crate) const THEMES: [Theme; 17] = [
     },
 ];
 
+/// Keys of every type side by side.
+pub(crate) const ALL_TYPES: Theme = Theme {
+    families: &[&STRINGS, &STRINGS, &HASHES, &LISTS, &SETS, &SORTED_SETS, &STREAMS],
+    guests: GUESTS,
+    scripts: COLLECTION_SCRIPTS,
+};
+
 /// Those that [`DATABASES`] uses.
 pub(crate) const DATABASE_NUMBERS: [u8; 3] = [0, 1, 15];
 

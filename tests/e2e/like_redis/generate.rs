@@ -67,6 +67,11 @@ impl Generator {
         }
     }
 
+    /// The same with other keys and another theme.
+    pub(crate) fn on(self, keys: &'static [&'static str], theme: &'static Theme) -> Self {
+        Self { keys, theme, ..self }
+    }
+
     /// Commands that add to a key, after its deletion if `is_anew`.
     pub(crate) fn content(&mut self, is_anew: bool) -> Vec<Call> {
         self.family = self.rng.usize(..self.theme.families.len());
@@ -260,7 +265,7 @@ impl Generator {
         self.rng.i64(1..1_000_000) * TTL_STEP_SECONDS
     }
 
-    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.rng.usize(..choices.len())]
     }
 }

@@ -3,7 +3,7 @@
 
 use coracle_engine::Reply;
 
-use super::wire::{Answer, Call, Words};
+use super::wire::{self, Answer, Call, Words};
 
 /// A key that no generated command uses.
 const SCRATCH: &[u8] = b"scratch";
@@ -26,6 +26,10 @@ pub(crate) struct Echo {
 impl Mirror {
     pub(crate) fn of(version: (u32, u32), call: &Call, ours: &Answer) -> Self {
         let mut mirror = Self { before: Vec::new(), call: for_redis(call), after: Vec::new() };
+        if call.has("DBSIZE") {
+            // Redis counts a key whose expiry was in the past until something looks at it.
+            mirror.before.push(wire::call("SCAN 0 COUNT 1000000"));
+        }
         if matches!(ours.reply, Reply::Error(_)) || call.len() < 2 {
             return mirror;
         }
@@ -49,7 +53,8 @@ impl Mirror {
                 mirror.after.extend(popped.texts().iter().map(|it| on_key("SREM", &[it])));
             }
             "XADD" => {
-                let star = mirror.call.iter_mut().find(|word| *word == b"*");
+                // Only a value can be the last word.
+                let star = mirror.call[..call.len() - 1].iter_mut().find(|word| *word == b"*");
                 if let (Some(star), Reply::Bulk(id)) = (star, &ours.reply) {
                     star.clone_from(id);
                 }

@@ -7,6 +7,7 @@ mod forms;
 mod generate;
 mod mirror;
 mod payloads;
+mod pipelines;
 mod redis;
 mod tiny_limits;
 mod tree;
@@ -63,16 +64,21 @@ fn dump(server: &mut Client, value: &[u8]) -> Vec<u8> {
     payload
 }
 
+/// Payloads for `RESTORE`, some of them compressed. Afterwards Redis dumps as Coracle does.
+fn payloads_of(redis: &Redis) -> Vec<Vec<u8>> {
+    let mut client = Client::connect(redis.port).expect("it serves");
+    let mut values = Generator::new(0, &[]);
+    let payloads: Vec<_> = (0..40).map(|_| dump(&mut client, &values.value())).collect();
+    assert_eq!(client.run("CONFIG SET rdbcompression no"), Reply::OK);
+    payloads
+}
+
 #[test]
 fn random_commands_are_answered_as_by_redis() {
     let Some((cluster, redis)) = servers("random_commands_are_answered_as_by_redis") else {
         return;
     };
-    let mut client = Client::connect(redis.port).expect("it serves");
-    let mut values = Generator::new(0, &[]);
-    let payloads: Vec<_> = (0..40).map(|_| dump(&mut client, &values.value())).collect();
-    assert_eq!(client.run("CONFIG SET rdbcompression no"), Reply::OK);
-
+    let payloads = payloads_of(&redis);
     let seeds = seeds(SEEDS);
     let count = seeds.end - seeds.start;
     let (mut compared, mut differences, mut parted) = (BTreeSet::new(), Vec::new(), 0);
