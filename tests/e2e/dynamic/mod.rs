@@ -7,6 +7,7 @@ mod identity;
 mod load;
 mod moves;
 mod nodes;
+mod pipelines;
 mod replicas;
 mod shard_count;
 

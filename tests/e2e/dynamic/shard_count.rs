@@ -7,6 +7,7 @@ use coracle_engine::Reply;
 
 use super::load::Load;
 use super::lose_disk;
+use super::pipelines::{Pipelines, is_ordered};
 use crate::common::client::{bulk, text};
 use crate::common::stored::{self, info};
 use crate::common::{CORACLE, Cluster, Node, Options, alone, wait_until};
@@ -51,7 +52,8 @@ fn start_released(node: &mut Node) {
 }
 
 /// Node 3 loses its disk before any other is upgraded, and node 2 goes back once. The feature
-/// level rises with the last node, and then the release cannot come back.
+/// level rises with the last node, and then the release cannot come back. Clients of upgraded
+/// nodes get the order of their pipelines from the start.
 #[test]
 fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
     let _alone = alone();
@@ -61,6 +63,8 @@ fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
     cluster.wait_until_ready();
     let has_collections = !text(&cluster.nodes[0].client().run("HLEN hash")).starts_with("ERR");
     let load = Load::start(&cluster.nodes);
+    let pipelines = Pipelines::start(&cluster.nodes);
+    pipelines.wait_for_all_nodes();
     let lost = lose_disk(&mut cluster.nodes[2]);
     cluster.nodes[2].set("--replaces-disk", &lost);
     cluster.nodes[2].start();
@@ -68,9 +72,11 @@ fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
     wait_until("it is rebuilt", || {
         info(&mut cluster.nodes[2].client(), "coracle_groups_recalling") == 0
     });
+    assert!(is_ordered(&mut cluster.nodes[2].client()).expect("a reply"));
     let upgrade: fn(&mut Node) = Node::start;
     for (index, start) in [(1, upgrade), (1, start_released), (1, upgrade), (0, upgrade)] {
         load.wait_for_writes();
+        pipelines.wait_for_all_nodes();
         let level = cluster.nodes[2].configuration().level;
         assert!(!has_release || level < FeatureLevel::NEWEST, "level {level} beside a release");
         if has_release && !has_collections {
@@ -85,12 +91,14 @@ fn a_rolling_upgrade_keeps_8_shards_which_then_move() {
         matches!(cluster.nodes[2].client().run("HSET hash field value"), Reply::Integer(_))
     });
     wait_until("the level is raised", || cluster.configuration().level == FeatureLevel::NEWEST);
+    pipelines.wait_for_all_nodes();
     assert_eq!(cluster.settle().shards, [1; 8]);
     cluster.join(1);
     cluster.change(&Change::Replace { old: 1, new: 4 });
     cluster.settle();
     cluster.nodes[1].kill();
     load.check(&cluster.nodes[3]);
+    pipelines.check(&cluster.nodes[3]);
     let fields = cluster.nodes[3].client().run("HMGET hash early field");
     assert_eq!(fields, Reply::Array(vec![Reply::Null, bulk("value")]));
     if has_release {
