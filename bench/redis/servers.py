@@ -66,19 +66,25 @@ class Machine(ExitStack):
         self.folder, self.next_port = folder, port
 
     def coracle(
-        self, program: str, count: int, admin_ports: Sequence[int] = (), flags: Sequence[str] = ()
+        self,
+        program: str,
+        count: int,
+        admin_ports: Sequence[int] = (),
+        flags: Sequence[str] = (),
+        cores: int = 1,
     ) -> Cluster:
-        """Default settings apart from `flags`, and one core for each node."""
+        """Default settings apart from `flags`. All nodes together may have ten cores."""
         port, cpus = self.take_ports(), sorted(os.sched_getaffinity(0))
         nodes = "".join(
             f'[[nodes]]\nid = {n + 1}\nhost = "127.0.0.1"\nport = {port + n}\n'
-            f"core_port = {port + 10 + n}\npeer_port = {port + 20 + n}\n"
+            f"core_port = {port + 10 + n * cores}\npeer_port = {port + 20 + n * cores}\n"
             for n in range(count)
         )
         processes = []
         for n in range(count):
             file = self.folder / f"{port + n}.toml"
-            own = f"id = {n + 1}\ncores = [{cpus[n % len(cpus)]}]\n"
+            pinned = [cpus[(n * cores + core) % len(cpus)] for core in range(cores)]
+            own = f"id = {n + 1}\ncores = {pinned}\n"
             own += f"admin_port = {admin_ports[n]}\n" if admin_ports else ""
             file.write_text(f'cluster = "bench"\n{own}{nodes}')
             paths = ["--config", str(file), "--data-dir", str(file.with_suffix(""))]
