@@ -34,12 +34,12 @@ fn one_core_answers_as_redis() {
 
 #[test]
 fn two_cores_answer_as_redis() {
-    compare("two_cores_answer_as_redis", &Options { cores: 2, ..Options::single() }, 4..8);
+    compare("two_cores_answer_as_redis", &Options { cores: 2, ..Options::single() }, 4..7);
 }
 
 #[test]
 fn three_nodes_answer_as_redis() {
-    compare("three_nodes_answer_as_redis", &Options::default(), 8..12);
+    compare("three_nodes_answer_as_redis", &Options::default(), 7..10);
 }
 
 fn compare(test: &str, options: &Options, usual: Range<u64>) {
