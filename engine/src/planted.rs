@@ -62,6 +62,9 @@ coracle_raft::planted_bugs! {
     FallbackPassesCut "fallback-passes-cut"
         "Commands leave a failed batch, and the rest of their run stays in the queue \
          (docs/internals/pipelines.md).";
+    TurnstileSkipped "turnstile-skipped"
+        "The shared batches of several cores do not take turns, and keep aborting each other \
+         (docs/internals/pipelines.md).";
     OverlapLoggedByGroup "overlap-logged-by-group"
         "Overlapped writes are logged group by group, although the log splits them over several \
          disk writes (docs/internals/pipelines.md).";

@@ -136,8 +136,8 @@ pub enum Reply {
     Verbatim(String),
 }
 
-pub(crate) const STOPPED: &str = "TRYAGAIN not executed, because an earlier write of this connection has \
-                       failed; send the commands again in their order";
+pub(crate) const STOPPED: &str = "TRYAGAIN not executed, because an earlier write of this \
+                                  connection has failed; send the commands again in their order";
 
 impl Reply {
     /// The refusal of a command that was received behind a write that has stopped its pipeline.

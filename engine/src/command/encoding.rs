@@ -374,7 +374,7 @@ impl<'a> CommandView<'a> {
     /// The commands inside a transaction or batch; none for any other command.
     pub(crate) fn parts(&self) -> impl Iterator<Item = Self> + use<'a> {
         let bytes = self.bytes;
-        let part = move |(start, end)| Self::parse_one(&bytes[start..end]);
+        let part = move |(start, end)| Self::header(&bytes[start..end]);
         self.part_ranges().map(move |range| part(range).expect("checked by parse"))
     }
 

@@ -46,6 +46,11 @@ impl Op {
         matches!(self.properties().on, Role::Shard | Role::Coordinator)
     }
 
+    /// Whether its reply is right only on committed keys, and not behind writes to copies of them.
+    pub(crate) const fn needs_committed_keys(self) -> bool {
+        matches!(self, Self::Version | Self::NewClient)
+    }
+
     /// Whether it may take too long for a core, so that it is handed out as a [`Job`](crate::Job).
     pub(crate) const fn is_slow(self) -> bool {
         matches!(self, Self::Script)

@@ -60,7 +60,7 @@ impl Core {
         for group in self.parked.groups() {
             self.retry_parked(group);
         }
-        self.pipelines.tick();
+        self.tick_pipelines();
         for step in self.keyspace.waits.tick(&self.ctx, |it| self.pipelines.is_leaving(it)) {
             self.go_on(step);
         }

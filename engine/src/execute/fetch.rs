@@ -23,7 +23,7 @@ use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::execute::{REPLY_BYTES_MAX, version};
 use crate::planted::{Bug, planted};
 use crate::store::collection::{TreeLimits, decode_rows, encode_rows};
-use crate::store::{Collection, Kind, LOG_TIME, LogClock, Store};
+use crate::store::{Collection, Kind, LOG_TIME, LogClock, Store, prefetch_keys};
 use crate::{Reply, Slice, SlotId};
 
 /// Bytes of the version and the expiry of a key.
@@ -120,8 +120,11 @@ pub(super) fn fetch(
     let (mut numbers, mut replies) = (vec![now.wall(), 0], vec![Reply::Null]);
     let (mut missing, mut bytes, holder) = (Vec::new(), 0, view.txn_id());
     let mut collections = Vec::new();
-    for (number, key) in view.keys().enumerate() {
-        let Some(bucket) = store.bucket(SlotId::of_key(key)) else {
+    let keys: Vec<_> = view.keys().map(|key| (SlotId::of_key(key), key)).collect();
+    prefetch_keys(keys.iter().filter_map(|&(slot, key)| Some((store.bucket(slot)?, slot, key))));
+    numbers.reserve(2 * keys.len() + 1);
+    for (number, (slot, key)) in keys.into_iter().enumerate() {
+        let Some(bucket) = store.bucket(slot) else {
             return Ok(Reply::error(FOREIGN_SLOT));
         };
         let item = readable(bucket.get(key, store.clock()), now)?;

@@ -5,7 +5,7 @@ use crate::SlotId;
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::transaction_id::TransactionId;
-use crate::sorted::{SortedMap, SortedSet};
+use crate::sorted::SortedSet;
 use crate::store::Store;
 
 /// Splits a coordinator's entry into one command for each bucket, by its index in the store.
@@ -37,17 +37,23 @@ pub(crate) fn shares(
 
 /// The same entry for each bucket, with only the parts on its keys.
 fn split(store: &Store, view: &CommandView<'_>) -> Vec<(usize, Command)> {
-    let mut shares = SortedMap::new();
+    let mut parts = Vec::with_capacity(view.arg_count());
     for part in view.parts() {
         let slot = SlotId::of_key(part.key());
         if let Some(bucket) = store.index_of_slot(slot) {
-            let (_, args) = shares.get_or_insert_with(bucket, || (slot, vec![view.arg(0)]));
-            args.push(part.bytes());
+            store.buckets()[bucket].prefetch_for_transaction();
+            parts.push((bucket, slot, part.bytes()));
         }
     }
-    let share = |(bucket, (slot, args)): (usize, (SlotId, Vec<&[u8]>))| {
+    parts.sort_by_key(|&(bucket, ..)| bucket);
+    let mut shares = Vec::with_capacity(parts.len().min(store.buckets().len()));
+    let mut args = vec![view.arg(0)];
+    for share in parts.chunk_by(|a, b| a.0 == b.0) {
+        let (bucket, slot, _) = share[0];
+        args.truncate(1);
+        args.extend(share.iter().map(|&(.., bytes)| bytes));
         let header = Header { flags: view.flags, ..Header::new(view.op, slot, view.at) };
-        (bucket, header.encode(&args))
-    };
-    shares.into_iter().map(share).collect()
+        shares.push((bucket, header.encode(&args)));
+    }
+    shares
 }

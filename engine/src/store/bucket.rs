@@ -136,6 +136,15 @@ impl Bucket {
         black_box((self.totals.memory, self.totals.expired, self.base.index));
     }
 
+    /// Prefetches the bucket's own fields, most of which a prepare touches.
+    pub(crate) fn prefetch_for_transaction(&self) {
+        for offset in (0..size_of::<Self>()).step_by(64) {
+            branches::prefetch_read_data::<u8, 0>(
+                ptr::from_ref(self).cast::<u8>().wrapping_add(offset),
+            );
+        }
+    }
+
     /// The table and the hash with which to prefetch a key of a slot.
     pub(super) fn probe(&self, slot: SlotId, key: &[u8]) -> Option<Probe<'_>> {
         let table = self.slot(Database::of_key(key), slot)?.table(key);

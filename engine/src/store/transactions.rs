@@ -15,6 +15,7 @@ use crate::command::transaction_id::{
     TRANSACTION_ID_BYTES, TransactionId, decode_slots, encode_slots,
 };
 use crate::command::two_phase::WAITS;
+use crate::sorted::SortedMap;
 use crate::store::hash::stable_hash;
 
 /// What a record costs beside its content.
@@ -60,7 +61,7 @@ impl Decided {
 /// The transaction table of one bucket.
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
-    prepared: BTreeMap<TransactionId, Prepared>,
+    prepared: SortedMap<TransactionId, Prepared>,
     /// Follows from `prepared`.
     locks: BTreeMap<Box<[u8]>, Lock>,
     decided: BTreeMap<TransactionId, Decided>,
@@ -75,14 +76,14 @@ impl Transactions {
 
     /// Whether the owner of a lock is taking its locks in order, and may wait for another one.
     pub(crate) fn may_wait(&self, lock: Lock) -> bool {
-        self.prepared[&lock.txn_id].command.view().flags & WAITS != 0
+        self.prepared.get(&lock.txn_id).is_some_and(|it| it.command.view().flags & WAITS != 0)
     }
 
     pub(crate) fn locks(&self) -> impl Iterator<Item = (&[u8], Lock)> {
         self.locks.iter().map(|(key, lock)| (&**key, *lock))
     }
 
-    pub(crate) const fn prepared(&self) -> &BTreeMap<TransactionId, Prepared> {
+    pub(crate) const fn prepared(&self) -> &SortedMap<TransactionId, Prepared> {
         &self.prepared
     }
 
@@ -117,8 +118,13 @@ impl Transactions {
     pub(crate) fn release(&mut self, txn_id: TransactionId) -> Option<Command> {
         let prepared = self.prepared.remove(&txn_id)?;
         self.bytes -= prepared.bytes();
-        for key in prepared.command.view().keys() {
-            self.locks.remove(key);
+        if self.prepared.is_empty() {
+            // An emptied tree would keep a node, which every look for a lock must load.
+            (self.prepared, self.locks) = Default::default();
+        } else {
+            for key in prepared.command.view().keys() {
+                self.locks.remove(key);
+            }
         }
         Some(prepared.command)
     }
@@ -163,7 +169,7 @@ impl Transactions {
             out.extend([index.get(), content.len() as u64].map(u64::to_le_bytes).as_flattened());
             out.extend_from_slice(content);
         };
-        for (txn_id, Prepared { index, command }) in &self.prepared {
+        for (txn_id, Prepared { index, command }) in self.prepared.iter() {
             put(txn_id, *index, command.payload().bytes());
         }
         for (txn_id, Decided { index, participants }) in &self.decided {

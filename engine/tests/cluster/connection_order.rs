@@ -221,11 +221,12 @@ fn a_write_that_waits_for_a_lock_in_vain_is_not_passed_in_its_bucket() {
 }
 
 #[test]
-fn shards_without_leaders_stall_a_connection_once() {
+fn shards_without_leaders_stall_the_connections_of_a_core_once() {
     let mut cluster = cluster_of(3, 1);
     let (client, reads) = (Connection::open(&mut cluster, 1), spread(&cluster, "GET #", 20));
+    let other = Connection::open(&mut cluster, 1);
     cluster.isolate(1);
-    let tokens = client.send(&mut cluster, &reads);
+    let tokens = other.send(&mut cluster, &reads);
     assert!(cluster.run_until(2 * DEADLINE, |it| it.answer(tokens[19]).is_some()));
     for line in ["SET a 1", "MSET a 1 b 1", "EVAL GET a", "DBSIZE"] {
         let token = client.send(&mut cluster, &[line.to_owned()])[0];
@@ -238,17 +239,19 @@ fn shards_without_leaders_stall_a_connection_once() {
 }
 
 #[test]
-fn hot_counters_through_all_nodes_get_no_error() {
-    for depth in [16, 256] {
+pub(super) fn hot_counters_through_all_nodes_take_turns() {
+    for depth in [8, 16, 256] {
         let mut cluster = cluster_of(3, 1);
         let mut lines = spread(&cluster, "INCR #", depth);
         lines.iter_mut().step_by(4).for_each(|line| *line = "INCR hot".to_owned());
         let clients = [1, 2, 3].map(|node| Connection::open(&mut cluster, node));
-        for _ in 0..10 {
+        for _ in 0..30 {
             let tokens = clients.map(|client| client.send(&mut cluster, &lines)).concat();
             assert!(replies(&mut cluster, tokens).iter().all(|reply| reply.starts_with(':')));
         }
-        assert_eq!(call(&mut cluster, 1, "GET hot"), format!("${}", 30 * depth / 4));
+        assert_eq!(call(&mut cluster, 1, "GET hot"), format!("${}", 90 * depth / 4));
+        let conflicts = total(&cluster, |it| it.transaction_conflicts);
+        assert!(conflicts < 30, "{conflicts} conflicts in 90 runs of {depth}");
         assert_nothing_is_left(&mut cluster);
     }
 }

@@ -51,6 +51,12 @@ fn limits_find_planted_bugs() {
     ]);
 }
 
+#[test]
+fn hot_counters_find_planted_bugs() {
+    use crate::connection_order::hot_counters_through_all_nodes_take_turns;
+    check(&[(Bug::TurnstileSkipped, hot_counters_through_all_nodes_take_turns, "conflicts")]);
+}
+
 /// One for each step of the proofs in `docs/internals/reads.md`.
 #[test]
 fn follower_reads_find_planted_bugs() {

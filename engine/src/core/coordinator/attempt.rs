@@ -7,8 +7,8 @@
 //! ```
 //!
 //! An attempt that fails puts its commands back into their queue. It waits only for the locks that
-//! it takes first, shard by shard in ascending order. Those are not needed for safety, because the
-//! conditions are checked again with the changes.
+//! it takes first, shard by shard in ascending order or behind the `turnstile`. Those are not
+//! needed for safety, because the conditions are checked again with the changes.
 //!
 //! The reads are in `reading`, and the writes in `commit`.
 
@@ -83,6 +83,8 @@ pub(super) struct Work<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     Locking,
+    /// It holds the turnstile.
+    LockingAtOnce,
     Fetching,
     Evaluating,
     Listing,
@@ -207,6 +209,7 @@ impl Attempt {
     }
 
     pub(super) fn begin(&mut self, work: &mut Work<'_>) {
+        let needs_turnstile = self.needs_turnstile(work);
         let (queue, first) = (work.queues.get(self.queue), &self.batch[0]);
         let mut plan = Plan::default();
         match &first.ending {
@@ -215,6 +218,7 @@ impl Attempt {
                 first.task.command.keys().take(1).for_each(|key| plan.add(key, Default::default()));
             }
             Some(_) => return self.recall(work),
+            None if needs_turnstile => plan = self.turnstile_plan(&work.ctx.config.map),
             None if self.locks_all() => {
                 plan = self.declared();
                 plan.add_all(&queue.known);
@@ -250,6 +254,9 @@ impl Attempt {
         // Many commands have come while it waited. Their keys must not fail one that locks all.
         if !self.locks.is_empty() && !self.locks_all() {
             work.queues.fill(self.queue, &mut self.batch, work.ctx);
+            if work.queues.is_shared(self.queue) && !self.is_blind() {
+                return self.lock_all_at_once(work);
+            }
         }
         self.fetch_declared(work);
     }
@@ -315,6 +322,7 @@ impl Attempt {
             (Some(Failure::Conflict(group)), _) => self.retry(Some(group), work),
             (Some(Failure::Aborted), _) => self.retry(None, work),
             (None, Stage::Locking) => self.lock_next(work),
+            (None, Stage::LockingAtOnce) => self.fetch_declared(work),
             (None, Stage::Fetching) => self.fetched(work),
             (None, Stage::Listing) => self.give_back(false, work),
             (None, Stage::Preparing) => self.decide(work),
@@ -329,9 +337,11 @@ impl Attempt {
         self.is_stalled(ctx.ticks)
             || match self.stage {
                 Stage::Inquiring => self.unanswered == 0,
-                Stage::Locking | Stage::Fetching | Stage::Verifying | Stage::Preparing => {
-                    self.awaited_shards().any(|group| !has_leader(ctx, group))
-                }
+                Stage::Locking
+                | Stage::LockingAtOnce
+                | Stage::Fetching
+                | Stage::Verifying
+                | Stage::Preparing => self.awaited_shards().any(|group| !has_leader(ctx, group)),
                 _ => false,
             }
     }
@@ -462,7 +472,7 @@ impl Attempt {
             work.queues.sharing.note_wait(self.waited_ticks);
         }
         if work.queues.get(self.queue).shared == Some(Access::Write) {
-            work.queues.sharing.note_success();
+            work.queues.sharing.note_success(!self.locks.is_empty(), work.ctx.ticks);
         }
         for (command, Executed { reply, publications }) in
             mem::take(&mut self.batch).into_iter().zip(evaluation.results)

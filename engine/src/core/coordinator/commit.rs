@@ -5,7 +5,7 @@ use std::mem;
 use coracle_raft::GroupId;
 
 use crate::command::tiny_limits::effective;
-use crate::command::two_phase::{self, AGAIN, ALLOWS_OOM, EXTENDS, Verdict, Vote};
+use crate::command::two_phase::{self, AGAIN, ALLOWS_OOM, EXTENDS, Verdict, Vote, WAITS};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
@@ -49,11 +49,12 @@ impl Attempt {
             return self.ask(Ask::Vote { slot: first, was_locked }, apply, work);
         }
         self.stage = Stage::Preparing;
-        let again = if level >= FeatureLevel::V4 { AGAIN | EXTENDS } else { AGAIN };
-        for (group, parts) in shards.iter() {
-            let again = if self.involved.contains_key(group) { again } else { 0 };
-            self.prepare(flags | again, parts, work);
-        }
+        // The holder of the turnstile waits for the keys that it has not locked yet. To older
+        // versions, a prepare that waits has no changes.
+        let waits =
+            self.reading.is_blind && self.holder().is_some() && work.queues.is_shared(self.queue);
+        let flags = flags | (u8::from(waits && level >= FeatureLevel::V6) * WAITS);
+        shards.values().for_each(|parts| self.prepare(flags, parts, work));
     }
 
     /// The conditions and changes of each shard. The error is the reply to the client.
@@ -111,6 +112,9 @@ impl Attempt {
         let slot = parts[0].slot();
         let was_locked =
             self.involved.insert(work.ctx.config.map.group_of_slot(slot), slot).is_some();
+        let again =
+            if work.ctx.config.map.level() >= FeatureLevel::V4 { AGAIN | EXTENDS } else { AGAIN };
+        let flags = flags | (u8::from(was_locked) * again);
         self.ask(
             Ask::Vote { slot, was_locked },
             two_phase::prepare(self.txn_id, flags, parts),

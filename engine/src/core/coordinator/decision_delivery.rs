@@ -158,7 +158,7 @@ impl DecisionDelivery {
         let tables = || group.store.buckets().iter().map(|bucket| bucket.transactions());
         let (before, room) =
             (self.open.len(), RECOVERED_MAX.saturating_sub(self.open.len()).max(1));
-        let prepared = tables().flat_map(|table| table.prepared());
+        let prepared = tables().flat_map(|table| table.prepared().iter());
         let overdue = prepared.filter(|(_, it)| it.index <= prepared_by).map(|(txn_id, _)| *txn_id);
         let slot = SlotId::new(ctx.config.map.slots_of(id).start);
         for &txn_id in overdue.take(room).collect::<SortedSet<_>>().iter() {

@@ -7,6 +7,7 @@
 //! | `placement` | which queue a command or a run joins |
 //! | `guests` | how commands leave a batch that they only share |
 //! | `sharing` | the slow shards and the contention that batches have met |
+//! | `turnstile` | how the shared batches of several cores take turns |
 //! | `attempt` | one attempt at a batch: its locks, and what follows a failure |
 //! | `reading` | its fetches and passes |
 //! | `commit` | its prepares and its decision |
@@ -25,6 +26,7 @@ pub(super) mod queues;
 mod reading;
 mod reply_room;
 mod sharing;
+mod turnstile;
 
 use std::collections::BTreeMap;
 use std::mem;

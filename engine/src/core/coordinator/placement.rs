@@ -4,9 +4,14 @@ use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::Coordinator;
 use crate::core::coordinator::queues::{
-    Place, QueueId, Queued, SHORT_RUN, is_slow, may_be_guest, may_share_queue, names,
+    Place, QueueId, Queued, Queues, is_slow, may_be_guest, may_share_queue, names,
 };
 use crate::request::Task;
+
+/// Commits for which a batch holds the turnstile.
+const TURN_COMMITS: usize = 4;
+/// Cores that are assumed to wait for it at most.
+const RIVALS_MAX: usize = 16;
 
 impl Coordinator {
     /// Puts a single command into a queue, and returns that.
@@ -17,7 +22,7 @@ impl Coordinator {
         }
         // One shard needs only one entry.
         let is_cheaper_shared = queued.groups.len() > 1
-            && !queues.sharing.is_contended(ctx.ticks)
+            && is_worth_sharing(queues, 2 * queued.groups.len(), ctx)
             && may_be_guest(command, ctx)
             && !is_slow(command);
         let id = match (place, queues.find(&queued.names)) {
@@ -63,8 +68,8 @@ impl Coordinator {
         match host.and_then(|host| self.queues.find(&names(host, ctx))) {
             Some(id) => Some(id),
             None if host.is_some_and(is_slow) => Some(self.queues.new_id()),
-            None if count <= SHORT_RUN && self.queues.sharing.is_contended(ctx.ticks) => None,
-            None => Some(self.queues.shared(Access::Write)),
+            None => is_worth_sharing(&self.queues, count, ctx)
+                .then(|| self.queues.shared(Access::Write)),
         }
     }
 
@@ -91,4 +96,11 @@ impl Coordinator {
     const fn has_room_for_guests(&self, ctx: &Context) -> bool {
         self.queues.bytes() < ctx.config.inflight_bytes_max / 2
     }
+}
+
+/// Whether commands that would log so many entries alone are better off in the shared queue. Under
+/// contention that has to wait for the turns of all other cores.
+fn is_worth_sharing(queues: &Queues, entries: usize, ctx: &Context) -> bool {
+    !queues.sharing.is_contended(ctx.ticks)
+        || entries > TURN_COMMITS * ctx.config.map.cores().take(RIVALS_MAX).count()
 }

@@ -466,13 +466,13 @@ pub(in crate::core) fn may_share_queue(command: &Command, ctx: &Context) -> bool
     ctx.config.map.level() >= FeatureLevel::V4 && !command.has_tag() && command.view().may_write()
 }
 
-/// Whether a command means the same in a batch, and costs no more there. `WATCH` needs committed
-/// versions, and a decision saves only one reply of a session.
+/// Whether a command means the same in a batch, and costs no more there. A decision saves only one
+/// reply of a session.
 #[inline]
 pub(in crate::core) fn may_be_guest(command: &Command, ctx: &Context) -> bool {
     let (op, level) = (command.op(), ctx.config.map.level());
     (op.is_part() || op == Op::Exec)
-        && !matches!(op, Op::Version | Op::NewClient)
+        && !op.needs_committed_keys()
         && !command.blocks()
         && !command.has_tag()
         && command.slot() != SlotId::CONTROLLER

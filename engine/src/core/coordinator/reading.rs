@@ -10,6 +10,7 @@ use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{self, HAS_REPLICA, LOCAL, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
+use crate::core::coordinator::guests::WHOLE_RUN;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
 use crate::core::coordinator::queues::{SHORT_RUN, is_slow};
 use crate::execute::REPLY_BYTES_MAX;
@@ -55,10 +56,13 @@ pub(super) struct Reading {
 }
 
 impl Attempt {
+    /// See [`Reading::is_blind`].
+    pub(super) fn is_blind(&self) -> bool {
+        self.batch.iter().all(|it| it.task.command.view().steps().all(|step| step.is_blind()))
+    }
+
     pub(super) fn fetch_declared(&mut self, work: &mut Work<'_>) {
-        let mut steps = self.batch.iter().flat_map(|it| it.task.command.view().steps());
-        self.reading.is_blind = steps.all(|step| step.is_blind());
-        drop(steps);
+        self.reading.is_blind = self.is_blind();
         self.reading.began_ms = work.ctx.clocks.boot_ms();
         let shards = match self.reading.is_blind {
             true => Vec::new(),
@@ -238,6 +242,10 @@ impl Attempt {
         // A listing would miss the writes of the commands before it.
         let listing = pass.questions.iter().find(|(_, it)| matches!(it, Question::Listing(_)));
         if let Some(&(position @ 1.., _)) = listing {
+            // More such scripts may follow, and each would have the rest executed in vain.
+            let client = self.batch[position].client();
+            let rest = self.batch[position..].iter_mut().filter(|it| it.client() == client);
+            rest.for_each(|command| command.dismiss(WHOLE_RUN));
             self.cut(position, work);
             return self.evaluate(work);
         }

@@ -1,5 +1,5 @@
-//! *Spanning reads*: an `MGET`, or a run of one connection's reads, on several buckets that all have
-//! replicas on this core (`docs/internals/reads.md`).
+//! *Spanning reads*: an `MGET`, or a run of one connection's reads, on several buckets that all
+//! have replicas on this core (`docs/internals/reads.md`).
 //!
 //! The keys are read at once, and one round then shows that they were current. Whatever does not
 //! fit that is left to the coordinator, or goes back to its pipeline.
@@ -169,7 +169,7 @@ impl Core {
 }
 
 impl SpanningRead {
-    /// Executes the first commands, if at least `count_min` can be, and asks for their confirmation.
+    /// Executes the first commands, if at least `count_min` can be, and has them confirmed.
     fn begin(ctx: &mut Context, commands: &[&Command], count_min: usize) -> Option<Self> {
         let mut read = Self { keys: Vec::with_capacity(commands.len()), ..Self::default() };
         let is_here =

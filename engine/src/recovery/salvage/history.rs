@@ -116,7 +116,7 @@ impl History {
 
     pub(super) fn note_tables(&mut self, shard: GroupId, store: &Store) {
         for table in store.buckets().iter().map(|bucket| bucket.transactions()) {
-            for (&txn_id, it) in table.prepared() {
+            for (&txn_id, it) in table.prepared().iter() {
                 self.note_prepare(shard, it.index, txn_id, &it.command.view(), false);
             }
             for (&txn_id, it) in table.decided() {
@@ -138,7 +138,7 @@ impl History {
         view: &CommandView<'_>,
         is_logged: bool,
     ) {
-        if view.flags & WAITS != 0 {
+        if view.flags & WAITS != 0 && view.parts().all(|part| part.op == Op::Exists) {
             return;
         }
         let traces = self.transactions.entry(txn_id).or_default();

@@ -125,7 +125,7 @@ impl Shard {
         shard.describe(&logs, &replay, start);
         shard.locked.store.set_clock(replay.clock());
         for (at, bucket) in replay.store.buckets().iter().enumerate() {
-            for (&txn_id, it) in bucket.transactions().prepared() {
+            for (&txn_id, it) in bucket.transactions().prepared().iter() {
                 let command = it.command.clone();
                 shard.locked.store.change(at, |bucket| {
                     bucket.change_tables(|all| all.transactions.prepare(txn_id, it.index, command));

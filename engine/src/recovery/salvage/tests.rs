@@ -321,6 +321,7 @@ fn steps(shard: usize, words: &str) -> Vec<Command> {
         match name {
             "lock" => two_phase::prepare(txn_id, WAITS, &[two_phase::lock(key.as_bytes())]),
             "prepare" => two_phase::prepare(txn_id, 0, &[command(&format!("SET {key} {number}"))]),
+            "wait" => two_phase::prepare(txn_id, WAITS, &[command(&format!("SET {key} {number}"))]),
             "decide" => two_phase::commit(txn_id, &[slot(1), slot(2)], None),
             "inquire" => two_phase::inquire(txn_id),
             "commit" | "abort" => two_phase::finish(txn_id, slot(shard), name == "commit"),
@@ -384,6 +385,8 @@ fn with_a_majority_the_deciding_bucket_is_right() {
 #[test]
 fn a_survivor_decides_by_what_any_log_shows() {
     let cases: &[Case] = &[
+        // A prepare that waits for its keys may have changes.
+        (["lock wait", "wait commit", "wait"], ALL, "open, committed by 1 []"),
         // The deciding bucket has not seen its own decision.
         (["prepare", "prepare commit", "prepare"], ALL, "open, committed by 1 []"),
         (["prepare", "prepare abort", "prepare"], "", "open, aborted by 1 []"),

@@ -37,8 +37,6 @@ pub(in crate::core) struct Runs {
     halvings: u32,
     /// A write of the run in flight has stopped the pipeline.
     pub(in crate::core) is_stopped: bool,
-    /// A command has waited for a shard in vain.
-    pub(in crate::core) has_stalled: bool,
 }
 
 impl Runs {

@@ -9,7 +9,6 @@ use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::coordinator::queues::has_leader;
 use crate::group::Group;
-use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome, not_served};
 use crate::{ClientId, Effects, Reply, SlotId, Token};
@@ -35,7 +34,7 @@ impl Core {
             return;
         }
         if matches!(outcome.kind(), Some(ErrorKind::Unavailable | ErrorKind::Uncertain)) {
-            self.pipelines.of(id.client).runs.has_stalled = true;
+            self.pipelines.has_stalled = true;
         }
         let stops = id.is_stopped_by(&outcome);
         effects.replies.push((id.token, outcome.into_reply()));
@@ -78,7 +77,7 @@ impl Core {
         let taken = |ctx: &Context| (ctx.counters.proposals, ctx.tally.held_bytes);
         let (origin, access, before) = (task.origin, task.command.access(), taken(&self.ctx));
         self.route(task);
-        if access == Access::Read || taken(&self.ctx) != before || planted(Bug::RefusalOvertaken) {
+        if access == Access::Read || taken(&self.ctx) != before {
             return true;
         }
         if let Origin::Client(ClientCommand { client, bucket: Some(bucket), .. }) = origin
@@ -87,6 +86,14 @@ impl Core {
             lane.led = None;
         }
         false
+    }
+
+    pub(in crate::core) fn tick_pipelines(&mut self) {
+        self.pipelines.tick();
+        let mut shards = (0..self.ctx.config.map.group_count()).map(GroupId::new);
+        if self.pipelines.has_stalled && shards.all(|shard| has_leader(&self.ctx, shard)) {
+            self.pipelines.has_stalled = false;
+        }
     }
 
     /// Keeps the next command from beginning while one of its shards has no leader, and refuses it
@@ -114,13 +121,12 @@ fn leaderless_since(ctx: &Context, command: &Command) -> Option<u64> {
         (!has_leader(ctx, group)).then(|| ctx.peers.hint(group).told_at.max(led_at))
     };
     match command.op() {
-        // These wait for as long as their clients want, or need not ask every shard.
-        _ if command.blocks() => None,
+        // These wait for as long as their clients want, or can do without some shards.
+        _ if command.blocks() || command.slot() == SlotId::CONTROLLER => None,
         Op::Wait | Op::Scan | Op::RandomKey | Op::Backup => None,
         _ if command.is_keyspace_wide() => {
             (0..map.group_count()).map(GroupId::new).filter_map(since).min()
         }
-        _ if command.slot() == SlotId::CONTROLLER => since(map.controller()),
         _ => command.keys().filter_map(|key| since(map.group_of_slot(SlotId::of_key(key)))).min(),
     }
 }
