@@ -133,22 +133,34 @@ fn writes_faster_than_disks() {
         thread::scope(|scope| {
             for writer in 0..48 {
                 scope.spawn(move || {
-                    let mut client = Client::connect(port(cluster, writer)).expect("it listens");
                     while !over.load(Ordering::Relaxed) {
-                        for number in 0..16 {
-                            let (key, value) = (key(writer + number), value(number));
-                            let sent = client.send(&[&b"SET"[..], key.as_bytes(), &value]);
-                            sent.expect("it is never closed");
-                        }
-                        for _ in 0..16 {
-                            let reply = client.reply().expect("it is never closed");
-                            assert!(reply == Reply::OK || is_overload(&reply), "{reply:?}");
-                        }
+                        write_until_closed(port(cluster, writer), writer, over);
                     }
                 });
             }
         });
     });
+}
+
+/// Every other writer has bucket order. Only the others may be closed, and only after a refusal,
+/// which stops their pipeline.
+fn write_until_closed(port: u16, writer: usize, over: &AtomicBool) {
+    let (is_ordered, mut is_stopped) = (writer.is_multiple_of(2), false);
+    let client = Client::connect(port).expect("it listens");
+    let mut client = if is_ordered { client } else { client.in_bucket_order() };
+    while !over.load(Ordering::Relaxed) {
+        let sent = (0..16).try_for_each(|number| {
+            client.send(&[&b"SET"[..], key(writer + number).as_bytes(), &value(number)])
+        });
+        for _ in 0..16 {
+            let reply = match client.reply() {
+                Ok(reply) => reply,
+                Err(error) => return assert!(is_stopped, "writer {writer}: {error}, {sent:?}"),
+            };
+            assert!(reply == Reply::OK || is_overload(&reply), "{reply:?}");
+            is_stopped |= is_ordered && reply != Reply::OK;
+        }
+    }
 }
 
 /// Runs `client` on so many connections to one node at once. None may be closed.

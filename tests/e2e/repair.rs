@@ -59,7 +59,7 @@ fn reader(node: &Node) -> Client {
 /// Writes other keys until no recovery reads the oldest segments.
 fn age_segments(cluster: &Cluster, version: &mut u32) {
     let keys = Cluster::keys("filler", 64);
-    let mut client = cluster.nodes[0].client();
+    let mut client = cluster.nodes[0].client().in_bucket_order();
     let newest = |node: &Node| files(node, ".ckp").pop();
     let before: Vec<_> = cluster.nodes.iter().map(newest).collect();
     let segments: Vec<_> = cluster.nodes.iter().map(|node| files(node, ".seg").len()).collect();
@@ -79,7 +79,7 @@ fn prepared(keys: &[String], more_flags: &str) -> Option<Cluster> {
     let flags = format!("--value-cache 0 --checkpoint-bytes 1MiB --wal-max-size 1GiB {more_flags}");
     let flags = flags.split_whitespace().map(str::to_owned).collect();
     let cluster = Cluster::start(&Options { flags, ..Options::default() });
-    write(&mut cluster.nodes[0].client(), keys, 1, VALUE);
+    write(&mut cluster.nodes[0].client().in_bucket_order(), keys, 1, VALUE);
     let mut version = 0;
     age_segments(&cluster, &mut version);
     age_segments(&cluster, &mut version);

@@ -350,7 +350,7 @@ fn rot(node: &Node, key: &str) {
 fn damage_costs_only_what_no_directory_has() {
     let mut cluster = with_checkpoints(Options::default());
     let (old, new) = (Cluster::keys("old", 8), Cluster::keys("new", 8));
-    write(&mut cluster.nodes[0].client(), &old, 1, LONG);
+    write(&mut cluster.nodes[0].client().in_bucket_order(), &old, 1, LONG);
     compact(&cluster);
     write(&mut cluster.nodes[0].client(), &new, 1, LONG);
     wait_for(&cluster.nodes[0], &new, 1, LONG);

@@ -44,6 +44,12 @@ impl Client {
         Ok(client)
     }
 
+    /// Asks for bucket order, in which each pipelined write is a log entry of its own.
+    pub fn in_bucket_order(mut self) -> Self {
+        assert_eq!(self.run("KV.ORDER BUCKET"), Reply::OK);
+        self
+    }
+
     /// Changes how long a reply may take.
     pub fn reply_within(&mut self, limit: Duration) {
         self.stream.socket().set_read_timeout(Some(limit)).expect("set a timeout");

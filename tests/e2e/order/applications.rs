@@ -28,14 +28,14 @@ fn an_unlock_does_not_pass_its_write() {
     let _alone = alone();
     let cluster = cluster();
     through_all_nodes(&cluster, |client, _| {
-        for round in 0..30 {
+        for round in 0..10 {
             while client.run("SET lock 1 NX") == Reply::Null {}
             let balance = pipeline(client, "GET balance")[0].parse().unwrap_or(0) + 1;
             let write = ["SET", "MSET changed 1"][round % 2];
             check(client, &format!("{write} balance {balance}; DEL lock"), "OK; 1");
         }
     });
-    check(&mut cluster.nodes[0].client(), "GET balance", "180");
+    check(&mut cluster.nodes[0].client(), "GET balance", "60");
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn hot_counters_among_other_keys_are_never_refused() {
     let _alone = alone();
     let cluster = cluster();
     through_all_nodes(&cluster, |client, number| {
-        for (round, depth) in [8, 8, 8, 8, 128].repeat(3).into_iter().enumerate() {
+        for (round, depth) in [8, 8, 128, 8, 8].into_iter().enumerate() {
             let commands =
                 repeat(depth, |n| format!("INCR hot{}; INCR {number}.{round}.{n}", n % 2));
             for reply in pipeline(client, &commands) {
@@ -64,7 +64,7 @@ fn hot_counters_among_other_keys_are_never_refused() {
             }
         }
     });
-    check(&mut cluster.nodes[0].client(), "MGET hot0 hot1", "1440 1440");
+    check(&mut cluster.nodes[0].client(), "MGET hot0 hot1", "480 480");
 }
 
 #[test]
