@@ -21,7 +21,6 @@ use super::pubsub::{Held, ScriptMessages};
 use super::pushes::{Backlog, Piece, Pushes};
 use super::reservations::Reservations;
 use super::state::ClientState;
-use super::stopping::Stop;
 use super::timeouts::{Reading, Timeouts};
 use crate::tls::Channel;
 
@@ -48,6 +47,15 @@ struct Pending {
     /// How its reply differs in RESP2.
     shape: ReplyShape,
     call: Call,
+}
+
+/// The state of a connection whose pipeline is stopped.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stop {
+    /// The write that has failed.
+    pub(super) token: Token,
+    /// Its reply was handed to the kernel, so further input may be the client's reaction.
+    pub(super) is_reported: bool,
 }
 
 /// Flow control: how much the ring may receive from a client.

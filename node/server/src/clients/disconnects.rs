@@ -5,13 +5,11 @@
 
 use std::net::Shutdown;
 
-use coracle_engine::command::{Command, Spec};
-use coracle_engine::{Core, Reply};
+use coracle_engine::Core;
 use coracle_ring::{Chunk, Ring};
 use socket2::SockRef;
 
 use super::Clients;
-use super::connection::Connection;
 
 impl Clients {
     /// Handles the end of a client's input, or a broken connection. Complete commands are still
@@ -44,16 +42,4 @@ impl Clients {
         }
         self.sent(index, chunks, ring);
     }
-}
-
-/// Leaves out a command of a client that is gone, if it is of no use without its reply. Returns
-/// whether it did. A blocking pop would lose its element, and what follows may depend on it.
-#[cold]
-pub(super) fn skip(connection: &mut Connection, spec: &Spec, command: &Command) -> bool {
-    let is_skipped = command.blocks() || spec.has_flag("readonly");
-    if is_skipped {
-        connection.answer(Reply::Null);
-        connection.closing |= command.blocks();
-    }
-    is_skipped
 }

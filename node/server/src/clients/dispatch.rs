@@ -14,8 +14,8 @@ use super::pubsub::{Held, commands as pubsub};
 use super::state::ClientState;
 use super::transaction::{Step, is_end};
 use super::{
-    blocked, client_ids, disconnects, gates, keyless, logins, order, overflow, rights, scripts,
-    stopping, user_changes,
+    blocked, client_ids, gates, keyless, logins, order, overflow, rights, scripts, stopping,
+    user_changes,
 };
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::admin::{self, Outcome};
@@ -178,7 +178,7 @@ fn execute_in_turn(
         return execute_here(connection, spec, args, memory, context);
     }
     match command::decode_in(connection.state.selection, spec, args, context.now) {
-        Ok(command) if connection.is_gone && disconnects::skip(connection, spec, &command) => {}
+        Ok(command) if connection.is_gone && skip_for_gone(connection, spec, &command) => {}
         Ok(command) if spec.id == CommandId::KvSession => {
             client_ids::ask(connection, command, context);
         }
@@ -193,6 +193,18 @@ fn execute_in_turn(
         }
         Err(refusal) => connection.answer(refusal),
     }
+}
+
+/// Leaves out a command of a client that is gone, if it is of no use without its reply. Returns
+/// whether it did. A blocking pop would lose its element, and what follows may depend on it.
+#[cold]
+fn skip_for_gone(connection: &mut Connection, spec: &Spec, command: &Command) -> bool {
+    let is_skipped = command.blocks() || spec.has_flag("readonly");
+    if is_skipped {
+        connection.answer(Reply::Null);
+        connection.closing |= command.blocks();
+    }
+    is_skipped
 }
 
 /// Goes on with the command that a connection holds, if it may.

@@ -40,7 +40,7 @@ use coracle_engine::{ClientId, Core, Input, Publication, Reply, RoomRequest, Tok
 use coracle_ring::{Chunk, Ring, SocketId};
 use coracle_tls::Session;
 
-use self::connection::Connection;
+use self::connection::{Connection, Stop};
 use self::dispatch::{take_buffered, take_commands, take_held};
 use self::draining::Draining;
 use self::memory::ClientMemory;
@@ -251,6 +251,13 @@ impl Clients {
         match &mut self.slots[index].orphan {
             Some(orphan) => orphan.is_released = true,
             None => self.free.push(index),
+        }
+    }
+
+    /// Stops the pipeline behind a write whose reply the engine is about to deliver.
+    pub(crate) fn stop_pipeline(&mut self, token: Token) {
+        if let Some(connection) = self.connection_of(token) {
+            connection.stop = Some(Stop { token, is_reported: false });
         }
     }
 

@@ -10,27 +10,8 @@ use coracle_engine::{PipelineOrder, Reply, Token};
 use coracle_ring::Ring;
 use coracle_setup::error_kind::ErrorKind;
 
-use super::Clients;
-use super::connection::Connection;
+use super::connection::{Connection, Stop};
 use super::order::Reach;
-
-/// The state of a connection whose pipeline is stopped.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Stop {
-    /// The write that has failed.
-    token: Token,
-    /// Its reply was handed to the kernel, so further input may be the client's reaction.
-    is_reported: bool,
-}
-
-impl Clients {
-    /// Stops the pipeline behind a write whose reply the engine is about to deliver.
-    pub(crate) fn stop_pipeline(&mut self, token: Token) {
-        if let Some(connection) = self.connection_of(token) {
-            connection.stop = Some(Stop { token, is_reported: false });
-        }
-    }
-}
 
 /// Stops the pipeline if the node itself is about to give such a reply: to the last command, which
 /// has `token`, or else to the one that is being taken.

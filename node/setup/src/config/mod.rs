@@ -12,6 +12,7 @@ mod memory;
 mod own;
 mod resolve;
 mod security;
+mod setting;
 mod size;
 mod sources;
 mod tls;
@@ -48,6 +49,7 @@ pub(crate) use memory::cgroup_limit_bytes;
 pub use memory::default_maxmemory_bytes;
 pub(crate) use own::usable_cpus;
 use resolve::resolve;
+pub use setting::{Origin, Setting};
 pub use size::ByteSize;
 
 /// Upper limit of `slowlog_max_len`.
@@ -64,44 +66,6 @@ pub struct ScriptConfig {
     pub cache_bytes: u64,
     /// Threads that run scripts. Default: one per core, at least 2. Range: 1..=256.
     pub threads: u32,
-}
-
-/// The source of a setting's value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// A command-line flag.
-    Flag,
-    /// An environment variable.
-    Environment,
-    /// The configuration file.
-    File,
-    /// The value is not set, and the data directory was made with this one.
-    Directory,
-    /// The value is not set anywhere.
-    Default,
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Flag => "flag",
-            Self::Environment => "environment",
-            Self::File => "file",
-            Self::Directory => "data directory",
-            Self::Default => "default",
-        })
-    }
-}
-
-/// One effective setting, as `check-config` shows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setting {
-    /// Its key in the file, with the table's name: `wal.segment_size`.
-    pub key: &'static str,
-    /// The value in the notation of the file.
-    pub value: String,
-    /// The source of the value.
-    pub origin: Origin,
 }
 
 /// Settings of the write-ahead log of each core.

@@ -7,10 +7,12 @@
 use std::collections::BTreeSet;
 
 use coracle_engine::command::matches_pattern;
+use coracle_engine::{Publication, Token};
 use coracle_net::resp::{self, Protocol};
 use coracle_ring::Ring;
 
 use super::queries::{self, answer_of};
+use super::script_messages::{ScriptMessage, ScriptMessages};
 use super::{Delivery, PubSub};
 use crate::admin;
 use crate::broadcast::{Event, Item, strings};
@@ -78,6 +80,21 @@ impl Clients {
                 }
             }
         }
+    }
+
+    /// Takes a script's message from the engine.
+    pub(crate) fn script_published(
+        &mut self,
+        (token, publication): (Token, Publication),
+        step: usize,
+        pubsub: &mut PubSub,
+    ) {
+        // No reply follows for a connection that is closed.
+        let Some(connection) = self.connection_of(token) else {
+            return pubsub.publish(&publication);
+        };
+        connection.script_messages = ScriptMessages::Sent;
+        pubsub.script_messages.push_back(ScriptMessage { token, step, publication });
     }
 
     fn subscribers(&self) -> impl Iterator<Item = &Connection> {

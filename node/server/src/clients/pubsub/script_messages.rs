@@ -4,14 +4,13 @@
 use coracle_engine::{Publication, Token};
 
 use super::PubSub;
-use crate::clients::Clients;
 
 /// A message that waits for the replies of its turn to be delivered.
 pub(super) struct ScriptMessage {
-    token: Token,
+    pub(super) token: Token,
     /// The commands on keys before its script, in a transaction.
-    step: usize,
-    publication: Publication,
+    pub(super) step: usize,
+    pub(super) publication: Publication,
 }
 
 /// How far the messages of a connection's scripts have got. A script's reply does not wait for
@@ -30,23 +29,6 @@ impl ScriptMessages {
         let end = if let Self::Before(end) = *self { end } else { open.end };
         *self = Self::Before(end);
         end <= open.start
-    }
-}
-
-impl Clients {
-    /// Takes a message from the engine.
-    pub(crate) fn script_published(
-        &mut self,
-        (token, publication): (Token, Publication),
-        step: usize,
-        pubsub: &mut PubSub,
-    ) {
-        // No reply follows for a connection that is closed.
-        let Some(connection) = self.connection_of(token) else {
-            return pubsub.publish(&publication);
-        };
-        connection.script_messages = ScriptMessages::Sent;
-        pubsub.script_messages.push_back(ScriptMessage { token, step, publication });
     }
 }
 
