@@ -59,6 +59,8 @@ impl Plan {
         // The writes of all pipelines may become one record, which must fit into a segment.
         self.disk.segment_bytes =
             if self.load.value_bytes_max > 300 { 256 << 10 } else { 128 << 10 };
+        // A command on all shards needs a read of each at once, perhaps on one core.
+        let fewest = self.groups.max(4) as usize;
         self.pipelines = Some(PipelinePlan {
             clients: rng.between(2, 5) as usize,
             every: *rng.pick(&[150, 250]) * MS,
@@ -75,7 +77,7 @@ impl Plan {
             has_back_pressure: rng.chance(0.2),
             has_tiny_limits,
             deadline_ticks: rng.pick(&[None, Some(8), Some(20)]).filter(|_| !is_calm),
-            waiting_max: rng.pick(&[None, None, None, Some(4), Some(16)]).filter(|_| !is_calm),
+            waiting_max: rng.pick(&[None, None, None, Some(fewest), Some(16)]).filter(|_| !is_calm),
             batch_bytes: *rng.pick(&[4 << 10, 4 << 10, 32 << 10]),
             awaits_cleanup: rng.chance(0.15),
         });
