@@ -200,6 +200,15 @@ fn a_failed_write_stops_what_was_received_behind_it() {
 
 /// The leader holds both writes. The second is for a free key, and could be appended.
 #[test]
+fn a_script_that_lacks_its_feature_level_stops_its_pipeline() {
+    let mut cluster = cluster_at(FeatureLevel::V3, 3, 1);
+    let lines = ["EVAL SET undeclared 1", "DEL job"].map(str::to_owned);
+    let got = Connection::open(&mut cluster, 1).call(&mut cluster, &lines);
+    assert!(got[0].starts_with("-TRYAGAIN scripts can use keys"), "{got:?}");
+    assert_eq!(got[1], show(&Reply::stopped()));
+}
+
+#[test]
 fn a_write_that_waits_for_a_lock_in_vain_is_not_passed_in_its_bucket() {
     for is_forwarded in [false, true] {
         let mut cluster = cluster_of(3, 1);

@@ -126,6 +126,12 @@ impl Queued {
         self.leaves = self.leaves.max(self.is_guest.then_some(serial));
     }
 
+    /// Whether connection order puts it behind an earlier command of its queue.
+    fn is_behind(&self, earlier: &Self) -> bool {
+        matches!(self.task.origin, Origin::Client(id) if id.is_ordered)
+            && self.client() == earlier.client()
+    }
+
     /// Why it cannot finish now. Such a command takes no lock, or it would keep others from keys
     /// whose shards are healthy.
     fn obstacle(&self, ctx: &Context) -> Option<TaskOutcome> {
@@ -344,13 +350,18 @@ impl Queues {
             let obstacle = next.obstacle(ctx);
             let is_late = next.task.deadline <= ctx.ticks;
             let is_slow = || next.groups.iter().any(|&it| self.sharing.is_slow(it));
-            if next.is_guest && (is_late || obstacle.is_some() || is_slow()) {
+            let fails = is_late || next.is_withdrawn || next.conflicts >= CONFLICTS_MAX;
+            // Its failure would stop the earlier commands of its pipeline too.
+            let must_wait = fails
+                && !next.is_guest
+                && passed.iter().chain(&*batch).any(|it| next.is_behind(it));
+            if must_wait || (next.is_guest && (is_late || obstacle.is_some() || is_slow())) {
                 next.dismiss(SHORT_RUN);
                 clients.extend(next.client());
                 passed.push(next);
             } else if next.client().is_some_and(|it| self.stopped.contains(&it)) {
                 passed.push(next);
-            } else if is_late || next.is_withdrawn || next.conflicts >= CONFLICTS_MAX {
+            } else if fails {
                 let refusal = obstacle.or(next.refusal.take()).unwrap_or_else(contended);
                 if next.task.command.has_tag() {
                     next.ending = Some(refusal);
