@@ -139,10 +139,10 @@ impl World {
             Some("OOM") => self.may_lack_space(),
             Some("CROSSSLOT") => sent.is_early,
             Some("SESSIONEXPIRED") => self.sessions.time_jumped.is_some(),
-            _ => {
-                error == scripts::KILLED
-                    && matches!(&sent.awaited, Awaited::Request(it) if it.shape == Shape::KilledScript)
+            _ if error == scripts::KILLED => {
+                matches!(&sent.awaited, Awaited::Request(it) if it.shape == Shape::KilledScript)
             }
+            _ => false,
         }
     }
 
