@@ -264,3 +264,19 @@ pub(super) fn hot_counters_through_all_nodes_take_turns() {
         assert_nothing_is_left(&mut cluster);
     }
 }
+
+/// Only a new run ended a stop, so in bucket order no command was ever tried again.
+#[test]
+fn a_stop_does_not_outlast_a_change_of_the_order() {
+    let mut cluster = cluster_of(3, 1);
+    let client = Connection::open(&mut cluster, 1);
+    cluster.isolate(1);
+    assert!(client.call(&mut cluster, &["SET a 1".to_owned()])[0].starts_with('-'));
+    cluster.heal();
+    cluster.run(DEADLINE);
+    let id = cluster.client_of(client.first);
+    cluster.core_mut(addr(1, 0)).set_pipeline_order(id, PipelineOrder::Bucket);
+    // The leaders refuse the batch, and its command comes back to be tried alone.
+    (1..=3).for_each(|node| cluster.core_mut(addr(node, 0)).set_memory_budget(0));
+    assert_eq!(code(&client.call(&mut cluster, &["MSET a 1 b 1".to_owned()])[0]), "-OOM");
+}

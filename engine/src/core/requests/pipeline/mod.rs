@@ -22,7 +22,7 @@ use crate::core::Core;
 use crate::core::coordinator::queues::{Place, may_share_queue};
 use crate::core::requests::claims::{Claim, Turn};
 use crate::core::requests::forwarded_batch::Sent;
-use crate::core::requests::lanes::{Lane, Order, Retry, Waiting};
+use crate::core::requests::lanes::{Lane, Order, Retry, Runs, Waiting};
 use crate::core::requests::{admission, mixed_run};
 use crate::execute::bounds;
 use crate::planted::{Bug, planted};
@@ -137,7 +137,9 @@ impl Core {
     /// Sets the order of a client's later commands. All earlier ones must be answered. A new
     /// client has [`PipelineOrder::Bucket`].
     pub fn set_pipeline_order(&mut self, client: ClientId, order: PipelineOrder) {
-        self.pipelines.of(client).is_ordered = order == PipelineOrder::Connection;
+        let pipeline = self.pipelines.of(client);
+        (pipeline.is_ordered, pipeline.runs) =
+            (order == PipelineOrder::Connection, Runs::default());
     }
 
     /// The writes that the last drain has taken from their pipelines and appended, for tracing.
