@@ -37,7 +37,7 @@ impl User {
         if !self.commands.has_whole(spec) {
             self.check_command(spec, args)?;
         }
-        match REACHES[spec.id as usize] {
+        match REACHES[spec.index()] {
             Reach::Nothing => Ok(()),
             Reach::Keys(first, others) => {
                 self.check_keys(spec.key_positions(args.len()).map(|at| args[at]), first, others)
@@ -63,7 +63,7 @@ impl User {
         match self.commands.find(spec, args) {
             Some((row, is_allowed)) if is_allowed || row.has_flag("no_auth") => Ok(()),
             // Tools send it, also as users whose rules list their commands. It grants no access.
-            Some(_) if spec.id == CommandId::KvOrder => Ok(()),
+            Some(_) if spec.is_kv_order() => Ok(()),
             Some((row, _)) => Err(Denial::Command(row.name)),
             None => Err(Denial::UnknownSubcommand(spec.name, args[1].to_vec())),
         }

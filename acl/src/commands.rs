@@ -105,7 +105,7 @@ impl Commands {
     }
 
     fn set(&mut self, spec: &Spec, bits: u32, allows: bool) {
-        let old = &mut self.bits[spec.id as usize];
+        let old = &mut self.bits[spec.index()];
         *old = if allows { *old | bits } else { *old & !bits };
         self.first_arguments.retain(|(id, _)| *id != spec.id);
     }
@@ -118,7 +118,7 @@ impl Commands {
     /// Whether every form of a command is allowed.
     #[inline]
     pub(crate) fn has_whole(&self, spec: &Spec) -> bool {
-        self.bits[spec.id as usize] == ALL
+        self.bits[spec.index()] == ALL
     }
 
     /// The row that a call belongs to, and whether it is allowed. `None` for an unknown subcommand.
@@ -135,7 +135,7 @@ impl Commands {
             *id == spec.id
                 && args.get(1).is_some_and(|it| it.eq_ignore_ascii_case(first.as_bytes()))
         };
-        let has_bit = self.bits[spec.id as usize] & bit != 0;
+        let has_bit = self.bits[spec.index()] & bit != 0;
         Some((row, has_bit || self.first_arguments.iter().any(is_excepted)))
     }
 

@@ -30,8 +30,13 @@ macro_rules! declare {
             )* })?
             ;
         )* }
+        additions { $(
+            $kin:ident $new_name:literal $new_since:literal $new_family:ident $new_summary:literal
+            $new_syntax:literal [$($new_mark:ident)*];
+        )* }
     ) => {
-        /// Names of all commands.
+        /// Names of commands. Programs may match it exhaustively, so a new command shares the id of
+        /// a similar one, and differs in [`Spec::name`] and [`Spec::index`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum CommandId {
             $( #[doc = $summary] $id, )*
@@ -80,7 +85,7 @@ macro_rules! declare {
         };
 
         /// By [`CommandId`].
-        pub(super) const ROWS: &[Row] = &[ $( Row {
+        const FIRST_ROWS: &[Row] = &[ $( Row {
             id: CommandId::$id,
             name: $name,
             name_words: 1,
@@ -99,8 +104,37 @@ macro_rules! declare {
             flags: first!($($($flags,)?)? 0),
         }, )* ];
 
+        /// By [`Spec::index`].
+        pub(super) const ROWS: &[Row] = &[ $( FIRST_ROWS[CommandId::$id as usize], )* $( Row {
+            name: $new_name,
+            since: $new_since,
+            family: Family::$new_family,
+            marks: Marks::NONE$(.with(Mark::$new_mark))*,
+            summary: $new_summary,
+            has_options: true,
+            syntax: $new_syntax,
+            ..FIRST_ROWS[CommandId::$kin as usize]
+        }, )* ];
+
         /// All commands.
-        pub static SPECS: &[Spec] = &[ $( spec!(ROWS[CommandId::$id as usize]), )* ];
+        pub static SPECS: &[Spec] = &[
+            $( spec!(ROWS[CommandId::$id as usize]), )*
+            $( spec!(ROWS[row_index(CommandId::$kin, $new_name)]), )*
+        ];
+
+        /// The position in [`ROWS`] of a command, or of the command of a subcommand.
+        #[inline]
+        pub(super) const fn row_index(id: CommandId, name: &str) -> usize {
+            let mut index = FIRST_ROWS.len();
+            while index < ROWS.len() {
+                let row = &ROWS[index];
+                if row.id as usize == id as usize && row.name.eq_ignore_ascii_case(name) {
+                    return index;
+                }
+                index += 1;
+            }
+            id as usize
+        }
 
         /// By the [`CommandId`] of the command that they belong to.
         pub(super) static SUBCOMMANDS: &[&[Spec]] = &[ $( &[ $($( spec!(Row {

@@ -3,7 +3,7 @@
 use crate::FeatureLevel;
 use crate::command::row::{Family, Row};
 use crate::command::spec::Spec;
-use crate::command::table::{ROWS, SPECS, SUBCOMMANDS};
+use crate::command::table::{ROWS, SPECS, SUBCOMMANDS, row_index};
 
 /// Slots of the hash table. At most half are used, which keeps probe sequences short.
 const LOOKUP_SLOTS: usize = (2 * ROWS.len()).next_power_of_two();
@@ -15,6 +15,17 @@ const FREE: u16 = u16::MAX;
 static LOOKUP: [u16; LOOKUP_SLOTS] = lookup_table();
 
 impl Spec {
+    /// Its position in [`SPECS`]; for a subcommand, that of its command.
+    #[inline]
+    pub const fn index(&self) -> usize {
+        row_index(self.id, self.name)
+    }
+
+    /// Whether it is `KV.ORDER`, which has no id of its own.
+    pub fn is_kv_order(&self) -> bool {
+        self.name == "kv.order"
+    }
+
     /// The feature level that the cluster needs for every form of the command.
     pub fn level(&self) -> FeatureLevel {
         self.row().level
@@ -38,7 +49,7 @@ impl Spec {
     }
 
     pub(super) const fn row(&self) -> &'static Row {
-        &ROWS[self.id as usize]
+        &ROWS[self.index()]
     }
 }
 

@@ -1308,10 +1308,13 @@ commands {
         "Executes a write once, and answers its retries with the saved reply."
         (key: Key, client: Integer, number: Integer, acknowledged: Integer, command: Bytes)
         "key client number acknowledged command [argument ...]" scope(Data);
+}
 
-    // Pipelines.
-    KvOrder "kv.order" "0.1.0" V0 Connection Fast [NoScript Loading Stale]
+// Commands of the node without a `CommandId` of their own, which takes no new variant. Each has the
+// id and the other parts of an older row: `Id "name" "since" Family "summary" "syntax" [marks]`.
+additions {
+    Asking "kv.order" "0.1.0" Connection
         "Sets or returns which commands of the connection take effect in the order sent."
-        () "[CONNECTION | BUCKET]" scope(Node);
+        "[CONNECTION | BUCKET]" [NoScript Loading Stale];
 }
 }

@@ -93,7 +93,7 @@ fn answer(
             Reply::Status("RESET")
         }
         CommandId::Select => select(args[1], state),
-        CommandId::KvOrder => order(&args[1..], state),
+        _ if spec.is_kv_order() => order(&args[1..], state),
         CommandId::Client => client::answer(&args[1..], state, view),
         CommandId::Command => command::docs::answer(args),
         CommandId::Info => info::answer(&args[1..], state, view),

@@ -247,10 +247,10 @@ impl Transaction {
             CommandId::Hello
             | CommandId::KvConfig
             | CommandId::KvLoad
-            | CommandId::KvOrder
             | CommandId::KvNoteBackup => {
                 return Step::Answer(self.push(caller, spec, args, now));
             }
+            _ if spec.is_kv_order() => return Step::Answer(self.push(caller, spec, args, now)),
             CommandId::Wait if Wait::parse(args[1], args[2]).is_ok() => {
                 let reply = self.push_keyless(spec, args);
                 self.is_counting = !matches!(reply, Reply::Error(_));

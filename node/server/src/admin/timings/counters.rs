@@ -114,7 +114,7 @@ impl CommandCounters {
 
     /// Counts a command. Only the thread of `core` may call it.
     pub(crate) fn count(&self, core: CoreId, spec: &Spec, verdict: Verdict, usec: u64) {
-        let Row(row) = &self.rows[usize::from(core.0) * SPECS.len() + spec.id as usize];
+        let Row(row) = &self.rows[usize::from(core.0) * SPECS.len() + spec.index()];
         let add =
             |at: usize, n| row[at].store(row[at].load(Ordering::Relaxed) + n, Ordering::Relaxed);
         match verdict {
@@ -167,7 +167,7 @@ impl CommandCounters {
     }
 
     fn total(&self, spec: &Spec) -> Totals {
-        let rows = || self.rows[spec.id as usize..].iter().step_by(SPECS.len());
+        let rows = || self.rows[spec.index()..].iter().step_by(SPECS.len());
         Totals(std::array::from_fn(|at| rows().map(|row| row.0[at].load(Ordering::Relaxed)).sum()))
     }
 
