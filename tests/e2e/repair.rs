@@ -108,9 +108,15 @@ fn values_that_rot_on_all_nodes_are_repaired() {
     let append = |client: &mut Client, key: &String| {
         client.send(&["SETRANGE", key, &at, "more"]).expect("send");
     };
-    in_flight(&mut cluster.nodes[1].client(), &changed, &append, &|key, reply| {
-        assert_eq!(reply, Reply::Integer(VALUE as i64 + 4), "{key}");
-    });
+    // A batch would log whole values, and so replace damaged ones without a repair.
+    in_flight(
+        &mut cluster.nodes[1].client().in_bucket_order(),
+        &changed,
+        &append,
+        &|key, reply| {
+            assert_eq!(reply, Reply::Integer(VALUE as i64 + 4), "{key}");
+        },
+    );
     let want = |key: &str| {
         let mut value = value(key, 1, VALUE);
         if changed.iter().any(|changed| changed == key) {
