@@ -14,7 +14,7 @@ use crate::request::{ClientCommand, Origin, Task, TaskOutcome, not_served};
 use crate::{ClientId, Effects, Reply, SlotId, Token};
 
 impl Core {
-    /// Takes the writes that have stopped their pipelines: in [`PipelineOrder::Connection`], those
+    /// Takes the writes that have stopped their pipelines: in connection order, those
     /// that end in `TRYAGAIN`, `CLUSTERDOWN` or `UNCERTAIN`. Each is listed by the drain that
     /// answers it. The core refuses what it has behind such a write with [`Reply::stopped`], unless
     /// that is in a log already, and the driver must do the same with what it has received.
