@@ -19,6 +19,7 @@ fn nothing_passes_a_write_that_has_no_majority() {
     behind_a_failure(client, "LPUSH queue 1; PUBLISH news early; DEL kept", "!; !; !");
     a_shared_connection_stalls_once(client);
     received_commands_are_refused(client);
+    a_transaction_without_its_watch_is_a_failed_write(client);
     unread_input_ends_the_connection(&cluster.nodes[0]);
     let unordered = &mut cluster.nodes[0].client();
     check(unordered, "KV.ORDER BUCKET; SET a b; PUBLISH other m", "OK; *; 0");
@@ -75,6 +76,15 @@ fn received_commands_are_refused(client: &mut Client) {
     check(client, "MULTI; PUBLISH news early; EXEC", "OK; QUEUED; EXECABORT*");
     // A failed read stops nothing.
     check(client, "GET kept; PUBLISH other m", "*; 0");
+}
+
+fn a_transaction_without_its_watch_is_a_failed_write(client: &mut Client) {
+    let rest = "MULTI; SET result 1; EXEC; PUBLISH news early";
+    let want = "OK; QUEUED; EXECABORT*; TRYAGAIN not executed, because an earlier write*";
+    check(client, &format!("WATCH job; {rest}"), &format!("*; {want}"));
+    check(client, "WATCH job", "*");
+    check(client, rest, want);
+    check(client, "WATCH job; MULTI; DISCARD; PUBLISH other m", "*; OK; OK; 0");
 }
 
 fn unread_input_ends_the_connection(node: &Node) {

@@ -350,6 +350,10 @@ pub(super) fn take_into_transaction(
     let may_end = matches!(spec.id, CommandId::Exec | CommandId::KvOnce);
     let shape =
         if may_end { connection.state.transaction.reply_shape() } else { ReplyShape::Plain };
+    if connection.state.transaction.lacks_watch() && is_end(spec, args) {
+        // Its error is `EXECABORT`, but like a refused write it may succeed if it is sent again.
+        stopping::stop(connection, None);
+    }
     match connection.state.transaction.take(connection.state.caller(), spec, args, context.now) {
         Step::Answer(reply) => {
             if connection.state.transaction.queued().is_some() {

@@ -18,9 +18,14 @@ use super::order::Reach;
 pub(super) fn stop_if_failed(connection: &mut Connection, token: Option<Token>, reply: &Reply) {
     let Reply::Error(text) = reply else { return };
     let kind = ErrorKind::of(text);
-    if (kind.is_retryable() || kind == ErrorKind::Uncertain)
-        && connection.state.order == PipelineOrder::Connection
-    {
+    if kind.is_retryable() || kind == ErrorKind::Uncertain {
+        stop(connection, token);
+    }
+}
+
+/// As [`stop_if_failed`], whatever the reply is.
+pub(super) fn stop(connection: &mut Connection, token: Option<Token>) {
+    if connection.state.order == PipelineOrder::Connection {
         let token = token.unwrap_or_else(|| connection.token(connection.next_sequence()));
         connection.stop.get_or_insert(Stop { token, is_reported: false });
     }

@@ -211,6 +211,11 @@ impl Transaction {
         self.is_stopped = self.queue.is_some();
     }
 
+    /// Whether a transaction is open that cannot be executed, because its `WATCH` was refused.
+    pub(crate) fn lacks_watch(&self) -> bool {
+        self.queue.is_some() && !self.unwatched.is_empty()
+    }
+
     /// Queues or executes a command of `caller` for which [`Transaction::takes`] is true.
     pub(crate) fn take(
         &mut self,
@@ -412,7 +417,7 @@ impl Transaction {
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
-        if !self.unwatched.is_empty() {
+        if self.lacks_watch() {
             return Err(Reply::error("EXECABORT Transaction discarded because WATCH has failed."));
         }
         self.queue.iter().flatten().map(|queued| queued.decode(user, now)).collect()

@@ -157,7 +157,9 @@ fn execute(
     };
     if let Err(refusal) = checked {
         state.transaction.refused();
-        if matches!(spec.id, CommandId::Publish | CommandId::SPublish) {
+        if matches!(spec.id, CommandId::Publish | CommandId::SPublish)
+            || state.transaction.takes(spec)
+        {
             stopping::stop_if_failed(connection, None, &refusal);
         }
         connection.answer(refusal);
