@@ -58,6 +58,8 @@ pub(super) struct Context {
     pub(super) space: DiskSpace,
     /// The tick in which another core last said that its disk is filling up.
     pub(super) short_of_space_at: Option<u64>,
+    /// A command has waited in vain, and some shard has been without a leader ever since.
+    pub(super) has_stalled: bool,
     pub(super) memory_reports: MemoryReports,
     /// The next batch of the log.
     pub(super) next_batch: BatchSeq,
@@ -88,6 +90,11 @@ impl Context {
     /// The tick by which a command that arrives now must be answered.
     pub(super) fn deadline(&self) -> u64 {
         self.ticks + u64::from(self.config.forward_timeout_ticks)
+    }
+
+    /// All groups but the controller.
+    pub(super) fn shards(&self) -> impl Iterator<Item = GroupId> + use<> {
+        (0..self.config.map.group_count()).map(GroupId::new)
     }
 
     /// Answers a command that is not executed here.

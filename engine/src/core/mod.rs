@@ -14,6 +14,7 @@ pub(crate) mod inspect;
 mod lookahead;
 pub(crate) mod maintenance;
 mod memory_reports;
+mod outages;
 mod outgoing;
 mod overlap;
 mod peer_table;
@@ -165,6 +166,7 @@ impl Core {
             peers: PeerTable::new(&config, hasher.clone()),
             space: DiskSpace::Ample,
             short_of_space_at: None,
+            has_stalled: false,
             memory_reports: MemoryReports::default(),
             next_batch: BatchSeq::new(1),
             persisted_batch: BatchSeq::default(),

@@ -2,12 +2,12 @@
 
 use coracle_raft::{Drain, GroupId};
 
-use crate::core::Core;
 use crate::core::cluster::{quiescence, time};
 use crate::core::maintenance::{backups, disk_space, memory};
 use crate::core::reads::leases;
 use crate::core::repair::{bucket_repair, consistency_check};
 use crate::core::requests::leader_change;
+use crate::core::{Core, outages};
 use crate::group::turn::Waiter;
 use crate::request::TaskOutcome;
 use crate::{DiskSpace, WallMillis};
@@ -60,7 +60,8 @@ impl Core {
         for group in self.parked.groups() {
             self.retry_parked(group);
         }
-        self.tick_pipelines();
+        self.pipelines.tick();
+        outages::tick(&mut self.ctx);
         for step in self.keyspace.waits.tick(&self.ctx, |it| self.pipelines.is_leaving(it)) {
             self.go_on(step);
         }

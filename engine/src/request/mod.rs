@@ -53,6 +53,11 @@ impl Origin {
         matches!(self, Self::Client(_) | Self::Batch { .. } | Self::Waiter(_))
     }
 
+    /// Whether it is a client of this core in connection order.
+    pub(crate) const fn is_ordered(&self) -> bool {
+        matches!(self, Self::Client(id) if id.is_ordered)
+    }
+
     /// Whether `other` is a later command of the same client on the same bucket.
     pub(crate) fn shares_pipeline(&self, other: &Self) -> bool {
         match (self, other) {

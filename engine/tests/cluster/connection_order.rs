@@ -237,7 +237,7 @@ fn shards_without_leaders_stall_the_connections_of_a_core_once() {
     cluster.isolate(1);
     let tokens = other.send(&mut cluster, &reads);
     assert!(cluster.run_until(2 * DEADLINE, |it| it.answer(tokens[19]).is_some()));
-    for line in ["SET a 1", "MSET a 1 b 1", "EVAL GET a", "DBSIZE"] {
+    for line in ["SET a 1", "MSET a 1 b 1", "EVAL GET a", "DBSIZE", "SCAN 0", "RANDOMKEY"] {
         let token = client.send(&mut cluster, &[line.to_owned()])[0];
         cluster.step();
         assert_eq!(cluster.answer(token).map(show).as_deref().map(code), Some("-CLUSTERDOWN"));
@@ -245,6 +245,30 @@ fn shards_without_leaders_stall_the_connections_of_a_core_once() {
     cluster.heal();
     cluster.run(DEADLINE);
     assert_eq!(client.call(&mut cluster, &reads), ["_"; 20]);
+}
+
+/// Only declared keys were looked at, so each such script waited for a deadline of its own.
+#[test]
+fn scripts_that_find_a_shard_down_fail_at_once() {
+    let mut cluster = cluster_of(3, 1);
+    let client = Connection::open(&mut cluster, 1);
+    cluster.isolate(1);
+    cluster.run(DEADLINE);
+    client.call(&mut cluster, &["GET a".to_owned()]);
+    for (body, keys) in [("INCR a", &[][..]), ("DBSIZE", &[]), ("INCR a", &["a"])] {
+        // The first needs no shard. The others join its run, and the last must not pass.
+        let commands = vec![
+            eval(&cluster, "TIME", &[], false),
+            eval(&cluster, body, keys, false),
+            eval(&cluster, "TIME", &[], false),
+        ];
+        let first = Some(client.first);
+        let tokens = cluster.submit_all(addr(1, 0), Via::Plain, ReadMode::Leader, first, commands);
+        assert!(cluster.run_until(5 * TICK, |it| it.answer(tokens[2]).is_some()), "{body}");
+        let got = replies(&mut cluster, tokens);
+        assert!(!got[0].starts_with('-'), "{got:?}");
+        assert_eq!([code(&got[1]), code(&got[2])], ["-CLUSTERDOWN", "-TRYAGAIN"], "{body}");
+    }
 }
 
 #[test]

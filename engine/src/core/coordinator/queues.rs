@@ -19,10 +19,11 @@ use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::sharing::Sharing;
+use crate::core::outages::{has_leader, is_down};
 use crate::execute::passes::Listing;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome, contended, not_served, not_upgraded};
-use crate::{ClientId, CoreAddr, FeatureLevel, SlotId};
+use crate::{ClientId, FeatureLevel, SlotId};
 
 /// Bytes of a guest, and of a string that a guest may edit: a batch logs whole values.
 pub(super) const GUEST_BYTES_MAX: usize = 64 << 10;
@@ -128,8 +129,20 @@ impl Queued {
 
     /// Whether connection order puts it behind an earlier command of its queue.
     fn is_behind(&self, earlier: &Self) -> bool {
-        matches!(self.task.origin, Origin::Client(id) if id.is_ordered)
-            && self.client() == earlier.client()
+        self.task.origin.is_ordered() && self.client() == earlier.client()
+    }
+
+    /// Notes that it needs a shard.
+    pub(super) fn add_group(&mut self, group: GroupId) {
+        if let Err(at) = self.groups.binary_search(&group) {
+            self.groups.insert(at, group);
+        }
+    }
+
+    /// Whether it is not to wait any longer.
+    fn is_late(&self, ctx: &Context) -> bool {
+        self.task.deadline <= ctx.ticks
+            || (self.task.origin.is_ordered() && self.groups.iter().any(|&it| is_down(ctx, it)))
     }
 
     /// Why it cannot finish now. Such a command takes no lock, or it would keep others from keys
@@ -348,7 +361,7 @@ impl Queues {
                 next.task.deadline = next.task.deadline.max(queue.deadline);
             }
             let obstacle = next.obstacle(ctx);
-            let is_late = next.task.deadline <= ctx.ticks;
+            let is_late = next.is_late(ctx);
             let is_slow = || next.groups.iter().any(|&it| self.sharing.is_slow(it));
             let fails = is_late || next.is_withdrawn || next.conflicts >= CONFLICTS_MAX;
             // Its failure would stop the earlier commands of its pipeline too.
@@ -508,13 +521,4 @@ pub(super) fn names(command: &Command, ctx: &Context) -> Vec<u64> {
         names.push(hasher.hash_one(view.script().body));
     }
     names
-}
-
-/// Whether a shard has a leader that this core can reach, and has heard of lately.
-pub(in crate::core) fn has_leader(ctx: &Context, group: GroupId) -> bool {
-    let Some(node) = ctx.current_leader(group) else { return false };
-    let at = CoreAddr { node, core: ctx.config.map.core_of(group) };
-    let age = ctx.ticks - ctx.peers.hint(group).told_at;
-    at == ctx.config.addr
-        || (ctx.peers.is_linked(at) && age <= 2 * u64::from(ctx.config.leads_interval_ticks))
 }

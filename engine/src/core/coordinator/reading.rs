@@ -9,10 +9,12 @@ use coracle_raft::GroupId;
 use crate::command::tiny_limits::effective;
 use crate::command::two_phase::{self, HAS_REPLICA, LOCAL, MAY_PROBE, WITH_LOG_TIME, WITH_ROWS};
 use crate::command::{COMMAND_BYTES_MAX, Command};
+use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Ask, Attempt, Failure, Stage, Work};
 use crate::core::coordinator::guests::WHOLE_RUN;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
 use crate::core::coordinator::queues::{SHORT_RUN, is_slow};
+use crate::core::outages;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::fetch::{Need, Probed, ShardState, too_large_to_send, too_long_to_fetch};
 use crate::execute::passes::{Evaluation, Listing, Member, Question};
@@ -239,6 +241,9 @@ impl Attempt {
             self.evaluation = Some(pass);
             return self.conclude(work);
         };
+        if work.ctx.has_stalled && self.meets_outage(&pass.questions, work.ctx) {
+            return self.give_back(false, work);
+        }
         // A listing would miss the writes of the commands before it.
         let listing = pass.questions.iter().find(|(_, it)| matches!(it, Question::Listing(_)));
         if let Some(&(position @ 1.., _)) = listing {
@@ -264,6 +269,27 @@ impl Attempt {
         self.evaluation = Some(pass).filter(|pass| pass.is_guess);
     }
 
+    /// Whether a command in connection order asks for a shard that is down. Its queue then refuses
+    /// it, as if it had declared a key there.
+    #[cold]
+    fn meets_outage(&mut self, questions: &[(usize, Question)], ctx: &Context) -> bool {
+        let (is_down, mut has_met) = (|&group: &GroupId| outages::is_down(ctx, group), false);
+        for (position, question) in questions {
+            let down = match question {
+                Question::Key(key, _) | Question::Probe(key, _) => {
+                    Some(ctx.config.map.group_of_slot(SlotId::of_key(key))).filter(is_down)
+                }
+                Question::Listing(_) => ctx.shards().find(is_down),
+            };
+            let command = &mut self.batch[*position];
+            if let Some(group) = down.filter(|_| command.task.origin.is_ordered()) {
+                command.add_group(group);
+                has_met = true;
+            }
+        }
+        has_met
+    }
+
     /// Returns the commands from this position on to the queue.
     fn cut(&mut self, position: usize, work: &mut Work<'_>) {
         let mut rest = self.batch.split_off(position);
@@ -283,11 +309,7 @@ impl Attempt {
             questions.extract_if(.., |(_, it)| !matches!(it, Question::Key(..))).collect();
         for (position, question) in &*questions {
             let Question::Key(key, need) = question else { continue };
-            let (groups, group) =
-                (&mut self.batch[*position].groups, map.group_of_slot(SlotId::of_key(key)));
-            if let Err(at) = groups.binary_search(&group) {
-                groups.insert(at, group);
-            }
+            self.batch[*position].add_group(map.group_of_slot(SlotId::of_key(key)));
             plan.add(key, *need);
         }
         if self.reading.known.len() + plan.len() > effective(KEYS_MAX) {

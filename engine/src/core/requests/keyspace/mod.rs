@@ -17,10 +17,11 @@ use crate::command::cursor::Cursor;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::scan;
 use crate::core::context::Context;
+use crate::core::outages;
 use crate::core::requests::admission;
 use crate::core::requests::scan_coverage::Scans;
 use crate::execute::scan::{PART_KEYS_MAX, Part};
-use crate::request::{Origin, TaskOutcome, overloaded};
+use crate::request::{Origin, TaskOutcome, not_served, overloaded};
 use crate::sorted::SortedMap;
 use crate::{Database, FeatureLevel, Reply, SlotId, Via, WallMillis};
 
@@ -359,6 +360,10 @@ impl Keyspace {
             _ => return Next::Wait,
         };
         let Some(cursor) = cursor else { return Next::Wait };
+        let group = ctx.config.map.group_of_slot(cursor.slot);
+        if open.origin.is_ordered() && outages::is_down(ctx, group) {
+            return Next::Done(not_served());
+        }
         let header = open.header(Op::Scan, cursor.slot);
         let (Work::Scan(gathering, _) | Work::Keys(gathering)) = &mut open.work else {
             return Next::Wait;
@@ -369,7 +374,7 @@ impl Keyspace {
             Some(pattern) => header.encode(&[&position, &count, pattern]),
             None => header.encode(&[&position, &count]),
         };
-        Next::Ask(vec![(ctx.config.map.group_of_slot(cursor.slot), command)])
+        Next::Ask(vec![(group, command)])
     }
 
     /// Where the first group that is meant begins, from `cursor` on.
@@ -396,8 +401,7 @@ impl Keyspace {
 }
 
 fn groups_of(ctx: &Context, via: Via) -> impl Iterator<Item = GroupId> {
-    let all = (0..ctx.config.map.group_count()).map(GroupId::new);
-    all.filter(move |&group| via == Via::Plain || ctx.groups.are_led(group))
+    ctx.shards().filter(move |&group| via == Via::Plain || ctx.groups.are_led(group))
 }
 
 /// The slot by which a group is addressed.

@@ -252,8 +252,6 @@ pub(in crate::core) struct Pipelines {
     pub(super) stopped: Vec<Token>,
     /// Writes that the last drain has taken from their pipelines and appended.
     pub(super) proposed: Vec<Token>,
-    /// A command has waited in vain, and some shard has been without a leader ever since.
-    pub(super) has_stalled: bool,
     hasher: RandomState,
 }
 
@@ -266,7 +264,6 @@ impl Pipelines {
             returned_bytes: 0,
             stopped: Vec::new(),
             proposed: Vec::new(),
-            has_stalled: false,
             hasher,
         }
     }

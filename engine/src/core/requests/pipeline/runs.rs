@@ -24,7 +24,7 @@ impl Core {
     fn begin_run(&mut self, client: ClientId) {
         let runs = &mut self.pipelines.of(client).runs;
         (runs.is_stopped, runs.followers) = (false, Followers::None);
-        if self.pipelines.has_stalled && self.awaits_leader(client) {
+        if self.ctx.has_stalled && self.awaits_leader(client) {
             return;
         }
         let pipeline = self.pipelines.get(client);

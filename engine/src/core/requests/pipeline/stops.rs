@@ -1,14 +1,10 @@
 //! Failures in connection order. A write that may succeed if it is sent again *stops* its pipeline:
 //! nothing that was received behind it is executed without it.
 
-use coracle_raft::GroupId;
-
 use crate::command::encoding::Op;
 use crate::command::{Access, Command};
-use crate::core::Core;
 use crate::core::context::Context;
-use crate::core::coordinator::queues::has_leader;
-use crate::group::Group;
+use crate::core::{Core, outages};
 use crate::reply::ErrorKind;
 use crate::request::{ClientCommand, Origin, Task, TaskOutcome, not_served};
 use crate::{ClientId, Effects, Reply, SlotId, Token};
@@ -34,7 +30,7 @@ impl Core {
             return;
         }
         if matches!(outcome.kind(), Some(ErrorKind::Unavailable | ErrorKind::Uncertain)) {
-            self.pipelines.has_stalled = true;
+            self.ctx.has_stalled = true;
         }
         let stops = id.is_stopped_by(&outcome);
         effects.replies.push((id.token, outcome.into_reply()));
@@ -88,22 +84,13 @@ impl Core {
         false
     }
 
-    pub(in crate::core) fn tick_pipelines(&mut self) {
-        self.pipelines.tick();
-        let mut shards = (0..self.ctx.config.map.group_count()).map(GroupId::new);
-        if self.pipelines.has_stalled && shards.all(|shard| has_leader(&self.ctx, shard)) {
-            self.pipelines.has_stalled = false;
-        }
-    }
-
     /// Keeps the next command from beginning while one of its shards has no leader, and refuses it
-    /// once that has lasted for a deadline. Returns whether it did either. With a deadline of its
-    /// own, each such command would stall all users of a shared connection again.
+    /// once that is down. Returns whether it did either.
     #[cold]
     pub(super) fn awaits_leader(&mut self, client: ClientId) -> bool {
         let first = &self.pipelines.get(client).behind[0].command;
-        let Some(since) = leaderless_since(&self.ctx, first) else { return false };
-        if self.ctx.ticks < since + u64::from(self.ctx.config.forward_timeout_ticks) {
+        let Some(tick) = refused_from(&self.ctx, first) else { return false };
+        if self.ctx.ticks < tick {
             self.pipelines.delay(client);
         } else {
             let (id, _) = self.pipelines.of(client).begin_without_lane();
@@ -113,20 +100,17 @@ impl Core {
     }
 }
 
-/// The earliest tick since which a shard of a command has had no leader, if one has none.
-fn leaderless_since(ctx: &Context, command: &Command) -> Option<u64> {
-    let map = &ctx.config.map;
-    let since = |group: GroupId| {
-        let led_at = ctx.groups.get(group).and_then(Group::led_at).unwrap_or(0);
-        (!has_leader(ctx, group)).then(|| ctx.peers.hint(group).told_at.max(led_at))
-    };
+/// The earliest tick from which a shard of a command is down, if one has no leader.
+fn refused_from(ctx: &Context, command: &Command) -> Option<u64> {
+    let (map, down_from) = (&ctx.config.map, |group| outages::down_from(ctx, group));
     match command.op() {
         // These wait for as long as their clients want, or can do without some shards.
         _ if command.blocks() || command.slot() == SlotId::CONTROLLER => None,
-        Op::Wait | Op::Scan | Op::RandomKey | Op::Backup => None,
-        _ if command.is_keyspace_wide() => {
-            (0..map.group_count()).map(GroupId::new).filter_map(since).min()
+        Op::Wait | Op::Scan | Op::Backup => None,
+        _ if command.is_keyspace_wide() => ctx.shards().filter_map(down_from).min(),
+        _ => {
+            let groups = command.keys().map(|key| map.group_of_slot(SlotId::of_key(key)));
+            groups.filter_map(down_from).min()
         }
-        _ => command.keys().filter_map(|key| since(map.group_of_slot(SlotId::of_key(key)))).min(),
     }
 }
