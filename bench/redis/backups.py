@@ -46,13 +46,13 @@ class Bench:
     rounds: int
 
     @contextmanager
-    def cluster(self, nodes: int) -> Iterator[Cluster]:
+    def cluster(self, nodes: int, *flags: str) -> Iterator[Cluster]:
         """An empty one."""
         with (
             tempfile.TemporaryDirectory(dir=self.folder) as folder,
             Machine(Path(folder), self.port) as machine,
         ):
-            cluster = machine.coracle(self.program, nodes)
+            cluster = machine.coracle(self.program, nodes, flags=flags)
             cluster.call("FLUSHALL")
             time.sleep(SETTLE_SECONDS)
             yield cluster
@@ -139,7 +139,7 @@ def speed(bench: Bench) -> None:
         pipelined = f"-c 50 -P 16 -r 1000000000 -d {size} -t set".split()
         ratios: dict[str, list[float]] = {"restore speed": [], "import speed.rdb": []}
         for _ in range(bench.rounds):
-            with bench.cluster(3) as cluster:
+            with bench.cluster(3, "--pipeline-order=bucket") as cluster:
                 rate = cluster.load(keys, pipelined).rate
             for line, all_rounds in ratios.items():
                 with bench.cluster(3) as cluster:
