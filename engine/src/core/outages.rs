@@ -19,13 +19,18 @@ pub(super) fn has_leader(ctx: &Context, group: GroupId) -> bool {
         || (ctx.peers.is_linked(at) && age <= 2 * u64::from(ctx.config.leads_interval_ticks))
 }
 
-/// The tick from which a shard is down, unless it gets a leader before.
-#[inline]
-pub(super) fn down_from(ctx: &Context, group: GroupId) -> Option<u64> {
-    (ctx.has_stalled && !has_leader(ctx, group)).then(|| {
+/// If a shard has no leader, the tick at which that has lasted for a deadline.
+fn overdue_from(ctx: &Context, group: GroupId) -> Option<u64> {
+    (!has_leader(ctx, group)).then(|| {
         let led_at = ctx.groups.get(group).and_then(Group::led_at).unwrap_or(0);
         ctx.peers.hint(group).told_at.max(led_at) + u64::from(ctx.config.forward_timeout_ticks)
     })
+}
+
+/// The tick from which a shard is down, unless it gets a leader before.
+#[inline]
+pub(super) fn down_from(ctx: &Context, group: GroupId) -> Option<u64> {
+    if ctx.has_stalled { overdue_from(ctx, group) } else { None }
 }
 
 #[inline]
@@ -35,4 +40,20 @@ pub(super) fn is_down(ctx: &Context, group: GroupId) -> bool {
 
 pub(super) fn tick(ctx: &mut Context) {
     ctx.has_stalled = ctx.has_stalled && !ctx.shards().all(|shard| has_leader(ctx, shard));
+}
+
+/// Ends the waits in a group for locks whose deciding shard has lacked a leader for a deadline.
+/// The commands that have waited in vain may be those of another core.
+pub(super) fn end_lock_waits(ctx: &mut Context, id: GroupId) {
+    let tables = ctx.groups[id].store.buckets().iter().map(|bucket| bucket.transactions());
+    let prepared = tables.flat_map(|table| table.prepared().keys().copied());
+    let undecidable: Vec<_> = prepared
+        .filter(|txn_id| {
+            let decider = ctx.config.map.group_of_slot(txn_id.decider);
+            overdue_from(ctx, decider).is_some_and(|tick| tick <= ctx.ticks)
+        })
+        .collect();
+    if !undecidable.is_empty() {
+        ctx.groups[id].end_waits_for(&undecidable, ctx.ticks);
+    }
 }

@@ -20,7 +20,7 @@ use crate::group::clocks::Clocks;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
 use crate::store::{Lock, LogClock};
-use crate::{Reply, SlotId};
+use crate::{Reply, SlotId, Via};
 
 /// Bytes of a bucket's transactions from which no more are prepared: they must fit in a snapshot.
 const TABLE_BYTES_MAX: usize = 64 << 20;
@@ -270,6 +270,20 @@ impl Group {
         self.locks.has_changed |= self.locks.holds_any();
         self.locks.commit_requests = 0;
         self.locks.holds_any()
+    }
+
+    /// Moves the deadline to `now` for all that wait for these transactions, but not for the
+    /// clients of a core's port.
+    pub(crate) fn end_waits_for(&mut self, txn_ids: &[TransactionId], now: u64) {
+        let Self { locks: Locks { commands, reads, .. }, store, .. } = self;
+        let is_locked =
+            |key: &[u8]| store.lock(key).is_some_and(|lock| txn_ids.contains(&lock.txn_id));
+        for task in commands.iter_mut().chain(reads).filter(|task| task.via == Via::Plain) {
+            let view = task.command.view();
+            if view.op.is_keyspace_wide() || view.keys().any(is_locked) {
+                task.deadline = task.deadline.min(now);
+            }
+        }
     }
 
     /// Whether a command must wait because one before it in its pipeline does.

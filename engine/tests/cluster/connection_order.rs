@@ -1,9 +1,10 @@
 //! A connection's commands take effect in the order sent (`docs/internals/pipelines.md`).
 
 use coracle_driver::testing::Cluster;
+use coracle_engine::command::Command;
 use coracle_engine::testing::{addr, show};
 use coracle_engine::{FeatureLevel, PipelineOrder, ReadMode, Reply, Token, Via};
-use coracle_raft::Record;
+use coracle_raft::{GroupId, NodeId, Record};
 
 use crate::cross_shard::{
     assert_nothing_is_left, call, cluster_at, cluster_of, command, eval, submit, total,
@@ -34,7 +35,12 @@ impl Connection {
             Some(body) => eval(cluster, body, &["declared"], false),
             None => command(cluster, line),
         };
-        let (at, commands) = (addr(self.node, 0), lines.iter().map(parse).collect());
+        let commands = lines.iter().map(parse).collect();
+        self.submit(cluster, commands)
+    }
+
+    fn submit(self, cluster: &mut Cluster, commands: Vec<Command>) -> Vec<Token> {
+        let at = addr(self.node, 0);
         cluster.submit_all(at, Via::Plain, ReadMode::Leader, Some(self.first), commands)
     }
 
@@ -262,13 +268,48 @@ fn scripts_that_find_a_shard_down_fail_at_once() {
             eval(&cluster, body, keys, false),
             eval(&cluster, "TIME", &[], false),
         ];
-        let first = Some(client.first);
-        let tokens = cluster.submit_all(addr(1, 0), Via::Plain, ReadMode::Leader, first, commands);
+        let tokens = client.submit(&mut cluster, commands);
         assert!(cluster.run_until(5 * TICK, |it| it.answer(tokens[2]).is_some()), "{body}");
         let got = replies(&mut cluster, tokens);
         assert!(!got[0].starts_with('-'), "{got:?}");
         assert_eq!([code(&got[1]), code(&got[2])], ["-CLUSTERDOWN", "-TRYAGAIN"], "{body}");
     }
+}
+
+/// Such keys are in shards with leaders, so each command on them waited for a deadline of its own.
+#[test]
+fn keys_that_are_locked_until_a_shard_is_back_fail_at_once() {
+    let mut cluster = cluster_of(5, 1);
+    let replicas = |shard| -> Vec<_> {
+        cluster.map().replicas(GroupId::new(shard)).map(NodeId::get).collect()
+    };
+    let (deciders, others) = (replicas(0), replicas(2));
+    let lost: Vec<_> = deciders.into_iter().filter(|node| !others.contains(node)).collect();
+    assert_eq!(lost.len(), 2, "shard 0 is to lose its majority, and shard 2 nothing");
+    let (locked, free) = (key(&cluster, 2, 0), key(&cluster, 2, 1));
+    let mset = command(&cluster, &format!("MSET {} 1 {locked} 1", key(&cluster, 0, 0)));
+    lost.iter().for_each(|&node| cluster.freeze_disk(node, true));
+    submit(&mut cluster, lost[0], mset);
+    cluster.run(2 * TICK);
+    lost.iter().for_each(|&node| cluster.kill(node));
+    cluster.run(2 * DEADLINE);
+    for node in others {
+        let client = Connection::open(&mut cluster, node);
+        for form in ["GET #", "INCR #", "MSET # 1 ~ 1", "MGET # ~", "EVAL INCR #"] {
+            let line = form.replace('#', &locked).replace('~', &key(&cluster, 3, 0));
+            let command = match line.strip_prefix("EVAL ") {
+                Some(body) => eval(&cluster, body, &[], false),
+                None => command(&cluster, &line),
+            };
+            let tokens = client.submit(&mut cluster, vec![command]);
+            assert!(cluster.run_until(5 * TICK, |it| it.answer(tokens[0]).is_some()), "{line}");
+            assert_eq!(code(&replies(&mut cluster, tokens)[0]), "-TRYAGAIN", "{line}");
+        }
+        assert_eq!(client.call(&mut cluster, &[format!("SET {free} 1")]), ["+OK"]);
+    }
+    lost.iter().for_each(|&node| cluster.freeze_disk(node, false));
+    lost.iter().for_each(|&node| cluster.start(node));
+    assert_nothing_is_left(&mut cluster);
 }
 
 #[test]

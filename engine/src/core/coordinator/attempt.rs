@@ -420,8 +420,10 @@ impl Attempt {
     /// reply if there is one, and otherwise keeps a late attempt from being executed. Other
     /// refusals are not saved: the session is only read, which needs no room.
     pub(super) fn refuse(&mut self, refusal: TaskOutcome, work: &mut Work<'_>) {
-        let may_pass =
-            matches!(refusal.kind(), Some(ErrorKind::Transient | ErrorKind::Unavailable));
+        let may_pass = match refusal.kind() {
+            Some(ErrorKind::Unavailable) => !self.has_waited_in_vain(work.ctx),
+            kind => kind == Some(ErrorKind::Transient),
+        };
         self.dismiss_guests(if may_pass { SHORT_RUN } else { WHOLE_RUN });
         if self.batch.iter().all(|command| command.is_guest) {
             return self.give_back(false, work);
@@ -440,6 +442,14 @@ impl Attempt {
             return self.recall(work);
         }
         self.give_back(may_pass, work);
+    }
+
+    /// Whether a shard has given up its request during an outage, as it does for locks that cannot
+    /// end. Further attempts would only stall the connections of its commands.
+    fn has_waited_in_vain(&self, ctx: &Context) -> bool {
+        ctx.has_stalled
+            && self.unanswered == 0
+            && self.batch.iter().any(|command| command.task.origin.is_ordered())
     }
 
     fn recall(&mut self, work: &mut Work<'_>) {

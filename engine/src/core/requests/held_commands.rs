@@ -3,8 +3,8 @@
 
 use coracle_raft::GroupId;
 
-use crate::core::Core;
 use crate::core::maintenance::backups;
+use crate::core::{Core, outages};
 use crate::request::{Origin, Task, TaskOutcome, contended, overloaded};
 
 impl Core {
@@ -68,6 +68,7 @@ impl Core {
     /// Times out held commands, and resolves in-doubt transactions.
     pub(in crate::core) fn tick_locks(&mut self, id: GroupId) {
         if self.ctx.groups[id].recheck_held() {
+            outages::end_lock_waits(&mut self.ctx, id);
             self.ctx.groups.mark(id);
         }
         self.recover_transactions(id);
