@@ -49,9 +49,9 @@ fn damage<'a>(node: &Node, keys: impl Iterator<Item = &'a String>) -> u64 {
     count
 }
 
-/// A connection on which a node answers reads by itself.
+/// A connection on which a node answers reads by itself. A read run might ask the leaders.
 fn reader(node: &Node) -> Client {
-    let mut client = node.client();
+    let mut client = node.client().in_bucket_order();
     assert_eq!(client.run("READONLY"), Reply::OK);
     client
 }

@@ -246,7 +246,7 @@ impl Drop for KillOnDrop<'_> {
 
 /// Waits until a node has applied, and so written, this version of the keys.
 fn wait_for(node: &Node, keys: &[String], version: u32, len: usize) {
-    let mut client = node.client();
+    let mut client = node.client().in_bucket_order();
     assert_eq!(client.run("READONLY"), Reply::OK);
     check_with(&mut client, keys, &|key| value(key, version, len));
     let digest = ["ctl", "digest", "--timeout", "30", "--endpoints", &node.endpoint()];
