@@ -237,6 +237,7 @@ fn script() -> Vec<(&'static str, Want)> {
         ("DUMP {t}b", Want::Like(is_text)),
         ("RESTORE {t}a 0 junk", is(Reply::error("ERR DUMP payload version or checksum are wrong"))),
         ("KV.APPEND {t}a 0 junk", Want::Like(|reply| text(reply).contains("checksum are wrong"))),
+        ("KV.RENAME {t}none {t}a", is(Reply::error("ERR no such key"))),
         ("OBJECT ENCODING {t}b", is(bulk("embstr"))),
         ("OBJECT HELP", Want::Like(is_list)),
         ("MEMORY USAGE {t}b", Want::Like(|reply| matches!(reply, Reply::Integer(1..)))),

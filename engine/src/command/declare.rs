@@ -31,8 +31,15 @@ macro_rules! declare {
             ;
         )* }
         additions { $(
-            $kin:ident $new_name:literal $new_since:literal $new_family:ident $new_summary:literal
-            $new_syntax:literal [$($new_mark:ident)*];
+            $kin:ident $new_name:literal $new_since:literal $new_level:ident $new_family:ident
+            $new_summary:literal $new_syntax:literal [$($new_mark:ident)*]
+            $(
+                parse($new_parser_module:ident::$new_parser:ident)
+                op($new_op:ident = $new_code:literal, $new_stored:tt)
+                => $new_module:ident::$new_handler:ident
+                { access: $new_access:ident $(, $new_property:ident: $new_value:expr)* }
+            )?
+            ;
         )* }
     ) => {
         /// Names of commands. Programs may match it exhaustively, so a new command shares the id of
@@ -49,6 +56,7 @@ macro_rules! declare {
         pub(crate) enum Op {
             $( $(#[$doc])* $entry = $entry_code, )*
             $($( #[doc = $summary] $op = $code, )?)*
+            $($( #[doc = $new_summary] $new_op = $new_code, )?)*
         }
 
         impl Op {
@@ -57,6 +65,7 @@ macro_rules! declare {
                 match code {
                     $( $entry_code => Some(Self::$entry), )*
                     $($( $code => Some(Self::$op), )?)*
+                    $($( $new_code => Some(Self::$new_op), )?)*
                     _ => None,
                 }
             }
@@ -80,6 +89,11 @@ macro_rules! declare {
                 properties: Properties { access: $access $(, $property: $value)* },
                 signature: signature!($($stored)? $args),
                 level: FeatureLevel::$level,
+            }; )?)*
+            $($( all[$new_code] = Definition {
+                properties: Properties { access: $new_access $(, $new_property: $new_value)* },
+                signature: signature!($new_stored),
+                level: FeatureLevel::$new_level,
             }; )?)*
             all
         };
@@ -108,11 +122,13 @@ macro_rules! declare {
         pub(super) const ROWS: &[Row] = &[ $( FIRST_ROWS[CommandId::$id as usize], )* $( Row {
             name: $new_name,
             since: $new_since,
+            level: FeatureLevel::$new_level,
             family: Family::$new_family,
             marks: Marks::NONE$(.with(Mark::$new_mark))*,
             summary: $new_summary,
             has_options: true,
             syntax: $new_syntax,
+            op: first!($(Some(Op::$new_op),)? None),
             ..FIRST_ROWS[CommandId::$kin as usize]
         }, )* ];
 
@@ -148,10 +164,14 @@ macro_rules! declare {
             ..ROWS[CommandId::$id as usize]
         }), )*)? ], )* ];
 
-        /// Calls a macro with `Id => module::parser,` for each row that names a parser.
+        /// Calls a macro with `Id => module::parser,` for each row that names a parser. Additions
+        /// come first, with their name behind the id.
         macro_rules! with_parsers {
             ($callback:ident) => {
-                $callback! { $($( $id => $parser_module::$parser, )?)* }
+                $callback! {
+                    $($( $kin $new_name => $new_parser_module::$new_parser, )?)*
+                    $($( $id => $parser_module::$parser, )?)*
+                }
             };
         }
         pub(super) use with_parsers;
@@ -160,7 +180,10 @@ macro_rules! declare {
         /// keys. The first list of arguments is that of the encoded command.
         macro_rules! with_handlers {
             ($callback:ident) => {
-                $callback! { $($( $op $access $module::$handler [$($stored)? $args], )?)* }
+                $callback! {
+                    $($( $op $access $module::$handler [$($stored)? $args], )?)*
+                    $($( $new_op $new_access $new_module::$new_handler [$new_stored], )?)*
+                }
             };
         }
         pub(crate) use with_handlers;

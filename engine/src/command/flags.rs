@@ -201,7 +201,7 @@ pub(crate) mod describe {
     pub(crate) const USAGE: u8 = 16;
 }
 
-/// Flag of `Op::Rename` and `Op::Copy`: do nothing if the destination exists.
+/// Flag of `Op::Rename`, `Op::RenameInSlot` and `Op::Copy`: do nothing if the destination exists.
 pub(crate) const IF_ABSENT: u8 = 1;
 
 /// Flags of the operations on streams.

@@ -1310,11 +1310,19 @@ commands {
         "key client number acknowledged command [argument ...]" scope(Data);
 }
 
-// Commands of the node without a `CommandId` of their own, which takes no new variant. Each has the
-// id and the other parts of an older row: `Id "name" "since" Family "summary" "syntax" [marks]`.
+// Commands without a `CommandId` of their own, which takes no new variant. Each has the id, the
+// arguments and the scope of an older row: `Id "name" "since" V0 Family "summary" "syntax"
+// [marks]`. One on keys also has `parse`, `op` and properties.
 additions {
-    Asking "kv.order" "0.1.0" Connection
+    Asking "kv.order" "0.1.0" V0 Connection
         "Sets or returns which commands of the connection take effect in the order sent."
         "[CONNECTION | BUCKET]" [NoScript Loading Stale];
+    Rename "kv.rename" "0.1.0" V6 Generic
+        "Renames a collection of any size within its slot, and sets its expiry."
+        "key newkey [NX] [PXAT unix-time-milliseconds]" [NoScript]
+        parse(restore::rename)
+        op(RenameInSlot = 199, (key: Key, newkey: Key, flags: Flags, expiry: Expiry))
+        => restore::rename
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
 }
 }

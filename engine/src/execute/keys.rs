@@ -411,6 +411,18 @@ impl<'a> Keys<'a> {
         copies.insert(Item { pair, version, ..item });
     }
 
+    /// Moves a collection and its expiry to another key of its bucket, in constant time.
+    pub(super) fn rename_collection(&mut self, source: &[u8], destination: &[u8]) {
+        let version = self.origin().index;
+        let ItemsMut::Bucket(bucket) = self.items_mut() else {
+            return self.transfer(source, destination, false);
+        };
+        let mut item = bucket.take(source).expect("the handler has looked the source up");
+        let pair = Pair::new(destination, item.pair.take_value());
+        let old = bucket.insert(Item { pair, version, ..item });
+        self.values.get_mut().forget(old.as_ref());
+    }
+
     fn update_value<R>(
         &mut self,
         key: &[u8],

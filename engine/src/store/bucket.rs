@@ -218,6 +218,14 @@ impl Bucket {
         Some(*item)
     }
 
+    /// Removes an item whose value goes to another key, so that it is no garbage.
+    pub(crate) fn take(&mut self, key: &[u8]) -> Option<Item> {
+        let garbage = mem::take(&mut self.garbage);
+        let item = self.remove(key);
+        self.garbage = garbage;
+        item
+    }
+
     /// Records that keys of versions up to `index` may have been removed.
     pub(super) fn note_removal(&mut self, index: LogIndex) {
         self.removed = self.removed.max(index);

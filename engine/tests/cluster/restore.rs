@@ -1,4 +1,4 @@
-//! `DUMP`, `RESTORE` and `KV.APPEND` of collections in transactions, sessions and upgrades.
+//! `DUMP`, `RESTORE`, `KV.APPEND` and `KV.RENAME` in transactions, sessions and upgrades.
 
 use coracle_driver::testing::Cluster;
 use coracle_engine::command::{Command, decode, transaction};
@@ -91,4 +91,77 @@ fn a_restored_list_wakes_a_blocked_pop() {
     let restore = with_payload(&cluster, "RESTORE k 0", &list(&["job"]));
     assert_eq!(run(&mut cluster, 1, restore), "+OK");
     assert_eq!(show(&cluster.wait(token)), "[$k $job]");
+}
+
+#[test]
+fn a_collection_is_renamed_within_its_slot() {
+    let mut cluster = cluster_of(3, 1);
+    let (later, long) = (cluster.wall().0 + 90_000, "x".repeat(1000));
+    let unfit = "-ERR KV.RENAME needs two different keys of one slot";
+    let steps = [
+        ("KV.RENAME {k}t k", "-ERR no such key"),
+        ("KV.RENAME t k", unfit),
+        ("KV.RENAME k k", unfit),
+        (&format!("SET k {long} EX 50"), "+OK"),
+        ("KV.RENAME k {k}t", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
+        ("RPUSH {k}t a b", ":2"),
+        ("EXPIRE {k}t 30", ":1"),
+        ("KV.RENAME {k}t k NX", ":0"),
+        ("KV.RENAME {k}t k PXAT 0", "-ERR invalid expire time in 'kv.rename' command"),
+        ("KV.RENAME {k}t k", ":1"),
+        ("LRANGE k 0 -1", "[$a $b]"),
+        ("PTTL k", ":-1"),
+        ("EXISTS {k}t", ":0"),
+        (&format!("KV.RENAME k {{k}}t NX PXAT {later}"), ":1"),
+        ("PEXPIRETIME {k}t", &format!(":{later}")),
+        ("KV.RENAME {k}t k PXAT 1", ":1"),
+        ("EXISTS k {k}t", ":0"),
+    ];
+    for (line, want) in steps {
+        match decode(&Vec::from_iter(line.split(' ').map(str::as_bytes)), cluster.wall()) {
+            Ok(command) => assert_eq!(run(&mut cluster, 2, command), want, "{line}"),
+            Err(refusal) => assert_eq!(show(&refusal), want, "{line}"),
+        }
+    }
+    cluster.assert_replicas_agree();
+}
+
+/// It is larger than what `RENAME` can log.
+#[test]
+fn a_large_collection_is_renamed_once_and_wakes_a_blocked_pop() {
+    let (mut cluster, long) = (cluster_of(3, 1), "x".repeat(1 << 20));
+    let Reply::Integer(client) = cluster.call(addr(1, 0), "KV.SESSION") else { panic!("no id") };
+    call(&mut cluster, 1, "RPUSH {k}t job");
+    (0..10).for_each(|_| drop(call(&mut cluster, 1, &format!("RPUSH {{k}}t {long}"))));
+    let pop = command(&cluster, "BLPOP k 0");
+    let token = submit(&mut cluster, 2, pop);
+    cluster.run(200);
+    for node in [1, 3] {
+        let line = format!("KV.ONCE {{k}}t {client} 1 0 KV.RENAME {{k}}t k NX");
+        assert_eq!(call(&mut cluster, node, &line), ":1");
+    }
+    assert_eq!(show(&cluster.wait(token)), "[$k $job]");
+    assert_eq!(call(&mut cluster, 1, "LLEN k"), ":10");
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_transaction_over_shards_renames_within_a_slot() {
+    let (mut cluster, long) = (cluster_of(5, 1), "x".repeat(100_000));
+    for node in 1..=5 {
+        call(&mut cluster, node, &format!("RPUSH {{{A}}}t {long} {node}"));
+        let lines = [format!("KV.RENAME {{{A}}}t {A}"), format!("INCR {B}"), format!("RPOP {A}")];
+        let parts = lines.map(|line| command(&cluster, &line));
+        let all = transaction(&[], &parts, cluster.wall());
+        assert_eq!(run(&mut cluster, node, all), format!("[:1 :{node} ${node}]"));
+        assert_eq!(call(&mut cluster, node, &format!("LLEN {A}")), ":1");
+    }
+    assert_nothing_is_left(&mut cluster);
+}
+
+#[test]
+fn nothing_is_renamed_within_a_slot_until_all_nodes_are_upgraded() {
+    let mut cluster = cluster_at(FeatureLevel::V5, 3, 1);
+    call(&mut cluster, 1, "RPUSH {k}t a");
+    assert!(call(&mut cluster, 1, "KV.RENAME {k}t k").starts_with("-TRYAGAIN"));
 }

@@ -180,7 +180,8 @@ fn every_write_answers_as_without_a_session_and_its_retry_changes_nothing() {
     for spec in SPECS.iter().filter(|it| it.scope == Scope::Data && it.has_flag("write")) {
         let name = format!("{} ", spec.name.to_uppercase());
         // `restore.rs` has those that take no text. `like_redis` sends `MOVE` in sessions.
-        let is_apart = ["KV.ONCE ", "RESTORE ", "KV.APPEND ", "MOVE "].contains(&name.as_str());
+        let apart = ["KV.ONCE ", "RESTORE ", "KV.APPEND ", "KV.RENAME ", "MOVE "];
+        let is_apart = apart.contains(&name.as_str());
         // Sessions refuse commands that block.
         let is_apart = is_apart || spec.has_flag("blocking");
         let all = COLLECTIONS.iter().map(|it| it.2).chain([writes]);

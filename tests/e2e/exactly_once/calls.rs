@@ -82,7 +82,8 @@ async fn every_command_on_keys_can_be_sent() -> Result<(), Error> {
         }
         // The proxy passes only text, which no payload of `DUMP` is.
         // Commands of other types meet a string, or want other arguments.
-        let may_fail = ["restore", "kv.append", "sort", "sort_ro"].contains(&name.as_str())
+        let may_fail = ["restore", "kv.append", "kv.rename", "sort", "sort_ro"]
+            .contains(&name.as_str())
             || !["string", "bitmap", "generic", "server"].contains(&spec.group);
         let is_refused =
             may_fail && matches!(&result, Err(Error::Rejected(text)) if !text.contains("KV.ONCE"));

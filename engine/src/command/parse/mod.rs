@@ -32,12 +32,14 @@ use crate::command::table::{CommandId, with_parsers};
 pub(super) type Parsed = Result<Command, CommandError>;
 
 macro_rules! dispatch {
-    ($( $id:ident => $module:ident::$parser:ident, )*) => {
+    ($( $id:ident $($name:literal)? => $module:ident::$parser:ident, )*) => {
         /// Calls the parser of the command.
         #[inline]
         pub(super) fn parse(args: Arguments<'_>, header: Header) -> Parsed {
             match args.spec.id {
-                $( CommandId::$id => $module::$parser(args, header), )*
+                $( CommandId::$id $(if args.spec.name == $name)? => {
+                    $module::$parser(args, header)
+                } )*
                 _ => declared(args, header),
             }
         }

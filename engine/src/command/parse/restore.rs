@@ -1,13 +1,14 @@
-//! Parsers of the commands that take a payload of `DUMP`. Only its content is logged.
+//! Parsers of the commands that restore keys. Of a payload of `DUMP`, only the content is logged.
 
 use coracle_rdb::{Error, Value, payload};
 
+use crate::SlotId;
 use crate::command::arguments::{Arguments, integer};
 use crate::command::elements;
 use crate::command::encoding::{Header, Op};
 use crate::command::error::CommandError;
 use crate::command::flags::restore::REPLACE;
-use crate::command::flags::set;
+use crate::command::flags::{IF_ABSENT, set};
 use crate::command::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::command::parse::Parsed;
 use crate::command::parse::expiry::Unit;
@@ -66,6 +67,25 @@ pub(super) fn append(mut args: Arguments<'_>, header: Header) -> Parsed {
         ));
     };
     encode(header.with_flags(kind), &[key, &position.to_le_bytes()], &elements)
+}
+
+/// `KV.RENAME key newkey [NX] [PXAT unix-time-milliseconds]`.
+pub(super) fn rename(mut args: Arguments<'_>, mut header: Header) -> Parsed {
+    let [key, new_key] = args.array()?;
+    let mut flags = 0;
+    loop {
+        if args.keyword("nx") {
+            flags = IF_ABSENT;
+        } else if args.keyword("pxat") {
+            header = Unit::PXAT.apply_positive(args.bytes()?, args.spec.name, header)?;
+        } else {
+            break args.finish()?;
+        }
+    }
+    if key == new_key || SlotId::of_key(key) != SlotId::of_key(new_key) {
+        return Err(CommandError::other("KV.RENAME needs two different keys of one slot"));
+    }
+    Ok(header.with_flags(flags).encode(&[key, new_key]))
 }
 
 fn decode(payload: &[u8]) -> Result<Value, CommandError> {

@@ -1,4 +1,5 @@
-//! `DUMP` and `RESTORE` of collections, and `KV.APPEND`, which adds further pieces.
+//! `DUMP` and `RESTORE` of collections, `KV.APPEND`, which adds further pieces, and `KV.RENAME`,
+//! which gives the whole its name.
 //!
 //! The elements come from a payload that anybody may have made. All that the other handlers assume
 //! about rows is checked here, before the first change.
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use crate::Reply;
 use crate::command::encoding::EncodedArgs;
 use crate::command::error::CommandError;
+use crate::command::flags::IF_ABSENT;
 use crate::command::flags::restore::{KIND, REPLACE};
 use crate::command::span::Score;
 use crate::command::tiny_limits::effective;
@@ -83,6 +85,25 @@ pub(in crate::execute) fn append(
     }
     let budget = keys.budget();
     keys.edit(key, kind(flags)?, |rows| add(rows, to_count(position), elements, budget))?;
+    Ok(Reply::Integer(1))
+}
+
+/// `KV.RENAME`.
+pub(in crate::execute) fn rename(
+    keys: &mut Keys<'_>,
+    key: &[u8],
+    new_key: &[u8],
+    flags: u8,
+    expiry: Expiry,
+) -> CommandResult {
+    let entry = keys.entry(key)?.ok_or(CommandError::NoSuchKey)?;
+    entry.collection().ok_or(CommandError::WrongType)?;
+    if flags & IF_ABSENT != 0 && keys.entry(new_key)?.is_some() {
+        return Ok(Reply::Integer(0));
+    }
+    keys.rename_collection(key, new_key);
+    let deadline = if expiry.unix_ms == 0 { Some(0) } else { keys.deadline(expiry) };
+    keys.set_expiry(new_key, deadline);
     Ok(Reply::Integer(1))
 }
 
