@@ -34,6 +34,7 @@ impl CoreMemory {
             client_bytes,
             checkpoint_bytes,
             finished_pass: self.finished_pass,
+            is_loading: core.config().map.configuration().loading.is_some(),
         };
         let allowance = shared.memory().exchange(core.config().addr.core, used, shared.config());
         core.resize_value_cache(allowance.cache_bytes_max);

@@ -39,6 +39,8 @@ pub(crate) struct CoreUse {
     pub(crate) checkpoint_bytes: u64,
     /// The number of the last pass of defragmentation that it has finished.
     pub(crate) finished_pass: u64,
+    /// Whether its configuration has a loader.
+    pub(crate) is_loading: bool,
 }
 
 /// What a core may use until its next tick.
@@ -153,6 +155,7 @@ impl NodeMemory {
             cache_bytes: state.sum(|it| it.cache_bytes),
             client_bytes: state.sum(|it| it.client_bytes),
             checkpoint_bytes: state.sum(|it| it.checkpoint_bytes),
+            is_loading: state.cores.iter().flatten().any(|it| it.is_loading),
             ..state.usage
         };
         // The data of a core that recovers is not published yet, and would count as overhead.

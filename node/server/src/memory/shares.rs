@@ -10,6 +10,11 @@ const CACHE_PART: u64 = 32;
 /// larger only if most keys share a hash tag.
 const CHECKPOINT_PART: u64 = 4;
 
+/// During a load, this fraction of overhead does not count. A load needs more buffers than the
+/// writes that filled its source, which may have been full. Half of it is the share of the clients,
+/// who are refused meanwhile; the other half fits beside the node in its container.
+const LOAD_PART: u64 = 4;
+
 /// A measurement of a node's memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Usage {
@@ -27,6 +32,8 @@ pub(super) struct Usage {
     pub(super) checkpoint_bytes: u64,
     /// The setting `prefault`.
     pub(super) prefault_bytes: u64,
+    /// A restore or an import holds the cluster.
+    pub(super) is_loading: bool,
 }
 
 impl Usage {
@@ -34,7 +41,14 @@ impl Usage {
     pub(super) fn data_bytes_max(&self) -> u64 {
         let kept_cache = self.cache_bytes.min(self.limit_bytes / CACHE_PART);
         // Whatever the overhead, a small node accepts some keys.
-        self.storable_bytes().saturating_sub(kept_cache).max(self.limit_bytes / 16 * 3)
+        let least = self.limit_bytes / 16 * 3;
+        if !self.is_loading {
+            return self.storable_bytes().saturating_sub(kept_cache).max(least);
+        }
+        let allowed = self.limit_bytes / LOAD_PART;
+        let overhead_bytes = (self.overhead_bytes + kept_cache).saturating_sub(allowed);
+        let resident_bytes = self.resident_bytes.saturating_sub(allowed / 2);
+        Self { overhead_bytes, resident_bytes, ..*self }.storable_bytes().max(least + allowed / 2)
     }
 
     /// The room for the value caches.
@@ -76,6 +90,30 @@ mod tests {
         for (checkpoint_bytes, want) in [(256, 896), (500, 652)] {
             let usage = Usage { limit_bytes: 1024, checkpoint_bytes, ..Usage::default() };
             assert_eq!(usage.data_bytes_max(), want);
+        }
+    }
+
+    #[test]
+    fn the_buffers_of_a_load_do_not_count_up_to_a_bound() {
+        // Of 1024: resident, data and overhead; then for data without a load, and with one.
+        let cases = [
+            ([100, 0, 100], [796, 896]),
+            ([1100, 800, 300], [596, 852]),
+            ([1200, 900, 300], [596, 852]),
+            ([1400, 1000, 400], [496, 752]),
+            ([2000, 0, 2000], [192, 320]),
+        ];
+        for ([resident_bytes, data_bytes, overhead_bytes], want) in cases {
+            let usage = Usage {
+                limit_bytes: 1024,
+                resident_bytes,
+                data_bytes,
+                overhead_bytes,
+                ..Usage::default()
+            };
+            let found =
+                [false, true].map(|is_loading| Usage { is_loading, ..usage }.data_bytes_max());
+            assert_eq!(found, want, "{resident_bytes}");
         }
     }
 
