@@ -8,6 +8,7 @@ use rustls::{ServerConfig, SupportedProtocolVersion};
 
 use crate::files::{Authorities, Identity};
 use crate::provider::{provider, server_provider};
+use crate::trust::ClientTrust;
 
 /// The certificate that a server shows, and which clients it accepts.
 #[derive(Clone, Debug)]
@@ -27,15 +28,18 @@ pub enum ClientCertificates<'a> {
 impl Acceptor {
     /// A server for clients, with TLS 1.2 and 1.3.
     pub fn new(identity: &Identity, clients: ClientCertificates<'_>) -> Self {
-        let signed_by = |authorities: &Authorities| {
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities.roots), provider())
+        let trust = |authorities: &Authorities, is_optional| {
+            let roots = Arc::clone(&authorities.roots);
+            let signed = WebPkiClientVerifier::builder_with_provider(roots, provider());
+            let signed = if is_optional { signed.allow_unauthenticated() } else { signed };
+            let signed = signed.build().expect("a file of authorities has at least one");
+            Arc::new(ClientTrust { authorities: authorities.clone(), signed })
         };
         let verifier = match clients {
-            ClientCertificates::Ignored => Ok(WebPkiClientVerifier::no_client_auth()),
-            ClientCertificates::Optional(by) => signed_by(by).allow_unauthenticated().build(),
-            ClientCertificates::Required(by) => signed_by(by).build(),
+            ClientCertificates::Ignored => WebPkiClientVerifier::no_client_auth(),
+            ClientCertificates::Optional(by) => trust(by, true),
+            ClientCertificates::Required(by) => trust(by, false),
         };
-        let verifier = verifier.expect("a file of authorities has at least one");
         Self::with_verifier(identity, verifier, rustls::DEFAULT_VERSIONS)
     }
 

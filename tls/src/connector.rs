@@ -12,6 +12,7 @@ use crate::files::{Authorities, Identity};
 use crate::provider::provider;
 use crate::session::Session;
 use crate::stream::Stream;
+use crate::trust::ServerTrust;
 
 /// Whom a client trusts, and the certificate that it shows.
 #[derive(Clone, Debug)]
@@ -31,13 +32,19 @@ impl Connector {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(versions)
             .expect("the provider has suites for both versions")
-            .with_root_certificates(Arc::clone(&authorities.roots));
+            .dangerous()
+            .with_custom_certificate_verifier(ServerTrust::new(authorities));
         let mut config = match identity {
             Some(identity) => builder.with_client_cert_resolver(identity.resolver()),
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
         Self(Arc::new(config))
+    }
+
+    /// The configuration for the library.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.0)
     }
 
     /// Makes the handshake with the server `host`, within the timeouts of the socket. With TLS 1.3,

@@ -7,6 +7,11 @@ use coracle_text::one_line;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription as Alert, CertificateError, Error};
 
+const NO_NAME: &str = "no name";
+const VERSION_1: &str = "is of X.509 version 1, which has no subject alternative names";
+const ALGORITHMS: &str = "use keys of RSA with 2048 to 8192 bits, ECDSA with P-256 or P-384, or \
+                          Ed25519, and signatures with SHA-256 or more";
+
 /// Explains a failure, as the side that has noticed it sees it.
 pub fn explain(error: &Error) -> String {
     let (cause, fix) = cause_and_fix(error);
@@ -19,6 +24,11 @@ pub fn explain_io(error: io::Error) -> io::Error {
         Some(inner) => io::Error::new(io::ErrorKind::InvalidData, explain(inner)),
         None => error,
     }
+}
+
+/// Whether this cause, from [`explain`], is a certificate without subject alternative names.
+pub fn lacks_names(cause: &str) -> bool {
+    cause.ends_with(NO_NAME) || cause.ends_with(VERSION_1)
 }
 
 pub(crate) fn cause_and_fix(error: &Error) -> (String, &'static str) {
@@ -34,6 +44,11 @@ pub(crate) fn cause_and_fix(error: &Error) -> (String, &'static str) {
         Error::PeerIncompatible(_) | Error::AlertReceived(Alert::ProtocolVersion) => (
             "both sides have no version or cipher of TLS in common",
             "use TLS 1.3, or for clients TLS 1.2 with ECDHE",
+        ),
+        Error::AlertReceived(Alert::HandshakeFailure | Alert::InsufficientSecurity) => (
+            "the other side has ended the handshake: it has no algorithm in common with us, or \
+             wants a client certificate",
+            ALGORITHMS,
         ),
         Error::AlertReceived(Alert::CertificateRequired) => {
             ("the other side requires a client certificate", "give one, with its key")
@@ -84,12 +99,24 @@ fn certificate(error: &CertificateError) -> (String, &'static str) {
             "was issued for another purpose".to_owned(),
             "use one with serverAuth for a node, and with clientAuth for a client",
         ),
+        E::UnsupportedSignatureAlgorithmContext { .. }
+        | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            ("or its authority uses an algorithm that is not supported".to_owned(), ALGORITHMS)
+        }
+        E::ApplicationVerificationFailure => {
+            ("is not the pinned one".to_owned(), "name the file that the server has as its own")
+        }
+        E::BadEncoding => ("is malformed".to_owned(), REISSUE),
         // The library names these only in their text.
         E::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => {
-            ("is that of an authority, not one that it has signed".to_owned(), REISSUE)
+            let cause = "is that of an authority, and not itself among the trusted ones";
+            (cause.to_owned(), "name it as the CA file, or use one that it has signed")
         }
         E::Other(other) if other.to_string().contains("UnsupportedCertVersion") => {
-            ("is of X.509 version 1, which has no subject alternative names".to_owned(), REISSUE)
+            (VERSION_1.to_owned(), REISSUE)
+        }
+        E::UnhandledCriticalExtension => {
+            ("has a critical extension that is not supported".to_owned(), REISSUE)
         }
         other => (format!("is not valid ({other})"), REISSUE),
     };
@@ -104,7 +131,7 @@ fn names(presented: &[String]) -> String {
         one_line(inner.trim_matches([')', '"']).as_bytes()).into_owned()
     };
     let names: Vec<_> = presented.iter().take(SHOWN_MAX).map(bare).collect();
-    if names.is_empty() { "no name".to_owned() } else { names.join(", ") }
+    if names.is_empty() { NO_NAME.to_owned() } else { names.join(", ") }
 }
 
 pub(crate) fn date(time: UnixTime) -> impl std::fmt::Display {

@@ -38,6 +38,8 @@ pub struct Identity {
 pub struct Authorities {
     pub(crate) roots: Arc<RootCertStore>,
     certificates: Vec<CertificateDer<'static>>,
+    /// They are no authorities, but the very certificates of servers.
+    pub(crate) is_pin: bool,
 }
 
 impl FileError {
@@ -119,29 +121,51 @@ impl Authorities {
         Ok(authorities)
     }
 
+    /// Reads the certificate that a server must show. A [`Connector`](crate::Connector) then
+    /// accepts no other, and checks neither its names nor its dates or authority.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn pin(path: &Path) -> Result<Self, FileError> {
+        Ok(Self {
+            roots: Arc::new(RootCertStore::empty()),
+            certificates: read_certificates(path)?,
+            is_pin: true,
+        })
+    }
+
     /// The authorities that the operating system trusts. There may be none.
     pub fn system() -> Self {
         Self::of(rustls_native_certs::load_native_certs().certs)
     }
 
-    fn of(certificates: Vec<CertificateDer<'static>>) -> Self {
+    /// Those of `certificates` that can be used.
+    pub fn of(certificates: Vec<CertificateDer<'static>>) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().cloned());
-        Self { roots: Arc::new(roots), certificates }
+        Self { roots: Arc::new(roots), certificates, is_pin: false }
+    }
+
+    pub(crate) fn has(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.certificates.iter().any(|it| it == certificate)
     }
 }
 
-fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+pub(crate) fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     x509_parser::parse_x509_certificate(der).ok().map(|(_, certificate)| certificate)
 }
 
-fn check_validity(der: &CertificateDer<'_>, path: &Path) -> Result<(), FileError> {
-    let certificate = parse(der).expect("it was parsed when it was read");
+/// From when until when it is valid.
+pub(crate) fn validity(certificate: &X509Certificate<'_>) -> [UnixTime; 2] {
     let validity = certificate.validity();
-    let [from, until] = [validity.not_before, validity.not_after].map(|time| {
+    [validity.not_before, validity.not_after].map(|time| {
         let seconds = u64::try_from(time.timestamp()).unwrap_or(0);
         UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds))
-    });
+    })
+}
+
+fn check_validity(der: &CertificateDer<'_>, path: &Path) -> Result<(), FileError> {
+    let [from, until] = validity(&parse(der).expect("it was parsed when it was read"));
     let now = UnixTime::since_unix_epoch(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
     if now > until {
         let cause = format!("its certificate expired at {}", date(until));

@@ -18,10 +18,11 @@ mod peers;
 mod provider;
 mod session;
 mod stream;
+mod trust;
 
 pub use acceptor::{Acceptor, ClientCertificates};
 pub use connector::Connector;
-pub use explain::{explain, explain_io};
+pub use explain::{explain, explain_io, lacks_names};
 pub use files::{Authorities, FileError, Identity};
 pub use peers::{PEER_NAME, Peers};
 pub use session::{Session, is_handshake};

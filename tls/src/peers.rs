@@ -6,7 +6,6 @@ use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerifier as _};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ClientHello;
@@ -21,9 +20,9 @@ use crate::acceptor::Acceptor;
 use crate::connector::{Connector, server_name};
 use crate::explain::cause_and_fix;
 use crate::files::{Authorities, FileError, Identity};
-use crate::provider::provider;
 use crate::session::Session;
 use crate::stream::Stream;
+use crate::trust::ServerTrust;
 
 /// The default of the name that the certificate of every node has beside those of its machine.
 /// Names under `.internal` are reserved for private use, so no public authority issues it.
@@ -43,7 +42,7 @@ pub struct Peers {
 /// Checks the node that dials as that node checks the one that it reaches.
 #[derive(Debug)]
 struct Verifier {
-    server: Arc<WebPkiServerVerifier>,
+    server: Arc<ServerTrust>,
     name: ServerName<'static>,
 }
 
@@ -62,11 +61,7 @@ impl Peers {
         };
         let name = server_name(name).ok().filter(|it| matches!(it, ServerName::DnsName(_)));
         let name = name.ok_or_else(|| unfit("tls.peer_name is no DNS name", "correct it"))?;
-        let server =
-            WebPkiServerVerifier::builder_with_provider(Arc::clone(&authorities.roots), provider())
-                .build()
-                .expect("a file of authorities has at least one");
-        let verifier = Arc::new(Verifier { server, name });
+        let verifier = Arc::new(Verifier { server: ServerTrust::new(authorities), name });
         verifier.verify(&identity.key.cert).map_err(|error| {
             let (cause, fix) = cause_and_fix(&error);
             unfit(&cause, fix)
