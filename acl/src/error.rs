@@ -13,6 +13,12 @@ pub enum RuleError {
     /// It begins a selector.
     #[error("Selectors are not supported by Coracle; make one user for each set of rights")]
     Selector,
+    /// It limits a user to some databases, as Valkey can.
+    #[error(
+        "Rights for single databases are not supported by Coracle; write alldbs, and limit the \
+         user by its keys or with -select"
+    )]
+    Databases,
     /// It has no SHA-256 hash behind `#` or `!`.
     #[error(
         "The password hash must be exactly 64 characters and contain only lowercase hexadecimal \

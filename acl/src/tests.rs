@@ -246,3 +246,13 @@ fn files_of_redis_are_read_with_line_numbers() {
         assert_eq!(parse_file(text).unwrap_err().to_string(), want);
     }
 }
+
+#[test]
+fn valkeys_rules_for_databases_are_taken_only_if_they_allow_all() {
+    let line =
+        |rule| parse_file(&format!("user a on ~* {rule} +@all")).map(|it| it.users[0].to_line());
+    assert_eq!(line("alldbs"), line(""));
+    for rule in ["db=1,2", "resetdbs"] {
+        assert!(line(rule).expect_err(rule).problem.contains("single databases"), "{rule}");
+    }
+}

@@ -226,8 +226,11 @@ impl User {
             "resetchannels" => self.channels = Patterns::default(),
             "allcommands" | "nocommands" => self.commands = Commands::all(flag == "allcommands"),
             "reset" => *self = Self::without_rights(self.id, &self.name),
-            // Payloads are always checked, and there are no selectors.
-            "sanitize-payload" | "skip-sanitize-payload" | "clearselectors" => {}
+            // Payloads are always checked, there are no selectors, and all have all databases.
+            "sanitize-payload" | "skip-sanitize-payload" | "clearselectors" | "alldbs" => {}
+            _ if flag == "resetdbs" || flag.starts_with("db=") => {
+                return Err(RuleError::Databases);
+            }
             _ => return Err(RuleError::Syntax),
         }
         Ok(())
