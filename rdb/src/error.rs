@@ -35,6 +35,9 @@ pub enum Error {
     /// Commands follow the dump: this is an append-only file with an RDB preamble.
     #[error("it is an append-only file, with commands behind the dump")]
     AppendOnly,
+    /// The writes since this dump are in other files of its directory.
+    #[error("it is only the base of an append-only file, and lacks all later writes")]
+    AofBase,
     /// The file could not be read.
     #[error(transparent)]
     Io(#[from] io::Error),

@@ -14,6 +14,8 @@ use crate::{Error, Record, Unsupported, Value};
 const PIECE_BYTES: usize = 256 << 10;
 const PIECE_ITEMS: usize = 16_384;
 const BUFFER_BYTES: usize = 64 << 10;
+/// What may follow the end.
+const TAIL_BYTES_MAX: u64 = 4096;
 /// Older files end without a checksum.
 const CHECKSUM_SINCE_VERSION: u16 = 5;
 
@@ -172,6 +174,9 @@ impl<R: Read> Reader<R> {
         let server = match &name[..] {
             b"valkey-ver" => "Valkey",
             b"redis-ver" if self.server.is_none() => "Redis",
+            b"aof-base" => {
+                return if self.input.string()? == b"1" { Err(Error::AofBase) } else { Ok(()) };
+            }
             b"ctime" => {
                 let seconds = String::from_utf8_lossy(&self.input.string()?).parse().unwrap_or(0);
                 self.dumped_at_ms = u64::saturating_mul(seconds, 1000);
@@ -250,11 +255,15 @@ impl<R: Read> Reader<R> {
                 return Err(Error::Checksum);
             }
         }
-        if self.input.left_bytes() > 0 {
-            return Err(match self.input.byte()? {
-                b'*' | b'#' => Error::AppendOnly,
-                _ => Error::Malformed("bytes follow the end of the dump"),
-            });
+        // `redis-cli --rdb -` cannot cut off the mark that ends a transfer, or the newlines that a
+        // server may send behind it. Servers ignore all that follows, but it may be more data.
+        let rest = self.input.left_bytes();
+        let tail = self.input.bytes(rest.min(TAIL_BYTES_MAX))?;
+        let is_padding = |byte: &u8| byte.is_ascii_hexdigit() || b"\r\n\0".contains(byte);
+        match tail.first() {
+            Some(b'*' | b'#') => return Err(Error::AppendOnly),
+            _ if rest <= TAIL_BYTES_MAX && tail.iter().all(is_padding) => {}
+            _ => return Err(Error::Malformed("bytes follow the end of the dump")),
         }
         self.checksum = Some(checksum);
         Ok(())
