@@ -12,7 +12,6 @@
 mod backup;
 mod cert;
 mod cli;
-mod client;
 mod console;
 mod ctl;
 mod demo;

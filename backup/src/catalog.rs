@@ -1,15 +1,33 @@
 //! The backups of a target: finding, listing and pruning them.
+//!
+//! A writer may lose its lock at any moment, and its requests may arrive at any later time. So only
+//! objects are deleted that no backup can ever need again, and a run whose objects are to go is
+//! first *revoked*: its manifest does not count, should it still arrive.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
-use coracle_setup::fatal::Fatal;
+use coracle_setup::fatal::{Exit, Fatal};
 
-use crate::Target;
 use crate::format::damaged;
 use crate::format::frames::DATA;
 use crate::format::manifest::{Manifest, Summary};
+use crate::{Lock, Target};
 
 const MANIFESTS: &str = "backups";
+/// The folder with an empty object for each revoked run.
+const REVOKED: &str = "revoked";
+/// So many of those are kept. Their writers were killed, or have been suspended ever since.
+const REVOKED_MAX: usize = 100;
+
+/// One attempt at a backup. The names of its objects begin with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Run {
+    pub(crate) number: u64,
+    /// Tells apart the attempts at one number.
+    pub(crate) id: u32,
+}
 
 /// The name of a backup, which is enough to choose one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,42 +113,91 @@ pub fn choose(target: &Target, at_ms: Option<u64>) -> Result<Name, Fatal> {
 }
 
 pub(crate) fn names(target: &Target) -> Result<Vec<Name>, Fatal> {
+    Ok(manifests(target)?.0)
+}
+
+/// The manifests that count, the oldest first, and those of revoked runs.
+fn manifests(target: &Target) -> Result<(Vec<Name>, Vec<Name>), Fatal> {
     let listed = target.list(MANIFESTS)?;
     let mut names: Vec<_> = listed.iter().filter_map(|(name, _)| Name::parse(name)).collect();
     names.sort_unstable();
-    Ok(names)
+    let (revoked, mut counted, mut late) = (revoked(target)?, Vec::new(), Vec::new());
+    for name in names {
+        let is_late = revoked.iter().any(|run| run.number == name.number)
+            && match name.read(target) {
+                // Each backup writes its own index.
+                Ok(manifest) => manifest.index.iter().any(|extent| {
+                    Run::of_object(&extent.0).is_some_and(|run| revoked.contains(&run))
+                }),
+                // Whoever opens it is told so.
+                Err(error) if [Exit::DataDamaged, Exit::UnknownFormat].contains(&error.exit) => {
+                    false
+                }
+                Err(error) => return Err(error),
+            };
+        if is_late { &mut late } else { &mut counted }.push(name);
+    }
+    Ok((counted, late))
 }
 
-/// How the objects of a backup begin. `run` tells apart the attempts at one number.
-pub(crate) fn object_prefix(number: u64, run: u32) -> String {
-    format!("{number:010}-{run:08x}-")
+fn revoked(target: &Target) -> Result<BTreeSet<Run>, Fatal> {
+    let listed = target.list(REVOKED)?;
+    Ok(listed.iter().filter_map(|(name, _)| Run::parse(&name[REVOKED.len() + 1..])).collect())
 }
 
-/// Removes the objects that `is_unused` accepts by their backup's number and their name. Files with
-/// other names are not ours.
-pub(crate) fn remove_objects(
-    target: &Target,
-    is_unused: impl Fn(u64, &str) -> bool,
-) -> Result<(), Fatal> {
-    let number = |object: &str| {
-        let (number, rest) = object.split_once('-')?;
-        let (number, run) = (number.parse().ok()?, u32::from_str_radix(rest.get(..8)?, 16).ok()?);
-        object.starts_with(&object_prefix(number, run)).then_some(number)
-    };
+/// The objects of each run. Files with other names are not ours.
+fn objects(target: &Target) -> Result<BTreeMap<Run, Vec<String>>, Fatal> {
+    let mut runs = BTreeMap::<_, Vec<_>>::new();
     for (name, _) in target.list(DATA)? {
         let object = &name[DATA.len() + 1..];
-        if number(object).is_some_and(|number| is_unused(number, object)) {
-            target.delete(&name)?;
+        if let Some(run) = Run::of_object(object) {
+            runs.entry(run).or_default().push(object.to_owned());
         }
     }
-    Ok(())
+    Ok(runs)
+}
+
+fn remove<'a>(target: &Target, mut objects: impl Iterator<Item = &'a String>) -> Result<(), Fatal> {
+    objects.try_for_each(|object| target.delete(&format!("{DATA}/{object}")))
+}
+
+/// Removes the objects of the caller's own run, which has no manifest.
+pub(crate) fn remove_run(target: &Target, run: Run) -> Result<(), Fatal> {
+    remove(target, objects(target)?.get(&run).into_iter().flatten())
+}
+
+/// Removes what interrupted runs have left. The caller has stored nothing yet.
+pub(crate) fn remove_leftovers(target: &Target, lock: &Lock<'_>) -> Result<(), Fatal> {
+    // In this order, so that a run that succeeds meanwhile is not taken for an interrupted one.
+    let (mut runs, (counted, late)) = (objects(target)?, manifests(target)?);
+    let newest = counted.last().map_or(0, |name| name.number);
+    runs.retain(|run, _| run.number > newest);
+    if runs.is_empty() && late.is_empty() {
+        return Ok(());
+    }
+    // Their writers have lost the lock, so none of them will report a success.
+    lock.check()?;
+    let revoke = || runs.keys().try_for_each(|run| target.put(&format!("{REVOKED}/{run}"), b""));
+    let was_full = match revoke() {
+        Err(error) if error.is_full_disk => true,
+        other => other.map(|()| false)?,
+    };
+    // Every later writer sees that they are revoked, so none will build on them.
+    lock.check()?;
+    late.iter().try_for_each(|name| target.delete(&name.manifest()))?;
+    remove(target, runs.values().flatten())?;
+    if was_full {
+        revoke()?;
+    }
+    let older = revoked(target)?.into_iter().rev().filter(|run| !runs.contains_key(run));
+    older.skip(REVOKED_MAX).try_for_each(|run| target.delete(&format!("{REVOKED}/{run}")))
 }
 
 /// Removes the older backups, and then the objects that only they needed. Returns how many.
 ///
 /// A backup needs only objects of its own and those that its predecessor needs. So the oldest
-/// manifest that stays names all older objects that do.
-pub(crate) fn prune(target: &Target, keep: Keep) -> Result<usize, Fatal> {
+/// manifest that stays names all older objects that do, now and for all later backups.
+pub(crate) fn prune(target: &Target, lock: &Lock<'_>, keep: Keep) -> Result<usize, Fatal> {
     let all = list(target)?;
     let newest = all[all.len() - 1];
     let count = match keep {
@@ -141,12 +208,36 @@ pub(crate) fn prune(target: &Target, keep: Keep) -> Result<usize, Fatal> {
             all.iter().take_while(is_old).count()
         }
     };
-    let oldest = all[count].read(target)?;
-    for name in &all[..count] {
-        target.delete(&name.manifest())?;
+    // A late manifest that an earlier version has let in shares its number, or is nobody's
+    // predecessor. So all of the two lowest numbers are asked, and the newest.
+    let oldest = all[count].number;
+    let (old, kept) = all.split_at(all.partition_point(|name| name.number < oldest));
+    let second = kept.iter().find(|name| name.number > oldest).map_or(oldest, |name| name.number);
+    let mut needed = BTreeSet::new();
+    for name in kept.iter().filter(|name| name.number <= second || **name == newest) {
+        needed.extend(name.read(target)?.objects.into_keys());
     }
-    let is_unused = |number, object: &str| {
-        number <= oldest.summary.number && !oldest.objects.contains_key(object)
-    };
-    remove_objects(target, is_unused).map(|()| count)
+    let runs = objects(target)?;
+    lock.check()?;
+    old.iter().try_for_each(|name| target.delete(&name.manifest()))?;
+    let older = runs.iter().filter(|(run, _)| run.number <= oldest).flat_map(|(_, its)| its);
+    remove(target, older.filter(|object| !needed.contains(*object))).map(|()| old.len())
+}
+
+impl Run {
+    fn parse(text: &str) -> Option<Self> {
+        let (number, id) = text.split_once('-')?;
+        let run = Self { number: number.parse().ok()?, id: u32::from_str_radix(id, 16).ok()? };
+        (run.to_string() == text).then_some(run)
+    }
+
+    fn of_object(object: &str) -> Option<Self> {
+        Self::parse(object.rsplit_once('-')?.0)
+    }
+}
+
+impl fmt::Display for Run {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:010}-{:08x}", self.number, self.id)
+    }
 }

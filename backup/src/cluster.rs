@@ -1,64 +1,57 @@
-//! Pipelined connections to the plain ports of a cluster.
+//! The cluster that a tool works on, and the client by which it is reached.
 
-use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use coracle_control::Configuration;
-use coracle_dial::{DialError, Dialer, advice};
+use coracle_dial::configuration::{self, Configurations as _};
+use coracle_dial::error_kind::ErrorKind;
+use coracle_dial::{Client, ClientError, Connection, Dialer, Resend, Timeouts, advice};
 use coracle_engine::Reply;
-use coracle_net::resp::{ReplyReader, encode_request};
-use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_tls::Stream;
 
-/// For a connection, and for the first sign that a process serves it. A node delays logins from a
-/// machine that has guessed.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// A healthy node answers or gives up within a few seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// How long [`Cluster::call`] tries. An election or a restart takes less.
-const RETRY_MAX: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
-const REPLY_BYTES_MAX: usize = 512 << 20;
+const TIMEOUTS: Timeouts = Timeouts {
+    // A node delays logins from a machine that has guessed.
+    connect: Duration::from_secs(5),
+    // A healthy node answers or gives up within a few seconds.
+    reply: Duration::from_secs(15),
+    // An election or a restart takes less.
+    retry: Duration::from_secs(30),
+};
 
-/// How to reach a cluster.
+/// How to reach a cluster. All its connections lead to that one cluster, and ask for bucket order:
+/// pipelined commands on different buckets take effect in any order.
 #[derive(Debug)]
 pub struct Cluster {
     endpoints: Vec<String>,
     dialer: Dialer,
-    /// Connections go to the endpoints in turn, which spreads them and passes a node that hangs.
-    next: AtomicUsize,
+    /// `None` until the endpoints are checked.
+    client: Mutex<Option<Client>>,
 }
 
 impl Cluster {
     /// `endpoints` are plain ports, as `HOST:PORT`. Nothing is connected yet.
     pub const fn new(endpoints: Vec<String>, dialer: Dialer) -> Self {
-        Self { endpoints, dialer, next: AtomicUsize::new(0) }
+        Self { endpoints, dialer, client: Mutex::new(None) }
+    }
+
+    /// Checks that the endpoints that answer are of one cluster. Every other method begins so.
+    ///
+    /// # Errors
+    /// [`Exit::Unreachable`] if none answers; [`Exit::Failed`] if a login or a certificate is
+    /// refused, or if there are two clusters.
+    pub fn check(&self) -> Result<(), Fatal> {
+        self.with_client(|_| Ok(()))
     }
 
     /// Connects to the next endpoint that answers.
     ///
     /// # Errors
-    /// [`Exit::Unreachable`] if none does; [`Exit::Failed`] if a login or a certificate is refused.
+    /// As [`Self::check`].
     pub fn connect(&self) -> Result<Connection, Fatal> {
-        let (first, mut causes) = (self.next.fetch_add(1, Ordering::Relaxed), Vec::new());
-        let mut refusal = None;
-        for step in 0..self.endpoints.len() {
-            let endpoint = &self.endpoints[(first + step) % self.endpoints.len()];
-            match Connection::open(endpoint, &self.dialer) {
-                Ok(connection) => return Ok(connection),
-                // It may be the only node whose certificate has expired.
-                Err(DialError::Refused { cause, fix }) => {
-                    let what = format!("cannot connect to {endpoint}");
-                    refusal.get_or_insert(Fatal::failed(what, cause, fix));
-                }
-                Err(error) => causes.push(format!("{endpoint}: {error}")),
-            }
-        }
-        refusal.map_or(Ok(()), Err)?;
-        let fix = "name the plain port of a running node with --endpoints";
-        Err(Fatal::new(Exit::Unreachable, "cannot reach the cluster", causes.join("; "), fix))
+        let mut client = self.client()?;
+        client.set_retry(Duration::ZERO);
+        client.take_connection().map_err(not_connected)
     }
 
     /// Executes a command that may be executed twice, through elections and restarts. An error
@@ -67,22 +60,10 @@ impl Cluster {
     /// # Errors
     /// If the cluster cannot be reached at all, or has not answered for half a minute.
     pub fn call(&self, args: &[&[u8]]) -> Result<Reply, Fatal> {
-        let (deadline, mut connection) = (Instant::now() + RETRY_MAX, self.connect());
-        connection.as_ref().map_err(Fatal::clone)?;
-        loop {
-            let cause = match connection.map(|mut it| it.call(args)) {
-                Ok(Ok(Reply::Error(text))) if is_transient(&text) => text,
-                Ok(Ok(reply)) => return Ok(reply),
-                Ok(Err(error)) => error.to_string(),
-                Err(fatal) => fatal.cause,
-            };
-            if Instant::now() >= deadline {
-                let fix = "see what `coracle ctl status` says";
-                return Err(Fatal::failed("the cluster does not serve", cause, fix));
-            }
-            std::thread::sleep(RETRY_PAUSE);
-            connection = self.connect();
-        }
+        self.with_client(|client| match client.call(args, Resend::Always).map_err(unanswered)? {
+            Reply::Error(text) if is_transient(&text) => Err(does_not_serve(text)),
+            reply => Ok(reply),
+        })
     }
 
     /// The newest configuration that one node knows.
@@ -90,25 +71,45 @@ impl Cluster {
     /// # Errors
     /// As [`Self::call`], and if the cluster has no configuration.
     pub fn configuration(&self) -> Result<Configuration, Fatal> {
-        let deadline = Instant::now() + RETRY_MAX;
-        let cause = loop {
-            match self.call(&[b"KV.CONFIG", b"GET"])? {
-                Reply::Bulk(json) => match Configuration::decode(&json) {
-                    Ok(configuration) if configuration.number > 0 => return Ok(configuration),
-                    Ok(_) => {}
-                    Err(error) => break error.to_string(),
-                },
-                Reply::Error(text) => break text,
-                _ => {}
-            }
-            if Instant::now() >= deadline {
-                break "it has none yet".to_owned();
-            }
-            std::thread::sleep(RETRY_PAUSE);
-        };
-        let fix = "check that the endpoints are Coracle nodes of this version, and that all run";
-        let fix = advice(&cause).unwrap_or(fix);
-        Err(Fatal::failed("cannot read the configuration of the cluster", cause, fix))
+        let known = self.with_client(|client| client.known_configuration().map_err(unreadable))?;
+        known.ok_or_else(|| unreadable(configuration::Error::Malformed("it has none yet".into())))
+    }
+
+    /// The newest configuration, as the controller confirms it.
+    pub(crate) fn newest_configuration(&self) -> Result<Configuration, Fatal> {
+        let mut newest = self.configuration()?;
+        self.with_client(|client| client.update_configuration(&mut newest).map_err(unreadable))?;
+        Ok(newest)
+    }
+
+    pub(crate) const fn endpoint_count(&self) -> usize {
+        self.endpoints.len()
+    }
+
+    /// A client of its own, which begins at the next endpoint.
+    pub(crate) fn client(&self) -> Result<Client, Fatal> {
+        self.with_client(|client| Ok(client.sibling()))
+    }
+
+    pub(crate) fn with_client<T>(
+        &self,
+        call: impl FnOnce(&mut Client) -> Result<T, Fatal>,
+    ) -> Result<T, Fatal> {
+        match &mut *self.client.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(client) => call(client),
+            unchecked => call(unchecked.insert(self.first_client().map_err(not_connected)?)),
+        }
+    }
+
+    fn first_client(&self) -> Result<Client, ClientError> {
+        if self.endpoints.is_empty() {
+            return Err(ClientError::Unreachable("no endpoint is named".to_owned()));
+        }
+        let client = Client::new(self.endpoints.clone(), self.dialer.clone());
+        // Any reply will do: older nodes have only this order, and a refusal costs only speed.
+        let mut client = (client.with_timeouts(TIMEOUTS).unattended().of_one_cluster())
+            .on_connect(|connection| Ok(connection.call(&[b"KV.ORDER", b"BUCKET"]).map(drop)?));
+        client.check_endpoints().map(|()| client)
     }
 }
 
@@ -118,54 +119,38 @@ pub(crate) fn is_transient(error: &str) -> bool {
     kind.is_retryable() || kind == ErrorKind::Uncertain
 }
 
-/// A connection to one node. After an error it sends nothing more, and returns only errors.
-///
-/// It asks for bucket order, so pipelined commands on different buckets take effect in any order.
-#[derive(Debug)]
-pub struct Connection {
-    stream: Stream,
-    unsent: Vec<u8>,
-    replies: ReplyReader,
+/// The error for a cluster that has answered before.
+pub(crate) fn unanswered(error: ClientError) -> Fatal {
+    match error {
+        ClientError::Unreachable(cause) | ClientError::Lost(cause) => does_not_serve(cause),
+        refusal => not_connected(refusal),
+    }
 }
 
-impl Connection {
-    fn open(endpoint: &str, dialer: &Dialer) -> Result<Self, DialError> {
-        let stream = dialer.open(endpoint, CONNECT_MAX)?;
-        let replies = ReplyReader::new(REPLY_BYTES_MAX);
-        let mut connection = Self { stream, unsent: Vec::new(), replies };
-        // Any reply will do: older nodes have only this order, and a refusal costs only speed.
-        connection.call(&[b"KV.ORDER", b"BUCKET"])?;
-        connection.stream.socket().set_read_timeout(Some(SILENCE_MAX))?;
-        connection.stream.socket().set_write_timeout(Some(SILENCE_MAX))?;
-        Ok(connection)
-    }
+pub(crate) fn does_not_serve(cause: String) -> Fatal {
+    Fatal::failed("the cluster does not serve", cause, "see what `coracle ctl status` says")
+}
 
-    /// Queues a command. It leaves with the next [`Self::receive`].
-    pub fn send(&mut self, args: &[&[u8]]) {
-        encode_request(args, &mut self.unsent);
+fn not_connected(error: ClientError) -> Fatal {
+    match error {
+        ClientError::Refused { text, fix } => {
+            Fatal::failed("cannot connect to the cluster", text, fix)
+        }
+        ClientError::OtherCluster(..) => Fatal::two_clusters(error.into_cause()),
+        ClientError::Unreachable(cause) | ClientError::Lost(cause) => {
+            let fix = "name the plain port of a running node with --endpoints";
+            Fatal::new(Exit::Unreachable, "cannot reach the cluster", cause, fix)
+        }
     }
+}
 
-    /// Queues commands that [`encode_request`] has encoded.
-    pub(crate) fn send_encoded(&mut self, commands: &[u8]) {
-        self.unsent.extend_from_slice(commands);
-    }
-
-    /// Sends what is queued, and waits for the next reply.
-    ///
-    /// # Errors
-    /// If the connection ends or stays silent.
-    pub fn receive(&mut self) -> io::Result<Reply> {
-        let reply = self.replies.exchange(&mut self.stream, &self.unsent);
-        self.unsent.clear();
-        reply
-    }
-
-    /// Executes one command.
-    ///
-    /// # Errors
-    /// As [`Self::receive`].
-    pub fn call(&mut self, args: &[&[u8]]) -> io::Result<Reply> {
-        self.send(args);
-        self.receive()
-    }
+fn unreadable(error: configuration::Error) -> Fatal {
+    let cause = match error {
+        configuration::Error::Client(error) => return unanswered(error),
+        configuration::Error::Refused(text) if is_transient(&text) => return does_not_serve(text),
+        other => other.into_cause(),
+    };
+    let fix = "check that the endpoints are Coracle nodes of this version, and that all run";
+    let fix = advice(&cause).unwrap_or(fix);
+    Fatal::failed("cannot read the configuration of the cluster", cause, fix)
 }

@@ -10,6 +10,37 @@ pub trait Progress: Sync {
 
     /// Something that the user should know, such as a retry. It may quote keys.
     fn warn(&self, text: &str);
+
+    /// A key that a pattern selects is not copied.
+    fn leave_out(&self, _database: u32, _key: &[u8], _why: LeftOut) {}
+}
+
+/// Why a key is not copied into a serving cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LeftOut {
+    /// Its time to live has passed.
+    Expired,
+    /// The cluster has a key of this name.
+    Exists,
+    /// A client has created it while it was being copied. This and the next two fail the load.
+    Appeared,
+    /// The cluster has a part of it, from an interrupted copy by an earlier version.
+    HalfCopy,
+    /// It is a large collection, and the cluster is below feature level 6.
+    LowLevel,
+}
+
+impl std::fmt::Display for LeftOut {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Expired => "its time to live has passed",
+            Self::Exists => "it exists in the cluster",
+            Self::Appeared => "a client has created it meanwhile",
+            Self::HalfCopy => "an earlier version has left a part of it in the cluster",
+            Self::LowLevel => "a collection of this size needs feature level 6",
+        })
+    }
 }
 
 /// Shows nothing.

@@ -104,6 +104,10 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
+fn prune(target: &Target, keep: Keep) -> Result<usize, Fatal> {
+    catalog::prune(target, &target.lock().unwrap(), keep)
+}
+
 fn with_two() -> (tempfile::TempDir, Target) {
     let dir = tempfile::tempdir().unwrap();
     let target = Target::folder(dir.path());
@@ -195,16 +199,72 @@ fn pruning_leaves_what_is_needed_and_what_is_not_ours() {
     let (dir, target) = with_two();
     let foreign = ["data/0000000001-notes", "backups/1-2.json"].map(|it| dir.path().join(it));
     foreign.iter().for_each(|path| fs::write(path, "mine").unwrap());
-    assert_eq!(catalog::prune(&target, Keep::Age(Duration::from_secs(1))), Ok(0));
-    assert_eq!(catalog::prune(&target, Keep::Count(1)), Ok(1));
+    assert_eq!(prune(&target, Keep::Age(Duration::from_secs(1))), Ok(0));
+    assert_eq!(prune(&target, Keep::Count(1)), Ok(1));
     assert_eq!(read(&target, None).unwrap(), second());
 
     let mut draft = Draft::new(&target).unwrap();
     let layers = vec![layer(&mut draft, 30, &[string("k", "v")])];
     publish(draft, 5, Part { keys: 1, layers, ..Part::default() }, &Objects::new());
-    assert_eq!(catalog::prune(&target, Keep::Age(Duration::from_secs(3))), Ok(1));
+    assert_eq!(prune(&target, Keep::Age(Duration::from_secs(3))), Ok(1));
     assert_eq!(read(&target, None).unwrap(), [string("k", "v")]);
     assert_eq!(files(dir.path()).len(), foreign.len() + 3);
+}
+
+/// Publishes a third backup with one key, and takes its manifest away as if it were on its way.
+fn late_manifest(dir: &Path, target: &Target, seconds: u64) -> (PathBuf, Vec<u8>) {
+    let mut draft = Draft::new(target).unwrap();
+    let layers = vec![layer(&mut draft, 30, &[string("late", "v")])];
+    publish(draft, seconds, Part { keys: 1, layers, ..Part::default() }, &Objects::new());
+    let path = dir.join(catalog::choose(target, None).unwrap().manifest());
+    let bytes = fs::read(&path).unwrap();
+    fs::remove_file(&path).unwrap();
+    (path, bytes)
+}
+
+#[test]
+fn the_late_manifest_of_a_revoked_run_does_not_count() {
+    let (dir, target) = with_two();
+    let (path, bytes) = late_manifest(dir.path(), &target, 9);
+    Draft::new(&target).unwrap().remove_leftovers().unwrap();
+    fs::write(&path, bytes).unwrap();
+    assert_eq!(prune(&target, Keep::Count(1)), Ok(1));
+    assert_eq!(read(&target, None).unwrap(), second());
+    Draft::new(&target).unwrap().remove_leftovers().unwrap();
+    assert!(!path.exists());
+}
+
+/// Earlier versions revoke nothing.
+#[test]
+fn a_second_manifest_of_one_number_costs_no_backup_its_objects() {
+    for (seconds, keep) in [(2, 3), (2, 2), (4, 3), (4, 2)] {
+        let (dir, target) = with_two();
+        let (path, bytes) = late_manifest(dir.path(), &target, seconds);
+        let mut draft = Draft::new(&target).unwrap();
+        let layers = vec![layer(&mut draft, 30, &[string("k", "v")])];
+        let part = Part { keys: 1, layers, ..Part::default() };
+        publish(draft, 3, part.clone(), &Objects::new());
+        let older = Backup::open(&target, None).unwrap().manifest.objects;
+        publish(Draft::new(&target).unwrap(), 5, part, &older);
+        fs::write(&path, bytes).unwrap();
+        assert_eq!(prune(&target, Keep::Count(keep)), Ok(2));
+        for name in catalog::list(&target).unwrap() {
+            Backup::named(&target, name).unwrap().verify(&()).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_backup_whose_objects_are_gone_is_withdrawn() {
+    let (dir, target) = with_two();
+    let (before, mut draft) = (files(dir.path()), Draft::new(&target).unwrap());
+    let layers = vec![layer(&mut draft, 30, &[string("k", "v")])];
+    draft.writers.records.flush().unwrap();
+    fs::remove_file(files(dir.path()).iter().find(|it| !before.contains(it)).unwrap()).unwrap();
+    let parts = [Part { keys: 1, layers, ..Part::default() }];
+    let error = draft.publish(Summary::default(), (1, &parts), &Objects::new()).unwrap_err();
+    assert!(error.what.contains("withdrawn") && error.cause.contains("missing"), "{error}");
+    assert_eq!(read(&target, None).unwrap(), second());
 }
 
 proptest! {

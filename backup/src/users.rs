@@ -1,16 +1,18 @@
 //! The users in a backup: reading them from a cluster, and storing them in another.
 
 use std::fmt;
+use std::time::Duration;
 
 use coracle_acl::{DEFAULT_USER, User, parse_file};
+use coracle_dial::error_kind::ErrorKind;
+use coracle_dial::{Batch, Info, Resend};
 use coracle_engine::Reply;
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
 
 use crate::Cluster;
 
-/// Connections on which the users are read. They go to different nodes if there are any, and one
-/// of them may be behind.
+/// Nodes at which the users are read, since one of them may be behind.
 const READS: usize = 3;
 
 /// All users of a cluster as an ACL file. `Debug` leaves out the hashes of their passwords.
@@ -25,7 +27,8 @@ impl SavedUsers {
             (Ok((old, _)), Ok((new, _))) if new > old => b,
             _ => a,
         };
-        let newest = (1..READS).fold(read(cluster), |newest, _| newer(newest, read(cluster)));
+        let reads = READS.min(cluster.endpoint_count());
+        let newest = (1..reads).fold(read(cluster), |newest, _| newer(newest, read(cluster)));
         newest.map(|(_, users)| users)
     }
 
@@ -84,23 +87,24 @@ impl fmt::Debug for SavedUsers {
 fn read(cluster: &Cluster) -> Result<(u64, Option<SavedUsers>), Fatal> {
     let failed = |cause: String| {
         let fix = "a backup includes them, so its user needs the rule +@role-backup";
-        let fix = if cause.starts_with("NOPERM") { fix } else { "" };
+        let fix = if ErrorKind::of(&cause) == ErrorKind::NoPermission { fix } else { "" };
         Fatal::failed("cannot read the users of the cluster", cause, fix)
     };
-    let mut connection = cluster.connect()?;
-    let mut call = |args: &[&[u8]]| match connection.call(args) {
-        Ok(Reply::Error(text)) => Err(failed(text)),
-        reply => reply.map_err(|error| failed(error.to_string())),
-    };
+    let (mut client, mut batch) = (cluster.client()?, Batch::default());
+    client.set_retry(Duration::ZERO);
+    batch.push(0, &[b"INFO", b"cluster"]);
+    batch.push(0, &[b"ACL", b"LIST"]);
+    let replies = client.pipeline(&batch, Resend::Always).map_err(|it| failed(it.into_cause()))?;
+    let [info, list] = <[Reply; 2]>::try_from(replies).expect("each command has a reply");
     let text = |reply: Reply| match reply {
         Reply::Bulk(bytes) => String::from_utf8(bytes).map_err(|it| failed(it.to_string())),
+        Reply::Error(text) => Err(failed(text)),
         _ => Err(failed("the reply is no text".to_owned())),
     };
-    let info = text(call(&[b"INFO", b"cluster"])?)?;
-    let version = info.lines().find_map(|it| it.strip_prefix("coracle_users_version:"));
-    let Some(version @ 1..) = version.and_then(|it| it.parse().ok()) else { return Ok((0, None)) };
-    let Reply::Array(lines) = call(&[b"ACL", b"LIST"])? else {
-        return Err(failed("the reply is no list".to_owned()));
+    let version = Info::new(text(info)?.as_bytes()).get("coracle_users_version");
+    let Some(version @ 1..) = version else { return Ok((0, None)) };
+    let Reply::Array(lines) = list else {
+        return text(list).and(Err(failed("the reply is no list".to_owned())));
     };
     let file = lines.into_iter().map(|line| Ok(text(line)? + "\n")).collect::<Result<_, Fatal>>();
     Ok((version, Some(SavedUsers(file?))))

@@ -14,12 +14,13 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from delay import delayed
 from servers import Cluster, Machine
 
 LARGE = 4096
@@ -29,6 +30,7 @@ KEYS_500_MIB = 128_000
 # Leaders spread, and the first segments of the log are made.
 SETTLE_SECONDS = 6
 SAMPLE_SECONDS = 0.01
+ROUND_TRIP_SECONDS = 0.01
 
 
 @dataclass(frozen=True)
@@ -150,6 +152,40 @@ def speed(bench: Bench) -> None:
         (bench.folder / "speed.rdb").unlink()
 
 
+def distance(bench: Bench) -> None:
+    """The relay needs CPU too, which counts against the distant side."""
+
+    def seconds(cluster: Cluster, line: str, is_far: bool) -> float:
+        with delayed(cluster.port, ROUND_TRIP_SECONDS) as port:
+            return bench.run(replace(cluster, port=port) if is_far else cluster, line).seconds
+
+    def one_list(cluster: Cluster) -> None:
+        cluster.load(500_000, ["-P", "100", "-r", "1000000", "RPUSH", "list", "__rand_int__" * 17])
+
+    fillers: dict[str, Callable[[Cluster], None]] = {
+        "100 bytes": lambda cluster: fill(cluster, range(500_000), SMALL),
+        "4 KiB": lambda cluster: fill(cluster, range(KEYS_500_MIB // 2), LARGE),
+        "one list": one_list,
+    }
+    for name, filler in fillers.items():
+        ratios: dict[str, list[float]] = {"backup": [], "restore": []}
+        with bench.cluster(1) as cluster:
+            filler(cluster)
+            line = "backup create distance --full --keep 1"
+            for _ in range(bench.rounds):
+                near, far = (seconds(cluster, line, is_far) for is_far in [False, True])
+                ratios["backup"].append(near / far)
+        for _ in range(bench.rounds):
+            took = []
+            for is_far in [False, True]:
+                with bench.cluster(1) as cluster:
+                    took.append(seconds(cluster, "restore distance", is_far))
+            ratios["restore"].append(took[0] / took[1])
+        shutil.rmtree(bench.folder / "distance")
+        rates = ", ".join(f"{tool} × {statistics.median(it):.2f}" for tool, it in ratios.items())
+        print(f"{name}, 10 ms for each round trip: {rates}", flush=True)
+
+
 def memory(bench: Bench) -> None:
     for keys in [KEYS_500_MIB, 1_310_720]:
         with bench.cluster(1) as cluster:
@@ -174,7 +210,7 @@ def memory(bench: Bench) -> None:
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in [clients, speed, memory]}
+    parts = {part.__name__: part for part in [clients, speed, distance, memory]}
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
     add("names", nargs="*", default=list(parts), metavar="NAME", help=f"only: {' '.join(parts)}")

@@ -1,17 +1,19 @@
 //! What a user can do about the errors with which a server refuses a client.
 
+use crate::error_kind::{ErrorDetail, ErrorKind};
+
 /// The fix for an error reply about login, rights or TLS, given without its leading `-`.
 pub fn advice(error: &str) -> Option<&'static str> {
-    match error.split(' ').next() {
-        Some("NOAUTH" | "WRONGPASS") => Some(
+    match ErrorKind::of(error) {
+        kind if kind.needs_password() => Some(
             "give the right password with --requirepass-file, or CORACLE_REQUIREPASS, and its user \
              with --user; or both in a URL",
         ),
-        Some("NOPERM") => Some(
+        ErrorKind::NoPermission => Some(
             "log in with --user as a user who may do this, or have an administrator grant it; \
              `ACL GETUSER NAME` shows a user's rights",
         ),
-        _ if error.starts_with("ERR this node requires TLS") => {
+        _ if ErrorDetail::of(error) == Some(ErrorDetail::TlsRequired) => {
             Some("name the cluster's CA with --cacert, or use --tls or rediss:// for a public CA")
         }
         _ => None,
@@ -20,7 +22,8 @@ pub fn advice(error: &str) -> Option<&'static str> {
 
 /// The fix for a failure of TLS, if flags are part of it. `cause` is that of the crate `tls`.
 pub(crate) fn tls_advice(cause: &str) -> Option<&'static str> {
-    const FIXES: [(&str, &str); 5] = [
+    const FIXES: [(&str, &str); 6] = [
+        ("not itself among the trusted", "if it is self-signed, name its own file with --cacert"),
         (
             "not signed by a trusted authority",
             "name the file of the server's CA with --cacert; if you have, the server may lack an \

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::path::Path;
 use std::time::Duration;
 
 use coracle_net::resp::encode_request;
 use coracle_tls::{Authorities, Connector, Identity, Session, Stream};
 
 use crate::access::Access;
-use crate::advice::advice;
 use crate::error::{DialError, FileError};
 use crate::password::{Password, Secret};
 use crate::url::split_endpoint;
@@ -57,17 +57,40 @@ impl Dialer {
         Self { may_log_in_later: true, ..self }
     }
 
+    /// The same, but it accepts only a server with exactly the certificate in this file, whatever
+    /// its names, dates and authority. `access` is the one that it was made of.
+    ///
+    /// # Errors
+    /// If a file cannot be used.
+    pub fn pinned(self, certificate: &Path, access: &Access) -> Result<Self, FileError> {
+        let tls = Connector::new(&Authorities::pin(certificate)?, identity(access)?.as_ref());
+        Ok(Self { tls: Some(tls), ..self })
+    }
+
     /// Connects to the first address of `HOST:PORT` that accepts, and logs in. `timeout` bounds
     /// each step, and stays set on the socket.
     ///
     /// # Errors
     /// If no connection is ready for commands. The text does not name the endpoint.
     pub fn open(&self, endpoint: &str, timeout: Duration) -> Result<Stream, DialError> {
+        self.greet(self.open_without_login(endpoint, timeout, timeout)?)
+    }
+
+    /// As [`Self::open`], for a caller that logs in by itself. `connect` bounds the wait for TCP.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_without_login(
+        &self,
+        endpoint: &str,
+        connect: Duration,
+        timeout: Duration,
+    ) -> Result<Stream, DialError> {
         let malformed = || DialError::Unreachable("it is not of the form HOST:PORT".to_owned());
         let (host, port) = split_endpoint(endpoint).ok_or_else(malformed)?;
         let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
         for address in (host, port).to_socket_addrs()? {
-            match TcpStream::connect_timeout(&address, timeout) {
+            match TcpStream::connect_timeout(&address, connect) {
                 Ok(socket) => return self.begin(socket, host, timeout),
                 Err(error) => last = error,
             }
@@ -85,7 +108,7 @@ impl Dialer {
         host: &str,
         timeout: Duration,
     ) -> Result<Stream, DialError> {
-        self.begin(TcpStream::connect_timeout(&address, timeout)?, host, timeout)
+        self.greet(self.begin(TcpStream::connect_timeout(&address, timeout)?, host, timeout)?)
     }
 
     /// For callers with sockets of their own: the TLS of a connection to `host`, if it is wanted.
@@ -113,18 +136,19 @@ impl Dialer {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(timeout))?;
         socket.set_write_timeout(Some(timeout))?;
-        let mut stream = match &self.tls {
-            Some(tls) => {
-                tls.connect(socket, self.name_of(host)).map_err(DialError::of_handshake)?
-            }
-            None => Stream::from(socket),
-        };
-        self.greet(&mut stream).map(|()| stream)
+        match &self.tls {
+            Some(tls) => tls.connect(socket, self.name_of(host)).map_err(DialError::of_handshake),
+            None => Ok(Stream::from(socket)),
+        }
+    }
+
+    fn greet(&self, mut stream: Stream) -> Result<Stream, DialError> {
+        self.log_in(&mut stream).map(|()| stream)
     }
 
     /// The kernel also accepts connections for a process that hangs. Only an answer proves that the
     /// process works; until then, a command can still be sent to another endpoint.
-    fn greet(&self, stream: &mut Stream) -> Result<(), DialError> {
+    fn log_in(&self, stream: &mut Stream) -> Result<(), DialError> {
         let login = self.login_request();
         // Even with a login: a server that requires TLS must say so before the password is sent.
         if login.is_empty() || self.tls.is_none() {
@@ -139,7 +163,9 @@ impl Dialer {
                 Some("ERR") => error.starts_with("ERR unknown command"),
                 code => code != Some("DENIED"),
             };
-            refusal.filter(|it| !is_harmless(it)).map_or(Ok(()), |it| Err(refused(&it)))?;
+            refusal
+                .filter(|it| !is_harmless(it))
+                .map_or(Ok(()), |it| Err(DialError::of_reply(&it)))?;
         }
         if login.is_empty() {
             return Ok(());
@@ -151,7 +177,7 @@ impl Dialer {
             }
             (refusal, ..) => refusal,
         };
-        refusal.map_or(Ok(()), |error| Err(refused(&error)))
+        refusal.map_or(Ok(()), |error| Err(DialError::of_reply(&error)))
     }
 }
 
@@ -168,7 +194,11 @@ fn connector(access: &Access) -> Result<Connector, FileError> {
         Some(file) => Authorities::read(file)?,
         None => Authorities::system(),
     };
-    let identity = match (&access.cert, &access.key) {
+    Ok(Connector::new(&authorities, identity(access)?.as_ref()))
+}
+
+fn identity(access: &Access) -> Result<Option<Identity>, FileError> {
+    Ok(match (&access.cert, &access.key) {
         (Some(cert), key) => Some(Identity::read(cert, key.as_ref().unwrap_or(cert))?),
         (None, Some(key)) => {
             let what = format!("cannot use {}", key.display());
@@ -176,8 +206,7 @@ fn connector(access: &Access) -> Result<Connector, FileError> {
             return Err(FileError { what, cause: cause.to_owned(), fix: fix.to_owned() });
         }
         (None, None) => None,
-    };
-    Ok(Connector::new(&authorities, identity.as_ref()))
+    })
 }
 
 fn request(args: &[&[u8]]) -> Vec<u8> {
@@ -204,10 +233,4 @@ fn exchange(stream: &mut Stream, request: &[u8]) -> io::Result<Option<String>> {
         Some(error) => Ok(Some(String::from_utf8_lossy(error.trim_ascii_end()).into_owned())),
         None => sent.map(|()| None),
     }
-}
-
-fn refused(error: &str) -> DialError {
-    // The error for an unknown command quotes its arguments, which may be the password.
-    let cause = error.split(", with args").next().unwrap_or_default().to_owned();
-    DialError::Refused { cause, fix: advice(error).unwrap_or_default().to_owned() }
 }

@@ -1,8 +1,8 @@
-//! Why a tool has no connection.
+//! Why a tool has no connection, or no reply.
 
 use std::{fmt, io};
 
-use crate::advice::tls_advice;
+use crate::advice::{advice, tls_advice};
 
 /// Error for a password file, a certificate or a key that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +44,19 @@ pub enum DialError {
 }
 
 impl DialError {
+    /// For a server that answers a greeting with this error reply.
+    pub fn of_reply(error: &str) -> Self {
+        // The error for an unknown command quotes its arguments, which may be the password.
+        let cause = error.split(", with args").next().unwrap_or_default().to_owned();
+        Self::Refused { cause, fix: advice(error).unwrap_or_default().to_owned() }
+    }
+
+    /// What has happened, without advice for the flags of tools.
+    pub fn into_cause(self) -> String {
+        let (Self::Unreachable(cause) | Self::Refused { cause, .. }) = self;
+        cause
+    }
+
     /// A server without TLS may wait for the end of a line, or close the connection.
     pub(crate) fn of_handshake(error: io::Error) -> Self {
         let why = explain(&error);
@@ -86,6 +99,80 @@ impl fmt::Display for DialError {
 }
 
 impl std::error::Error for DialError {}
+
+/// A node, and the cluster that it belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// Where it has answered.
+    pub endpoint: String,
+    /// As in its configurations.
+    pub cluster_id: u32,
+}
+
+/// Why a command has no reply. The texts name the endpoints.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClientError {
+    /// No endpoint could be connected to: the command was not sent.
+    Unreachable(String),
+    /// A node is there, but one side does not accept the other: the command was not sent.
+    Refused {
+        /// The endpoints, and what has happened there.
+        text: String,
+        /// What to do about it; empty if nothing is known.
+        fix: String,
+    },
+    /// The connection ended or stayed silent after the command was sent: its outcome is unknown.
+    Lost(String),
+    /// The second node is not of the cluster of the first. It was sent no command of the caller.
+    OtherCluster(Member, Member),
+}
+
+impl ClientError {
+    /// The endpoint and what has happened there.
+    pub fn into_cause(self) -> String {
+        match self {
+            Self::Unreachable(text) | Self::Refused { text, .. } | Self::Lost(text) => text,
+            Self::OtherCluster(ours, other) => format!(
+                "{} is in cluster {}, and {} in cluster {}",
+                ours.endpoint, ours.cluster_id, other.endpoint, other.cluster_id
+            ),
+        }
+    }
+
+    pub(crate) fn of_dial(endpoint: &str, error: DialError) -> Self {
+        match error {
+            DialError::Unreachable(why) => Self::Unreachable(format!("{endpoint}: {why}")),
+            DialError::Refused { cause, fix } => {
+                Self::Refused { text: format!("{endpoint}: {cause}"), fix }
+            }
+        }
+    }
+
+    pub(crate) fn of_io(endpoint: &str, error: &io::Error) -> Self {
+        Self::Lost(format!("{endpoint} ({})", explain(error)))
+    }
+}
+
+impl fmt::Display for ClientError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused { text, fix } if !fix.is_empty() => {
+                write!(f, "cannot connect: {text}; {fix}")
+            }
+            Self::Unreachable(text) | Self::Refused { text, .. } => {
+                write!(f, "cannot connect: {text}")
+            }
+            Self::Lost(text) => {
+                write!(f, "no reply from {text}; whether the command was applied is not known")
+            }
+            Self::OtherCluster(..) => {
+                write!(f, "nodes of two clusters answer: {}", self.clone().into_cause())
+            }
+        }
+    }
+}
+
+impl std::error::Error for ClientError {}
 
 /// Explains the error of a socket to the user.
 pub fn explain(error: &io::Error) -> String {

@@ -1,22 +1,35 @@
-//! How the tools reach a server: their common flags, URLs, TLS, and logging in.
+//! The blocking client of all tools: their common flags, URLs, TLS, login, retries and failover.
 //!
-//! In: flags and variables, which become an [`Access`]. Out: a [`Dialer`], whose connections are
-//! verified and logged in, or an error with its cause and its fix. No text shows a password.
+//! In: flags and variables, which become an [`Access`] and a [`Dialer`]; then commands. Out: the
+//! replies of a [`Client`], or an error with its cause and its fix. No text shows a password.
 //!
-//! Not here: commands, redirects and retries (each tool), certificates and records (`tls`).
+//! Not here: exit codes (`setup`), Ctrl-C and prompts (`src`), certificates and records (`tls`).
 
 #![forbid(unsafe_code)]
 
 mod access;
 mod advice;
+mod client;
+pub mod configuration;
+mod connection;
 mod dialer;
 mod error;
+pub mod error_kind;
+mod info;
 mod password;
+mod pool;
+mod retry;
+mod selection;
 mod url;
 
 pub use access::{Access, DEFAULT_ENDPOINT, PASSWORD_VARIABLE};
 pub use advice::advice;
+pub use client::{Batch, Client};
+pub use connection::Connection;
 pub use dialer::Dialer;
-pub use error::{DialError, FileError, explain};
+pub use error::{ClientError, DialError, FileError, Member, explain};
+pub use info::Info;
 pub use password::{Password, Secret};
+pub use pool::Pool;
+pub use retry::{Resend, Retry, Timeouts};
 pub use url::{Url, endpoint, split_endpoint, without_passwords};

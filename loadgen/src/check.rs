@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use coracle_dial::Dialer;
+use coracle_dial::error_kind::ErrorKind;
+use coracle_dial::{Connection, Dialer};
 use coracle_engine::{Reply, SLOT_COUNT, SlotId};
-use coracle_net::resp;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
 use crate::address::Address;
-use crate::client::{Client, Unreachable};
+use crate::client::{Unreachable, connect};
 use crate::layout::{self, parse_moved};
 use crate::ledger::{self, Header, KeyRecord};
 use crate::options::Options;
@@ -198,7 +198,7 @@ struct Reader {
     cluster: bool,
     timeout: Duration,
     owners: Vec<Address>,
-    clients: HashMap<Address, Client>,
+    clients: HashMap<Address, Connection>,
 }
 
 impl Reader {
@@ -243,7 +243,7 @@ impl Reader {
         for offset in 0..self.endpoints.len() {
             let endpoint = &self.endpoints[(attempt + offset) % self.endpoints.len()];
             let connected = Address::resolve(endpoint).and_then(|addr| {
-                Client::connect(&addr, self.timeout, &self.dialer)
+                connect(&addr, self.timeout, &self.dialer)
                     .map(|client| (addr, client))
                     .map_err(|error| format!("{endpoint}: {error}"))
             });
@@ -285,7 +285,7 @@ impl Reader {
                 open.extend(&part[replies.len()..]);
                 for (number, reply) in part.into_iter().zip(replies.drain(..)) {
                     match reply {
-                        Reply::Error(text) if text.starts_with("NOPERM") => {
+                        Reply::Error(text) if ErrorKind::of(&text) == ErrorKind::NoPermission => {
                             bail!("{owner}: {text}")
                         }
                         Reply::Error(text) => {
@@ -315,20 +315,19 @@ impl Reader {
     }
 
     fn exchange(&mut self, owner: &Address, numbers: &[u64]) -> io::Result<Vec<Reply>> {
-        let mut requests = Vec::new();
-        for &number in numbers {
-            self.encoder.set_key(number);
-            resp::encode_request(&[b"GET", self.encoder.key()], &mut requests);
-        }
         let timeout = self.timeout;
         let client = match self.clients.entry(owner.clone()) {
             std::collections::hash_map::Entry::Occupied(entry) => entry.into_mut(),
             std::collections::hash_map::Entry::Vacant(entry) => {
-                entry.insert(Client::connect(owner, timeout, &self.dialer)?)
+                entry.insert(connect(owner, timeout, &self.dialer)?)
             }
         };
+        for &number in numbers {
+            self.encoder.set_key(number);
+            client.send(&[b"GET", self.encoder.key()]);
+        }
         // All requests leave before the first reply is read.
-        numbers.iter().map(|_| client.exchange(&std::mem::take(&mut requests))).collect()
+        numbers.iter().map(|_| client.receive()).collect()
     }
 
     /// Follows a `MOVED` redirection. Returns whether the error was one.

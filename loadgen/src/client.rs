@@ -1,14 +1,11 @@
-//! A small blocking client for requests outside the load: greeting, cluster layout, and the check
-//! for lost writes.
+//! Blocking connections for requests outside the load: greeting, cluster layout, and the check for
+//! lost writes.
 
 use std::fmt;
 use std::io;
 use std::time::Duration;
 
-use coracle_dial::{DialError, Dialer};
-use coracle_engine::Reply;
-use coracle_net::resp::{self, ReplyReader};
-use coracle_tls::Stream;
+use coracle_dial::{Connection, DialError, Dialer};
 
 use crate::address::Address;
 use crate::options::UsageError;
@@ -53,35 +50,8 @@ pub(crate) fn greet(
     Ok((answering, silent))
 }
 
-/// One blocking connection. After an error it returns only errors.
-#[derive(Debug)]
-pub(crate) struct Client {
-    stream: Stream,
-    replies: ReplyReader,
-}
-
-impl Client {
-    /// Connects and logs in; `timeout` also bounds every later wait for an answer.
-    pub(crate) fn connect(to: &Address, timeout: Duration, dialer: &Dialer) -> io::Result<Self> {
-        let stream = dialer.open_at(to.socket, &to.host, timeout).map_err(io::Error::other)?;
-        Ok(Self { stream, replies: ReplyReader::new(REPLY_BYTES_MAX) })
-    }
-
-    /// Sends one request and waits for its reply.
-    pub(crate) fn call(&mut self, args: &[&[u8]]) -> io::Result<Reply> {
-        let mut request = Vec::new();
-        resp::encode_request(args, &mut request);
-        self.exchange(&request)
-    }
-
-    /// Sends encoded requests, if there are any, and waits for the next reply.
-    pub(crate) fn exchange(&mut self, requests: &[u8]) -> io::Result<Reply> {
-        self.replies.exchange(&mut self.stream, requests).map_err(|error| match error.kind() {
-            // The kernel reports a socket timeout as `EAGAIN`, whose text would mislead.
-            io::ErrorKind::WouldBlock => {
-                io::Error::new(io::ErrorKind::TimedOut, "no answer in time")
-            }
-            _ => error,
-        })
-    }
+/// Connects and logs in; `timeout` also bounds every later wait for an answer.
+pub(crate) fn connect(to: &Address, timeout: Duration, dialer: &Dialer) -> io::Result<Connection> {
+    let stream = dialer.open_at(to.socket, &to.host, timeout).map_err(io::Error::other)?;
+    Ok(Connection::new(stream, REPLY_BYTES_MAX))
 }

@@ -8,7 +8,7 @@ use coracle_engine::{Reply, SLOT_COUNT, SlotId};
 use coracle_ring::Waker;
 
 use crate::address::Address;
-use crate::client::{Client, Unreachable};
+use crate::client::{Unreachable, connect};
 
 /// How long one endpoint may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +39,7 @@ pub(crate) fn ask(endpoints: &[String], dialer: &Dialer) -> Result<Vec<Range>, U
 
 fn ask_one(endpoint: &str, dialer: &Dialer) -> Result<Vec<Range>, String> {
     let addr = Address::resolve(endpoint)?;
-    let reply = Client::connect(&addr, ASK_TIMEOUT, dialer)
+    let reply = connect(&addr, ASK_TIMEOUT, dialer)
         .and_then(|mut client| client.call(&[b"CLUSTER", b"SLOTS"]))
         .map_err(|error| format!("{endpoint}: {error}"))?;
     parse_slots(&reply, &addr).map_err(|why| format!("{endpoint}: CLUSTER SLOTS: {why}"))

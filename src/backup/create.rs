@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -10,12 +11,20 @@ use coracle_backup::{CreateOptions, Created, Keep, Target, time_text};
 use coracle_setup::config::ByteSize;
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+use signal_hook::low_level::emulate_default_handler;
 
 use super::flags::Common;
 use super::list::{and_users, summary_json};
 use super::screen::Screen;
-use crate::cli::style::report;
+use crate::cli::style::{report, say};
 use crate::text::{counted, line, size};
+
+/// Time between two attempts of `--every` at a target that has another writer.
+const LOCK_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the release of a lock may delay the end. Docker kills a process after 10 s.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Args, Debug)]
 pub(super) struct CreateArgs {
@@ -34,8 +43,8 @@ pub(super) struct CreateArgs {
     /// Bytes per second, such as 50MiB [default: slower while the cluster has clients]
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     rate: Option<u64>,
-    /// The longest time for which one cut lets writes wait
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "250ms")]
+    /// The longest time for which one cut lets writes wait; above 250ms only after cuts have failed
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2s")]
     max_pause: Duration,
     /// Read the data directories of stopped nodes instead of a cluster, and change nothing in them
     #[arg(long, value_name = "DIR", num_args = 1..)]
@@ -47,7 +56,8 @@ pub(super) struct CreateArgs {
 }
 
 pub(super) fn run(common: &Common, args: &CreateArgs) -> Result<(), Fatal> {
-    let target = Target::parse(&args.target)?;
+    let target = Arc::new(Target::parse(&args.target)?);
+    release_on_signal(Arc::clone(&target))?;
     if !args.from_data.is_empty() {
         return super::from_data::run(common, &target, &args.from_data, args.allow_missing);
     }
@@ -57,18 +67,48 @@ pub(super) fn run(common: &Common, args: &CreateArgs) -> Result<(), Fatal> {
         let (began, cluster) = (Instant::now(), common.cluster()?);
         let created = coracle_backup::create(&cluster, &target, &options, &Screen::new())?;
         print(common, &target, &created, began.elapsed());
-        Ok(())
+        Ok::<_, Fatal>(())
+    };
+    let Some(every) = args.every else { return once() };
+    let when_free = || {
+        let mut has_said = false;
+        loop {
+            match once() {
+                Err(error) if target.is_locked(&error) => {
+                    if !std::mem::replace(&mut has_said, true) {
+                        say(&format!("waiting: {}: {}", error.what, error.cause));
+                    }
+                    thread::sleep(LOCK_INTERVAL);
+                }
+                outcome => return outcome,
+            }
+        }
     };
     let mut began = Instant::now();
     // A mistake in the command ends it. Later failures may pass; if not, the alert fires.
-    once()?;
-    while let Some(every) = args.every {
+    when_free()?;
+    loop {
         thread::sleep(every.saturating_sub(began.elapsed()));
         began = Instant::now();
-        if let Err(error) = once() {
+        if let Err(error) = when_free() {
             report(&error);
         }
     }
+}
+
+/// Makes SIGTERM and Ctrl-C release the lock of the target before they end the process.
+fn release_on_signal(target: Arc<Target>) -> Result<(), Fatal> {
+    let mut signals = Signals::new([SIGTERM, SIGINT])
+        .map_err(|error| Fatal::failed("cannot handle signals", error.to_string(), ""))?;
+    thread::spawn(move || {
+        let Some(signal) = signals.forever().next() else { return };
+        thread::spawn(move || {
+            target.stop_writing();
+            let _ = emulate_default_handler(signal);
+        });
+        thread::sleep(RELEASE_TIMEOUT);
+        let _ = emulate_default_handler(signal);
+    });
     Ok(())
 }
 

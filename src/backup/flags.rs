@@ -2,7 +2,7 @@
 
 use clap::Args;
 use coracle_backup::Cluster;
-use coracle_dial::Access;
+use coracle_dial::{Access, Dialer};
 use coracle_setup::fatal::Fatal;
 
 use crate::ctl::Format;
@@ -23,7 +23,7 @@ impl Common {
             let (cause, fix) = ("this command works on all databases", "end the URL with the port");
             return Err(Fatal::usage("the URL names a database", cause, fix));
         }
-        Ok(Cluster::new(self.access.endpoints_or_default(), crate::client::dialer(&self.access)?))
+        Ok(Cluster::new(self.access.endpoints_or_default(), Dialer::new(&self.access)?))
     }
 
     /// Prints a part of the result that is known early, unless the form is JSON.

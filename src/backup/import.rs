@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use coracle_backup::redis::{Dump, Import, NewFile, NodeMemory, Server, Survey, fetch};
+use coracle_backup::redis::{
+    Dump, Import, NewFile, NodeMemory, Server, Survey, check_before_fetch, fetch,
+};
 use coracle_backup::{LoadOptions, Loaded, Progress as _, load};
 use coracle_dial::{Access, Password, Secret};
 use coracle_setup::fatal::Fatal;
@@ -37,6 +39,10 @@ pub(crate) struct ImportArgs {
     /// For --from: expect this name in the server's certificate, and not its host
     #[arg(long, value_name = "NAME", requires = "from")]
     from_sni: Option<String>,
+    /// For --from: use TLS, and accept exactly the certificate in this file, whatever its names
+    #[arg(long, value_name = "FILE", requires = "from")]
+    #[arg(conflicts_with = "from_cacert")]
+    from_pin: Option<PathBuf>,
     /// Only report what the dump holds; needs no cluster
     #[arg(long)]
     dry_run: bool,
@@ -56,14 +62,14 @@ pub(crate) struct ImportArgs {
 pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
     let servers = servers(args)?;
     let cluster = (!args.dry_run).then(|| args.common.cluster()).transpose()?;
-    if let Some(cluster) = cluster.as_ref().filter(|_| !servers.is_empty()) {
-        // A dump costs its server a fork, so a wrong endpoint is found before.
-        cluster.connect()?;
-    }
     let pattern = args.pattern.as_deref().map(|pattern| pattern.as_bytes().to_vec());
+    let options = LoadOptions { pattern, replace: args.replace, ..LoadOptions::default() };
+    if let Some(cluster) = cluster.as_ref().filter(|_| !servers.is_empty()) {
+        check_before_fetch(cluster, &servers, &options)?;
+    }
     let (import, survey) = {
         let screen = Screen::new();
-        Import::survey(dumps(args, &servers, &screen)?, pattern.as_deref(), &screen)?
+        Import::survey(dumps(args, &servers, &screen)?, options.pattern.as_deref(), &screen)?
     };
     // JSON is one object, printed at the end; people get the report before the wait.
     args.common.print_text(&report(&survey));
@@ -71,7 +77,6 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Fatal> {
         let Some(cluster) = &cluster else { return Ok(None) };
         let screen = Screen::new();
         survey.node_memory(cluster)?.map_or(Ok(()), |memory| check_memory(memory, &screen))?;
-        let options = LoadOptions { pattern, replace: args.replace, ..LoadOptions::default() };
         load(cluster, &import, &options, &screen).map(Some)
     });
     let done = loaded.as_ref().ok().and_then(Option::as_ref);
@@ -99,23 +104,34 @@ fn servers(args: &ImportArgs) -> Result<Vec<Server>, Fatal> {
         sni: args.from_sni.clone(),
         ..Access::default()
     };
-    args.from.iter().map(|url| Server::parse(url, rest.clone())).collect()
+    let server = |url: &String| {
+        let server = Server::parse(url, rest.clone())?;
+        args.from_pin.iter().try_fold(server, |server, file| server.pinned(file))
+    };
+    args.from.iter().map(server).collect()
 }
 
 fn dumps(args: &ImportArgs, servers: &[Server], screen: &Screen) -> Result<Vec<Dump>, Fatal> {
     if servers.is_empty() {
+        args.files.iter().filter_map(|path| Dump::warning(path)).for_each(|it| screen.warn(&it));
         return args.files.iter().map(|path| Dump::open(path)).collect();
     }
-    let fix = "to import it, leave out --from; for a new dump, name another file";
-    let files = args.files.iter().map(|path| NewFile::create(path, false, fix));
+    let files = args.files.iter().zip(servers).map(|(path, from)| NewFile::for_dump_of(path, from));
     let mut files = files.collect::<Result<Vec<_>, _>>()?.into_iter();
     let from = |server| {
         let fetched = fetch(server, files.next(), screen)?;
         if let Some(shards) = fetched.shards.filter(|&shards| shards > servers.len() as u64) {
-            screen.warn(&format!(
-                "{server} has only one of the {shards} shards of a Redis Cluster; \
-                 give one --from for each primary"
-            ));
+            let cause = format!("{server} has only one of the {shards} shards of a Redis Cluster");
+            let fix = "give one --from for each primary";
+            if !args.dry_run && args.pattern.is_none() {
+                let fix = format!("{fix}, or import a part with --match '*'");
+                return Err(Fatal::failed(
+                    "keys would be missing, so nothing was imported",
+                    cause,
+                    fix,
+                ));
+            }
+            screen.warn(&format!("{cause}; {fix}"));
         }
         Ok(fetched.dump)
     };

@@ -56,7 +56,7 @@ pub(crate) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     };
     let (summary, screen) = (backup.summary(), Screen::new());
     // A wrong endpoint is found at once, and damage before anything has changed.
-    cluster.connect()?;
+    cluster.check()?;
     users.map_or(Ok(()), |users| users.check(&cluster))?;
     backup.verify(&screen)?;
     if summary.may_lack_writes() {
@@ -108,7 +108,7 @@ fn restore_users(backup: &Backup<'_>, cluster: &Cluster, common: &Common) -> Res
         let what = format!("backup {} has no users", backup.summary().number);
         Fatal::failed(what, "its cluster had stored none", "choose another one with --at")
     })?;
-    cluster.connect()?;
+    cluster.check()?;
     users.check(cluster).map_err(|fatal| Fatal { fix: String::new(), ..fatal })?;
     users.store(cluster)?;
     let json = json!({ "backup": summary_json(backup.summary()), "users": users.count() });

@@ -4,7 +4,8 @@ use std::io::{self, IsTerminal as _};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use coracle_backup::Progress;
+use coracle_backup::{LeftOut, Progress};
+use coracle_text::one_line;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::cli::style::say;
@@ -49,6 +50,11 @@ impl Progress for Screen {
 
     fn warn(&self, text: &str) {
         self.bar.suspend(|| say(&format!("warning: {text}")));
+    }
+
+    fn leave_out(&self, database: u32, key: &[u8], why: LeftOut) {
+        let text = format!("left out: key '{}' of database {database}: {why}", one_line(key));
+        self.bar.suspend(|| say(&text));
     }
 }
 

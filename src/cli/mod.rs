@@ -11,17 +11,19 @@ mod replies;
 pub(crate) mod style;
 pub(crate) mod words;
 
+use std::cell::LazyCell;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
-use coracle_dial::{Access, endpoint, split_endpoint, without_passwords};
+use coracle_dial::{
+    Access, Client, ClientError, Dialer, Resend, endpoint, split_endpoint, without_passwords,
+};
 use coracle_engine::Reply;
 use coracle_engine::command::{CommandId, SPECS, lookup};
 
-use crate::client::{Client, ClientError, dialer};
 use crate::interrupt::{Wait, catch_ctrl_c};
 use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::{Exit, Fatal};
@@ -85,7 +87,7 @@ pub(crate) fn run(args: CliArgs) -> Result<ExitCode, Fatal> {
     if first.as_deref().into_iter().chain(args.host.as_deref()).any(|word| word.contains("://")) {
         return Err(Fatal::usage("a URL is neither a command nor a host", "", "put -u before it"));
     }
-    let mut client = Client::new(args.endpoints(), dialer(&args.access)?.for_prompt());
+    let mut client = Client::new(args.endpoints(), Dialer::new(&args.access)?.for_prompt());
     client.set_database(args.database.or(args.access.database).unwrap_or(0));
     client.connect().map_err(|error| unreachable(&error))?;
     if !args.command.is_empty() {
@@ -117,7 +119,7 @@ fn unreachable(error: &ClientError) -> Fatal {
         ClientError::Refused { text, fix } => {
             Fatal::failed("cannot connect", text.clone(), fix.clone())
         }
-        lost @ ClientError::Lost(_) => {
+        lost @ (ClientError::Lost(_) | ClientError::OtherCluster(..)) => {
             Fatal::failed("the command was sent, but not answered", lost.to_string(), "")
         }
     }
@@ -162,7 +164,7 @@ pub(crate) fn send(client: &mut Client, words: &[Vec<u8>]) -> Result<(), Failure
     let answer = execute(client, words).map_err(|error| match error {
         ClientError::Lost(_) => Failure::Uncertain(error.to_string()),
         ClientError::Unreachable(_) => Failure::Unavailable(error.to_string()),
-        ClientError::Refused { .. } => Failure::Refused(error.to_string()),
+        _ => Failure::Refused(error.to_string()),
     })?;
     print(&answer.text.map_err(Failure::of_reply)?);
     Ok(())
@@ -175,7 +177,10 @@ struct Answer {
 
 fn execute(client: &mut Client, words: &[Vec<u8>]) -> Result<Answer, ClientError> {
     let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let reply = client.call(&args)?;
+    // Only a blocking command begins a wait. During any other, Ctrl-C ends the process.
+    let wait = LazyCell::new(Wait::begin);
+    let reply = client.call_while(&args, Resend::of_command(&args), &|| wait.goes_on())?;
+    drop(wait);
     let text = match further_replies(&args, &reply) {
         0 => format(&args, reply),
         count => listen(client, &args, reply, count).map(|()| Vec::new()),
@@ -210,7 +215,8 @@ fn listen(client: &mut Client, args: &[&[u8]], first: Reply, count: usize) -> Re
     if count == usize::MAX && io::stderr().is_terminal() {
         style::say("Waiting for messages; Ctrl-C ends the subscription.");
     }
-    client.listen(&wait, count, show).map_err(|why| {
+    client.listen(&|| wait.goes_on(), count, show).map_err(|error| {
+        let why = error.into_cause();
         format!("the subscription at {why} has ended, and messages may be missed; subscribe again")
     })
 }

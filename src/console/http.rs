@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use coracle_dial::ClientError;
 use coracle_server::Visit;
 use coracle_setup::error_kind::ErrorKind;
 use coracle_text::one_line;
@@ -11,8 +12,6 @@ use hyper::header::{self, AsHeaderName, HeaderValue};
 use hyper::http::uri::Authority;
 use hyper::{Response, StatusCode};
 use serde_json::json;
-
-use crate::client::ClientError;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 

@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use coracle_dial::{Client, Resend};
 use coracle_engine::Reply;
 use coracle_text::{one_line, printable};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use super::http::{Query, Refusal};
-use crate::client::Client;
 
 /// Keys that are looked for, and elements of a page at most.
 const PAGE_COUNT: usize = 50;
@@ -167,7 +167,7 @@ impl Inspector {
     }
 
     fn call(&mut self, args: &[&[u8]]) -> Result<Reply, Refusal> {
-        match self.0.call(args)? {
+        match self.0.call(args, Resend::of_command(args))? {
             Reply::Error(text) => Err(Refusal::of_reply(&text)),
             reply => Ok(reply),
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use coracle_dial::{Dialer, endpoint};
+use coracle_dial::{Client, ClientError, Dialer, Resend, Timeouts, endpoint};
 use coracle_engine::Reply;
 use coracle_server::{LocalNode, Visit};
 use coracle_setup::security::Requirement;
@@ -19,7 +19,6 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use serde::Serialize;
 
 use super::http::{Refusal, header_of, is_own_host};
-use crate::client::{Client, ClientError, Timeouts};
 
 /// Logins of one node. The one that was used longest ago makes room for another.
 const LOGINS_MAX: usize = 64;
@@ -191,7 +190,7 @@ impl Visitor {
     }
 
     fn try_commands(&self, client: &mut Client) -> Result<Denials, ClientError> {
-        let mut denial = |args: &[&[u8]]| match client.call(args)? {
+        let mut denial = |args: &[&[u8]]| match client.call(args, Resend::IfNotExecuted)? {
             Reply::Error(text) => Ok(Some(one_line(text.as_bytes()).into_owned())),
             _ => Ok::<_, ClientError>(None),
         };

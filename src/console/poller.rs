@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use coracle_control::{CoreReport, Node};
-use coracle_dial::endpoint;
+use coracle_dial::{Info, Pool, endpoint};
 use coracle_engine::Reply;
 use coracle_server::LocalNode;
 use coracle_text::one_line;
@@ -17,7 +17,6 @@ use serde::Serialize;
 use super::events::now_ms;
 use super::load::{Histograms, Load};
 use super::logins::{Denials, Visitor, lock};
-use crate::client::Pool;
 use crate::ctl::{self, Rates, Status};
 
 /// Pause between two polls.
@@ -188,11 +187,9 @@ impl Details {
             let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
             (!cores.is_empty()).then(|| pool.call(&at, &args).ok()).flatten()
         };
-        let info = match call("INFO server clients memory persistence security histograms") {
-            Some(Reply::Bulk(info)) => String::from_utf8_lossy(&info).into_owned(),
-            _ => String::new(),
-        };
-        let info: BTreeMap<_, _> = info.lines().filter_map(|line| line.split_once(':')).collect();
+        let info = call("INFO server clients memory persistence security histograms");
+        let info = info.as_ref().map(Info::of).unwrap_or_default();
+        let info: BTreeMap<_, _> = info.fields().collect();
         let number = |name| info.get(name).and_then(|value| value.parse().ok());
         let slow = with_slow.then(|| call(&format!("SLOWLOG GET {SLOW_COUNT}"))).flatten();
         let slow = if let Some(Reply::Array(entries)) = slow { entries } else { Vec::new() };

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use coracle_control::{Change, ChangeError, Configuration};
+use coracle_dial::configuration::without_starts;
 use coracle_setup::fatal::Fatal;
 use serde_json::json;
 
@@ -11,7 +12,7 @@ use super::args::{ChangeCommand, ChangeFlags};
 use super::cluster_report::ClusterReport;
 use super::plan::Plan;
 use super::redundancy::{self, Replicas};
-use super::remote::{PAUSE, outdated, without_starts};
+use super::remote::{PAUSE, outdated};
 use super::{Remote, print, watch};
 use crate::text::ranges;
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_control::{Configuration, CoreReport, Obstacle, Resources, ShardReport, may_fail};
+use coracle_dial::Info;
 use serde::Serialize;
 
 /// The reports of a node's cores, or why there are none.
@@ -36,8 +37,8 @@ pub(super) struct Condition {
 
 impl Condition {
     /// Merges the `INFO cluster` of one core.
-    pub(super) fn read(&mut self, info: &str) {
-        for (name, value) in info.lines().filter_map(|line| line.split_once(':')) {
+    pub(super) fn read(&mut self, info: &Info) {
+        for (name, value) in info.fields() {
             if name == "coracle_health" {
                 self.health = Some(value.to_owned());
             } else if name == "coracle_users_version" {

@@ -14,11 +14,12 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use comfy_table::{Table, presets};
 use coracle_control::Configuration;
+use coracle_dial::configuration::Configurations as _;
+use coracle_dial::{Client, ClientError, Member, Resend, Timeouts};
 use coracle_engine::Reply;
 use serde_json::json;
 
 use super::{Remote, print};
-use crate::client::{Client, ClientError, Timeouts};
 use coracle_setup::fatal::{Exit, Fatal};
 
 /// Interval of polling the nodes.
@@ -123,9 +124,8 @@ fn nodes(
         Reply::Verbatim(text) => text.clone(),
         other => return Err(unexpected(other)),
     };
-    if let Ok(Reply::Bulk(json)) = first.call(&[b"KV.CONFIG", b"GET"])
-        && let Ok(configuration) = Configuration::decode(&json)
-    {
+    let configuration = first.known_configuration().ok().flatten();
+    if let Some(configuration) = &configuration {
         for shard in 0..configuration.shards.len() as u32 {
             let replicas = configuration.replicas(shard).iter().map(|&id| id.into()).collect();
             groups.insert(shard.into(), Group { replicas, ..Group::default() });
@@ -136,11 +136,16 @@ fn nodes(
         let field = line.split(' ').nth(1)?;
         field.split(['@', ',']).next().map(str::to_owned)
     };
-    Ok(text.lines().filter_map(endpoint).map(|endpoint| client(vec![endpoint])).collect())
+    let of_node = |endpoint| match &configuration {
+        Some(Configuration { cluster_id, .. }) => client(vec![endpoint])
+            .of_cluster(Member { endpoint: first.endpoint().to_owned(), cluster_id: *cluster_id }),
+        None => client(vec![endpoint]),
+    };
+    Ok(text.lines().filter_map(endpoint).map(of_node).collect())
 }
 
 fn call(client: &mut Client, args: &[&[u8]]) -> Result<Reply, Fatal> {
-    match client.call(args) {
+    match client.call(args, Resend::of_command(args)) {
         Ok(Reply::Error(error)) => {
             let fix = coracle_dial::advice(&error).unwrap_or_default();
             Err(Fatal::failed("a node refuses", error, fix))

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use coracle_control::{Change, Configuration, NodeState};
-use coracle_dial::Dialer;
+use coracle_dial::{Client, ClientError, Dialer, Info, Resend, Timeouts};
 use coracle_engine::Reply;
-use coracle_setup::error_kind::ErrorKind;
+use coracle_setup::error_kind::{ErrorDetail, ErrorKind};
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_setup::membership::{Candidate, NO_CLUSTER};
+use coracle_setup::membership::Candidate;
 use serde_json::json;
 
 use super::cluster_report::Shard;
@@ -23,7 +23,6 @@ use super::digest::from_one;
 use super::remote::{PAUSE, failure};
 use super::{Remote, print, watch};
 use crate::cli::style::say;
-use crate::client::{Client, ClientError, Timeouts};
 use crate::interrupt::Wait;
 use crate::text::{counted, ranges};
 
@@ -186,7 +185,7 @@ impl Init<'_> {
         // This machine may reach the first node by another address than the nodes do.
         let first = candidates.iter().find(|(_, it)| it.position == Some(0)).map(|&(at, _)| at);
         let first = first.or(any.join.first()).cloned().unwrap_or_default();
-        match self.client(&first).call(&[b"KV.INIT"]) {
+        match self.client(&first).call(&[b"KV.INIT"], Resend::IfNotExecuted) {
             Ok(Reply::Error(text)) => {
                 let cause = text.split_once(' ').map_or(&*text, |(_, it)| it).to_owned();
                 // The node may just have got its cluster.
@@ -247,9 +246,11 @@ fn incomplete(cause: String) -> Step {
 
 fn look(mut client: Client) -> Result<Seen, Fatal> {
     let at = client.endpoint().to_owned();
-    let mut ask = |words: &[&[u8]]| match client.call(words) {
+    let mut ask = |words: &[&[u8]]| match client.call(words, Resend::IfNotExecuted) {
         Ok(Reply::Bulk(text)) => Ok(Ok(text.to_vec())),
-        Ok(Reply::Error(text)) if text.starts_with(NO_CLUSTER) => Ok(Err(None)),
+        Ok(Reply::Error(text)) if ErrorDetail::of(&text) == Some(ErrorDetail::NoCluster) => {
+            Ok(Err(None))
+        }
         Ok(Reply::Null) => Ok(Err(Some(format!("{at} is starting")))),
         other => match failure(other) {
             error if error.exit == Exit::Unreachable => Ok(Err(Some(error.cause))),
@@ -258,7 +259,7 @@ fn look(mut client: Client) -> Result<Seen, Fatal> {
     };
     let unreadable = || Fatal::failed("cannot read the answer", format!("of {at}"), "");
     let info = match ask(&[b"INFO", b"server"])? {
-        Ok(info) => String::from_utf8_lossy(&info).into_owned(),
+        Ok(info) => Info::new(&info),
         Err(Some(cause)) => return Ok(Seen::Silent(cause)),
         Err(None) => {
             return match ask(&[b"KV.INIT", b"STATE"]) {
@@ -269,10 +270,9 @@ fn look(mut client: Client) -> Result<Seen, Fatal> {
             };
         }
     };
-    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    let id = field("coracle_node").and_then(|id| id.parse().ok());
+    let id = info.get("coracle_node");
     let id = id.ok_or_else(|| Fatal::failed(format!("{at} is no node of coracle"), "", ""))?;
-    let join = field("coracle_join").into_iter().flat_map(|list| list.split(','));
+    let join = info.text("coracle_join").into_iter().flat_map(|list| list.split(','));
     let join = join.map(str::to_owned).collect();
     let known = match ask(&[b"KV.CONFIG", b"GET"])? {
         Ok(json) => Configuration::decode(&json).map_err(|_| unreadable())?,

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::thread;
 
 use coracle_control::{Configuration, CoreReport, Node};
-use coracle_dial::endpoint;
+use coracle_dial::error_kind::ErrorKind;
+use coracle_dial::{Info, Pool, endpoint};
 use coracle_engine::Reply;
 
 use super::cluster_report::{Answer, ClusterReport, Condition};
-use crate::client::Pool;
 
 /// Polls all nodes in parallel, so that those that hang cause one delay and not one each.
 ///
@@ -33,7 +33,7 @@ pub(crate) fn poll(pool: &Pool, configuration: &Configuration) -> Result<Cluster
         told.map(|(id, (answer, condition))| ((id, answer), (id, condition))).unzip()
     });
     let mut errors = answers.values().filter_map(|answer| answer.as_ref().err());
-    if let Some(text) = errors.find(|text| text.starts_with("NOPERM")) {
+    if let Some(text) = errors.find(|text| ErrorKind::of(text) == ErrorKind::NoPermission) {
         return Err(text.clone());
     }
     let mut cluster = ClusterReport::new(configuration.clone(), answers);
@@ -58,8 +58,8 @@ fn report(
                 Err(format!("{at}: a node of another cluster answers there"))
             }
             Ok(report) if report.node == id => {
-                if let Ok(Reply::Bulk(info)) = pool.call(&at, &[b"INFO", b"cluster"]) {
-                    condition.read(&String::from_utf8_lossy(&info));
+                if let Ok(info) = pool.call(&at, &[b"INFO", b"cluster"]) {
+                    condition.read(&Info::of(&info));
                 }
                 Ok(report)
             }

@@ -3,32 +3,31 @@
 //! Each request has a connection of its own: between two lines of a prompt, nodes come and go.
 
 use std::cmp::Reverse;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::sync::OnceLock;
+use std::time::Duration;
 
 use coracle_control::Configuration;
-use coracle_dial::{Access, Dialer, advice, endpoint};
+use coracle_dial::configuration::{self, Configurations as _, Stored};
+use coracle_dial::{Access, Client, ClientError, Dialer, Member, Pool, Retry, advice, endpoint};
 use coracle_engine::Reply;
-use coracle_setup::error_kind::ErrorKind;
+use coracle_setup::error_kind::{ErrorDetail, ErrorKind};
 use coracle_setup::fatal::{Exit, Fatal};
-use coracle_setup::membership::NO_CLUSTER;
 
 use super::cluster_report::ClusterReport;
 use super::poll::poll;
-use crate::client::{Client, ClientError, Pool, dialer};
 
 /// How long a cluster that has just started may take to store configuration 1.
 const FIRST_MAX: Duration = Duration::from_secs(5);
 /// Pause before a request is repeated.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
-/// How often a request is sent whose answer was lost.
-const SENDS_MAX: usize = 4;
 
 /// The endpoints and the login with which `ctl` reaches a cluster.
 pub(crate) struct Remote {
     access: Access,
     /// The nodes that answered last time. The given ones may be removed while we watch.
     learned: Vec<String>,
+    /// The first node that has shown a configuration. Later ones must be of its cluster.
+    first: OnceLock<Member>,
 }
 
 /// Why [`Remote::poll`] has no report.
@@ -53,7 +52,7 @@ impl From<PollError> for Fatal {
 
 impl Remote {
     pub(crate) const fn new(access: Access) -> Self {
-        Self { access, learned: Vec::new() }
+        Self { access, learned: Vec::new(), first: OnceLock::new() }
     }
 
     /// A copy in which the values that are given here apply.
@@ -63,35 +62,40 @@ impl Remote {
 
     /// A copy that asks this endpoint first.
     pub(super) fn at(&self, endpoint: &str) -> Self {
-        Self { access: self.access.clone(), learned: vec![endpoint.to_owned()] }
+        Self { learned: vec![endpoint.to_owned()], ..Self::new(self.access.clone()) }
     }
 
     pub(super) fn endpoints(&self) -> Vec<String> {
         let mut others = self.access.endpoints_or_default();
         others.retain(|given| !self.learned.contains(given));
+        // Those before the one that has answered would cost their timeouts again.
+        others.sort_by_key(|given| self.first.get().is_none_or(|it| it.endpoint != *given));
         [self.learned.clone(), others].concat()
     }
 
     /// Reads the files anew, so that a view that runs for long outlives a change of them.
     pub(super) fn dialer(&self) -> Result<Dialer, Fatal> {
-        dialer(&self.access)
+        Ok(Dialer::new(&self.access)?)
     }
 
     /// The newest configuration that one node knows. This needs no controller.
     pub(crate) fn known(&self) -> Result<Configuration, Fatal> {
-        let start = Instant::now();
+        let (mut client, retry) = (self.client()?, Retry::within(FIRST_MAX));
         loop {
-            let known = self.get(&[b"KV.CONFIG", b"GET"])?.unwrap_or_default();
-            if known.number > 0 || start.elapsed() >= FIRST_MAX {
+            if let Some(known) = client.known_configuration().map_err(unanswered)? {
+                let (endpoint, cluster_id) = (client.endpoint().to_owned(), known.cluster_id);
+                self.first.get_or_init(|| Member { endpoint, cluster_id });
                 return Ok(known);
             }
-            thread::sleep(PAUSE);
+            if !retry.pause() {
+                return Ok(Configuration::default());
+            }
         }
     }
 
     /// A configuration from the controller, unless there is none with this number yet.
     pub(super) fn read(&self, number: u64) -> Result<Option<Configuration>, Fatal> {
-        self.get(&[b"KV.CONFIG", b"GET", number.to_string().as_bytes()])
+        self.client()?.configuration(number).map_err(unanswered)
     }
 
     /// Replaces a configuration by the newest one of the controller.
@@ -108,47 +112,24 @@ impl Remote {
         if known.number == 0 {
             return Err(not_ready());
         }
-        while let Some(next) = self.read(known.number + 1)? {
-            if next.cluster_id != known.cluster_id {
-                let cause =
-                    format!("they have the ids {} and {}", known.cluster_id, next.cluster_id);
-                let fix = "name only nodes of one cluster with --endpoints";
-                return Err(Fatal::failed("nodes of two clusters answer", cause, fix));
-            }
-            *known = next;
-        }
-        Ok(())
+        self.client()?.update_configuration(known).map_err(unanswered)
     }
 
-    /// Stores a configuration. Returns false if another one has taken its number. Sending it again
-    /// is safe, because each number is written once.
+    /// Stores a configuration. Returns false if another one has taken its number.
     pub(super) fn store(&self, next: &Configuration) -> Result<bool, Fatal> {
-        let (json, number) = (next.encode(), next.number);
-        for sent_before in 0..SENDS_MAX {
-            let refusal = match self.client()?.call(&[b"KV.CONFIG", b"SET", &json]) {
-                Ok(Reply::Status("OK")) => return Ok(true),
-                Err(ClientError::Lost(_)) => None,
-                Ok(Reply::Error(text)) => match ErrorKind::of(&text) {
-                    ErrorKind::Uncertain => None,
-                    ErrorKind::Outdated => Some(Ok(false)),
-                    _ => Some(Err(error_reply(text))),
-                },
-                Ok(Reply::Null) => Some(Ok(false)),
-                other => Some(Err(failure(other))),
-            };
-            // A refusal says nothing about an earlier send.
-            if let Some(refusal) = refusal.filter(|_| sent_before == 0) {
-                return refusal;
-            }
-            if let Ok(Some(stored)) = self.read(number) {
-                return Ok(without_starts(stored) == without_starts(next.clone()));
-            }
+        let number = next.number;
+        match self.client()?.store_configuration(next).map_err(unanswered)? {
+            Stored::Yes => Ok(true),
+            Stored::Conflict => Ok(false),
+            Stored::Unknown => Err(Fatal::failed(
+                format!("it is not known whether configuration {number} was stored"),
+                "the controller stopped answering after the change was sent",
+                format!(
+                    "look at `query {number}`, or repeat the command with --expect {}",
+                    number - 1
+                ),
+            )),
         }
-        Err(Fatal::failed(
-            format!("it is not known whether configuration {number} was stored"),
-            "the controller stopped answering after the change was sent",
-            format!("look at `query {number}`, or repeat the command with --expect {}", number - 1),
-        ))
     }
 
     /// Polls the state of the cluster, and compares it with the newest configuration that is
@@ -186,35 +167,13 @@ impl Remote {
         Ok(cluster)
     }
 
-    fn get(&self, words: &[&[u8]]) -> Result<Option<Configuration>, Fatal> {
-        let mut client = self.client()?;
-        let mut sends_left = SENDS_MAX;
-        loop {
-            sends_left -= 1;
-            return match client.call(words) {
-                Err(ClientError::Lost(_)) if sends_left > 0 => continue,
-                Ok(Reply::Null) => Ok(None),
-                Ok(Reply::Bulk(json)) => Configuration::decode(&json).map(Some).map_err(|error| {
-                    Fatal::failed("cannot read the answer", error.to_string(), SAME_VERSION)
-                }),
-                other => Err(failure(other)),
-            };
-        }
-    }
-
     pub(super) fn client(&self) -> Result<Client, Fatal> {
-        Ok(Client::new(self.endpoints(), self.dialer()?))
+        let client = Client::new(self.endpoints(), self.dialer()?);
+        Ok(self.first.get().cloned().into_iter().fold(client, Client::of_cluster))
     }
 }
 
 const SAME_VERSION: &str = "use the same version of coracle for ctl and all nodes";
-
-/// Clears the starts for a comparison: the node that stores a configuration fills in the newest
-/// that it knows.
-pub(super) fn without_starts(mut configuration: Configuration) -> Configuration {
-    configuration.nodes.values_mut().for_each(|node| node.start = None);
-    configuration
-}
 
 pub(super) fn not_ready() -> Fatal {
     Fatal::failed(
@@ -241,13 +200,24 @@ pub(super) fn failure(outcome: Result<Reply, ClientError>) -> Fatal {
             "name a running node with --endpoints, or set CORACLE_ENDPOINTS",
         ),
         Err(ClientError::Refused { text, fix }) => Fatal::failed("cannot connect", text, fix),
+        Err(error @ ClientError::OtherCluster(..)) => Fatal::two_clusters(error.into_cause()),
         Ok(Reply::Error(text)) => error_reply(text),
         Ok(other) => Fatal::failed("cannot read the answer", format!("{other:?}"), SAME_VERSION),
     }
 }
 
+fn unanswered(error: configuration::Error) -> Fatal {
+    match error {
+        configuration::Error::Client(error) => failure(Err(error)),
+        configuration::Error::Refused(text) => error_reply(text),
+        configuration::Error::Malformed(cause) => {
+            Fatal::failed("cannot read the answer", cause, SAME_VERSION)
+        }
+    }
+}
+
 fn error_reply(text: String) -> Fatal {
-    if text.starts_with(NO_CLUSTER) {
+    if ErrorDetail::of(&text) == Some(ErrorDetail::NoCluster) {
         let fix = "for a new cluster, run `coracle ctl init`; otherwise name a node that has one";
         return Fatal::new(Exit::Unreachable, "the node waits for its cluster", text, fix);
     }

@@ -1,17 +1,13 @@
 //! States, plans and stores in situations that a real cluster shows only for a moment.
 
-use std::io::Write as _;
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use coracle_control::{
     Change, Configuration, CoreReport, FeatureLevel, Node, Obstacle, Role, ShardReport, Start,
 };
-use coracle_engine::Reply;
-use coracle_net::resp::ReplyReader;
+use coracle_dial::Info;
 use serde_json::json;
 
-use super::Remote;
 use super::change::is_follow_up;
 use super::cluster_report::ClusterReport;
 use super::plan::Plan;
@@ -125,7 +121,7 @@ fn broken_links_and_nodes_that_are_behind_make_shards_unhealthy() {
         (4, "coracle_health:catching_up\r\n".to_owned(), ""),
     ] {
         let mut cluster = cluster(before(), |_| {});
-        cluster.conditions.entry(id).or_default().read(&info);
+        cluster.conditions.entry(id).or_default().read(&Info::new(info.as_bytes()));
         assert_eq!(cluster.shard(0).problems.join(", "), want, "node {id}: {info}");
     }
 }
@@ -157,7 +153,7 @@ fn only_healthy_voters_count_for_the_nodes_that_may_fail() {
     }
     for info in ["coracle_health:catching_up", "coracle_node1:reachable=0"] {
         let mut cluster = cluster(before(), |_| {});
-        cluster.conditions.entry(2).or_default().read(info);
+        cluster.conditions.entry(2).or_default().read(&Info::new(info.as_bytes()));
         assert_eq!(cluster.shard(0).may_fail, 0, "{info}");
     }
     let weak = cluster(before(), |it| it[1].filling.push(1));
@@ -269,44 +265,5 @@ fn a_plan_warns_whenever_fewer_nodes_may_fail() {
     ] {
         let text = planned(before, &change, 0);
         assert!(!text.contains("warning") && !text.contains("set"), "{change:?}: {text}");
-    }
-}
-
-/// A node that gives one reply to each connection after its greeting, and then closes it.
-fn scripted(replies: Vec<String>) -> Remote {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
-    let endpoint = listener.local_addr().expect("address").to_string();
-    std::thread::spawn(move || {
-        for (reply, mut stream) in replies.iter().zip(listener.incoming().flatten()) {
-            let mut requests = ReplyReader::new(1 << 20);
-            for answer in ["+PONG\r\n", reply] {
-                assert!(matches!(requests.read(&mut stream), Ok(Reply::Array(_))));
-                stream.write_all(answer.as_bytes()).expect("write");
-            }
-        }
-    });
-    Remote::new(coracle_dial::Access { endpoints: vec![endpoint], ..Default::default() })
-}
-
-#[test]
-fn an_uncertain_store_is_resolved_by_reading_its_number() {
-    let bulk = |it: Configuration| format!("${}\r\n{}\r\n", it.encode().len(), json!(it));
-    let mut ours = next();
-    ours.nodes.get_mut(&1).expect("known").start = Some(Start { disk: 1, count: 2, nonce: 3 });
-    let (ours, theirs) = (&*bulk(ours), &*bulk(before().without_leaving()));
-    let (uncertain, nil, lost) = ("-UNCERTAIN no leader\r\n", "$-1\r\n", "");
-    for (replies, want) in [
-        (vec![nil], "taken"),
-        (vec!["-OUTDATED taken\r\n"], "taken"),
-        (vec![uncertain, ours], "success"),
-        (vec![lost, theirs], "taken"),
-        (vec![uncertain, nil, "+OK\r\n"], "success"),
-        (vec![uncertain, nil, nil, ours], "success"),
-        ([uncertain, nil].repeat(4), "not known"),
-    ] {
-        let stored = scripted(replies.iter().map(|&it| it.to_owned()).collect()).store(&next());
-        let word = |is_ours| if is_ours { "success" } else { "taken" }.to_owned();
-        let got = stored.map_or_else(|error| error.what, word);
-        assert!(got.contains(want), "{replies:?}: {got}");
     }
 }

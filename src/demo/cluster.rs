@@ -7,8 +7,7 @@ use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 use comfy_table::{Table, presets};
-use coracle_dial::{Access, Dialer};
-use coracle_engine::Reply;
+use coracle_dial::{Access, Client, Dialer, Info, Resend, Timeouts};
 use coracle_setup::config::default_maxmemory_bytes;
 use coracle_setup::fatal::Fatal;
 use coracle_setup::preflight;
@@ -18,7 +17,6 @@ use super::node::Node;
 use super::ports::Ports;
 use super::security::Security;
 use super::{Plan, screen};
-use crate::client::{Client, Timeouts, dialer};
 use crate::text::line;
 
 /// How long nodes may take until every group has a leader.
@@ -78,7 +76,8 @@ impl Cluster {
         let direct_io = preflight::direct_io(dir.path()).is_ok();
         let (founders, nodes, ready) = Default::default();
         let ended = Once::new();
-        let dialer = dialer(&common.security.as_ref().map(Security::access).unwrap_or_default())?;
+        let dialer =
+            Dialer::new(&common.security.as_ref().map(Security::access).unwrap_or_default())?;
         let mut cluster =
             Self { founders, nodes, plan, common, dialer, direct_io, ready, ended, dir };
         let ids: BTreeSet<u32> = (1..=fixed.nodes).chain(kept.keys().copied()).collect();
@@ -105,13 +104,13 @@ impl Cluster {
                     return Err(Fatal::failed("interrupted", "", ""));
                 }
                 self.lock().values_mut().try_for_each(Node::check)?;
-                Ok(every_group(client, "coracle_groups_with_leader:"))
+                Ok(every_group(client, "coracle_groups_with_leader"))
             })?;
             // Moving leaderships during the load would slow it down. The demo also works without
             // this.
             let placed_by = Instant::now() + PLACED_MAX;
             self.wait_for(id, |client| {
-                let is_placed = every_group(client, "coracle_groups_with_preferred_leader:");
+                let is_placed = every_group(client, "coracle_groups_with_preferred_leader");
                 Ok(is_placed || Instant::now() >= placed_by || stop.load(Ordering::SeqCst))
             })?;
         }
@@ -396,10 +395,7 @@ fn find(nodes: &mut Nodes, id: u32) -> Result<&mut Node, Fatal> {
 
 /// Whether a line of `CLUSTER INFO` counts all groups.
 fn every_group(client: &mut Client, counted: &str) -> bool {
-    let Ok(Reply::Bulk(info)) = client.call(&[b"CLUSTER", b"INFO"]) else { return false };
-    let info = String::from_utf8_lossy(&info);
-    let number =
-        |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<u32>().ok());
-    let groups = number("coracle_groups:");
-    groups.is_some() && groups == number(counted)
+    let Ok(info) = client.call(&[b"CLUSTER", b"INFO"], Resend::IfNotExecuted) else { return false };
+    let [groups, counted] = ["coracle_groups", counted].map(|it| Info::of(&info).get::<u32>(it));
+    groups.is_some() && groups == counted
 }

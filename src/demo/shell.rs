@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use coracle_dial::{Client, Timeouts};
 use coracle_setup::fatal::Fatal;
 use coracle_setup::output::print;
 
@@ -13,7 +14,6 @@ use super::cluster::Cluster;
 use super::{backups, help};
 use crate::cli::style::{report, say};
 use crate::cli::{self, Failure, Label, Mood, News, Shell};
-use crate::client::{Client, Timeouts};
 use crate::ctl::{CtlShell, Health, Remote};
 use crate::text::{counted, named};
 

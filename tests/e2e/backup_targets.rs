@@ -108,7 +108,7 @@ fn a_certificate_must_be_trusted() {
         .args(
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=s3".split(' '),
         )
-        .args(["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"])
+        .args(["-addext", "subjectAltName=IP:127.0.0.1"])
         .args(["-keyout", "key", "-out", "cert"])
         .current_dir(dir.path())
         .stderr(Stdio::null())

@@ -100,13 +100,6 @@ fn fill(port: u16, stop: &AtomicBool) {
     }
 }
 
-/// A number of `INFO`.
-fn info(client: &mut Client, name: &str) -> u64 {
-    let info = text(&client.run("INFO"));
-    let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    line.unwrap_or_else(|| panic!("{name} in {info}")).parse().expect("a number")
-}
-
 /// The number of the newest checkpoint of core 0.
 fn newest_checkpoint(data_dir: &Path) -> u64 {
     let names = std::fs::read_dir(data_dir.join("core-0")).expect("list").filter_map(|entry| {
@@ -197,7 +190,7 @@ fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) 
             cluster.nodes[VICTIM].start_with(&points);
             cluster.wait_until_ready();
             let mut client = cluster.nodes[VICTIM].client();
-            wait_until("it leads", || info(&mut client, "coracle_groups_led") > 0);
+            wait_until("it leads", || client.info::<u64>("coracle_groups_led") > 0);
             wait_for_compaction(cluster, &writers);
             cluster.nodes[FOLLOWER].start();
         } else {
@@ -235,7 +228,7 @@ fn end_at(cluster: &mut Cluster, (name, passed, reached): (&str, u32, Reached)) 
         Reached::Leading => FOLLOWER,
         Reached::Busy | Reached::Start | Reached::Voting | Reached::Shrinking => return,
     };
-    let snapshots = info(&mut cluster.nodes[behind].client(), "coracle_snapshots_installed");
+    let snapshots = cluster.nodes[behind].client().info::<u64>("coracle_snapshots_installed");
     assert!(snapshots > 0, "{name}: node {behind} was not far enough behind");
 }
 

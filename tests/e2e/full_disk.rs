@@ -3,7 +3,7 @@
 
 use coracle_engine::Reply;
 
-use crate::common::client::{Client, text};
+use crate::common::client::Client;
 use crate::common::mount::Tmpfs;
 use crate::common::{Cluster, Node, Options, alone, wait_until};
 
@@ -22,13 +22,6 @@ fn value(key: &str) -> Vec<u8> {
     let mut value = key.repeat(VALUE_BYTES.div_ceil(key.len())).into_bytes();
     value.truncate(VALUE_BYTES);
     value
-}
-
-/// A line of `INFO`.
-fn info(client: &mut Client, name: &str) -> String {
-    let info = text(&client.run("INFO"));
-    let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    line.unwrap_or_else(|| panic!("{name} in {info}")).to_owned()
 }
 
 /// Whether the reply says that the disk is full; every other error is wrong.
@@ -84,8 +77,8 @@ fn fills_up_and_goes_on(cluster: &mut Cluster, budget: u64) {
             });
         }
         assert!(next - first > 100, "round {round}: {} values", next - first);
-        assert_eq!(info(&mut client, "coracle_disk_space"), "low", "round {round}");
-        let used: u64 = info(&mut client, "coracle_disk_used_bytes").parse().expect("a number");
+        assert_eq!(client.info::<String>("coracle_disk_space"), "low", "round {round}");
+        let used: u64 = client.info::<String>("coracle_disk_used_bytes").parse().expect("a number");
         assert!(used <= budget, "round {round}: {used}");
         check(&mut client, first..next);
         assert_eq!(client.run("EXPIRE k0 100000"), Reply::Integer(i64::from(round == 0)));
@@ -147,11 +140,11 @@ fn a_disk_filled_by_others_stops_writes_until_there_is_space() {
     disk.fill();
     let refused = fill(&mut client, 20);
     wait_until("it is known that nothing is free", || {
-        info(&mut client, "coracle_disk_free_bytes") == "0"
+        client.info::<String>("coracle_disk_free_bytes") == "0"
     });
     check(&mut client, 0..refused);
     wait_until("it is known that all is taken", || {
-        info(&mut client, "coracle_disk_space") != "low" || client.run("DEL k0") == Reply::OK
+        client.info::<String>("coracle_disk_space") != "low" || client.run("DEL k0") == Reply::OK
     });
     check(&mut client, 1..refused);
     for _ in 0..2 {
@@ -164,7 +157,7 @@ fn a_disk_filled_by_others_stops_writes_until_there_is_space() {
     disk.unfill();
     wait_until_written(&cluster.nodes[0], "after");
     check(&mut client, 1..refused);
-    assert_eq!(info(&mut client, "coracle_disk_space"), "ok");
+    assert_eq!(client.info::<String>("coracle_disk_space"), "ok");
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
     cluster.wait_until_ready();
@@ -184,7 +177,7 @@ fn a_full_leader_hands_over_before_it_refuses() {
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_until_ready();
     let mut full = cluster.nodes[0].client();
-    wait_until("it leads", || info(&mut full, "coracle_groups_led") != "0");
+    wait_until("it leads", || full.info::<String>("coracle_groups_led") != "0");
     disk.fill();
     let mut clients: Vec<_> = cluster.nodes.iter().map(Node::client).collect();
     wait_until("it leads nothing", || {
@@ -193,7 +186,7 @@ fn a_full_leader_hands_over_before_it_refuses() {
                 assert_eq!(client.run(&format!("SET {key} {number}")), Reply::OK, "{key}");
             }
         }
-        info(&mut full, "coracle_groups_led") == "0"
+        full.info::<String>("coracle_groups_led") == "0"
     });
 }
 
@@ -210,14 +203,14 @@ fn a_full_follower_is_left_behind_and_catches_up() {
     cluster.wait_until_ready();
     disk.fill();
     let mut full = cluster.nodes[2].client();
-    wait_until("its disk is full", || info(&mut full, "coracle_disk_space") != "ok");
-    wait_until("it leads nothing", || info(&mut full, "coracle_groups_led") == "0");
+    wait_until("its disk is full", || full.info::<String>("coracle_disk_space") != "ok");
+    wait_until("it leads nothing", || full.info::<String>("coracle_groups_led") == "0");
     let mut client = cluster.nodes[0].client();
     const COUNT: u32 = 400;
     for number in 0..COUNT {
         assert_eq!(set(&mut client, &format!("k{number}")), Reply::OK, "k{number}");
     }
-    assert_eq!(info(&mut full, "coracle_disk_space"), "out");
+    assert_eq!(full.info::<String>("coracle_disk_space"), "out");
     check(&mut full, 0..10);
     for number in 100..COUNT {
         assert_eq!(client.run(&format!("DEL k{number}")), Reply::Integer(1), "k{number}");
@@ -244,7 +237,7 @@ fn a_full_follower_is_left_behind_and_catches_up() {
         let mut full = cluster.nodes[2].core_client();
         full.run("READONLY") == Reply::OK
             && matches!(full.call(&["GET", "k0"]), Ok(Reply::Bulk(_)))
-            && info(&mut full, "coracle_disk_space") == "ok"
+            && full.info::<String>("coracle_disk_space") == "ok"
     });
     cluster.nodes[0].kill();
     cluster.wait_until_ready();
@@ -253,7 +246,7 @@ fn a_full_follower_is_left_behind_and_catches_up() {
     cluster.wait_until_ready();
     // However they came there: by entries, a snapshot or a restart.
     wait_until("all are equally far", || {
-        let offset = |node: &Node| info(&mut node.client(), "master_repl_offset");
+        let offset = |node: &Node| node.client().info::<String>("master_repl_offset");
         let offsets: Vec<_> = cluster.nodes.iter().map(offset).collect();
         offsets[0] != "0" && offsets.iter().all(|offset| *offset == offsets[0])
     });
@@ -284,7 +277,7 @@ fn a_full_cluster_refuses_and_resumes() {
         .nodes
         .iter()
         .map(|node| {
-            info(&mut node.client(), "coracle_refused_disk").parse::<u64>().expect("a number")
+            node.client().info::<String>("coracle_refused_disk").parse::<u64>().expect("a number")
         })
         .sum();
     assert!(sum >= 3, "{sum} refusals");

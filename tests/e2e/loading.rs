@@ -4,9 +4,10 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::Command;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::UNIX_EPOCH;
 
-use coracle_backup::{LoadOptions, Loaded, Progress, Source, load, note_backup};
+use coracle_backup::{LeftOut, LoadOptions, Loaded, Progress, Source, load, note_backup};
 use coracle_control::Loading;
 use coracle_engine::Reply;
 use coracle_rdb::{
@@ -16,6 +17,7 @@ use coracle_setup::fatal::Fatal;
 
 use crate::common::client::{Client, bulk, text, words};
 use crate::common::http::{get, health};
+use crate::common::relay::{has_word, tap};
 use crate::common::{CORACLE, Cluster, Node, Options, wait_until};
 use crate::monitoring::prometheus::{prepare, wait_until_healthy};
 
@@ -409,12 +411,7 @@ fn a_pattern_copies_keys_into_a_serving_cluster() {
     assert_eq!(client.run("MSET a:1 mine a:small mine a:large mine"), Reply::OK);
 
     assert_fails(copy(&Records::failing(&records, 2), false), &["it is a test"]);
-    assert_replies(&mut client, &[("EXISTS a:new", "0")]);
-    // What a process leaves that is killed within a collection.
-    assert_replies(
-        &mut client,
-        &[("RPUSH a:new 0 1", "2"), ("PEXPIREAT a:new 253402212345678", "1")],
-    );
+    assert_replies(&mut client, &[("DBSIZE", "3")]);
 
     let loaded = copy(&Records::of(&records), false).expect("it copies");
     assert_eq!(loaded, Loaded { keys: 2, bytes: 26, skipped: 3, ..Loaded::default() });
@@ -431,6 +428,89 @@ fn a_pattern_copies_keys_into_a_serving_cluster() {
     let cases = [("LLEN a:small", "2"), ("LLEN a:large", "6"), ("PTTL a:large", "-1")];
     assert_replies(&mut client, &cases);
     assert_eq!(cluster.configuration(), before);
+}
+
+/// Collects the keys that are left out.
+#[derive(Default)]
+struct Omissions(Mutex<Vec<(String, LeftOut)>>);
+
+impl Progress for Omissions {
+    fn begin(&self, _: &str, _: u64) {}
+
+    fn advance(&self, _: u64) {}
+
+    fn warn(&self, _: &str) {}
+
+    fn leave_out(&self, _: u32, key: &[u8], why: LeftOut) {
+        self.0.lock().expect("no panic").push((String::from_utf8_lossy(key).into_owned(), why));
+    }
+}
+
+/// The name of the collection that is being copied, once it has so many elements.
+fn temporary_key(client: &mut Client, len: i64) -> String {
+    let mut key = String::new();
+    wait_until("the pieces have arrived", || {
+        key = words(&client.run("KEYS *coracle-restore:*"));
+        !key.is_empty() && client.run(&format!("LLEN {key}")) == Reply::Integer(len)
+    });
+    key
+}
+
+#[test]
+fn a_copy_yields_to_clients_and_names_what_it_leaves_out() {
+    let cluster = Cluster::start(&Options::single());
+    cluster.settle();
+    let (target, mut client) = (client_of(&cluster), cluster.nodes[0].client());
+    let past = Record { expires_at_ms: Some(1), ..string("past") };
+    let records =
+        [list("queue", 3), list("half", 2), vec![string("mine"), past, string("new")]].concat();
+    let lines = ["SET mine own", "RPUSH half 0", "PEXPIREAT half 253402212345678"];
+    lines.iter().for_each(|line| drop(client.run(line)));
+    let omissions = Omissions::default();
+    let source = Records::with(&records, 2, || {
+        let key = temporary_key(&mut client, 4);
+        assert!(matches!(client.run(&format!("PTTL {key}")), Reply::Integer(1..=30_000)));
+        assert_replies(&mut client, &[("EXISTS queue", "0"), ("RPUSH queue job", "1")]);
+        Ok(())
+    });
+    assert_fails(load(&target, &source, &matching("*", false), &omissions), &["2 of 3 keys"]);
+    drop(source);
+    let mut omissions = omissions.0.into_inner().expect("no panic");
+    omissions.sort_by_key(|it| it.0.clone());
+    use LeftOut::{Appeared, Exists, Expired, HalfCopy};
+    let want = [("half", HalfCopy), ("mine", Exists), ("past", Expired), ("queue", Appeared)];
+    assert_eq!(omissions, want.map(|(key, why)| (key.to_owned(), why)));
+    assert_replies(&mut client, &[("LRANGE queue 0 -1", "job"), ("DBSIZE", "4")]);
+
+    let source = Records::with(&records, 2, || {
+        let key = temporary_key(&mut client, 4);
+        assert_eq!(client.run(&format!("DEL {key}")), Reply::Integer(1));
+        Ok(())
+    });
+    assert_fails(load(&target, &source, &matching("queue", true), &()), &["temporary copy"]);
+    drop(source);
+    assert_replies(&mut client, &[("LRANGE queue 0 -1", "job"), ("DBSIZE", "4")]);
+}
+
+/// Each reply that says that a key has appeared is lost, and a worker empties the queue meanwhile.
+#[test]
+fn a_copy_that_is_sent_again_brings_no_job_back() {
+    let cluster = Cluster::start(&Options::single());
+    cluster.settle();
+    for (records, word) in [(list("queue", 1), "RESTORE"), (list("queue", 3), "KV.RENAME")] {
+        let (worker, sends) = (Mutex::new(cluster.nodes[0].client()), AtomicUsize::new(0));
+        let endpoint = tap(cluster.nodes[0].ports.plain, move |requests| {
+            let send = has_word(requests, word).then(|| sends.fetch_add(1, Ordering::SeqCst));
+            if send == Some(1) {
+                assert_eq!(worker.lock().expect("no panic").run("DEL queue"), Reply::Integer(1));
+            }
+            send != Some(0)
+        });
+        let target = coracle_backup::Cluster::new(vec![endpoint], Default::default());
+        let loaded = load(&target, &Records::of(&records), &matching("*", false), &());
+        assert_eq!(loaded.map(|it| (it.keys, it.skipped)), Ok((1, 0)), "{word}");
+        assert_replies(&mut cluster.nodes[0].client(), &[("DBSIZE", "0")]);
+    }
 }
 
 /// The last node has no replica of the controller.

@@ -23,12 +23,6 @@ fn start(options: &Options) -> Cluster {
     cluster
 }
 
-fn info(client: &mut Client, name: &str) -> usize {
-    let text = text(&client.run("INFO memory"));
-    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    line.expect(name).parse().expect("a number")
-}
-
 /// Returns how many of the commands were executed. The others must have found the memory full.
 fn pipeline(client: &mut Client, lines: impl Iterator<Item = String>) -> usize {
     let (mut requests, mut count) = (Vec::new(), 0);
@@ -72,7 +66,7 @@ fn one_queue_fills_all_cores_and_restarts_within_the_limit() {
     let _alone = alone();
     let mut cluster = start(&Options { cores: 2, ..Options::single() });
     let count = fill(&mut cluster.nodes[0].client(), 4000, |_| "RPUSH queue".to_owned());
-    let data = info(&mut cluster.nodes[0].client(), "coracle_data_memory_bytes");
+    let data = cluster.nodes[0].client().info::<usize>("coracle_data_memory_bytes");
     assert!(data > MAX_BYTES / 2, "{data}");
     for stop in [Node::kill, |node: &mut Node| assert!(node.terminate().success())] {
         stop(&mut cluster.nodes[0]);
@@ -108,7 +102,7 @@ fn the_value_cache_yields_to_data() {
     let (mut client, value) = (cluster.nodes[0].client(), "x".repeat(100_000));
     (0..300).for_each(|n| assert_eq!(client.run(&format!("SET {n} {value}")), Reply::OK));
     (0..300).for_each(|n| assert!(text(&client.run(&format!("GET {n}"))) == value));
-    let cached = |client: &mut Client| info(client, "coracle_value_cache_bytes");
+    let cached = |client: &mut Client| client.info::<usize>("coracle_value_cache_bytes");
     assert!(cached(&mut client) > MAX_BYTES / 8);
     fill(&mut client, 4000, |_| "RPUSH queue".to_owned());
     wait_until("the cache has shrunk", || cached(&mut client) < MAX_BYTES / 8);
@@ -146,8 +140,28 @@ fn config_set_changes_the_limit_or_nothing() {
         let found = text(&client.run(&format!("CONFIG SET maxmemory {value}")));
         assert!(found.contains(reply), "{value}: {found}");
         assert!(words(&client.run("CONFIG GET maxmemory")).contains(bytes), "{value}");
-        assert_eq!(info(&mut client, "maxmemory").to_string(), bytes);
+        assert_eq!(client.info::<usize>("maxmemory").to_string(), bytes);
     }
     assert_eq!(client.run("CONFIG SET maxmemory 0"), Reply::OK);
-    assert!(info(&mut client, "maxmemory") >= MAX_BYTES);
+    assert!(client.info::<usize>("maxmemory") >= MAX_BYTES);
+}
+
+/// A load needs more buffers than the writes that have filled the node.
+#[test]
+fn the_backup_of_a_full_node_fits_another() {
+    let _alone = alone();
+    let options = Options { flags: vec!["--maxmemory=96MiB".to_owned()], ..Options::single() };
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let run = |cluster: &Cluster, words: &[&str]| {
+        let mut command = std::process::Command::new(crate::common::CORACLE);
+        command.env_clear().env("CORACLE_ENDPOINTS", cluster.nodes[0].endpoint());
+        let output = command.args(words).arg(dir.path()).output().expect("start coracle");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        cluster.nodes[0].client().run("DBSIZE")
+    };
+    let (full, value) = (Cluster::start(&options), "v".repeat(2000));
+    let (mut client, mut numbers) = (full.nodes[0].client().in_bucket_order(), 0..);
+    let mut hashes = numbers.by_ref().map(|number| format!("HSET h{number} field {value}"));
+    while pipeline(&mut client, hashes.by_ref().take(50)) > 0 {}
+    assert_eq!(run(&full, &["backup", "create"]), run(&Cluster::start(&options), &["restore"]));
 }

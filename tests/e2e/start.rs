@@ -41,9 +41,7 @@ fn info(node: &Node, name: &str) -> String {
     let mut found = None;
     wait_until("the node serves", || {
         let reply = Client::connect(node.ports.plain).and_then(|mut it| it.call(&["INFO"]));
-        let info = reply.map(|reply| text(&reply)).unwrap_or_default();
-        let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        found = line.map(str::to_owned);
+        found = reply.ok().and_then(|reply| coracle_dial::Info::of(&reply).get(name));
         found.is_some() && node.log().contains("ready: ")
     });
     found.expect("just seen")

@@ -78,12 +78,7 @@ fn errors_are_counted_by_their_code_until_a_reset() {
 fn each_key_of_a_read_is_one_hit_or_one_miss_in_the_whole_cluster() {
     let cluster = Cluster::start(&Options::default());
     let sum = |name: &str| -> u64 {
-        let of_node = |node: &crate::common::Node| {
-            let info = text(&node.client().run("INFO stats"));
-            let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-            value.expect(name).parse::<u64>().expect("a number")
-        };
-        cluster.nodes.iter().map(of_node).sum()
+        cluster.nodes.iter().map(|node| node.client().info::<u64>(name)).sum()
     };
     let mut client = cluster.nodes[0].client();
     let cases: [(&[&str], u64, u64); 7] = [

@@ -22,12 +22,15 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("net", &["raft", "control", "engine"]),
     ("text", &[]),
     ("tls", &["text"]),
-    ("dial", &["net", "text", "tls"]),
+    ("dial", &["control", "engine", "net", "text", "tls"]),
     ("acl", &["engine"]),
     ("script", &["engine"]),
     ("client", &[]),
     ("replica", &["raft", "ring", "engine", "wal", "driver", "net"]),
-    ("node/setup", &["raft", "control", "ring", "engine", "wal", "net", "text", "tls", "acl"]),
+    (
+        "node/setup",
+        &["raft", "control", "ring", "engine", "wal", "net", "text", "tls", "acl", "dial"],
+    ),
     (
         "node/server",
         &[
@@ -99,6 +102,7 @@ const ARCHITECTURE_WORDS_LIMIT: usize = 2200;
 /// Test files that sleep, each with its reason.
 const SLEEPERS: &[(&str, &str)] = &[
     ("loadgen/tests/it/load.rs", "a server that stalls is what the test is about"),
+    ("tests/e2e/backup/endpoints.rs", "a long round trip is what one test is about"),
     ("replica/tests/it/common.rs", "it polls running members for a condition"),
 ];
 

@@ -15,8 +15,10 @@ use crate::process;
 use crate::report::Outcome;
 use crate::steps::CARGO_LIMIT;
 
-/// Seeds of each random test of `coracle-raft`, and of the comparison with Redis, in a soak run.
-const FRESH_SEED_COUNTS: [(&str, u64); 2] = [("RAFT_SEEDS", 1000), ("LIKE_REDIS_SEEDS", 480)];
+/// Seeds in a soak run: of each random test of `coracle-raft`, of the comparison with Redis, and of
+/// the tools under faults.
+const FRESH_SEED_COUNTS: [(&str, u64); 3] =
+    [("RAFT_SEEDS", 1000), ("LIKE_REDIS_SEEDS", 480), ("TOOL_SEEDS", 84)];
 /// Size of the hash of `tests/e2e/large_collection.rs` in a soak run.
 const LARGE_COLLECTION_MIB: &str = "1024";
 

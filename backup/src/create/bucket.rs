@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 
-use coracle_engine::backup::{BucketHead, EntryId, ViewHead};
+use coracle_engine::SlotId;
+use coracle_engine::backup::EntryId;
 use coracle_setup::fatal::Exit;
 
 use crate::format::frames::FrameReader;
 use crate::format::layer::{Layer, LayerWriter, Stored, Writers};
 use crate::format::part::Part;
-use crate::shards::{Shards, Stop};
+use crate::shards::{Opened, Reader, Stop, Wanted};
 
 /// Layers of a part, from which all but the oldest are copied again as one.
 const LAYERS_MAX: usize = 16;
@@ -24,20 +25,24 @@ pub(super) fn fresh_start(part: Option<&Part>) -> Option<Part> {
     Some(Part { index: oldest.index, layers: vec![oldest.clone()], ..Part::default() })
 }
 
-/// The part for a bucket of a view, with as much of `old` as is still true.
+/// What [`update`] reads of a bucket.
+pub(super) const fn wanted(slot: SlotId, old: &Part) -> Wanted {
+    Wanted { slot, since: old.index, digest: old.digest }
+}
+
+/// The part for the reader's next bucket, with as much of `old` as is still true.
 ///
 /// `None` if `old` is of no use: its ids are damaged, or it is of another history of the shard, as
 /// after the data directories were replaced by older copies.
 pub(super) fn update(
     old: &Part,
-    (view, bucket): (&ViewHead, &BucketHead),
-    shards: &mut Shards<'_>,
+    reader: &mut Reader<'_, '_>,
     (frames, writers): (&mut FrameReader<'_>, &mut Writers<'_>),
 ) -> Result<Option<Part>, Stop> {
-    let (index, digest) = (view.index, bucket.digest());
-    let clock = (view.clock.log_ms, view.clock.ahead_ms);
+    let Opened { index, clock, head } = reader.next()?;
+    let (digest, clock) = (head.digest(), (clock.log_ms, clock.ahead_ms));
     if digest.is_some() && digest == old.digest {
-        shards.progress.advance(bucket.bytes);
+        reader.shards.progress.advance(head.bytes);
         return Ok(Some(Part { index, clock, ..old.clone() }));
     }
     // The position and the bytes of each key that the layers have.
@@ -51,26 +56,24 @@ pub(super) fn update(
         });
         match read {
             Err(error) if error.exit == Exit::DataDamaged => {
-                shards.progress.warn(&format!("{}: {}", error.what, error.cause));
+                reader.shards.progress.warn(&format!("{}: {}", error.what, error.cause));
                 return Ok(None);
             }
             other => other?,
         }
     }
     let (mut new, mut bytes, mut is_whole) = (LayerWriter::default(), 0, true);
-    if digest != Some(0) {
-        shards.read((view, bucket), old.index, &mut |entry| {
-            if let Some(stored) = Stored::of(entry) {
-                new.add(entry.id, &stored, writers)?;
-            } else if let Some(&(position, size)) = known.get(&entry.id) {
-                live[position] = true;
-                bytes += size;
-            } else {
-                is_whole = false;
-            }
-            Ok(())
-        })?;
-    }
+    reader.entries(&mut |entry| {
+        if let Some(stored) = Stored::of(entry) {
+            new.add(entry.id, &stored, writers)?;
+        } else if let Some(&(position, size)) = known.get(&entry.id) {
+            live[position] = true;
+            bytes += size;
+        } else {
+            is_whole = false;
+        }
+        Ok(())
+    })?;
     if !is_whole {
         return Ok(None);
     }

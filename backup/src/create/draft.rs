@@ -6,24 +6,23 @@ use coracle_engine::backup::EntryId;
 use coracle_rdb::Record;
 use coracle_setup::fatal::{Exit, Fatal};
 
-use crate::catalog::{self, Name};
+use crate::catalog::{self, Name, Run};
 use crate::format::frames::{FrameWriter, Objects, objects_of};
 use crate::format::layer::{LayerWriter, Stored, Writers};
 use crate::format::manifest::{Manifest, Summary};
 use crate::format::part::Part;
-use crate::{Lock, SavedUsers, Target};
+use crate::{Backup, Lock, SavedUsers, Target};
 
 /// The next backup of a target. If it is dropped unpublished, its objects are removed.
 pub(crate) struct Draft<'a> {
     pub(super) target: &'a Target,
     pub(super) lock: Lock<'a>,
-    /// The newest backup.
-    pub(super) previous: Option<Name>,
+    /// The backups that were there when it took the lock.
+    earlier: Vec<Name>,
     pub(crate) writers: Writers<'a>,
     /// They go into its manifest.
     pub(super) users: Option<SavedUsers>,
-    number: u64,
-    prefix: String,
+    run: Run,
     /// A manifest may refer to its objects.
     is_published: bool,
 }
@@ -33,30 +32,24 @@ impl<'a> Draft<'a> {
         Self::of_run(target, RandomState::new().hash_one(()) as u32)
     }
 
-    /// `run` goes into the names of its objects.
-    pub(crate) fn of_run(target: &'a Target, run: u32) -> Result<Self, Fatal> {
-        let lock = target.lock()?;
-        let previous = catalog::names(target)?.pop();
-        let number = previous.map_or(1, |previous| previous.number.saturating_add(1));
-        let prefix = catalog::object_prefix(number, run);
-        let writer = |series| FrameWriter::new(target, format!("{prefix}{series}"));
+    /// `id` goes into the names of its objects.
+    pub(crate) fn of_run(target: &'a Target, id: u32) -> Result<Self, Fatal> {
+        let (lock, earlier) = (target.lock()?, catalog::names(target)?);
+        let run = Run { number: earlier.last().map_or(1, |it| it.number.saturating_add(1)), id };
+        let writer = |series| FrameWriter::new(target, format!("{run}-{series}"));
         let writers = Writers { records: writer('r'), lists: writer('l') };
-        Ok(Self {
-            target,
-            lock,
-            previous,
-            writers,
-            users: None,
-            number,
-            prefix,
-            is_published: false,
-        })
+        Ok(Self { target, lock, earlier, writers, users: None, run, is_published: false })
+    }
+
+    /// The newest backup.
+    pub(super) fn previous(&self) -> Option<Name> {
+        self.earlier.last().copied()
     }
 
     /// Refuses a target that another cluster or a newer version has written to. Otherwise a new,
     /// empty cluster with an old schedule would prune the backups that are to fill it.
     pub(crate) fn check_owner(&self, cluster_id: u32) -> Result<(), Fatal> {
-        for name in catalog::names(self.target)?.into_iter().rev() {
+        for name in self.earlier.iter().rev() {
             match name.summary(self.target) {
                 Ok(summary) if summary.cluster_id == cluster_id => break,
                 Ok(summary) => {
@@ -74,11 +67,9 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Removes what an interrupted backup has left. It had the number that this one has now.
+    /// Removes what interrupted backups have left.
     pub(crate) fn remove_leftovers(&self) -> Result<(), Fatal> {
-        self.lock.check()?;
-        let is_leftover = |of, object: &str| of == self.number && !object.starts_with(&self.prefix);
-        catalog::remove_objects(self.target, is_leftover)
+        catalog::remove_leftovers(self.target, &self.lock)
     }
 
     /// Stores the open objects, and returns all that it has stored.
@@ -101,7 +92,7 @@ impl<'a> Draft<'a> {
         let index = self.writers.lists.append_all(&json)?;
         let own = self.flush()?;
         let summary = Summary {
-            number: self.number,
+            number: self.run.number,
             keys: parts.iter().map(|part| part.keys).sum(),
             bytes: parts.iter().map(|part| part.bytes).sum(),
             users: self.users.as_ref().map_or(0, SavedUsers::count),
@@ -111,13 +102,34 @@ impl<'a> Draft<'a> {
         let used = objects_of(parts.iter().flat_map(Part::extents).chain(&index));
         let mut objects: Objects = older.clone().into_iter().chain(own).collect();
         objects.retain(|object, _| used.contains(object.as_str()));
-        let name = Name { number: self.number, time_ms: summary.time_ms };
+        let name = Name { number: self.run.number, time_ms: summary.time_ms };
         let manifest = Manifest { summary, buckets, index, objects, users: self.users.clone() };
         self.lock.check()?;
         // Also if storing it seems to fail.
         self.is_published = true;
         self.target.put(&name.manifest(), &manifest.encode())?;
-        Ok(manifest.summary)
+        // The lock may have lapsed while the manifest was on its way. If it has not, every later
+        // writer sees this backup.
+        let held = self.lock.check();
+        held.and(self.confirm(name)).map(|()| manifest.summary)
+    }
+
+    /// Checks that a new manifest counts and has its objects, and otherwise removes it. So a
+    /// success does not rest on the lock alone, which not all servers keep exclusive.
+    fn confirm(&self, name: Name) -> Result<(), Fatal> {
+        let all = catalog::names(self.target)?;
+        let cause = match all.iter().filter(|it| it.number == name.number).eq([&name]) {
+            true => match Backup::named(self.target, name) {
+                Err(error) if error.exit == Exit::DataDamaged => {
+                    format!("{}: {}", error.what, error.cause)
+                }
+                opened => return opened.map(drop),
+            },
+            false => "another writer has had the target meanwhile".to_owned(),
+        };
+        self.target.delete(&name.manifest())?;
+        let fix = "run the command again, and give each writer a place of its own";
+        Err(Fatal::failed(format!("the new backup in {} was withdrawn", self.target), cause, fix))
     }
 }
 
@@ -126,7 +138,7 @@ impl Drop for Draft<'_> {
         let Writers { records, lists } = &self.writers;
         if !self.is_published && records.stored.len() + lists.stored.len() > 0 {
             // Otherwise the next backup removes them.
-            let _ = catalog::remove_objects(self.target, |_, it| it.starts_with(&self.prefix));
+            let _ = catalog::remove_run(self.target, self.run);
         }
     }
 }

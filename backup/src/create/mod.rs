@@ -6,7 +6,6 @@
 mod bucket;
 pub(crate) mod draft;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coracle_control::Configuration;
@@ -20,11 +19,14 @@ use crate::catalog::{self, Keep};
 use crate::format::frames::{FrameReader, Objects};
 use crate::format::manifest::Summary;
 use crate::format::part::Part;
-use crate::shards::{Shards, Stop, bucket_order};
+use crate::shards::{Reader, Shards, Stop, bucket_order};
 use crate::{Backup, Cluster, Progress, SavedUsers, Target};
 
 /// Cuts whose views may be lost before a backup fails.
 const CUTS_MAX: u32 = 10;
+
+/// So much is copied under the cut alone, which saves a visit to each bucket.
+const SMALL_BYTES_MAX: u64 = 1 << 20;
 
 const CANNOT_READ: &str = "cannot read all shards";
 
@@ -35,7 +37,8 @@ pub struct CreateOptions {
     pub is_full: bool,
     /// Bytes per second at most. `None`: it slows down as far as the cluster has clients.
     pub rate: Option<u64>,
-    /// The longest pause of a shard's writes for one cut. Default: 250 ms.
+    /// The longest pause of a shard's writes for one cut. The first cut pauses for 250 ms at most,
+    /// and each that fails doubles that. Default: 2 s.
     pub pause_max: Duration,
     /// What to leave of the backups, before and afterwards; `None` for all.
     pub keep: Option<Keep>,
@@ -45,7 +48,7 @@ pub struct CreateOptions {
 
 impl Default for CreateOptions {
     fn default() -> Self {
-        let pause_max = Duration::from_millis(250);
+        let pause_max = Duration::from_secs(2);
         Self { is_full: false, rate: None, pause_max, keep: None, is_noted: true }
     }
 }
@@ -77,14 +80,14 @@ pub fn create(
     let first_users = SavedUsers::of(cluster)?;
     let draft = Draft::new(target)?;
     draft.check_owner(cluster_id)?;
-    draft.remove_leftovers()?;
     let warn = |error: Fatal| progress.warn(&format!("{}: {}", error.what, error.cause));
     let prune = |draft: &Draft<'_>| {
-        let prune = |keep| draft.lock.check().and_then(|()| catalog::prune(target, keep));
+        let prune = |keep| catalog::prune(target, &draft.lock, keep);
         options.keep.map_or(Ok(0), prune).map_err(warn).unwrap_or(0)
     };
     // Otherwise keeping fewer backups could not make room in a full target.
-    let pruned = draft.previous.map_or(0, |_| prune(&draft));
+    let pruned = draft.previous().map_or(0, |_| prune(&draft));
+    draft.remove_leftovers()?;
     let mut job = Job::new(shards, draft, options)?;
     let time_ms = job.run(options.pause_max)?;
     refuse_loading(&cluster.configuration()?)?;
@@ -123,7 +126,7 @@ impl<'a> Job<'a> {
     /// Begins with the parts of the previous backup, if they can be used.
     fn new(shards: Shards<'a>, draft: Draft<'a>, options: &CreateOptions) -> Result<Self, Fatal> {
         let (target, slots) = (draft.target, bucket_order(&shards.map));
-        let previous = draft.previous.filter(|_| !options.is_full);
+        let previous = draft.previous().filter(|_| !options.is_full);
         let (objects, parts) = match previous.map(|name| Backup::named(target, name)) {
             Some(Ok(Backup { manifest, parts, .. }))
                 if manifest.buckets == shards.map.bucket_count() && parts.len() == slots.len() =>
@@ -171,38 +174,45 @@ impl<'a> Job<'a> {
 
     fn copy_whole_buckets(&mut self) -> Result<(), Fatal> {
         let Self { shards, draft, frames, parts } = self;
-        let count = parts.iter().filter(|it| bucket::fresh_start(it.1.as_ref()).is_some()).count();
-        if count > 0 {
-            let bucket_bytes = shards.retry(CANNOT_READ, Shards::size)? / parts.len() as u64;
-            shards.progress.begin("copying", bucket_bytes * count as u64);
+        let starts = parts.iter().map(|it| bucket::fresh_start(it.1.as_ref())).enumerate().rev();
+        // The next one is the last.
+        let starts: Vec<_> = starts.filter_map(|(at, start)| Some((at, start?))).collect();
+        if starts.is_empty() {
+            return Ok(());
         }
-        for (slot, part) in parts {
-            // Twice if even its oldest layer is of no use.
-            while let Some(start) = bucket::fresh_start(part.as_ref()) {
-                *part = shards.retry(CANNOT_READ, |shards| {
-                    shards.with_bucket(*slot, |shards, view| {
-                        let to = (&mut *frames, &mut draft.writers);
-                        bucket::update(&start, (view, &view.buckets[0]), shards, to)
-                    })
-                })?;
-                if start.layers.is_empty() {
+        let bytes = shards.retry(CANNOT_READ, Shards::size)?;
+        if bytes <= SMALL_BYTES_MAX {
+            starts.into_iter().for_each(|(at, start)| parts[at].1 = Some(start));
+            return Ok(());
+        }
+        let mean_bytes = bytes / parts.len() as u64;
+        shards.progress.begin("copying", mean_bytes * starts.len() as u64);
+        shards.work_off(CANNOT_READ, starts, |shards, starts| {
+            let wanted = starts.iter().rev().map(|(at, start)| bucket::wanted(parts[*at].0, start));
+            let mut reader = Reader::new(shards, wanted, mean_bytes);
+            while let Some((at, start)) = starts.last_mut() {
+                parts[*at].1 = bucket::update(start, &mut reader, (frames, &mut draft.writers))?;
+                if parts[*at].1.is_none() && !start.layers.is_empty() {
+                    // Even its oldest layer is of no use.
+                    *start = Part::default();
                     break;
                 }
+                starts.pop();
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn copy_changes(&mut self, views: &[ViewHead]) -> Result<(), Stop> {
         let Self { shards, draft, frames, parts } = self;
-        let buckets = views.iter().flat_map(|view| view.buckets.iter().map(move |it| (view, it)));
-        let buckets: BTreeMap<_, _> = buckets.map(|it| (it.1.slot.get(), it)).collect();
-        shards.progress.begin("updating", buckets.values().map(|it| it.1.bytes).sum());
-        for (slot, part) in parts.iter_mut() {
-            let malformed = || Lost("a node has sent a malformed reply".to_owned());
-            let bucket = *buckets.get(&slot.get()).ok_or_else(malformed)?;
+        let buckets = views.iter().flat_map(|view| &view.buckets);
+        shards.progress.begin("updating", buckets.map(|bucket| bucket.bytes).sum());
+        let wanted =
+            parts.iter().filter_map(|(slot, old)| Some(bucket::wanted(*slot, old.as_ref()?)));
+        let mut reader = Reader::of_cut(shards, wanted, views)?;
+        for (_, part) in parts.iter_mut() {
             if let Some(old) = part {
-                *part = bucket::update(old, bucket, shards, (frames, &mut draft.writers))?;
+                *part = bucket::update(old, &mut reader, (frames, &mut draft.writers))?;
             }
         }
         match parts.iter().filter(|it| it.1.is_none()).count() {

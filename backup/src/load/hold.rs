@@ -4,20 +4,23 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
 use coracle_control::{Configuration, FeatureLevel, Loading};
+use coracle_dial::configuration::{self, Configurations as _, Stored};
+use coracle_dial::{Batch, Retry};
 use coracle_engine::{Database, Reply};
-use coracle_setup::error_kind::ErrorKind;
 use coracle_setup::fatal::Fatal;
 use serde::{Deserialize, Serialize};
 
-use super::link::{
-    Batch, Link, RETRY_MAX, RETRY_PAUSE, newest_configuration, require_loader, unexpected,
-};
+use super::link::{Link, TIMEOUT, require_loader, unexpected};
+use crate::cluster::unanswered;
 use crate::{Cluster, Progress};
 
 /// Time between two saves of the progress, which also show that the loader runs.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 /// A loader that saves nothing for this long counts as killed.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
+
+/// In the name of a load it stands between the id of the source and its origin.
+const FETCHED_FROM: &str = " fetched from ";
 
 /// What `KV.LOAD PROGRESS` stores. There is none for a load that has sent no key yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +42,7 @@ pub(super) enum State {
     Running,
     /// It has ended with an error, so the next one need not wait.
     Stopped,
-    /// It has ended because the comparison failed, so the next one starts over.
+    /// The keys are not those of the source, so the next one starts over.
     Differs,
 }
 
@@ -51,42 +54,49 @@ pub(super) struct Hold<'a> {
 }
 
 impl<'a> Hold<'a> {
-    /// Begins a load in an empty cluster, or takes over an interrupted one of the same source.
+    /// Begins a load in an empty cluster, or takes over an interrupted one of the same source. One
+    /// of an older source with the same origin begins again.
     pub(super) fn take(
         cluster: &'a Cluster,
-        source: String,
+        (id, origin): (&str, Option<&str>),
         paused_at_ms: Option<u64>,
         now_ms: u64,
         progress: &dyn Progress,
     ) -> Result<Self, Fatal> {
-        let newest = newest_configuration(cluster)?;
-        if newest.level < FeatureLevel::V5 {
-            let cause = format!("it has feature level {}, and a load needs 5", newest.level);
-            return Err(Fatal::failed("the cluster is too old", cause, "upgrade all its nodes"));
-        }
-        let mut loading = Loading { source, started_ms: now_ms, paused_at_ms, loader: random_id() };
-        if let Some(earlier) = &newest.loading {
-            require_same(earlier, &loading)?;
-            require_stopped(cluster, earlier)?;
-            loading.started_ms = earlier.started_ms;
-        } else {
-            require_empty(key_count(cluster, None)?)?;
+        let source = origin.map_or_else(|| id.to_owned(), |it| format!("{id}{FETCHED_FROM}{it}"));
+        let loading = Loading { source, started_ms: now_ms, paused_at_ms, loader: random_id() };
+        let Some(earlier) = check(cluster, (id, origin), paused_at_ms)? else {
             if cluster.call(&[b"KV.LOAD", b"SESSIONS"])? != Reply::Null {
                 progress.warn(
                     "the cluster is not new: it has had sessions. Restart their clients, whose \
                      retries could get saved replies to writes that no longer exist",
                 );
             }
+            change(cluster, None, Some(&loading))?;
+            return Ok(Self { cluster, loading, is_resumed: false });
+        };
+        require_stopped(cluster, &earlier)?;
+        let resumed = Loading { loader: loading.loader, ..earlier.clone() };
+        change(cluster, Some(earlier.loader), Some(&resumed))?;
+        let hold = Self { cluster, loading: resumed, is_resumed: true };
+        if id_and_origin(&earlier).0 == id {
+            return Ok(hold);
         }
-        change(cluster, newest.loader(), Some(&loading))?;
-        Ok(Self { cluster, loading, is_resumed: newest.loading.is_some() })
+        progress.warn("the unfinished import is of an older dump, so its keys are removed");
+        // Before the load gets its new name, or the next attempt could resume with the old keys.
+        if read_saved(cluster, &earlier)?.is_some() {
+            hold.save(&mut hold.link()?, State::Differs, 0)?;
+        }
+        let loading = Loading { started_ms: earlier.started_ms, ..loading };
+        change(cluster, Some(loading.loader), Some(&loading))?;
+        Ok(Self { cluster, loading, is_resumed: false })
     }
 
     /// Makes the cluster ready for keys. Returns how many of them an earlier attempt has confirmed,
     /// or the error if clients have written before they were refused; the load has ended then.
     pub(super) fn prepare(&self) -> Result<Result<u64, Fatal>, Fatal> {
         wait_until_followed(self.cluster)?;
-        let mut link = self.link();
+        let mut link = self.link()?;
         let confirmed = match read_saved(self.cluster, &self.loading)? {
             None => {
                 let count = key_count(self.cluster, Some(self.loading.loader))?;
@@ -106,7 +116,7 @@ impl<'a> Hold<'a> {
         Ok(Ok(confirmed))
     }
 
-    pub(super) fn link(&self) -> Link<'a> {
+    pub(super) fn link(&self) -> Result<Link<'a>, Fatal> {
         Link::new(self.cluster, Some(self.loading.loader))
     }
 
@@ -135,14 +145,43 @@ impl<'a> Hold<'a> {
 }
 
 /// Above 0, and exact in the numbers of every JSON parser.
-fn random_id() -> u64 {
+pub(super) fn random_id() -> u64 {
     RandomState::new().hash_one(()) >> 11 | 1
 }
 
-fn require_same(earlier: &Loading, wanted: &Loading) -> Result<(), Fatal> {
-    let cause = if earlier.source != wanted.source {
-        format!("it is loading {}, not {}", earlier.source, wanted.source)
-    } else if earlier.paused_at_ms != wanted.paused_at_ms {
+/// Checks that a load of this source may begin or go on, and changes nothing. Returns the
+/// unfinished load, if there is one.
+pub(super) fn check(
+    cluster: &Cluster,
+    source: (&str, Option<&str>),
+    paused_at_ms: Option<u64>,
+) -> Result<Option<Loading>, Fatal> {
+    let newest = cluster.newest_configuration()?;
+    if newest.level < FeatureLevel::V5 {
+        let cause = format!("it has feature level {}, and a load needs 5", newest.level);
+        return Err(Fatal::failed("the cluster is too old", cause, "upgrade all its nodes"));
+    }
+    match &newest.loading {
+        Some(earlier) => require_same(earlier, source, paused_at_ms)?,
+        None => require_empty(key_count(cluster, None)?)?,
+    }
+    Ok(newest.loading)
+}
+
+fn id_and_origin(loading: &Loading) -> (&str, Option<&str>) {
+    let parts = loading.source.split_once(FETCHED_FROM);
+    parts.map_or((&loading.source, None), |(id, origin)| (id, Some(origin)))
+}
+
+fn require_same(
+    earlier: &Loading,
+    (id, origin): (&str, Option<&str>),
+    paused_at_ms: Option<u64>,
+) -> Result<(), Fatal> {
+    let (earlier_id, earlier_origin) = id_and_origin(earlier);
+    let cause = if earlier_id != id && (origin.is_none() || origin != earlier_origin) {
+        format!("it is loading {}, not {id}", earlier.source)
+    } else if earlier.paused_at_ms != paused_at_ms {
         let verb = if earlier.paused_at_ms.is_some() { "pauses" } else { "does not pause" };
         format!("it is loading the same source, but {verb} times to live")
     } else {
@@ -153,7 +192,7 @@ fn require_same(earlier: &Loading, wanted: &Loading) -> Result<(), Fatal> {
 }
 
 /// Taking over from a loader that runs would be safe, but is not what its user wants.
-fn require_stopped(cluster: &Cluster, earlier: &Loading) -> Result<(), Fatal> {
+pub(super) fn require_stopped(cluster: &Cluster, earlier: &Loading) -> Result<(), Fatal> {
     let first = read_saved(cluster, earlier)?;
     let (mut saved, deadline) = (first, Instant::now() + SILENCE_MAX);
     while saved.is_none_or(|it| it.loader != earlier.loader || it.state == State::Running) {
@@ -187,10 +226,11 @@ fn read_saved(cluster: &Cluster, loading: &Loading) -> Result<Option<Saved>, Fat
 fn key_count(cluster: &Cluster, loader: Option<u64>) -> Result<i64, Fatal> {
     let mut batch = Batch::default();
     Database::all().for_each(|database| batch.push(database.get().into(), &[b"DBSIZE"]));
-    let counts = Link::new(cluster, loader).execute(&batch)?.into_iter().map(|reply| match reply {
-        Reply::Integer(count) => Ok(count),
-        other => Err(unexpected("cannot count the keys of the cluster", other)),
-    });
+    let counts =
+        Link::new(cluster, loader)?.execute(&batch)?.into_iter().map(|reply| match reply {
+            Reply::Integer(count) => Ok(count),
+            other => Err(unexpected("cannot count the keys of the cluster", other)),
+        });
     counts.sum()
 }
 
@@ -208,37 +248,42 @@ fn require_empty(key_count: i64) -> Result<(), Fatal> {
 /// Stores a configuration with `loading`, unless the loader has changed from `from`.
 fn change(cluster: &Cluster, from: Option<u64>, loading: Option<&Loading>) -> Result<(), Fatal> {
     const WHAT: &str = "cannot change the configuration of the cluster";
-    let (mut newest, deadline) = (newest_configuration(cluster)?, Instant::now() + RETRY_MAX);
-    while Instant::now() < deadline {
-        require_loader(&newest, from)?;
-        let next = Configuration { number: newest.number + 1, loading: loading.cloned(), ..newest };
-        match cluster.call(&[b"KV.CONFIG", b"SET", &next.encode()])? {
-            Reply::Error(text) if ErrorKind::of(&text) != ErrorKind::Outdated => {
-                return Err(Fatal::failed(WHAT, text, "use the version that the nodes run"));
-            }
-            // A retry is refused if the first attempt was stored, so only a read tells.
-            _ => newest = newest_configuration(cluster)?,
-        }
-        if newest.loading.as_ref() == loading {
+    let retry = Retry::within(TIMEOUT);
+    loop {
+        let newest = cluster.newest_configuration()?;
+        // An attempt whose outcome was unknown may have been stored.
+        if newest.loading.as_ref() == loading && loading.is_some() {
             return Ok(());
         }
+        require_loader(&newest, from)?;
+        let next = Configuration { number: newest.number + 1, loading: loading.cloned(), ..newest };
+        let stored = cluster.with_client(|client| {
+            client.store_configuration(&next).map_err(|error| match error {
+                configuration::Error::Client(error) => unanswered(error),
+                configuration::Error::Refused(text) => unexpected(WHAT, Reply::Error(text)),
+                other => Fatal::failed(WHAT, other.into_cause(), "use the version of the nodes"),
+            })
+        })?;
+        match stored {
+            Stored::Yes => return Ok(()),
+            _ if retry.pause() => {}
+            _ => return Err(Fatal::failed(WHAT, "other changes keep coming first", "try again")),
+        }
     }
-    Err(Fatal::failed(WHAT, "other changes keep coming first", "try again"))
 }
 
 /// Waits until all nodes that can be reached follow the newest configuration.
 fn wait_until_followed(cluster: &Cluster) -> Result<(), Fatal> {
     const WHAT: &str = "not all nodes follow the configuration";
-    let (number, deadline) = (newest_configuration(cluster)?.number, Instant::now() + RETRY_MAX);
-    let mut link = Link::new(cluster, None);
+    let (number, retry) = (cluster.newest_configuration()?.number, Retry::within(TIMEOUT));
     loop {
-        match link.call(0, &[b"KV.LOAD", b"FOLLOWED"])? {
+        match cluster.call(&[b"KV.LOAD", b"FOLLOWED"])? {
             Reply::Integer(followed) if followed.cast_unsigned() >= number => return Ok(()),
-            Reply::Integer(followed) if Instant::now() >= deadline => {
+            Reply::Integer(_) if retry.pause() => {}
+            Reply::Integer(followed) => {
                 let cause = format!("one is at number {followed} of {number}");
                 return Err(Fatal::failed(WHAT, cause, "see what `coracle ctl status` says"));
             }
-            Reply::Integer(_) => std::thread::sleep(RETRY_PAUSE),
             other => return Err(unexpected(WHAT, other)),
         }
     }

@@ -4,12 +4,13 @@
 mod digest;
 mod hold;
 mod link;
+mod pieces;
 mod send;
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use coracle_control::Loading;
+use coracle_control::{FeatureLevel, Loading};
 use coracle_engine::command::{matches_pattern, parse_integer};
 use coracle_engine::{Database, Reply};
 use coracle_rdb::Record;
@@ -18,10 +19,11 @@ use crossbeam::channel::{self, RecvTimeoutError};
 
 use self::digest::Digest;
 use self::hold::{HEARTBEAT, Hold, State};
-use self::link::{DISPLACED, newest_configuration, require_loader, unexpected};
-use self::send::{Feed, Ledger, Mode, named, send, size};
+use self::link::{DISPLACED, PLAIN_PORTS, require_loader, unexpected};
+use self::pieces::{Mode, named, size};
+use self::send::{Feed, Ledger, send};
 use crate::shards::scan;
-use crate::{Cluster, Progress};
+use crate::{Cluster, LeftOut, Progress};
 
 /// How far the clock of a shard may be ahead of the one that the loader has read.
 const CLOCK_ERROR_MS: u64 = 5000;
@@ -32,6 +34,12 @@ const MATCH_STEPS_MAX: u32 = 1_000_000;
 pub trait Source {
     /// Names the content. An interrupted load resumes only with the same one.
     fn id(&self) -> String;
+
+    /// Names the servers that it was fetched from. An interrupted load from the same ones is
+    /// replaced.
+    fn origin(&self) -> Option<String> {
+        None
+    }
 
     /// What one read passes to [`Progress::advance`] in total.
     fn total_bytes(&self) -> u64;
@@ -80,7 +88,8 @@ pub struct Loaded {
 ///
 /// # Errors
 /// If the cluster is not empty or has another load, nothing has changed. After a later error the
-/// cluster stays loading, and the same call resumes.
+/// cluster stays loading, and the same call resumes. With a pattern, also if a key is
+/// [left out](LeftOut) for another reason than that it exists or has expired.
 pub fn load(
     cluster: &Cluster,
     source: &dyn Source,
@@ -92,10 +101,27 @@ pub fn load(
     if options.pattern.is_some() {
         return run.copy();
     }
+    let (id, origin, now_ms) = (source.id(), source.origin(), run.clock.now_ms());
     let hold =
-        Hold::take(cluster, source.id(), options.paused_at_ms, run.clock.now_ms(), progress)?;
+        Hold::take(cluster, (&id, origin.as_deref()), options.paused_at_ms, now_ms, progress)?;
     let confirmed = hold.prepare().map_err(stays_loading)??;
     run.fill(&hold, confirmed).map_err(stays_loading)
+}
+
+/// Checks that [`load`] would begin with a source from `origin`, and changes nothing.
+pub(crate) fn check(cluster: &Cluster, origin: &str, options: &LoadOptions) -> Result<(), Fatal> {
+    require_plain_port(cluster)?;
+    Clock::of(cluster)?;
+    if options.pattern.is_some() {
+        return require_loader(&cluster.newest_configuration()?, None);
+    }
+    match hold::check(cluster, ("a new dump", Some(origin)), options.paused_at_ms)? {
+        Some(earlier) => hold::require_stopped(cluster, &earlier),
+        None => match cluster.call(&[b"KV.LOAD", b"FOLLOWED"])? {
+            Reply::Integer(_) => Ok(()),
+            other => Err(unexpected("the cluster refuses the load", other)),
+        },
+    }
 }
 
 /// Tells the cluster which moment its newest backup holds, for its metrics.
@@ -120,26 +146,38 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn copy(&self) -> Result<Loaded, Fatal> {
-        require_loader(&newest_configuration(self.cluster)?, None)?;
-        let mode = if self.options.replace { Mode::Replace } else { Mode::Keep };
-        let ledger = Ledger::default();
+        let newest = self.cluster.newest_configuration()?;
+        require_loader(&newest, None)?;
+        let (replaces, can_rename) = (self.options.replace, newest.level >= FeatureLevel::V6);
+        let (mode, ledger) = (Mode::Copy { replaces, can_rename }, Ledger::default());
         let mut loaded = self.transfer(mode, self.clock.now_ms(), &ledger, &mut |_| {})?;
         let skipped = ledger.skipped();
         loaded.skipped = skipped.keys;
         loaded.keys -= skipped.keys;
         loaded.bytes -= skipped.bytes;
-        Ok(loaded)
+        let Some((key, why)) = skipped.first_missed else { return Ok(loaded) };
+        let fix = match why {
+            LeftOut::LowLevel => "upgrade all nodes, and run this command again",
+            _ => "rename such keys and run this command again, or overwrite them with --replace",
+        };
+        let (missed, all) = (skipped.missed, skipped.missed + loaded.keys);
+        Err(Fatal::failed(
+            format!("{missed} of {all} keys were not copied"),
+            format!("{key}: {why}"),
+            fix,
+        ))
     }
 
     fn fill(&self, hold: &Hold<'_>, confirmed: u64) -> Result<Loaded, Fatal> {
         let ledger = &Ledger::after(confirmed);
+        let mut link = hold.link()?;
         let outcome = std::thread::scope(|scope| {
-            let (_running, ended) = channel::bounded::<()>(0);
+            let ((_running, ended), link) = (channel::bounded::<()>(0), &mut link);
             scope.spawn(move || {
-                let mut link = hold.link().without_retries();
                 while ended.recv_timeout(HEARTBEAT) == Err(RecvTimeoutError::Timeout) {
                     // The workers find out by themselves if the cluster is gone.
-                    let _ = hold.save(&mut link, State::Running, ledger.confirmed());
+                    let _ = link
+                        .without_retries(|it| hold.save(it, State::Running, ledger.confirmed()));
                 }
             });
             let (origin_ms, Loading { loader, started_ms, .. }) =
@@ -156,17 +194,14 @@ impl Run<'_> {
                 Ok(Loaded { resumed: hold.is_resumed, compared, ..loaded })
             }
             Ok((_, Err(difference))) => {
-                hold.save(&mut hold.link(), State::Differs, 0)?;
+                hold.save(&mut link, State::Differs, 0)?;
                 let fix = "the next attempt removes all keys, and starts over";
                 Err(Fatal::failed("the cluster differs from the source", difference, fix))
             }
             Err(fatal) => {
                 // Without it the next attempt only waits longer, and sends more again.
-                let _ = hold.save(
-                    &mut hold.link().without_retries(),
-                    State::Stopped,
-                    ledger.confirmed(),
-                );
+                let _ =
+                    link.without_retries(|it| hold.save(it, State::Stopped, ledger.confirmed()));
                 Err(fatal)
             }
         }
@@ -195,6 +230,9 @@ impl Run<'_> {
                 is_wanted = is_selected && !has_expired;
                 loaded.keys += u64::from(is_wanted);
                 loaded.expired += u64::from(is_selected && has_expired);
+                if is_selected && has_expired && self.options.pattern.is_some() {
+                    self.progress.leave_out(record.database, &record.key, LeftOut::Expired);
+                }
             }
             if !is_wanted {
                 return Ok(());
@@ -205,7 +243,7 @@ impl Run<'_> {
             if count > confirmed { feed.push(count - 1, record, bytes) } else { Ok(()) }
         };
         self.progress.begin("loading", self.source.total_bytes());
-        send(self.cluster, mode, ledger, |feed| {
+        send(self.cluster, mode, (ledger, self.progress), |feed| {
             self.source.read(self.progress, &mut |record| take(record, feed))
         })?;
         Ok(loaded)
@@ -266,9 +304,10 @@ impl Clock {
 }
 
 fn require_plain_port(cluster: &Cluster) -> Result<(), Fatal> {
-    let Reply::Error(text) = cluster.call(&[b"SELECT", b"1"])? else { return Ok(()) };
-    let fix = "name the plain ports of Coracle nodes with --endpoints";
-    Err(Fatal::usage("the endpoint does not have all databases", text, fix))
+    let Reply::Error(text) = cluster.call(&[b"SELECT", b"1"])? else {
+        return cluster.call(&[b"SELECT", b"0"]).map(drop);
+    };
+    Err(Fatal::usage("the endpoint does not have all databases", text, PLAIN_PORTS))
 }
 
 /// Adds to an error what has become of the cluster.

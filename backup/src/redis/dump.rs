@@ -1,8 +1,8 @@
 //! A dump file, and what to tell the user if it cannot be read.
 
 use std::fs::File;
-use std::io::Seek as _;
-use std::path::Path;
+use std::io::{Read as _, Seek as _};
+use std::path::{Path, PathBuf};
 
 use coracle_rdb::{Error, Event, Reader, Unsupported};
 use coracle_setup::fatal::Fatal;
@@ -13,12 +13,17 @@ use crate::Progress;
 const STEP_BYTES: u64 = 256 << 10;
 const COPY_AGAIN: &str = "copy it again, or make a new dump; redis-check-rdb can examine it";
 
+const WHOLE_DUMP: &str = "have the server write a whole dump with SAVE, or use --from. If it is \
+                          stopped, start it on these files first";
+
 /// An RDB file. It stays open, so a server that saves again meanwhile does not change it.
 #[derive(Debug)]
 pub struct Dump {
     pub(super) name: String,
     pub(super) file: File,
     pub(super) len: u64,
+    /// The server that it was just fetched from.
+    pub(super) endpoint: Option<String>,
 }
 
 /// What is known of a dump once it was read.
@@ -39,6 +44,10 @@ impl Dump {
         let unreadable = |error: std::io::Error| failed(error.to_string(), "");
         // Opening a named pipe would wait for its writer.
         let kind = path.metadata().map_err(unreadable)?.file_type();
+        if is_append_only(path) {
+            let cause = "it belongs to an append-only file, whose later writes are commands";
+            return Err(Fatal::failed(format!("cannot import {name}"), cause, WHOLE_DUMP));
+        }
         if !kind.is_file() {
             return Err(match kind.is_dir() {
                 true => failed("it is a folder".into(), "name the file in it, usually dump.rdb"),
@@ -47,7 +56,18 @@ impl Dump {
         }
         let file = File::open(path).map_err(unreadable)?;
         let len = file.metadata().map_err(unreadable)?.len();
-        Ok(Self { name, file, len })
+        Ok(Self { name, file, len, endpoint: None })
+    }
+
+    /// A warning if an append-only file beside the dump at `path` was written later.
+    pub fn warning(path: &Path) -> Option<String> {
+        let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
+        let others = files_in(&path.with_file_name("appendonlydir"));
+        let mut others = others.chain([path.with_file_name("appendonly.aof")]);
+        let saved = modified(path)?;
+        let newer = others.find(|other| modified(other) > Some(saved))?;
+        let (newer, path) = (newer.display(), path.display());
+        Some(format!("{newer} is newer than {path}, which may lack the last writes"))
     }
 
     /// Passes all events to `take`, and advances `progress` by the length of the file.
@@ -80,6 +100,7 @@ impl Dump {
                 error.to_string(),
                 "give an unpacked file that SAVE or BGSAVE has written, or use --from",
             ),
+            Error::AofBase => (error.to_string(), WHOLE_DUMP),
             Error::Version(_) => (error.to_string(), "use a newer version of Coracle"),
             Error::Unsupported(Unsupported::SlotImport) => {
                 (error.to_string(), "make a new dump when the migration has ended")
@@ -98,4 +119,26 @@ impl Dump {
         };
         Fatal::failed(format!("cannot import {name}"), cause, fix)
     }
+}
+
+/// Whether it is a folder with a manifest, or a file that a manifest beside it names. Not every
+/// base says itself that it is one: a server may take a dump, or a file of Redis 6, as its base.
+fn is_append_only(path: &Path) -> bool {
+    const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+    let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let folder = if path.is_dir() { Some(&**path) } else { path.parent() };
+    let manifests = folder.into_iter().flat_map(files_in);
+    let mut manifests = manifests.filter(|it| it.extension() == Some("manifest".as_ref()));
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    manifests.any(|manifest| {
+        let mut text = String::new();
+        let file = manifest.is_file().then(|| File::open(&manifest).ok()).flatten();
+        let _ = file.map(|file| file.take(MANIFEST_BYTES_MAX).read_to_string(&mut text));
+        let mut named = text.lines().filter_map(|it| it.strip_prefix("file ")?.split_once(" seq "));
+        named.any(|(named, _)| path.is_dir() || named.trim_matches('"') == name)
+    })
+}
+
+fn files_in(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path())
 }

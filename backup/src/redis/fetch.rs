@@ -4,27 +4,29 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::time::Duration;
 
-use coracle_dial::{DialError, advice};
+use coracle_dial::{DialError, Info, advice};
 use coracle_net::resp::encode_request;
 use coracle_setup::fatal::Fatal;
 use coracle_tls::Stream;
 
 use super::dump::Dump;
 use super::new_file::{NewFile, unwritable};
-use super::server::{Server, for_source};
-use super::survey::info_number;
-use crate::Progress;
+use super::server::{Server, for_source, origin};
+use crate::{Cluster, LoadOptions, Progress};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// The default `repl-timeout`. While a server prepares a dump, it sends a newline each second.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const LINE_BYTES_MAX: u64 = 4096;
-const INFO_BYTES_MAX: u64 = 64 << 10;
+const INFO_BYTES_MAX: u64 = 1 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 /// A dump that is sent while it is made has no length; random bytes precede and end it.
 const MARK_BYTES: usize = 40;
+/// The mark is looked for in so many of the last bytes.
+const TAIL_BYTES: usize = 1024;
 const LOGIN_FIX: &str =
     "give user and password as redis://USER:PASSWORD@HOST:PORT, or set REDISCLI_AUTH";
+const PIN_FIX: &str = "name the file of that very certificate with --from-pin";
 
 /// The dump of a server.
 #[derive(Debug)]
@@ -35,7 +37,21 @@ pub struct Fetched {
     pub shards: Option<u64>,
 }
 
-/// Has `server` make a dump, and saves it as `file`, or in a temporary file without a name.
+/// Checks that `cluster` would take the dumps of `servers`. A dump costs its server a fork, and
+/// its clients may be paused meanwhile.
+///
+/// # Errors
+/// Those of [`load`](crate::load) with which it changes nothing.
+pub fn check_before_fetch(
+    cluster: &Cluster,
+    servers: &[Server],
+    options: &LoadOptions,
+) -> Result<(), Fatal> {
+    crate::load::check(cluster, &origin(servers.iter().map(|it| &*it.endpoint)), options)
+}
+
+/// Has `server` make a dump, and saves it as `file`, or in a temporary file without a name. The
+/// dump has all writes that the server had executed before this call.
 ///
 /// # Errors
 /// If the server refuses, the connection breaks or the disk is full. No file is left then.
@@ -45,24 +61,42 @@ pub fn fetch(
     progress: &dyn Progress,
 ) -> Result<Fetched, Fatal> {
     let mut link = Link::open(server)?;
-    let shards = link.shards()?;
-    // A server that lacks one of these refuses it, and works without it. Valkey 9 needs the
-    // version to send fields that expire; without `rdb-only` a server also queues its writes.
-    for (option, value) in [("capa", "eof"), ("rdb-only", "1"), ("version", "9.0.0")] {
-        link.call(&[b"REPLCONF", option.as_bytes(), value.as_bytes()])?;
+    let shards = link.info(&[b"CLUSTER", b"INFO"])?.get("cluster_size");
+    let info = link.info(&[b"INFO"])?;
+    if info.text("role") == Some("slave") {
+        progress.warn(&format!("{server} is a replica, and may lack its primary's last writes"));
+    }
+    progress.begin("fetching", 0);
+    let mut end = link.ask_for_dump()?;
+    // A server that is writing a dump to its disk for another replica sends that one. The next dump
+    // begins after its end, which is now.
+    if matches!(end, End::Length(_)) && info.get("rdb_bgsave_in_progress") != Some(0) {
+        if info.text("rdb_bgsave_in_progress").is_some() {
+            progress.warn(&format!("{server} had begun a dump earlier; fetching a new one"));
+        }
+        drop(link);
+        link = Link::open(server)?;
+        end = link.ask_for_dump()?;
     }
     let (name, len, file) = match file {
         Some(new) => {
-            let len = link.receive(new.file(), &|it| unwritable(new.path(), &it), progress)?;
+            let len =
+                link.receive(&end, new.file(), &|it| unwritable(new.path(), &it), progress)?;
             (new.path().display().to_string(), len, new.publish()?)
         }
         None => {
             let failed = |error| unwritable(&std::env::temp_dir(), &error);
             let file = tempfile::tempfile().map_err(failed)?;
-            (format!("the dump of {server}"), link.receive(&file, &failed, progress)?, file)
+            (format!("the dump of {server}"), link.receive(&end, &file, &failed, progress)?, file)
         }
     };
-    Ok(Fetched { dump: Dump { name, file, len }, shards })
+    Ok(Fetched { dump: Dump { name, file, len, endpoint: Some(server.endpoint.clone()) }, shards })
+}
+
+/// How the end of a dump is found.
+enum End {
+    Length(u64),
+    Mark(String),
 }
 
 struct Link<'a> {
@@ -83,31 +117,34 @@ impl<'a> Link<'a> {
                 Fatal::failed(format!("cannot reach {server}"), why, "check --from")
             }
             DialError::Refused { cause, fix } => {
-                let is_login = Some(&*fix) == advice("NOAUTH");
-                let fix = if is_login { LOGIN_FIX.to_owned() } else { for_source(&fix) };
+                let fix = match () {
+                    () if Some(&*fix) == advice("NOAUTH") => LOGIN_FIX.to_owned(),
+                    () if coracle_tls::lacks_names(&cause) => PIN_FIX.to_owned(),
+                    () => for_source(&fix),
+                };
                 Fatal::failed(format!("cannot connect to {server}"), cause, fix)
             }
         })?;
         Ok(Self { server, stream: BufReader::with_capacity(BUFFER_BYTES, stream) })
     }
 
-    fn shards(&mut self) -> Result<Option<u64>, Fatal> {
-        let reply = self.call(&[b"CLUSTER", b"INFO"])?;
-        let Some(len) = reply.strip_prefix('$') else { return Ok(None) };
+    /// It has no fields if the server refuses.
+    fn info(&mut self, args: &[&[u8]]) -> Result<Info, Fatal> {
+        let reply = self.call(args)?;
+        let Some(len) = reply.strip_prefix('$') else { return Ok(Info::default()) };
         let len = len.parse::<u64>().ok().filter(|&len| len <= INFO_BYTES_MAX);
         let mut info = vec![0; len.ok_or_else(|| self.foreign())? as usize + 2];
         self.stream.read_exact(&mut info).map_err(|error| self.broken(&error))?;
-        Ok(info_number(&info, "cluster_size"))
+        Ok(Info::new(&info))
     }
 
-    /// Asks for the dump, and writes it to `file`. Returns its length.
-    fn receive(
-        &mut self,
-        mut file: &File,
-        unwritable: &dyn Fn(io::Error) -> Fatal,
-        progress: &dyn Progress,
-    ) -> Result<u64, Fatal> {
-        progress.begin("fetching", 0);
+    /// Returns when the server begins to send it.
+    fn ask_for_dump(&mut self) -> Result<End, Fatal> {
+        // A server that lacks one of these refuses it, and works without it. Valkey 9 needs the
+        // version to send fields that expire; without `rdb-only` a server also queues its writes.
+        for (option, value) in [("capa", "eof"), ("rdb-only", "1"), ("version", "9.0.0")] {
+            self.call(&[b"REPLCONF", option.as_bytes(), value.as_bytes()])?;
+        }
         let reply = self.call(&[b"SYNC"])?;
         if let Some(error) = reply.strip_prefix('-') {
             let fix = "use a user with +sync and +replconf, or import a dump file of that server";
@@ -115,14 +152,33 @@ impl<'a> Link<'a> {
             return Err(Fatal::failed(what, error, fix));
         }
         let mark = reply.strip_prefix("$EOF:").filter(|mark| mark.len() == MARK_BYTES);
-        let len = reply.strip_prefix('$').and_then(|len| len.parse::<u64>().ok());
-        if mark.is_none() && len.is_none() {
-            return Err(self.foreign());
-        }
+        let len = || reply.strip_prefix('$')?.parse().ok().map(End::Length);
+        mark.map(|mark| End::Mark(mark.to_owned())).or_else(len).ok_or_else(|| self.foreign())
+    }
+
+    /// Writes the dump to `file`. Returns its length.
+    fn receive(
+        &mut self,
+        end: &End,
+        mut file: &File,
+        unwritable: &dyn Fn(io::Error) -> Fatal,
+        progress: &dyn Progress,
+    ) -> Result<u64, Fatal> {
+        let len = if let End::Length(len) = end { Some(*len) } else { None };
         progress.begin("fetching", len.unwrap_or(0));
         let (mut received, mut tail) = (0, Vec::<u8>::new());
-        // Behind the mark a server sends nothing before the replica has acknowledged the dump.
-        while len != Some(received) && mark.is_none_or(|mark| tail != mark.as_bytes()) {
+        loop {
+            // Redis 7.0 up to 7.0.4 may send newlines behind the mark. No server sends more before
+            // the replica has acknowledged the dump.
+            let before = tail.trim_ascii_end();
+            match end {
+                End::Length(len) if *len == received => return Ok(received),
+                End::Mark(mark) if before.ends_with(mark.as_bytes()) => {
+                    let len = received - (tail.len() - before.len() + MARK_BYTES) as u64;
+                    return file.set_len(len).map(|()| len).map_err(unwritable);
+                }
+                _ => {}
+            }
             let bytes = match self.stream.fill_buf() {
                 Ok([]) => return Err(self.broken(&io::ErrorKind::UnexpectedEof.into())),
                 Ok(bytes) => bytes,
@@ -132,14 +188,12 @@ impl<'a> Link<'a> {
             let count = len.map_or(u64::MAX, |len| len - received).min(bytes.len() as u64);
             let bytes = &bytes[..count as usize];
             file.write_all(bytes).map_err(unwritable)?;
-            tail.extend(&bytes[bytes.len().saturating_sub(MARK_BYTES)..]);
-            tail.drain(..tail.len().saturating_sub(MARK_BYTES));
+            tail.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
+            tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
             self.stream.consume(count as usize);
             received += count;
             progress.advance(count);
         }
-        let len = received - mark.map_or(0, str::len) as u64;
-        file.set_len(len).map(|()| len).map_err(unwritable)
     }
 
     /// Sends a command, and returns the first line of its reply.

@@ -10,6 +10,7 @@ use coracle_setup::fatal::Fatal;
 use sha2::{Digest as _, Sha256};
 
 use super::dump::Dump;
+use super::server::origin;
 use super::survey::{Obstacle, Origin, Size, Survey};
 use crate::{Progress, Source};
 
@@ -64,6 +65,11 @@ impl Source for Import {
         }
         let sum = digest.finalize();
         sum[..8].iter().fold("rdb-".to_owned(), |id, byte| format!("{id}{byte:02x}"))
+    }
+
+    fn origin(&self) -> Option<String> {
+        let endpoints = self.parts.iter().map(|part| part.dump.endpoint.as_deref());
+        Some(origin(endpoints.collect::<Option<Vec<_>>>()?.into_iter()))
     }
 
     fn total_bytes(&self) -> u64 {

@@ -13,7 +13,7 @@ mod survey;
 
 pub use dump::Dump;
 pub use export::{Exported, export};
-pub use fetch::{Fetched, fetch};
+pub use fetch::{Fetched, check_before_fetch, fetch};
 pub use import::Import;
 pub use new_file::NewFile;
 pub use server::Server;

@@ -5,7 +5,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use coracle_setup::fatal::Fatal;
+use rustix::fs::{XattrFlags, fsetxattr, lgetxattr};
 use tempfile::NamedTempFile;
+
+use super::server::Server;
+
+/// The extended attribute in which a fetched dump names its server.
+const SOURCE: &str = "user.coracle.source";
 
 /// A temporary file beside the one that it will be. It is removed when this is dropped.
 #[derive(Debug)]
@@ -35,6 +41,21 @@ impl NewFile {
         let temporary = names.prefix("coracle-").suffix(".partial").tempfile_in(folder_of(path));
         let temporary = temporary.map_err(|error| unwritable(path, &error))?;
         Ok(Self { temporary, path: path.to_owned(), replaces })
+    }
+
+    /// Begins the file for a dump of `server`. It replaces only one that was fetched from there,
+    /// so that a command can be repeated.
+    ///
+    /// # Errors
+    /// As [`Self::create`].
+    pub fn for_dump_of(path: &Path, server: &Server) -> Result<Self, Fatal> {
+        let (mark, mut found) = (server.mark(), [0; 1024]);
+        let is_ours = lgetxattr(path, SOURCE, &mut found).is_ok_and(|len| found[..len] == mark);
+        let fix = "to import it, leave out --from; for a new dump, name another file";
+        let new = Self::create(path, is_ours, fix)?;
+        // On a file system without such attributes, the next command is refused with that fix.
+        let _ = fsetxattr(new.file(), SOURCE, &mark, XattrFlags::empty());
+        Ok(new)
     }
 
     /// The folder that it is in.

@@ -1,6 +1,7 @@
 //! A Redis server that an import fetches from.
 
 use std::fmt;
+use std::path::Path;
 
 use coracle_dial::{Access, Dialer, FileError, Url};
 use coracle_setup::fatal::Fatal;
@@ -10,6 +11,7 @@ use coracle_setup::fatal::Fatal;
 pub struct Server {
     pub(super) endpoint: String,
     pub(super) dialer: Dialer,
+    access: Access,
 }
 
 impl Server {
@@ -30,11 +32,36 @@ impl Server {
             return Err(Fatal::usage(WHAT, "it names several servers", "give one --from for each"));
         };
         let endpoint = endpoint.clone();
-        let dialer = Dialer::new(&Access::from(url).or(rest)).map_err(
-            |FileError { what, cause, fix }| Fatal::usage(what, cause, for_source(&fix)),
-        )?;
-        Ok(Self { endpoint, dialer })
+        let access = Access::from(url).or(rest);
+        Ok(Self { endpoint, dialer: Dialer::new(&access).map_err(unusable)?, access })
     }
+
+    /// The same with TLS, and it must show exactly the certificate in this file.
+    ///
+    /// # Errors
+    /// If a file cannot be used.
+    pub fn pinned(self, certificate: &Path) -> Result<Self, Fatal> {
+        Ok(Self {
+            dialer: self.dialer.pinned(certificate, &self.access).map_err(unusable)?,
+            ..self
+        })
+    }
+
+    /// Its user and its address, which mark a file as fetched from it.
+    pub(super) fn mark(&self) -> Vec<u8> {
+        [self.access.user.as_deref().unwrap_or_default(), b"@", self.endpoint.as_bytes()].concat()
+    }
+}
+
+/// The same for the same servers, in any order.
+pub(super) fn origin<'a>(endpoints: impl Iterator<Item = &'a str>) -> String {
+    let mut endpoints: Vec<_> = endpoints.collect();
+    endpoints.sort_unstable();
+    endpoints.join(",")
+}
+
+fn unusable(FileError { what, cause, fix }: FileError) -> Fatal {
+    Fatal::usage(what, cause, for_source(&fix))
 }
 
 impl fmt::Display for Server {

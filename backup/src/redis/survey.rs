@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use coracle_dial::Info;
+use coracle_engine::Database;
 use coracle_engine::command::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use coracle_engine::{Database, Reply};
 use coracle_rdb::{Record, Unsupported, Value};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
@@ -131,9 +132,9 @@ impl Survey {
     /// If the cluster does not answer.
     pub fn node_memory(&self, cluster: &Cluster) -> Result<Option<NodeMemory>, Fatal> {
         let configuration = cluster.configuration()?;
-        let Reply::Bulk(info) = cluster.call(&[b"INFO"])? else { return Ok(None) };
-        let node = info_number(&info, "coracle_node").and_then(|it| u32::try_from(it).ok());
-        let limit = info_number(&info, "maxmemory").filter(|&limit| limit > 0);
+        let info = Info::of(&cluster.call(&[b"INFO"])?);
+        let node = info.get::<u32>("coracle_node");
+        let limit = info.get::<u64>("maxmemory").filter(|&limit| limit > 0);
         Ok(node.zip(limit).map(|(node, limit_bytes)| {
             let shards = configuration.shards.len() as u32;
             let held = (0..shards).filter(|&it| configuration.replicas(it).contains(&node)).count();
@@ -277,10 +278,4 @@ fn rows_bytes(value: &Value, mut len: impl FnMut(&[u8]) -> usize) -> usize {
             bytes + (ROW_BYTES + ENTRY_BYTES) * stream.entries.len()
         }
     }
-}
-
-/// The number in a line of `INFO` or `CLUSTER INFO`.
-pub(super) fn info_number(info: &[u8], name: &str) -> Option<u64> {
-    let mut lines = str::from_utf8(info).ok()?.lines();
-    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use coracle_setup::fatal::Fatal;
 
-use super::{LOCK, holder, read_at_most};
+use super::{LOCK, holder, is_being_written, read_at_most};
 
 /// Unfinished files begin with this. All are at the top, so that they are found without a walk.
 const PARTIAL: &str = ".coracle-partial-";
@@ -97,7 +97,7 @@ impl Folder {
                 let holder = read_at_most(&file, 256).unwrap_or_default();
                 let holder = if holder.is_empty() { b"another process" } else { &holder[..] };
                 return Err(Fatal::failed(
-                    format!("another backup is being written to {self}"),
+                    is_being_written(self),
                     format!("the lock is held by {}", coracle_text::one_line(holder)),
                     "wait until that process has ended, or stop it",
                 ));

@@ -144,6 +144,23 @@ impl Target {
         }))
     }
 
+    /// Whether this is the error of [`Self::lock`] for a target that has another writer.
+    pub fn is_locked(&self, error: &Fatal) -> bool {
+        error.what
+            == match &self.0 {
+                Place::Folder(folder) => is_being_written(folder),
+                Place::S3(s3) => is_being_written(s3),
+            }
+    }
+
+    /// For a process that is about to end, from any of its threads: releases a lock that would
+    /// outlive it. A backup that is under way then fails.
+    pub fn stop_writing(&self) {
+        if let Place::S3(s3) = &self.0 {
+            s3.stop_writing();
+        }
+    }
+
     /// Names may come from a damaged manifest, and must not lead out of the target.
     fn check_name(&self, name: &str) -> Result<(), Fatal> {
         if is_name(name) { Ok(()) } else { Err(self.damaged(name, "no object has such a name")) }
@@ -166,8 +183,8 @@ impl fmt::Display for Target {
 }
 
 impl Lock<'_> {
-    /// Fails if another writer may have had the target since it was locked. To be called right
-    /// before a backup is published, and before objects are deleted.
+    /// Fails if another writer may have had the target since it was locked. If it succeeds, all
+    /// that was read before is of a time without another writer.
     pub fn check(&self) -> Result<(), Fatal> {
         match &self.0 {
             Held::Folder(lock) => lock.check(),
@@ -186,6 +203,10 @@ fn scheme(text: &str) -> Option<&str> {
 /// Hidden files are no objects: they are unfinished, or belong to other programs.
 fn is_name(name: &str) -> bool {
     !name.contains('\0') && name.split('/').all(|part| !part.is_empty() && !part.starts_with('.'))
+}
+
+fn is_being_written(place: &dyn fmt::Display) -> String {
+    format!("another backup is being written to {place}")
 }
 
 /// Describes this process to writers that find the target locked.

@@ -7,7 +7,6 @@
 
 pub mod config;
 pub mod data_dir;
-pub mod error_kind;
 pub mod fatal;
 pub mod logging;
 pub mod membership;
@@ -16,3 +15,5 @@ pub mod password;
 pub mod preflight;
 pub mod security;
 mod spelling;
+
+pub use coracle_dial::error_kind;

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use coracle_acl::{AclFile, DEFAULT_USER, User, parse_file};
+use coracle_dial::{Client, ClientError, Resend};
 use coracle_engine::{Reply, command};
 use coracle_setup::fatal::Fatal;
 use coracle_text::{lookalike, read_file};
@@ -19,7 +20,6 @@ use serde_json::json;
 use super::print;
 use super::remote::{Remote, failure};
 use crate::cli::style::say;
-use crate::client::{Client, ClientError};
 use crate::text::{counted, line};
 
 #[derive(Subcommand, Debug)]
@@ -73,7 +73,7 @@ fn import(remote: &Remote, args: &ImportArgs, json: bool) -> Result<(), Fatal> {
     // The passwords of the file stay on this machine.
     let hashed: String = users.iter().map(|user| user.to_line() + "\n").collect();
     let subcommand: &[u8] = if args.plan { b"CHECK" } else { b"IMPORT" };
-    match client.call(&[b"KV.USERS", subcommand, hashed.as_bytes()]) {
+    match client.call(&[b"KV.USERS", subcommand, hashed.as_bytes()], Resend::IfNotExecuted) {
         Ok(Reply::Status(_)) => {}
         Err(ClientError::Lost(cause)) => {
             let fix = "look at `acl export`; importing the file again does no harm";
@@ -157,7 +157,7 @@ fn list(client: &mut Client) -> Result<String, Fatal> {
         Reply::Bulk(bytes) => Some(format!("{}\n", str::from_utf8(bytes).ok()?)),
         _ => None,
     };
-    match client.call(&[b"ACL", b"LIST"]) {
+    match client.call(&[b"ACL", b"LIST"], Resend::Always) {
         Ok(Reply::Array(lines)) => lines.iter().map(text).collect::<Option<_>>().ok_or_else(|| {
             Fatal::failed("cannot read the users of the cluster", "they are not text", "")
         }),

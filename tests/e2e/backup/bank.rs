@@ -39,7 +39,7 @@ fn transfer(ports: &[u16], done: &AtomicU64, stop: &AtomicBool) {
 }
 
 /// Ends the transfers also if the test panics.
-struct StopOnDrop<'a>(&'a AtomicBool);
+pub(super) struct StopOnDrop<'a>(pub(super) &'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {

@@ -1,7 +1,10 @@
 //! `coracle backup` and `coracle restore` on real clusters.
 
 mod bank;
+mod endpoints;
+mod faults;
 mod manual;
+mod stores;
 mod targets;
 
 use std::collections::BTreeMap;

@@ -45,15 +45,15 @@ fn a_damaged_backup_changes_nothing_and_is_replaced() {
 fn a_second_writer_is_refused_and_a_killed_one_leaves_nothing() {
     let (dir, cluster) = (scratch(), single(2));
     let target = dir.path();
-    write_values(&cluster, 0..100);
+    write_values(&cluster, 0..300);
     json(&cluster, target, "backup create TARGET");
     let before = objects(target);
     // It stores the whole buckets, and then takes long over what changes meanwhile.
     let mut slow =
-        command(&endpoints(&cluster), target, "backup create TARGET --full --rate 200KiB");
+        command(&endpoints(&cluster), target, "backup create TARGET --full --rate 600KiB");
     let mut slow = slow.stdout(Stdio::null()).spawn().expect("start coracle");
     wait_until("it has stored an object", || {
-        write_values(&cluster, 0..100);
+        write_values(&cluster, 0..300);
         objects(target).len() > before.len()
     });
     let second = run(&cluster, target, "backup create TARGET");
@@ -61,7 +61,7 @@ fn a_second_writer_is_refused_and_a_killed_one_leaves_nothing() {
     slow.wait().expect("it ends");
     assert_fails(&second, 1, "another");
     let left: Vec<_> = objects(target).into_iter().filter(|it| !before.contains(it)).collect();
-    assert_eq!(json(&cluster, target, "backup verify TARGET --all")["backups"][0]["keys"], 100);
+    assert_eq!(json(&cluster, target, "backup verify TARGET --all")["backups"][0]["keys"], 300);
     assert_eq!(json(&cluster, target, "backup create TARGET")["number"], 2);
     assert!(!left.iter().any(|path| path.exists()), "{left:?}");
 }

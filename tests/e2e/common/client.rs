@@ -1,12 +1,14 @@
 //! A raw client of the Redis protocol: one connection, no retries, no redirects.
 
-use std::io::{self, Read, Write};
+use std::fmt::Debug;
+use std::io::{self, Read as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::str::FromStr;
 use std::time::Duration;
 
+use coracle_dial::{Connection, Info};
 use coracle_engine::Reply;
-use coracle_net::resp::{ReplyReader, encode_request};
-use coracle_tls::{Connector, Stream};
+use coracle_tls::Connector;
 
 /// Longest reply that a test expects.
 const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -14,10 +16,7 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 const REPLY_MAX: Duration = Duration::from_secs(30);
 
 /// One connection.
-pub struct Client {
-    stream: Stream,
-    replies: ReplyReader,
-}
+pub struct Client(Connection);
 
 impl Client {
     /// Connects to a port on loopback.
@@ -32,6 +31,7 @@ impl Client {
 
     /// The same, with TLS if there is a connector.
     pub fn connect_with(address: SocketAddr, tls: Option<&Connector>) -> io::Result<Self> {
+        // Not by a dialer, which would turn the errors of the socket into advice.
         let socket = TcpStream::connect_timeout(&address, Duration::from_secs(2))?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(REPLY_MAX))?;
@@ -39,9 +39,8 @@ impl Client {
             Some(tls) => tls.connect(socket, &address.ip().to_string())?,
             None => socket.into(),
         };
-        let mut client = Self { stream, replies: ReplyReader::new(REPLY_BYTES_MAX) };
-        client.reply_within(REPLY_MAX);
-        Ok(client)
+        let connection = Connection::new(stream, REPLY_BYTES_MAX);
+        connection.set_timeout(REPLY_MAX).map(|()| Self(connection))
     }
 
     /// Asks for bucket order, in which each pipelined write is a log entry of its own.
@@ -52,8 +51,7 @@ impl Client {
 
     /// Changes how long a reply may take.
     pub fn reply_within(&mut self, limit: Duration) {
-        self.stream.socket().set_read_timeout(Some(limit)).expect("set a timeout");
-        self.stream.socket().set_write_timeout(Some(limit)).expect("set a timeout");
+        self.0.set_timeout(limit).expect("set a timeout");
     }
 
     /// Sends a command and waits for its reply.
@@ -70,41 +68,40 @@ impl Client {
 
     /// Sends a command.
     pub fn send<A: AsRef<[u8]>>(&mut self, args: &[A]) -> io::Result<()> {
-        let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
-        let mut request = Vec::new();
-        encode_request(&args, &mut request);
-        self.stream.write_all(&request)
+        self.0.send(&args.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+        self.0.flush()
     }
 
     /// Sends any bytes.
     pub fn send_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes)
+        self.0.send_encoded(bytes);
+        self.0.flush()
     }
 
     /// Says that nothing more will be sent.
     pub fn finish(&mut self) -> io::Result<()> {
-        self.stream.close_write()
+        self.0.close_write()
     }
 
     /// Waits for the next reply. The end of the connection is an error.
     pub fn reply(&mut self) -> io::Result<Reply> {
-        self.replies.read(&mut self.stream)
+        self.0.poll()
     }
 
     /// The next `count` bytes, whatever they are.
     pub fn read_exact(&mut self, count: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = self.replies.take_rest();
+        let (mut bytes, stream) = self.0.raw();
         let had = bytes.len();
         assert!(had <= count, "{had} bytes are there, only {count} wanted");
         bytes.resize(count, 0);
-        self.stream.read_exact(&mut bytes[had..])?;
+        stream.read_exact(&mut bytes[had..])?;
         Ok(bytes)
     }
 
     /// Everything until the server closes the connection; an error if it does not.
     pub fn read_to_close(&mut self) -> io::Result<Vec<u8>> {
-        let mut bytes = self.replies.take_rest();
-        match self.stream.read_to_end(&mut bytes) {
+        let (mut bytes, stream) = self.0.raw();
+        match stream.read_to_end(&mut bytes) {
             // A server that closes with unread input resets the connection.
             Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
             _ => Ok(bytes),
@@ -113,9 +110,13 @@ impl Client {
 
     /// A line of `CLUSTER INFO`.
     pub fn info_line(&mut self, name: &str) -> io::Result<String> {
-        let text = text(&self.call(&["CLUSTER", "INFO"])?);
-        let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        Ok(line.unwrap_or_default().to_owned())
+        Ok(Info::of(&self.call(&["CLUSTER", "INFO"])?).get(name).unwrap_or_default())
+    }
+
+    /// A field of `INFO`, which must be there.
+    pub fn info<T: FromStr<Err: Debug>>(&mut self, name: &str) -> T {
+        let info = Info::of(&self.run("INFO"));
+        info.text(name).unwrap_or_else(|| panic!("no {name} in {info:?}")).parse().expect(name)
     }
 }
 

@@ -18,6 +18,7 @@ pub mod ledger;
 pub mod mount;
 pub mod relay;
 pub mod s3;
+pub mod store;
 pub mod stored;
 
 use std::fs::{self, OpenOptions};

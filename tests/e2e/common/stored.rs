@@ -72,9 +72,7 @@ pub fn in_flight(
 
 /// A number of `INFO`.
 pub fn info(client: &mut Client, name: &str) -> u64 {
-    let info = text(&client.run("INFO"));
-    let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    line.unwrap_or_else(|| panic!("{name} in {info}")).parse().expect("a number")
+    client.info(name)
 }
 
 /// The files of core 0 with this ending, sorted.

@@ -2,12 +2,13 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpListener};
-use std::process::Output;
+use std::process::{Command, Output, Stdio};
 
 use super::server::{Kind, Server};
 use super::{assert_refused, coracle, files_in, json, one_node, printed, scratch};
 use crate::common::client::{text, words};
-use crate::common::wait_until;
+use crate::common::relay::Relay;
+use crate::common::{CORACLE, skip, wait_until};
 
 #[test]
 fn every_server_sends_its_dump_from_disk_and_without() {
@@ -74,6 +75,7 @@ fn the_primaries_of_a_redis_cluster_are_one_import() {
     let import = |flags: String| coracle(dir.path(), Some(&cluster), &format!("import {flags}"));
     let alone = printed(&import(format!("--from {first} --dry-run")));
     assert!(alone.contains("only one of the 2 shards"), "{alone}");
+    assert_refused(&import(format!("--from {first}")), "keys would be missing");
     assert_refused(
         &import(format!("--from {first} --from {first}")),
         "both have keys in slot 3300",
@@ -85,7 +87,8 @@ fn the_primaries_of_a_redis_cluster_are_one_import() {
 
 #[test]
 fn a_broken_transfer_or_another_protocol_leaves_no_file() {
-    let greeting = "+PONG\r\n-ERR no cluster\r\n+OK\r\n+OK\r\n+OK\r\n";
+    let greeting =
+        "+PONG\r\n-ERR no cluster\r\n$24\r\nrdb_bgsave_in_progress:0\r\n+OK\r\n+OK\r\n+OK\r\n";
     let cases = [
         (format!("{greeting}\n\n$100\r\nREDIS0009"), "it has closed the connection"),
         (format!("{greeting}$EOF:{}\r\nREDIS0009", "m".repeat(40)), "it has closed the connection"),
@@ -108,4 +111,70 @@ fn a_broken_transfer_or_another_protocol_leaves_no_file() {
         server.join().unwrap();
         assert_eq!(files_in(dir.path()), [""; 0]);
     }
+}
+
+/// The second user may not ask whether a dump is being written.
+#[test]
+fn a_dump_that_was_begun_earlier_is_not_taken() {
+    let Some(source) = Server::start("a_dump_that_was_begun", Kind::Redis7) else { return };
+    source.run("CONFIG SET repl-diskless-sync no\nACL SETUSER replica on >x +sync +replconf");
+    let dir = scratch();
+    for login in ["", "replica:x@"] {
+        source.run("FLUSHALL\nSET old 1\nCONFIG SET rdb-key-save-delay 1500000");
+        let mut other = source.client();
+        for line in ["REPLCONF capa eof", "REPLCONF rdb-only 1"] {
+            other.run(line);
+        }
+        other.send(&["SYNC"]).unwrap();
+        wait_until("it saves", || source.client().info::<u8>("rdb_bgsave_in_progress") == 1);
+        source.run("SET new 1\nCONFIG SET rdb-key-save-delay 0");
+        let line = format!("import --from {} --dry-run -o json", source.url(login));
+        assert_eq!(json(&coracle(dir.path(), None, &line))["databases"]["0"]["strings"], 2);
+    }
+}
+
+#[test]
+fn the_target_is_checked_first_and_the_command_can_be_repeated() {
+    let Some(source) = Server::start("the_target_is_checked", Kind::Redis7) else { return };
+    let (dir, cluster) = (scratch(), one_node());
+    let (line, mut client) =
+        (format!("import kept.rdb --from {}", source.url("")), cluster.nodes[0].client());
+    source.run("MSET balance 100 gone 1");
+    client.run("SET other 1");
+    assert_refused(&coracle(dir.path(), Some(&cluster), &line), "not empty");
+    assert_eq!((source.client().info("sync_full"), files_in(dir.path()).len()), (0, 0));
+    client.run("FLUSHALL");
+
+    // It is killed when it has sent its keys.
+    let relay = Relay::start(cluster.nodes[0].ports.plain, "KV.BACKUP");
+    let mut import = Command::new(CORACLE);
+    import.env_clear().env("CORACLE_ENDPOINTS", &relay.endpoint).current_dir(dir.path());
+    let mut import = import.args(line.split(' ')).stdout(Stdio::null()).spawn().unwrap();
+    relay.release_after(|| import.kill().unwrap());
+    import.wait().unwrap();
+    source.run("SET balance 5\nDEL gone");
+    let output = coracle(dir.path(), Some(&cluster), &line);
+    if printed(&output).contains("it exists") {
+        return skip("the_target_is_checked", "the file system has no extended attributes");
+    }
+    assert!(output.status.success(), "{}", printed(&output));
+    assert_eq!(words(&cluster.nodes[0].client().run("MGET balance gone")), "5 _");
+}
+
+#[test]
+fn newlines_behind_the_mark_do_not_hide_it() {
+    let Some(source) = Server::start("newlines_behind_the_mark", Kind::Redis7) else { return };
+    source.run("SET key value");
+    let (dump, mark) = (std::fs::read(source.save().join("dump.rdb")).unwrap(), "a".repeat(40));
+    let head = format!("+PONG\r\n-ERR no\r\n-ERR no\r\n+OK\r\n+OK\r\n+OK\r\n$EOF:{mark}\r\n");
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let line = format!("import a.rdb --dry-run --from redis://{}", listener.local_addr().unwrap());
+    let answers = [head.as_bytes(), &dump, mark.as_bytes(), b"\n\n"].concat();
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        stream.write_all(&answers).and_then(|()| stream.read_to_end(&mut Vec::new()))
+    });
+    let dir = scratch();
+    assert!(coracle(dir.path(), None, &line).status.success());
+    assert_eq!(std::fs::read(dir.path().join("a.rdb")).unwrap(), dump);
 }

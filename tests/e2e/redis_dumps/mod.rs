@@ -6,6 +6,7 @@ mod bad_input;
 mod data;
 mod from;
 mod page;
+mod producers;
 mod round_trip;
 mod server;
 mod tls;

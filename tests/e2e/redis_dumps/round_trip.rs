@@ -2,10 +2,12 @@
 
 use serde_json::json;
 
+use coracle_dial::Info;
+
 use super::data::{assert_same, contents, fill};
 use super::server::{Kind, Server};
 use super::{assert_refused, coracle, files_in, json, one_node, printed, scratch};
-use crate::common::client::{Client, text, words};
+use crate::common::client::{Client, words};
 use crate::common::wait_until;
 
 /// Imports a dump of `kind`, which has streams as in `rdb_version`. Then exports it for `takers`.
@@ -210,13 +212,13 @@ fn a_pattern_copies_keys_into_a_cluster_that_serves() {
 
 /// What a node counts for its data, once its statistics have so many keys.
 fn data_memory(client: &mut Client, keys: u64) -> f64 {
-    let mut info = String::new();
+    let mut info = Info::default();
     wait_until("INFO has the new keys", || {
-        info = text(&client.run("INFO"));
-        keys == 0 || info.contains(&format!("db0:keys={keys},"))
+        info = Info::of(&client.run("INFO"));
+        keys == 0 || info.text("db0").is_some_and(|it| it.starts_with(&format!("keys={keys},")))
     });
-    let line = info.lines().find_map(|line| line.strip_prefix("coracle_data_memory_bytes:"));
-    line.unwrap().parse().unwrap()
+    let bytes = |name| info.get::<f64>(name).unwrap();
+    bytes("coracle_data_memory_bytes") - bytes("coracle_session_bytes")
 }
 
 #[test]

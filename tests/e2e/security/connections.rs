@@ -8,7 +8,7 @@ use coracle_engine::Reply;
 use coracle_tls::PEER_NAME;
 use coracle_tls::issue::{Authority, Validity};
 
-use super::{Login, PASSWORD, Site, info, reload};
+use super::{Login, PASSWORD, Site, reload};
 use crate::common::client::Client;
 use crate::common::{Node, Options, http, wait_until};
 
@@ -126,5 +126,5 @@ fn each_mode_admits_its_clients_and_tells_the_others_why_not() {
     let mut more = Client::connect_with(address.into(), good.tls.as_ref()).expect("a handshake");
     assert_eq!(more.reply().expect("why"), Reply::error("ERR max number of clients reached"));
     let count = open.len().to_string();
-    wait_until("they are counted", || info(&mut admin, "tls_connected_clients") == count);
+    wait_until("they are counted", || admin.info::<String>("tls_connected_clients") == count);
 }

@@ -8,9 +8,7 @@ use std::time::{Duration, SystemTime};
 use coracle_tls::PEER_NAME;
 use coracle_tls::issue::{Authority, Validity};
 
-use super::{
-    FILES, HOSTS, Login, Site, assert_no_secret_is_logged, info, node_certificate, reload,
-};
+use super::{FILES, HOSTS, Login, Site, assert_no_secret_is_logged, node_certificate, reload};
 use crate::common::{CORACLE, Options, skip, wait_until};
 
 /// Runs a script in the folder of a site.
@@ -69,7 +67,7 @@ fn keys_and_chains_of_openssl_are_accepted() {
     ];
     for form in forms {
         reload(node, &mut admin, || shell(&site, &format!("{SIGN}{form}")));
-        wait_until(form, || info(&mut admin, "coracle_security_reload") == "ok");
+        wait_until(form, || admin.info::<String>("coracle_security_reload") == "ok");
         login.try_connect(node).unwrap_or_else(|error| panic!("{form}: {error}"));
     }
     let address = node.endpoint();
@@ -154,7 +152,7 @@ fn changed_files_are_reloaded_and_bad_ones_leave_the_old_in_use() {
     login.start(&mut cluster);
     let (node, mut admin) = (&cluster.nodes[0], login.connect(&cluster.nodes[0]));
     let mut days_left = || {
-        let expiry: f64 = info(&mut admin, "tls_certificate_expiry").parse().expect("a time");
+        let expiry: f64 = admin.info::<String>("tls_certificate_expiry").parse().expect("a time");
         let now = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs_f64();
         ((expiry - now) / 86_400.0).round() as u32
     };
@@ -172,9 +170,9 @@ fn changed_files_are_reloaded_and_bad_ones_leave_the_old_in_use() {
     node.hang_up();
     node.log_with("belongs to no certificate");
     let mut admin = login.connect(node);
-    assert_eq!(info(&mut admin, "coracle_security_reload"), "failed");
+    assert_eq!(admin.info::<String>("coracle_security_reload"), "failed");
     reload(node, &mut admin, || site.install("node", &node_certificate(&site.ca)));
-    wait_until("it is content", || info(&mut admin, "coracle_security_reload") == "ok");
+    wait_until("it is content", || admin.info::<String>("coracle_security_reload") == "ok");
     assert_eq!(days_left(), 100);
     assert_no_secret_is_logged(&cluster);
 }

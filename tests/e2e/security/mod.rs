@@ -139,8 +139,8 @@ impl Login {
     fn wait_until_healthy(&self, node: &Node) {
         wait_until(&format!("node {} is healthy", node.id), || {
             self.try_connect(node).is_ok_and(|mut client| {
-                info(&mut client, "coracle_health") == "ok"
-                    && info(&mut client, "coracle_configuration") != "0"
+                client.info::<String>("coracle_health") == "ok"
+                    && client.info::<String>("coracle_configuration") != "0"
             })
         });
     }
@@ -150,20 +150,15 @@ fn node_certificate(ca: &Authority) -> Issued {
     ca.node(HOSTS, PEER_NAME, Validity::days(100)).expect("valid names")
 }
 
-/// A line of `INFO`.
-fn info(client: &mut Client, name: &str) -> String {
-    let all = text(&client.run("INFO"));
-    let line = all.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    line.unwrap_or_else(|| panic!("no {name} in {all}")).to_owned()
-}
-
 /// Sends SIGHUP to a node whose files have changed, and waits until it uses them. `client` is
 /// connected to it. The node may have noticed the change by itself.
 fn reload(node: &Node, client: &mut Client, change: impl FnOnce()) {
-    let before = info(client, "coracle_security_generation");
+    let before = client.info::<String>("coracle_security_generation");
     change();
     node.hang_up();
-    wait_until("the node has reloaded", || info(client, "coracle_security_generation") != before);
+    wait_until("the node has reloaded", || {
+        client.info::<String>("coracle_security_generation") != before
+    });
 }
 
 fn assert_no_secret_is_logged(cluster: &Cluster) {

@@ -9,7 +9,7 @@ use coracle_tls::PEER_NAME;
 use coracle_tls::issue::{Authority, Validity};
 
 use super::recorder::Recorder;
-use super::{FILES, Login, Site, assert_no_secret_is_logged, info, node_certificate, reload};
+use super::{FILES, Login, Site, assert_no_secret_is_logged, node_certificate, reload};
 use crate::common::{Cluster, Options, PATIENCE, wait_until};
 
 const REQUIRED: &str = "clients = 'optional'\npeers = 'required'";
@@ -76,7 +76,7 @@ fn what_a_client_has_admits_no_node() {
     let mut plain = TcpStream::connect((Ipv4Addr::LOCALHOST, first.ports.peer)).expect("connect");
     plain.write_all(b"\xc7CRC").expect("write");
     first.log_with("it speaks plain text, and tls.peers is required");
-    assert_eq!(info(&mut Login::PLAIN.connect(first), "cluster_enabled"), "1");
+    assert_eq!(Login::PLAIN.connect(first).info::<String>("cluster_enabled"), "1");
     let known = super::text(&Login::PLAIN.connect(first).run("KV.CONFIG GET"));
     assert!(!known.contains(&cluster.nodes[3].ports.plain.to_string()), "{known}");
 
@@ -99,13 +99,13 @@ fn a_secret_that_is_withdrawn_ends_the_links_that_have_proven_it() {
     let (third, mut client) = (&cluster.nodes[2], Login::PLAIN.connect(&cluster.nodes[2]));
     reload(third, &mut client, || own.write("secret", "canary-another-secret"));
     third.log_with("the peer secret (`peer_secret_file`) is not ours");
-    assert_eq!(info(&mut client, "coracle_peer_links_outdated"), "2");
+    assert_eq!(client.info::<String>("coracle_peer_links_outdated"), "2");
     assert_eq!(client.run("MSET a 1 b 2 c 3 d 4"), Reply::OK);
     third.log_with("since a reload, the secret of the link is not in `peer_secret_file`");
-    wait_until("it is cut off", || info(&mut client, "coracle_health") != "ok");
+    wait_until("it is cut off", || client.info::<String>("coracle_health") != "ok");
     reload(third, &mut client, || own.write("secret", super::SECRET));
     wait_until("it is back", || client.run("SET a 5") == Reply::OK);
-    wait_until("its links are new", || info(&mut client, "coracle_peer_links_outdated") == "0");
+    wait_until("its links are new", || client.info::<String>("coracle_peer_links_outdated") == "0");
 }
 
 /// Without peer certificates, a node that joins is a client with TLS like any other.

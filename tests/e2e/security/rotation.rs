@@ -5,9 +5,7 @@ use coracle_tls::issue::{Authority, Validity};
 
 use super::load::Load;
 use super::recorder::Recorder;
-use super::{
-    FILES, Login, PASSWORD, SECRET, Site, assert_no_secret_is_logged, info, node_certificate,
-};
+use super::{FILES, Login, PASSWORD, SECRET, Site, assert_no_secret_is_logged, node_certificate};
 use crate::common::client::{Client, text};
 use crate::common::{Cluster, Options, alone, wait_until};
 
@@ -22,13 +20,14 @@ struct Operator {
 impl Operator {
     /// Changes files, and has one node after the other reload them and replace its links.
     fn step(&mut self, change: impl FnOnce(&Site)) {
-        let generation = |admin: &mut Client| info(admin, "coracle_security_generation");
+        let generation = |admin: &mut Client| admin.info::<String>("coracle_security_generation");
         let before: Vec<_> = self.admins.iter_mut().map(generation).collect();
         change(&self.site);
         for ((node, admin), before) in self.cluster.nodes.iter().zip(&mut self.admins).zip(before) {
             node.hang_up();
             wait_until("the node has reloaded, and replaced its links", || {
-                generation(admin) != before && info(admin, "coracle_peer_links_outdated") == "0"
+                generation(admin) != before
+                    && admin.info::<String>("coracle_peer_links_outdated") == "0"
             });
         }
         self.load.wait_for_new_connections();

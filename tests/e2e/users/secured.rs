@@ -93,8 +93,8 @@ pub(crate) fn admin(node: &Node) -> Client {
 pub(crate) fn info(node: &Node, name: &str) -> String {
     let info =
         login(node, "node", PEER_SECRET).and_then(|mut it| it.call(&["INFO", "cluster"]).ok());
-    let (info, label) = (info.map(|it| text(&it)).unwrap_or_default(), format!("coracle_{name}:"));
-    info.lines().find_map(|line| line.strip_prefix(&label)).unwrap_or_default().to_owned()
+    info.and_then(|it| coracle_dial::Info::of(&it).get(&format!("coracle_{name}")))
+        .unwrap_or_default()
 }
 
 /// `ACL LIST`.

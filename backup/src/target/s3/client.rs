@@ -9,12 +9,13 @@ use std::{fmt, thread};
 
 use base64::Engine as _;
 use coracle_setup::fatal::Fatal;
+use coracle_tls::{Authorities, Connector};
 use md5::{Digest as _, Md5};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rusty_s3::{Credentials, S3Action};
 use ureq::http::{self, HeaderMap};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
 
 use super::failure::{Failure, Kind};
 use super::settings::Settings;
@@ -34,12 +35,12 @@ const UNANNOUNCED_BYTES_MAX: usize = 256 << 10;
 #[derive(Clone)]
 pub(super) struct Client {
     pub settings: Arc<Settings>,
-    pub patience: Patience,
+    pub timeouts: Timeouts,
     agent: Arc<OnceLock<Result<ureq::Agent, Fatal>>>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Patience {
+pub(super) struct Timeouts {
     pub attempts: u32,
     /// The longest wait before the second attempt. It doubles with each further one.
     pub backoff: Duration,
@@ -81,13 +82,13 @@ pub(super) struct Response {
 
 impl Client {
     pub(super) fn new(settings: Settings) -> Self {
-        let patience = Patience {
+        let timeouts = Timeouts {
             attempts: settings.attempts,
             backoff: Duration::from_millis(250),
             silence: Duration::from_secs(60),
             total: Duration::from_secs(30 * 60),
         };
-        Self { settings: Arc::new(settings), patience, agent: Arc::default() }
+        Self { settings: Arc::new(settings), timeouts, agent: Arc::default() }
     }
 
     /// The response is a success, or a refusal that the caller has a use for: see `is_answer`.
@@ -96,15 +97,22 @@ impl Client {
         loop {
             attempt += 1;
             let keys = self.settings.credentials.current()?;
+            let was_in_path = !self.settings.uses_virtual_host();
             let failure = match self.exchange(self.agent()?, request, &keys) {
                 Ok(response) if request.is_answer(&response) => return Ok(response),
-                Ok(response) => Failure::refused(&response, self.settings.bucket.region(), &keys),
+                Ok(response) => Failure::refused(&response, self.settings.bucket().region(), &keys),
                 Err(error) => Failure::broken(&error, &self.settings.server(), &keys),
             };
             match failure.kind {
-                Kind::Transient(at_least) if attempt < self.patience.attempts => {
-                    thread::sleep(backoff(self.patience.backoff, attempt, at_least));
+                Kind::Transient(at_least) if attempt < self.timeouts.attempts => {
+                    thread::sleep(backoff(self.timeouts.backoff, attempt, at_least));
                 }
+                // R2 and Google take one write to an object in a second, which is four first waits.
+                Kind::TooOften if attempt < self.timeouts.attempts => {
+                    let first = self.timeouts.backoff;
+                    thread::sleep(backoff(first, attempt, 4 * first));
+                }
+                Kind::WantsVirtualHost if was_in_path && self.settings.use_virtual_host() => {}
                 _ => return Err(failure.into_fatal(self.cannot(request), attempt)),
             }
         }
@@ -149,13 +157,13 @@ impl Client {
         agent: &ureq::Agent,
         request: http::Request<impl ureq::AsSendBody>,
     ) -> Result<http::Response<ureq::Body>, ureq::Error> {
-        let Patience { silence, total, .. } = self.patience;
+        let Timeouts { silence, total, .. } = self.timeouts;
         let request = agent.configure_request(request).timeout_global(Some(total));
         agent.run(request.timeout_per_read(Some(silence)).timeout_per_write(Some(silence)).build())
     }
 
     fn head(&self, request: Request<'_>, keys: &Credentials) -> http::request::Builder {
-        let (bucket, keys) = (&self.settings.bucket, Some(keys));
+        let (bucket, keys) = (self.settings.bucket(), Some(keys));
         let key = |name: &str| format!("{}{name}", self.settings.prefix);
         match request {
             Request::Get { name, offset, limit } => {
@@ -192,7 +200,7 @@ impl Client {
 
 impl fmt::Display for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let address = format!("s3://{}/{}", self.settings.bucket.name(), self.settings.prefix);
+        let address = format!("s3://{}/{}", self.settings.bucket().name(), self.settings.prefix);
         f.write_str(address.trim_end_matches('/'))
     }
 }
@@ -202,7 +210,8 @@ impl Request<'_> {
         match (self, response.status) {
             (_, 200..300)
             | (Self::Get { offset: Some(_), .. }, 416)
-            | (Self::Put { condition: Some(_), .. }, 412 | 501) => true,
+            | (Self::Put { condition: Some(_), .. }, 412) => true,
+            (Self::Put { condition: Some(_), .. }, _) if response.refuses_condition() => true,
             // A missing bucket, or a server that is not S3, must not look like a missing object.
             (
                 Self::Get { .. } | Self::Delete { .. } | Self::Put { condition: Some(_), .. },
@@ -220,6 +229,12 @@ impl Response {
 
     pub(super) fn time(&self, header: &str) -> Option<SystemTime> {
         httpdate::parse_http_date(self.header(header)?).ok()
+    }
+
+    /// Whether the server does not know conditions on a write, as Alibaba's does not.
+    pub(super) fn refuses_condition(&self) -> bool {
+        let is_unknown = |code: String| code == "NotImplemented" || code == "InvalidArgument";
+        self.status == 501 || (self.status == 400 && self.element("Code").is_some_and(is_unknown))
     }
 
     /// The text of an element of an error document, which is flat.
@@ -251,20 +266,13 @@ pub(super) fn backoff(first: Duration, attempt: u32, at_least: Duration) -> Dura
 }
 
 fn new_agent(settings: &Settings) -> Result<ureq::Agent, Fatal> {
-    let url = settings.bucket.base_url();
-    let roots = match (url.scheme(), &settings.ca_bundle) {
-        ("http", _) => Vec::new(),
-        (_, Some(path)) => ca_bundle(path)?,
-        (_, None) => rustls_native_certs::load_native_certs().certs,
+    let url = settings.bucket().base_url();
+    let authorities = match (url.scheme(), &settings.ca_bundle) {
+        ("http", _) => Authorities::of(Vec::new()),
+        (_, Some(path)) => Authorities::of(ca_bundle(path)?),
+        (_, None) => Authorities::system(),
     };
-    let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
-    #[allow(deprecated, reason = "it has no post-quantum algorithms, but the other needs AWS-LC")]
-    let provider = rustls::crypto::ring::default_provider();
-    let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Arc::new(provider))
-        .root_certs(RootCerts::new_with_certs(&roots));
     let mut config = ureq::Agent::config_builder()
-        .tls_config(tls.build())
         .user_agent(concat!("coracle/", env!("CARGO_PKG_VERSION")))
         .http_status_as_error(false)
         // A signature is valid for one host, and must not reach another.
@@ -272,10 +280,13 @@ fn new_agent(settings: &Settings) -> Result<ureq::Agent, Fatal> {
         .timeout_resolve(Some(CONNECT_LIMIT))
         .timeout_connect(Some(CONNECT_LIMIT));
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    if host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()) {
+    if host.rsplit('.').next() == Some("localhost")
+        || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+    {
         config = config.proxy(None);
     }
-    Ok(config.build().new_agent())
+    let connector = super::tls::connector(&Connector::new(&authorities, None));
+    Ok(ureq::Agent::with_parts(config.build(), connector, DefaultResolver::default()))
 }
 
 fn ca_bundle(path: &Path) -> Result<Vec<CertificateDer<'static>>, Fatal> {

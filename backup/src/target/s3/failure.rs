@@ -24,6 +24,10 @@ pub(super) struct Failure {
 pub(super) enum Kind {
     /// Worth another attempt, after at least this time.
     Transient(Duration),
+    /// Transient, and the server does not say for how long.
+    TooOften,
+    /// The bucket must be in the host name.
+    WantsVirtualHost,
     Full,
     Permanent,
 }
@@ -50,6 +54,9 @@ impl Failure {
             ),
         };
         let reason = match error {
+            _ if let Some(tls) = tls => {
+                coracle_tls::explain(tls).split("; ").next().unwrap_or_default().to_owned()
+            }
             ureq::Error::Io(error) => error.to_string(),
             _ => error.to_string(),
         };
@@ -76,7 +83,12 @@ impl Failure {
             (Kind::Full, ..) => {
                 "raise the quota, free space, or keep fewer backups (--keep)".into()
             }
-            (Kind::Transient(_), ..) => "try again later, or raise AWS_MAX_ATTEMPTS".into(),
+            (Kind::Transient(_) | Kind::TooOften, ..) => {
+                "try again later, or raise AWS_MAX_ATTEMPTS".into()
+            }
+            (Kind::WantsVirtualHost, ..) => {
+                "name the server in AWS_ENDPOINT_URL by its host name, without the bucket".into()
+            }
             (_, Some(named), _) if matches!(status, 301 | 307 | 400) => {
                 format!("the bucket is not in {region}: set AWS_REGION={named}")
             }
@@ -97,16 +109,20 @@ impl Failure {
 }
 
 fn kind(response: &Response, code: &str) -> Kind {
-    // Servers other than Amazon's have codes of their own, with any status.
+    // Servers other than Amazon's have codes of their own, with any status. Google's for a limit
+    // of requests has "Quota" too.
     let means_full = ["Quota", "StorageFull", "InsufficientCapacity", "InsufficientStorage"];
-    if response.status == 507 || means_full.iter().any(|word| code.contains(word)) {
-        return Kind::Full;
-    }
+    let is_full = means_full.iter().any(|word| code.contains(word)) && response.status != 429;
+    let seconds = response.header("retry-after").and_then(|text| text.parse().ok());
     match (response.status, code) {
-        (408 | 429 | 500 | 502 | 503 | 504, _)
+        (status, _) if status == 507 || is_full => Kind::Full,
+        // Those of Alibaba and of Tencent.
+        (_, "SecondLevelDomainForbidden" | "PathStyleDomainForbidden") => Kind::WantsVirtualHost,
+        (429, _) if seconds.is_none_or(|seconds| seconds == 0) => Kind::TooOften,
+        // From 520 on they are Cloudflare's, for a server behind it that does not answer.
+        (408 | 429 | 500 | 502..=504 | 520..=524, _)
         | (400, "RequestTimeout" | "IncompleteBody" | "BadDigest")
         | (409, "ConditionalRequestConflict" | "OperationAborted") => {
-            let seconds = response.header("retry-after").and_then(|text| text.parse().ok());
             Kind::Transient(Duration::from_secs(seconds.unwrap_or(0)))
         }
         _ => Kind::Permanent,

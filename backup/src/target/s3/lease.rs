@@ -3,20 +3,20 @@
 //! The object has three lines: the holder, a random token, and the number of the renewal. The
 //! number changes the ETag, so a takeover fails if a renewal comes in between.
 //!
-//! Only the server's clock is used, and the holder never judges by time. However long it was
-//! suspended or cut off, it has the lock exactly if its token is still there, since any other
-//! writer would have replaced it.
+//! Only the server's clock is used. However long the holder was suspended or cut off, it has the
+//! lock exactly if its token is still there, since any other writer would have replaced it. It may
+//! lose the lock right after a check, which `catalog` makes harmless.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use coracle_setup::fatal::Fatal;
 
-use super::client::{Client, Patience, Request, Response};
-use crate::target::{LOCK, holder};
+use super::client::{Client, Request, Response, Timeouts};
+use crate::target::{LOCK, holder, is_being_written};
 
 pub(super) const RENEW_EVERY: Duration = Duration::from_secs(10);
 const LAPSES_AFTER: Duration = Duration::from_secs(60);
@@ -29,33 +29,52 @@ pub(in crate::target) struct Lease<'a> {
     renewer: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
 
+/// What another thread needs to give up the lock.
+#[derive(Default)]
+pub(super) struct Holding {
+    /// That of the newest lease.
+    claim: Option<Arc<Mutex<Claim>>>,
+    is_stopped: bool,
+}
+
 struct Claim {
     /// The first two lines.
     identity: String,
     renewals: u64,
-    /// Once lost, the lock stays lost.
+    /// Once lost or released, the lock stays so.
     loss: Option<Fatal>,
 }
 
 impl<'a> Lease<'a> {
-    pub(super) fn acquire(client: &'a Client, renew_every: Duration) -> Result<Self, Fatal> {
+    pub(super) fn acquire(
+        client: &'a Client,
+        holding: &Mutex<Holding>,
+        renew_every: Duration,
+    ) -> Result<Self, Fatal> {
+        // Held to the end, so that a stop finds whatever is written here.
+        let mut holding = locked(holding);
+        if holding.is_stopped {
+            return Err(released(client));
+        }
         let token = [(); 2].map(|()| format!("{:016x}", RandomState::new().hash_one(()))).concat();
         let identity = format!("{}\n{token}\n", holder());
         let mut claim = Claim { identity, renewals: 0, loss: None };
         let mut seen = read(client)?;
         if seen.as_ref().is_none_or(|lock| time_left(lock) == Some(Duration::ZERO)) {
-            seen = claim.write(client, seen.as_ref())?;
+            // The write may have arrived although it has failed.
+            seen = claim.write(client, seen.as_ref()).inspect_err(|_| claim.release(client))?;
         }
         if !claim.owns(seen.as_ref()) {
             return Err(taken(client, seen.as_ref()));
         }
         let mut lease = Self { client, claim: Arc::new(Mutex::new(claim)), renewer: None };
+        holding.claim = Some(Arc::clone(&lease.claim));
         let (claim, hasty) = (Arc::clone(&lease.claim), hasty(client));
         let (stop, stopped) = mpsc::channel();
         let renewer = thread::Builder::new().name("lock".to_owned()).spawn(move || {
             while stopped.recv_timeout(renew_every) == Err(RecvTimeoutError::Timeout) {
                 // After an outage the next turn tries again. `check` reports a loss.
-                let _ = claim.lock().expect("no panic while it is held").renew(&hasty);
+                let _ = locked(&claim).renew(&hasty, Duration::ZERO);
             }
         });
         let renewer = renewer
@@ -64,24 +83,28 @@ impl<'a> Lease<'a> {
         Ok(lease)
     }
 
-    /// Also renews the lock, so that what follows has its whole time.
+    /// Mostly it only reads: some servers take one write to an object in a second.
     pub(in crate::target) fn check(&self) -> Result<(), Fatal> {
-        self.claim.lock().expect("no panic while it is held").renew(self.client)
+        locked(&self.claim).renew(self.client, 2 * RENEW_EVERY)
     }
 }
 
 impl Drop for Lease<'_> {
-    /// If the lock cannot be removed, it lapses.
     fn drop(&mut self) {
         if let Some((stop, renewer)) = self.renewer.take() {
             drop(stop);
             let _ = renewer.join();
         }
-        // Few servers have a conditional delete. After a renewal, nobody takes over before it.
-        let client = hasty(self.client);
-        if self.claim.lock().is_ok_and(|mut claim| claim.renew(&client).is_ok()) {
-            let _ = client.send(Request::Delete { name: LOCK });
-        }
+        locked(&self.claim).release(self.client);
+    }
+}
+
+/// Releases the lock if it is held, and takes no other.
+pub(super) fn stop_writing(client: &Client, holding: &Mutex<Holding>) {
+    let mut holding = locked(holding);
+    holding.is_stopped = true;
+    if let Some(claim) = &holding.claim {
+        locked(claim).release(client);
     }
 }
 
@@ -90,15 +113,27 @@ impl Claim {
         lock.is_some_and(|lock| lock.body.starts_with(self.identity.as_bytes()))
     }
 
-    fn renew(&mut self, client: &Client) -> Result<(), Fatal> {
+    /// Checks that the lock is still ours, and rewrites it unless it is younger than `age`.
+    fn renew(&mut self, client: &Client, age: Duration) -> Result<(), Fatal> {
         if self.loss.is_none() {
             let mut seen = read(client)?;
-            if self.owns(seen.as_ref()) {
+            let is_young = seen.as_ref().and_then(time_left) > Some(LAPSES_AFTER - age);
+            if self.owns(seen.as_ref()) && (age.is_zero() || !is_young) {
                 seen = self.write(client, seen.as_ref())?;
             }
             self.loss = (!self.owns(seen.as_ref())).then(|| lost(client, seen.as_ref()));
         }
         self.loss.clone().map_or(Ok(()), Err)
+    }
+
+    /// If the lock cannot be removed, it lapses.
+    fn release(&mut self, client: &Client) {
+        // Few servers have a conditional delete. Nobody takes over a young lock before it.
+        let client = hasty(client);
+        if self.renew(&client, 2 * RENEW_EVERY).is_ok() {
+            let _ = client.send(Request::Delete { name: LOCK });
+        }
+        self.loss.get_or_insert_with(|| released(&client));
     }
 
     /// Writes the lock if it is still as `seen`, and returns what is there afterwards. The status
@@ -117,11 +152,12 @@ impl Claim {
             None => Some(("if-none-match", "*")),
             Some(lock) => lock.header("etag").map(|etag| ("if-match", etag)),
         };
-        let status = put(condition)?.status;
+        let response = put(condition)?;
         let now = read(client)?;
         let is_unchanged = now.as_ref().map(|it| &it.body) == seen.map(|it| &it.body);
         // Other servers refuse conditions, or take a matching ETag for a different one.
-        if is_unchanged && (status == 501 || (status == 412 && seen.is_some())) {
+        let is_mismatch = response.status == 412 && seen.is_some();
+        if is_unchanged && (response.refuses_condition() || is_mismatch) {
             put(None)?;
             return read(client);
         }
@@ -129,11 +165,11 @@ impl Claim {
     }
 }
 
-/// A client that gives up in time for the next renewal, and does not delay the end of a command.
+/// A client that gives up well before the lock lapses, and hardly delays the end of a command.
 fn hasty(client: &Client) -> Client {
     let mut hasty = client.clone();
-    let attempts = client.patience.attempts.min(2);
-    hasty.patience = Patience { attempts, total: RENEW_EVERY, ..client.patience };
+    let attempts = client.timeouts.attempts.min(6);
+    hasty.timeouts = Timeouts { attempts, total: RENEW_EVERY / 2, ..client.timeouts };
     hasty
 }
 
@@ -165,7 +201,15 @@ fn taken(client: &Client, lock: Option<&Response>) -> Fatal {
         Some(None) => format!("wait until that process has ended, or remove {client}/{LOCK}"),
         None => "run the command again".to_owned(),
     };
-    Fatal::failed(format!("another backup is being written to {client}"), cause, fix)
+    Fatal::failed(is_being_written(client), cause, fix)
+}
+
+fn released(client: &Client) -> Fatal {
+    Fatal::failed(format!("the lock of {client} was released"), "the command is stopped", "")
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no panic while it is held")
 }
 
 fn lost(client: &Client, lock: Option<&Response>) -> Fatal {

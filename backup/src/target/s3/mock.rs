@@ -73,7 +73,7 @@ impl Mock {
             _ => None,
         };
         let mut s3 = S3::new(address, Environment(&variables)).unwrap();
-        s3.client.patience.backoff = Duration::from_micros(10);
+        s3.client.timeouts.backoff = Duration::from_micros(10);
         s3
     }
 

@@ -9,13 +9,16 @@ mod mock;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::fmt;
+use std::sync::Mutex;
 
 use coracle_setup::fatal::Fatal;
 use rusty_s3::actions::ListObjectsV2;
 
 use self::client::{Client, Request};
+use self::lease::Holding;
 pub(super) use self::lease::Lease;
 pub(super) use self::settings::Environment;
 use self::settings::Settings;
@@ -26,12 +29,14 @@ const PAGE_BYTES_MAX: u64 = 8 << 20;
 
 pub(super) struct S3 {
     client: Client,
+    holding: Mutex<Holding>,
 }
 
 impl S3 {
     /// `address` is what follows `s3://`. Files are read, and the server is asked, only later.
     pub(super) fn new(address: &str, environment: Environment<'_>) -> Result<Self, Fatal> {
-        Ok(Self { client: Client::new(Settings::new(address, environment)?) })
+        let client = Client::new(Settings::new(address, environment)?);
+        Ok(Self { client, holding: Mutex::default() })
     }
 
     pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), Fatal> {
@@ -71,8 +76,8 @@ impl S3 {
         for _ in 0..PAGES_MAX {
             let next = Request::List { folder, token: token.as_deref(), limit: PAGE_BYTES_MAX };
             let body = self.client.send(next)?.body;
-            let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&body));
-            let page = page.map_err(|_| unreadable())?;
+            let page = in_amazons_namespace(&body).map(|it| ListObjectsV2::parse_response(&it));
+            let page = page.and_then(Result::ok).ok_or_else(unreadable)?;
             for object in page.contents {
                 // To skip it would hide a backup, whose data the next pruning would then delete.
                 let name = object.key.strip_prefix(&prefix).ok_or_else(|| {
@@ -96,7 +101,11 @@ impl S3 {
     }
 
     pub(super) fn lock(&self) -> Result<Lease<'_>, Fatal> {
-        Lease::acquire(&self.client, lease::RENEW_EVERY)
+        Lease::acquire(&self.client, &self.holding, lease::RENEW_EVERY)
+    }
+
+    pub(super) fn stop_writing(&self) {
+        lease::stop_writing(&self.client, &self.holding);
     }
 
     fn misbehaves(&self, request: Request<'_>, cause: &str) -> Fatal {
@@ -104,6 +113,15 @@ impl S3 {
         let fix = format!("check that {server} is an S3 server, and that no proxy is in the way");
         Fatal::failed(self.client.cannot(request), cause, fix)
     }
+}
+
+/// Google's listings have another XML namespace, and Alibaba's have none. `None` for one that is
+/// cut off, which the parser would take for a shorter one.
+fn in_amazons_namespace(listing: &[u8]) -> Option<String> {
+    let listing = String::from_utf8_lossy(listing);
+    let (_, content) = listing.split_once("<ListBucketResult")?.1.split_once('>')?;
+    let root = "<ListBucketResult xmlns='http://s3.amazonaws.com/doc/2006-03-01/'>";
+    content.contains("</ListBucketResult>").then(|| format!("{root}{content}"))
 }
 
 impl fmt::Display for S3 {

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use coracle_setup::fatal::Fatal;
 use rusty_s3::{Bucket, UrlStyle};
@@ -16,7 +17,9 @@ const ATTEMPTS_MAX: u32 = 100;
 pub(in crate::target) struct Environment<'a>(pub &'a dyn Fn(&str) -> Option<OsString>);
 
 pub(super) struct Settings {
-    pub bucket: Bucket,
+    /// The bucket in the path; and in the host name, if the server and the name allow that.
+    buckets: (Bucket, Option<Bucket>),
+    uses_virtual_host: AtomicBool,
     /// Empty, or ends with a slash.
     pub prefix: String,
     pub credentials: Source,
@@ -51,8 +54,10 @@ impl Settings {
     /// `address` is what follows `s3://`.
     pub(super) fn new(address: &str, environment: Environment<'_>) -> Result<Self, Fatal> {
         let (name, prefix) = address.split_once('/').unwrap_or((address, ""));
+        let (buckets, prefers_host) = buckets(name, environment)?;
         Ok(Self {
-            bucket: bucket(name, environment)?,
+            buckets,
+            uses_virtual_host: AtomicBool::new(prefers_host),
             prefix: checked_prefix(prefix)?,
             credentials: Source::new(environment),
             ca_bundle: environment.path("AWS_CA_BUNDLE"),
@@ -60,14 +65,32 @@ impl Settings {
         })
     }
 
+    pub(super) fn bucket(&self) -> &Bucket {
+        self.buckets.1.as_ref().filter(|_| self.uses_virtual_host()).unwrap_or(&self.buckets.0)
+    }
+
+    pub(super) fn uses_virtual_host(&self) -> bool {
+        self.uses_virtual_host.load(Ordering::Relaxed)
+    }
+
+    /// Puts the bucket into the host name from now on. Returns false if it cannot stand there.
+    pub(super) fn use_virtual_host(&self) -> bool {
+        self.uses_virtual_host.store(true, Ordering::Relaxed);
+        self.buckets.1.is_some()
+    }
+
     /// The scheme, host and port that requests go to.
     pub(super) fn server(&self) -> String {
-        self.bucket.base_url().origin().ascii_serialization()
+        self.bucket().base_url().origin().ascii_serialization()
     }
 }
 
-/// Neither the name nor the endpoint is repeated in an error: people put passwords into both.
-fn bucket(name: &str, environment: Environment<'_>) -> Result<Bucket, Fatal> {
+/// Returns also whether to begin with the bucket in the host name. Neither the name nor the
+/// endpoint is repeated in an error: people put passwords into both.
+fn buckets(
+    name: &str,
+    environment: Environment<'_>,
+) -> Result<((Bucket, Option<Bucket>), bool), Fatal> {
     let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
     if !is_name || name.len() > 255 {
@@ -83,19 +106,26 @@ fn bucket(name: &str, environment: Environment<'_>) -> Result<Bucket, Fatal> {
     // Amazon's certificates cover only one label before `s3`.
     let is_label = name.len() <= 63
         && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
-    let style = if custom.is_none() && is_label { UrlStyle::VirtualHost } else { UrlStyle::Path };
+    let is_amazon = custom.is_none();
     let (variable, endpoint) = custom.unwrap_or_else(|| {
         let country = if region.starts_with("cn-") { ".cn" } else { "" };
         ("AWS_REGION", format!("https://s3.{region}.amazonaws.com{country}"))
     });
-    let url = endpoint.parse().ok().filter(|_| !endpoint.contains(['@', '?', '#']));
-    url.and_then(|url| Bucket::new(url, style, name.to_owned(), region).ok()).ok_or_else(|| {
+    let bucket = |style| {
+        let url = endpoint.parse().ok().filter(|_| !endpoint.contains(['@', '?', '#']))?;
+        Bucket::new(url, style, name.to_owned(), region.clone()).ok()
+    };
+    let in_path = bucket(UrlStyle::Path).ok_or_else(|| {
         Fatal::usage(
             format!("{variable} does not give the address of an S3 server"),
             "an address begins with https:// or http://, and has no user, password or query",
             "write it like https://s3.example.com:9000",
         )
-    })
+    })?;
+    let domain = in_path.base_url().domain();
+    let may_be_host = is_label && domain.is_some();
+    let prefers_host = is_amazon || domain.is_some_and(|it| it.ends_with(".aliyuncs.com"));
+    Ok(((in_path, may_be_host.then(|| bucket(UrlStyle::VirtualHost)).flatten()), prefers_host))
 }
 
 fn region(environment: Environment<'_>) -> Result<String, Fatal> {
@@ -160,12 +190,13 @@ mod tests {
             ("abc/x", "AWS_DEFAULT_REGION=a-1", "https://abc.s3.a-1.amazonaws.com/"),
             ("abc", "AWS_DEFAULT_REGION=a AWS_REGION=b\r", "https://abc.s3.b.amazonaws.com/"),
             ("abc", "AWS_REGION=cn-north-1", "https://abc.s3.cn-north-1.amazonaws.com.cn/"),
+            ("abc", "AWS_ENDPOINT_URL=https://a.aliyuncs.com", "https://abc.a.aliyuncs.com/"),
             ("a.b", "AWS_ENDPOINT_URL=", "https://s3.us-east-1.amazonaws.com/a.b/"),
             ("abc", "AWS_ENDPOINT_URL=http://[::1]:9/s3", "http://[::1]:9/s3/abc/"),
             ("abc", "AWS_ENDPOINT_URL=http://a AWS_ENDPOINT_URL_S3=https://b/", "https://b/abc/"),
         ];
         for (address, variables, url) in cases {
-            assert_eq!(settings(address, variables).unwrap().bucket.base_url().as_str(), url);
+            assert_eq!(settings(address, variables).unwrap().bucket().base_url().as_str(), url);
         }
     }
 

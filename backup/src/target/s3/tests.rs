@@ -42,7 +42,7 @@ fn transient_failures_are_retried_a_few_times() {
 fn a_silent_server_is_given_up() {
     let mock = Mock::answering(&[SILENCE.to_owned()]);
     let mut s3 = mock.client("b");
-    s3.client.patience.silence = Duration::from_millis(20);
+    s3.client.timeouts.silence = Duration::from_millis(20);
     let error = s3.delete("x").unwrap_err();
     assert!(error.cause.contains("timeout") && error.cause.contains("4 attempts"), "{error}");
 }
@@ -157,6 +157,7 @@ fn doubtful_listings_are_errors() {
         (page(&["d/1"], Some("")), "no complete listing"),
         (response(200, "", "<html>Welcome</html>"), "no complete listing"),
         (response(200, "", ""), "no complete listing"),
+        (response(200, "", "<ListBucketResult><Name>b</Name>"), "no complete listing"),
         (page(&["d/1"], Some("again")), "does not end"),
         (page(&["dd/1"], None), "outside the prefix"),
     ];
@@ -251,7 +252,7 @@ impl Store {
 
 /// A lock that only `check` renews, like that of a suspended process.
 fn unattended(s3: &S3) -> Result<Lease<'_>, Fatal> {
-    Lease::acquire(&s3.client, Duration::from_secs(3600))
+    Lease::acquire(&s3.client, &s3.holding, Duration::from_secs(3600))
 }
 
 #[test]
@@ -288,7 +289,9 @@ fn a_write_between_reading_and_writing_the_lock_wins() {
     }
     store.lock().unwrap().lock = None;
     let lease = unattended(&s3).unwrap();
-    store.lock().unwrap().rival = Some("rival");
+    let mut locked = store.lock().unwrap();
+    (locked.now_s, locked.rival) = (130, Some("rival"));
+    drop(locked);
     assert_eq!(lease.check().unwrap_err().cause, "it was taken over by rival");
 }
 
@@ -298,6 +301,7 @@ fn a_lock_survives_lost_replies_and_outages() {
     let s3 = mock.client("b");
     store.lock().unwrap().loses_replies = 2;
     let lease = unattended(&s3).unwrap();
+    store.lock().unwrap().now_s = 30;
     assert_eq!(lease.check(), Ok(()));
     assert_eq!(store.lock().unwrap().loses_replies, 0);
     store.lock().unwrap().is_down = true;
@@ -310,11 +314,23 @@ fn a_lock_survives_lost_replies_and_outages() {
 fn a_thread_renews_the_lock() {
     let (store, mock) = Store::start(Conditions::Checked);
     let s3 = mock.client("b");
-    let _lease = Lease::acquire(&s3.client, Duration::from_millis(1)).unwrap();
+    let _lease = Lease::acquire(&s3.client, &s3.holding, Duration::from_millis(1)).unwrap();
     let (on_write, written) = mpsc::channel();
     let mut locked = store.lock().unwrap();
     (locked.now_s, locked.on_write) = (1000, Some(on_write));
     drop(locked);
     written.recv_timeout(Duration::from_secs(60)).unwrap();
     assert!(unattended(&s3).err().unwrap().fix.ends_with("lapses in 60 s"));
+}
+
+#[test]
+fn a_young_lock_is_checked_and_released_without_a_write() {
+    let (store, mock) = Store::start(Conditions::Checked);
+    let s3 = mock.client("b");
+    let lease = unattended(&s3).unwrap();
+    assert_eq!(lease.check(), Ok(()));
+    s3.stop_writing();
+    assert_eq!(store.lock().unwrap().lock, None);
+    assert!(lease.check().is_err() && unattended(&s3).is_err());
+    assert_eq!(mock.seen().iter().filter(|it| it.method == "PUT").count(), 1);
 }

@@ -75,6 +75,12 @@ pub struct Fatal {
     pub is_full_disk: bool,
 }
 
+impl From<coracle_dial::FileError> for Fatal {
+    fn from(coracle_dial::FileError { what, cause, fix }: coracle_dial::FileError) -> Self {
+        Self::usage(what, cause, fix)
+    }
+}
+
 impl Fatal {
     /// An error from its three lines. `fix` may be empty.
     pub fn new(
@@ -103,6 +109,12 @@ impl Fatal {
         fix: impl Into<String>,
     ) -> Self {
         Self::new(Exit::Failed, what, cause, fix)
+    }
+
+    /// The endpoints of a tool lead to two clusters. `cause` names a node of each.
+    pub fn two_clusters(cause: String) -> Self {
+        let fix = "name only nodes of one cluster with --endpoints";
+        Self::failed("nodes of two clusters answer", cause, fix)
     }
 
     /// The node with this id has been removed from its cluster.

@@ -86,11 +86,11 @@ impl Announcer {
                 return Ok(theirs);
             }
             let Some(change) = change(&theirs) else {
-                return Err(Failure::Passing("it knows no newer configuration".to_owned()));
+                return Err(Failure::Transient("it knows no newer configuration".to_owned()));
             };
             // It passes if the node that refuses is the one that is out of date.
             if let Some(Fatal { what, cause, .. }) = &*refusal {
-                return Err(Failure::Passing(format!("{what}: {cause}")));
+                return Err(Failure::Transient(format!("{what}: {cause}")));
             }
             dry_run.ask(contact)?;
             let stored = contact.change(&theirs, &change)?;
@@ -100,12 +100,12 @@ impl Announcer {
         let cause = match self.contacts.ask_any(&endpoints, ask) {
             Ok(configuration) => return Ok(Progress::Learned(Box::new(configuration))),
             // It was first started without `join`, and would serve its own data in silence.
-            Err(Failure::Lasting(fatal)) if is_own_cluster(config, map) => return Err(fatal),
-            Err(Failure::Lasting(fatal)) => {
+            Err(Failure::Permanent(fatal)) if is_own_cluster(config, map) => return Err(fatal),
+            Err(Failure::Permanent(fatal)) => {
                 self.refused_at = Some(Instant::now());
                 format!("{}: {}", fatal.what, fatal.cause)
             }
-            Err(Failure::Passing(cause)) => cause,
+            Err(Failure::Transient(cause)) => cause,
         };
         if cause != self.logged {
             tracing::info!(target: "node", "this node keeps trying to announce itself: {cause}");

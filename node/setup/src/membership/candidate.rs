@@ -2,9 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The start of the error with which a waiting node answers commands.
-pub const NO_CLUSTER: &str = "CLUSTERDOWN this node has no cluster yet";
-
 /// What a waiting node says about itself, in reply to `KV.INIT STATE`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Candidate {

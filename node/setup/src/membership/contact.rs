@@ -1,37 +1,35 @@
 //! A node as a blocking client of other nodes: it reads and stores configurations.
 
 use std::io;
-use std::net::{TcpStream, ToSocketAddrs as _};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_control::{Change, Configuration};
+use coracle_dial::configuration::{self, Configurations as _, Stored};
+use coracle_dial::error_kind::{ErrorDetail, ErrorKind};
+use coracle_dial::{Connection, Dialer, Info, Retry};
 use coracle_engine::{NodeInfo, Reply};
-use coracle_net::resp::{ReplyReader, encode_request};
-use coracle_tls::Stream;
 
-use super::candidate::{Candidate, NO_CLUSTER};
+use super::candidate::Candidate;
 use crate::config::Config;
-use crate::error_kind::ErrorKind;
 use crate::fatal::{Exit, Fatal};
 use crate::password::{Login, PeerSecrets};
-use crate::security::{LiveSecurity, PeerTls, Security, TLS_REQUIRED};
+use crate::security::{LiveSecurity, PeerTls, Security};
 
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A healthy node gives up a command sooner.
 const REPLY_MAX: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: usize = 16 << 20;
 /// How long a node waits for its cluster, whose nodes may be starting too.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 const SAME_TLS: &str = "give this node a certificate, and the `tls` settings of the others";
 
 /// The failure of a request to another node.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// Transient: it may work later, or through another node.
-    Passing(String),
-    /// Permanent: an operator has to act.
-    Lasting(Fatal),
+    /// It may work later, or through another node.
+    Transient(String),
+    /// An operator has to act.
+    Permanent(Fatal),
 }
 
 /// The cluster name and the credentials with which to connect to other nodes.
@@ -44,10 +42,8 @@ pub(super) struct Contacts {
 
 /// A connection to a node of this cluster.
 pub(super) struct Contact {
-    stream: Stream,
-    replies: ReplyReader,
-    /// Its reply to `INFO`.
-    info: String,
+    pub(super) connection: Connection,
+    pub(super) info: Info,
 }
 
 /// What is at an address of a `join` list.
@@ -60,20 +56,25 @@ pub(super) enum Probe {
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        let is_silent = error.kind() == io::ErrorKind::WouldBlock;
-        Self::Passing(if is_silent { "no answer".to_owned() } else { error.to_string() })
+        Self::Transient(error.to_string())
+    }
+}
+
+impl From<configuration::Error> for Failure {
+    fn from(error: configuration::Error) -> Self {
+        Self::Transient(error.into_cause())
     }
 }
 
 impl From<Fatal> for Failure {
     fn from(fatal: Fatal) -> Self {
-        Self::Lasting(fatal)
+        Self::Permanent(fatal)
     }
 }
 
 /// The failure of an attempt that rests on an outdated configuration.
 pub(super) fn overtaken() -> Failure {
-    Failure::Passing("the configuration has just changed".to_owned())
+    Failure::Transient("the configuration has just changed".to_owned())
 }
 
 /// The plain ports of `nodes`, without that of this node.
@@ -86,10 +87,10 @@ pub(super) fn endpoint(node: &NodeInfo) -> String {
     format!("{}:{}", node.host, node.plain_port)
 }
 
-/// The error after [`PATIENCE`].
+/// The error after [`TIMEOUT`].
 pub(super) fn no_answer(cause: String) -> Fatal {
     Fatal::failed(
-        format!("the cluster has not answered within {PATIENCE:?}"),
+        format!("the cluster has not answered within {TIMEOUT:?}"),
         cause,
         "start its nodes, or name plain ports of running nodes in `join` (--join)",
     )
@@ -101,27 +102,26 @@ impl Contacts {
         Self { cluster: config.cluster.clone(), login: config.login.clone(), security }
     }
 
-    /// Retries [`Self::ask_any`] for up to [`PATIENCE`].
-    pub(super) fn insist<T>(
+    /// Retries [`Self::ask_any`] for up to [`TIMEOUT`].
+    pub(super) fn retry<T>(
         &self,
         endpoints: &[String],
         ask: impl Fn(&mut Contact) -> Result<T, Failure>,
     ) -> Result<T, Fatal> {
-        let (began, mut logged) = (Instant::now(), String::new());
+        let (retry, mut logged) = (Retry::within(TIMEOUT), String::new());
         loop {
             let cause = match self.ask_any(endpoints, &ask) {
                 Ok(answer) => return Ok(answer),
-                Err(Failure::Lasting(fatal)) => return Err(fatal),
-                Err(Failure::Passing(cause)) => cause,
+                Err(Failure::Permanent(fatal)) => return Err(fatal),
+                Err(Failure::Transient(cause)) => cause,
             };
-            if began.elapsed() > PATIENCE {
+            if !retry.pause() {
                 return Err(no_answer(cause));
             }
             if cause != logged {
                 tracing::info!(target: "node", "waiting for the cluster: {cause}");
                 logged = cause;
             }
-            std::thread::sleep(RETRY_PAUSE);
         }
     }
 
@@ -131,22 +131,22 @@ impl Contacts {
         endpoints: &[String],
         ask: impl Fn(&mut Contact) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let (mut causes, mut lasting) = (Vec::new(), None);
+        let (mut causes, mut permanent) = (Vec::new(), None);
         for endpoint in endpoints {
             match self.connect(endpoint).and_then(|mut contact| ask(&mut contact)) {
                 Ok(answer) => return Ok(answer),
-                Err(Failure::Passing(cause)) => causes.push(format!("{endpoint}: {cause}")),
-                Err(failure) => lasting = lasting.or(Some(failure)),
+                Err(Failure::Transient(cause)) => causes.push(format!("{endpoint}: {cause}")),
+                Err(failure) => permanent = permanent.or(Some(failure)),
             }
         }
-        Err(lasting.unwrap_or_else(|| Failure::Passing(causes.join("; "))))
+        Err(permanent.unwrap_or_else(|| Failure::Transient(causes.join("; "))))
     }
 
     /// Connects to a node, and checks that it has this cluster's name and secret.
     pub(super) fn connect(&self, endpoint: &str) -> Result<Contact, Failure> {
         let mut contact = self.open(endpoint)?;
         if !contact.read_info()? {
-            return Err(Failure::Passing("it has no cluster yet".to_owned()));
+            return Err(Failure::Transient("it has no cluster yet".to_owned()));
         }
         let name = contact.cluster(endpoint)?;
         if name == self.cluster {
@@ -162,33 +162,38 @@ impl Contacts {
         if contact.read_info()? {
             let name = contact.cluster(endpoint)?.to_owned();
             contact.check_joinable()?;
-            let starting = || Failure::Passing("it has no configuration yet".to_owned());
+            let starting = || Failure::Transient("it has no configuration yet".to_owned());
             return Ok(Probe::Member(name, Box::new(contact.followed()?.ok_or_else(starting)?)));
         }
-        let Reply::Bulk(json) = contact.call(&[b"KV.INIT", b"STATE"])? else {
-            return Err(Failure::Passing("it does not say what it waits for".to_owned()));
-        };
-        Ok(Probe::Waiting(serde_json::from_slice(&json).map_err(io::Error::other)?))
+        match contact.connection.call(&[b"KV.INIT", b"STATE"])? {
+            Reply::Bulk(json) => {
+                Ok(Probe::Waiting(serde_json::from_slice(&json).map_err(io::Error::other)?))
+            }
+            Reply::Error(text) => Err(Failure::Transient(text)),
+            _ => Err(Failure::Transient("it does not say what it waits for".to_owned())),
+        }
     }
 
     fn open(&self, endpoint: &str) -> Result<Contact, Failure> {
         let security = self.security.current();
-        let (stream, replies) = (dial(endpoint, &security)?, ReplyReader::new(REPLY_BYTES_MAX));
-        let mut contact = Contact { stream, replies, info: String::new() };
-        self.log_in(&mut contact, endpoint, &security.peer_secrets)?;
-        Ok(contact)
+        let stream = dialer(&security).open_without_login(endpoint, CONNECT_MAX, REPLY_MAX);
+        let stream = stream.map_err(|error| Failure::Transient(error.into_cause()))?;
+        let mut connection = Connection::new(stream, REPLY_BYTES_MAX);
+        self.log_in(&mut connection, endpoint, &security.peer_secrets)?;
+        Ok(Contact { connection, info: Info::default() })
     }
 
     /// Logs in as the user `node`. The other node may be a step behind in a change of the secret,
     /// so each secret is tried, and the client password as long as that is one.
     fn log_in(
         &self,
-        contact: &mut Contact,
+        connection: &mut Connection,
         endpoint: &str,
         secrets: &PeerSecrets,
     ) -> Result<(), Failure> {
         // Before any secret is sent in plain text to a cluster that is meant to have none.
-        if matches!(contact.exchange(&[b"PING"])?, Reply::Error(it) if it.starts_with(TLS_REQUIRED))
+        if let Reply::Error(text) = connection.call(&[b"PING"])?
+            && ErrorDetail::of(&text) == Some(ErrorDetail::TlsRequired)
         {
             let what = format!("the node at {endpoint} requires TLS");
             return Err(Fatal::failed(what, "this one dials without", SAME_TLS).into());
@@ -200,13 +205,13 @@ impl Contacts {
         }
         let mut refusal = String::new();
         for greeting in greetings {
-            let Reply::Error(text) = contact.exchange(&greeting)? else { return Ok(()) };
-            if text.starts_with(NO_CLUSTER) {
+            let Reply::Error(text) = connection.call(&greeting)? else { return Ok(()) };
+            if has_no_cluster(&text) {
                 return Ok(());
             }
             let kind = ErrorKind::of(&text);
             if !kind.needs_password() && kind != ErrorKind::UnexpectedPassword {
-                return Err(Failure::Passing(text));
+                return Err(Failure::Transient(text));
             }
             refusal = text;
         }
@@ -225,16 +230,16 @@ impl Contacts {
     pub(super) fn check_admission(&self, contact: &Contact) -> Result<(), Fatal> {
         let security = self.security.current();
         let what = "the cluster would not admit this node";
-        if contact.info("coracle_peer_secret") == Some("separate")
+        if contact.info.text("coracle_peer_secret") == Some("separate")
             && security.peer_secrets.logins().is_empty()
         {
             let cause = "its nodes have a secret of their own, and a client's password is none";
             return Err(Fatal::failed(what, cause, "give this node their `peer_secret_file`"));
         }
-        if contact.info("tls_peers") == Some("accept") && security.peers == PeerTls::Required {
+        if contact.info.text("tls_peers") == Some("accept") && security.peers == PeerTls::Required {
             return Err(Fatal::failed(what, "it requires TLS, and they dial without", SAME_TLS));
         }
-        let fits = match contact.info("tls_peers") {
+        let fits = match contact.info.text("tls_peers") {
             Some("required") => security.peers >= PeerTls::Dial,
             Some("dial") => security.peers >= PeerTls::Accept,
             _ => true,
@@ -248,51 +253,39 @@ fn foreign(endpoint: &str, cause: String) -> Fatal {
     Fatal::new(Exit::WrongIdentity, what, cause, "correct `cluster` or `join`")
 }
 
-/// Connects to the plain port of a node, with TLS if this node expects that of all others.
-fn dial(endpoint: &str, security: &Security) -> io::Result<Stream> {
-    let mut socket = Err(io::Error::other("the name has no address"));
-    for address in endpoint.to_socket_addrs()? {
-        socket = socket.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_MAX));
-    }
-    let socket = socket?;
-    socket.set_nodelay(true)?;
-    socket.set_read_timeout(Some(REPLY_MAX))?;
-    socket.set_write_timeout(Some(REPLY_MAX))?;
-    let host = endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host);
-    match (security.dials_with(), &security.as_client) {
-        (Some(peers), _) => peers.connect(socket),
-        (None, Some(connector)) => connector.connect(socket, host),
-        (None, None) => Ok(socket.into()),
-    }
+fn has_no_cluster(error: &str) -> bool {
+    ErrorDetail::of(error) == Some(ErrorDetail::NoCluster)
+}
+
+/// It uses TLS if this node expects that of all others.
+fn dialer(security: &Security) -> Dialer {
+    let as_peer =
+        security.dials_with().map(|it| it.connector()).map(|(tls, name)| (tls, Some(name)));
+    Dialer::of(None, as_peer.or_else(|| Some((security.as_client.clone()?, None))))
 }
 
 impl Contact {
-    /// A numeric field of the node's `INFO`.
-    pub(super) fn number(&self, name: &str) -> Option<u32> {
-        self.info(name)?.parse().ok()
-    }
-
     /// The configuration that it follows, if it has one. Works without the controller.
     pub(super) fn followed(&mut self) -> Result<Option<Configuration>, Failure> {
         // Earlier versions have neither the line nor the command.
-        if self.info("coracle_configuration").is_none_or(|number| number == "0") {
+        if self.info.text("coracle_configuration").is_none_or(|number| number == "0") {
             return Ok(None);
         }
-        self.read(&[b"KV.CONFIG", b"GET"])
+        Ok(self.connection.known_configuration()?)
     }
 
     /// Like [`Self::followed`], where there has to be one.
     pub(super) fn configuration(&mut self) -> Result<Configuration, Failure> {
         self.followed()?.ok_or_else(|| {
             let text = "it has no configuration until all its nodes have run this version";
-            Failure::Passing(text.to_owned())
+            Failure::Transient(text.to_owned())
         })
     }
 
     /// A node that has just moved would give a joining node an address at which nobody answers.
     pub(super) fn check_joinable(&self) -> Result<(), Failure> {
-        match self.number("coracle_address_outdated") {
-            Some(1) => Err(Failure::Passing("it has not stored its new address yet".to_owned())),
+        match self.info.get::<u32>("coracle_address_outdated") {
+            Some(1) => Err(Failure::Transient("it has not stored its new address yet".to_owned())),
             _ => Ok(()),
         }
     }
@@ -306,52 +299,26 @@ impl Contact {
         let next = newest.changed(change).map_err(|error| {
             Fatal::new(Exit::WrongIdentity, "the cluster refuses this node", error.to_string(), "")
         })?;
-        if self.call(&[b"KV.CONFIG", b"SET", &next.encode()])? != Reply::OK {
+        if self.connection.store_configuration(&next)? != Stored::Yes {
             return Err(overtaken());
         }
         // What was stored may name newer starts than what was sent.
-        let number = next.number.to_string();
-        self.read(&[b"KV.CONFIG", b"GET", number.as_bytes()])?.ok_or_else(overtaken)
+        self.connection.configuration(next.number)?.ok_or_else(overtaken)
     }
 
     /// Returns `false` for a node that waits for its cluster, and so has no `INFO`.
     fn read_info(&mut self) -> Result<bool, Failure> {
-        match self.exchange(&[b"INFO"])? {
-            Reply::Error(text) if text.starts_with(NO_CLUSTER) => return Ok(false),
-            Reply::Error(text) => return Err(Failure::Passing(text)),
-            Reply::Bulk(info) => self.info = String::from_utf8_lossy(&info).into_owned(),
-            _ => {}
+        match self.connection.call(&[b"INFO"])? {
+            Reply::Error(text) if has_no_cluster(&text) => return Ok(false),
+            Reply::Error(text) => return Err(Failure::Transient(text)),
+            reply => self.info = Info::of(&reply),
         }
         Ok(true)
     }
 
     /// The name of the cluster of this node, which is at `endpoint`.
     fn cluster(&self, endpoint: &str) -> Result<&str, Fatal> {
-        let name = self.info("coracle_cluster");
+        let name = self.info.text("coracle_cluster");
         name.ok_or_else(|| foreign(endpoint, "it is no node of coracle".to_owned()))
-    }
-
-    fn info(&self, name: &str) -> Option<&str> {
-        self.info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-    }
-
-    fn read(&mut self, args: &[&[u8]]) -> Result<Option<Configuration>, Failure> {
-        let Reply::Bulk(json) = self.call(args)? else { return Ok(None) };
-        let read = Configuration::decode(&json).map_err(io::Error::other)?;
-        Ok(Some(read).filter(|read| read.number > 0))
-    }
-
-    fn call(&mut self, args: &[&[u8]]) -> Result<Reply, Failure> {
-        match self.exchange(args)? {
-            Reply::Error(text) => Err(Failure::Passing(text)),
-            reply => Ok(reply),
-        }
-    }
-
-    /// Sends a command and reads its reply, which may be an error.
-    pub(super) fn exchange(&mut self, args: &[&[u8]]) -> io::Result<Reply> {
-        let mut request = Vec::new();
-        encode_request(args, &mut request);
-        self.replies.exchange(&mut self.stream, &request)
     }
 }

@@ -29,9 +29,10 @@ impl DryRun<'_> {
     /// Asks one node. A refusal is a lasting failure.
     pub(super) fn ask(&self, contact: &mut Contact) -> Result<(), Failure> {
         self.contacts.check_admission(contact)?;
-        let peer = contact.number("coracle_node").unwrap_or_default();
+        let peer = contact.info.get::<u32>("coracle_node").unwrap_or_default();
         let frames = self.frames(NodeId::new(peer));
-        let Reply::Error(text) = contact.exchange(&[b"KV.CONFIG", b"ADMITS", &frames])? else {
+        let Reply::Error(text) = contact.connection.call(&[b"KV.CONFIG", b"ADMITS", &frames])?
+        else {
             return Ok(());
         };
         match text.split_once(' ') {
@@ -42,7 +43,7 @@ impl DryRun<'_> {
             }
             // Versions below feature level 6 do not have the subcommand.
             Some(("ERR", _)) => Ok(()),
-            _ => Err(Failure::Passing(text)),
+            _ => Err(Failure::Transient(text)),
         }
     }
 
@@ -57,7 +58,7 @@ impl DryRun<'_> {
                 return None;
             }
             match self.ask(&mut contact) {
-                Err(Failure::Lasting(refusal)) => Some(refusal),
+                Err(Failure::Permanent(refusal)) => Some(refusal),
                 _ => None,
             }
         })

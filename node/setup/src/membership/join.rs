@@ -37,10 +37,10 @@ pub(super) fn fetch(
             contact.check_joinable()?;
         }
         let followed = if joins { Some(contact.configuration()?) } else { contact.followed()? };
-        Ok((contact.number("coracle_groups"), followed))
+        Ok((contact.info.get::<u32>("coracle_groups"), followed))
     };
     let (shards, fetched) = if joins || (replaces && lacks_count) {
-        contacts.insist(&endpoints, ask)?
+        contacts.retry(&endpoints, ask)?
     } else {
         // Nobody answers the first node of a new cluster.
         contacts.ask_any(&endpoints, ask).unwrap_or_default()
@@ -76,7 +76,7 @@ pub(super) fn register(
     numbering: Numbering,
     contacts: &Contacts,
 ) -> Result<(u32, Configuration), Fatal> {
-    contacts.insist(&config.join, |contact| {
+    contacts.retry(&config.join, |contact| {
         contact.check_joinable()?;
         let cluster = contact.configuration()?;
         if cluster.cluster_id != cluster_id {
@@ -136,7 +136,7 @@ pub(super) fn check_not_running(
     let is_ours = |theirs: Configuration| theirs.cluster_id == configuration.cluster_id;
     let answers = || {
         contacts.connect(&stored).is_ok_and(|mut it| {
-            it.number("coracle_node") == Some(id) && it.configuration().is_ok_and(is_ours)
+            it.info.get::<u32>("coracle_node") == Some(id) && it.configuration().is_ok_and(is_ours)
         })
     };
     if !has_moved || has_first_nodes(configuration) || !answers() {

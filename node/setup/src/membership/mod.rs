@@ -21,7 +21,9 @@ use coracle_control::{Configuration, FeatureLevel};
 use coracle_engine::ClusterMap;
 
 pub use self::announcer::{Announcer, Progress};
-pub use self::candidate::{Candidate, NO_CLUSTER};
+pub use coracle_dial::error_kind::NO_CLUSTER;
+
+pub use self::candidate::Candidate;
 use self::contact::Contacts;
 pub use self::founding::REDIAL_TICKS_MAX;
 use self::numbering::Numbering;

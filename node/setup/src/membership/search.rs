@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use coracle_control::{Configuration, Role};
 
 use super::candidate::Candidate;
-use super::contact::{Contacts, Failure, PATIENCE, Probe, endpoint, no_answer};
+use super::contact::{Contacts, Failure, Probe, TIMEOUT, endpoint, no_answer};
 use crate::config::Config;
 use crate::data_dir::is_used;
 use crate::fatal::Fatal;
@@ -63,7 +63,7 @@ pub enum Outcome {
 
 impl Search {
     /// How long a node looks for a running cluster.
-    pub const PATIENCE: std::time::Duration = PATIENCE;
+    pub const PATIENCE: std::time::Duration = TIMEOUT;
 
     /// The search of a node that needs one.
     pub fn new(config: &Config) -> Option<Self> {
@@ -137,8 +137,8 @@ impl Search {
                     is_awaited = true;
                     causes.push(format!("{entry} waits too"));
                 }
-                Err(Failure::Passing(cause)) => causes.push(format!("{entry}: {cause}")),
-                Err(Failure::Lasting(fatal)) => {
+                Err(Failure::Transient(cause)) => causes.push(format!("{entry}: {cause}")),
+                Err(Failure::Permanent(fatal)) => {
                     causes.push(format!("{}; {}", fatal.what, fatal.fix));
                     refusal = refusal.or(Some(fatal));
                 }
@@ -168,8 +168,8 @@ impl Search {
             match self.contacts.probe(entry) {
                 Ok(Probe::Waiting(candidate)) => candidates.push(candidate),
                 Ok(Probe::Member(..)) => return Err(format!("TRYAGAIN {entry} has a cluster")),
-                Err(Failure::Passing(cause)) => return Err(format!("TRYAGAIN {entry}: {cause}")),
-                Err(Failure::Lasting(Fatal { what, fix, .. })) => {
+                Err(Failure::Transient(cause)) => return Err(format!("TRYAGAIN {entry}: {cause}")),
+                Err(Failure::Permanent(Fatal { what, fix, .. })) => {
                     return Err(format!("ERR {what}; {fix}"));
                 }
             }

@@ -20,8 +20,7 @@ pub(crate) use self::settings::{SecuritySettings, Source};
 use crate::fatal::Fatal;
 use crate::password::{Password, PeerSecrets};
 
-/// The start of the error with which a node answers plain text if it requires TLS.
-pub const TLS_REQUIRED: &str = "ERR this node requires TLS";
+pub use coracle_dial::error_kind::TLS_REQUIRED;
 
 /// A secret with fewer bytes may be guessed from a recorded handshake.
 const SECRET_BYTES_ADVISED: usize = 16;

@@ -5,8 +5,8 @@ use coracle_engine::command::{CommandId, lookup, parse_integer};
 
 /// The database of one connection. A new connection has database 0.
 #[derive(Debug, Default)]
-pub(super) struct Selection {
-    pub(super) database: u32,
+pub(crate) struct Selection {
+    pub(crate) database: u32,
     /// Commands in the open transaction.
     queued_count: usize,
     /// The place and the database of each `SELECT` among them.
@@ -16,13 +16,13 @@ pub(super) struct Selection {
 impl Selection {
     /// Whether a command must wait until the wanted database is selected. The others choose one
     /// themselves, or come before a `SELECT` can succeed.
-    pub(super) fn concerns(args: &[&[u8]]) -> bool {
+    pub(crate) fn concerns(args: &[&[u8]]) -> bool {
         use CommandId::{Auth, Hello, Reset, Select};
         !matches!(id(args), Some(Auth | Hello | Reset | Select))
     }
 
     /// Notes an answered command. Returns the database that it has selected, if it has.
-    pub(super) fn note(&mut self, args: &[&[u8]], reply: &Reply) -> Option<u32> {
+    pub(crate) fn note(&mut self, args: &[&[u8]], reply: &Reply) -> Option<u32> {
         let named = || u32::try_from(parse_integer(args.get(1)?)?).ok();
         let selected = match (id(args), reply) {
             (Some(CommandId::Select), Reply::Status("OK")) => named(),
@@ -48,7 +48,7 @@ impl Selection {
     }
 }
 
-pub(super) fn id(args: &[&[u8]]) -> Option<CommandId> {
+pub(crate) fn id(args: &[&[u8]]) -> Option<CommandId> {
     Some(lookup(args.first()?)?.id)
 }
 

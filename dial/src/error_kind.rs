@@ -3,6 +3,11 @@
 //! The first word of an error reply is its code. Redis gives some errors that clients must tell
 //! apart the generic code `ERR`, so for those the following words are part of the protocol too.
 
+/// How a node begins its errors while it waits for its cluster.
+pub const NO_CLUSTER: &str = "CLUSTERDOWN this node has no cluster yet";
+/// How a node begins its reply to a client that lacks TLS.
+pub const TLS_REQUIRED: &str = "ERR this node requires TLS";
+
 /// The meaning of an error reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind<'a> {
@@ -51,7 +56,7 @@ pub enum ErrorKind<'a> {
 
 impl<'a> ErrorKind<'a> {
     /// Classifies the text of an error reply, without its leading `-`.
-    // Inlined because the server counts every error reply, and this crate is not optimized.
+    // Inlined because the server counts every error reply.
     #[inline]
     pub fn of(text: &'a str) -> Self {
         let (code, message) = text.split_once(' ').unwrap_or((text, ""));
@@ -93,9 +98,49 @@ impl<'a> ErrorKind<'a> {
     }
 }
 
+/// Errors that [`ErrorKind`] does not tell from others. Programs may match that exhaustively, so it
+/// takes no new variant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorDetail {
+    /// `VIEWLOST`: the leader has no such view for a backup, or cannot open one.
+    ViewLost,
+    /// [`NO_CLUSTER`].
+    NoCluster,
+    /// [`TLS_REQUIRED`].
+    TlsRequired,
+}
+
+impl ErrorDetail {
+    /// Classifies the text of an error reply, without its leading `-`.
+    pub fn of(text: &str) -> Option<Self> {
+        let beginnings = [
+            ("VIEWLOST ", Self::ViewLost),
+            (NO_CLUSTER, Self::NoCluster),
+            (TLS_REQUIRED, Self::TlsRequired),
+        ];
+        beginnings.into_iter().find(|(it, _)| text.starts_with(it)).map(|(_, detail)| detail)
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use super::ErrorDetail;
     use super::ErrorKind::{self, *};
+
+    #[test]
+    fn details_are_told_by_the_beginning() {
+        let cases = [
+            ("VIEWLOST the shard has another leader", Some(ErrorDetail::ViewLost)),
+            ("CLUSTERDOWN this node has no cluster yet; it waits", Some(ErrorDetail::NoCluster)),
+            ("ERR this node requires TLS", Some(ErrorDetail::TlsRequired)),
+            ("CLUSTERDOWN Hash slot not served", None),
+            ("ERR unknown command 'VIEWLOST '", None),
+        ];
+        for (text, detail) in cases {
+            assert_eq!(ErrorDetail::of(text), detail, "{text}");
+        }
+    }
 
     #[test]
     fn the_code_decides_and_not_what_follows_it() {

@@ -4,7 +4,7 @@
 use coracle_engine::Reply;
 use coracle_engine::command::CommandId::{Discard, Exec, KvOnce, Multi, Reset, Unwatch, Watch};
 
-use super::selection::id;
+use crate::selection::id;
 
 /// The reply to all commands of a transaction that is [`Transaction::Lost`].
 pub(super) const LOST: &str = "EXECABORT not sent: the transaction has lost its connection; end it \
