@@ -1,6 +1,7 @@
 //! The loader of `restore` and `import` on real nodes, and the time of the last backup.
 
 use std::cell::RefCell;
+use std::os::unix::fs::PermissionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::Command;
 use std::sync::Mutex;
@@ -490,6 +491,25 @@ fn a_copy_yields_to_clients_and_names_what_it_leaves_out() {
     assert_fails(load(&target, &source, &matching("queue", true), &()), &["temporary copy"]);
     drop(source);
     assert_replies(&mut client, &[("LRANGE queue 0 -1", "job"), ("DBSIZE", "4")]);
+}
+
+#[test]
+fn a_user_with_a_key_pattern_copies_a_large_collection() {
+    let mut cluster = Cluster::prepare(&Options::single());
+    let secret = cluster.dir().join("secret");
+    std::fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("write");
+    std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)).expect("chmod");
+    cluster.nodes[0].set("--peer-secret-file", &secret.display().to_string());
+    cluster.nodes[0].start();
+    cluster.wait_until_ready();
+    cluster.settle();
+    let mut client = cluster.nodes[0].client();
+    assert_eq!(client.run("ACL SETUSER app on >secret ~app:* +@all"), Reply::OK);
+    let dialer = coracle_dial::Dialer::of(Some(("app".into(), "secret".into())), None);
+    let target = coracle_backup::Cluster::new(vec![cluster.nodes[0].endpoint()], dialer);
+    let records = list("app:queue", 3);
+    load(&target, &Records::of(&records), &matching("*", false), &()).expect("it copies");
+    assert_replies(&mut client, &[("LLEN app:queue", "6"), ("DBSIZE", "1")]);
 }
 
 /// Each reply that says that a key has appeared is lost, and a worker empties the queue meanwhile.

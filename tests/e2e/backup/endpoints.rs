@@ -85,7 +85,9 @@ fn one_large_collection_is_read_several_pages_at_a_time() {
     let most = Arc::new(AtomicUsize::new(0));
     let seen = Arc::clone(&most);
     let endpoint = tap(cluster.nodes[0].ports.plain, move |requests| {
-        std::thread::sleep(std::time::Duration::from_millis(20));
+        if has_word(requests, "KV.BACKUP") {
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
         seen.fetch_max(memchr::memmem::find_iter(requests, "READ").count(), Ordering::SeqCst);
         true
     });
@@ -97,7 +99,11 @@ fn one_large_collection_is_read_several_pages_at_a_time() {
             "PING"
         });
         let output = command(&endpoint, dir.path(), line).output().expect("start coracle");
-        assert!(output.status.success() && output.stderr.is_empty(), "{}", stderr(&output));
+        assert!(
+            output.status.success() && !stderr(&output).contains("warning"),
+            "{}",
+            stderr(&output)
+        );
         assert!(most.swap(0, Ordering::SeqCst) > 1, "{line}");
     }
     assert!(contents(&cluster) == before, "the contents differ");

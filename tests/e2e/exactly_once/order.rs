@@ -44,8 +44,10 @@ fn the_tools_ask_for_bucket_order() {
     let cluster = Cluster::start(&common::Options::single());
     let proxy = Proxy::start(cluster.nodes[0].ports.plain);
     let tool = coracle_backup::Cluster::new(vec![proxy.endpoint(); 2], Dialer::default());
+    tool.check().expect("one cluster");
     for (faults, order) in CASES {
         proxy.plan("KV.ORDER", faults);
-        assert_eq!(text(&tool.call(&[b"KV.ORDER"]).expect("a reply")), order, "{faults:?}");
+        let mut connection = tool.connect().expect("a connection");
+        assert_eq!(text(&connection.call(&[b"KV.ORDER"]).expect("a reply")), order, "{faults:?}");
     }
 }

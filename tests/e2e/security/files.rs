@@ -114,7 +114,7 @@ fn files_that_do_not_fit_are_explained() {
         (&|it| cut(it, "node.key"), "cut off or damaged"),
         (&|it| cut(it, "ca.crt"), "cut off or damaged"),
         (&|it| fs::remove_file(it.path("ca.crt")).expect("remove"), "name an existing file"),
-        (&|it| it.install("node", it.ca.own()), "is that of an authority"),
+        (&|it| it.install("node", it.ca.own()), "not for the name node.coracle.internal"),
         (
             &|it| it.write("ca.crt", &Authority::new(Validity::days(1)).own().certificate),
             "not signed by a trusted authority",
