@@ -184,6 +184,8 @@ impl Host {
             parsed.push(attempt.decode(at).map_err(|reply| format!("refused: {reply:?}"))?);
         }
         let Commands { client, serial, via, read_mode, protocol, .. } = *commands;
+        // A transaction on one bucket is coordinated too, if it could meet a limit.
+        let may_coordinate = may_coordinate || parsed.iter().any(Command::is_transaction);
         let parts_each = if may_coordinate { COORDINATED_PARTS } else { 1 };
         self.submit((client, serial), (via, read_mode, protocol), parsed, parts_each, at);
         Ok(())
