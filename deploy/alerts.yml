@@ -15,7 +15,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not serve. Its /health says why."
+          summary: "{{ $labels.instance }} is not healthy. Its /health says why."
 
       - alert: CoracleShardsWithoutLeader
         expr: max by (job, instance) (coracle_shards_unavailable) > 0 or sum by (job, instance) (coracle_replicas_leaderless) > 0
