@@ -27,10 +27,12 @@ fn the_page_leads_from_nothing_to_tls_and_users() {
         assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{script}: {output:?}");
     };
     run(&blocks[..1]);
-    site.configure(blocks[1].strip_prefix("toml").expect("the settings"));
+    let settings = blocks[1].strip_prefix("toml").expect("the settings");
+    site.configure(&settings.replace("/etc/coracle", "DIR"));
     for node in &mut cluster.nodes {
         let mut command = Command::new(CORACLE);
-        command.env_clear().current_dir(site.path(""));
+        // The working directory of the systemd unit.
+        command.env_clear().current_dir("/");
         node.start_by(command);
     }
     run(&blocks[2..]);
