@@ -10,8 +10,7 @@ use memmap2::{Mmap, UncheckedAdvice};
 /// The bytes of a file, mapped into memory for reading. Starts at a page, so offsets in the file
 /// keep their alignment up to 4 KiB.
 ///
-/// For files that are complete: what is appended later is not seen. The file may be renamed and
-/// removed meanwhile; it must not be written or truncated, by this process or by another one.
+/// For files that are complete: what is appended later is not seen.
 ///
 /// Not for bytes that may be unreadable on the medium: accessing those kills the process with
 /// SIGBUS. Read the file through once, with read calls, and leave alone what cannot be read.
@@ -22,16 +21,26 @@ pub struct FileMap {
 impl FileMap {
     /// Maps the file at its current length.
     ///
+    /// # Safety
+    /// While the map exists, no process may overwrite or truncate the mapped bytes. The file may be
+    /// appended to, renamed and removed.
+    ///
     /// # Errors
     /// Those of `mmap`: not a regular file, out of memory, or no support in the file system.
-    pub fn of(file: &File) -> io::Result<Self> {
-        // SAFETY: the bytes behind the returned slices must not change while they are borrowed.
-        // A map made here is read-only, and the caller keeps the file as it is: the contract
-        // above, which the owner of the directory can keep because each file there gets its final
-        // name only when it is complete, is never opened for writing under that name, and goes
-        // by removal, which leaves the pages of a map alone.
+    pub unsafe fn of_unchanging(file: &File) -> io::Result<Self> {
+        // SAFETY: the map is read-only, and the caller keeps the file's bytes as they are.
         let map = unsafe { Mmap::map(file)? };
         Ok(Self { map })
+    }
+
+    /// As [`Self::of_unchanging`], whose condition the caller must keep here too.
+    ///
+    /// # Errors
+    /// Those of [`Self::of_unchanging`].
+    #[deprecated(since = "0.4.0", note = "unsound if the file changes; use `of_unchanging`")]
+    pub fn of(file: &File) -> io::Result<Self> {
+        // SAFETY: left to the caller, as documented. That is why this function is deprecated.
+        unsafe { Self::of_unchanging(file) }
     }
 
     /// Takes the pages that were read out of the resident memory of the process. The bytes stay
@@ -69,7 +78,10 @@ mod tests {
         let path = dir.path().join("a");
         let bytes: Vec<u8> = (0..10_000u32).map(|at| (at * 7 % 251) as u8).collect();
         std::fs::write(&path, &bytes).expect("written");
-        let map = FileMap::of(&File::open(&path).expect("it opens")).expect("it can be mapped");
+        let file = File::open(&path).expect("it opens");
+        // SAFETY: the file is removed, and never written again.
+        let map = unsafe { FileMap::of_unchanging(&file) }.expect("it can be mapped");
+        drop(file);
         assert_eq!(*map, *bytes);
         assert!(map.as_ptr().addr().is_multiple_of(4096));
         std::fs::remove_file(&path).expect("removed");
@@ -79,6 +91,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(deprecated, reason = "the released name keeps working")]
     fn what_is_appended_later_is_not_seen() {
         let file = tempfile::tempfile().expect("a file for the test");
         assert!(FileMap::of(&file).expect("an empty file is no error").is_empty());

@@ -212,8 +212,13 @@ impl Disk for RealDisk {
         file.sync_data()
     }
 
+    #[expect(unsafe_code, reason = "a map is sound only while its file does not change")]
     fn map(&self, name: &str) -> io::Result<FileMap> {
-        FileMap::of(&File::open(self.dir.join(name))?)
+        let file = File::open(self.dir.join(name))?;
+        // SAFETY: `Disk::map` is for files that are not written any more. Those are checkpoints,
+        // which get their name when they are complete, and the segments of a log that is examined
+        // while its node is stopped.
+        unsafe { FileMap::of_unchanging(&file) }
     }
 
     fn release_pages(&self, map: &FileMap) {
