@@ -1,7 +1,7 @@
 //! A dump file, and what to tell the user if it cannot be read.
 
 use std::fs::File;
-use std::io::{Read as _, Seek as _};
+use std::io::{self, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 
 use coracle_rdb::{Error, Event, Reader, Unsupported};
@@ -41,10 +41,20 @@ impl Dump {
     pub fn open(path: &Path) -> Result<Self, Fatal> {
         let name = path.display().to_string();
         let failed = |cause, fix| Fatal::failed(format!("cannot read {name}"), cause, fix);
-        let unreadable = |error: std::io::Error| failed(error.to_string(), "");
+        let unreadable = |error: io::Error| failed(error.to_string(), "");
         // Opening a named pipe would wait for its writer.
         let kind = path.metadata().map_err(unreadable)?.file_type();
-        if is_append_only(path) {
+        let is_append_only = is_append_only(path).map_err(|(other, error)| {
+            let cause = format!(
+                "{} cannot be read ({error}), and may say that it is only the base of an \
+                 append-only file",
+                other.display()
+            );
+            let fix = "make that readable; or, if SAVE or BGSAVE wrote the dump, copy it to \
+                       another folder";
+            Fatal::failed(format!("cannot import {name}"), cause, fix)
+        })?;
+        if is_append_only {
             let cause = "it belongs to an append-only file, whose later writes are commands";
             return Err(Fatal::failed(format!("cannot import {name}"), cause, WHOLE_DUMP));
         }
@@ -123,22 +133,66 @@ impl Dump {
 
 /// Whether it is a folder with a manifest, or a file that a manifest beside it names. Not every
 /// base says itself that it is one: a server may take a dump, or a file of Redis 6, as its base.
-fn is_append_only(path: &Path) -> bool {
-    const MANIFEST_BYTES_MAX: u64 = 1 << 20;
-    let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let folder = if path.is_dir() { Some(&**path) } else { path.parent() };
-    let manifests = folder.into_iter().flat_map(files_in);
-    let mut manifests = manifests.filter(|it| it.extension() == Some("manifest".as_ref()));
+///
+/// `Err` has the folder or manifest that cannot be read, so that the answer is unknown.
+fn is_append_only(path: &Path) -> Result<bool, (PathBuf, io::Error)> {
+    // A pipe has no folder, and is refused for what it is.
+    let Ok(path) = path.canonicalize() else { return Ok(false) };
+    let folder = path.parent().filter(|_| !path.is_dir()).unwrap_or(&path);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    manifests.any(|manifest| {
-        let mut text = String::new();
-        let file = manifest.is_file().then(|| File::open(&manifest).ok()).flatten();
-        let _ = file.map(|file| file.take(MANIFEST_BYTES_MAX).read_to_string(&mut text));
+    let unlisted = |error| (folder.to_owned(), error);
+    for entry in folder.read_dir().map_err(unlisted)? {
+        let manifest = entry.map_err(unlisted)?.path();
+        if manifest.extension() != Some("manifest".as_ref()) {
+            continue;
+        }
+        let text = read_manifest(&manifest).map_err(|error| (manifest, error))?;
         let mut named = text.lines().filter_map(|it| it.strip_prefix("file ")?.split_once(" seq "));
-        named.any(|(named, _)| path.is_dir() || named.trim_matches('"') == name)
-    })
+        if named.any(|(named, _)| path.is_dir() || named.trim_matches('"') == name) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn read_manifest(path: &Path) -> io::Result<String> {
+    const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+    let mut bytes = Vec::new();
+    // Opening a named pipe would wait for its writer.
+    if path.metadata()?.is_file() {
+        File::open(path)?.take(MANIFEST_BYTES_MAX).read_to_end(&mut bytes)?;
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn files_in(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    /// The errors of reading a manifest were ignored, so a base passed for a whole dump.
+    #[test]
+    fn a_file_is_refused_unless_the_manifests_beside_it_are_known_not_to_name_it() {
+        let folder = tempfile::tempdir().expect("a folder for the test");
+        let (base, manifest) = (folder.path().join("base.rdb"), folder.path().join("a.manifest"));
+        fs::write(&base, "REDIS0011").expect("written");
+        let refusal = || format!("{:?}", Dump::open(&base).expect_err("it may be a base"));
+
+        // Permissions would not stop root; a link to itself stops everybody.
+        symlink(&manifest, &manifest).expect("linked");
+        assert!(refusal().contains("a.manifest cannot be read"), "{}", refusal());
+
+        fs::remove_file(&manifest).expect("removed");
+        fs::write(&manifest, b"# caf\xe9\nfile base.rdb seq 1 type b\n").expect("written");
+        assert!(refusal().contains("belongs to an append-only file"), "{}", refusal());
+
+        fs::write(&manifest, "file other.rdb seq 1 type b\n").expect("written");
+        Dump::open(&base).expect("no manifest names it");
+    }
 }
