@@ -1,8 +1,11 @@
 //! The encoding of commands in the log and between nodes.
 //!
-//! Layout, little-endian: op u8, flags u8, slot u16, argument count u32, stamp u64, expiry i64,
+//! Layout, little-endian: op u8, flags u8, slot u16, argument count u32, stamp u64, operand i64,
 //! then each argument as length u32 and bytes. Only a [`SessionTag`] and a
 //! [forward tag](super::forward_tag) may follow the last one.
+//!
+//! The operand is an expiry, unless the operation gives it another meaning. [`Header`] has a setter
+//! and [`CommandView`] an accessor for each meaning.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,24 +33,44 @@ pub(crate) struct Header {
     pub(crate) flags: u8,
     pub(crate) slot: SlotId,
     pub(crate) at: WallMillis,
-    pub(crate) expires_at: i64,
+    pub(super) operand: i64,
     pub(crate) tag: Option<SessionTag>,
 }
 
 impl Header {
     pub(crate) const fn new(op: Op, slot: SlotId, at: WallMillis) -> Self {
-        Self { op, flags: 0, slot, at, expires_at: 0, tag: None }
+        Self { op, flags: 0, slot, at, operand: 0, tag: None }
     }
 
     /// The header and the session tag of an encoded command.
     pub(super) fn of(view: &CommandView<'_>) -> Self {
-        let CommandView { op, flags, slot, at, expires_at, .. } = *view;
-        Self { op, flags, slot, at, expires_at, tag: view.tag().map(|(tag, _)| tag) }
+        let CommandView { op, flags, slot, at, operand, .. } = *view;
+        Self { op, flags, slot, at, operand, tag: view.tag().map(|(tag, _)| tag) }
+    }
+
+    /// Sets the expiry of a write, see [`CommandView::expires_at`].
+    pub(crate) const fn with_expiry(self, expires_at: i64) -> Self {
+        Self { operand: expires_at, ..self }
+    }
+
+    /// See [`CommandView::counted_keys`].
+    pub(crate) const fn with_counted_keys(self, count: usize) -> Self {
+        Self { operand: count as i64, ..self }
+    }
+
+    /// See [`CommandView::sweep_limit`].
+    pub(crate) const fn with_sweep_limit(self, keys: usize) -> Self {
+        Self { operand: keys as i64, ..self }
+    }
+
+    /// See [`CommandView::wall_ahead_ms`].
+    pub(crate) const fn with_wall_ahead_ms(self, ahead: i64) -> Self {
+        Self { operand: ahead, ..self }
     }
 
     /// Sets the database of a command on the whole keyspace, see [`CommandView::database`].
     pub(crate) const fn in_database(self, database: Database) -> Self {
-        Self { expires_at: database.get() as i64, ..self }
+        Self { operand: database.get() as i64, ..self }
     }
 
     /// Sets these flags too.
@@ -86,7 +109,7 @@ impl Header {
         put(&self.slot.get().to_le_bytes());
         put(&narrow(args.len()).to_le_bytes());
         put(&self.at.0.to_le_bytes());
-        put(&self.expires_at.to_le_bytes());
+        put(&self.operand.to_le_bytes());
         for arg in args {
             put(&narrow(arg.len()).to_le_bytes());
             put(arg);
@@ -163,9 +186,9 @@ pub(crate) fn with_stamp(bytes: &[u8], at: u64) -> Vec<u8> {
 fn restamp(bytes: &mut [u8], at: u64) {
     let Some(header) = bytes.first_chunk_mut::<HEADER_BYTES>() else { return };
     let word = |range: Range<usize>| header[range].try_into().map_or(0, u64::from_le_bytes);
-    let (stamp, expires_at) = (word(8..16), word(16..24));
-    if header[1] & TIMED != 0 && expires_at != 0 {
-        let left = expires_at.cast_signed().saturating_sub_unsigned(stamp);
+    let (stamp, operand) = (word(8..16), word(16..24));
+    if header[1] & TIMED != 0 && operand != 0 {
+        let left = operand.cast_signed().saturating_sub_unsigned(stamp);
         let moved = left.saturating_add_unsigned(at);
         header[16..24].copy_from_slice(&moved.to_le_bytes());
     }
@@ -223,7 +246,7 @@ pub(crate) struct CommandView<'a> {
     pub(crate) flags: u8,
     pub(crate) slot: SlotId,
     pub(crate) at: WallMillis,
-    pub(crate) expires_at: i64,
+    pub(super) operand: i64,
     count: u32,
     bytes: &'a [u8],
 }
@@ -265,7 +288,7 @@ impl<'a> CommandView<'a> {
             flags: header[1] & !TAGGED,
             slot,
             at: WallMillis(word(1)),
-            expires_at: word(2).cast_signed(),
+            operand: word(2).cast_signed(),
             count: u32::from_le_bytes(header.as_chunks().0[1]) & !HAS_FORWARD_TAG,
             bytes,
         }
@@ -328,8 +351,8 @@ impl<'a> CommandView<'a> {
         }
         let mut head = [0; 16];
         head[..8].copy_from_slice(&self.bytes[..8]);
-        let time_to_live = self.time_to_live().filter(|_| self.expires_at != 0);
-        head[8..].copy_from_slice(&time_to_live.unwrap_or(self.expires_at).to_le_bytes());
+        let time_to_live = self.time_to_live().filter(|_| self.operand != 0);
+        head[8..].copy_from_slice(&time_to_live.unwrap_or(self.operand).to_le_bytes());
         crc32c::crc32c_append(crc32c::crc32c_append(before, &head), &self.bytes[HEADER_BYTES..])
     }
 
@@ -394,9 +417,14 @@ impl<'a> CommandView<'a> {
         EncodedArgs { rest: &self.bytes[HEADER_BYTES..], count: self.count }
     }
 
+    /// For a write: when its key expires, in milliseconds; 0 for never.
+    pub(crate) const fn expires_at(&self) -> i64 {
+        self.operand
+    }
+
     /// The time to live in milliseconds, if the expiry was not given as a Unix time.
     pub(crate) const fn time_to_live(&self) -> Option<i64> {
-        let left = self.expires_at.saturating_sub_unsigned(self.at.0);
+        let left = self.operand.saturating_sub_unsigned(self.at.0);
         if self.flags & TIMED != 0 { Some(left) } else { None }
     }
 
@@ -433,14 +461,24 @@ impl<'a> CommandView<'a> {
         (first_key as usize..).step_by(key_step.into()).take(self.own_keys().count())
     }
 
-    /// For a command on the whole keyspace: its database, which is in the expiry field.
+    /// For a command on the whole keyspace: its database.
     pub(crate) fn database(&self) -> Database {
-        u8::try_from(self.expires_at).ok().and_then(Database::new).unwrap_or_default()
+        u8::try_from(self.operand).ok().and_then(Database::new).unwrap_or_default()
     }
 
-    /// For [`Op::Script`] and [`Op::Fetch`]: the count of keys, which is in the expiry field.
-    pub(crate) fn counted_keys(&self) -> usize {
-        usize::try_from(self.expires_at).unwrap_or(0)
+    /// For [`Op::Script`] and [`Op::Fetch`]: the count of keys.
+    pub(crate) const fn counted_keys(&self) -> usize {
+        if self.operand > 0 { self.operand as usize } else { 0 }
+    }
+
+    /// For [`Op::Clock`]: how many due keys it removes from each bucket at most.
+    pub(crate) fn sweep_limit(&self) -> usize {
+        usize::try_from(self.operand).unwrap_or(0)
+    }
+
+    /// For [`Op::Time`]: how far the wall clock is ahead of log time.
+    pub(crate) const fn wall_ahead_ms(&self) -> i64 {
+        self.operand
     }
 }
 
@@ -486,13 +524,13 @@ mod tests {
         #[test]
         fn encoding_round_trips(key: Vec<u8>, value: Vec<u8>, flags in 0u8..16, at: u64, exp: i64) {
             let header = Header::new(Op::Set, slot(), WallMillis(at));
-            let header = Header { flags, expires_at: exp, ..header };
+            let header = Header { flags, operand: exp, ..header };
             let command = header.encode(&[&key, &value]);
             let payload = command.payload();
             prop_assert_eq!(payload.checksum(), crc32c::crc32c(payload.bytes()));
             let view = CommandView::parse(command.payload().bytes()).unwrap();
             prop_assert_eq!((view.op, view.flags, view.slot), (Op::Set, flags, slot()));
-            prop_assert_eq!((view.at.0, view.expires_at), (at, exp));
+            prop_assert_eq!((view.at.0, view.operand), (at, exp));
             prop_assert_eq!(view.key(), &key[..]);
             prop_assert_eq!(view.first_key(), Some(&key[..]));
             prop_assert_eq!(view.arg(1), &value[..]);

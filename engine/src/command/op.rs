@@ -79,7 +79,7 @@ impl CommandView<'_> {
         match self.op {
             Op::Set if self.flags & set::GET != 0 => Old::Returned,
             Op::Set if self.flags & !(set::KEEP_TTL | TIMED) != 0 => Old::Metadata,
-            Op::Fetch if self.expires_at > 0 => Old::Returned,
+            Op::Fetch if self.counted_keys() > 0 => Old::Returned,
             op => op.properties().old,
         }
     }
@@ -201,7 +201,7 @@ impl CommandView<'_> {
     /// with a Unix time as its expiry is not: only the shard knows whether that time has passed.
     pub(crate) fn is_blind(&self) -> bool {
         self.old() == Old::Ignored
-            && (self.flags == TIMED || (self.flags, self.expires_at) == (0, 0))
+            && (self.flags == TIMED || (self.flags, self.expires_at()) == (0, 0))
     }
 
     /// Whether it is a `SET` without options.

@@ -52,7 +52,7 @@ fn encode(
     let slot = SlotId::of_key(keys.first().copied().unwrap_or_default());
     let flags = (u8::from(is_read_only) * READ_ONLY) | (selection.code() << SELECTION_SHIFT);
     let header = Header::new(Op::Script, slot, at);
-    let command = Header { flags, expires_at: keys.len() as i64, ..header }.encode(&all);
+    let command = Header { flags, ..header }.with_counted_keys(keys.len()).encode(&all);
     Ok(selection.place(command, keys)?)
 }
 

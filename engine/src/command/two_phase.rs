@@ -107,7 +107,7 @@ pub(crate) fn fetch(
     with_values: usize,
 ) -> Command {
     let header = Header::new(Op::Fetch, SlotId::of_key(&keys[0]), WallMillis(0));
-    let header = Header { flags, expires_at: with_values as i64, ..header };
+    let header = header.with_flags(flags).with_counted_keys(with_values);
     with_txn_id(header, holder, keys.iter().map(|key| &**key))
 }
 

@@ -97,9 +97,9 @@ impl Context {
         (0..self.config.map.group_count()).map(GroupId::new)
     }
 
-    /// Answers a command that is not executed here.
-    pub(super) fn refuse(&mut self, task: &Task, outcome: impl Into<TaskOutcome>) {
-        self.out.refuse(task, outcome.into());
+    /// See [`Outbox::answer`].
+    pub(super) fn answer(&mut self, task: &Task, outcome: impl Into<TaskOutcome>) {
+        self.out.answer(task, outcome.into());
     }
 
     /// The core of the same number on another node: it has the same groups.
@@ -224,7 +224,7 @@ impl Context {
         !self.outgoing.is_empty()
             || self.read_rounds.is_due()
             || !self.out.outcomes.is_empty()
-            || !self.out.again.is_empty()
+            || !self.out.retries.is_empty()
             || !self.out.returned.is_empty()
             || !self.out.room.requests.is_empty()
             || self.reads.has_next()

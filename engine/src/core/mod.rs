@@ -259,8 +259,8 @@ impl Core {
             }
         }
         // A read whose value this disk did not give goes on before those that come later.
-        if !self.ctx.out.again.is_empty() {
-            self.send_again();
+        if !self.ctx.out.retries.is_empty() {
+            self.retry_all();
         }
     }
 
@@ -279,10 +279,10 @@ impl Core {
         }
     }
 
-    /// Commands that were certainly not executed find another way.
-    fn send_again(&mut self) {
-        for task in mem::take(&mut self.ctx.out.again) {
-            self.again(task, None);
+    /// Retries the commands that groups have handed back.
+    fn retry_all(&mut self) {
+        for task in mem::take(&mut self.ctx.out.retries) {
+            self.retry(task, None);
         }
     }
 

@@ -63,7 +63,7 @@ impl Core {
         self.pipelines.tick();
         outages::tick(&mut self.ctx);
         for step in self.keyspace.waits.tick(&self.ctx, |it| self.pipelines.is_leaving(it)) {
-            self.go_on(step);
+            self.advance_keyspace(step);
         }
         self.tick_blocking();
         self.expire_forwards();

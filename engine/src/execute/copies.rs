@@ -239,13 +239,11 @@ impl Copied {
             LOG_TIME.. => {
                 let (left, source) = (item.expires_at - LOG_TIME, self.expiry_source(carried));
                 match source.and_then(|source| carried.translate(left, source, self.time)) {
-                    Some(end) => Header { expires_at: end.cast_signed(), ..header(op) },
-                    None => {
-                        Header { flags: TIMED, expires_at: left.max(1).cast_signed(), ..header(op) }
-                    }
+                    Some(end) => header(op).with_expiry(end.cast_signed()),
+                    None => header(op).with_flags(TIMED).with_expiry(left.max(1).cast_signed()),
                 }
             }
-            at => Header { expires_at: at.cast_signed(), ..header(op) },
+            at => header(op).with_expiry(at.cast_signed()),
         };
         if !self.has_new_value && self.edits.is_empty() {
             let op = if item.expires_at == 0 { Op::Persist } else { Op::Expire };

@@ -20,7 +20,7 @@ pub(super) struct Expiry {
 
 impl Expiry {
     pub(super) const fn of(view: &CommandView<'_>) -> Self {
-        Self { unix_ms: view.expires_at, time_to_live_ms: view.time_to_live() }
+        Self { unix_ms: view.expires_at(), time_to_live_ms: view.time_to_live() }
     }
 }
 

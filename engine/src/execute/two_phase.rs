@@ -150,11 +150,11 @@ impl Entry<'_, '_> {
                 None if part.flags & set::KEEP_TTL != 0 => {
                     Some(self.bucket.peek(key).map_or(0, |item| item.expires_at))
                 }
-                None if part.expires_at == 0 => Some(0),
-                None if part.expires_at < 0 => {
-                    Some(part.expires_at.cast_unsigned()).filter(|&at| !clock.is_past(at))
+                None if part.expires_at() == 0 => Some(0),
+                None if part.expires_at() < 0 => {
+                    Some(part.expires_at().cast_unsigned()).filter(|&at| !clock.is_past(at))
                 }
-                None => clock.expiry_at(part.expires_at),
+                None => clock.expiry_at(part.expires_at()),
             };
             let old = match (part.op, expiry) {
                 (Op::Del, _) | (_, None) => self.bucket.remove(key),

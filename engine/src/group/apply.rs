@@ -107,10 +107,7 @@ impl Group {
             self.backups.last_write = index;
         }
         match view.op {
-            Op::Clock => {
-                let max = usize::try_from(view.expires_at).unwrap_or(0);
-                return self.sweep(index, clock, max, turn);
-            }
+            Op::Clock => return self.sweep(index, clock, view.sweep_limit(), turn),
             Op::Time => {
                 // Where the wall clock goes back, what is dead must not live again.
                 if clock.wall() < before.wall() {
@@ -195,7 +192,7 @@ impl Group {
         while let Some(bucket) = self.blocked.any() {
             for step in self.blocked.end(bucket) {
                 if let BlockedStep::Check { index } = step {
-                    // All the others will be right about it.
+                    // This bucket has no digest at the check, so it counts as equal to the others.
                     let _ = self.checks.put(index, bucket, None);
                 }
             }
@@ -327,7 +324,7 @@ impl Group {
             let (mut line, mut fetched) = self.blocked.resume(bucket);
             let mut gives_up = self.abandoned_buckets.remove(&bucket);
             if let Some(first) = line.front_mut().filter(|_| gives_up) {
-                first.forsake(turn);
+                first.abandon(turn);
             }
             while let Some(next) = line.pop_front() {
                 if let Some((wanted, first)) = self.execute(bucket, next, &fetched, turn) {
@@ -368,7 +365,7 @@ impl Group {
                 }
                 BlockedStep::Read(task) => self.ready_reads.push(task),
                 BlockedStep::Check { index } => {
-                    // All the others will be right about it.
+                    // This bucket has no digest at the check, so it counts as equal to the others.
                     let _ = self.checks.put(index, bucket, None);
                 }
                 BlockedStep::Write { task: None, .. }
@@ -406,17 +403,17 @@ impl Group {
             && let Some(mut task) = self.deferred_reads.pop_front()
         {
             if turn.out.room.is_recalled(&task.origin) {
-                turn.out.refuse(&task, TaskOutcome::NeedsRoom(0));
+                turn.out.answer(&task, TaskOutcome::NeedsRoom(0));
                 continue;
             }
             // A follower has heard the time with its read index.
             let knows_time = || task.follower_ticks > 0 || self.can_stamp();
             if !may_serve || (task.command.asks_for_log_time() && !knows_time()) {
-                turn.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
+                turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
                 continue;
             }
             if self.awaits_time() && !task.command.is_local_fetch() {
-                turn.out.again.push(task);
+                turn.out.retries.push(task);
                 continue;
             }
             if task.command.op() == Op::Holders {
@@ -439,12 +436,12 @@ impl Group {
             if let Some(bucket) = self.blocked_bucket(&task.command).filter(|_| !reads_all) {
                 match task.follower_ticks {
                     0 => self.blocked.push(bucket, BlockedStep::Read(task)),
-                    _ => turn.out.again.push(task),
+                    _ => turn.out.retries.push(task),
                 }
                 continue;
             }
             // One ahead of it in its pipeline may wait for the log clock, and see what is then.
-            if task.follows && self.clock_read > self.applied {
+            if task.is_pipelined && self.clock_read > self.applied {
                 self.reads.block(task, self.clock_read);
                 continue;
             }
@@ -475,17 +472,17 @@ impl Group {
             turn.tally.work += values.work;
             match read {
                 Ok(reply) => {
-                    self.followed += u64::from(task.follows);
+                    self.pipelined_reads += u64::from(task.is_pipelined);
                     turn.tally.reads_served += 1;
                     turn.out.deliver(&task, reply.into());
                 }
                 Err(ReadBlocked::Cold(partial)) => {
-                    self.followed += u64::from(task.follows);
-                    turn.values_wanted.push(ValueWait::Task(task, partial, self.followed));
+                    self.pipelined_reads += u64::from(task.is_pipelined);
+                    turn.values_wanted.push(ValueWait::Task(task, partial, self.pipelined_reads));
                 }
                 // The leader, or this replica once it has applied what is to come.
                 Err(ReadBlocked::ValueMissing) => {
-                    turn.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
+                    turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
                 }
                 Err(ReadBlocked::ClockBehind) => match self.propose_clock(now) {
                     Some(index) => {
@@ -493,7 +490,7 @@ impl Group {
                         self.reads.block(task, index);
                     }
                     None => {
-                        turn.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
+                        turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
                     }
                 },
             }
@@ -516,8 +513,8 @@ fn rewind<T>(queue: &mut VecDeque<T>) {
 }
 
 impl BlockedStep {
-    /// Its client will not hear what it does.
-    fn forsake(&mut self, turn: &mut Turn<'_, '_>) {
+    /// Tells the client of a write that its outcome is unknown.
+    fn abandon(&mut self, turn: &mut Turn<'_, '_>) {
         if let Self::Write { task, .. } = self
             && let Some(task) = task.take()
         {

@@ -80,7 +80,7 @@ impl Group {
                         return turn.values_wanted.push(ValueWait::Task(
                             task,
                             partial,
-                            self.followed,
+                            self.pipelined_reads,
                         ));
                     }
                 }

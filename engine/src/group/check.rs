@@ -52,7 +52,7 @@ impl Group {
         }
         let slot = SlotId::new(0).expect("slot 0 exists");
         let (at, flags) = self.shared_time(clocks).map_or((0, 0), |at| (at, TIMED));
-        let check = Header { flags, ..Header::new(Op::Check, slot, WallMillis(at)) }.encode(&[]);
+        let check = Header::new(Op::Check, slot, WallMillis(at)).with_flags(flags).encode(&[]);
         // Refused while too much is uncommitted: then at the next tick.
         if self.raft.propose(check.payload().clone()).is_ok() {
             self.checks.due = Some(tick + interval);

@@ -79,7 +79,7 @@ impl Group {
     /// Sends the reads that wait here the usual way.
     pub(crate) fn give_up_follower_reads(&mut self, out: &mut Outbox) {
         if self.reads.len() > 0 {
-            out.again.extend(self.reads.of_follower());
+            out.retries.extend(self.reads.of_follower());
         }
     }
 
@@ -92,7 +92,7 @@ impl Group {
         let stalled = self.reads.stalled_at_follower();
         if !stalled.is_empty() {
             self.pause_follower_reads(now);
-            out.again.extend(stalled);
+            out.retries.extend(stalled);
         }
     }
 

@@ -82,7 +82,7 @@ impl Group {
             tally.inflight_bytes -= task.size_bytes();
             if position.index > base.index {
                 tally.lost_proposals += 1;
-                out.again.push(task);
+                out.retries.push(task);
             } else {
                 tally.uncertain += 1;
                 out.reply(
@@ -108,12 +108,12 @@ impl Group {
             tally.uncertain += 1;
             out.reply(task.origin, TaskOutcome::unknown("the shard has moved to other nodes"));
         }
-        out.again.extend(reads);
+        out.retries.extend(reads);
         tally.held_bytes -= self.held().1;
-        out.again.extend(self.locks.take_all());
-        out.again.extend(self.deferred_reads.drain(..));
-        out.again.append(&mut self.ready_reads);
-        out.again.extend(self.reads.overdue(u64::MAX));
+        out.retries.extend(self.locks.take_all());
+        out.retries.extend(self.deferred_reads.drain(..));
+        out.retries.append(&mut self.ready_reads);
+        out.retries.extend(self.reads.overdue(u64::MAX));
         self.drop_incoming(tally, drops);
         for bucket_index in 0..self.store.buckets().len() {
             self.store.change(bucket_index, |bucket| bucket.flush(drops));

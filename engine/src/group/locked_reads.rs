@@ -86,10 +86,10 @@ impl Group {
     pub(super) fn hold_read(&mut self, task: Task, turn: &mut Turn<'_, '_>) {
         // The leader learns of the outcome first.
         if task.follower_ticks > 0 {
-            return turn.out.again.push(task);
+            return turn.out.retries.push(task);
         }
         // One before it that looks at its bucket again would get behind it.
-        self.followed += u64::from(task.follows);
+        self.pipelined_reads += u64::from(task.is_pipelined);
         if task.deadline <= turn.tick {
             return turn.out.reply(task.origin, contended());
         }

@@ -89,7 +89,7 @@ impl Locks {
         (self.known_in, self.has_changed) = (None, true);
         self.claims.clear();
         self.releases.clear();
-        self.reads.extract_if(.., |task| task.follows)
+        self.reads.extract_if(.., |task| task.is_pipelined)
     }
 
     pub(super) const fn held_reads(&self) -> usize {
@@ -119,7 +119,7 @@ impl Locks {
 }
 
 fn is_behind(task: &Task, held: &[Task]) -> bool {
-    task.follows && held.iter().rev().any(|other| other.origin.shares_pipeline(&task.origin))
+    task.is_pipelined && held.iter().rev().any(|other| other.origin.shares_pipeline(&task.origin))
 }
 
 impl Group {

@@ -50,8 +50,10 @@ const SWEEP_KEYS: usize = 512;
 /// The log clock at a command, given the one `before` it.
 pub(crate) fn clock_with(before: LogClock, view: &CommandView<'_>) -> LogClock {
     match (view.op, before.ahead) {
-        (Op::Time, Some(_)) => LogClock { ahead: Some(view.expires_at), ..before.at(view.at.0) },
-        (Op::Time, None) => LogClock { log: view.at.0, ahead: Some(view.expires_at) },
+        (Op::Time, Some(_)) => {
+            LogClock { ahead: Some(view.wall_ahead_ms()), ..before.at(view.at.0) }
+        }
+        (Op::Time, None) => LogClock { log: view.at.0, ahead: Some(view.wall_ahead_ms()) },
         (Op::Clock, _) | (_, None) => before.at(view.at.0),
         // Other stamps are those of wall clocks, of whatever node.
         _ if view.flags & TIMED != 0 => before.at(view.at.0),
@@ -288,9 +290,8 @@ impl Group {
         }
         let slot = SlotId::new(0).expect("slot 0 exists");
         let due = self.store.buckets_due(now).max(1);
-        let each = i64::try_from(SWEEP_KEYS.div_ceil(due)).expect("a small number");
         let header = Header::new(Op::Clock, slot, WallMillis(now.log));
-        let clock = Header { expires_at: each, ..header }.encode(&[]);
+        let clock = header.with_sweep_limit(SWEEP_KEYS.div_ceil(due)).encode(&[]);
         let position = self.raft.propose(clock.payload().clone()).ok()?;
         self.clock_proposed = (position, now.log);
         Some(position.index)
@@ -307,7 +308,7 @@ impl Group {
     fn propose_time(&mut self, log: u64, ahead: i64) -> bool {
         let slot = SlotId::new(0).expect("slot 0 exists");
         let header = Header::new(Op::Time, slot, WallMillis(log));
-        let time = Header { expires_at: ahead, ..header }.encode(&[]);
+        let time = header.with_wall_ahead_ms(ahead).encode(&[]);
         let proposed = self.raft.propose(time.payload().clone());
         if let Ok(position) = proposed {
             self.time_proposed = position;

@@ -133,7 +133,7 @@ pub(crate) struct Group {
     applied: LogIndex,
     retention: LogRetention,
     /// Reads that have looked at their keys and were sent behind others of their connection.
-    followed: u64,
+    pipelined_reads: u64,
     /// The tick before which this follower leaves reads to its leader, because it was too slow.
     forwards_reads_until: u64,
     /// The newest clock entry that a read waits for, or has waited for.
@@ -231,7 +231,7 @@ impl Group {
             clock_read: LogIndex::ZERO,
             forwards_reads_until: 0,
             retention: LogRetention::default(),
-            followed: 0,
+            pipelined_reads: 0,
             purged: LogIndex::ZERO,
             outgoing: SortedMap::new(),
             incoming: None,
@@ -393,7 +393,7 @@ impl Group {
             let Some(Pending { task, .. }) = self.pending.pop_front() else { break };
             tally.inflight_bytes -= task.size_bytes();
             if deposed || planted(Bug::TimedOutWriteRetried) {
-                out.again.push(task);
+                out.retries.push(task);
                 continue;
             }
             tally.uncertain += 1;
@@ -419,21 +419,21 @@ impl Group {
 
     /// Reads that follow proposals of a term in which this replica does not lead any more: other
     /// entries may stand in their place.
-    fn give_up_followers(&mut self, turn: &mut Turn<'_, '_>) {
+    fn retry_pipelined_reads(&mut self, turn: &mut Turn<'_, '_>) {
         let led = self.leads().then(|| self.raft.term());
         if led != self.led {
             self.led = led;
             // Its entry may have gone with the leadership.
             self.clock_read = LogIndex::ZERO;
-            turn.out.again.extend(self.reads.following());
+            turn.out.retries.extend(self.reads.take_pipelined());
             self.reads.stop_sharing();
-            turn.out.again.extend(self.locks.leadership_changed());
+            turn.out.retries.extend(self.locks.leadership_changed());
         }
     }
 
     /// One turn: submits reads, drains Raft, applies committed entries, and replies.
     pub(crate) fn turn(&mut self, turn: &mut Turn<'_, '_>) {
-        self.give_up_followers(turn);
+        self.retry_pipelined_reads(turn);
         let wants_commit_index = self.wants_commit_index();
         self.locks.commit_requests += u8::from(wants_commit_index);
         if self.reads.is_open() || wants_commit_index {
@@ -498,7 +498,7 @@ impl Group {
                 Some(index) => {
                     self.reads.confirmed(read.context, index, self.applied, turn.serve);
                 }
-                None => turn.out.again.extend(self.reads.refused(read.context)),
+                None => turn.out.retries.extend(self.reads.refused(read.context)),
             }
         }
         for to in std::mem::take(&mut turn.ready.snapshots_wanted) {
@@ -570,7 +570,7 @@ impl Group {
             let taken = planted(Bug::ProposalMatchedByIndex) && mine.index == position.index;
             if mine.term < position.term && !taken {
                 tally.lost_proposals += 1;
-                out.again.push(task);
+                out.retries.push(task);
                 continue;
             }
             assert_eq!(mine.index, position.index, "entries are resolved in order, none is left");

@@ -72,7 +72,7 @@ impl Group {
         for lost in self.pending.drain(first..beyond.max(first)) {
             tally.inflight_bytes -= lost.task.size_bytes();
             tally.lost_proposals += 1;
-            out.again.push(lost.task);
+            out.retries.push(lost.task);
         }
     }
 }

@@ -165,8 +165,8 @@ impl Reads {
     }
 
     /// Takes out the reads that follow other commands of their connection.
-    pub(crate) fn following(&mut self) -> Vec<Task> {
-        self.extract(|task| task.follows)
+    pub(crate) fn take_pipelined(&mut self) -> Vec<Task> {
+        self.extract(|task| task.is_pipelined)
     }
 
     /// Takes out the reads of a follower that have waited for too long; called once per tick.

@@ -83,7 +83,7 @@ impl Group {
 
     /// The entry that a read must see, whatever its read index is.
     fn read_floor(&self, task: &Task) -> LogIndex {
-        let ordered = task.follows && !planted(Bug::PipelinedReadUnordered);
+        let ordered = task.is_pipelined && !planted(Bug::PipelinedReadUnordered);
         if ordered && self.leads() { self.raft.last_index() } else { LogIndex::ZERO }
     }
 }

@@ -52,7 +52,7 @@ fn split(store: &Store, view: &CommandView<'_>) -> Vec<(usize, Command)> {
         let (bucket, slot, _) = share[0];
         args.truncate(1);
         args.extend(share.iter().map(|&(.., bytes)| bytes));
-        let header = Header { flags: view.flags, ..Header::new(view.op, slot, view.at) };
+        let header = Header::new(view.op, slot, view.at).with_flags(view.flags);
         shares.push((bucket, header.encode(&args)));
     }
     shares

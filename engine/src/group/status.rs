@@ -46,8 +46,8 @@ impl Group {
         &self.missing
     }
 
-    pub(crate) const fn followed(&self) -> u64 {
-        self.followed
+    pub(crate) const fn pipelined_reads(&self) -> u64 {
+        self.pipelined_reads
     }
 
     /// Whether the files at hand may be all that is left of a group that is not sure to come back.

@@ -46,8 +46,8 @@ pub(crate) struct Tally {
 
 /// Values that must be read from the disk.
 pub(crate) enum ValueWait {
-    /// For a client's read; with [`Group::followed`](super::Group::followed) when it read the
-    /// bucket.
+    /// For a client's read; with [`Group::pipelined_reads`](super::Group::pipelined_reads) as it
+    /// was when it read the bucket.
     Task(Task, PartialReply, u64),
     /// For a blocked bucket or a snapshot.
     Other(Waiter, Wanted),

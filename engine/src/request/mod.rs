@@ -114,7 +114,7 @@ pub(crate) struct Task {
     pub(crate) read_mode: ReadMode,
     /// Commands before it in its pipeline are on their way. It is executed behind them here, or not
     /// at all.
-    pub(crate) follows: bool,
+    pub(crate) is_pipelined: bool,
     pub(crate) at: WallMillis,
     pub(crate) command: Command,
     /// How often it was sent on or started again.
@@ -138,13 +138,13 @@ impl Task {
         at: WallMillis,
         deadline: u64,
     ) -> Self {
-        let (via, read_mode, follows) = (Via::Plain, ReadMode::Leader, false);
+        let (via, read_mode, is_pipelined) = (Via::Plain, ReadMode::Leader, false);
         let (hops, settled, locks_up_to) = (0, false, LogIndex::ZERO);
         Self {
             origin,
             via,
             read_mode,
-            follows,
+            is_pipelined,
             at,
             command,
             hops,
@@ -172,8 +172,8 @@ pub(crate) struct Outbox {
     copied: usize,
     /// One of them may stop a pipeline, which does not know yet.
     pub(crate) has_failure: bool,
-    /// Commands certainly not appended that must find another way.
-    pub(crate) again: Vec<Task>,
+    /// Commands that were certainly not appended, and are to be routed again.
+    pub(crate) retries: Vec<Task>,
     /// Commands of clients that were refused for now, and go back to their pipelines.
     pub(crate) returned: Vec<(ClientCommand, Task, TaskOutcome)>,
     pub(crate) room: room::Room,
@@ -202,14 +202,14 @@ impl Outbox {
         match self.room.refusal(task, bytes) {
             Some(refusal) => {
                 self.copied += bytes;
-                self.refuse(task, refusal);
+                self.answer(task, refusal);
             }
-            None => self.refuse(task, outcome),
+            None => self.answer(task, outcome),
         }
     }
 
-    /// Answers a command that was not executed here, or keeps it if it may pass later.
-    pub(crate) fn refuse(&mut self, task: &Task, outcome: TaskOutcome) {
+    /// Answers a command. After a transient refusal, a client's command returns to its pipeline.
+    pub(crate) fn answer(&mut self, task: &Task, outcome: TaskOutcome) {
         match task.origin {
             Origin::Client(id) if outcome.is_transient() => {
                 self.returned.push((id, task.clone(), outcome));

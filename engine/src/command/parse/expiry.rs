@@ -39,7 +39,7 @@ impl Unit {
         let (from, timed) = if self.is_relative { (header.at.0, TIMED) } else { (0, 0) };
         let end = || number.checked_mul(self.ms)?.checked_add(i64::try_from(from).ok()?);
         let expires_at = end().ok_or(CommandError::InvalidExpiry(name))?;
-        Ok(Header { expires_at, ..header.with_flags(timed) })
+        Ok(header.with_flags(timed).with_expiry(expires_at))
     }
 
     /// As [`Unit::apply`], for a number that must be positive.

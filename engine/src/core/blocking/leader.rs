@@ -18,7 +18,7 @@ pub(in crate::core) fn take_poll(ctx: &mut Context, group: GroupId, task: Task) 
         Some(reply) => ctx.out.reply(task.origin, reply),
         // Its sender asks again in every tick, so its clients are only served later.
         None if ctx.polls.bytes() >= limit => {
-            ctx.refuse(&task, overloaded("bytes of polls for blocked clients", limit));
+            ctx.answer(&task, overloaded("bytes of polls for blocked clients", limit));
         }
         None => ctx.polls.hold(group, task),
     }

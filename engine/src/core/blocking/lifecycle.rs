@@ -29,7 +29,7 @@ impl Core {
     pub(in crate::core) fn block(&mut self, client: ClientCommand, task: &Task) {
         let waiter = Waiter::new(&self.ctx, client, task);
         if let Some(refusal) = self.blocking_refusal(task, waiter.bytes) {
-            return self.ctx.refuse(task, refusal);
+            return self.ctx.answer(task, refusal);
         }
         let blocking = &mut self.blocking;
         let has_elders = waiter.command.is_pop()

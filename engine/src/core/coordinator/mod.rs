@@ -104,7 +104,7 @@ impl Core {
         let names = names(&task.command, &self.ctx);
         let too_many = || (names.len() > KEYS_MAX).then(|| too_many_keys().into());
         if let Some(refusal) = self.coordination_refusal(task).or_else(too_many) {
-            self.ctx.refuse(task, refusal);
+            self.ctx.answer(task, refusal);
             return None;
         }
         let command = Queued::new(task.clone(), names, &self.ctx);
@@ -229,7 +229,7 @@ impl Core {
             if task.command.is_keyspace_wide() {
                 let Task { origin, via, at, command, .. } = task;
                 let step = self.keyspace.take(&mut self.ctx, origin, via, at, &command);
-                self.go_on(step);
+                self.advance_keyspace(step);
             } else {
                 self.route(task);
             }

@@ -64,8 +64,8 @@ impl Search {
         Self { segment, ..Self::default() }
     }
 
-    /// Goes on with a search in one bucket, and returns whether it is through with it.
-    fn go_on(
+    /// Advances the search in one bucket, and returns whether it has finished that bucket.
+    fn advance(
         &mut self,
         ctx: &Context,
         repairs: &ValueRepairs,
@@ -189,7 +189,7 @@ impl Gc {
             .skip(search.buckets);
         let is_over = loop {
             let Some((group, bucket)) = buckets.next() else { break true };
-            if !search.go_on(ctx, repairs, (group, bucket), &mut found) {
+            if !search.advance(ctx, repairs, (group, bucket), &mut found) {
                 break false;
             }
             (search.buckets, search.walk) = (search.buckets + 1, Walk::default());

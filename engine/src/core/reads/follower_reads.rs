@@ -24,7 +24,7 @@ pub(in crate::core) fn is_wanted(task: &Task) -> bool {
     let (command, op) = (&task.command, task.command.op());
     let is_for_here = match task.origin {
         Origin::Client(_) => {
-            !task.follows && (task.via == Via::Plain || task.read_mode == ReadMode::AnyReplica)
+            !task.is_pipelined && (task.via == Via::Plain || task.read_mode == ReadMode::AnyReplica)
         }
         Origin::Batch { .. } | Origin::Step { .. } => true,
         // A local fetch has no other way, and so waits for locks here.

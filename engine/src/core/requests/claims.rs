@@ -64,7 +64,7 @@ impl Claims {
         self.0.iter().any(|held| held.is_awaited)
     }
 
-    pub(super) fn turn(&self, claim: &Claim, is_push: bool, may_follow: bool) -> Turn {
+    pub(super) fn turn(&self, claim: &Claim, is_push: bool, may_pipeline: bool) -> Turn {
         let precedes = |held: &&Held| (is_push && held.is_awaited) || held.claim.overlaps(claim);
         let Some(last) = self.0.iter().rev().find(precedes) else {
             return if self.0.len() < CLAIMS_MAX { Turn::Now } else { Turn::Later };
@@ -72,7 +72,7 @@ impl Claims {
         let is_only = |&queue: &QueueId| {
             !self.0.iter().filter(|held| held.queue != Some(queue)).any(|held| precedes(&held))
         };
-        let has_room = may_follow && self.0.len() < QUEUED_CLAIMS_MAX;
+        let has_room = may_pipeline && self.0.len() < QUEUED_CLAIMS_MAX;
         last.queue.filter(|_| has_room).filter(is_only).map_or(Turn::Later, Turn::Behind)
     }
 

@@ -96,7 +96,7 @@ impl ForwardedBatches {
         self.begun.insert(batch, Begun { task, replies, bytes: 0, missing, is_at_leader });
         let step = |(step, command)| {
             let task = Task::new(Origin::Step { batch, step }, command, at, deadline);
-            Task { follows: true, ..task }
+            Task { is_pipelined: true, ..task }
         };
         steps.into_iter().enumerate().map(step).collect()
     }

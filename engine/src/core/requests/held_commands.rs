@@ -15,7 +15,7 @@ impl Core {
         match group.saved_reply(&task.command) {
             Some(saved) => self.ctx.out.reply(task.origin, saved),
             None if group.may_save_reply(&task.command) => self.hold(id, task),
-            None => self.ctx.refuse(&task, refusal),
+            None => self.ctx.answer(&task, refusal),
         }
     }
 
@@ -33,8 +33,8 @@ impl Core {
         if task.deadline <= ctx.ticks {
             // A new leader holds all writes, whatever their keys are.
             return match ctx.groups[id].knows_locks() {
-                true => ctx.refuse(&task, contended()),
-                false => ctx.refuse(&task, TaskOutcome::given_up()),
+                true => ctx.answer(&task, contended()),
+                false => ctx.answer(&task, TaskOutcome::given_up()),
             };
         }
         let (count, _) = ctx.groups[id].held();
@@ -55,7 +55,7 @@ impl Core {
             }
         };
         ctx.counters.refused_overload += 1;
-        ctx.refuse(&task, refusal);
+        ctx.answer(&task, refusal);
     }
 
     /// Routes the held commands of a group again.

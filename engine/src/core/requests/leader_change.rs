@@ -96,7 +96,7 @@ impl Core {
         };
         match term.is_none_or(leads_in) && !is_early {
             true => self.route(task),
-            false => self.elsewhere(group, None, task),
+            false => self.route_to_leader(group, None, task),
         }
     }
 
@@ -172,7 +172,7 @@ impl Core {
 
     fn time_out(&mut self, sent: Sent) {
         match is_repeatable(&sent.task.command) {
-            true => self.ctx.refuse(&sent.task, TaskOutcome::given_up()),
+            true => self.ctx.answer(&sent.task, TaskOutcome::given_up()),
             false => self.resolve(sent, "the leader did not answer in time"),
         }
     }
@@ -180,7 +180,7 @@ impl Core {
     /// Repeats a command that gets no answer if that is harmless, and otherwise resolves it.
     fn unanswered(&mut self, sent: Sent, hint: Option<NodeId>, why: &str) {
         match is_repeatable(&sent.task.command) {
-            true => self.again(sent.task, hint),
+            true => self.retry(sent.task, hint),
             false => self.resolve(sent, why),
         }
     }

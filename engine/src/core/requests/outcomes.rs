@@ -13,7 +13,7 @@ impl Core {
     /// Turns collected outcomes into effects and sends commands on their next way.
     pub(in crate::core) fn send_outcomes(&mut self, effects: &mut Effects) {
         self.ctx.out.sent();
-        self.send_again();
+        self.retry_all();
         // What one part answers can be the end of a command, or call for another part that is
         // refused at once.
         while !self.ctx.out.outcomes.is_empty() {
@@ -37,7 +37,7 @@ impl Core {
             Origin::Users => self.users.answered(outcome),
             Origin::Part { id, group } => {
                 let step = self.keyspace.part_answered(&self.ctx, id, group, outcome);
-                self.go_on(step);
+                self.advance_keyspace(step);
             }
             Origin::Coordinated { id, request } => self.shard_answered(id, request, outcome),
             Origin::Delivery { id, shard } => self.delivery_answered(id, shard, outcome),
@@ -48,7 +48,7 @@ impl Core {
                     Some(Answered::Replies(task, replies)) => {
                         self.ctx.out.deliver(&task, TaskOutcome::Parts(replies));
                     }
-                    Some(Answered::Nothing(task)) => self.again(task, None),
+                    Some(Answered::Nothing(task)) => self.retry(task, None),
                     None => {}
                 }
             }
@@ -63,7 +63,7 @@ impl Core {
     }
 
     /// The next step of a command on the whole keyspace.
-    pub(in crate::core) fn go_on(&mut self, step: Step) {
+    pub(in crate::core) fn advance_keyspace(&mut self, step: Step) {
         match step {
             Step::Wait => {}
             Step::Ask { id, at, parts } => {

@@ -24,7 +24,7 @@ impl Core {
             if let Some(numbers) = numbers {
                 self.tagged.close(&self.ctx, task.command.slot(), &numbers, 0);
             }
-            return self.again(task, None);
+            return self.retry(task, None);
         }
         let Some(numbers) = numbers else { return leave_open(&mut self.ctx, &task, why) };
         let number = numbers.start;
@@ -84,9 +84,9 @@ impl Core {
             true => (replies.len() > 0).then(|| Reply::Array(replies.collect())),
             false => replies.next(),
         };
-        let Some(reply) = reply else { return self.again(task, None) };
+        let Some(reply) = reply else { return self.retry(task, None) };
         let is_batch = matches!(task.origin, Origin::Batch { .. });
-        self.ctx.refuse(&task, TaskOutcome::from_wire(Outcome::Done(reply), is_batch));
+        self.ctx.answer(&task, TaskOutcome::from_wire(Outcome::Done(reply), is_batch));
     }
 
     /// Repeats the questions that failed or got no answer, and frees large receipts.
@@ -103,5 +103,5 @@ impl Core {
 /// No core can tell whether the write will have been executed.
 fn leave_open(ctx: &mut Context, task: &Task, why: &str) {
     ctx.tally.uncertain += 1;
-    ctx.refuse(task, TaskOutcome::unknown(why));
+    ctx.answer(task, TaskOutcome::unknown(why));
 }

@@ -32,10 +32,10 @@ impl Core {
             self.pace.command(command.payload().len());
         }
         if let Some(reply) = self.check(&task) {
-            return self.ctx.refuse(&task, reply);
+            return self.ctx.answer(&task, reply);
         }
         if let Some(refusal) = back_pressure::forward_refusal(&mut self.ctx, &task) {
-            return self.ctx.refuse(&task, refusal);
+            return self.ctx.answer(&task, refusal);
         }
         let (is_batch, access) = (command.op().is_batch(), command.access());
         let group = self.ctx.config.map.group_of_slot(command.slot());
@@ -48,7 +48,7 @@ impl Core {
             if task.command.is_local_fetch() && !is_passed_on && core != me.core {
                 return self.forward(group, CoreAddr { core, ..me }, task);
             }
-            return self.elsewhere(group, None, task);
+            return self.route_to_leader(group, None, task);
         };
         let leads = here.leads() && here.may_serve();
         let reads_as_follower = !leads
@@ -62,40 +62,40 @@ impl Core {
                     let steps = self.forwarded_batches.begin(&self.ctx, task);
                     self.route_in_order(steps);
                 }
-                false => self.elsewhere(group, None, task),
+                false => self.route_to_leader(group, None, task),
             };
         }
         match access {
             Access::Write if leads => self.propose(group, task),
             Access::Read if reads_as_follower => match admission::admit_read(&mut self.ctx) {
-                Some(refusal) => self.ctx.refuse(&task, refusal),
+                Some(refusal) => self.ctx.answer(&task, refusal),
                 None => follower_reads::read(&mut self.ctx, group, task),
             },
             Access::Read if leads || self.reads_here(group, &task) => self.read(group, task),
-            _ => self.elsewhere(group, None, task),
+            _ => self.route_to_leader(group, None, task),
         }
     }
 
     /// Retries a command that was certainly not executed, at `hint` if given.
-    pub(in crate::core) fn again(&mut self, mut task: Task, hint: Option<NodeId>) {
-        task.follows &= !planted(Bug::PipelineScattered);
-        if task.follows {
-            return self.ctx.refuse(&task, TaskOutcome::OutOfOrder);
+    pub(in crate::core) fn retry(&mut self, mut task: Task, hint: Option<NodeId>) {
+        task.is_pipelined &= !planted(Bug::PipelineScattered);
+        if task.is_pipelined {
+            return self.ctx.answer(&task, TaskOutcome::OutOfOrder);
         }
         if task.deadline <= self.ctx.ticks {
             return self.refuse_late(&task);
         }
         if matches!(task.origin, Origin::Waiter(id) if self.is_try_abandoned(id)) {
-            return self.ctx.refuse(&task, TaskOutcome::given_up());
+            return self.ctx.answer(&task, TaskOutcome::given_up());
         }
         let group = self.ctx.config.map.group_of_slot(task.command.slot());
         (task.hops, task.follower_ticks) = (task.hops + 1, 0);
         if matches!(task.origin, Origin::Forwarded { .. }) {
-            self.elsewhere(group, None, task);
+            self.route_to_leader(group, None, task);
         } else if task.hops >= HOPS_AT_ONCE_MAX || self.parked.holds(group) {
             self.park(group, task);
         } else if hint.is_some() {
-            self.elsewhere(group, hint, task);
+            self.route_to_leader(group, hint, task);
         } else {
             self.route(task);
         }
@@ -117,8 +117,8 @@ impl Core {
     fn refuse_late(&mut self, task: &Task) {
         let group = self.ctx.config.map.group_of_slot(task.command.slot());
         match task.command.access() {
-            Access::Write if !is_served(&self.ctx, group) => self.ctx.refuse(task, not_served()),
-            _ => self.ctx.refuse(task, TaskOutcome::given_up()),
+            Access::Write if !is_served(&self.ctx, group) => self.ctx.answer(task, not_served()),
+            _ => self.ctx.answer(task, TaskOutcome::given_up()),
         }
     }
 
@@ -160,7 +160,7 @@ impl Core {
     fn reads_here(&self, id: GroupId, task: &Task) -> bool {
         let group = &self.ctx.groups[id];
         task.read_mode == ReadMode::AnyReplica
-            && !task.follows
+            && !task.is_pipelined
             && task.command.op() != Op::Backup
             && group.votes()
             && group.raft.leader().is_some()
@@ -169,12 +169,12 @@ impl Core {
 
     fn propose(&mut self, id: GroupId, task: Task) {
         if self.ctx.groups[id].is_fenced(&task.command) {
-            return self.elsewhere(id, None, task);
+            return self.route_to_leader(id, None, task);
         }
         match self.ctx.groups[id].admit(&task, &self.ctx.clocks) {
             Admission::Free => {}
             Admission::Waits => return self.hold(id, task),
-            Admission::Refused(vote) => return self.ctx.refuse(&task, vote),
+            Admission::Refused(vote) => return self.ctx.answer(&task, vote),
         }
         let view = task.command.view();
         // A cluster that is full must still be able to grow.
@@ -190,12 +190,12 @@ impl Core {
             return self.refuse_for_room(id, task, out_of_memory(node));
         }
         if let Some(reply) = admission::admit_write(ctx, &task) {
-            return ctx.refuse(&task, reply);
+            return ctx.answer(&task, reply);
         }
         if !disk_space::has_disk_for(ctx, id, adds_memory) {
             if disk_space::shed_for_space(ctx, id) {
                 // It waits for the follower that takes over, as long as it may wait for a leader.
-                return self.elsewhere(id, None, task);
+                return self.route_to_leader(id, None, task);
             }
             ctx.counters.refused_disk += 1;
             return self.refuse_for_room(id, task, disk_full(adds_memory));
@@ -205,17 +205,17 @@ impl Core {
             && ctx.groups[id].raft.propose(task.command.payload().clone()).is_ok()
         {
             ctx.groups.mark(id);
-            return ctx.refuse(&task, Reply::OK);
+            return ctx.answer(&task, Reply::OK);
         }
         if planted(Bug::ReplySavedBeforeCommit) && has_appended(ctx, id, &task.command) {
-            return ctx.refuse(&task, Reply::OK);
+            return ctx.answer(&task, Reply::OK);
         }
         // Also for a step of a batch: a sender on this node has no tag to ask with later.
         let deadline = ctx.deadline();
         time::ready_time(ctx, id);
         let task = match ctx.groups[id].stamp(task, &ctx.clocks) {
             Ok(task) => task,
-            Err(task) if task.follows => return ctx.refuse(&task, TaskOutcome::OutOfOrder),
+            Err(task) if task.is_pipelined => return ctx.answer(&task, TaskOutcome::OutOfOrder),
             Err(task) => return self.park(id, task),
         };
         match ctx.groups[id].propose(task, early, deadline, &mut ctx.tally) {
@@ -229,9 +229,9 @@ impl Core {
             Err((task, ProposeError::TooManyUncommitted { .. })) => {
                 ctx.counters.refused_overload += 1;
                 let limit = ctx.config.inflight_bytes_max;
-                ctx.refuse(&task, overloaded("uncommitted bytes of the group", limit));
+                ctx.answer(&task, overloaded("uncommitted bytes of the group", limit));
             }
-            Err((task, _)) => self.elsewhere(id, None, task),
+            Err((task, _)) => self.route_to_leader(id, None, task),
         }
     }
 
@@ -239,12 +239,12 @@ impl Core {
         if task.command.op() == Op::Poll {
             return leader::take_poll(&mut self.ctx, id, task);
         }
-        if task.follows && self.ctx.groups[id].holds_command_before(&task) {
+        if task.is_pipelined && self.ctx.groups[id].holds_command_before(&task) {
             return self.hold(id, task);
         }
         let ctx = &mut self.ctx;
         if let Some(reply) = admission::admit_read(ctx) {
-            return ctx.refuse(&task, reply);
+            return ctx.answer(&task, reply);
         }
         let shares =
             ctx.config.map.level() >= FeatureLevel::V1 && ctx.config.read == ReadPolicy::Quorum;
@@ -261,14 +261,14 @@ impl Core {
     }
 
     /// Forwards, redirects, parks or refuses a command whose group this core does not lead.
-    pub(super) fn elsewhere(&mut self, group: GroupId, hint: Option<NodeId>, task: Task) {
-        if task.follows {
-            return self.ctx.refuse(&task, TaskOutcome::OutOfOrder);
+    pub(super) fn route_to_leader(&mut self, group: GroupId, hint: Option<NodeId>, task: Task) {
+        if task.is_pipelined {
+            return self.ctx.answer(&task, TaskOutcome::OutOfOrder);
         }
         let leader = hint.or_else(|| self.ctx.current_leader(group));
         if matches!(task.origin, Origin::Forwarded { .. }) {
             self.ctx.counters.forwards_refused += 1;
-            return self.ctx.refuse(&task, TaskOutcome::NotExecuted { hint: leader });
+            return self.ctx.answer(&task, TaskOutcome::NotExecuted { hint: leader });
         }
         let core = self.ctx.config.map.core_of(group);
         let to = leader.map(|node| CoreAddr { node, core });
@@ -282,12 +282,12 @@ impl Core {
     /// `-MOVED slot host:port` (Redis Cluster spec, "MOVED Redirection").
     pub(in crate::core) fn redirect(&mut self, to: CoreAddr, task: &Task) {
         let Some(node) = self.ctx.config.map.node(to.node) else {
-            return self.ctx.refuse(task, not_served());
+            return self.ctx.answer(task, not_served());
         };
         let port = u32::from(node.core_port) + u32::from(to.core.0);
         let text = format!("MOVED {} {}:{port}", task.command.slot().get(), node.host);
         self.ctx.counters.moved += 1;
-        self.ctx.refuse(task, refused(text));
+        self.ctx.answer(task, refused(text));
     }
 
     fn forward(&mut self, group: GroupId, to: CoreAddr, task: Task) {
@@ -296,11 +296,12 @@ impl Core {
         let reply_bytes = if is_reserved { 0 } else { self.ctx.reply_bytes(&task.command) };
         let (limit, bytes) = (self.ctx.config.inflight_bytes_max, task.size_bytes() + reply_bytes);
         let open_bytes = self.forwards.bytes() + self.tagged.doubt_bytes;
-        // One alone always fits, or it would be refused for ever. So does what ends a doubt.
+        // A single command always fits, or it would be refused for ever. `Resolve` is exempt from
+        // this limit.
         if open_bytes > 0 && open_bytes + bytes > limit && task.command.op() != Op::Resolve {
             self.ctx.counters.refused_overload += 1;
             let what = "bytes of forwarded commands and their replies";
-            return self.ctx.refuse(&task, overloaded(what, limit));
+            return self.ctx.answer(&task, overloaded(what, limit));
         }
         self.send_on(group, to, task, bytes);
     }
@@ -319,7 +320,7 @@ impl Core {
             () => return self.parked.push(group, task),
         };
         let refusal = if is_served(ctx, group) { refusal } else { not_served() };
-        ctx.refuse(&task, refusal);
+        ctx.answer(&task, refusal);
     }
 
     /// Handles the answer to a forwarded command.
@@ -361,7 +362,7 @@ impl Core {
         let may_lead = |&node: &NodeId| ctx.is_replica(group, CoreAddr { node, core });
         let hint = hint.filter(is_other).filter(may_lead);
         match hint {
-            Some(_) => self.again(task, hint),
+            Some(_) => self.retry(task, hint),
             None => self.park(group, task),
         }
     }

@@ -34,8 +34,8 @@ struct Reader {
     task: Task,
     partial: PartialReply,
     missing: usize,
-    /// [`crate::group::Group::followed`] when it looked.
-    followed: u64,
+    /// [`crate::group::Group::pipelined_reads`] when it looked.
+    pipelined_reads: u64,
 }
 
 /// The pending disk reads of one core.
@@ -101,8 +101,8 @@ impl PendingReads {
     pub(in crate::core) fn want_all(&mut self, group: GroupId, waits: &mut Vec<ValueWait>) {
         for wait in waits.drain(..) {
             match wait {
-                ValueWait::Task(task, partial, followed) => {
-                    self.want_for(group, task, partial, followed);
+                ValueWait::Task(task, partial, pipelined_reads) => {
+                    self.want_for(group, task, partial, pipelined_reads);
                 }
                 ValueWait::Other(waiter, wanted) => self.want(group, wanted, waiter),
             }
@@ -115,12 +115,12 @@ impl PendingReads {
         group: GroupId,
         task: Task,
         mut partial: PartialReply,
-        followed: u64,
+        pipelined_reads: u64,
     ) {
         self.next += 1;
         let (reader, wants) = (self.next, partial.take_missing());
         let missing = wants.len();
-        self.readers.insert(reader, Reader { task, partial, missing, followed });
+        self.readers.insert(reader, Reader { task, partial, missing, pipelined_reads });
         for (at, wanted) in wants {
             self.want(group, wanted, Waiter::Task(reader, at));
         }
@@ -171,9 +171,9 @@ impl PendingReads {
     }
 
     /// Removes a client's read that cannot get one of its values. Returns it with its
-    /// [`Reader::followed`].
+    /// [`Reader::pipelined_reads`].
     pub(in crate::core) fn give_up(&mut self, reader: u64) -> Option<(Task, u64)> {
-        self.readers.remove(&reader).map(|reader| (reader.task, reader.followed))
+        self.readers.remove(&reader).map(|reader| (reader.task, reader.pipelined_reads))
     }
 
     /// Drops the reads of a replica that is deleted; what the disk still brings is ignored. Returns

@@ -33,8 +33,8 @@ pub(in crate::core) fn value_for_reader(ctx: &mut Context, reader: u64, at: usiz
 /// A client's read that must read its bucket again, which it may only if none that was sent
 /// behind another one was answered since: that could have been behind this one, and older then.
 fn not_overtaken(ctx: &mut Context, group: GroupId, reader: u64) -> Option<Task> {
-    let (task, followed) = ctx.reads.give_up(reader)?;
-    if ctx.groups[group].followed() == followed {
+    let (task, pipelined_reads) = ctx.reads.give_up(reader)?;
+    if ctx.groups[group].pipelined_reads() == pipelined_reads {
         return Some(task);
     }
     ctx.out.reply(task.origin, TaskOutcome::given_up());
@@ -75,7 +75,7 @@ pub(in crate::core) fn read_elsewhere(ctx: &mut Context, group: GroupId, waiters
         if let Waiter::Task(reader, _) = waiter
             && let Some(task) = not_overtaken(ctx, group, reader)
         {
-            ctx.out.again.push(task);
+            ctx.out.retries.push(task);
         }
     }
 }
@@ -113,5 +113,5 @@ fn unreadable_here(ctx: &mut Context, id: GroupId, task: Task, why: &str) {
         return ctx.out.reply(task.origin, unreadable(why));
     }
     leadership::shed_leadership(ctx, id);
-    ctx.out.again.push(Task { read_mode: ReadMode::Leader, ..task });
+    ctx.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
 }

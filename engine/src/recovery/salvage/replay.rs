@@ -139,7 +139,7 @@ impl Replay {
         self.store.set_clock(clock);
         match (view.op, view.flushed_database()) {
             (Op::Clock, _) => {
-                let max = usize::try_from(view.expires_at).unwrap_or(0);
+                let max = view.sweep_limit();
                 buckets.for_each(|it| self.store.sweep(it, index, clock, max));
             }
             (Op::Time, _) if clock.wall() < before.wall() => {

@@ -211,7 +211,7 @@ impl Keyspace {
         self.next += 1;
         let id = self.next;
         self.open.insert(id, open);
-        self.go_on(id, first)
+        self.advance(id, first)
     }
 
     fn begin(&mut self, ctx: &Context, open: &mut Open, from: Cursor) -> Next {
@@ -228,7 +228,7 @@ impl Keyspace {
     }
 
     /// Asks groups, or answers the client.
-    fn go_on(&mut self, id: u64, next: Next) -> Step {
+    fn advance(&mut self, id: u64, next: Next) -> Step {
         let reply = match next {
             Next::Wait => return Step::Wait,
             Next::Ask(parts) => {
@@ -267,7 +267,7 @@ impl Keyspace {
         open.waiting -= 1;
         let next = self.after(ctx, &mut open, group, outcome);
         self.open.insert(id, open);
-        self.go_on(id, next)
+        self.advance(id, next)
     }
 
     fn after(

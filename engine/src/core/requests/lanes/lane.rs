@@ -21,7 +21,7 @@ pub(in crate::core) enum Order {
     /// Now: nothing of the lane is in flight.
     Free,
     /// Now, behind others that are in the log of this core.
-    Follows,
+    Pipelined,
     /// When more of the lane's commands are answered.
     Waits,
 }
@@ -104,7 +104,7 @@ impl Lane {
             _ if self.held_until.is_some() => Order::Waits,
             0 => Order::Free,
             _ if overtakes || !are_here || self.reply_bytes >= REPLY_BYTES_MAX => Order::Waits,
-            _ => Order::Follows,
+            _ => Order::Pipelined,
         }
     }
 

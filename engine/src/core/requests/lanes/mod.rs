@@ -184,15 +184,15 @@ impl Pipeline {
         ClientCommand { epoch, ..self.id(request, Some(bucket), number) }
     }
 
-    /// When a command without a lane may begin. With `may_follow`, it can share a queue.
-    pub(super) fn turn(&self, request: &Request, claim: &Claim, may_follow: bool) -> Turn {
+    /// When a command without a lane may begin. With `may_pipeline`, it can share a queue.
+    pub(super) fn turn(&self, request: &Request, claim: &Claim, may_pipeline: bool) -> Turn {
         let is_push = push_order::is_push(request);
         let are_idle = match claim {
             Claim::All => self.lanes.is_empty(),
             Claim::Buckets(buckets) => !buckets.iter().any(|it| self.lanes.contains_key(it)),
         };
         match are_idle && (!is_push || self.pushes.is_idle()) {
-            true => self.claims.turn(claim, is_push, may_follow),
+            true => self.claims.turn(claim, is_push, may_pipeline),
             false => Turn::Later,
         }
     }

@@ -191,16 +191,16 @@ impl Core {
     /// Begins a command without a lane, or gives it back if it must wait.
     fn begin_claimed(&mut self, request: Request) -> Result<(), Request> {
         let (claim, command) = (self.claim_of(&request.command), &request.command);
-        let may_follow = self.may_follow(command);
+        let may_pipeline = self.may_pipeline(command);
         let pipeline = self.pipelines.of(request.client);
-        let place = match pipeline.turn(&request, &claim, may_follow) {
+        let place = match pipeline.turn(&request, &claim, may_pipeline) {
             Turn::Now if pipeline.runs.serial > 0 => Place::ByKeys,
             Turn::Now => Place::Any,
             Turn::Behind(queue) if self.coordinator.admits(queue, command) => Place::Behind(queue),
             Turn::Behind(_) | Turn::Later => return Err(request),
         };
         let id = pipeline.claim(&request, claim);
-        if !may_follow {
+        if !may_pipeline {
             self.begin(request, id, Order::Free);
             return Ok(());
         }
@@ -213,7 +213,7 @@ impl Core {
     }
 
     /// Whether a command without a lane goes to a queue of the coordinator that keeps its order.
-    fn may_follow(&self, command: &Command) -> bool {
+    fn may_pipeline(&self, command: &Command) -> bool {
         !command.is_keyspace_wide() && !command.blocks() && may_share_queue(command, &self.ctx)
     }
 
@@ -255,7 +255,7 @@ impl Core {
                     // Nothing follows it: if it is refused, its commands begin again one by one.
                     self.pipelines.of(client).lane(bucket).led = None;
                     let task = self.forwarded_batches.send(steps, true, self.ctx.deadline());
-                    self.route(Task { follows: order == Order::Follows, ..task });
+                    self.route(Task { is_pipelined: order == Order::Pipelined, ..task });
                 }
             }
         }
@@ -321,10 +321,10 @@ impl Core {
                 Op::Wait => self.keyspace.wait(&self.ctx, origin, &command, written),
                 _ => self.keyspace.take(&mut self.ctx, origin, via, at, &command),
             };
-            return self.go_on(step);
+            return self.advance_keyspace(step);
         }
         let mut task = self.task_of(request, id);
-        task.follows = order == Order::Follows;
+        task.is_pipelined = order == Order::Pipelined;
         if task.command.blocks() {
             self.block(id, &task);
         } else if id.bucket.is_none() && task.command.lists_strings() {

@@ -39,7 +39,7 @@ impl Core {
             Run::Overlapped => self.overlap(client, self.ctx.config.map.bucket_of(first.slot())),
             Run::Reads => self.begin_reads(client),
             Run::Batch => self.begin_batched_run(client),
-            Run::Alone if self.may_follow(first) => {
+            Run::Alone if self.may_pipeline(first) => {
                 self.add_to_queue(client, if is_serial { Place::ByKeys } else { Place::Any });
             }
             Run::Alone => {
@@ -69,7 +69,7 @@ impl Core {
             }
             (Followers::Queue(queue), None)
                 if !self.ctx.out.has_failure
-                    && self.may_follow(command)
+                    && self.may_pipeline(command)
                     && self.coordinator.has_key_of(queue, command, &self.ctx) =>
             {
                 self.add_to_queue(client, Place::Behind(queue));

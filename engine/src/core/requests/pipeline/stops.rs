@@ -54,7 +54,7 @@ impl Core {
                 _ => (matches!(origin, Origin::Step { .. }), false),
             };
             if is_stopped || diverted.iter().any(|earlier| earlier.shares_pipeline(&origin)) {
-                self.ctx.refuse(&task, TaskOutcome::OutOfOrder);
+                self.ctx.answer(&task, TaskOutcome::OutOfOrder);
             } else if !is_ordered {
                 self.route(task);
             } else if !self.route_in_lane(task) {
