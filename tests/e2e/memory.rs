@@ -30,7 +30,10 @@ fn value(number: usize) -> Vec<u8> {
 
 fn pressed(name: &str, press: impl FnOnce(&Cluster, &AtomicBool) + Send) {
     let _alone = alone();
-    let flags = ["--maxmemory", "64MiB"].map(str::to_owned).to_vec();
+    // The three nodes share one CPU, which the pressure saturates, and a heartbeat waits behind
+    // the megabytes on its link. With the default timeout a slow machine only holds elections.
+    let flags = ["--maxmemory", "64MiB", "--raft-election-ticks", "200"];
+    let flags = flags.map(str::to_owned).to_vec();
     // Dropped after the cluster: they go when their processes have ended.
     let mut limits = Vec::new();
     let mut cluster = Cluster::prepare(&Options { flags, ..Options::default() });
