@@ -3,6 +3,8 @@ mod without_table;
 
 use std::os::unix::fs::PermissionsExt;
 
+use coracle_engine::command::COMMAND_BYTES_MAX;
+
 use super::file::FileNode;
 use super::*;
 

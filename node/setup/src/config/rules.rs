@@ -1,0 +1,201 @@
+//! The rules between settings, which a [`Config`] must obey.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
+
+use coracle_engine::command::COMMAND_BYTES_MAX;
+use coracle_net::peers::REPLACED_MAX;
+use coracle_wal::Options;
+
+use super::{ByteSize, Config, SLOWLOG_LEN_MAX, WalConfig};
+use crate::fatal::Fatal;
+use crate::{data_dir, logging};
+
+impl Config {
+    pub(super) fn validate(&self) -> Result<(), Fatal> {
+        // A cluster that was started without a name keeps working: its nodes have stored that name.
+        let goes_on = data_dir::is_used(&self.data_dir)
+            || !self.replaces_disk.is_empty()
+            || !self.join.is_empty();
+        if self.cluster.trim().is_empty() && !goes_on {
+            let cause = "`cluster` is empty, and nodes know by it that they belong together";
+            let fix = "give the cluster a name, the same on every node (--cluster)";
+            return Err(Fatal::usage("the cluster has no name", cause, fix));
+        }
+        if self.map.node(self.id).is_none() {
+            let known: Vec<_> = self.map.nodes().iter().map(|n| n.id.get().to_string()).collect();
+            return Err(Fatal::usage(
+                "this node is not in the list of nodes",
+                format!("id is {}, the list has {}", self.id.get(), known.join(", ")),
+                "correct `id` (--id) or add the node to [[nodes]] (--node)",
+            ));
+        }
+        self.validate_ports()?;
+        self.validate_ranges()?;
+        logging::filter(&self.log)?;
+        self.validate_exposure()
+    }
+
+    fn validate_ranges(&self) -> Result<(), Fatal> {
+        let cores = u64::from(self.map.core_count());
+        let raft = self.raft;
+        in_range("maxclients", self.maxclients, 1, 1_000_000)?;
+        in_range("timeout", self.timeout_seconds, 0, 31_536_000)?;
+        in_range("slowlog_log_slower_than", self.slowlog_slower_than_us, -1, i64::MAX)?;
+        in_range("slowlog_max_len", self.slowlog_max_len, 0, SLOWLOG_LEN_MAX)?;
+        in_range("script_time_ms", self.scripts.time_ms, 1, 60_000)?;
+        size_in_range("script_memory", self.scripts.memory_bytes, 1 << 20, 4 << 30)?;
+        size_in_range("script_cache", self.scripts.cache_bytes, 2 << 20, 4 << 30)?;
+        in_range("script_threads", self.scripts.threads, 1, 256)?;
+        let (least, most) = self.maxmemory_range().into_inner();
+        size_in_range("maxmemory", self.maxmemory_bytes, least, most)?;
+        let cache = "value_cache (at most half of maxmemory)";
+        size_in_range(cache, self.value_cache_bytes, 0, self.maxmemory_bytes / 2)?;
+        size_in_range(
+            "prefault (at most maxmemory)",
+            self.prefault_bytes,
+            0,
+            self.maxmemory_bytes,
+        )?;
+        self.wal.validate_segment_size()?;
+        size_in_range("wal.max_size", self.wal.bytes_max, 4 * self.wal.segment_bytes, 1 << 50)?;
+        if self.maxdisk_bytes > 0 {
+            let min = 12 * cores * self.wal.segment_bytes;
+            let maxdisk = "maxdisk (twelve segments per core, or 0)";
+            size_in_range(maxdisk, self.maxdisk_bytes, min, 1 << 50)?;
+        }
+        let lost = self.replaces_disk.len() as u64;
+        // A majority must be left to ask.
+        let are_few = self.map.nodes().len() < 3 && !self.listed.is_partial;
+        let most = if are_few { 0 } else { REPLACED_MAX as u64 };
+        in_range("the number of disks in replaces_disk (three nodes at least)", lost, 0, most)?;
+        let half = if self.maxdisk_bytes > 0 { self.maxdisk_bytes / cores / 2 } else { 1 << 50 };
+        let min_size = "wal.min_size (at most half of a core's part of maxdisk)";
+        size_in_range(min_size, self.wal.bytes_min, 0, half)?;
+        in_range("wal.scrub_interval", self.wal.scrub_seconds, 0, 365 * 86_400)?;
+        size_in_range("checkpoint.bytes", self.checkpoint.bytes, 1 << 20, 1 << 50)?;
+        in_range("checkpoint.period", self.checkpoint.period.as_secs(), 1, 86_400)?;
+        in_range("raft.tick_ms", raft.tick_ms, 5, 1000)?;
+        in_range("raft.election_ticks", raft.election_ticks, 4, 10_000)?;
+        in_range("raft.check_interval", raft.check_seconds, 0, 86_400)?;
+        let heartbeat_max = ((raft.election_ticks - 1) / 2).max(1);
+        let heartbeat = "raft.heartbeat_ticks (less than half of raft.election_ticks)";
+        in_range(heartbeat, raft.heartbeat_ticks, 1, heartbeat_max)?;
+        Ok(())
+    }
+
+    /// Ports of one node must not run into each other or past 65535.
+    fn validate_ports(&self) -> Result<(), Fatal> {
+        let cores = self.map.core_count();
+        let mut used: Vec<(&str, u32, u32, String)> = Vec::new();
+        for node in self.map.nodes() {
+            let blocks = [
+                ("port", node.plain_port, 1),
+                ("core_port", node.core_port, cores),
+                ("peer_port", node.peer_port, cores),
+            ];
+            for (what, first, count) in blocks {
+                let name = format!("{what} of node {}", node.id.get());
+                let (first, end) = (u32::from(first), u32::from(first) + u32::from(count));
+                if first == 0 || end > 65536 {
+                    return Err(Fatal::usage(
+                        format!("{name} is impossible"),
+                        format!("it needs ports {first} to {}, but ports are 1 to 65535", end - 1),
+                        "choose another port",
+                    ));
+                }
+                let clash = used.iter().find(|u| u.0 == node.host && u.1 < end && first < u.2);
+                if let Some((host, _, _, other)) = clash {
+                    return Err(Fatal::usage(
+                        format!("{name} and {other} overlap on {host}"),
+                        format!("{what} takes one port per core: {first} to {}", end - 1),
+                        "choose ports further apart",
+                    ));
+                }
+                used.push((&node.host, first, end, name));
+            }
+        }
+        let Some(port) = self.admin_port.map(u32::from) else { return Ok(()) };
+        let host = &self.me().host;
+        match used.iter().find(|u| u.0 == host && (u.1..u.2).contains(&port)) {
+            Some((_, _, _, other)) => Err(Fatal::usage(
+                format!("admin_port and {other} overlap on {host}"),
+                format!("both need port {port}"),
+                "choose another admin_port (--admin-port)",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn validate_exposure(&self) -> Result<(), Fatal> {
+        if self.bind.is_empty() {
+            let fix = "name an address in `bind` (--bind), or leave it out for 127.0.0.1";
+            return Err(Fatal::usage("`bind` is empty", "nobody could reach the node", fix));
+        }
+        let everything = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
+        if self.bind.contains(&everything) && self.bind.iter().any(IpAddr::is_ipv4) {
+            let fix = "name :: alone, or the addresses one by one";
+            return Err(Fatal::usage("`bind` names an address twice", ":: takes IPv4 too", fix));
+        }
+        let open = self.bind.iter().find(|ip| !ip.is_loopback());
+        match open {
+            Some(ip) if self.password.is_none() && !self.allow_insecure => Err(Fatal::usage(
+                format!("refusing to listen on {ip} without a password"),
+                "anybody who reaches this address could read and change everything",
+                "set requirepass_file (or CORACLE_REQUIREPASS), or bind 127.0.0.1, or set \
+                 allow_insecure = true",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl WalConfig {
+    /// Largest segment file.
+    const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+
+    /// Whether segments of `segment_bytes` take the largest command.
+    fn takes_commands(segment_bytes: u64) -> bool {
+        let options = Options { segment_bytes, ..Options::default() };
+        options.validate().is_ok() && options.payload_bytes_max() >= COMMAND_BYTES_MAX
+    }
+
+    fn validate_segment_size(&self) -> Result<(), Fatal> {
+        let size = self.segment_bytes;
+        if size > Self::SEGMENT_BYTES_MAX || !Self::takes_commands(size) {
+            let mut sizes = (1..).map(|mebibytes| mebibytes << 20);
+            let min = sizes.find(|&size| Self::takes_commands(size)).expect("large ones do");
+            let (min, max) = (ByteSize(min), ByteSize(Self::SEGMENT_BYTES_MAX));
+            let (size, largest) = (ByteSize(size), ByteSize(COMMAND_BYTES_MAX as u64));
+            return Err(Fatal::usage(
+                "wal.segment_size is impossible",
+                format!(
+                    "it is {size}, but must be a multiple of 4096 bytes from {min} to {max}: a \
+                     segment must take the largest command, which is {largest}"
+                ),
+                "set wal.segment_size (--wal-segment-size) to a size in this range",
+            ));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn in_range<N: PartialOrd + fmt::Display + Copy>(
+    what: &str,
+    value: N,
+    min: N,
+    max: N,
+) -> Result<(), Fatal> {
+    if (min..=max).contains(&value) {
+        return Ok(());
+    }
+    Err(Fatal::usage(
+        format!("{what} is out of range"),
+        format!("it is {value}, but must be from {min} to {max}"),
+        "correct the flag, the environment variable or the line of the file that sets it",
+    ))
+}
+
+fn size_in_range(what: &str, value: u64, min: u64, max: u64) -> Result<(), Fatal> {
+    in_range(what, ByteSize(value), ByteSize(min), ByteSize(max))
+}
