@@ -8,21 +8,12 @@ use std::num::NonZeroU16;
 
 use coracle_text::lookalike;
 
-use super::Config;
-use super::file::FileNode;
+use super::types::{NodeEntry, bare};
+use super::{Config, defaults};
 use crate::fatal::Fatal;
 
-/// The plain port of a node without a table of nodes.
-pub(super) const PORT_DEFAULT: u16 = 6379;
-
-/// Strips the blanks and brackets around a host.
-pub(super) fn bare(host: &str) -> &str {
-    let host = host.trim();
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
-}
-
 /// Validates the host of a node.
-pub(super) fn host(node: &FileNode) -> Result<String, Fatal> {
+pub(super) fn host(node: &NodeEntry) -> Result<String, Fatal> {
     let bare = bare(&node.host);
     if bare.is_empty() {
         let cause = "the others, and clients, could not find it";
@@ -54,12 +45,12 @@ pub(super) fn host(node: &FileNode) -> Result<String, Fatal> {
 /// Validates an entry of `join`, and returns it as `HOST:PORT`. Nodes with a table have no default
 /// port.
 pub(super) fn endpoint(text: &str, needs_port: bool) -> Result<String, Fatal> {
-    let host = |name: &str| host(&FileNode { host: name.to_owned(), ..FileNode::default() }).ok();
+    let host = |name: &str| host(&NodeEntry { host: name.to_owned(), ..NodeEntry::default() }).ok();
     let checked = text.trim().rsplit_once(':').and_then(|(name, port)| {
         let port = port.parse::<NonZeroU16>().ok()?;
         Some(format!("{}:{port}", host(name)?))
     });
-    let completed = || Some(format!("{}:{PORT_DEFAULT}", host(text).filter(|_| !needs_port)?));
+    let completed = || Some(format!("{}:{}", host(text).filter(|_| !needs_port)?, defaults::PORT));
     checked.or_else(completed).ok_or_else(|| {
         Fatal::usage(
             format!("`join` has an entry that is not HOST:PORT: {text:?}"),
@@ -130,8 +121,8 @@ mod tests {
     use super::*;
     use crate::config::test_config;
 
-    fn node(host: &str) -> FileNode {
-        FileNode { id: 2, host: host.to_owned(), ..FileNode::default() }
+    fn node(host: &str) -> NodeEntry {
+        NodeEntry { id: 2, host: host.to_owned(), ..NodeEntry::default() }
     }
 
     /// Clear addresses are accepted, and probable mistakes are reported.

@@ -1,143 +1,35 @@
-//! The configuration file (TOML): its schema, and error messages with suggestions for unknown keys.
+//! Reads the configuration file (TOML), and explains its mistakes.
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use coracle_control::Role;
 use coracle_text::{Unusable, lookalike, read_file};
-use serde::de::{self, DeserializeOwned, Visitor};
-use serde::{Deserialize, Deserializer};
-use toml::de::DeTable;
+use serde::Deserialize;
+use toml::Spanned;
+use toml::de::{DeString, DeTable, DeValue, Deserializer};
 
-use super::size::ByteSize;
-use super::tls::TlsTable;
-use crate::data_dir::Hex;
+use super::row::SECTIONS;
+use super::table::{Given, ROWS};
+use super::types::NodeEntry;
 use crate::fatal::Fatal;
-use crate::logging::LogFormat;
 use crate::spelling::closest;
 
-/// The schema of the file. Everything is optional here; `super::resolve` checks what is required.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct File {
-    pub(super) id: Option<u32>,
-    pub(super) cluster: Option<String>,
-    pub(super) data_dir: Option<PathBuf>,
-    pub(super) cores: Option<Vec<u16>>,
-    pub(super) core_count: Option<u16>,
-    pub(super) shards: Option<u16>,
-    pub(super) groups: Option<u32>,
-    pub(super) shard_count: Option<u32>,
-    pub(super) bucket_count: Option<u16>,
-    pub(super) join: Option<Vec<String>>,
-    pub(super) role: Option<Role>,
-    pub(super) zone: Option<String>,
-    pub(super) advertise_replicas: Option<bool>,
-    pub(super) follower_reads: Option<FollowerReads>,
-    pub(super) pipeline_order: Option<Order>,
-    pub(super) bind: Option<Vec<std::net::IpAddr>>,
-    pub(super) host: Option<String>,
-    pub(super) port: Option<u16>,
-    pub(super) core_port: Option<u16>,
-    pub(super) peer_port: Option<u16>,
-    pub(super) admin_port: Option<u16>,
-    pub(super) console: Option<bool>,
-    pub(super) requirepass_file: Option<PathBuf>,
-    pub(super) peer_secret_file: Option<PathBuf>,
-    pub(super) allow_insecure: Option<bool>,
-    pub(super) allow_founding: Option<bool>,
-    pub(super) maxclients: Option<u32>,
-    pub(super) timeout: Option<u32>,
-    pub(super) slowlog_log_slower_than: Option<i64>,
-    pub(super) slowlog_max_len: Option<u32>,
-    pub(super) script_time_ms: Option<u32>,
-    pub(super) script_memory: Option<ByteSize>,
-    pub(super) script_cache: Option<ByteSize>,
-    pub(super) script_threads: Option<u32>,
-    pub(super) maxmemory: Option<ByteSize>,
-    pub(super) value_cache: Option<ByteSize>,
-    pub(super) prefault: Option<ByteSize>,
-    pub(super) replaces_disk: Option<Vec<Hex>>,
-    pub(super) maxdisk: Option<ByteSize>,
-    pub(super) log: Option<String>,
-    pub(super) log_format: Option<LogFormat>,
-    #[serde(default)]
-    pub(super) tls: TlsTable,
-    #[serde(default)]
-    pub(super) wal: FileWal,
-    #[serde(default)]
-    pub(super) checkpoint: FileCheckpoint,
-    #[serde(default)]
-    pub(super) raft: FileRaft,
-    pub(super) nodes: Option<Vec<FileNode>>,
+/// What is wrong at one place of the file.
+struct Mistake {
+    span: Option<Range<usize>>,
+    cause: String,
+    /// The key that was probably meant.
+    suggestion: Option<String>,
 }
 
-/// Which connections may read from a follower. Such reads are linearizable too.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum FollowerReads {
-    /// Those that have sent READONLY
-    Readonly,
-    /// All that have not sent READWRITE
-    Always,
-}
-
-/// The values of `pipeline_order`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Order {
-    /// All, as in Redis
-    Connection,
-    /// Only those on the same bucket
-    Bucket,
-}
-
-/// Table `[wal]`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct FileWal {
-    pub(super) segment_size: Option<ByteSize>,
-    pub(super) direct_io: Option<bool>,
-    pub(super) min_size: Option<ByteSize>,
-    pub(super) max_size: Option<ByteSize>,
-    pub(super) scrub_interval: Option<u32>,
-}
-
-/// Table `[checkpoint]`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct FileCheckpoint {
-    pub(super) bytes: Option<ByteSize>,
-    pub(super) period: Option<u32>,
-}
-
-/// Table `[raft]`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct FileRaft {
-    pub(super) tick_ms: Option<u32>,
-    pub(super) election_ticks: Option<u32>,
-    pub(super) heartbeat_ticks: Option<u32>,
-    pub(super) check_interval: Option<u32>,
-    pub(super) lease_reads: Option<bool>,
-    pub(super) leaders: Option<Vec<u32>>,
-}
-
-/// One `[[nodes]]` table.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct FileNode {
-    pub(super) id: u32,
-    pub(super) host: String,
-    pub(super) port: u16,
-    pub(super) core_port: u16,
-    pub(super) peer_port: u16,
-    pub(super) role: Option<Role>,
-    pub(super) zone: Option<String>,
+impl From<toml::de::Error> for Mistake {
+    fn from(error: toml::de::Error) -> Self {
+        Self { span: error.span(), cause: error.message().trim_end().to_owned(), suggestion: None }
+    }
 }
 
 /// Reads and parses a configuration file.
-pub(super) fn read(path: &Path) -> Result<File, Fatal> {
+pub(super) fn read(path: &Path) -> Result<Given, Fatal> {
     let text = read_file(path).map_err(|Unusable { cause, fix }| {
         Fatal::usage(format!("cannot read the configuration file {}", path.display()), cause, fix)
     })?;
@@ -145,83 +37,70 @@ pub(super) fn read(path: &Path) -> Result<File, Fatal> {
 }
 
 /// Parses the text of a file; `name` is for messages.
-pub(super) fn parse(text: &str, name: &str) -> Result<File, Fatal> {
-    toml::from_str(text).map_err(|error| {
-        let line = error
-            .span()
+pub(super) fn parse(text: &str, name: &str) -> Result<Given, Fatal> {
+    deserialize(text).map_err(|Mistake { span, mut cause, suggestion }| {
+        let line = span
             .and_then(|span| text.get(..span.start))
             .map_or(1, |before| 1 + before.matches('\n').count());
-        let mut message = error.message().trim_end().to_owned();
-        let fix = if let Some(name) = error.span().and_then(|span| did_you_mean(text, &span)) {
-            format!("did you mean `{name}`?")
+        let fix = if let Some(key) = suggestion {
+            format!("did you mean `{key}`?")
         } else if let Some(found) = text.lines().nth(line - 1).and_then(lookalike) {
-            message += &format!("; the line has {found}");
+            cause += &format!("; the line has {found}");
             "type that character anew".to_owned()
         } else {
             "`coracle node --help` tells the form of every setting".to_owned()
         };
-        Fatal::usage(format!("{name}, line {line} is not a valid configuration"), message, fix)
+        Fatal::usage(format!("{name}, line {line} is not a valid configuration"), cause, fix)
     })
 }
 
-/// The closest known key, if `span` of `text` is an unknown key that resembles one.
-fn did_you_mean(text: &str, span: &Range<usize>) -> Option<String> {
-    let root = DeTable::parse(text).ok()?.into_inner();
-    let suggest = |table: &DeTable<'_>, known: &[&str]| {
-        let key: &str = table.keys().find(|key| key.span() == *span)?.get_ref();
-        closest(key, known.iter().copied()).filter(|_| !known.contains(&key))
-    };
-    suggest(&root, keys_of::<File>()).or_else(|| {
-        root.iter().find_map(|(name, value)| {
-            let known = keys_of_table(name.get_ref())?;
-            let list = value.get_ref().as_array().into_iter().flat_map(|list| list.iter());
-            list.chain([value]).find_map(|table| suggest(table.get_ref().as_table()?, known))
-        })
+/// Gives each key the name of its row, `wal_max_size` for `max_size` in `[wal]`, and then has serde
+/// read the values. They keep their places in the text, so errors name the right line.
+fn deserialize(text: &str) -> Result<Given, Mistake> {
+    let keys = ROWS.iter().map(|row| row.key.as_str());
+    let top_keys: Vec<_> = keys.clone().filter(|key| !key.contains('.')).chain(SECTIONS).collect();
+    let mut rows = DeTable::new();
+    for (key, value) in DeTable::parse(text)?.into_inner() {
+        check_key(&key, &top_keys)?;
+        let name: &str = key.get_ref();
+        if name == "nodes" {
+            check_node_keys(value.get_ref())?;
+        }
+        if !SECTIONS.contains(&name) {
+            rows.insert(key, value);
+            continue;
+        }
+        let DeValue::Table(section) = value.into_inner() else {
+            let cause = format!("`{name}` is a table: write [{name}], and its keys below that");
+            return Err(Mistake { span: Some(key.span()), cause, suggestion: None });
+        };
+        let prefix = format!("{name}.");
+        let known: Vec<_> = keys.clone().filter_map(|key| key.strip_prefix(&prefix)).collect();
+        for (key, value) in section {
+            check_key(&key, &known)?;
+            let row_name = format!("{name}_{}", key.get_ref());
+            rows.insert(Spanned::new(key.span(), row_name.into()), value);
+        }
+    }
+    Ok(Given::deserialize(Deserializer::from(Spanned::new(0..text.len(), rows)))?)
+}
+
+fn check_node_keys(nodes: &DeValue<'_>) -> Result<(), Mistake> {
+    let entries = nodes.as_array().into_iter().flat_map(|entries| entries.iter());
+    let tables = entries.filter_map(|entry| entry.get_ref().as_table());
+    tables.flat_map(|table| table.keys()).try_for_each(|key| check_key(key, &NodeEntry::KEYS))
+}
+
+fn check_key(key: &Spanned<DeString<'_>>, known: &[&str]) -> Result<(), Mistake> {
+    let name: &str = key.get_ref();
+    if known.contains(&name) {
+        return Ok(());
+    }
+    Err(Mistake {
+        span: Some(key.span()),
+        cause: format!("unknown field `{name}`, expected one of `{}`", known.join("`, `")),
+        suggestion: closest(name, known.iter().copied()),
     })
-}
-
-/// The keys of the table with this name; `None` if [`File`] has no such table.
-pub(super) fn keys_of_table(name: &str) -> Option<&'static [&'static str]> {
-    match name {
-        "tls" => Some(keys_of::<TlsTable>()),
-        "wal" => Some(keys_of::<FileWal>()),
-        "checkpoint" => Some(keys_of::<FileCheckpoint>()),
-        "raft" => Some(keys_of::<FileRaft>()),
-        "nodes" => Some(keys_of::<FileNode>()),
-        _ => None,
-    }
-}
-
-/// The field names of a struct, which its derived `Deserialize` passes to the deserializer.
-pub(super) fn keys_of<T: DeserializeOwned>() -> &'static [&'static str] {
-    struct Probe<'a>(&'a mut &'static [&'static str]);
-
-    impl<'de> Deserializer<'de> for Probe<'_> {
-        type Error = de::value::Error;
-
-        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
-            Err(de::Error::custom("there is no input"))
-        }
-
-        fn deserialize_struct<V: Visitor<'de>>(
-            self,
-            _: &'static str,
-            fields: &'static [&'static str],
-            visitor: V,
-        ) -> Result<V::Value, Self::Error> {
-            *self.0 = fields;
-            self.deserialize_any(visitor)
-        }
-
-        serde::forward_to_deserialize_any! {
-            bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit
-            unit_struct newtype_struct seq tuple tuple_struct map enum identifier ignored_any
-        }
-    }
-
-    let mut keys: &[&str] = &[];
-    let _ = T::deserialize(Probe(&mut keys));
-    keys
 }
 
 #[cfg(test)]
@@ -258,6 +137,9 @@ mod tests {
             ("id = \"one\"", "expected u32"),
             ("bind = [\"localhost\"]", "invalid IP address"),
             ("log_format = \"xml\"", "unknown variant"),
+            ("port = \"6379\"", "expected u16"),
+            ("tls = true", "write [tls]"),
+            ("raft_tick_ms = 25", "unknown field `raft_tick_ms`"),
         ];
         for &(text, needle) in cases {
             let error = parse(text, "c.toml").expect_err(text);

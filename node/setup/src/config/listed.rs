@@ -8,11 +8,6 @@ use coracle_raft::NodeId;
 
 use crate::fatal::Fatal;
 
-/// Buckets of a new cluster.
-pub(super) const BUCKETS_DEFAULT: u16 = 1024;
-/// Shards of a new cluster at least: enough to balance a few dozen nodes.
-const SHARDS_DEFAULT: u32 = 64;
-
 /// The cluster as the settings describe it, before any stored configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Listed {
@@ -29,11 +24,6 @@ pub(crate) struct Listed {
     pub(crate) buckets: Option<u16>,
     /// The number of shards, if it is set.
     pub(crate) shards: Option<u32>,
-}
-
-/// Default number of shards of a new cluster: a multiple of `cores`, and at most `buckets`.
-pub(super) fn shards_default(cores: u16, buckets: u16) -> u32 {
-    SHARDS_DEFAULT.next_multiple_of(cores.max(1).into()).min(buckets.into())
 }
 
 /// Whether no node has been added or removed since the first start.

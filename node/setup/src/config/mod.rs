@@ -2,21 +2,25 @@
 //!
 //! In: [`Flags`], the environment, a TOML file. Out: a validated [`Config`] that remembers where
 //! each value came from. No other module parses files or flags of the server.
+//!
+//! Each setting is a row in `table`. `sources` merges what is given, `resolve` builds the
+//! [`Config`], and `rules` checks the settings against each other.
 
 mod addresses;
+mod defaults;
 mod environment;
 mod file;
-mod flags;
 mod listed;
 mod memory;
-mod own;
 mod resolve;
+mod row;
 mod rules;
 mod security;
 mod setting;
 mod size;
 mod sources;
-mod tls;
+mod table;
+mod types;
 
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
@@ -37,22 +41,30 @@ use crate::password::{Login, Password};
 use crate::security::LiveSecurity;
 
 pub(crate) use addresses::leads_home;
+pub(crate) use defaults::usable_cpus;
 pub use environment::{ignore_service_links, is_service_link, misspelt};
-use file::File;
-pub use file::FollowerReads;
-pub use flags::{CpuList, Flags};
 use listed::Listed;
 pub use listed::has_first_nodes;
 pub(crate) use memory::cgroup_limit_bytes;
 pub use memory::default_maxmemory_bytes;
-pub(crate) use own::usable_cpus;
 use resolve::resolve;
-use rules::in_range;
 pub use setting::{Origin, Setting};
 pub use size::ByteSize;
+use table::Given;
+pub use table::{SLOWLOG_LEN_MAX, Values};
+use types::Order;
+pub use types::{CpuList, FollowerReads};
 
-/// Upper limit of `slowlog_max_len`.
-pub const SLOWLOG_LEN_MAX: u32 = 10_000;
+/// Settings from the command line or from the environment. Without a value here, the
+/// configuration file decides, then the default.
+#[derive(clap::Args, Clone, Debug, Default)]
+pub struct Flags {
+    /// Configuration file (TOML)
+    #[arg(long, env = "CORACLE_CONFIG", value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    #[command(flatten)]
+    given: Given,
+}
 
 /// Limits of Lua scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +144,7 @@ impl RaftConfig {
     }
 }
 
-/// The validated settings of a node.
+/// The validated settings of a node. Those without a field here are in [`Self::values`].
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This node's number.
@@ -206,7 +218,8 @@ pub struct Config {
     /// Which connections may read from a follower. Default: all with `advertise_replicas`,
     /// otherwise those that have sent `READONLY`.
     pub follower_reads: FollowerReads,
-    pipeline_order: file::Order,
+    given: Given,
+    values: Values,
     pub(crate) listed: Listed,
     pub(crate) login: Option<Login>,
     /// Each value with its source, in the order of `check-config`.
@@ -225,16 +238,37 @@ impl Config {
     ) -> Result<Self, Fatal> {
         let file = match &flags.config {
             Some(path) => file::read(path)?,
-            None => File::default(),
+            None => Given::default(),
         };
         resolve(flags, file, from_environment, environment)
     }
 
+    /// The values of the table of settings.
+    pub const fn values(&self) -> &Values {
+        &self.values
+    }
+
+    /// Whether the settings have a table of nodes.
+    pub const fn has_table(&self) -> bool {
+        self.listed.has_table
+    }
+
+    /// Whether a flag, a variable or the file gives the setting with this key.
+    pub(crate) fn is_set(&self, key: &str) -> bool {
+        let is_given = |origin| !matches!(origin, Origin::Default | Origin::Directory);
+        self.settings.iter().any(|setting| setting.key == key && is_given(setting.origin))
+    }
+
+    /// Whether the number of cores is given in either way.
+    pub(crate) fn has_set_cores(&self) -> bool {
+        self.is_set("cores") || self.is_set("core_count")
+    }
+
     /// The order of a new connection to the plain port.
     pub const fn pipeline_order(&self) -> PipelineOrder {
-        match self.pipeline_order {
-            file::Order::Connection => PipelineOrder::Connection,
-            file::Order::Bucket => PipelineOrder::Bucket,
+        match self.values.pipeline_order {
+            Order::Connection => PipelineOrder::Connection,
+            Order::Bucket => PipelineOrder::Bucket,
         }
     }
 
@@ -266,7 +300,7 @@ impl Config {
     pub fn has_default_shards(&self) -> bool {
         /// The default of version 1 of the protocol between nodes.
         const EARLIER: u32 = 8;
-        let default = listed::shards_default(self.map.core_count(), self.map.bucket_count());
+        let default = defaults::shards(self.map.core_count(), Some(self.map.bucket_count()));
         self.listed.shards.is_none() && self.map.group_count() == default && default != EARLIER
     }
 
@@ -378,11 +412,15 @@ fn stable_hash(parts: &[&[u8]]) -> u128 {
 /// A configuration from the flags of a command line, for tests.
 #[cfg(any(test, feature = "testing"))]
 pub fn test_config(flags: &str) -> Config {
+    Config::load(test_flags(flags), &|_| false, &|_| None).expect("valid flags")
+}
+
+#[cfg(any(test, feature = "testing"))]
+fn test_flags(flags: &str) -> Flags {
     use clap::{Args, FromArgMatches};
     let command = Flags::augment_args(clap::Command::new("t").no_binary_name(true));
     let matches = command.try_get_matches_from(flags.split_whitespace()).expect(flags);
-    let flags = Flags::from_arg_matches(&matches).expect("the same arguments");
-    Config::load(flags, &|_| false, &|_| None).expect("valid flags")
+    Flags::from_arg_matches(&matches).expect("the same arguments")
 }
 
 #[cfg(test)]

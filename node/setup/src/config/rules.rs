@@ -1,13 +1,13 @@
 //! The rules between settings, which a [`Config`] must obey.
 
-use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
 use coracle_engine::command::COMMAND_BYTES_MAX;
 use coracle_net::peers::REPLACED_MAX;
 use coracle_wal::Options;
 
-use super::{ByteSize, Config, SLOWLOG_LEN_MAX, WalConfig};
+use super::row::in_range;
+use super::{ByteSize, Config, WalConfig};
 use crate::fatal::Fatal;
 use crate::{data_dir, logging};
 
@@ -36,17 +36,9 @@ impl Config {
         self.validate_exposure()
     }
 
+    /// The ranges that depend on other settings. Constant ones are in the table.
     fn validate_ranges(&self) -> Result<(), Fatal> {
         let cores = u64::from(self.map.core_count());
-        let raft = self.raft;
-        in_range("maxclients", self.maxclients, 1, 1_000_000)?;
-        in_range("timeout", self.timeout_seconds, 0, 31_536_000)?;
-        in_range("slowlog_log_slower_than", self.slowlog_slower_than_us, -1, i64::MAX)?;
-        in_range("slowlog_max_len", self.slowlog_max_len, 0, SLOWLOG_LEN_MAX)?;
-        in_range("script_time_ms", self.scripts.time_ms, 1, 60_000)?;
-        size_in_range("script_memory", self.scripts.memory_bytes, 1 << 20, 4 << 30)?;
-        size_in_range("script_cache", self.scripts.cache_bytes, 2 << 20, 4 << 30)?;
-        in_range("script_threads", self.scripts.threads, 1, 256)?;
         let (least, most) = self.maxmemory_range().into_inner();
         size_in_range("maxmemory", self.maxmemory_bytes, least, most)?;
         let cache = "value_cache (at most half of maxmemory)";
@@ -68,20 +60,13 @@ impl Config {
         // A majority must be left to ask.
         let are_few = self.map.nodes().len() < 3 && !self.listed.is_partial;
         let most = if are_few { 0 } else { REPLACED_MAX as u64 };
-        in_range("the number of disks in replaces_disk (three nodes at least)", lost, 0, most)?;
+        in_range("the number of disks in replaces_disk (three nodes at least)", lost, 0..=most)?;
         let half = if self.maxdisk_bytes > 0 { self.maxdisk_bytes / cores / 2 } else { 1 << 50 };
         let min_size = "wal.min_size (at most half of a core's part of maxdisk)";
         size_in_range(min_size, self.wal.bytes_min, 0, half)?;
-        in_range("wal.scrub_interval", self.wal.scrub_seconds, 0, 365 * 86_400)?;
-        size_in_range("checkpoint.bytes", self.checkpoint.bytes, 1 << 20, 1 << 50)?;
-        in_range("checkpoint.period", self.checkpoint.period.as_secs(), 1, 86_400)?;
-        in_range("raft.tick_ms", raft.tick_ms, 5, 1000)?;
-        in_range("raft.election_ticks", raft.election_ticks, 4, 10_000)?;
-        in_range("raft.check_interval", raft.check_seconds, 0, 86_400)?;
-        let heartbeat_max = ((raft.election_ticks - 1) / 2).max(1);
+        let heartbeat_max = ((self.raft.election_ticks - 1) / 2).max(1);
         let heartbeat = "raft.heartbeat_ticks (less than half of raft.election_ticks)";
-        in_range(heartbeat, raft.heartbeat_ticks, 1, heartbeat_max)?;
-        Ok(())
+        in_range(heartbeat, self.raft.heartbeat_ticks, 1..=heartbeat_max)
     }
 
     /// Ports of one node must not run into each other or past 65535.
@@ -180,22 +165,6 @@ impl WalConfig {
     }
 }
 
-pub(super) fn in_range<N: PartialOrd + fmt::Display + Copy>(
-    what: &str,
-    value: N,
-    min: N,
-    max: N,
-) -> Result<(), Fatal> {
-    if (min..=max).contains(&value) {
-        return Ok(());
-    }
-    Err(Fatal::usage(
-        format!("{what} is out of range"),
-        format!("it is {value}, but must be from {min} to {max}"),
-        "correct the flag, the environment variable or the line of the file that sets it",
-    ))
-}
-
 fn size_in_range(what: &str, value: u64, min: u64, max: u64) -> Result<(), Fatal> {
-    in_range(what, ByteSize(value), ByteSize(min), ByteSize(max))
+    in_range(what, ByteSize(value), ByteSize(min)..=ByteSize(max))
 }

@@ -22,6 +22,10 @@ const REDIS_UNITS: [(&str, u64); 6] = [
     ("k", 1000),
 ];
 
+pub(super) const fn mib(count: u64) -> ByteSize {
+    ByteSize(count << 20)
+}
+
 impl ByteSize {
     /// The number.
     pub const fn bytes(self) -> u64 {

@@ -1,154 +1,208 @@
-//! The order of the sources of one setting: flag, environment, file, default.
+//! Merges the sources of the settings: flags, variables, the file, and the data directory.
+//!
+//! The first of these that has a value wins. The functions here are the exceptions to that rule.
 
-use std::ffi::OsString;
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::Path;
 
-use super::{Origin, Setting, in_range, read_password};
+use super::table::{Given, Values, row};
+use super::{ByteSize, Flags, Origin, Setting, defaults};
+use crate::data_dir::Identity;
 use crate::fatal::Fatal;
-use crate::password::Login;
 
-/// Merges the sources setting by setting.
-pub(super) struct Resolver<'a> {
-    pub(super) from_environment: &'a dyn Fn(&str) -> bool,
-    pub(super) settings: Vec<Setting>,
+/// The given values with their origins.
+#[derive(Debug, Default)]
+pub(super) struct Sources {
+    pub(super) given: Given,
+    /// By the name of the row.
+    origins: BTreeMap<&'static str, Origin>,
+    /// The identity in the data directory, if that has been used before.
+    pub(super) stored: Option<Identity>,
     pub(super) warnings: Vec<String>,
 }
 
-impl Resolver<'_> {
-    /// The first value there is. `flag_name` is the flag's field name in [`Flags`].
-    pub(super) fn pick<T>(
-        &mut self,
-        key: &'static str,
-        flag_name: &str,
-        flag: Option<T>,
-        file: Option<T>,
-        default: Option<T>,
-        show: impl Fn(&T) -> String,
-    ) -> Result<T, Fatal> {
-        let (value, origin) = if let Some(value) = flag {
-            let environment = (self.from_environment)(flag_name);
-            (value, if environment { Origin::Environment } else { Origin::Flag })
-        } else if let Some(value) = file {
-            (value, Origin::File)
-        } else if let Some(value) = default {
-            (value, Origin::Default)
-        } else {
-            return Err(missing(&[key], "a node cannot start without it".to_owned()));
-        };
-        self.settings.push(Setting { key, value: show(&value), origin });
-        Ok(value)
-    }
-
-    /// Records that the default of the last setting came from the data directory, if `is_stored`.
-    pub(super) fn credit_directory(&mut self, is_stored: bool) {
-        if let Some(last) = self.settings.last_mut()
-            && is_stored
-            && last.origin == Origin::Default
-        {
-            last.origin = Origin::Directory;
+impl Sources {
+    /// Merges all sources, and checks what can be checked without the defaults.
+    pub(super) fn merge(
+        flags: Flags,
+        mut file: Given,
+        from_environment: &dyn Fn(&str) -> bool,
+    ) -> Result<Self, Fatal> {
+        let Flags { config, given: mut flags } = flags;
+        let mut sources = Self::default();
+        let has_table = flags.nodes.is_some() || file.nodes.is_some();
+        // Earlier versions ignore the variable, and an upgrade must not change the number of cores.
+        if has_table && from_environment("core_count") && flags.core_count.take().is_some() {
+            let warning =
+                "CORACLE_CORE_COUNT is ignored beside a table of `nodes`: use --core-count";
+            sources.warnings.push(warning.to_owned());
         }
-    }
+        sources.warn_of_shards(&flags, &file, from_environment("shards"));
+        // Both names of a count have the origin of the name that was used.
+        let buckets = if flags.bucket_count.is_some() { "bucket_count" } else { "shards" };
+        let shards = if flags.shard_count.is_some() { "shard_count" } else { "groups" };
+        let from_environment = |name: &str| match name {
+            "bucket_count" | "shards" => from_environment(buckets),
+            "shard_count" | "groups" => from_environment(shards),
+            _ => from_environment(name),
+        };
+        for source in [&mut flags, &mut file] {
+            equate(("bucket_count", &mut source.bucket_count), ("shards", &mut source.shards))?;
+            equate(("shard_count", &mut source.shard_count), ("groups", &mut source.groups))?;
+        }
+        sources.add_flags(flags, &from_environment);
+        sources.add(file, Origin::File);
+        // In Redis 0 is the default too.
+        if sources.given.maxmemory.take_if(|size| *size == ByteSize(0)).is_some() {
+            sources.origins.remove("maxmemory");
+        }
+        sources.add_own_entry();
 
-    /// A count with two names, each with its flag and its value in the file. Returns it if it is
-    /// set, and the value that applies: otherwise that of the data directory, or the default.
-    pub(super) fn count<T: Copy + PartialEq + std::fmt::Display>(
-        &mut self,
-        [new, old]: [(&'static str, Option<T>, Option<T>); 2],
-        stored: Option<T>,
-        default: T,
-    ) -> Result<(Option<T>, T), Fatal> {
-        let mut given = [new.1.zip(old.1), new.2.zip(old.2)].into_iter().flatten();
-        if let Some((one, other)) = given.find(|(one, other)| one != other) {
+        let dir = sources.given.data_dir.clone().unwrap_or_else(|| defaults::DATA_DIR.into());
+        // What is wrong with the directory is reported when it is opened.
+        sources.stored = Identity::read(&dir).ok().flatten();
+        sources.check_complete(&dir, config.is_some())?;
+        if sources.is_set("cores") && sources.is_set("core_count") {
             return Err(Fatal::usage(
-                format!("`{}` is {one}, but `{}` is {other}", new.0, old.0),
-                "they are two names of the same setting",
-                format!("set only `{}`", new.0),
+                "`cores` and `core_count` are both set",
+                "`cores` names the CPUs, and `core_count` leaves their choice to the node",
+                "set only one of them",
             ));
         }
-        let (flag, file) = (new.1.or(old.1), new.2.or(old.2));
-        let flag_name = if new.1.is_some() { new.0 } else { old.0 };
-        for key in [new.0, old.0] {
-            if let (None, Some(value)) = (flag.or(file), stored) {
-                let (value, origin) = (value.to_string(), Origin::Directory);
-                self.settings.push(Setting { key, value, origin });
-            } else {
-                self.pick(key, flag_name, flag, file, Some(default), T::to_string)?;
-            }
+        sources.given.check_ranges()?;
+        sources.add_directory();
+        Ok(sources)
+    }
+
+    /// Adds the flags, among which clap has put the variables.
+    pub(super) fn add_flags(&mut self, flags: Given, from_environment: &dyn Fn(&str) -> bool) {
+        for name in self.given.fill_from(flags) {
+            let origin = if from_environment(name) { Origin::Environment } else { Origin::Flag };
+            self.origins.insert(name, origin);
         }
-        Ok((flag.or(file), flag.or(file).or(stored).unwrap_or(default)))
+    }
+
+    /// Adds a source over which all earlier ones win.
+    pub(super) fn add(&mut self, source: Given, origin: Origin) {
+        self.origins.extend(self.given.fill_from(source).into_iter().map(|name| (name, origin)));
+    }
+
+    pub(super) fn origin(&self, name: &str) -> Origin {
+        self.origins.get(name).copied().unwrap_or(Origin::Default)
+    }
+
+    /// Whether a flag, a variable or the file gives the setting.
+    pub(super) fn is_set(&self, name: &str) -> bool {
+        !matches!(self.origin(name), Origin::Default | Origin::Directory)
+    }
+
+    /// Every row with its value and its origin.
+    pub(super) fn list(&self, values: &Values) -> Vec<Setting> {
+        let shown = values.shown();
+        shown
+            .map(|(row, value)| Setting { key: &row.key, value, origin: self.origin(row.name) })
+            .collect()
+    }
+
+    /// Takes the role and the zone from this node's entry in the table of nodes.
+    fn add_own_entry(&mut self) {
+        let mut nodes = self.given.nodes.iter().flatten();
+        if let Some(own) = nodes.find(|node| Some(node.id) == self.given.id).cloned() {
+            self.add(Given { role: own.role, zone: own.zone, ..Given::default() }, Origin::File);
+        }
+    }
+
+    /// Takes what the data directory was made with. A node with a table takes only the counts of
+    /// buckets and shards.
+    fn add_directory(&mut self) {
+        let Some(stored) = &self.stored else { return };
+        let mut source = Given {
+            bucket_count: Some(stored.shards),
+            shards: Some(stored.shards),
+            shard_count: Some(stored.groups),
+            groups: Some(stored.groups),
+            ..Given::default()
+        };
+        if !self.is_set("nodes") {
+            source.id = Some(stored.node);
+            source.cluster = Some(stored.cluster.clone());
+            source.core_count = (!self.is_set("cores")).then_some(stored.cores);
+        }
+        self.add(source, Origin::Directory);
+    }
+
+    /// Settings that were written for a table of nodes must not start a cluster of one with
+    /// defaults.
+    fn check_complete(&self, dir: &Path, has_file: bool) -> Result<(), Fatal> {
+        let joins = self.given.join.as_ref().is_some_and(|nodes| !nodes.is_empty());
+        let is_named = self.is_set("id") || self.is_set("cluster");
+        let cause = if self.is_set("nodes") {
+            "a node with a table of `nodes` has no default for this".to_owned()
+        } else if self.stored.as_ref().is_some_and(|stored| !stored.has_no_table) {
+            format!("{} was made by a node with a table of `nodes`", dir.display())
+        } else if is_named && !joins && !self.is_set("port") {
+            "`id` and `cluster` go with a table of `nodes`, with `join`, or on a single node with \
+             `port`"
+                .to_owned()
+        } else if has_file && !self.is_set("data_dir") {
+            // A file that was emptied or cut short must not lead to a new, empty directory.
+            return Err(missing(&["data_dir"], "it has no default with `--config`"));
+        } else {
+            return Ok(());
+        };
+        let mut names = vec!["id", "cluster", "data_dir", "nodes"];
+        names.retain(|name| !self.is_set(name));
+        if names.is_empty() { Ok(()) } else { Err(missing(&names, &cause)) }
     }
 
     /// Warns that `shards` does not mean what it says, once for each source that has it.
-    pub(super) fn warn_of_shards(&mut self, is_flag: bool, is_in_file: bool) {
-        let flag = match (self.from_environment)("shards") {
+    fn warn_of_shards(&mut self, flags: &Given, file: &Given, is_variable: bool) {
+        let as_flag = match is_variable {
             true => ["CORACLE_SHARDS", "CORACLE_BUCKET_COUNT", "CORACLE_SHARD_COUNT"],
             false => ["--shards", "--bucket-count", "--shard-count"],
         };
-        let file = ["`shards`", "`bucket_count`", "`shard_count`"];
-        for [old, buckets, shards] in
-            is_flag.then_some(flag).into_iter().chain(is_in_file.then_some(file))
-        {
+        let in_file = ["`shards`", "`bucket_count`", "`shard_count`"];
+        let spellings = [flags.shards.map(|_| as_flag), file.shards.map(|_| in_file)];
+        for [old, buckets, shards] in spellings.into_iter().flatten() {
             self.warnings.push(format!(
                 "{old} sets the number of buckets, not of shards; write {buckets} for buckets, or \
                  {shards} for shards"
             ));
         }
     }
+}
 
-    /// The client password: its file by flag, environment or configuration file, or the text in
-    /// `CORACLE_REQUIREPASS`. Never on the command line, where every user of the machine sees it.
-    pub(super) fn password(
-        &mut self,
-        flag: Option<PathBuf>,
-        file: Option<PathBuf>,
-        text: Option<OsString>,
-    ) -> Result<Option<Login>, Fatal> {
-        let chosen = match (flag, text, file) {
-            (Some(path), _, _) => {
-                let environment = (self.from_environment)("requirepass_file");
-                let origin = if environment { Origin::Environment } else { Origin::Flag };
-                Some((read_password(&path)?, origin))
-            }
-            (None, Some(text), _) => Some((text.into_encoded_bytes(), Origin::Environment)),
-            (None, None, Some(path)) => Some((read_password(&path)?, Origin::File)),
-            (None, None, None) => None,
-        };
-        let origin = chosen.as_ref().map_or(Origin::Default, |&(_, origin)| origin);
-        let shown = if chosen.is_some() { "(hidden)" } else { "(none)" };
-        self.settings.push(Setting { key: "requirepass", value: shown.to_owned(), origin });
-        if chosen.as_ref().is_some_and(|(text, _)| text.last().is_some_and(u8::is_ascii_whitespace))
-        {
-            let warning =
-                "the password ends with a blank or a line end, which clients must send too";
-            self.warnings.push(warning.to_owned());
-        }
-        chosen
-            .map(|(text, _)| {
-                in_range("the length of the password", text.len() as u64, 1, 512)?;
-                Ok(Login(text))
-            })
-            .transpose()
+/// Gives the new and the old name of a setting the same value, or refuses two different ones.
+fn equate<T: Copy + PartialEq + Display>(
+    (new_name, new): (&str, &mut Option<T>),
+    (old_name, old): (&str, &mut Option<T>),
+) -> Result<(), Fatal> {
+    if let Some((one, other)) = new.zip(*old).filter(|(one, other)| one != other) {
+        return Err(Fatal::usage(
+            format!("`{new_name}` is {one}, but `{old_name}` is {other}"),
+            "they are two names of the same setting",
+            format!("set only `{new_name}`"),
+        ));
     }
+    *new = new.or(*old);
+    *old = *new;
+    Ok(())
 }
 
 /// The error for settings that are needed and not set.
-pub(super) fn missing(keys: &[&str], cause: String) -> Fatal {
+pub(super) fn missing(names: &[&str], cause: &str) -> Fatal {
     let list = |spell: fn(&str) -> String| {
-        let mut names: Vec<_> = keys.iter().map(|key| spell(key)).collect();
-        let last = names.pop().unwrap_or_default();
-        if names.is_empty() { last } else { format!("{} and {last}", names.join(", ")) }
+        let mut words: Vec<_> = names.iter().map(|name| spell(name)).collect();
+        let last = words.pop().unwrap_or_default();
+        if words.is_empty() { last } else { format!("{} and {last}", words.join(", ")) }
     };
-    let names = list(|key| format!("`{key}`"));
-    let flags = list(|key| format!("--{}", key.replace("nodes", "node").replace('_', "-")));
-    let variables = list(|key| format!("CORACLE_{}", key.to_uppercase()));
+    let keys = list(|name| format!("`{}`", row(name).key));
+    let flags = list(|name| format!("--{}", name.replace("nodes", "node").replace('_', "-")));
+    let variables = list(|name| row(name).variable.clone());
     Fatal::usage(
-        format!("{names} {} not set", if keys.len() == 1 { "is" } else { "are" }),
+        format!("{keys} {} not set", if names.len() == 1 { "is" } else { "are" }),
         cause,
-        format!("set {names} in the configuration file, or {flags}, or {variables}"),
+        format!("set {keys} in the configuration file, or {flags}, or {variables}"),
     )
-}
-
-/// One of a few choices, as the file spells it.
-pub(super) fn word(choice: &impl std::fmt::Debug) -> String {
-    format!("\"{choice:?}\"").to_lowercase()
 }

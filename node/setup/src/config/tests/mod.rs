@@ -1,11 +1,14 @@
+mod every_row;
 mod reference;
 mod without_table;
 
 use std::os::unix::fs::PermissionsExt;
+use std::sync::LazyLock;
 
 use coracle_engine::command::COMMAND_BYTES_MAX;
 
-use super::file::FileNode;
+use super::row::Row;
+use super::types::NodeEntry;
 use super::*;
 
 const NODES: &str = "[[nodes]]\nid = 1\nhost = \"127.0.0.1\"\nport = 7001\ncore_port = 7101\n\
@@ -25,19 +28,49 @@ fn origin(config: &Config, key: &str) -> Origin {
     config.settings.iter().find(|s| s.key == key).expect(key).origin
 }
 
+fn flag_of(row: &Row) -> &'static clap::Arg {
+    static COMMAND: LazyLock<clap::Command> =
+        LazyLock::new(|| <Flags as clap::Args>::augment_args(clap::Command::new("node")));
+    COMMAND.get_arguments().find(|flag| flag.get_id() == row.name).expect("every row has a flag")
+}
+
 /// Flags win over the environment, that over the file, that over the default.
 #[test]
 fn the_nearest_source_wins() {
     let config = minimal("maxclients = 5").expect("valid");
     assert_eq!((config.maxclients, origin(&config, "maxclients")), (5, Origin::File));
     assert_eq!(origin(&config, "groups"), Origin::Default);
-    let flags = Flags { maxclients: Some(7), groups: Some(2), ..Flags::default() };
+    let flags = test_flags("--maxclients 7 --groups 2");
     let text = format!("id = 1\ncluster = \"t\"\ndata_dir = \"/d\"\nmaxclients = 5\n{NODES}");
     let config = from(&text, flags, &["groups"]).expect("valid");
     assert_eq!((config.maxclients, origin(&config, "maxclients")), (7, Origin::Flag));
     assert_eq!((config.map.group_count(), origin(&config, "groups")), (2, Origin::Environment));
     let shown = config.describe();
     assert!(shown.contains("maxclients") && shown.contains("= 7  # flag"), "{shown}");
+}
+
+/// Fields of the same type are easily swapped, so each gets another value.
+#[test]
+fn the_fields_of_the_configuration_have_the_values_of_their_rows() {
+    let config = test_config(
+        "--data-dir /nowhere --maxclients 1 --timeout 2 --slowlog-max-len 3 --script-time-ms 4 \
+         --script-threads 5 --script-memory 6mb --script-cache 7mb --maxmemory 800mb \
+         --value-cache 9 --prefault 10 --maxdisk 11gb --wal-segment-size 12mb --wal-min-size 13 \
+         --wal-max-size 14gb --wal-scrub-interval 15 --checkpoint-bytes 16mb \
+         --checkpoint-period 17 --raft-tick-ms 18 --raft-election-ticks 190 \
+         --raft-heartbeat-ticks 20 --raft-check-interval 21 --slowlog-log-slower-than 22",
+    );
+    let Config { scripts, wal, checkpoint, raft, .. } = config;
+    assert_eq!([config.maxclients, config.timeout_seconds, config.slowlog_max_len], [1, 2, 3]);
+    assert_eq!([scripts.time_ms, scripts.threads], [4, 5]);
+    assert_eq!([scripts.memory_bytes, scripts.cache_bytes], [6 << 20, 7 << 20]);
+    assert_eq!([config.maxmemory_bytes, config.value_cache_bytes], [800 << 20, 9]);
+    assert_eq!([config.prefault_bytes, config.maxdisk_bytes], [10, 11 << 30]);
+    assert_eq!([wal.segment_bytes, wal.bytes_min, wal.bytes_max], [12 << 20, 13, 14 << 30]);
+    assert_eq!((wal.scrub_seconds, checkpoint.bytes), (15, 16 << 20));
+    assert_eq!((checkpoint.period.as_secs(), raft.tick_ms, raft.election_ticks), (17, 18, 190));
+    assert_eq!([raft.heartbeat_ticks, raft.check_seconds], [20, 21]);
+    assert_eq!(config.slowlog_slower_than_us, 22);
 }
 
 /// With a table of nodes, every setting has a default but four.
@@ -112,7 +145,7 @@ fn counts_have_two_names_and_defaults_that_fit() {
 /// `shards` keeps setting the buckets, and the warning uses the spelling of its source.
 #[test]
 fn shards_sets_the_buckets_with_a_warning() {
-    let flags = || Flags { shards: Some(16), ..Flags::default() };
+    let flags = || test_flags("--shards 16");
     let text = format!("id = 1\ncluster = \"t\"\ndata_dir = \"/d\"\n{NODES}");
     let cases = [
         (from(&text, flags(), &[]), ["--shards", "--bucket-count", "--shard-count"]),
@@ -197,15 +230,15 @@ fn segments_take_the_largest_command() {
 /// Blocks of ports must not overlap on one host or leave the range.
 #[test]
 fn ports_are_checked() {
-    let node = |id: u32, port: u16, core: u16, peer: u16| FileNode {
+    let node = |id: u32, port: u16, core: u16, peer: u16| NodeEntry {
         id,
         host: "h".to_owned(),
         port,
         core_port: core,
         peer_port: peer,
-        ..FileNode::default()
+        ..NodeEntry::default()
     };
-    let check = |nodes: Vec<FileNode>| {
+    let check = |nodes: Vec<NodeEntry>| {
         let text = "id = 1\ncluster = \"t\"\ndata_dir = \"/d\"\ncores = [0, 0]\n";
         let mut file = file::parse(text, "t").expect("valid");
         file.nodes = Some(nodes);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{NODES, from, minimal, origin};
-use crate::config::{Config, Flags, Origin, test_config};
+use crate::config::{Config, Flags, Origin, test_config, test_flags};
 use crate::data_dir::DataDir;
 use crate::fatal::Fatal;
 
@@ -100,8 +100,7 @@ fn a_table_wins_over_the_address_settings() {
 /// Scripts for earlier versions may have their own use for these variables.
 #[test]
 fn variables_that_earlier_versions_ignore_stop_no_node_with_a_table() {
-    let port = Some("db1:7001".to_owned());
-    let flags = || Flags { port: port.clone(), core_count: Some(4), ..Flags::default() };
+    let flags = || test_flags("--port db1:7001 --core-count 4");
     let text = format!("id = 1\ncluster = \"t\"\ndata_dir = \"/d\"\ncores = [0]\n{NODES}");
     let config = from(&text, flags(), &["port", "core_count"]).expect("as before");
     assert_eq!((ports(&config), config.warnings.len()), (vec![7001, 7101, 7201], 2));
@@ -115,8 +114,7 @@ fn a_restart_takes_its_identity_from_the_directory() {
         let dir = tempfile::tempdir().expect("temp dir");
         let first = test_config(&format!("--data-dir {} {flags}", dir.path().display()));
         drop(DataDir::open(dir.path(), &first.identity(), &[]).expect("it is empty"));
-        let flags = Flags { data_dir: Some(dir.path().to_owned()), ..Flags::default() };
-        from("", flags, &[])
+        from("", test_flags(&format!("--data-dir {}", dir.path().display())), &[])
     };
     // More cores than this machine has CPUs.
     let config = restart("--id 4 --join db1 --cluster shop --core-count 256").expect("valid");

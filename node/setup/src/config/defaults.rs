@@ -1,0 +1,79 @@
+//! The defaults that are computed, or that other code needs too. The table names them.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use super::memory::default_maxmemory_bytes;
+use super::size::ByteSize;
+use super::types::{CpuList, FollowerReads, PortText};
+use crate::security::Requirement;
+
+pub(super) const DATA_DIR: &str = "coracle-data";
+/// The plain port of a node without a table of nodes.
+pub(super) const PORT: u16 = 6379;
+/// Buckets of a new cluster.
+pub(super) const BUCKETS: u16 = 1024;
+/// Shards of a new cluster at least: enough to balance a few dozen nodes.
+const SHARDS_MIN: u32 = 64;
+
+/// The first `count` CPUs that this process may use. If there are fewer, cores share them: the
+/// number of cores cannot follow the machine.
+pub(super) fn cpus(count: Option<u16>, has_table: bool) -> CpuList {
+    if count.is_none() && has_table {
+        return CpuList(vec![0]);
+    }
+    // If the CPUs are unknown, the checks before the start say so.
+    let usable = usable_cpus().ok().filter(|it| !it.is_empty()).unwrap_or_else(|| vec![0]);
+    CpuList(usable.into_iter().cycle().take(count.unwrap_or(1).into()).collect())
+}
+
+/// The CPUs that this process may use, in ascending order.
+pub(crate) fn usable_cpus() -> std::io::Result<Vec<u16>> {
+    let allowed = rustix::thread::sched_getaffinity(None)?;
+    let cpus = (0..rustix::thread::CpuSet::MAX_CPU).filter(|&cpu| allowed.is_set(cpu));
+    Ok(cpus.filter_map(|cpu| u16::try_from(cpu).ok()).collect())
+}
+
+/// The shards of a new cluster: a multiple of `cores`, and at most `buckets`.
+pub(super) fn shards(cores: u16, buckets: Option<u16>) -> u32 {
+    SHARDS_MIN.next_multiple_of(cores.max(1).into()).min(buckets.unwrap_or(BUCKETS).into())
+}
+
+/// The first specific address of `bind`, preferably not loopback.
+pub(super) fn host(bind: &[IpAddr]) -> Option<String> {
+    let specific = bind.iter().filter(|ip| !ip.is_unspecified());
+    specific.min_by_key(|ip| ip.is_loopback()).map(IpAddr::to_string)
+}
+
+/// The first of the 100 ports above `base` that the last two digits of the plain port choose.
+///
+/// The bases are below the ephemeral ports of Linux. The ranges begin at 50, so that they leave
+/// round numbers to other programs.
+pub(super) fn first_port(base: u16, plain: &PortText) -> PortText {
+    (base + plain.number().unwrap_or(PORT) % 100 * 100 + 50).into()
+}
+
+pub(super) fn admin_port(plain: &PortText) -> u16 {
+    let plain = plain.number().unwrap_or(PORT);
+    plain.checked_add(1000).unwrap_or_else(|| plain - 1000)
+}
+
+/// ioredis reads from listed replicas without `READONLY` if they are masters of other slots.
+pub(super) const fn follower_reads(advertises_replicas: bool) -> FollowerReads {
+    if advertises_replicas { FollowerReads::Always } else { FollowerReads::Readonly }
+}
+
+pub(super) fn tls_clients(cert_file: &Path) -> Requirement {
+    if cert_file.as_os_str().is_empty() { Requirement::Off } else { Requirement::Optional }
+}
+
+/// `maxmemory`, with room for the given `value_cache` and `prefault`.
+pub(super) fn maxmemory(
+    cores: u16,
+    value_cache: Option<ByteSize>,
+    prefault: Option<ByteSize>,
+) -> ByteSize {
+    let cache = value_cache.map_or(0, |it| it.0.saturating_mul(2));
+    let needed = cache.max(prefault.map_or(0, |it| it.0));
+    ByteSize(default_maxmemory_bytes(1, cores.into(), needed))
+}
