@@ -42,9 +42,14 @@ pub(super) fn parse(text: &str, name: &str) -> Result<Given, Fatal> {
         let line = span
             .and_then(|span| text.get(..span.start))
             .map_or(1, |before| 1 + before.matches('\n').count());
+        let written = text.lines().nth(line - 1).unwrap_or_default();
         let fix = if let Some(key) = suggestion {
             format!("did you mean `{key}`?")
-        } else if let Some(found) = text.lines().nth(line - 1).and_then(lookalike) {
+        } else if written.trim_start().starts_with("```") {
+            "delete the lines with ```, which are Markdown".to_owned()
+        } else if written.contains('\r') {
+            "save the file with Unix or Windows line ends".to_owned()
+        } else if let Some(found) = lookalike(written) {
             cause += &format!("; the line has {found}");
             "type that character anew".to_owned()
         } else {
@@ -127,6 +132,14 @@ mod tests {
         }
         let far = parse("zzzzzzzzzzzz = 1\n", "c.toml").expect_err("unknown");
         assert!(!far.fix.contains("did you mean"), "{far}");
+    }
+
+    #[test]
+    fn traces_of_other_programs_are_named() {
+        for (text, fix) in [("```toml\nid = 1\n```\n", "Markdown"), ("id = 1\r\r", "line ends")] {
+            let error = parse(text, "c.toml").expect_err(text);
+            assert!(error.what.contains("line 1") && error.fix.contains(fix), "{error}");
+        }
     }
 
     /// Values of the wrong kind say what was expected.

@@ -76,6 +76,7 @@ pub(super) fn resolve(
     };
     config.validate()?;
     config.warnings.extend(addresses::warnings(&config));
+    config.warnings.extend(config.zone.as_deref().and_then(zone_warning));
     Ok(config)
 }
 
@@ -230,4 +231,14 @@ fn node_info(node: NodeEntry) -> Result<NodeInfo, Fatal> {
 
 fn zone_name(text: &str) -> Option<String> {
     Some(text.trim().to_owned()).filter(|name| !name.is_empty())
+}
+
+/// Zones are compared byte by byte, so two spellings of an accent count as two failure domains.
+fn zone_warning(zone: &str) -> Option<String> {
+    zone.contains(|c| matches!(c, '\u{300}'..='\u{36f}')).then(|| {
+        format!(
+            "`zone` has an accent as a separate character ({zone:?}), so it differs from the same \
+             name typed with an accented letter; spell it the same way on every node"
+        )
+    })
 }

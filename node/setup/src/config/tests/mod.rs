@@ -177,6 +177,13 @@ fn a_joining_node_needs_no_whole_cluster() {
     assert_eq!((config.role, config.zone.as_deref()), (Role::Kv, Some("a")));
 }
 
+#[test]
+fn a_zone_with_a_separate_accent_is_warned_of() {
+    let warnings = |zone: &str| minimal(&format!("zone = \"{zone}\"")).expect(zone).warnings;
+    assert_eq!(warnings("z\u{fc}rich"), [""; 0]);
+    assert!(warnings("zu\u{308}rich")[0].contains("accent as a separate character"));
+}
+
 /// A quarter of the budget by default.
 #[test]
 fn the_value_cache_is_a_part_of_the_budget() {
