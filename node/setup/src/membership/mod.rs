@@ -21,8 +21,6 @@ use coracle_control::{Configuration, FeatureLevel};
 use coracle_engine::ClusterMap;
 
 pub use self::announcer::{Announcer, Progress};
-pub use coracle_dial::error_kind::NO_CLUSTER;
-
 pub use self::candidate::Candidate;
 use self::contact::Contacts;
 pub use self::founding::REDIAL_TICKS_MAX;
@@ -32,6 +30,9 @@ use crate::config::{Config, has_first_nodes};
 use crate::data_dir::{ClusterFile, DataDir, Identity, is_used};
 use crate::fatal::{Exit, Fatal};
 use crate::preflight;
+
+/// How a node begins its errors while it waits for its cluster.
+pub const NO_CLUSTER: &str = coracle_dial::error_kind::NO_CLUSTER;
 
 /// A node that may start its cores.
 #[derive(Debug)]

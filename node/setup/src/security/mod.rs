@@ -20,7 +20,8 @@ pub(crate) use self::settings::{SecuritySettings, Source};
 use crate::fatal::Fatal;
 use crate::password::{Password, PeerSecrets};
 
-pub use coracle_dial::error_kind::TLS_REQUIRED;
+/// How a node begins its reply to a client that lacks TLS.
+pub const TLS_REQUIRED: &str = coracle_dial::error_kind::TLS_REQUIRED;
 
 /// A secret with fewer bytes may be guessed from a recorded handshake.
 const SECRET_BYTES_ADVISED: usize = 16;
