@@ -287,7 +287,7 @@ fn through(criterion: &mut Criterion, name: &str, nodes: u32, cases: &[(&str, Wh
     group.finish();
 }
 
-/// Batches of about the sizes that the two loads of `bench/shards.sh` make.
+/// Batches of about the sizes that the two loads of the benchmark `shards` make.
 fn shards(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("shards");
     let commands = set_commands(KEYS, 16);

@@ -1,0 +1,1 @@
+"""What all benchmarks share: options, programs, the launcher, loads, and turns."""
