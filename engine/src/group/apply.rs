@@ -1,5 +1,5 @@
-//! Applies a group's committed entries and serves its confirmed reads: in order within each bucket,
-//! while buckets that wait for a value let the others pass.
+//! Applies a group's committed entries: in order within each bucket, while buckets that wait for a
+//! value let the others pass.
 
 use std::collections::VecDeque;
 
@@ -8,29 +8,24 @@ use coracle_raft::{LogIndex, LogPosition};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::{Command, client_id};
 use crate::execute::log_command::LogCommand;
-use crate::execute::read::{Occasion, ReadBlocked};
 use crate::execute::values::{FOREIGN_SLOT, Values};
-use crate::execute::{read, scan};
 use crate::group::blocked_buckets::BlockedStep;
 use crate::group::log_time::{clock_with, is_stamped};
 use crate::group::missing_values::MissingValue;
 use crate::group::shares::shares;
-use crate::group::turn::{Tally, Turn, ValueWait, Waiter};
+use crate::group::turn::{Tally, Turn, ValueWait, WORK_PER_TURN, Waiter, rewind};
 use crate::group::{Committed, Group};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKinds;
-use crate::request::{Origin, Outbox, Task, TaskOutcome};
+use crate::request::{Outbox, Task, TaskOutcome};
 use crate::store::{LogClock, PREFETCHED_KEYS, Store, prefetch};
 use crate::values::located::{Fetched, Wanted};
-use crate::{Database, ReadMode, Reply, SlotId, execute};
+use crate::{Database, Reply, execute};
 
 /// Entries applied by one group in one turn.
 const APPLY_ENTRIES_PER_TURN: usize = 2048;
 /// Bytes applied by one group in one turn.
 const APPLY_BYTES_PER_TURN: usize = 8 << 20;
-/// Work on collections after which a group stops applying, and stops reading, in one turn: some
-/// milliseconds. A short command can cause much of it.
-const WORK_PER_TURN: u64 = 200_000;
 
 impl Group {
     /// Applies a bounded number of committed entries.
@@ -380,136 +375,11 @@ impl Group {
     pub(crate) fn blocked_wants(&self) -> Vec<(usize, Wanted)> {
         self.blocked.wanted().map(|(bucket, wanted)| (bucket, wanted.clone())).collect()
     }
-
-    /// A bucket of a read in which commands wait.
-    fn blocked_bucket(&self, read: &Command) -> Option<usize> {
-        if self.blocked.is_empty() {
-            return None;
-        }
-        let slots = std::iter::once(read.slot()).chain(read.view().keys().map(SlotId::of_key));
-        let mut buckets = slots.filter_map(|slot| self.store.index_of_slot(slot));
-        buckets.find(|&bucket| self.blocked.holds(bucket))
-    }
-
-    /// Answers the reads whose entries are applied.
-    pub(crate) fn serve_reads(&mut self, turn: &mut Turn<'_, '_>) {
-        let may_serve = self.may_serve();
-        let settled = self.blocked.first().map_or(self.applied, LogIndex::prev);
-        self.reads.settled(settled, turn.serve);
-        self.deferred_reads.extend(turn.serve.drain(..));
-        let work_end = turn.tally.work + WORK_PER_TURN;
-        while !turn.out.is_full()
-            && turn.tally.work < work_end
-            && let Some(mut task) = self.deferred_reads.pop_front()
-        {
-            if turn.out.room.is_recalled(&task.origin) {
-                turn.out.answer(&task, TaskOutcome::NeedsRoom(0));
-                continue;
-            }
-            // A follower has heard the time with its read index.
-            let knows_time = || task.follower_ticks > 0 || self.can_stamp();
-            if !may_serve || (task.command.asks_for_log_time() && !knows_time()) {
-                turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
-                continue;
-            }
-            if self.awaits_time() && !task.command.is_local_fetch() {
-                turn.out.retries.push(task);
-                continue;
-            }
-            if task.command.op() == Op::Holders {
-                turn.out.reply(task.origin, self.holders(task.command.view().number(0)));
-                continue;
-            }
-            if task.command.op() == Op::Backup {
-                self.serve_backup(task, settled, turn);
-                continue;
-            }
-            if self.locks.has_read_before(&task) {
-                self.hold_read(task, turn);
-                continue;
-            }
-            let reads_all = matches!(task.command.op(), Op::Size | Op::RandomKey);
-            if reads_all && !task.settled && settled < self.applied {
-                self.reads.settle(task, self.applied);
-                continue;
-            }
-            if let Some(bucket) = self.blocked_bucket(&task.command).filter(|_| !reads_all) {
-                match task.follower_ticks {
-                    0 => self.blocked.push(bucket, BlockedStep::Read(task)),
-                    _ => turn.out.retries.push(task),
-                }
-                continue;
-            }
-            // One ahead of it in its pipeline may wait for the log clock, and see what is then.
-            if task.is_pipelined && self.clock_read > self.applied {
-                self.reads.block(task, self.clock_read);
-                continue;
-            }
-            let now = self.now(turn.clocks);
-            if self.store.totals().prepared > 0 && self.meets_lock(&mut task, now) {
-                self.hold_read(task, turn);
-                continue;
-            }
-            let view = task.command.view();
-            let raft = turn.cache.is_on().then_some(&self.raft);
-            let fetched = Fetched::new();
-            let mut values = Values::new(turn.cache, raft, &fetched);
-            let read = if view.op.is_keyspace_wide() {
-                scan::read(&self.store, |bucket| self.blocked.holds(bucket), &view, now)
-            } else {
-                let seed = turn.tally.reads_served ^ now.log.rotate_left(32);
-                let is_local = match task.origin {
-                    Origin::Forwarded { from, .. } => from.node == self.raft.node(),
-                    _ => true,
-                };
-                read::read(&self.store, &mut values, &view, Occasion { now, seed, is_local })
-            };
-            // Otherwise the read is executed again. The controller's keys are no client's.
-            if matches!(read, Ok(_) | Err(ReadBlocked::Cold(_))) && view.slot != SlotId::CONTROLLER
-            {
-                turn.tally.lookups += values.lookups;
-            }
-            turn.tally.work += values.work;
-            match read {
-                Ok(reply) => {
-                    self.pipelined_reads += u64::from(task.is_pipelined);
-                    turn.tally.reads_served += 1;
-                    turn.out.deliver(&task, reply.into());
-                }
-                Err(ReadBlocked::Cold(partial)) => {
-                    self.pipelined_reads += u64::from(task.is_pipelined);
-                    turn.values_wanted.push(ValueWait::Task(task, partial, self.pipelined_reads));
-                }
-                // The leader, or this replica once it has applied what is to come.
-                Err(ReadBlocked::ValueMissing) => {
-                    turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
-                }
-                Err(ReadBlocked::ClockBehind) => match self.propose_clock(now) {
-                    Some(index) => {
-                        self.clock_read = index;
-                        self.reads.block(task, index);
-                    }
-                    None => {
-                        turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
-                    }
-                },
-            }
-        }
-        rewind(&mut self.deferred_reads);
-    }
 }
 
 /// As many as are prefetched. For the usual few this is cheaper than the queue's iterator.
 fn first_of<T>(queue: &VecDeque<T>) -> impl Iterator<Item = &T> {
     (0..queue.len().min(PREFETCHED_KEYS)).map(|at| &queue[at])
-}
-
-/// An empty queue begins again at the start of its memory. Otherwise it wanders through all of it,
-/// and the queues of many groups do not fit into the cache.
-fn rewind<T>(queue: &mut VecDeque<T>) {
-    if queue.is_empty() {
-        queue.clear();
-    }
 }
 
 impl BlockedStep {

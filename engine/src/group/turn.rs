@@ -1,5 +1,7 @@
 //! The resources that a group borrows from its core for one turn.
 
+use std::collections::VecDeque;
+
 use coracle_raft::{
     BatchSeq, Drain, Entry, GroupId, HardState, Incarnation, LogLocation, NodeId, Ready, Record,
 };
@@ -16,6 +18,10 @@ use crate::store::DropQueue;
 use crate::values::cache::Cache;
 use crate::values::located::Wanted;
 use crate::{ClusterMap, CoreAddr, Effects, FeatureLevel, LogWriter};
+
+/// Work on collections after which a group stops applying, and stops reading, in one turn: some
+/// milliseconds. A short command can cause much of it.
+pub(super) const WORK_PER_TURN: u64 = 200_000;
 
 /// Counters of one core that groups add to.
 #[derive(Debug, Default)]
@@ -128,5 +134,13 @@ impl OpenBatch<'_> {
         self.count += 1;
         self.newest_segment = location.segment().max(self.newest_segment);
         location
+    }
+}
+
+/// An empty queue begins again at the start of its memory. Otherwise it wanders through all of it,
+/// and the queues of many groups do not fit into the cache.
+pub(super) fn rewind<T>(queue: &mut VecDeque<T>) {
+    if queue.is_empty() {
+        queue.clear();
     }
 }

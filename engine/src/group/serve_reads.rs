@@ -1,0 +1,134 @@
+//! Executes the reads of a group that are confirmed and whose entries are applied.
+
+use coracle_raft::LogIndex;
+
+use crate::command::Command;
+use crate::command::encoding::Op;
+use crate::execute::read::{Occasion, ReadBlocked};
+use crate::execute::values::Values;
+use crate::execute::{read, scan};
+use crate::group::Group;
+use crate::group::blocked_buckets::BlockedStep;
+use crate::group::turn::{Turn, ValueWait, WORK_PER_TURN, rewind};
+use crate::request::{Origin, Task, TaskOutcome};
+use crate::values::located::Fetched;
+use crate::{ReadMode, SlotId};
+
+impl Group {
+    /// A bucket of a read in which commands wait.
+    fn blocked_bucket(&self, read: &Command) -> Option<usize> {
+        if self.blocked.is_empty() {
+            return None;
+        }
+        let slots = std::iter::once(read.slot()).chain(read.view().keys().map(SlotId::of_key));
+        let mut buckets = slots.filter_map(|slot| self.store.index_of_slot(slot));
+        buckets.find(|&bucket| self.blocked.holds(bucket))
+    }
+
+    /// Answers the reads whose entries are applied.
+    pub(crate) fn serve_reads(&mut self, turn: &mut Turn<'_, '_>) {
+        let may_serve = self.may_serve();
+        let settled = self.blocked.first().map_or(self.applied, LogIndex::prev);
+        self.reads.settled(settled, turn.serve);
+        self.deferred_reads.extend(turn.serve.drain(..));
+        let work_end = turn.tally.work + WORK_PER_TURN;
+        while !turn.out.is_full()
+            && turn.tally.work < work_end
+            && let Some(mut task) = self.deferred_reads.pop_front()
+        {
+            if turn.out.room.is_recalled(&task.origin) {
+                turn.out.answer(&task, TaskOutcome::NeedsRoom(0));
+                continue;
+            }
+            // A follower has heard the time with its read index.
+            let knows_time = || task.follower_ticks > 0 || self.can_stamp();
+            if !may_serve || (task.command.asks_for_log_time() && !knows_time()) {
+                turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
+                continue;
+            }
+            if self.awaits_time() && !task.command.is_local_fetch() {
+                turn.out.retries.push(task);
+                continue;
+            }
+            if task.command.op() == Op::Holders {
+                turn.out.reply(task.origin, self.holders(task.command.view().number(0)));
+                continue;
+            }
+            if task.command.op() == Op::Backup {
+                self.serve_backup(task, settled, turn);
+                continue;
+            }
+            if self.locks.has_read_before(&task) {
+                self.hold_read(task, turn);
+                continue;
+            }
+            let reads_all = matches!(task.command.op(), Op::Size | Op::RandomKey);
+            if reads_all && !task.settled && settled < self.applied {
+                self.reads.settle(task, self.applied);
+                continue;
+            }
+            if let Some(bucket) = self.blocked_bucket(&task.command).filter(|_| !reads_all) {
+                match task.follower_ticks {
+                    0 => self.blocked.push(bucket, BlockedStep::Read(task)),
+                    _ => turn.out.retries.push(task),
+                }
+                continue;
+            }
+            // One ahead of it in its pipeline may wait for the log clock, and see what is then.
+            if task.is_pipelined && self.clock_read > self.applied {
+                self.reads.block(task, self.clock_read);
+                continue;
+            }
+            let now = self.now(turn.clocks);
+            if self.store.totals().prepared > 0 && self.meets_lock(&mut task, now) {
+                self.hold_read(task, turn);
+                continue;
+            }
+            let view = task.command.view();
+            let raft = turn.cache.is_on().then_some(&self.raft);
+            let fetched = Fetched::new();
+            let mut values = Values::new(turn.cache, raft, &fetched);
+            let read = if view.op.is_keyspace_wide() {
+                scan::read(&self.store, |bucket| self.blocked.holds(bucket), &view, now)
+            } else {
+                let seed = turn.tally.reads_served ^ now.log.rotate_left(32);
+                let is_local = match task.origin {
+                    Origin::Forwarded { from, .. } => from.node == self.raft.node(),
+                    _ => true,
+                };
+                read::read(&self.store, &mut values, &view, Occasion { now, seed, is_local })
+            };
+            // Otherwise the read is executed again. The controller's keys are no client's.
+            if matches!(read, Ok(_) | Err(ReadBlocked::Cold(_))) && view.slot != SlotId::CONTROLLER
+            {
+                turn.tally.lookups += values.lookups;
+            }
+            turn.tally.work += values.work;
+            match read {
+                Ok(reply) => {
+                    self.pipelined_reads += u64::from(task.is_pipelined);
+                    turn.tally.reads_served += 1;
+                    turn.out.deliver(&task, reply.into());
+                }
+                Err(ReadBlocked::Cold(partial)) => {
+                    self.pipelined_reads += u64::from(task.is_pipelined);
+                    turn.values_wanted.push(ValueWait::Task(task, partial, self.pipelined_reads));
+                }
+                // The leader, or this replica once it has applied what is to come.
+                Err(ReadBlocked::ValueMissing) => {
+                    turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
+                }
+                Err(ReadBlocked::ClockBehind) => match self.propose_clock(now) {
+                    Some(index) => {
+                        self.clock_read = index;
+                        self.reads.block(task, index);
+                    }
+                    None => {
+                        turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
+                    }
+                },
+            }
+        }
+        rewind(&mut self.deferred_reads);
+    }
+}
