@@ -77,7 +77,7 @@ use crate::group::clocks::Clocks;
 use crate::group::polls::HeldPolls;
 use crate::group::turn::{OpenBatch, Tally, Turn, ValueWait};
 use crate::recovery::Recovery;
-use crate::request::{Origin, Outbox, Task};
+use crate::request::{Origin, Outbox};
 use crate::snapshot::pace::SnapshotPace;
 use crate::snapshot::state_queue::StateQueue;
 use crate::store::{DropQueue, prefetch};
@@ -128,7 +128,6 @@ struct Scratch {
     ready: Ready,
     /// The newest read context.
     read_context: u64,
-    serve: Vec<Task>,
     values_wanted: Vec<ValueWait>,
 }
 
@@ -219,7 +218,6 @@ impl Core {
                 // A late answer to a read of this core's earlier life must not fit one of this
                 // life. Room for counting is left below the numbers that consensus uses itself.
                 read_context: seed >> 2,
-                serve: Vec::new(),
                 values_wanted: Vec::new(),
             },
             ctx,
@@ -464,7 +462,7 @@ impl Core {
             ticks,
             ..
         } = &mut self.ctx;
-        let Scratch { ready, read_context, serve, values_wanted, .. } = &mut self.scratch;
+        let Scratch { ready, read_context, values_wanted, .. } = &mut self.scratch;
         let mut turn = Turn {
             mode,
             log: batch,
@@ -476,7 +474,6 @@ impl Core {
             signals: outgoing.signals(),
             tally,
             polls,
-            serve,
             cache,
             values_wanted,
             state,

@@ -60,7 +60,7 @@ impl Group {
             if self.purged > self.raft.base().index && self.purged <= self.applied {
                 self.raft.compact(self.purged);
             }
-            self.reads.applied(self.applied, turn.serve);
+            self.reads.applied(self.applied);
         }
     }
 
@@ -77,7 +77,7 @@ impl Group {
     pub(crate) fn coming(&self) -> impl Iterator<Item = (&Store, &Command)> {
         let next = first_of(&self.queue);
         let writes = next.filter_map(|next| next.command.as_ref().ok()?.as_ref());
-        let reads = first_of(&self.deferred_reads).map(|task| &task.command);
+        let reads = first_of(self.reads.ready()).map(|task| &task.command);
         writes.chain(reads).map(|command| (&self.store, command))
     }
 
@@ -266,7 +266,7 @@ impl Group {
                 }
             }),
             BlockedStep::Check { index } => self.check_reached(index, bucket, turn),
-            BlockedStep::Read(task) => turn.serve.push(task),
+            BlockedStep::Read(task) => self.reads.push_ready(task),
         }
         self.fill_missing(bucket, turn.tally);
         None
@@ -358,7 +358,7 @@ impl Group {
                         TaskOutcome::unknown("a snapshot holds the result of the write"),
                     );
                 }
-                BlockedStep::Read(task) => self.ready_reads.push(task),
+                BlockedStep::Read(task) => self.reads.push_for_next_turn(task),
                 BlockedStep::Check { index } => {
                     // This bucket has no digest at the check, so it counts as equal to the others.
                     let _ = self.checks.put(index, bucket, None);

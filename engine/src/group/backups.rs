@@ -80,7 +80,7 @@ impl Group {
                         return turn.values_wanted.push(ValueWait::Task(
                             task,
                             partial,
-                            self.pipelined_reads,
+                            self.reads.pipelined_count(),
                         ));
                     }
                 }

@@ -10,10 +10,6 @@ use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task};
 use crate::store::LOG_TIME;
 
-/// How long a follower that was too slow leaves reads to its leader: half a second, with the
-/// default tick.
-const FORWARDING_TICKS: u64 = 20;
-
 impl Group {
     /// As follower: the leader that can confirm reads here in one exchange.
     pub(crate) fn leader_to_ask(&self) -> Option<NodeId> {
@@ -24,10 +20,8 @@ impl Group {
     /// As [`Self::leader_to_ask`], for a read that begins at this tick.
     pub(crate) fn leader_for_read(&self, tick: u64) -> Option<NodeId> {
         // A leader's reads may still wait for the same rounds until the next turn.
-        let is_ready = self.led.is_none()
-            && self.forwards_reads_until <= tick
-            && self.reads.may_share()
-            && self.may_serve();
+        let is_ready =
+            self.led.is_none() && self.reads.allow_follower_read(tick) && self.may_serve();
         self.leader_to_ask().filter(|_| is_ready)
     }
 
@@ -72,7 +66,7 @@ impl Group {
         if (1..LOG_TIME).contains(&time) && !planted(Bug::FollowerKeepsOwnTime) {
             self.on_peer_time(term, time, clocks);
         }
-        self.reads.round_confirmed((round, index), self.applied, &mut self.deferred_reads);
+        self.reads.round_confirmed(round, index, self.applied);
         true
     }
 
@@ -85,15 +79,7 @@ impl Group {
 
     /// Leaves reads to the leader for a while.
     pub(crate) const fn pause_follower_reads(&mut self, now: u64) {
-        self.forwards_reads_until = now + FORWARDING_TICKS;
-    }
-
-    pub(super) fn time_out_follower_reads(&mut self, now: u64, out: &mut Outbox) {
-        let stalled = self.reads.stalled_at_follower();
-        if !stalled.is_empty() {
-            self.pause_follower_reads(now);
-            out.retries.extend(stalled);
-        }
+        self.reads.pause_follower_reads(now);
     }
 
     /// Whether this replica and another are a quorum.

@@ -96,7 +96,7 @@ impl Group {
         self.drop_incoming(tally, drops);
     }
 
-    /// Ends a replica that is no member any more. Its reads go elsewhere.
+    /// Ends a replica that is no member any more. Its reads are retried.
     pub(crate) fn close(mut self, out: &mut Outbox, tally: &mut Tally, drops: &mut DropQueue) {
         let (reads, mut writes) = self.blocked.overdue(u64::MAX);
         for pending in self.pending.drain(..) {
@@ -111,9 +111,7 @@ impl Group {
         out.retries.extend(reads);
         tally.held_bytes -= self.held().1;
         out.retries.extend(self.locks.take_all());
-        out.retries.extend(self.deferred_reads.drain(..));
-        out.retries.append(&mut self.ready_reads);
-        out.retries.extend(self.reads.overdue(u64::MAX));
+        out.retries.extend(self.reads.take_all());
         self.drop_incoming(tally, drops);
         for bucket_index in 0..self.store.buckets().len() {
             self.store.change(bucket_index, |bucket| bucket.flush(drops));

@@ -88,8 +88,8 @@ impl Group {
         if task.follower_ticks > 0 {
             return turn.out.retries.push(task);
         }
-        // One before it that looks at its bucket again would get behind it.
-        self.pipelined_reads += u64::from(task.is_pipelined);
+        // An earlier read of its pipeline that looked at its bucket again would get behind it.
+        self.reads.note_executed(&task);
         if task.deadline <= turn.tick {
             return turn.out.reply(task.origin, contended());
         }

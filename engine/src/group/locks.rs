@@ -84,7 +84,7 @@ impl Locks {
     }
 
     /// Handles a leader change, after which this replica's entries may be overwritten. Returns the
-    /// reads that followed it.
+    /// reads that are pipelined behind them.
     pub(super) fn leadership_changed(&mut self) -> impl Iterator<Item = Task> {
         (self.known_in, self.has_changed) = (None, true);
         self.claims.clear();
@@ -251,7 +251,7 @@ impl Group {
     }
 
     fn settle_locks(&mut self) {
-        let Self { locks, applied, blocked, store, deferred_reads, .. } = self;
+        let Self { locks, applied, blocked, store, reads, .. } = self;
         let waits = |key: &[u8], index: LogIndex| {
             let bucket = store.index_of_slot(SlotId::of_key(key));
             bucket.and_then(|bucket| blocked.waits_at(bucket)).is_some_and(|(at, _)| at <= index)
@@ -262,7 +262,7 @@ impl Group {
         // In a bucket that waits, the lock then counts for longer than it must.
         locks.releases.retain(|_, index| *index > *applied);
         (locks.has_changed, locks.is_release_due) = (false, !locks.commands.is_empty());
-        locks.reads.drain(..).rev().for_each(|task| deferred_reads.push_front(task));
+        reads.prepend_ready(locks.reads.drain(..));
     }
 
     /// Has the next turn look at all that waits, if anything does. Returns whether it does.

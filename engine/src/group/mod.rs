@@ -61,7 +61,7 @@ use crate::group::running_time::RunningTime;
 use crate::group::snapshot_transfer::{Incoming, Outgoing};
 use crate::group::term_ends::TermEnds;
 use crate::group::turn::{Tally, Turn};
-use crate::group::waiting_reads::Reads;
+use crate::group::waiting_reads::WaitingReads;
 use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task, TaskOutcome};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
@@ -120,7 +120,7 @@ pub(crate) struct Group {
     core: CoreId,
     pub(crate) raft: Raft,
     pub(crate) store: Store,
-    reads: Reads,
+    reads: WaitingReads,
     locks: Locks,
     backups: Backups,
     fences: Fences,
@@ -133,12 +133,6 @@ pub(crate) struct Group {
     queue_bytes: usize,
     applied: LogIndex,
     retention: LogRetention,
-    /// Reads that have looked at their keys and were sent behind others of their connection.
-    pipelined_reads: u64,
-    /// The tick before which this follower leaves reads to its leader, because it was too slow.
-    forwards_reads_until: u64,
-    /// The newest clock entry that a read waits for, or has waited for.
-    clock_read: LogIndex,
     /// The log locations of the entries that are not applied.
     entry_locations: EntryLocations,
     /// Buckets that wait for a value.
@@ -151,10 +145,6 @@ pub(crate) struct Group {
     skipped: SortedSet<LogIndex>,
     /// Values whose bytes are unknown here for now.
     missing: MissingValues,
-    /// Reads whose values have come.
-    ready_reads: Vec<Task>,
-    /// Reads left for the next turn, before all others.
-    deferred_reads: VecDeque<Task>,
     /// The durable snapshots of each bucket.
     snapshots: Vec<BucketSnapshots>,
     /// The batch with the newest durable record that the replicas differ; `None` if they do not.
@@ -227,12 +217,7 @@ impl Group {
             abandoned_buckets: SortedSet::new(),
             skipped: state.skipped,
             missing: MissingValues::default(),
-            ready_reads: Vec::new(),
-            deferred_reads: VecDeque::new(),
-            clock_read: LogIndex::ZERO,
-            forwards_reads_until: 0,
             retention: LogRetention::default(),
-            pipelined_reads: 0,
             purged: LogIndex::ZERO,
             outgoing: SortedMap::new(),
             incoming: None,
@@ -243,7 +228,7 @@ impl Group {
             core,
             raft,
             store,
-            reads: Reads::default(),
+            reads: WaitingReads::default(),
             locks: Locks::default(),
             backups: Backups::default(),
             fences: Fences::default(),
@@ -302,7 +287,7 @@ impl Group {
 
     /// Lets a confirmed read look at its keys again in the next turn.
     pub(crate) fn retry_read(&mut self, task: Task) {
-        self.ready_reads.push(task);
+        self.reads.push_for_next_turn(task);
     }
 
     /// The nodes with a replica.
@@ -341,7 +326,7 @@ impl Group {
     pub(crate) fn needs_turn(&self, mode: Drain) -> bool {
         self.raft.needs_drain(mode)
             || self.can_apply()
-            || self.has_reads_for_turn()
+            || self.reads.need_turn()
             || self.wants_commit_index()
             || !self.unblocked_buckets.is_empty()
             || !self.resumable_snapshots.is_empty()
@@ -414,20 +399,17 @@ impl Group {
             for task in self.reads.overdue(now) {
                 out.reply(task.origin, TaskOutcome::given_up());
             }
-            self.time_out_follower_reads(now, out);
+            out.retries.extend(self.reads.stalled_at_follower(now));
         }
     }
 
-    /// Reads that follow proposals of a term in which this replica does not lead any more: other
-    /// entries may stand in their place.
+    /// Retries the reads that are pipelined behind proposals of a term in which this replica does
+    /// not lead any more.
     fn retry_pipelined_reads(&mut self, turn: &mut Turn<'_, '_>) {
         let led = self.leads().then(|| self.raft.term());
         if led != self.led {
             self.led = led;
-            // Its entry may have gone with the leadership.
-            self.clock_read = LogIndex::ZERO;
-            turn.out.retries.extend(self.reads.take_pipelined());
-            self.reads.stop_sharing();
+            turn.out.retries.extend(self.reads.leadership_changed());
             turn.out.retries.extend(self.locks.leadership_changed());
         }
     }
@@ -453,9 +435,7 @@ impl Group {
         self.store.hand_over_garbage(turn.drops);
         self.take_over_time(turn.clocks);
         self.update_locks();
-        let reads = turn.serve.len() + self.ready_reads.len() + self.deferred_reads.len();
-        if reads > 0 || self.reads.are_settling() {
-            turn.serve.append(&mut self.ready_reads);
+        if self.reads.may_be_ready() {
             self.serve_reads(turn);
         }
     }
@@ -496,9 +476,7 @@ impl Group {
         }
         for read in ready.reads.drain(..) {
             match read.index {
-                Some(index) => {
-                    self.reads.confirmed(read.context, index, self.applied, turn.serve);
-                }
+                Some(index) => self.reads.confirmed(read.context, index, self.applied),
                 None => turn.out.retries.extend(self.reads.refused(read.context)),
             }
         }

@@ -13,7 +13,7 @@ impl Group {
     pub(crate) fn read(&mut self, mut task: Task) {
         task.settled = false;
         if is_unconfirmed_read(&task.command) {
-            return self.ready_reads.push(task);
+            return self.reads.push_for_next_turn(task);
         }
         let floor = self.read_floor(&task);
         self.reads.push(task, floor);
@@ -53,7 +53,7 @@ impl Group {
     }
 
     pub(crate) fn has_reads_for_turn(&self) -> bool {
-        self.reads.is_open() || !self.ready_reads.is_empty() || !self.deferred_reads.is_empty()
+        self.reads.need_turn()
     }
 
     /// The oldest round of the core that a read waits for.
@@ -63,7 +63,7 @@ impl Group {
 
     /// Releases the reads for which a quorum has confirmed `round` of the core.
     pub(crate) fn round_confirmed(&mut self, round: u64) {
-        self.reads.round_confirmed((round, LogIndex::ZERO), self.applied, &mut self.deferred_reads);
+        self.reads.round_confirmed(round, LogIndex::ZERO, self.applied);
     }
 
     /// The answer to a confirmed [`Op::Holders`](crate::command::encoding::Op::Holders).

@@ -9,7 +9,7 @@ use crate::execute::values::Values;
 use crate::execute::{read, scan};
 use crate::group::Group;
 use crate::group::blocked_buckets::BlockedStep;
-use crate::group::turn::{Turn, ValueWait, WORK_PER_TURN, rewind};
+use crate::group::turn::{Turn, ValueWait, WORK_PER_TURN};
 use crate::request::{Origin, Task, TaskOutcome};
 use crate::values::located::Fetched;
 use crate::{ReadMode, SlotId};
@@ -29,12 +29,11 @@ impl Group {
     pub(crate) fn serve_reads(&mut self, turn: &mut Turn<'_, '_>) {
         let may_serve = self.may_serve();
         let settled = self.blocked.first().map_or(self.applied, LogIndex::prev);
-        self.reads.settled(settled, turn.serve);
-        self.deferred_reads.extend(turn.serve.drain(..));
+        self.reads.release_for_turn(settled);
         let work_end = turn.tally.work + WORK_PER_TURN;
         while !turn.out.is_full()
             && turn.tally.work < work_end
-            && let Some(mut task) = self.deferred_reads.pop_front()
+            && let Some(mut task) = self.reads.pop_ready()
         {
             if turn.out.room.is_recalled(&task.origin) {
                 turn.out.answer(&task, TaskOutcome::NeedsRoom(0));
@@ -74,9 +73,11 @@ impl Group {
                 }
                 continue;
             }
-            // One ahead of it in its pipeline may wait for the log clock, and see what is then.
-            if task.is_pipelined && self.clock_read > self.applied {
-                self.reads.block(task, self.clock_read);
+            // An earlier read of its pipeline may wait for a clock entry, and would see later data.
+            if task.is_pipelined
+                && let Some(index) = self.reads.awaited_clock(self.applied)
+            {
+                self.reads.wait_for_clock(task, index);
                 continue;
             }
             let now = self.now(turn.clocks);
@@ -106,29 +107,29 @@ impl Group {
             turn.tally.work += values.work;
             match read {
                 Ok(reply) => {
-                    self.pipelined_reads += u64::from(task.is_pipelined);
+                    self.reads.note_executed(&task);
                     turn.tally.reads_served += 1;
                     turn.out.deliver(&task, reply.into());
                 }
                 Err(ReadBlocked::Cold(partial)) => {
-                    self.pipelined_reads += u64::from(task.is_pipelined);
-                    turn.values_wanted.push(ValueWait::Task(task, partial, self.pipelined_reads));
+                    self.reads.note_executed(&task);
+                    turn.values_wanted.push(ValueWait::Task(
+                        task,
+                        partial,
+                        self.reads.pipelined_count(),
+                    ));
                 }
                 // The leader, or this replica once it has applied what is to come.
                 Err(ReadBlocked::ValueMissing) => {
                     turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
                 }
                 Err(ReadBlocked::ClockBehind) => match self.propose_clock(now) {
-                    Some(index) => {
-                        self.clock_read = index;
-                        self.reads.block(task, index);
-                    }
+                    Some(index) => self.reads.wait_for_clock(task, index),
                     None => {
                         turn.out.retries.push(Task { read_mode: ReadMode::Leader, ..task });
                     }
                 },
             }
         }
-        rewind(&mut self.deferred_reads);
     }
 }

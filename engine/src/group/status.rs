@@ -46,8 +46,9 @@ impl Group {
         &self.missing
     }
 
+    /// See [`WaitingReads::pipelined_count`](super::waiting_reads::WaitingReads::pipelined_count).
     pub(crate) const fn pipelined_reads(&self) -> u64 {
-        self.pipelined_reads
+        self.reads.pipelined_count()
     }
 
     /// Whether the files at hand may be all that is left of a group that is not sure to come back.

@@ -71,7 +71,6 @@ pub(crate) struct Turn<'a, 'b> {
     pub(crate) signals: &'a mut SignalQueue,
     pub(crate) tally: &'a mut Tally,
     pub(crate) polls: &'a mut HeldPolls,
-    pub(crate) serve: &'a mut Vec<Task>,
     pub(crate) cache: &'a mut Cache,
     pub(crate) values_wanted: &'a mut Vec<ValueWait>,
     pub(crate) state: &'a mut StateQueue,
