@@ -96,7 +96,7 @@ impl Group {
         }
         self.store.set_clock(clock);
         if is_stamped(&view) {
-            self.stamped_in = term;
+            self.time.note_stamp(term);
         }
         if !matches!(view.op, Op::Clock | Op::Time | Op::Check) {
             self.backups.last_write = index;
@@ -178,7 +178,7 @@ impl Group {
                 self.fill_missing(bucket, turn.tally);
             }
         }
-        self.is_behind_expiry = self.store.buckets_due(clock) > 0;
+        self.time.set_behind_expiry(self.store.buckets_due(clock) > 0);
     }
 
     /// Forgets all keys. What waits in its bucket comes before this and leaves nothing behind; no

@@ -61,7 +61,7 @@ impl Group {
         drops: &mut DropQueue,
     ) {
         self.store.set_clock(clock);
-        self.stamped_in = base.term;
+        self.time.note_stamp(base.term);
         self.term_ends.skip_to(Some(base));
         self.queue_bytes = 0;
         let committed: Vec<_> = self.queue.drain(..).filter_map(|queued| queued.task).collect();

@@ -15,37 +15,19 @@
 //! The time of a later leader may be behind that of an earlier one, so times are told with the term
 //! they are from, and the newest term counts.
 
-use coracle_raft::{LogIndex, Term};
+use coracle_raft::{LogIndex, LogPosition, Term};
 
-use crate::command::encoding::{CommandView, Header, Op, restamped};
+use crate::command::encoding::{CommandView, Op};
 use crate::command::flags::TIMED;
-use crate::group::Group;
 use crate::group::clocks::Clocks;
-use crate::request::Task;
 use crate::store::LogClock;
-use crate::{SlotId, WallMillis};
 
-/// A difference from the majority's wall clock that is put right.
-const WALL_ERROR_MS: u64 = 50;
-
-/// Set in the distance of the wall clock from log time when log time has stood still for an unknown
-/// time: it does not measure the next outage. Its other bits count milliseconds, in steps of two.
-const UNSURE: i64 = 1;
+/// Boot clocks run at the same rate to within one part in so many. A follower that becomes the
+/// leader subtracts that much, so that it is not ahead of the last one.
+const DRIFT_PARTS: u64 = 500;
 
 /// For so many ticks a leader that cannot know log time waits for wall clocks that agree.
 const AGREEMENT_TICKS: u32 = 20;
-
-/// How far ahead of the wall clock the stamp of a command may be while that moves the log clock.
-pub(crate) const STAMP_AHEAD_MS_MAX: u64 = 5_000;
-
-/// How old log time may be when a session is renewed. A stamp on each write would cost a copy.
-const SESSION_CLOCK_MS: u64 = 1000;
-
-/// The same when a write leaves a receipt, which needs no exact life.
-const RECEIPT_CLOCK_MS: u64 = 10_000;
-
-/// Due keys that one clock entry removes from a group, or a few more: half a millisecond of work.
-const SWEEP_KEYS: usize = 512;
 
 /// The log clock at a command, given the one `before` it.
 pub(crate) fn clock_with(before: LogClock, view: &CommandView<'_>) -> LogClock {
@@ -66,253 +48,231 @@ pub(crate) const fn is_stamped(view: &CommandView<'_>) -> bool {
     matches!(view.op, Op::Time | Op::Clock) || view.flags & TIMED != 0
 }
 
-impl Group {
-    /// The log clock, extrapolated to now.
-    pub(crate) fn now(&self, clocks: &Clocks) -> LogClock {
-        let shown = self.store.clock();
+/// Log time as one replica knows it. Where a method takes `leads_in`, that is the term in which the
+/// replica leads, if it does.
+///
+/// Invariant: once a leader has settled the time of its term, only its boot clock moves it. Until
+/// then the leader shows no later time than its log does.
+#[derive(Debug, Default)]
+pub(super) struct LogTime {
+    running: Running,
+    /// The ticks that this replica has led without knowing the time.
+    waited_ticks: u32,
+    /// The term of the newest applied entry that may say what log time it is.
+    stamped_in: Term,
+    /// The newest [`Op::Clock`] proposed here, and its stamp.
+    clock_proposed: (LogPosition, u64),
+    /// The newest [`Op::Time`] proposed here.
+    time_proposed: LogPosition,
+    /// The newest clock entry left keys that are due.
+    is_behind_expiry: bool,
+}
+
+/// Log time between the entries that carry it.
+#[derive(Debug, Default)]
+struct Running {
+    /// The term of the leader whose time this is; 0 if none is known.
+    term: Term,
+    /// What it was when the boot clock showed `since`.
+    log: u64,
+    since: u64,
+    /// This replica is that leader.
+    is_own: bool,
+    /// The other replicas have been told the time of this one.
+    is_told: bool,
+}
+
+impl LogTime {
+    /// For a replica whose last applied entry is of this term.
+    pub(super) fn new(stamped_in: Term) -> Self {
+        Self { stamped_in, ..Self::default() }
+    }
+
+    /// Records that an applied entry or snapshot of `term` may carry log time.
+    pub(super) const fn note_stamp(&mut self, term: Term) {
+        self.stamped_in = term;
+    }
+
+    /// The clock `shown` by the applied entries, extrapolated to now.
+    pub(super) fn now(&self, shown: LogClock, leads_in: Option<Term>, clocks: &Clocks) -> LogClock {
         if shown.ahead.is_none() {
             shown.at(clocks.wall())
-        } else if self.leads() && !self.gives_time() {
+        } else if leads_in.is_some() && !self.is_settled(leads_in) {
             // What is known may be the time of an earlier leader, and ahead of the last one's.
             shown
         } else {
-            shown.at(self.time.at(clocks.boot))
+            shown.at(self.at(clocks.boot))
         }
+    }
+
+    /// Log time when the boot clock shows `boot`.
+    pub(super) const fn at(&self, boot: u64) -> u64 {
+        self.running.log.saturating_add(boot.saturating_sub(self.running.since))
     }
 
     /// Whether this replica leads, and has settled what time it is in its term.
-    fn gives_time(&self) -> bool {
-        self.leads() && self.time.is_own && self.time.term == self.raft.term()
+    pub(super) fn is_settled(&self, leads_in: Option<Term>) -> bool {
+        self.running.is_own && leads_in == Some(self.running.term)
     }
 
-    /// The current log time, if this replica leads and the others have been told it.
-    pub(crate) fn shared_time(&self, clocks: &Clocks) -> Option<u64> {
-        let is_shared = self.gives_time() && self.time.is_told;
-        is_shared.then(|| self.time.at(clocks.boot))
+    /// Sets log time to `log`, as leader of `term`.
+    pub(super) const fn settle(&mut self, term: Term, log: u64, boot: u64) {
+        self.running = Running { term, log, since: boot, is_own: true, is_told: false };
+        self.waited_ticks = 0;
     }
 
-    /// Takes a lower bound on log time from another replica, by the leader of `term`.
-    pub(crate) fn on_peer_time(&mut self, term: Term, log: u64, clocks: &Clocks) {
-        if !self.gives_time() {
-            self.time.on_peer_time(term, log, clocks.boot);
+    /// Whether the other replicas have been sent the time since it was settled.
+    pub(super) const fn is_told(&self) -> bool {
+        self.running.is_told
+    }
+
+    pub(super) const fn note_told(&mut self) {
+        self.running.is_told = true;
+    }
+
+    /// A lower bound on log time, and the term of the leader whose time it is.
+    pub(super) fn known(&self, boot: u64) -> Option<(Term, u64)> {
+        (self.running.term.get() > 0).then(|| (self.running.term, self.at_least(boot)))
+    }
+
+    /// Takes the lower bound `log` from another replica, by the leader of `term`.
+    pub(super) fn hear(&mut self, (term, log): (Term, u64), leads_in: Option<Term>, boot: u64) {
+        if !self.is_settled(leads_in) && (term, log) > (self.running.term, self.at_least(boot)) {
+            self.running = Running { term, log, since: boot, is_own: false, ..self.running };
         }
     }
 
-    /// Whether all entries of earlier terms are applied.
-    pub(super) fn knows_the_past(&self) -> bool {
-        self.raft.term_of(self.applied) == Some(self.raft.term())
+    /// A lower bound on the time of the last leader that wrote one into the log, if that is known.
+    pub(super) fn inherited(&self, boot: u64) -> Option<u64> {
+        (self.running.term >= self.stamped_in).then(|| self.at_least(boot))
     }
 
-    /// Whether this replica leads, and knows the time to stamp entries with.
-    pub(crate) fn can_stamp(&self) -> bool {
-        let has_log_time = self.store.clock().ahead.is_some();
-        self.gives_time() || (!has_log_time && self.leads() && self.knows_the_past())
-    }
-
-    /// Whether keys may have expired by a log time that this replica does not know yet.
-    pub(super) fn awaits_time(&self) -> bool {
-        let has_expiries = self.store.totals().expiring > 0 && self.store.clock().ahead.is_some();
-        has_expiries
-            && match self.leads() {
-                // A leader with a full disk cannot log that time stood still, and must serve reads.
-                true => !self.gives_time() && self.time.waits <= AGREEMENT_TICKS,
-                false => !self.time.is_known(),
-            }
-    }
-
-    /// Makes a write ready for the log, at its leader: it gets a stamp if it needs one, and sees no
-    /// key that is past its time. `Err` if it must wait until it is known what time it is.
-    pub(crate) fn stamp(&mut self, mut task: Task, clocks: &Clocks) -> Result<Task, Task> {
-        let now = self.now(clocks);
-        let Some(header) = task.command.payload().bytes().first_chunk::<24>() else {
-            return Ok(task);
-        };
-        let [_, stamp, expires_at] = header.as_chunks().0 else { return Ok(task) };
-        let (is_timed, has_tag) = (header[1] & TIMED != 0, task.command.has_tag());
-        if is_timed && self.gives_time() {
-            task.command = restamped(&task.command, self.time.at(clocks.boot));
-        } else if ((is_timed || has_tag) && !self.can_stamp()) || self.awaits_time() {
-            return Err(task);
-        } else if now.ahead.is_none() {
-            let is_ahead = u64::from_le_bytes(*stamp) > now.log + STAMP_AHEAD_MS_MAX;
-            if is_timed || is_ahead {
-                task.command = restamped(&task.command, now.log);
-            }
-        } else if let Some(bucket) = self.store.bucket(task.command.slot()) {
-            let coming = self.store.clock().at(self.clock_on_its_way().unwrap_or(0));
-            // A Unix time that has come since ends the key with this command, not after the next.
-            let ends = u64::try_from(i64::from_le_bytes(*expires_at)).unwrap_or(0);
-            let ends_now = now.is_past(ends) && !coming.is_past(ends);
-            let age = now.log.saturating_sub(coming.log);
-            let is_stale = (has_tag && age > SESSION_CLOCK_MS)
-                || (age > RECEIPT_CLOCK_MS && task.command.view().has_forward_tag());
-            // The look at the bucket is a cache miss.
-            let has_due = self.store.totals().expiring > 0 && bucket.has_due_between(coming, now);
-            if ends_now || is_stale || has_due {
-                self.propose_clock(now);
-            }
-        }
-        Ok(task)
-    }
-
-    /// Whether this replica leads a group with log time, and has not settled what time it is though
-    /// it has applied what its log says.
-    fn is_to_settle(&self) -> bool {
-        let has_log_time = self.store.clock().ahead.is_some();
-        has_log_time && self.leads() && !self.gives_time() && self.knows_the_past()
-    }
-
-    fn settle(&mut self, log: u64, clocks: &Clocks) {
-        let log = self.store.clock().at(log).log;
-        self.time.settle(self.raft.term(), log, clocks.boot);
-    }
-
-    /// As new leader: goes on with the time of the last one that wrote it down, if that is known.
-    pub(crate) fn take_over_time(&mut self, clocks: &Clocks) {
-        if self.time.term >= self.stamped_in && self.is_to_settle() {
-            self.settle(self.time.at_least(clocks.boot), clocks);
+    /// Whether this replica still waits to learn the time.
+    pub(super) fn is_awaited(&self, leads_in: Option<Term>) -> bool {
+        match leads_in {
+            // A leader with a full disk cannot log that time stood still, and must serve reads.
+            Some(_) => !self.is_settled(leads_in) && !self.has_waited_enough(),
+            None => self.running.term.get() == 0,
         }
     }
 
-    /// Maintains log time; called once per tick. Returns whether the wall clocks have settled it.
-    pub(crate) fn tick_time(&mut self, clocks: &Clocks, may_write: bool) -> bool {
-        if !self.leads() {
-            self.time.waits = 0;
-            return false;
-        }
-        let is_measured = self.find_time(clocks, may_write);
-        if may_write {
-            self.mend_wall_time(clocks);
-        }
-        is_measured
+    /// Counts a tick in which this leader has not known the time.
+    pub(super) const fn wait(&mut self) {
+        self.waited_ticks = self.waited_ticks.saturating_add(1);
     }
 
-    /// Whether this replica leads a group in which log time has not started, and may start it.
-    pub(crate) fn may_start_time(&self) -> bool {
-        let has_log_time = self.store.clock().ahead.is_some() || self.gives_time();
-        !has_log_time && self.leads() && self.knows_the_past()
+    pub(super) const fn stop_waiting(&mut self) {
+        self.waited_ticks = 0;
     }
 
-    /// Starts log time. Any origin would do; this one is easy to read.
-    pub(crate) fn start_time(&mut self, clocks: &Clocks) {
-        let wall = clocks.wall();
-        let ahead = if clocks.agreed().is_some() { 0 } else { UNSURE };
-        if self.propose_time(wall, ahead) {
-            self.time.settle(self.raft.term(), wall, clocks.boot);
-        }
+    /// Whether this leader gives up waiting for wall clocks that agree.
+    pub(super) const fn has_waited_enough(&self) -> bool {
+        self.waited_ticks > AGREEMENT_TICKS
     }
 
-    /// Whether the other replicas must be told the time that this one gives.
-    pub(crate) fn has_time_to_tell(&self) -> bool {
-        self.gives_time() && !self.time.is_told
+    pub(super) const fn note_clock_proposed(&mut self, position: LogPosition, stamp: u64) {
+        self.clock_proposed = (position, stamp);
     }
 
-    /// Records that the other replicas have been sent the log time.
-    pub(crate) const fn note_time_sent(&mut self) {
-        self.time.is_told = true;
-    }
-
-    /// A lower bound on log time, and the term of the leader whose time it is; `None` if no time is
-    /// known.
-    pub(crate) fn known_time(&self, clocks: &Clocks) -> Option<(Term, u64)> {
-        self.time.is_known().then(|| (self.time.term, self.time.at_least(clocks.boot)))
-    }
-
-    /// As new leader: settles what time it is, though no replica may know. Returns whether wall
-    /// clocks have said it.
-    fn find_time(&mut self, clocks: &Clocks, may_write: bool) -> bool {
-        if !self.is_to_settle() {
-            return false;
-        }
-        self.time.waits = self.time.waits.saturating_add(1);
-        if let Some(log) = self.measured_time(clocks) {
-            self.settle(log, clocks);
-            return true;
-        }
-        let shown = self.store.clock();
-        if let Some(ahead) = shown.ahead.filter(|_| self.time.waits > AGREEMENT_TICKS) {
-            // Time has stood still, and wall clocks cannot measure it until they agree again.
-            if may_write && self.propose_time(shown.log, ahead | UNSURE) {
-                self.settle(shown.log, clocks);
-            }
-        }
-        false
-    }
-
-    /// What log time is at least by the wall clocks of a majority.
-    fn measured_time(&self, clocks: &Clocks) -> Option<u64> {
-        let members = self.raft.membership().members();
-        let heard = members.iter().filter(|&&node| clocks.knows(node)).count();
-        let (wall, error) = clocks.agreed_at_least().filter(|_| heard > members.len() / 2)?;
-        let ahead = self.store.clock().ahead.filter(|ahead| ahead & UNSURE == 0)?;
-        // No key may die early because the clocks are not quite right.
-        let wall = wall.saturating_sub(error + WALL_ERROR_MS);
-        Some(wall.saturating_add_signed(ahead.saturating_neg()))
-    }
-
-    /// As leader: has the distance of log time from the wall clock right.
-    fn mend_wall_time(&mut self, clocks: &Clocks) {
-        let now = self.now(clocks);
-        let proposed = self.time_proposed;
-        let is_on_its_way = proposed.term == self.raft.term() && proposed.index > self.applied;
-        if !self.gives_time() || now.ahead.is_none() || is_on_its_way {
-            return;
-        }
-        let Some(wall) = clocks.agreed() else { return };
-        let is_late = now.wall() > wall;
-        let is_unsure = now.ahead.is_some_and(|ahead| ahead & UNSURE != 0);
-        let is_off = is_unsure || now.wall().abs_diff(wall) > WALL_ERROR_MS;
-        // Keys that are dead by now are removed first: they would live again.
-        if is_off && !(is_late && self.is_behind_expiry) {
-            let ahead = wall.cast_signed().saturating_sub_unsigned(now.log);
-            self.propose_time(now.log, ahead & !UNSURE);
-        }
-    }
-
-    /// As leader: proposes a clock entry if keys are due. Returns whether it did.
-    pub(crate) fn propose_due_expiry(&mut self, clocks: &Clocks) -> bool {
-        let now = self.now(clocks);
-        let is_due = self.store.buckets_due(now) > 0;
-        // What was left may have gone another way.
-        self.is_behind_expiry &= is_due;
-        let may_propose = self.can_stamp() && self.clock_on_its_way().is_none();
-        is_due && may_propose && self.propose_clock(now).is_some()
-    }
-
-    /// Proposes a clock entry; `None` if this replica does not lead or may not propose now.
-    pub(crate) fn propose_clock(&mut self, now: LogClock) -> Option<LogIndex> {
-        // The first log time is on its way: what the log clock shows now is not log time.
-        if self.store.clock().ahead.is_none() && self.gives_time() {
-            return None;
-        }
-        if self.clock_on_its_way().is_some_and(|stamp| stamp >= now.log) {
-            return Some(self.clock_proposed.0.index);
-        }
-        let slot = SlotId::new(0).expect("slot 0 exists");
-        let due = self.store.buckets_due(now).max(1);
-        let header = Header::new(Op::Clock, slot, WallMillis(now.log));
-        let clock = header.with_sweep_limit(SWEEP_KEYS.div_ceil(due)).encode(&[]);
-        let position = self.raft.propose(clock.payload().clone()).ok()?;
-        self.clock_proposed = (position, now.log);
-        Some(position.index)
-    }
-
-    /// The stamp of the newest clock entry, if it was proposed in this term and is not yet applied.
-    pub(crate) fn clock_on_its_way(&self) -> Option<u64> {
+    /// The index and stamp of the newest [`Op::Clock`], if it is of `term` and not yet applied.
+    pub(super) fn pending_clock(&self, term: Term, applied: LogIndex) -> Option<(LogIndex, u64)> {
         let (position, stamp) = self.clock_proposed;
-        let waiting = position.term == self.raft.term() && position.index > self.applied;
-        waiting.then_some(stamp)
+        (position.term == term && position.index > applied).then_some((position.index, stamp))
     }
 
-    /// Returns whether consensus has taken it.
-    fn propose_time(&mut self, log: u64, ahead: i64) -> bool {
-        let slot = SlotId::new(0).expect("slot 0 exists");
-        let header = Header::new(Op::Time, slot, WallMillis(log));
-        let time = header.with_wall_ahead_ms(ahead).encode(&[]);
-        let proposed = self.raft.propose(time.payload().clone());
-        if let Ok(position) = proposed {
-            self.time_proposed = position;
+    pub(super) const fn note_time_proposed(&mut self, position: LogPosition) {
+        self.time_proposed = position;
+    }
+
+    /// Whether an [`Op::Time`] of `term` is not yet applied.
+    pub(super) fn has_pending_time(&self, term: Term, applied: LogIndex) -> bool {
+        self.time_proposed.term == term && self.time_proposed.index > applied
+    }
+
+    /// Whether the newest clock entry left keys that are due.
+    pub(super) const fn is_behind_expiry(&self) -> bool {
+        self.is_behind_expiry
+    }
+
+    pub(super) const fn set_behind_expiry(&mut self, is_behind: bool) {
+        self.is_behind_expiry = is_behind;
+    }
+
+    /// A lower bound on log time, whichever boot clock is the faster one.
+    const fn at_least(&self, boot: u64) -> u64 {
+        let passed = boot.saturating_sub(self.running.since);
+        let lost = if self.running.is_own { 0 } else { passed.div_ceil(DRIFT_PARTS) };
+        self.running.log.saturating_add(passed - lost)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_raft::NodeId;
+
+    use super::*;
+    use crate::testing::map_of;
+
+    const SHOWN: LogClock = LogClock { log: 1000, ahead: Some(0) };
+
+    const fn term(number: u64) -> Term {
+        Term::new(number)
+    }
+
+    fn now(time: &LogTime, leads_in: Option<Term>, boot: u64) -> u64 {
+        let mut clocks = Clocks::new(NodeId::new(1), &map_of(3, 1, 4, 1));
+        clocks.boot(boot);
+        time.now(SHOWN, leads_in, &clocks).log
+    }
+
+    #[test]
+    fn a_leader_shows_its_log_until_it_settles_and_then_follows_only_its_boot_clock() {
+        let (mut time, leads) = (LogTime::new(term(2)), Some(term(3)));
+        time.hear((term(2), 5000), leads, 0);
+        assert_eq!((now(&time, None, 10), now(&time, leads, 10)), (5010, 1000));
+
+        time.settle(term(3), 5000, 10);
+        time.hear((term(3), 9000), leads, 20);
+        assert_eq!(now(&time, leads, 30), 5020);
+        assert_eq!(now(&time, Some(term(4)), 30), 1000, "each term settles anew");
+    }
+
+    #[test]
+    fn the_newest_term_counts_though_its_time_is_earlier() {
+        let mut time = LogTime::default();
+        assert_eq!(time.known(0), None);
+        for heard in [(2, 5000), (3, 4000), (2, 6000), (3, 3000)] {
+            time.hear((term(heard.0), heard.1), None, 0);
         }
-        proposed.is_ok()
+        assert_eq!(time.known(0), Some((term(3), 4000)));
+    }
+
+    #[test]
+    fn only_the_last_writer_is_inherited_from_and_its_clock_may_be_slower() {
+        let mut time = LogTime::new(term(3));
+        time.hear((term(2), 5000), None, 0);
+        assert_eq!(time.inherited(1000), None);
+        time.hear((term(3), 5000), None, 0);
+        assert_eq!(time.inherited(1000), Some(6000 - 1000 / DRIFT_PARTS));
+        time.note_stamp(term(4));
+        assert_eq!(time.inherited(1000), None);
+    }
+
+    #[test]
+    fn a_leader_waits_for_the_time_only_for_a_while() {
+        let (mut time, leads) = (LogTime::default(), Some(term(2)));
+        (0..AGREEMENT_TICKS).for_each(|_| time.wait());
+        assert!(time.is_awaited(leads));
+        time.wait();
+        assert!(!time.is_awaited(leads) && time.is_awaited(None));
+    }
+
+    #[test]
+    fn a_clock_entry_is_pending_until_it_is_applied_or_its_term_ends() {
+        let (mut time, index) = (LogTime::default(), LogIndex::new(7));
+        time.note_clock_proposed(LogPosition { term: term(2), index }, 5000);
+        assert_eq!(time.pending_clock(term(2), index.prev()), Some((index, 5000)));
+        assert_eq!(time.pending_clock(term(2), index), None);
+        assert_eq!(time.pending_clock(term(3), index.prev()), None);
     }
 }

@@ -25,13 +25,13 @@ mod outcomes;
 pub(crate) mod polls;
 mod prefetch;
 mod reads;
-pub(crate) mod running_time;
 mod serve_reads;
 pub(crate) mod shares;
 pub(crate) mod signal_queue;
 mod skipped_writes;
 pub(crate) mod snapshot_resume;
 pub(crate) mod snapshot_transfer;
+pub(crate) mod stamps;
 mod status;
 pub(crate) mod term_ends;
 pub(crate) mod turn;
@@ -56,8 +56,8 @@ use crate::group::fences::Fences;
 use crate::group::leadership::Leadership;
 use crate::group::locks::Locks;
 use crate::group::log_retention::LogRetention;
+use crate::group::log_time::LogTime;
 use crate::group::missing_values::MissingValues;
-use crate::group::running_time::RunningTime;
 use crate::group::snapshot_transfer::{Incoming, Outgoing};
 use crate::group::term_ends::TermEnds;
 use crate::group::turn::{Tally, Turn};
@@ -165,20 +165,11 @@ pub(crate) struct Group {
     /// knows its term and has appended its reset.
     first_checkpoint: Option<u64>,
     has_remains: bool,
-    /// The newest clock entry proposed here and its stamp.
-    clock_proposed: (LogPosition, u64),
-    /// Log time as it runs here.
-    time: RunningTime,
-    /// The term of the newest entry applied that may say what log time it is.
-    stamped_in: Term,
-    /// The newest [`Op::Time`] proposed here.
-    time_proposed: LogPosition,
+    time: LogTime,
     /// The term in which this replica led at its last turn.
     led: Option<Term>,
     /// The last tick at which it did.
     led_at: Option<u64>,
-    /// The newest clock entry left keys that are due.
-    is_behind_expiry: bool,
     /// The leadership that was last reported to the core.
     seen: Leadership,
     /// Whether it is in the core's list of groups to visit.
@@ -237,13 +228,9 @@ impl Group {
             queue: VecDeque::new(),
             queue_bytes: 0,
             applied,
-            clock_proposed: (LogPosition::default(), 0),
-            time: RunningTime::default(),
-            stamped_in,
-            time_proposed: LogPosition::default(),
+            time: LogTime::new(stamped_in),
             led: None,
             led_at: None,
-            is_behind_expiry: false,
             seen: Leadership::default(),
             dirty: false,
         }
@@ -306,6 +293,11 @@ impl Group {
 
     pub(crate) fn leads(&self) -> bool {
         self.raft.role() == Role::Leader
+    }
+
+    /// The term in which this replica leads, if it does.
+    fn leads_in(&self) -> Option<Term> {
+        self.leads().then(|| self.raft.term())
     }
 
     /// The applied index.
@@ -406,7 +398,7 @@ impl Group {
     /// Retries the reads that are pipelined behind proposals of a term in which this replica does
     /// not lead any more.
     fn retry_pipelined_reads(&mut self, turn: &mut Turn<'_, '_>) {
-        let led = self.leads().then(|| self.raft.term());
+        let led = self.leads_in();
         if led != self.led {
             self.led = led;
             turn.out.retries.extend(self.reads.leadership_changed());

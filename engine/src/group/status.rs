@@ -26,7 +26,7 @@ impl Group {
             && self.missing.iter().next().is_none()
             && self.outgoing.is_empty()
             && self.incoming.is_none()
-            && !self.is_behind_expiry
+            && !self.time.is_behind_expiry()
     }
 
     /// The entry before which the replica has stopped, because this version does not know it.
@@ -71,7 +71,7 @@ impl Group {
     }
 
     pub(crate) const fn is_behind_expiry(&self) -> bool {
-        self.is_behind_expiry
+        self.time.is_behind_expiry()
     }
 
     #[cfg(any(test, feature = "testing"))]

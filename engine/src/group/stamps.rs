@@ -1,0 +1,265 @@
+//! Stamps writes with [log time](super::log_time), and proposes the entries that start, advance and
+//! correct it.
+
+use coracle_raft::{LogIndex, Term};
+
+use crate::command::encoding::{Header, Op, restamped};
+use crate::command::flags::TIMED;
+use crate::group::Group;
+use crate::group::clocks::Clocks;
+use crate::request::Task;
+use crate::store::LogClock;
+use crate::{SlotId, WallMillis};
+
+/// A difference from the majority's wall clock that is put right.
+const WALL_ERROR_MS: u64 = 50;
+
+/// Set in the distance of the wall clock from log time when log time has stood still for an unknown
+/// time: it does not measure the next outage. Its other bits count milliseconds, in steps of two.
+const UNSURE: i64 = 1;
+
+/// How far ahead of the wall clock the stamp of a command may be while that moves the log clock.
+pub(crate) const STAMP_AHEAD_MS_MAX: u64 = 5_000;
+
+/// How old log time may be when a session is renewed. A stamp on each write would cost a copy.
+const SESSION_CLOCK_MS: u64 = 1000;
+
+/// The same when a write leaves a receipt, which needs no exact life.
+const RECEIPT_CLOCK_MS: u64 = 10_000;
+
+/// Due keys that one clock entry removes from a group, or a few more: half a millisecond of work.
+const SWEEP_KEYS: usize = 512;
+
+impl Group {
+    /// The log clock, extrapolated to now.
+    pub(crate) fn now(&self, clocks: &Clocks) -> LogClock {
+        self.time.now(self.store.clock(), self.leads_in(), clocks)
+    }
+
+    /// Whether this replica leads, and has settled what time it is in its term.
+    fn gives_time(&self) -> bool {
+        self.time.is_settled(self.leads_in())
+    }
+
+    /// The current log time, if this replica leads and the others have been told it.
+    pub(crate) fn shared_time(&self, clocks: &Clocks) -> Option<u64> {
+        let is_shared = self.gives_time() && self.time.is_told();
+        is_shared.then(|| self.time.at(clocks.boot))
+    }
+
+    /// Takes a lower bound on log time from another replica, by the leader of `term`.
+    pub(crate) fn on_peer_time(&mut self, term: Term, log: u64, clocks: &Clocks) {
+        self.time.hear((term, log), self.leads_in(), clocks.boot);
+    }
+
+    /// Whether all entries of earlier terms are applied.
+    pub(super) fn knows_the_past(&self) -> bool {
+        self.raft.term_of(self.applied) == Some(self.raft.term())
+    }
+
+    /// Whether this replica leads, and knows the time to stamp entries with.
+    pub(crate) fn can_stamp(&self) -> bool {
+        let has_log_time = self.store.clock().ahead.is_some();
+        self.gives_time() || (!has_log_time && self.leads() && self.knows_the_past())
+    }
+
+    /// Whether keys may have expired by a log time that this replica does not know yet.
+    pub(super) fn awaits_time(&self) -> bool {
+        let has_expiries = self.store.totals().expiring > 0 && self.store.clock().ahead.is_some();
+        has_expiries && self.time.is_awaited(self.leads_in())
+    }
+
+    /// Makes a write ready for the log, at its leader: it gets a stamp if it needs one, and sees no
+    /// key that is past its time. `Err` if it must wait until it is known what time it is.
+    pub(crate) fn stamp(&mut self, mut task: Task, clocks: &Clocks) -> Result<Task, Task> {
+        let now = self.now(clocks);
+        let Some(header) = task.command.payload().bytes().first_chunk::<24>() else {
+            return Ok(task);
+        };
+        let [_, stamp, expires_at] = header.as_chunks().0 else { return Ok(task) };
+        let (is_timed, has_tag) = (header[1] & TIMED != 0, task.command.has_tag());
+        if is_timed && self.gives_time() {
+            task.command = restamped(&task.command, self.time.at(clocks.boot));
+        } else if ((is_timed || has_tag) && !self.can_stamp()) || self.awaits_time() {
+            return Err(task);
+        } else if now.ahead.is_none() {
+            let is_ahead = u64::from_le_bytes(*stamp) > now.log + STAMP_AHEAD_MS_MAX;
+            if is_timed || is_ahead {
+                task.command = restamped(&task.command, now.log);
+            }
+        } else if let Some(bucket) = self.store.bucket(task.command.slot()) {
+            let coming = self.store.clock().at(self.pending_clock().map_or(0, |(_, stamp)| stamp));
+            // A Unix time that has come since ends the key with this command, not after the next.
+            let ends = u64::try_from(i64::from_le_bytes(*expires_at)).unwrap_or(0);
+            let ends_now = now.is_past(ends) && !coming.is_past(ends);
+            let age = now.log.saturating_sub(coming.log);
+            let is_stale = (has_tag && age > SESSION_CLOCK_MS)
+                || (age > RECEIPT_CLOCK_MS && task.command.view().has_forward_tag());
+            // The look at the bucket is a cache miss.
+            let has_due = self.store.totals().expiring > 0 && bucket.has_due_between(coming, now);
+            if ends_now || is_stale || has_due {
+                self.propose_clock(now);
+            }
+        }
+        Ok(task)
+    }
+
+    /// Whether this replica leads a group with log time, and has not settled what time it is though
+    /// it has applied what its log says.
+    fn is_to_settle(&self) -> bool {
+        let has_log_time = self.store.clock().ahead.is_some();
+        has_log_time && self.leads() && !self.gives_time() && self.knows_the_past()
+    }
+
+    fn settle(&mut self, log: u64, clocks: &Clocks) {
+        let log = self.store.clock().at(log).log;
+        self.time.settle(self.raft.term(), log, clocks.boot);
+    }
+
+    /// As new leader: goes on with the time of the last one that wrote it down, if that is known.
+    pub(crate) fn take_over_time(&mut self, clocks: &Clocks) {
+        if self.is_to_settle()
+            && let Some(log) = self.time.inherited(clocks.boot)
+        {
+            self.settle(log, clocks);
+        }
+    }
+
+    /// Maintains log time; called once per tick. Returns whether the wall clocks have settled it.
+    pub(crate) fn tick_time(&mut self, clocks: &Clocks, may_write: bool) -> bool {
+        if !self.leads() {
+            self.time.stop_waiting();
+            return false;
+        }
+        let is_measured = self.find_time(clocks, may_write);
+        if may_write {
+            self.mend_wall_time(clocks);
+        }
+        is_measured
+    }
+
+    /// Whether this replica leads a group in which log time has not started, and may start it.
+    pub(crate) fn may_start_time(&self) -> bool {
+        let has_log_time = self.store.clock().ahead.is_some() || self.gives_time();
+        !has_log_time && self.leads() && self.knows_the_past()
+    }
+
+    /// Starts log time. Any origin would do; this one is easy to read.
+    pub(crate) fn start_time(&mut self, clocks: &Clocks) {
+        let wall = clocks.wall();
+        let ahead = if clocks.agreed().is_some() { 0 } else { UNSURE };
+        if self.propose_time(wall, ahead) {
+            self.time.settle(self.raft.term(), wall, clocks.boot);
+        }
+    }
+
+    /// Whether the other replicas must be told the time that this one gives.
+    pub(crate) fn has_time_to_tell(&self) -> bool {
+        self.gives_time() && !self.time.is_told()
+    }
+
+    /// Records that the other replicas have been sent the log time.
+    pub(crate) const fn note_time_sent(&mut self) {
+        self.time.note_told();
+    }
+
+    /// A lower bound on log time, and the term of the leader whose time it is; `None` if no time is
+    /// known.
+    pub(crate) fn known_time(&self, clocks: &Clocks) -> Option<(Term, u64)> {
+        self.time.known(clocks.boot)
+    }
+
+    /// As new leader: settles what time it is, though no replica may know. Returns whether wall
+    /// clocks have said it.
+    fn find_time(&mut self, clocks: &Clocks, may_write: bool) -> bool {
+        if !self.is_to_settle() {
+            return false;
+        }
+        self.time.wait();
+        if let Some(log) = self.measured_time(clocks) {
+            self.settle(log, clocks);
+            return true;
+        }
+        let shown = self.store.clock();
+        if let Some(ahead) = shown.ahead.filter(|_| self.time.has_waited_enough()) {
+            // Time has stood still, and wall clocks cannot measure it until they agree again.
+            if may_write && self.propose_time(shown.log, ahead | UNSURE) {
+                self.settle(shown.log, clocks);
+            }
+        }
+        false
+    }
+
+    /// What log time is at least by the wall clocks of a majority.
+    fn measured_time(&self, clocks: &Clocks) -> Option<u64> {
+        let members = self.raft.membership().members();
+        let heard = members.iter().filter(|&&node| clocks.knows(node)).count();
+        let (wall, error) = clocks.agreed_at_least().filter(|_| heard > members.len() / 2)?;
+        let ahead = self.store.clock().ahead.filter(|ahead| ahead & UNSURE == 0)?;
+        // No key may die early because the clocks are not quite right.
+        let wall = wall.saturating_sub(error + WALL_ERROR_MS);
+        Some(wall.saturating_add_signed(ahead.saturating_neg()))
+    }
+
+    /// As leader: corrects the distance of log time from the wall clock.
+    fn mend_wall_time(&mut self, clocks: &Clocks) {
+        let now = self.now(clocks);
+        let is_pending = self.time.has_pending_time(self.raft.term(), self.applied);
+        if !self.gives_time() || now.ahead.is_none() || is_pending {
+            return;
+        }
+        let Some(wall) = clocks.agreed() else { return };
+        let is_late = now.wall() > wall;
+        let is_unsure = now.ahead.is_some_and(|ahead| ahead & UNSURE != 0);
+        let is_off = is_unsure || now.wall().abs_diff(wall) > WALL_ERROR_MS;
+        // Keys that are dead by now are removed first: they would live again.
+        if is_off && !(is_late && self.time.is_behind_expiry()) {
+            let ahead = wall.cast_signed().saturating_sub_unsigned(now.log);
+            self.propose_time(now.log, ahead & !UNSURE);
+        }
+    }
+
+    /// As leader: proposes a clock entry if keys are due. Returns whether it did.
+    pub(crate) fn propose_due_expiry(&mut self, clocks: &Clocks) -> bool {
+        let now = self.now(clocks);
+        let is_due = self.store.buckets_due(now) > 0;
+        // Commands may have removed the keys that the last clock entry left.
+        self.time.set_behind_expiry(is_due && self.time.is_behind_expiry());
+        let may_propose = self.can_stamp() && self.pending_clock().is_none();
+        is_due && may_propose && self.propose_clock(now).is_some()
+    }
+
+    /// Proposes a clock entry; `None` if this replica does not lead or may not propose now.
+    pub(crate) fn propose_clock(&mut self, now: LogClock) -> Option<LogIndex> {
+        // The first log time is on its way: what the log clock shows now is not log time.
+        if self.store.clock().ahead.is_none() && self.gives_time() {
+            return None;
+        }
+        if let Some((index, _)) = self.pending_clock().filter(|&(_, stamp)| stamp >= now.log) {
+            return Some(index);
+        }
+        let slot = SlotId::new(0).expect("slot 0 exists");
+        let due = self.store.buckets_due(now).max(1);
+        let header = Header::new(Op::Clock, slot, WallMillis(now.log));
+        let clock = header.with_sweep_limit(SWEEP_KEYS.div_ceil(due)).encode(&[]);
+        let position = self.raft.propose(clock.payload().clone()).ok()?;
+        self.time.note_clock_proposed(position, now.log);
+        Some(position.index)
+    }
+
+    fn pending_clock(&self) -> Option<(LogIndex, u64)> {
+        self.time.pending_clock(self.raft.term(), self.applied)
+    }
+
+    /// Returns whether consensus has taken it.
+    fn propose_time(&mut self, log: u64, ahead: i64) -> bool {
+        let slot = SlotId::new(0).expect("slot 0 exists");
+        let header = Header::new(Op::Time, slot, WallMillis(log));
+        let time = header.with_wall_ahead_ms(ahead).encode(&[]);
+        let proposed = self.raft.propose(time.payload().clone());
+        if let Ok(position) = proposed {
+            self.time.note_time_proposed(position);
+        }
+        proposed.is_ok()
+    }
+}
