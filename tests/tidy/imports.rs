@@ -259,13 +259,13 @@ fn modules_of_the_engine_import_only_lower_ones() {
 }
 
 /// A field that the whole crate can change is a way around the borders. `Group` shows its id and
-/// the three parts that are state machines of their own.
+/// the parts that are state machines of their own.
 #[test]
 fn cores_and_groups_keep_their_fields_to_their_modules() {
     let cases: [(&str, &str, &[&str]); 3] = [
         ("core/mod.rs", "Core", &[]),
         ("core/context.rs", "Context", &[]),
-        ("group/mod.rs", "Group", &["id", "raft", "store", "checks"]),
+        ("group/mod.rs", "Group", &["id", "raft", "store", "checks", "sender", "receiver"]),
     ];
     for (file, name, allowed) in cases {
         let source = read(&root().join("engine/src").join(file));

@@ -103,7 +103,7 @@ impl Core {
 
     /// The oldest segment with a value of a bucket that is arriving from another replica.
     pub fn oldest_arriving(&self) -> Option<u64> {
-        self.ctx.groups.iter().filter_map(Group::oldest_arriving).min()
+        self.ctx.groups.iter().filter_map(|it| it.receiver.oldest_segment()).min()
     }
 
     /// A value whose bytes are unknown although the entry is applied at which they should be known
@@ -268,12 +268,12 @@ impl Core {
 
     /// Whether a bucket of a group is arriving from another replica.
     pub fn is_bucket_arriving(&self, group: GroupId) -> bool {
-        self.ctx.groups[group].arriving_bucket().is_some()
+        self.ctx.groups[group].receiver.arriving_bucket().is_some()
     }
 
     /// Whether a group is sending a snapshot.
     pub fn is_sending_snapshot(&self, group: GroupId) -> bool {
-        self.ctx.groups[group].sends_snapshots()
+        !self.ctx.groups[group].sender.is_idle()
     }
 
     /// The batch before which a group's state records are released.
@@ -288,7 +288,7 @@ impl Core {
 
     /// Has a snapshot begin again, as if one of its values could not be read.
     pub fn fail_snapshot(&mut self, group: GroupId, to: NodeId) {
-        self.ctx.groups.change(group, |group| group.snapshot_value_failed(to));
+        self.ctx.groups.change(group, |group| group.sender.value_failed(to));
     }
 
     /// Forgets all keys of a group, as a flush does.

@@ -5,7 +5,6 @@ use coracle_raft::{BatchSeq, LogIndex, LogLocation, SendState};
 use crate::CoreConfig;
 use crate::group::Group;
 use crate::group::log_retention::Limits;
-use crate::group::snapshot_transfer::Outgoing;
 use crate::planted::{Bug, planted};
 use crate::snapshot::state_queue::{BucketSnapshot, BucketSnapshots, StateQueue};
 
@@ -74,7 +73,7 @@ impl Group {
     ) -> Option<BatchSeq> {
         let received = self.state_needed_from().into_iter().chain(state.base_needed_from(self.id));
         let state_batch = self.kept_state_batch();
-        let open = state.oldest_open(self.id, self.arriving_bucket());
+        let open = state.oldest_open(self.id, self.receiver.arriving_bucket());
         let needed = received.chain(open).chain(state_batch).min().unwrap_or(next_batch);
         if needed <= self.state_released {
             return None;
@@ -98,13 +97,14 @@ impl Group {
     /// value of a bucket that is arriving.
     pub(crate) fn oldest_pending(&self) -> Option<u64> {
         let entries = self.entry_locations.oldest().into_iter().chain(self.blocked.oldest());
-        let arriving = self.oldest_arriving().filter(|_| !planted(Bug::ArrivingValuesReleased));
+        let arriving =
+            self.receiver.oldest_segment().filter(|_| !planted(Bug::ArrivingValuesReleased));
         entries.map(LogLocation::segment).chain(arriving).min()
     }
 
     /// The oldest segment that a snapshot on its way out or a backup refers to.
     pub(crate) fn oldest_sent(&self) -> Option<u64> {
-        let sent = self.outgoing.values().filter_map(Outgoing::oldest_segment);
+        let sent = self.sender.oldest_segment().into_iter();
         sent.chain(self.backups.oldest_segment()).min()
     }
 
@@ -121,8 +121,7 @@ impl Group {
                 .is_some_and(|limits| is_near || self.retention.may_lag(matched, limits));
             (counts && progress.state == SendState::Replicate).then_some(matched)
         });
-        let snapshots = self.outgoing.values().map(|outgoing| outgoing.base.index);
-        let needed = followers.chain(snapshots).min().unwrap_or(self.applied);
+        let needed = followers.chain(self.sender.oldest_base()).min().unwrap_or(self.applied);
         durable.unwrap_or_default().min(needed).min(self.applied)
     }
 

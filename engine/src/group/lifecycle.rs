@@ -43,8 +43,8 @@ impl Group {
     pub(crate) fn copied_bytes(&self, to: NodeId) -> u64 {
         let all = self.store.totals().data as u64;
         let has_log = self.raft.progress().any(|(node, it)| node == to && it.matched.get() > 0);
-        match self.outgoing.get(&to) {
-            Some(outgoing) => outgoing.sent_bytes.min(all),
+        match self.sender.sent_bytes(to) {
+            Some(sent) => sent.min(all),
             None if has_log => all,
             None => 0,
         }
@@ -93,7 +93,7 @@ impl Group {
         }
         self.applied = base.index;
         self.entry_locations.forget(base.index);
-        self.drop_incoming(tally, drops);
+        self.receiver.abandon(tally, drops);
     }
 
     /// Ends a replica that is no member any more. Its reads are retried.
@@ -112,7 +112,7 @@ impl Group {
         tally.held_bytes -= self.held().1;
         out.retries.extend(self.locks.take_all());
         out.retries.extend(self.reads.take_all());
-        self.drop_incoming(tally, drops);
+        self.receiver.abandon(tally, drops);
         for bucket_index in 0..self.store.buckets().len() {
             self.store.change(bucket_index, |bucket| bucket.flush(drops));
         }

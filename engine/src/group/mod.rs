@@ -14,6 +14,7 @@ mod entry_writes;
 mod fences;
 mod follower_reads;
 pub(crate) mod glance;
+pub(crate) mod held_buckets;
 pub(crate) mod leadership;
 mod lifecycle;
 mod locked_reads;
@@ -29,8 +30,9 @@ mod serve_reads;
 pub(crate) mod shares;
 pub(crate) mod signal_queue;
 mod skipped_writes;
-pub(crate) mod snapshot_resume;
-pub(crate) mod snapshot_transfer;
+mod snapshot_receiver;
+mod snapshot_sender;
+mod snapshot_transfer;
 pub(crate) mod stamps;
 mod status;
 pub(crate) mod term_ends;
@@ -58,7 +60,8 @@ use crate::group::locks::Locks;
 use crate::group::log_retention::LogRetention;
 use crate::group::log_time::LogTime;
 use crate::group::missing_values::MissingValues;
-use crate::group::snapshot_transfer::{Incoming, Outgoing};
+use crate::group::snapshot_receiver::SnapshotReceiver;
+use crate::group::snapshot_sender::SnapshotSender;
 use crate::group::term_ends::TermEnds;
 use crate::group::turn::{Tally, Turn};
 use crate::group::waiting_reads::WaitingReads;
@@ -66,7 +69,7 @@ use crate::planted::{Bug, planted};
 use crate::request::{Outbox, Task, TaskOutcome};
 use crate::snapshot::consistency_state::{ConsistencyState, Standing};
 use crate::snapshot::state_queue::BucketSnapshots;
-use crate::sorted::{SortedMap, SortedSet};
+use crate::sorted::SortedSet;
 use crate::store::{DropQueue, Store};
 use crate::values::located::Wanted;
 use crate::{CoreId, Database, Load, Reply};
@@ -153,13 +156,8 @@ pub(crate) struct Group {
     state_released: BatchSeq,
     /// The log on disk starts after this, or will; consensus follows once it is applied.
     purged: LogIndex,
-    outgoing: SortedMap<NodeId, Outgoing>,
-    /// Boxed, because it holds a whole bucket, and each turn prefetches the group.
-    incoming: Option<Box<Incoming>>,
-    /// The leader has been told what is held here, and no snapshot has gone on since.
-    has_told_held: bool,
-    /// Followers whose snapshots can go on.
-    resumable_snapshots: Vec<NodeId>,
+    pub(crate) sender: SnapshotSender,
+    pub(crate) receiver: SnapshotReceiver,
     hasher: RandomState,
     /// No checkpoint with a lower number may hold it. `None` until a replica that is new or rebuilt
     /// knows its term and has appended its reset.
@@ -210,10 +208,8 @@ impl Group {
             missing: MissingValues::default(),
             retention: LogRetention::default(),
             purged: LogIndex::ZERO,
-            outgoing: SortedMap::new(),
-            incoming: None,
-            has_told_held: false,
-            resumable_snapshots: Vec::new(),
+            sender: SnapshotSender::default(),
+            receiver: SnapshotReceiver::new(id, hasher.clone()),
             hasher,
             id,
             core,
@@ -321,7 +317,7 @@ impl Group {
             || self.reads.need_turn()
             || self.wants_commit_index()
             || !self.unblocked_buckets.is_empty()
-            || !self.resumable_snapshots.is_empty()
+            || self.sender.can_resume()
     }
 
     /// Whether an entry concerns all buckets, and clients wait for what comes before it in some.
@@ -452,7 +448,7 @@ impl Group {
                 turn.signals.send(group, message, &mut turn.effects.sends);
             }
         }
-        if ready.has_other_work() || !self.resumable_snapshots.is_empty() {
+        if ready.has_other_work() || self.sender.can_resume() {
             self.hand_out_rest(turn);
         }
     }
@@ -472,16 +468,7 @@ impl Group {
                 None => turn.out.retries.extend(self.reads.refused(read.context)),
             }
         }
-        for to in std::mem::take(&mut turn.ready.snapshots_wanted) {
-            self.send_snapshot(to, turn);
-        }
-        for ack in std::mem::take(&mut turn.ready.snapshot_acks) {
-            self.snapshot_acked(ack, turn);
-        }
-        for piece in std::mem::take(&mut turn.ready.snapshot_pieces) {
-            self.snapshot_piece(piece, turn);
-        }
-        self.resume_snapshots(turn);
+        self.transfer_snapshots(turn);
     }
 
     /// Takes committed entries in order, and answers the writes whose reply is known at commit.

@@ -24,8 +24,8 @@ impl Group {
             && self.backups.is_idle()
             && self.blocked.is_empty()
             && self.missing.iter().next().is_none()
-            && self.outgoing.is_empty()
-            && self.incoming.is_none()
+            && self.sender.is_idle()
+            && self.receiver.base().is_none()
             && !self.time.is_behind_expiry()
     }
 
@@ -77,10 +77,5 @@ impl Group {
     #[cfg(any(test, feature = "testing"))]
     pub(crate) const fn state_released(&self) -> coracle_raft::BatchSeq {
         self.state_released
-    }
-
-    #[cfg(any(test, feature = "testing"))]
-    pub(crate) fn sends_snapshots(&self) -> bool {
-        !self.outgoing.is_empty()
     }
 }

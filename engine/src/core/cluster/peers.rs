@@ -11,7 +11,7 @@ use crate::core::context::Context;
 use crate::core::maintenance::{disk_space, memory};
 use crate::core::peer_table::Link;
 use crate::core::repair::consistency_check;
-use crate::group::snapshot_resume::Held;
+use crate::group::held_buckets::Held;
 use crate::{ClusterMap, CoreAddr};
 
 impl Core {
@@ -124,6 +124,6 @@ fn on_buckets_held(ctx: &mut Context, from: CoreAddr, bytes: &[u8]) {
         ctx.counters.ignored_messages += 1;
         return;
     };
-    ctx.groups[group].snapshot_interrupted(from.node, buckets);
+    ctx.groups[group].sender.interrupted(from.node, buckets);
     ctx.groups.mark(group);
 }

@@ -82,6 +82,7 @@ impl ReplicaAdmission {
 
 /// The part of a replica of `memory_bytes` that has not arrived yet.
 fn still_to_come(ctx: &Context, id: GroupId, memory_bytes: u64) -> u64 {
-    let here = ctx.groups.get(id).map_or(0, |it| it.store.totals().memory + it.arriving_bytes());
+    let here =
+        ctx.groups.get(id).map_or(0, |it| it.store.totals().memory + it.receiver.arriving_bytes());
     memory_bytes.saturating_sub(here as u64)
 }

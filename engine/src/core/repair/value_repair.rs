@@ -274,7 +274,7 @@ impl ValueRepairs {
                         ctx.out.reply(task.origin, TaskOutcome::given_up());
                     }
                 }
-                Waiter::Snapshot(to) => ctx.groups[key.0].snapshot_value_failed(to),
+                Waiter::Snapshot(to) => ctx.groups[key.0].sender.value_failed(to),
                 Waiter::Bucket(_) | Waiter::Peer(..) | Waiter::Gc | Waiter::Check => {}
             }
         }
@@ -452,7 +452,7 @@ impl ValueRepairs {
                 Waiter::Snapshot(to) => {
                     let value =
                         ValueRecord::parse(payload.bytes()).map_or(&[][..], |moved| moved.value);
-                    ctx.groups[group].snapshot_value_repaired(to, &wanted, value);
+                    ctx.groups[group].sender.value_repaired(to, &wanted, value);
                 }
                 Waiter::Peer(..) | Waiter::Gc | Waiter::Check => {}
             }

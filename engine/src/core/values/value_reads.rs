@@ -58,7 +58,7 @@ fn value_there(ctx: &mut Context, open: &Open, payload: &Payload) {
                 ctx.groups.mark(group);
             }
             Waiter::Snapshot(to) => {
-                ctx.groups[group].snapshot_value(to, located.location, payload.clone());
+                ctx.groups[group].sender.value_read(to, located.location, payload.clone());
                 ctx.groups.mark(group);
             }
             Waiter::Gc => value_writer::move_value(ctx, group, key, located.location, payload),

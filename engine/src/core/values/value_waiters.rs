@@ -62,7 +62,7 @@ pub(in crate::core) fn look_again(
                     group.unblock(bucket, None);
                 }
             }
-            Waiter::Snapshot(to) => ctx.groups[group].snapshot_value_failed(to),
+            Waiter::Snapshot(to) => ctx.groups[group].sender.value_failed(to),
             Waiter::Peer(..) | Waiter::Gc | Waiter::Check => continue,
         }
         ctx.groups.mark(group);
@@ -97,7 +97,7 @@ pub(in crate::core) fn give_up_value(
             // Asked for again with the next tick.
             Waiter::Bucket(_) => leadership::shed_leadership(ctx, group),
             Waiter::Snapshot(to) => {
-                ctx.groups[group].snapshot_value_failed(to);
+                ctx.groups[group].sender.value_failed(to);
                 leadership::shed_leadership(ctx, group);
                 ctx.groups.mark(group);
             }

@@ -82,7 +82,7 @@ pub(in crate::core) fn relocated(
     // What is in the log already is no part of a bucket that is arriving.
     let in_memory = matches!(from, OldValue::Memory(_));
     let changed = ctx.groups.change(group, |group| {
-        let arriving = group.incoming_bucket(bucket).filter(|_| in_memory);
+        let arriving = group.receiver.bucket_mut(bucket).filter(|_| in_memory);
         let is_arriving = arriving.as_ref().is_some_and(|it| it.peek(&key).is_some());
         let arrived = arriving.filter(|_| is_arriving);
         let changed = arrived.map(|arriving| relocate(arriving, &key, from, location));
