@@ -265,7 +265,11 @@ fn cores_and_groups_keep_their_fields_to_their_modules() {
     let cases: [(&str, &str, &[&str]); 3] = [
         ("core/mod.rs", "Core", &[]),
         ("core/context.rs", "Context", &[]),
-        ("group/mod.rs", "Group", &["id", "raft", "store", "checks", "sender", "receiver"]),
+        (
+            "group/mod.rs",
+            "Group",
+            &["id", "raft", "store", "checks", "compaction", "sender", "receiver"],
+        ),
     ];
     for (file, name, allowed) in cases {
         let source = read(&root().join("engine/src").join(file));

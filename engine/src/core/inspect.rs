@@ -169,7 +169,7 @@ impl Core {
 
     /// Whether some bucket here can be recovered only from snapshot records that a leader has sent.
     pub fn needs_received(&self) -> bool {
-        self.ctx.groups.iter().any(|group| group.state_needed_from().is_some())
+        self.ctx.groups.iter().any(|group| group.compaction.received_from().is_some())
     }
 
     /// Changes what this replica holds for a key, as a bug or bad memory would: an item is made
@@ -278,7 +278,7 @@ impl Core {
 
     /// The batch before which a group's state records are released.
     pub fn state_released(&self, group: GroupId) -> BatchSeq {
-        self.ctx.groups[group].state_released()
+        self.ctx.groups[group].compaction.released()
     }
 
     /// Bytes of values in memory that are to be written out.

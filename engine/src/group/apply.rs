@@ -57,8 +57,8 @@ impl Group {
         if count > 0 {
             self.entry_locations.forget(self.applied);
             self.raft.applied(self.applied);
-            if self.purged > self.raft.base().index && self.purged <= self.applied {
-                self.raft.compact(self.purged);
+            if let Some(purged) = self.compaction.purge_due(self.raft.base().index, self.applied) {
+                self.raft.compact(purged);
             }
             self.reads.applied(self.applied);
         }

@@ -19,6 +19,7 @@ pub(crate) mod leadership;
 mod lifecycle;
 mod locked_reads;
 pub(crate) mod locks;
+mod log_release;
 pub(crate) mod log_retention;
 pub(crate) mod log_time;
 pub(crate) mod missing_values;
@@ -44,20 +45,20 @@ use std::collections::VecDeque;
 
 use ahash::RandomState;
 use coracle_raft::{
-    BatchSeq, Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition,
-    NodeId, Payload, ProposeError, Raft, Record, Role, Term,
+    Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogLocation, LogPosition, NodeId,
+    Payload, ProposeError, Raft, Record, Role, Term,
 };
 
 use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::group::backup_state::Backups;
 use crate::group::blocked_buckets::BlockedBuckets;
+use crate::group::compaction::Compaction;
 use crate::group::consistency::Checks;
 use crate::group::entry_locations::EntryLocations;
 use crate::group::fences::Fences;
 use crate::group::leadership::Leadership;
 use crate::group::locks::Locks;
-use crate::group::log_retention::LogRetention;
 use crate::group::log_time::LogTime;
 use crate::group::missing_values::MissingValues;
 use crate::group::snapshot_receiver::SnapshotReceiver;
@@ -135,7 +136,6 @@ pub(crate) struct Group {
     queue: VecDeque<Committed>,
     queue_bytes: usize,
     applied: LogIndex,
-    retention: LogRetention,
     /// The log locations of the entries that are not applied.
     entry_locations: EntryLocations,
     /// Buckets that wait for a value.
@@ -148,14 +148,7 @@ pub(crate) struct Group {
     skipped: SortedSet<LogIndex>,
     /// Values whose bytes are unknown here for now.
     missing: MissingValues,
-    /// The durable snapshots of each bucket.
-    snapshots: Vec<BucketSnapshots>,
-    /// The batch with the newest durable record that the replicas differ; `None` if they do not.
-    state_batch: Option<BatchSeq>,
-    /// State records before this batch were released.
-    state_released: BatchSeq,
-    /// The log on disk starts after this, or will; consensus follows once it is applied.
-    purged: LogIndex,
+    pub(crate) compaction: Compaction,
     pub(crate) sender: SnapshotSender,
     pub(crate) receiver: SnapshotReceiver,
     hasher: RandomState,
@@ -196,18 +189,14 @@ impl Group {
         Self {
             first_checkpoint: (!is_void).then_some(0),
             has_remains,
-            state_batch: differs.then(BatchSeq::default),
+            compaction: Compaction::new(snapshots, differs),
             checks: Checks::resumed(raft.node(), consistency),
-            snapshots,
-            state_released: BatchSeq::default(),
             entry_locations,
             blocked: BlockedBuckets::default(),
             unblocked_buckets: Vec::new(),
             abandoned_buckets: SortedSet::new(),
             skipped: state.skipped,
             missing: MissingValues::default(),
-            retention: LogRetention::default(),
-            purged: LogIndex::ZERO,
             sender: SnapshotSender::default(),
             receiver: SnapshotReceiver::new(id, hasher.clone()),
             hasher,
@@ -499,7 +488,7 @@ impl Group {
         let (position, size_bytes) = (entry.position(), entry.size_bytes());
         let task = self.resolve(position, out, tally);
         self.queue_bytes += size_bytes;
-        self.retention.committed(&entry);
+        self.compaction.committed(&entry);
         self.term_ends.committed(position, self.raft.term());
         let command = match entry.kind {
             EntryKind::Command => Command::parse(entry.payload).map(Some).ok_or(UnknownEntry),

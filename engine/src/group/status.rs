@@ -73,9 +73,4 @@ impl Group {
     pub(crate) const fn is_behind_expiry(&self) -> bool {
         self.time.is_behind_expiry()
     }
-
-    #[cfg(any(test, feature = "testing"))]
-    pub(crate) const fn state_released(&self) -> coracle_raft::BatchSeq {
-        self.state_released
-    }
 }

@@ -229,7 +229,7 @@ impl Checkpoints {
         ctx.counters.checkpoints += 1;
         ctx.counters.checkpointed_buckets += cycle.taken.len() as u64;
         for (id, bucket, index) in cycle.taken {
-            ctx.groups[id].bucket_checkpointed(bucket, index);
+            ctx.groups[id].compaction.bucket_checkpointed(bucket, index);
         }
         self.kept.push_back(cycle.values_from);
         while self.kept.len() > 2 {

@@ -56,7 +56,7 @@ pub(in crate::core) fn state_persisted(ctx: &mut Context, batch: BatchSeq) {
             Mark::Install(install) => install_snapshot(ctx, install),
             Mark::Standing { group, is_well, batch } => {
                 if let Some(group) = ctx.groups.get_mut(group) {
-                    group.consistency_state_persisted(batch, is_well);
+                    group.compaction.consistency_state_persisted(batch, is_well);
                 }
             }
         }
@@ -67,7 +67,7 @@ pub(in crate::core) fn state_persisted(ctx: &mut Context, batch: BatchSeq) {
 fn bucket_durable(ctx: &mut Context, id: GroupId, bucket: u16, index: LogIndex, first: BatchSeq) {
     let Some(group) = ctx.groups.get_mut(id) else { return };
     let Some(at) = group.store.index_of(BucketId(bucket)) else { return };
-    if group.bucket_received(at, BucketSnapshot { index, received: Some(first) }) {
+    if group.compaction.bucket_received(at, BucketSnapshot { index, received: Some(first) }) {
         compact(ctx, id);
     }
 }

@@ -41,7 +41,7 @@ impl Group {
         self.receiver.tick(now, &self.raft, tally, drops);
         self.forget_caught_up(config);
         for (to, base) in self.sender.tick(now, &mut self.raft, &mut self.store, drops) {
-            self.retention.snapshot_ended(to, self.applied.since(base));
+            self.compaction.retention().snapshot_ended(to, self.applied.since(base));
         }
     }
 
@@ -57,7 +57,7 @@ impl Group {
         tally: &mut Tally,
         drops: &mut DropQueue,
     ) {
-        self.note_purged(base.index);
+        self.compaction.note_purged(base.index);
         if self.receiver.base() == Some(base) {
             self.receiver.abandon(tally, drops);
         }
