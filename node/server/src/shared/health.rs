@@ -1,4 +1,4 @@
-//! The health and readiness checks: whether clients should be sent to this node.
+//! The checks behind `/health`, for alerts, and `/ready`, for load balancers.
 
 use std::time::Duration;
 
