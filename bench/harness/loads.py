@@ -103,7 +103,7 @@ def read_result(file: Path) -> Sample:
     return {
         **{name: value for name, value in load["latency"].items() if name.endswith("_ms")},
         "rate": load["answers_per_second"],
-        "count": load["answers_per_second"] * load["seconds"],
+        "count": load.get("reads", 0) + load.get("writes", 0),
         "failed": load["error_count"],
         "errors": load["error_count"] + load["dropped"],
         "retries": sum(load.get("retried", {}).values()),

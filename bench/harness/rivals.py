@@ -1,7 +1,7 @@
 """Finds etcd, NATS JetStream and ZooKeeper, and starts three members of each.
 
-`find_SYSTEM` returns the name with the version, and a function that fills an empty cluster and
-returns the endpoint of its leader. It takes the load client `compare`.
+`find_SYSTEM` takes the load client `compare`. It returns the system's name and version, and a
+function that adds the members to an empty cluster and returns the endpoint of their leader.
 """
 
 import os
@@ -9,11 +9,12 @@ import re
 import shutil
 import socket
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from .launcher import HOST, Cluster, free_port
 from .options import Missing, Option, Run, fail
-from .programs import TARGET, attempt, need, output, within
+from .programs import RUN_SECONDS, TARGET, attempt, need, output, running, within
 
 Start = Callable[[Cluster], str]
 
@@ -44,8 +45,13 @@ def fetch(name: str, suite: str, packages: str) -> Path:
     shutil.rmtree(work, ignore_errors=True)
     (work / "lists/partial").mkdir(parents=True)
     apt = ["apt-get", "-qq", "-o", f"Dir::State::Lists={work}/lists", "-o", f"Dir::Cache={work}"]
-    # A source that fails may be one that is not needed: the download decides.
-    attempt([*apt, "update"])
+
+    def update() -> None:
+        # A source that fails may be one that is not needed: the download decides.
+        with running([*apt, "update"]) as process:
+            process.wait(RUN_SECONDS)
+
+    update()
     if suite:
         mirrors = output([*apt, "indextargets", "--format", "$(REPO_URI)", "Label: Debian"]).split()
         if not mirrors:
@@ -53,7 +59,7 @@ def fetch(name: str, suite: str, packages: str) -> Path:
         keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
         (work / "sources.list").write_text(f"deb [signed-by={keyring}] {mirrors[0]} {suite} main\n")
         apt += ["-o", f"Dir::Etc::SourceList={work}/sources.list", "-o", "Dir::Etc::SourceParts=-"]
-        attempt([*apt, "update"])
+        update()
     output([*apt, "download", *packages.split()], cwd=work)
     for package in work.glob("*.deb"):
         output(["dpkg", "-x", package, work / "files"])
@@ -131,14 +137,12 @@ def find_nats(compare: str) -> tuple[str, Start]:
                     f'cluster {{ name: compare, listen: "{HOST}:{peer}", routes: [{routes}] }}\n'
                 )
                 cluster.add(["nats-server", "--config", file], port)
-            if leader := within(45, lambda: attempt([compare, "nats-bucket", last(cluster)])):
+            ask = [compare, "nats-bucket", cluster.servers[-1].endpoint]
+            if leader := within(45, partial(attempt, ask)):
                 return f"{HOST}:{leader.strip().removeprefix('port-')}"
             for server in cluster.servers:
                 server.kill()
         fail(f"two new clusters of NATS have made no bucket:\n{cluster.logs()}")
-
-    def last(cluster: Cluster) -> str:
-        return cluster.servers[-1].endpoint
 
     return f"NATS {found}", start
 
