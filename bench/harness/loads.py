@@ -98,12 +98,15 @@ STANDARD = {
 def read_result(file: Path) -> Sample:
     """Reads the JSON of `loadgen` or `compare`."""
     load = json.loads(file.read_text())["load"]
-    if not load["answers_per_second"]:
+    # `loadgen` also counts answers that come after the end of a short load, as after a stall.
+    in_time = load["answers_per_second"] * load["seconds"]
+    count = load["reads"] + load["writes"] if "writes" in load else in_time
+    if not count:
         fail(f"no request of the load was answered: {load.get('errors') or load.get('failure')}")
     return {
         **{name: value for name, value in load["latency"].items() if name.endswith("_ms")},
         "rate": load["answers_per_second"],
-        "count": load.get("reads", 0) + load.get("writes", 0),
+        "count": count,
         "failed": load["error_count"],
         "errors": load["error_count"] + load["dropped"],
         "retries": sum(load.get("retried", {}).values()),

@@ -53,8 +53,8 @@ def disk_alone(folder: Path) -> Sample:
 
 
 def stage(node: Server, name: str) -> float:
-    """Its median."""
-    line = node.info("INFO latencystats")[f"coracle_usec_{name}"]
+    """Its median; 0 if the node has no sample of it, as of wake-ups when it never sleeps."""
+    line = node.info("INFO latencystats").get(f"coracle_usec_{name}", "p50=0")
     return float(line.split(",")[0].removeprefix("p50="))
 
 
