@@ -1,4 +1,5 @@
 use proptest::prelude::*;
+use proptest::sample::Index;
 
 use super::*;
 
@@ -189,10 +190,19 @@ proptest! {
         prop_assert_eq!(read.expect("what was written"), ops);
     }
 
-    /// No input makes the reader panic.
+    /// Neither random text nor a part of a true line is an operation.
     #[test]
-    fn garbage_is_an_error(text in ".{0,200}") {
-        let _ = Op::from_line(&text);
-        let _ = unescape(&text);
+    fn garbage_is_an_error(text in ".{0,200}", op in any_op(), cut in any::<Index>()) {
+        prop_assert!(Op::from_line(&text).is_err());
+        let mut line = Vec::new();
+        write(&[op], &mut line).expect("a vector takes everything");
+        let line = str::from_utf8(&line).expect("ASCII").trim_end();
+        prop_assert!(Op::from_line(&line[..cut.index(line.len())]).is_err());
+    }
+
+    /// One unescaped character or broken escape spoils a string, whatever stands around it.
+    #[test]
+    fn a_bad_escape_is_an_error(text in ".{0,3}(([^ -~]|%[0-9a-f]?[g-z]).{0,3}|%[0-9a-f]?)") {
+        prop_assert!(unescape(&text).is_err());
     }
 }
