@@ -210,9 +210,7 @@ fn unanswered(error: configuration::Error) -> Fatal {
     match error {
         configuration::Error::Client(error) => failure(Err(error)),
         configuration::Error::Refused(text) => error_reply(text),
-        configuration::Error::Malformed(cause) => {
-            Fatal::failed("cannot read the answer", cause, SAME_VERSION)
-        }
+        other => Fatal::failed("cannot read the answer", other.into_cause(), SAME_VERSION),
     }
 }
 
