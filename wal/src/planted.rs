@@ -10,9 +10,6 @@ coracle_raft::planted_bugs! {
     HardStateNotRestated "hard-state-not-restated"
         "Terms and votes are not written again in a new segment, and go with the old ones \
          (docs/internals/wal-format.md).";
-    IncarnationNotRestated "incarnation-not-restated"
-        "The start of a segment repeats terms and votes without their incarnations \
-         (docs/internals/wal-format.md).";
     BaseNotRestated "base-not-restated"
         "Where a log starts is not written again in a new segment, and goes with the old ones \
          (docs/internals/wal-format.md).";
@@ -52,4 +49,9 @@ coracle_raft::planted_bugs! {
     CheckpointRemovesBoth "checkpoint-removes-both"
         "A new checkpoint removes both older ones, and nothing is left if it rots \
          (docs/internals/checkpoint-format.md).";
+
+    // New rows go last: the position of a released row is its public discriminant.
+    IncarnationNotRestated "incarnation-not-restated"
+        "The start of a segment repeats terms and votes without their incarnations \
+         (docs/internals/wal-format.md).";
 }
