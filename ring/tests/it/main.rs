@@ -3,6 +3,8 @@
 mod common;
 mod files;
 mod lifetimes;
+#[path = "../../../tests/e2e/common/skip.rs"]
+mod skip;
 mod sockets;
 mod stress;
 mod wakeups;

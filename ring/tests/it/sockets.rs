@@ -407,7 +407,10 @@ fn two_listeners_share_an_address_only_when_asked() {
 fn addresses_of_both_families_work() {
     for addr in ["127.0.0.1:0", "[::1]:0"] {
         let fd = match listener(addr.parse().expect("an address"), false, 4) {
-            Err(error) if error.kind() == ErrorKind::AddrNotAvailable => continue,
+            Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
+                crate::skip::skip("addresses_of_both_families_work", &format!("{addr}: {error}"));
+                continue;
+            }
             other => other.expect("loopback"),
         };
         let addr = local_addr(&fd).expect("bound");

@@ -18,11 +18,11 @@ pub mod ledger;
 pub mod mount;
 pub mod relay;
 pub mod s3;
+mod skip;
 pub mod store;
 pub mod stored;
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -34,6 +34,7 @@ use coracle_engine::Reply;
 use rustix::process::{Pid, Signal, kill_process};
 
 use client::Client;
+pub(crate) use skip::skip;
 
 /// The binary under test.
 pub const CORACLE: &str = env!("CARGO_BIN_EXE_coracle");
@@ -507,15 +508,4 @@ pub fn alone() -> MutexGuard<'static, ()> {
 /// because they need a quiet machine.
 pub fn is_too_slow(took: Duration, limit: Duration) -> bool {
     took >= limit && std::env::var_os("SOAK_SEED").is_some()
-}
-
-/// Reports that a test cannot run on this machine. The test then returns, and so passes.
-pub fn skip(test: &str, why: &str) {
-    // Not by a macro, whose output the test harness captures.
-    let _ = io::stderr().write_all(format!("\n!! SKIPPED {test}: {why}\n").as_bytes());
-    // Nextest captures that too, so the test command reads a file.
-    if let Some(path) = std::env::var_os("SKIPPED_TESTS") {
-        let mut file = OpenOptions::new().append(true).open(path).expect("the list of skips");
-        file.write_all(format!("{test}: {why}\n").as_bytes()).expect("report a skip");
-    }
 }

@@ -10,6 +10,7 @@ mod nodes;
 mod pipelines;
 mod replicas;
 mod shard_count;
+mod upgrade;
 
 use crate::common::Node;
 use crate::common::stored::lose_disk;

@@ -57,10 +57,13 @@ impl Pipelines {
     pub(crate) fn wait_for_all_nodes(&self) {
         let before: Vec<_> = self.0.iter().map(|it| it.0.load(Ordering::Relaxed)).collect();
         for ((count, thread), before) in self.0.iter().zip(before) {
-            wait_until("pipelines succeed", || {
-                assert!(!thread.is_finished(), "a writer panicked");
-                count.load(Ordering::Relaxed) >= before + PIPELINES_MIN
-            });
+            // Each has its own time limit: beside a release, its commands may commit one by one.
+            for wanted in before + 1..=before + PIPELINES_MIN {
+                wait_until("a pipeline succeeds", || {
+                    assert!(!thread.is_finished(), "a writer panicked");
+                    count.load(Ordering::Relaxed) >= wanted
+                });
+            }
         }
     }
 

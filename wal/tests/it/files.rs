@@ -17,6 +17,7 @@ fn disk(dir: &std::path::Path) -> RealDisk {
         Ok(disk) => disk,
         Err(OpenError::DirectRefused { filesystem, .. }) => {
             assert_ne!(filesystem, "ext4", "ext4 takes direct I/O");
+            crate::skip::skip("direct I/O of the log", &format!("{filesystem} refuses it"));
             RealDisk::open(dir, false).expect("buffered I/O works everywhere")
         }
         Err(error) => panic!("{error}"),

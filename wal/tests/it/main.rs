@@ -9,5 +9,7 @@ mod horizons;
 mod planted;
 mod random;
 mod recovery;
+#[path = "../../../tests/e2e/common/skip.rs"]
+mod skip;
 mod values;
 mod writer;
