@@ -2,9 +2,10 @@
 
 #![expect(deprecated, reason = "the old names are what is tested")]
 
+use std::io;
 use std::path::Path;
 
-use coracle_engine::{PeerMessage, ShardId, SlotId, offline};
+use coracle_engine::{PeerMessage, Reply, ShardId, SlotId, offline};
 use coracle_net::frame::RefusalKind;
 use coracle_net::peers::{Amnesia, Lineage, Meeting, PeerBook, Start};
 use coracle_raft::{Body, GroupId, NodeId, Payload, Place};
@@ -89,4 +90,26 @@ fn names_of_20e0d2e_work_in_wal() {
     assert_eq!(sections, [(group, 4, Ok(&[3][..])), (group, 5, Err(damaged))]);
     assert_eq!(found[1].section(group, 5), Some(Ok(&b"damaged"[..])));
     assert_eq!(found[1].section(group, 6), None);
+}
+
+/// `cargo-semver-checks` does not follow a re-export into another crate.
+#[test]
+fn names_of_328ad74b_that_moved_to_another_crate_work() {
+    use coracle_backup::Connection;
+    use coracle_setup::error_kind::ErrorKind::{self, *};
+
+    let _: fn(&mut Connection, &[&[u8]]) = Connection::send;
+    let _: fn(&mut Connection) -> io::Result<Reply> = Connection::receive;
+    let _: fn(&mut Connection, &[&[u8]]) -> io::Result<Reply> = Connection::call;
+
+    // Without a wildcard, so that a new variant does not compile.
+    let kind = ErrorKind::of("MOVED 12 db:7101");
+    let detail = match kind {
+        Moved { owner: detail } | WrongArity { command: detail } => detail,
+        TryAgain | ClusterDown | Uncertain | Outdated | CrossSlot | OutOfMemory | Loading => None,
+        BusyKey | NoAuth | WrongPass | NoPermission | UnexpectedPassword | UnknownCommand => None,
+        Syntax | Other => None,
+    };
+    assert_eq!(detail, Some("db:7101"));
+    assert!(!kind.is_retryable() && !kind.needs_password());
 }

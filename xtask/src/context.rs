@@ -7,6 +7,10 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
+/// With `--workspace`, this selects the published crates.
+pub(crate) const WITHOUT_PRIVATE_CRATES: [&str; 3] =
+    ["--exclude=sim", "--exclude=coracle-bench", "--exclude=xtask"];
+
 /// Where things are.
 pub(crate) struct Context {
     root: PathBuf,
@@ -87,6 +91,14 @@ impl Context {
     pub(crate) fn cargo(&self, args: &[&str]) -> Command {
         let mut command = self.command(&self.cargo);
         command.args(args);
+        command
+    }
+
+    /// Cargo in `source`, with another target directory and the settings that compile fastest.
+    pub(crate) fn cheap_cargo(&self, source: &Path, target: &Path) -> Command {
+        let mut command = self.cargo(&[]);
+        command.current_dir(source).env("CARGO_TARGET_DIR", target).env("CARGO_INCREMENTAL", "0");
+        command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
         command
     }
 

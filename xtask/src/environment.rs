@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result};
 
 use crate::context::{Context, read};
 use crate::output::say;
-use crate::process;
+use crate::process::{self, CARGO_LIMIT};
 use crate::report::{Outcome, Tally};
 
 /// Longest that fetching and installing one set of packages may take.
@@ -55,6 +55,11 @@ pub(crate) fn node_modules(context: &Context) -> PathBuf {
 /// Whether all those modules were installed.
 pub(crate) fn node_is_ready(context: &Context) -> bool {
     context.target().join("node-clients").join(STAMP).is_file()
+}
+
+/// The folder of the programs in a prefix from conda-forge, if that was set up.
+pub(crate) fn conda_bin(context: &Context, name: &str) -> PathBuf {
+    context.target().join("conda").join(name).join("bin")
 }
 
 /// The browser that `CHROMIUM` names, or the first one on the `PATH`.
@@ -212,7 +217,8 @@ fn node_packages(context: &Context) -> Result<()> {
     })
 }
 
-fn conda_program(context: &Context, name: &str, package: &str) -> Result<()> {
+/// Installs a package from conda-forge into the prefix `name`.
+pub(crate) fn conda_program(context: &Context, name: &str, package: &str) -> Result<()> {
     let prefix = context.target().join("conda").join(name);
     once_for(&prefix, package, || {
         anyhow::ensure!(process::exists("micromamba"), "no micromamba here");
@@ -225,6 +231,26 @@ fn conda_program(context: &Context, name: &str, package: &str) -> Result<()> {
     })
 }
 
+/// Builds a program from crates.io, and returns its path. It is not optimized, because that would
+/// take longer than all its runs.
+pub(crate) fn cargo_program(context: &Context, name: &str, version: &str) -> Result<PathBuf> {
+    let (root, package) = (context.target().join("tools").join(name), format!("{name}@{version}"));
+    once_for(&root, &package, || {
+        let build = root.join("build");
+        let mut cargo = context.cheap_cargo(context.root(), &build);
+        cargo.args(["install", "--locked", "--debug", "--root"]).arg(&root).arg(&package);
+        // The package's own profile may have other settings for its dependencies.
+        for setting in ["opt-level=0", "debug-assertions=false"] {
+            cargo.arg(format!("--config=profile.dev.package.'*'.{setting}"));
+        }
+        process::run(&mut cargo, CARGO_LIMIT)?;
+        // There is no such folder if the program was installed already.
+        let _ = fs::remove_dir_all(&build);
+        Ok(())
+    })?;
+    Ok(root.join("bin").join(name))
+}
+
 /// Does `work`, which fills `dir`, unless it was done before for the same content of `inputs`.
 fn once(dir: &Path, inputs: &[&Path], work: impl FnOnce() -> Result<()>) -> Result<()> {
     let wanted = inputs.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?.concat();
@@ -232,7 +258,7 @@ fn once(dir: &Path, inputs: &[&Path], work: impl FnOnce() -> Result<()>) -> Resu
 }
 
 /// The same for a description of what is `wanted`.
-fn once_for(dir: &Path, wanted: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
+pub(crate) fn once_for(dir: &Path, wanted: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
     let stamp = dir.join(STAMP);
     if fs::read_to_string(&stamp).is_ok_and(|done| done == wanted) {
         return Ok(());

@@ -11,8 +11,8 @@ use std::{env, fs};
 use anyhow::{Context as _, Result};
 
 use crate::context::Context;
-use crate::process;
-use crate::steps::{CARGO_LIMIT, package};
+use crate::process::{self, CARGO_LIMIT};
+use crate::steps::package;
 
 const RUN_LIMIT: Duration = Duration::from_secs(120);
 

@@ -93,13 +93,7 @@ pub(crate) fn run(context: &Context) -> Result<Outcome> {
         let together = if tool.name == "mypy" { 1 } else { paths.len().max(1) };
         for paths in paths.chunks(together) {
             let mut command = command().context("the tool has gone")?;
-            match process::run(command.args(paths), LINT_LIMIT) {
-                Ok(()) => outcome.tally += Tally::PASSED,
-                Err(error) => {
-                    outcome.tally.failed += 1;
-                    outcome.failure.get_or_insert(format!("{error:#}"));
-                }
-            }
+            outcome.count(process::run(command.args(paths), LINT_LIMIT));
         }
     }
     Ok(outcome)

@@ -8,19 +8,23 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, reason = "its output is its purpose")]
 
+mod benchmarks;
 mod clients;
 mod cluster;
 mod context;
+mod deny;
 mod environment;
 mod install;
 mod lint;
 mod output;
 mod picture;
 mod process;
+mod releases;
 mod report;
 mod rust_tests;
 mod schedule;
 mod secure;
+mod semver;
 mod simulator;
 mod steps;
 
@@ -42,6 +46,7 @@ fn main() -> ExitCode {
         }
         ["test", only @ ..] => test(only),
         ["soak", only @ ..] => run_steps(&SOAK, only, Context::for_soak),
+        ["bench", args @ ..] => chore(|context| benchmarks::launch(context, args)),
         ["picture"] => chore(picture::draw),
         ["install"] => chore(install::check),
         [unknown, ..] => {
@@ -54,7 +59,8 @@ fn main() -> ExitCode {
 
 fn print_help() {
     println!("cargo xtask test [STEP …]   every check, with fixed seeds; what CI runs");
-    println!("cargo xtask soak [STEP …]   fresh seeds, wall-clock limits, benches");
+    println!("cargo xtask soak [STEP …]   fresh seeds, wall-clock limits, checks against releases");
+    println!("cargo xtask bench [NAME …]  list the benchmarks, or run one with its arguments");
     println!("cargo xtask install         install from git and from packages, and try the result");
     println!("cargo xtask picture         draw docs/demo.svg from a real demo; needs tmux");
     for (name, plan) in [("test", TEST), ("soak", SOAK)] {
@@ -65,7 +71,7 @@ fn print_help() {
     }
 }
 
-fn chore(run: fn(&Context) -> Result<()>) -> ExitCode {
+fn chore(run: impl FnOnce(&Context) -> Result<()>) -> ExitCode {
     let result = Context::new().and_then(|context| run(&context));
     result
         .inspect_err(|error| println!("error: {error:#}"))

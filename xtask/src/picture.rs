@@ -10,8 +10,7 @@ use std::{env, fs, thread};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::context::{Context, read};
-use crate::process;
-use crate::steps::CARGO_LIMIT;
+use crate::process::{self, CARGO_LIMIT};
 
 const COLUMNS: usize = 80;
 /// More than the demo prints; empty rows are left out.

@@ -13,6 +13,9 @@ use anyhow::{Context as _, Result, bail};
 use crate::output::{self, say};
 use crate::report::{Outcome, Tally};
 
+/// Longest that one cargo command may take: a cold build on two slow CPUs, and then some.
+pub(crate) const CARGO_LIMIT: Duration = Duration::from_secs(60 * 60);
+
 /// How often a running child is looked at.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -30,6 +33,40 @@ pub(crate) fn run(command: &mut Command, limit: Duration) -> Result<()> {
         wait(&mut command.spawn().with_context(|| format!("cannot start `{shown}`"))?, limit)?
     };
     check(status, &shown, limit)
+}
+
+/// Runs a program that ends with `skip_status` if it cannot run here. Returns its last line then.
+pub(crate) fn run_or_skip(
+    command: &mut Command,
+    limit: Duration,
+    skip_status: i32,
+) -> Result<Option<String>> {
+    let (status, mut lines) = relay(command, limit)?;
+    if status.and_then(|status| status.code()) == Some(skip_status) {
+        return Ok(Some(lines.pop().unwrap_or_else(|| "no reason given".to_owned())));
+    }
+    check(status, &show(command), limit).map(|()| None)
+}
+
+/// Runs a program that may fail if `is_excused` accepts its lines of output.
+pub(crate) fn run_with_excuse(
+    command: &mut Command,
+    limit: Duration,
+    is_excused: impl FnOnce(&[String]) -> bool,
+) -> Result<()> {
+    let (status, lines) = relay(command, limit)?;
+    let has_exited = status.is_some_and(|status| status.code().is_some());
+    check(status, &show(command), limit)
+        .or_else(|error| if has_exited && is_excused(&lines) { Ok(()) } else { Err(error) })
+}
+
+/// The trimmed output of a program that answers at once.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
+    let shown = show(command);
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot start `{shown}`"))?;
+    anyhow::ensure!(output.status.success(), "`{shown}` ended with {}", output.status);
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// Runs a program that reports tests, shows its output and counts them.
@@ -174,6 +211,14 @@ mod tests {
             let failure = run_counted(&mut shell(script), limit).unwrap().failure.unwrap();
             assert!(failure.contains(want), "{script}: {failure}");
         }
+    }
+
+    #[test]
+    fn only_the_agreed_status_is_a_skip() {
+        let run = |script| run_or_skip(&mut shell(script), Duration::from_secs(60), 77);
+        assert_eq!(run("echo a").unwrap(), None);
+        assert_eq!(run("echo a; echo why >&2; exit 77").unwrap().as_deref(), Some("why"));
+        assert!(run("echo why; exit 1").is_err());
     }
 
     #[test]

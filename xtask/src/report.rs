@@ -86,6 +86,17 @@ impl Outcome {
         self.skips.push(format!("{what}: {why}"));
     }
 
+    /// Counts one check. The first error becomes the step's failure.
+    pub(crate) fn count(&mut self, result: Result<()>) {
+        match result {
+            Ok(()) => self.tally += Tally::PASSED,
+            Err(error) => {
+                self.tally.failed += 1;
+                self.failure.get_or_insert(format!("{error:#}"));
+            }
+        }
+    }
+
     /// Takes over what a part of the step came to.
     pub(crate) fn absorb(&mut self, part: Self) {
         self.tally += part.tally;

@@ -2,6 +2,7 @@
 //!
 //! `.config/nextest.toml` says which tests belong to the steps `system` and `logic`.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
@@ -11,9 +12,9 @@ use anyhow::{Context as _, Result};
 
 use crate::context::Context;
 use crate::output::say;
-use crate::process;
+use crate::process::CARGO_LIMIT;
 use crate::report::Outcome;
-use crate::steps::CARGO_LIMIT;
+use crate::{process, releases};
 
 /// Seeds in a soak run: of each random test of `coracle-raft`, of the comparison with Redis, and of
 /// the tools under faults.
@@ -49,6 +50,26 @@ pub(crate) fn doctests(context: &Context) -> Result<Outcome> {
 
 pub(crate) fn benches(context: &Context) -> Result<Outcome> {
     process::run_counted(&mut in_test_build(context, &["test", "--bench", "*"]), CARGO_LIMIT)
+}
+
+/// Runs the test of `tests/e2e/dynamic/upgrade.rs` once for each release.
+pub(crate) fn upgrades(context: &Context) -> Result<Outcome> {
+    let mut outcome = Outcome::default();
+    for release in releases::all(context)? {
+        let what = format!("upgrade from {}", release.version);
+        if !release.is_in_history(context) {
+            outcome.skip(&what, releases::NO_HISTORY);
+            continue;
+        }
+        say(format_args!("-- {what}"));
+        let mut command = in_test_build(context, &["test", "--test", "e2e", "a_rolling_upgrade"]);
+        command.env("RELEASED_CORACLE", release.binary(context)?);
+        command.env("RELEASED_FEATURE_LEVEL", release.feature_level.to_string());
+        let mut part = run_with_skips(context, "upgrade", command)?;
+        part.failure = part.failure.map(|failure| format!("{what}: {failure}"));
+        outcome.absorb(part);
+    }
+    Ok(outcome)
 }
 
 /// A cargo command on the one build that all tests share.
@@ -94,7 +115,8 @@ fn run_with_skips(context: &Context, profile: &str, mut command: Command) -> Res
         command.env("LARGE_COLLECTION_MIB", LARGE_COLLECTION_MIB);
     }
     let mut outcome = process::run_counted(&mut command, CARGO_LIMIT)?;
-    for line in crate::context::read(&skips)?.lines() {
+    let report = crate::context::read(&skips)?;
+    for line in report.lines().collect::<BTreeSet<_>>() {
         let (test, why) = line.split_once(": ").unwrap_or((line, "no reason given"));
         outcome.tally.passed = outcome.tally.passed.saturating_sub(1);
         outcome.skip(test, why);

@@ -4,17 +4,13 @@
 //! and the client scripts share. Tests of real nodes mostly wait for timers; whatever only computes
 //! runs beside them, in the CPU time that they leave.
 
-use std::time::Duration;
-
 use anyhow::Result;
 
-use crate::context::Context;
+use crate::context::{Context, WITHOUT_PRIVATE_CRATES};
+use crate::process::CARGO_LIMIT;
 use crate::report::Outcome;
 use crate::schedule::{Lane, Plan, Step};
-use crate::{clients, environment, lint, process, rust_tests, simulator};
-
-/// Longest that one cargo command may take: a cold build on two slow CPUs, and then some.
-pub(crate) const CARGO_LIMIT: Duration = Duration::from_secs(60 * 60);
+use crate::{benchmarks, clients, deny, environment, lint, process, rust_tests, semver, simulator};
 
 /// The test command. Its seeds are fixed, and it asserts no speed.
 pub(crate) const TEST: Plan = Plan(&[
@@ -37,7 +33,7 @@ pub(crate) const TEST: Plan = Plan(&[
             step("doc", "API documentation, warnings denied", &[], doc),
             step("doctest", "examples in the documentation", &["build"], rust_tests::doctests),
             step("package", "every public crate can be packaged", &[], package),
-            step("deny", "licences and advisories of dependencies", &[], deny),
+            step("deny", "licences and advisories of dependencies", &[], deny::check_if_installed),
         ]),
         // A lane of its own, because the steps above often have work for only one CPU.
         Lane::Idle(&[
@@ -47,21 +43,27 @@ pub(crate) const TEST: Plan = Plan(&[
     ],
 ]);
 
-/// What is random or depends on speed. It has one lane, so that nothing disturbs a timed test.
+/// What is random, slow, or depends on speed. It has one lane, so that nothing disturbs a timed
+/// test. `product` replaces the binaries of the test build, so all Rust tests come before it.
 pub(crate) const SOAK: Plan = Plan(&[&[Lane::Normal(&[
     ENVIRONMENT,
+    step("deny", "licences and sources of dependencies", &[], deny::install_and_check),
+    step("semver", "public libraries against the newest release", &[], semver::check),
     BUILD,
+    step("upgrade", "a rolling upgrade from each release", &[], rust_tests::upgrades),
     step("system", "tests with their wall-clock limits", TOOLS_AND_BUILD, rust_tests::system),
     step("logic", "tests with long loops and fresh seeds", &["build"], rust_tests::logic),
     step("sim", "simulated clusters, fresh seeds", &["build"], simulator::fresh_seeds),
     step("bench", "every bench once, without measuring", &[], rust_tests::benches),
     step("product", "binaries without the features of tests", &[], build_product),
-    step("clients", "Redis clients against them", &["environment", "product"], clients::run),
+    step("clients", "Redis clients against them", TOOLS_AND_PRODUCT, clients::run),
+    step("benchmarks", "each benchmark for a moment", TOOLS_AND_PRODUCT, benchmarks::run_each),
 ])]]);
 
 const ENVIRONMENT: Step = step("environment", "tools of other steps", &[], environment::prepare);
 const BUILD: Step = step("build", "all tests and binaries", &[], rust_tests::build);
 const TOOLS_AND_BUILD: &[&str] = &["environment", "build"];
+const TOOLS_AND_PRODUCT: &[&str] = &["environment", "product"];
 
 /// The published binaries. Selected alone, they have no failpoints and no planted bugs.
 const PRODUCT: [&str; 4] = ["--package", "coracle", "--package", "coracle-loadgen"];
@@ -114,15 +116,5 @@ fn doc(context: &Context) -> Result<Outcome> {
 /// Compiles nothing: it finds missing versions and dependencies on crates that are not public.
 pub(crate) fn package(context: &Context) -> Result<Outcome> {
     let package = ["package", "--workspace", "--locked", "--no-verify", "--allow-dirty"];
-    let private = ["--exclude=sim", "--exclude=coracle-bench", "--exclude=xtask"];
-    cargo_check(context, &[&package, &private])
-}
-
-fn deny(context: &Context) -> Result<Outcome> {
-    if context.has_cargo_command("deny") {
-        return cargo_check(context, &[&["deny", "--locked", "check"]]);
-    }
-    let mut outcome = Outcome::default();
-    outcome.skip("cargo-deny", "not installed (`cargo install cargo-deny`, then again)");
-    Ok(outcome)
+    cargo_check(context, &[&package, &WITHOUT_PRIVATE_CRATES])
 }
