@@ -9,6 +9,8 @@ from typing import Any
 
 import redis
 
+__version__ = "0.4.0"
+
 PASSING = {"TRYAGAIN", "CLUSTERDOWN", "SESSIONFULL", "UNCERTAIN"}
 REFUSALS = {"OOM", "NOPERM"}
 # In a transaction, these would let its commands run outside the session.

@@ -4,6 +4,7 @@ mod engine;
 mod generated;
 mod imports;
 mod released;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -21,10 +21,8 @@ fn read(name: &str) -> String {
 
 /// Helm reads no file outside of a chart.
 #[test]
-fn the_chart_has_the_seccomp_profile_and_the_version_of_the_program() {
+fn the_chart_has_the_seccomp_profile() {
     assert_eq!(read(&format!("{CHART}/files/seccomp.json")), read("container/seccomp.json"));
-    let version = format!("appVersion: \"{}\"", env!("CARGO_PKG_VERSION"));
-    assert!(read(&format!("{CHART}/Chart.yaml")).contains(&version));
 }
 
 /// One test, because an API server takes seconds to start.
