@@ -48,27 +48,6 @@ coracle_raft::planted_bugs! {
         "Commands for the leader on another node are sent without waiting for each other, and find \
          their way alone when it changes (Redis, \"Pipelining\").";
 
-    // Connection order.
-    RunPassesScript "run-passes-script"
-        "A command begins while a script before it is in flight, and misses a write to a key that \
-         the script has not declared (docs/internals/pipelines.md).";
-    ReadRunKeepsSuffix "read-run-keeps-suffix"
-        "A read run repeats a read whose key has changed, and keeps the older results behind it \
-         (docs/internals/pipelines.md).";
-    UncertainRunContinues "uncertain-run-continues"
-        "A pipeline goes on behind a write whose outcome is unknown (docs/internals/pipelines.md).";
-    RefusalOvertaken "refusal-overtaken"
-        "A pipeline goes on behind a write that was refused for now (docs/internals/pipelines.md).";
-    FallbackPassesCut "fallback-passes-cut"
-        "Commands leave a failed batch, and the rest of their run stays in the queue \
-         (docs/internals/pipelines.md).";
-    TurnstileSkipped "turnstile-skipped"
-        "The shared batches of several cores do not take turns, and keep aborting each other \
-         (docs/internals/pipelines.md).";
-    OverlapLoggedByGroup "overlap-logged-by-group"
-        "Overlapped writes are logged group by group, although the log splits them over several \
-         disk writes (docs/internals/pipelines.md).";
-
     // Leases.
     LeaseByTicks "lease-by-ticks"
         "A lease is counted in ticks, so it does not run out while its process stands still \
@@ -314,21 +293,6 @@ coracle_raft::planted_bugs! {
     CheckpointLosesRows "checkpoint-loses-rows"
         "A checkpoint has only the first part of a collection that spans pieces (Raft paper §7).";
 
-    // Limits.
-    LimitCaughtByPcall "limit-caught-by-pcall"
-        "A script that meets a limit keeps its other writes (docs/limits.md).";
-    UnboundedExecLogged "unbounded-exec-logged"
-        "A transaction on one bucket is logged although it may meet a limit halfway \
-         (docs/internals/decisions/limits.md).";
-
-    // Memory.
-    FreeMemorySpentTwice "free-memory-spent-twice"
-        "Each core takes all free memory of its node, whatever the others take \
-         (docs/internals/decisions/memory.md).";
-    DeadFollowerStaysFull "dead-follower-stays-full"
-        "The report of a full follower stops growth even after the follower has fallen silent \
-         (docs/internals/decisions/memory.md).";
-
     // Queues.
     PushOvertakes "push-overtakes"
         "A push does not wait for the earlier writes of its connection in other buckets \
@@ -356,7 +320,53 @@ coracle_raft::planted_bugs! {
         "A backup leaves out the changes of transactions that are decided and not finished \
          (docs/internals/backups.md).";
 
-    // Equal replicas.
+    // Moves.
+    MembershipForgotten "membership-forgotten"
+        "A checkpoint releases the record of the membership at the log's base (Raft paper §7).";
+    RemovalTermForgotten "removal-term-forgotten"
+        "A removed replica deletes its term with its data, and follows a deposed leader afterwards \
+         (docs/internals/decisions/moves.md).";
+    DeletedByConfiguration "deleted-by-configuration"
+        "A replica deletes its data as soon as a configuration puts its shard elsewhere \
+         (docs/internals/decisions/moves.md).";
+    ReplacementForever "replacement-forever"
+        "A disk that has replaced another counts as lost also for groups that are created later \
+         (docs/internals/decisions/repair.md).";
+    OldConfigurationFollowed "old-configuration-followed"
+        "A leader with an outdated configuration reverses a newer move \
+         (docs/internals/decisions/moves.md).";
+
+    // New rows go last: the position of a released row is its public discriminant.
+    RunPassesScript "run-passes-script"
+        "A command begins while a script before it is in flight, and misses a write to a key that \
+         the script has not declared (docs/internals/pipelines.md).";
+    ReadRunKeepsSuffix "read-run-keeps-suffix"
+        "A read run repeats a read whose key has changed, and keeps the older results behind it \
+         (docs/internals/pipelines.md).";
+    UncertainRunContinues "uncertain-run-continues"
+        "A pipeline goes on behind a write whose outcome is unknown (docs/internals/pipelines.md).";
+    RefusalOvertaken "refusal-overtaken"
+        "A pipeline goes on behind a write that was refused for now (docs/internals/pipelines.md).";
+    FallbackPassesCut "fallback-passes-cut"
+        "Commands leave a failed batch, and the rest of their run stays in the queue \
+         (docs/internals/pipelines.md).";
+    TurnstileSkipped "turnstile-skipped"
+        "The shared batches of several cores do not take turns, and keep aborting each other \
+         (docs/internals/pipelines.md).";
+    OverlapLoggedByGroup "overlap-logged-by-group"
+        "Overlapped writes are logged group by group, although the log splits them over several \
+         disk writes (docs/internals/pipelines.md).";
+    LimitCaughtByPcall "limit-caught-by-pcall"
+        "A script that meets a limit keeps its other writes (docs/limits.md).";
+    UnboundedExecLogged "unbounded-exec-logged"
+        "A transaction on one bucket is logged although it may meet a limit halfway \
+         (docs/internals/decisions/limits.md).";
+    FreeMemorySpentTwice "free-memory-spent-twice"
+        "Each core takes all free memory of its node, whatever the others take \
+         (docs/internals/decisions/memory.md).";
+    DeadFollowerStaysFull "dead-follower-stays-full"
+        "The report of a full follower stops growth even after the follower has fallen silent \
+         (docs/internals/decisions/memory.md).";
     FormerCheckpointAdopted "former-checkpoint-adopted"
         "A replica that was rebuilt in place starts from a checkpoint of its predecessor \
          (docs/internals/checkpoint-format.md).";
@@ -375,20 +385,4 @@ coracle_raft::planted_bugs! {
     ValueVersionUnchecked "value-version-unchecked"
         "A record with the right key and length is taken for the value that the index means \
          (docs/internals/decisions/repair.md).";
-
-    // Moves.
-    MembershipForgotten "membership-forgotten"
-        "A checkpoint releases the record of the membership at the log's base (Raft paper §7).";
-    RemovalTermForgotten "removal-term-forgotten"
-        "A removed replica deletes its term with its data, and follows a deposed leader afterwards \
-         (docs/internals/decisions/moves.md).";
-    DeletedByConfiguration "deleted-by-configuration"
-        "A replica deletes its data as soon as a configuration puts its shard elsewhere \
-         (docs/internals/decisions/moves.md).";
-    ReplacementForever "replacement-forever"
-        "A disk that has replaced another counts as lost also for groups that are created later \
-         (docs/internals/decisions/repair.md).";
-    OldConfigurationFollowed "old-configuration-followed"
-        "A leader with an outdated configuration reverses a newer move \
-         (docs/internals/decisions/moves.md).";
 }
