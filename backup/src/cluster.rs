@@ -137,9 +137,9 @@ fn not_connected(error: ClientError) -> Fatal {
             Fatal::failed("cannot connect to the cluster", text, fix)
         }
         ClientError::OtherCluster(..) => Fatal::two_clusters(error.into_cause()),
-        ClientError::Unreachable(cause) | ClientError::Lost(cause) => {
+        _ => {
             let fix = "name the plain port of a running node with --endpoints";
-            Fatal::new(Exit::Unreachable, "cannot reach the cluster", cause, fix)
+            Fatal::new(Exit::Unreachable, "cannot reach the cluster", error.into_cause(), fix)
         }
     }
 }

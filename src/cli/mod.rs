@@ -119,9 +119,7 @@ fn unreachable(error: &ClientError) -> Fatal {
         ClientError::Refused { text, fix } => {
             Fatal::failed("cannot connect", text.clone(), fix.clone())
         }
-        lost @ (ClientError::Lost(_) | ClientError::OtherCluster(..)) => {
-            Fatal::failed("the command was sent, but not answered", lost.to_string(), "")
-        }
+        lost => Fatal::failed("the command was sent, but not answered", lost.to_string(), ""),
     }
 }
 

@@ -193,14 +193,14 @@ pub(super) fn outdated(cause: String) -> Fatal {
 
 pub(super) fn failure(outcome: Result<Reply, ClientError>) -> Fatal {
     match outcome {
-        Err(ClientError::Unreachable(text) | ClientError::Lost(text)) => Fatal::new(
-            Exit::Unreachable,
-            "cannot reach any node",
-            text,
-            "name a running node with --endpoints, or set CORACLE_ENDPOINTS",
-        ),
         Err(ClientError::Refused { text, fix }) => Fatal::failed("cannot connect", text, fix),
         Err(error @ ClientError::OtherCluster(..)) => Fatal::two_clusters(error.into_cause()),
+        Err(error) => Fatal::new(
+            Exit::Unreachable,
+            "cannot reach any node",
+            error.into_cause(),
+            "name a running node with --endpoints, or set CORACLE_ENDPOINTS",
+        ),
         Ok(Reply::Error(text)) => error_reply(text),
         Ok(other) => Fatal::failed("cannot read the answer", format!("{other:?}"), SAME_VERSION),
     }
