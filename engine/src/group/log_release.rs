@@ -1,5 +1,5 @@
-//! Applies the decisions of [`Compaction`](super::compaction::Compaction) to a group's log, and says
-//! which segments the group still needs.
+//! Applies the decisions of [`Compaction`](super::compaction::Compaction) to a group's log, and
+//! says which segments the group still needs.
 
 use coracle_raft::{BatchSeq, LogIndex, LogLocation, SendState};
 
@@ -58,7 +58,7 @@ impl Group {
         sent.chain(self.backups.oldest_segment()).min()
     }
 
-    /// The index up to which the log can be compacted. Without `config`, it is kept for no follower.
+    /// The index up to which the log can be compacted. Without `config`, followers do not count.
     fn compaction_point(&self, config: Option<&CoreConfig>) -> LogIndex {
         let limits = config.map(|config| self.retention_limits(config));
         let replicating = self.raft.progress().filter(|(_, it)| it.state == SendState::Replicate);
