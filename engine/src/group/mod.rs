@@ -291,6 +291,7 @@ impl Group {
     }
 
     /// Whether a bucket that came from a snapshot holds more than has been applied.
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn is_ahead(&self) -> bool {
         self.store.buckets().iter().any(|bucket| bucket.base.index > self.applied)
     }
