@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::context::Context;
+use crate::process::CARGO_LIMIT;
 use crate::report::Outcome;
 use crate::{environment, process};
 
@@ -33,6 +34,9 @@ pub(crate) fn run_each(context: &Context) -> Result<Outcome> {
         outcome.skip("benchmarks", "Python 3 is missing, see step environment");
         return Ok(outcome);
     }
+    // Clients that two benchmarks need. They are no part of the product.
+    let clients = ["build", "--locked", "--package", "coracle-bench", "--bins"];
+    process::run(&mut context.cargo(&clients), CARGO_LIMIT)?;
     for name in names(context)? {
         let mut command = launcher(context)?;
         command.args(["--quick", &name]).env("BIN", context.target().join("debug"));
